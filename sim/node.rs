@@ -123,7 +123,7 @@ impl Node for RealNode {
             listeners: setup(PORT),
             controller_listeners: setup(CONTROLLER_PORT),
             data_shards: self.data_shards,
-            lane_slots: Self::LANE_SLOTS as u32,
+            memory_bytes: 256 << 20,
             log_levels: Arc::default(),
             seed: random.next_u64(),
         };

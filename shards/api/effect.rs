@@ -8,9 +8,8 @@ use crate::{FileEffect, SocketEffect};
 
 /// Which of the two queues between a pair of shards a message takes.
 ///
-/// They are apart so that a burst of requests never takes the room of a reply. A machine keeps
-/// account of its credits: it has at most as many requests under way to one peer as that lane has
-/// slots, and every request is answered by exactly one reply, so that neither lane ever overflows.
+/// They are apart so that a reply never queues behind a burst of requests. A slot is free as soon
+/// as the receiver has taken its message, however long the reply takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     /// Asks something of the peer.
@@ -28,7 +27,7 @@ pub enum Effect<M> {
     Socket(SocketEffect),
     /// Sends `message` to another machine of the node (or to this one).
     ///
-    /// A lane that overflows is a bug of the sender's accounting, and ends the process.
+    /// Messages of one lane arrive in order. A full lane delays them.
     Mesh {
         /// To whom.
         to: ShardId,

@@ -1,6 +1,6 @@
 //! What every shard is.
 
-use crate::{Effects, Event};
+use crate::{Effects, Event, SocketId};
 use base::Now;
 
 /// A state machine: everything that Corelane decides, it decides inside one of these.
@@ -19,5 +19,18 @@ pub trait Machine {
     /// turn gathered (one write a partition, one send a connection).
     fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Self::Message>) {
         let _ = (now, effects);
+    }
+
+    /// How many bytes the next [`Event::Received`] of this socket should carry at most. A pause
+    /// takes effect only after the turn, so this is what bounds the input of one turn.
+    fn receive_window(&self, socket: SocketId) -> usize {
+        let _ = socket;
+        usize::MAX
+    }
+
+    /// Named gauges of what the machine holds for clients. Each returns to zero once the clients
+    /// have gone.
+    fn held(&self) -> Vec<(&'static str, u64)> {
+        Vec::new()
     }
 }

@@ -14,7 +14,7 @@ const LENT_LOOKED_AT_MAX: usize = 8;
 /// All connections of a core receive into one chunk, each behind what the one before it left; what
 /// they got are slices of it. At the end of a turn the chunk is used again from its start when
 /// nobody holds a slice any more. A chunk of which a slice is held counts against the budget until
-/// the slice is dropped; at the budget [`ChunkPool::room`] has none, and reading pauses.
+/// the slice is dropped; at the budget [`ChunkPool::room`] has none.
 #[derive(Debug)]
 pub struct ChunkPool {
     chunk_bytes: usize,

@@ -73,7 +73,16 @@ impl Socket {
     /// # Errors
     /// `WouldBlock` when nothing is there; else the connection has failed.
     pub fn receive(&self, buffer: &mut BytesMut) -> io::Result<usize> {
-        let room = buffer.spare_capacity_mut();
+        self.receive_up_to(buffer, usize::MAX)
+    }
+
+    /// Like [`Socket::receive`], but takes at most `bytes_max`.
+    ///
+    /// # Errors
+    /// As [`Socket::receive`].
+    pub fn receive_up_to(&self, buffer: &mut BytesMut, bytes_max: usize) -> io::Result<usize> {
+        let length = bytes_max.min(buffer.capacity() - buffer.len());
+        let room = &mut buffer.spare_capacity_mut()[..length];
         debug_assert!(!room.is_empty(), "receiving without room looks like the end of the stream");
         let received = retry(|| {
             // SAFETY: the kernel writes at most `room.len()` bytes into memory that is ours alone.

@@ -19,8 +19,8 @@ use crate::spin::Spinner;
 
 /// Completions handled in one turn; the rest waits for the next.
 const COMPLETIONS_A_TURN_MAX: usize = 4096;
-/// How often a connection that waits for room on its way to another core tries again.
-const HAND_OVER_RETRY: Duration = Duration::from_millis(1);
+/// How often the backlog of a full lane is retried.
+const BACKLOG_RETRY: Duration = Duration::from_micros(200);
 
 /// One machine and its place on the core.
 struct Seated<M> {
@@ -228,7 +228,12 @@ impl<M: Send + 'static> Core<M> {
     fn receive(&mut self, now: Now) {
         let Self { network, ring, next, seats, counters, .. } = self;
         let mut tools = network::Tools { ring, next, now: now.mono };
-        network.receive(&mut tools, |seat, event| step(seats, counters, seat, now, event));
+        for _ in 0..network.readable_count() {
+            let window = |seat, socket| seats[usize::from(seat)].machine.receive_window(socket);
+            if let Some((seat, event)) = network.receive(&mut tools, window) {
+                step(seats, counters, seat, now, event);
+            }
+        }
     }
 
     /// Sorts what the machines asked for, keeping the order within each kind.
@@ -363,9 +368,9 @@ impl<M: Send + 'static> Core<M> {
     /// When this core must be awake by itself.
     fn deadline(&self) -> Instant {
         let now = self.clock.mono();
-        let retry = self.links.is_hand_over_waiting().then(|| now + HAND_OVER_RETRY);
+        let retry = self.links.has_backlog().then(|| now + BACKLOG_RETRY);
         let wakes = self.seats.iter().map(|seated| seated.wake_at);
-        let others = [self.network.look_again_at(now), self.files.try_again_at()];
+        let others = [self.network.look_again_at(), self.files.try_again_at()];
         wakes.chain(retry).chain(others).min().unwrap_or(now)
     }
 

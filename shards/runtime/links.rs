@@ -9,6 +9,7 @@ use mesh::{Full, LaneReceiver, LaneSender, SlotReceiver, SlotSender, lane, slot}
 use ring::Socket;
 
 use crate::purpose::Seat;
+use crate::settings::Settings;
 
 /// Connections under way from one core to another; more wait on the side that hands them over.
 const HAND_OVER_SLOTS: usize = 256;
@@ -27,14 +28,12 @@ enum Link<M> {
     /// To a machine of the same core: a queue until the next turn.
     Near {
         seat: Seat,
-        requests: usize,
-        replies: usize,
         posted: Option<M>,
     },
     Far {
         thread: usize,
-        requests: LaneSender<M>,
-        replies: LaneSender<M>,
+        requests: Outgoing<M>,
+        replies: Outgoing<M>,
         newest: SlotSender<M>,
     },
 }
@@ -51,8 +50,42 @@ struct Incoming<M> {
 /// The way that connections go from this core to another.
 struct HandOverLane {
     thread: usize,
-    lane: LaneSender<HandedOver>,
-    waiting: VecDeque<HandedOver>,
+    lane: Outgoing<HandedOver>,
+}
+
+/// The sending end of a lane, with the backlog that did not fit into it.
+struct Outgoing<T> {
+    lane: LaneSender<T>,
+    backlog: VecDeque<T>,
+}
+
+impl<T> Outgoing<T> {
+    fn new(lane: LaneSender<T>) -> Self {
+        Self { lane, backlog: VecDeque::new() }
+    }
+
+    fn push(&mut self, item: T) {
+        if !self.backlog.is_empty() {
+            self.backlog.push_back(item);
+        } else if let Err(Full(item)) = self.lane.put(item) {
+            self.backlog.push_back(item);
+        }
+    }
+
+    /// Moves the backlog into free slots. Returns whether anything moved.
+    fn flush(&mut self) -> bool {
+        let before = self.backlog.len();
+        while let Some(item) = self.backlog.pop_front() {
+            if let Err(Full(item)) = self.lane.put(item) {
+                self.backlog.push_front(item);
+                break;
+            }
+        }
+        if before > 0 && self.backlog.is_empty() {
+            self.backlog = VecDeque::new();
+        }
+        self.backlog.len() < before
+    }
 }
 
 /// Where a shard is served.
@@ -66,7 +99,8 @@ pub(crate) struct Place {
 pub(crate) struct Links<M> {
     thread: usize,
     places: Arc<[Place]>,
-    slots: usize,
+    backlog_max: usize,
+    has_backlog: bool,
     /// By seat, then by the shard that a message goes to.
     out: Vec<Vec<Link<M>>>,
     incoming: Vec<Incoming<M>>,
@@ -80,13 +114,14 @@ pub(crate) struct Links<M> {
 ///
 /// # Panics
 /// If the shards are not numbered from 0 without a gap.
-pub(crate) fn lay<M: Send>(shards: &[Vec<ShardId>], slots: usize) -> Vec<Links<M>> {
+pub(crate) fn lay<M: Send>(shards: &[Vec<ShardId>], settings: &Settings) -> Vec<Links<M>> {
     let places = places(shards);
     let mut all: Vec<Links<M>> = (0..shards.len())
         .map(|thread| Links {
             thread,
             places: Arc::clone(&places),
-            slots,
+            backlog_max: settings.lane_backlog_max,
+            has_backlog: false,
             out: shards[thread].iter().map(|_| Vec::new()).collect(),
             incoming: Vec::new(),
             hand_over: Vec::new(),
@@ -97,14 +132,13 @@ pub(crate) fn lay<M: Send>(shards: &[Vec<ShardId>], slots: usize) -> Vec<Links<M
     for (thread, own) in shards.iter().enumerate() {
         for (seat, from) in own.iter().enumerate() {
             for to in places.iter() {
-                let link = link(&mut all, *from, thread, *to, slots);
+                let link = link(&mut all, *from, thread, *to, settings.lane_slots);
                 all[thread].out[seat].push(link);
             }
         }
         for other in (0..shards.len()).filter(|other| *other != thread) {
             let (sender, receiver) = lane(HAND_OVER_SLOTS);
-            let waiting = VecDeque::new();
-            all[thread].hand_over.push(HandOverLane { thread: other, lane: sender, waiting });
+            all[thread].hand_over.push(HandOverLane { thread: other, lane: Outgoing::new(sender) });
             all[other].handed_over.push(receiver);
         }
     }
@@ -133,7 +167,7 @@ fn link<M: Send>(
     slots: usize,
 ) -> Link<M> {
     if to.thread == thread {
-        return Link::Near { seat: to.seat, requests: 0, replies: 0, posted: None };
+        return Link::Near { seat: to.seat, posted: None };
     }
     let (requests, requests_in) = lane(slots);
     let (replies, replies_in) = lane(slots);
@@ -145,6 +179,7 @@ fn link<M: Send>(
         replies: replies_in,
         newest: newest_in,
     });
+    let (requests, replies) = (Outgoing::new(requests), Outgoing::new(replies));
     Link::Far { thread: to.thread, requests, replies, newest }
 }
 
@@ -161,7 +196,7 @@ impl<M> Links<M> {
     /// Sends a message. One to a machine of this core goes to `near`, the events of the next turn.
     ///
     /// # Panics
-    /// If the lane is full: the sender's account of its credits is wrong.
+    /// If the lane's backlog is full: the sender does not bound its requests.
     pub(crate) fn send(
         &mut self,
         (seat, from): (Seat, ShardId),
@@ -170,21 +205,15 @@ impl<M> Links<M> {
         message: M,
         near: &mut Vec<(Seat, Event<M>)>,
     ) {
-        let full = || panic!("the {which:?} lane from shard {from} to shard {to} overflows");
         match &mut self.out[usize::from(seat)][usize::from(to.0)] {
-            Link::Near { seat, requests, replies, .. } => {
-                let count = if which == Lane::Request { requests } else { replies };
-                if *count == self.slots {
-                    full();
-                }
-                *count += 1;
-                near.push((*seat, Event::Mesh { from, message }));
-            }
+            Link::Near { seat, .. } => near.push((*seat, Event::Mesh { from, message })),
             Link::Far { thread, requests, replies, .. } => {
                 let lane = if which == Lane::Request { requests } else { replies };
-                if lane.put(message).is_err() {
-                    full();
-                }
+                lane.push(message);
+                assert!(
+                    lane.backlog.len() <= self.backlog_max,
+                    "the {which:?} lane from shard {from} to shard {to} overflows"
+                );
                 self.touched[*thread] = true;
             }
         }
@@ -204,35 +233,38 @@ impl<M> Links<M> {
     /// Hands a connection to another core, behind those that wait for room.
     pub(crate) fn hand_over(&mut self, thread: usize, handed_over: HandedOver) {
         let lane = self.hand_over.iter_mut().find(|lane| lane.thread == thread);
-        lane.expect("there is one to each other core").waiting.push_back(handed_over);
+        lane.expect("there is one to each other core").lane.push(handed_over);
+        self.touched[thread] = true;
     }
 
-    /// Ends a turn: what was posted near is an event of the next one, connections that waited for
-    /// room move on, and `wake` is called for each core that was sent something.
+    /// Ends a turn: what was posted near is an event of the next one, backlogs move into their
+    /// lanes, and `wake` is called for each core that was sent something.
     pub(crate) fn end_of_turn(
         &mut self,
         shards: &[ShardId],
         near: &mut Vec<(Seat, Event<M>)>,
         mut wake: impl FnMut(usize),
     ) {
+        self.has_backlog = false;
         for (links, from) in self.out.iter_mut().zip(shards) {
             for link in links {
-                let Link::Near { seat, requests, replies, posted } = link else { continue };
-                (*requests, *replies) = (0, 0);
-                let message = posted.take();
-                near.extend(message.map(|message| (*seat, Event::Mesh { from: *from, message })));
-            }
-        }
-        for lane in &mut self.hand_over {
-            while let Some(next) = lane.waiting.pop_front() {
-                match lane.lane.put(next) {
-                    Ok(()) => self.touched[lane.thread] = true,
-                    Err(Full(next)) => {
-                        lane.waiting.push_front(next);
-                        break;
+                match link {
+                    Link::Near { seat, posted } => {
+                        let event = |message| (*seat, Event::Mesh { from: *from, message });
+                        near.extend(posted.take().map(event));
+                    }
+                    Link::Far { thread, requests, replies, .. } => {
+                        for lane in [requests, replies] {
+                            self.touched[*thread] |= lane.flush();
+                            self.has_backlog |= !lane.backlog.is_empty();
+                        }
                     }
                 }
             }
+        }
+        for HandOverLane { thread, lane } in &mut self.hand_over {
+            self.touched[*thread] |= lane.flush();
+            self.has_backlog |= !lane.backlog.is_empty();
         }
         for (thread, touched) in self.touched.iter_mut().enumerate() {
             if std::mem::take(touched) {
@@ -241,9 +273,9 @@ impl<M> Links<M> {
         }
     }
 
-    /// Whether connections wait for room in the lane to another core.
-    pub(crate) fn is_hand_over_waiting(&self) -> bool {
-        self.hand_over.iter().any(|lane| !lane.waiting.is_empty())
+    /// Whether messages or connections wait for room in a lane to another core.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.has_backlog
     }
 
     /// Whether nothing has come in.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use api::{CloseReason, Event, FileSlice, Instant, IoError, IoErrorKind, Part, SocketEffect};
 use api::{SocketId, Token};
 use base::{Duration, Slab};
+use bytes::{Bytes, BytesMut};
 use ring::io_error;
 use ring::{Bell, ChunkPool, Completion, Listener, OpenFile, Operation, OperationId, Ring, Socket};
 
@@ -55,8 +56,8 @@ pub(crate) struct Network {
     to_send: VecDeque<(Seat, SocketId)>,
     /// Those whose next part is a file and whom only the turn's limit stopped.
     to_send_files: VecDeque<(Seat, SocketId)>,
-    /// Reading has paused because slices hold all chunks.
-    starved: bool,
+    /// Received into, and copied from, while slices pin all chunks.
+    scratch: BytesMut,
     counters: Arc<Counters>,
 }
 
@@ -86,21 +87,20 @@ impl Network {
             to_receive: VecDeque::new(),
             to_send: VecDeque::new(),
             to_send_files: VecDeque::new(),
-            starved: false,
+            scratch: BytesMut::new(),
             counters,
         }
     }
 
     /// Whether there is something to do without waiting for the kernel.
     pub(crate) fn is_busy(&self) -> bool {
-        !self.to_send_files.is_empty() || (!self.to_receive.is_empty() && !self.starved)
+        !self.to_send_files.is_empty() || !self.to_receive.is_empty()
     }
 
     /// When it must look again by itself, if at all.
-    pub(crate) fn look_again_at(&self, now: Instant) -> Instant {
+    pub(crate) fn look_again_at(&self) -> Instant {
         let paused = self.listening.iter().filter_map(|listening| listening.paused_until).min();
-        let starved = self.starved.then(|| now + Duration::from_millis(1));
-        paused.into_iter().chain(starved).min().unwrap_or(Instant::FAR_FUTURE)
+        paused.unwrap_or(Instant::FAR_FUTURE)
     }
 
     /// Performs an effect of the machine at `seat`, but for handing over, which crosses cores.
@@ -458,52 +458,59 @@ impl Network {
         }
     }
 
-    /// Receives once from each connection that has something, and gives it to `deliver`.
+    /// How many connections may have something to receive.
+    pub(crate) fn readable_count(&self) -> usize {
+        self.to_receive.len()
+    }
+
+    /// Receives once from the next readable connection, at most what `window` allows.
+    ///
+    /// Reading never pauses for lack of a chunk: the bytes that would free one may be next.
     pub(crate) fn receive<M>(
         &mut self,
         tools: &mut Tools<'_, M>,
-        mut deliver: impl FnMut(Seat, Event<M>),
-    ) {
-        self.starved = false;
-        for _ in 0..self.to_receive.len() {
-            let Some((seat, socket)) = self.to_receive.pop_front() else { break };
-            let Some(connection) = self.connections[usize::from(seat)].get_mut(socket.0) else {
-                continue;
-            };
-            connection.listed_to_receive = false;
-            if !connection.wants_to_receive() {
-                continue;
-            }
-            let Some(room) = self.chunks.room() else {
-                self.starved = true;
-                self.counters.receive_budget_reached.add(1);
-                self.list_to_receive(seat, socket);
-                break;
-            };
-            let room_bytes = room.capacity();
-            match connection.socket.receive(room) {
-                Ok(0) => self.end(seat, socket, CloseReason::PeerClosed, tools),
-                Ok(received) => {
-                    // A receive that filled less than its room took everything: what comes later
-                    // is a new edge. The end of the stream that came before is not.
-                    connection.readable = received == room_bytes || connection.ended;
-                    self.counters.received_bytes.add(received as u64);
-                    match connection.transport.open(room.split().freeze()) {
-                        Ok(bytes) if bytes.is_empty() => {}
-                        Ok(bytes) => deliver(seat, Event::Received { socket, bytes }),
-                        Err(error) => {
-                            let error = io::Error::new(io::ErrorKind::InvalidData, error);
-                            self.fail(seat, socket, "read from", &error, tools);
-                        }
-                    }
-                    self.list_to_receive(seat, socket);
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    connection.readable = false;
-                }
-                Err(error) => self.fail(seat, socket, "read from", &error, tools),
-            }
+        window: impl FnOnce(Seat, SocketId) -> usize,
+    ) -> Option<(Seat, Event<M>)> {
+        let (seat, socket) = self.to_receive.pop_front()?;
+        let connection = self.connections[usize::from(seat)].get_mut(socket.0)?;
+        connection.listed_to_receive = false;
+        if !connection.wants_to_receive() {
+            return None;
         }
+        let window = window(seat, socket).max(1);
+        let (wanted, received) = if let Some(room) = self.chunks.room() {
+            let wanted = window.min(room.capacity());
+            (wanted, connection.socket.receive_up_to(room, wanted).map(|_| room.split().freeze()))
+        } else {
+            self.counters.receive_budget_reached.add(1);
+            let wanted = window.min(self.settings.receive_chunk_bytes);
+            self.scratch.clear();
+            self.scratch.reserve(wanted);
+            let received = connection.socket.receive_up_to(&mut self.scratch, wanted);
+            (wanted, received.map(|_| Bytes::copy_from_slice(&self.scratch)))
+        };
+        match received {
+            Ok(bytes) if bytes.is_empty() => self.end(seat, socket, CloseReason::PeerClosed, tools),
+            Ok(bytes) => {
+                // A receive that filled less than its room took everything: what comes later is a
+                // new edge. The end of the stream that came before is not.
+                connection.readable = bytes.len() == wanted || connection.ended;
+                self.counters.received_bytes.add(bytes.len() as u64);
+                let opened = connection.transport.open(bytes);
+                self.list_to_receive(seat, socket);
+                match opened {
+                    Ok(bytes) if bytes.is_empty() => {}
+                    Ok(bytes) => return Some((seat, Event::Received { socket, bytes })),
+                    Err(error) => {
+                        let error = io::Error::new(io::ErrorKind::InvalidData, error);
+                        self.fail(seat, socket, "read from", &error, tools);
+                    }
+                }
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => connection.readable = false,
+            Err(error) => self.fail(seat, socket, "read from", &error, tools),
+        }
+        None
     }
 
     fn list_to_send(&mut self, seat: Seat, socket: SocketId) {

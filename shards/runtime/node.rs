@@ -141,7 +141,7 @@ fn start<M: Send + 'static>(spec: NodeSpec<M>) -> Result<Node, RunError> {
     let names = spec.threads.iter().map(|thread| thread.name.clone()).collect();
     let shared = Arc::new(Shared::new(names, shards.iter().map(Vec::len).sum(), files)?);
     let mut threads = Vec::new();
-    for (thread, links) in spec.threads.into_iter().zip(lay(&shards, spec.settings.lane_slots)) {
+    for (thread, links) in spec.threads.into_iter().zip(lay(&shards, &spec.settings)) {
         let name = thread.name.clone();
         match spawn(thread, links, spec.settings.clone(), Arc::clone(&shared)) {
             Ok(handle) => threads.push(handle),

@@ -11,13 +11,16 @@ use crate::transport::Transform;
 /// Limits and modes of a node.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Messages in one lane between two machines, at most: what a machine's credits must fit.
+    /// Messages in one lane between two machines, at most. More wait in the sender's backlog.
     pub lane_slots: usize,
+    /// Messages in one backlog, at most. Request admission keeps a machine far below this, so
+    /// reaching it is a bug and ends the process.
+    pub lane_backlog_max: usize,
     /// Sockets of one machine, at most; a connection beyond is dropped.
     pub connections_max: usize,
     /// The size of the chunks that a core receives into: two or three largest frames at least.
     pub receive_chunk_bytes: usize,
-    /// Bytes of such chunks on one core, at most: at that limit its reading pauses.
+    /// Bytes of such chunks on one core, at most: at that limit it copies what it receives.
     pub receive_bytes_max: usize,
     /// Bytes of files that a core sends in one turn, over all connections. More costs less CPU,
     /// and makes everything else of the core wait longer.
@@ -34,9 +37,10 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             lane_slots: 1024,
+            lane_backlog_max: 1 << 22,
             connections_max: 100_000,
             receive_chunk_bytes: 512 << 10,
-            receive_bytes_max: 64 << 20,
+            receive_bytes_max: 16 << 20,
             send_file_turn_bytes: 256 << 10,
             spin: Spin::Adaptive,
             transport: TransportChoice::Plain,

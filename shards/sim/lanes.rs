@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use api::Lane;
-use base::{Instant, ShardId};
+use base::{Duration, Instant, ShardId};
+
+/// How much later a message arrives that found its lane full.
+const BACKLOG_DELAY: Duration = Duration::from_micros(200);
 
 /// From one machine to another.
 pub(crate) type Pair = (ShardId, ShardId);
@@ -29,18 +32,10 @@ impl<M> Lanes<M> {
     }
 
     /// Takes a slot for a message that would arrive at `at`; when it does, behind those before it.
-    ///
-    /// # Panics
-    /// If the lane is full: the sender's account of its credits is wrong.
+    /// A full lane delays it.
     pub(crate) fn send(&mut self, pair: Pair, lane: Lane, at: Instant) -> Instant {
         let state = self.lanes.entry((pair, lane == Lane::Reply)).or_default();
-        assert!(
-            state.used_slots < self.slots,
-            "the {lane:?} lane from {:?} to {:?} overflows its {} slots",
-            pair.0,
-            pair.1,
-            self.slots
-        );
+        let at = if state.used_slots < self.slots { at } else { at + BACKLOG_DELAY };
         state.used_slots += 1;
         state.last_arrival = state.last_arrival.max(at);
         state.last_arrival
@@ -80,12 +75,10 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "overflows its 2 slots")]
-    fn a_full_lane_is_a_bug() {
+    fn a_full_lane_delays() {
         let mut lanes = Lanes::<()>::new(2);
-        for _ in 0..3 {
-            lanes.send(PAIR, Lane::Request, Instant::ZERO);
-        }
+        let arrivals = [(); 3].map(|()| lanes.send(PAIR, Lane::Request, Instant::ZERO));
+        assert_eq!(arrivals, [Instant::ZERO, Instant::ZERO, Instant::ZERO + BACKLOG_DELAY]);
     }
 
     #[test]

@@ -139,7 +139,7 @@ impl Shard {
 
     /// Whether another call may start: it has a place, and what it asks of others will leave.
     fn has_room_for_calls(&self) -> bool {
-        !self.calls.is_full() && self.mail.has_room() && self.call_bytes < REQUEST_BYTES_MAX
+        !self.calls.is_full() && self.call_bytes < REQUEST_BYTES_MAX
     }
 
     fn start_call(&mut self, io: &mut Io<'_>, socket: SocketId, frame: bytes::Bytes) {
@@ -222,21 +222,6 @@ fn own(frame: Bytes) -> Bytes {
 
 /// Memory of requests.
 impl Shard {
-    /// An answer takes a while. A producer whose disk is behind is not read meanwhile: more from it
-    /// would only wait as well. Other calls that wait long are known to.
-    fn is_told_later(&mut self, ask: Token) {
-        let Some(ask) = self.asks.get(ask) else { return };
-        let Some(call) = self.calls.get_mut(ask.call) else { return };
-        if call.head.api_key != ApiKey::Produce || std::mem::replace(&mut call.is_slow, true) {
-            return;
-        }
-        let socket = call.socket;
-        if let Some(connection) = self.connections.get_mut(socket) {
-            connection.slow_calls += 1;
-            self.connections.touch(socket);
-        }
-    }
-
     fn watch_favourite(&mut self, io: &Io<'_>, socket: SocketId) {
         self.timers.set(io.now.mono + STALL_MAX, Timer::Favourite(socket));
     }
@@ -298,7 +283,6 @@ impl Shard {
         match message {
             Message::Request { id, body } => self.on_request(io, Asker { shard: from, id }, body),
             Message::Reply { id, body } => {
-                self.mail.replied(io.effects, from);
                 self.on_reply(io, id, body);
             }
             Message::Published(published) => self.published(io, published),
@@ -320,7 +304,6 @@ impl Shard {
     fn on_request(&mut self, io: &mut Io<'_>, asker: Asker, body: Request) {
         match body {
             Request::News(news) => {
-                self.mail.reply(io.effects, asker.shard, asker.id, Reply::Taken);
                 for News { call, partitions } in news {
                     if let Some(waiting) = self.take_waiting(call) {
                         waiting.told(self, io, call, asker.shard, partitions);
@@ -328,13 +311,10 @@ impl Shard {
                 }
             }
             Request::Unwatch(connection) => {
-                self.mail.reply(io.effects, asker.shard, asker.id, Reply::Taken);
                 self.owner.unwatch_connection(asker.shard, connection);
             }
             Request::Checkpoints { settled, positions, closed, unclosed } => {
-                if closed {
-                    self.mail.reply(io.effects, asker.shard, asker.id, Reply::Taken);
-                } else {
+                if !closed {
                     let keeper = self.life.keeper();
                     let round = keeper.checkpoint_round + 1;
                     keeper.checkpoint_asks.push((asker, settled, round));
@@ -342,27 +322,20 @@ impl Shard {
                 self.note_checkpoints(io, asker.shard, positions, closed, unclosed);
             }
             Request::DirectoryFailed { directory, sentence } => {
-                self.mail.reply(io.effects, asker.shard, asker.id, Reply::Taken);
                 self.directory_failed(io, directory, sentence);
             }
             Request::CloseLogs => {
-                self.mail.reply(io.effects, asker.shard, asker.id, Reply::Taken);
                 self.close_logs(io);
             }
             Request::MoveReplicas(all) => self.move_replicas(io, asker, &all),
-            Request::Late { id, body } => {
-                self.mail.reply(io.effects, asker.shard, asker.id, Reply::Taken);
-                self.on_reply(io, id, *body);
-            }
             Request::Quorum(_) => unreachable!("a data shard is asked nothing of the quorum"),
             body => self.with_owner(io, |owner, desk| owner.ask(desk, asker, body)),
         }
     }
 
     fn on_reply(&mut self, io: &mut Io<'_>, id: Token, reply: Reply) {
-        if matches!(reply, Reply::Later) {
-            // The lane's slot is free again; the question stays open.
-            return self.is_told_later(id);
+        if matches!(reply, Reply::Parked { .. }) {
+            return;
         }
         if id == Token::NONE {
             return self.on_reply_to_shard(io, reply);
@@ -377,7 +350,6 @@ impl Shard {
     /// A reply to what the shard asked for itself and not for a call.
     fn on_reply_to_shard(&mut self, io: &mut Io<'_>, reply: Reply) {
         match reply {
-            Reply::Taken => {}
             Reply::Checkpointed(settled) => self.checkpointed(io, settled),
             Reply::Quorum(reply) => self.on_quorum_reply(io, *reply),
             other => unreachable!("{other:?} answers no question of this shard"),
@@ -387,7 +359,10 @@ impl Shard {
     fn on_time(&mut self, io: &mut Io<'_>) {
         self.wake_at = Instant::FAR_FUTURE;
         self.ready.extend(self.next_turn.drain(..));
-        self.with_owner(io, |owner, desk| owner.on_time(desk));
+        self.with_owner(io, |owner, desk| {
+            owner.on_time(desk);
+            owner.sweep_purgatory(desk);
+        });
         self.fetchers.peers.on_time(io.now.mono, io.effects);
         while let Some(timer) = self.timers.expired(io.now.mono) {
             match timer {

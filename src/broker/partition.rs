@@ -715,6 +715,14 @@ impl Partition {
         refused.into_iter().map(|waiter| (waiter, Appended::refused(error, None))).collect()
     }
 
+    /// Stops waiting for followers on behalf of requests that are no longer pending.
+    pub(crate) fn retain_replicating(&mut self, is_pending: impl Fn(Token) -> bool) {
+        self.replicating.retain(|waiting| match waiting.waiter {
+            Waiter::Ask(place) => is_pending(place.ask),
+            Waiter::Coordinator(_) => true,
+        });
+    }
+
     fn not_appended(&self, error: &AppendError) -> Appended {
         match error {
             AppendError::TooLarge { .. } => Appended::refused(

@@ -27,8 +27,8 @@ pub struct Setup {
     pub data_shards: u16,
     /// The quorum shard.
     pub quorum: ShardId,
-    /// Slots of a lane between two machines.
-    pub lane_slots: u32,
+    /// This shard's part of the node's memory budget for requests and responses.
+    pub memory_bytes: usize,
     /// The node.
     pub node: NodeId,
     /// Its cluster.

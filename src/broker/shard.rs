@@ -289,7 +289,7 @@ impl Shard {
         let slots = usize::try_from(slots).unwrap_or(0);
         let sessions_max = slots.div_ceil(usize::from(setup.data_shards));
         Self {
-            mail: Mail::new(setup.shard, machines, setup.lane_slots),
+            mail: Mail::new(setup.shard),
             life: Life::new(&setup),
             layers: Layers::new(BrokerConfig::clone(&setup.config)),
             ignored_settings: BTreeSet::new(),

@@ -132,6 +132,7 @@ simple_settings! {
     fetch_max_bytes: i32 = "fetch.max.bytes",
     max_incremental_fetch_session_cache_slots: i32 = "max.incremental.fetch.session.cache.slots",
     max_request_partition_size_limit: i32 = "max.request.partition.size.limit",
+    queued_max_request_bytes: i64 = "queued.max.request.bytes",
     socket_request_max_bytes: i32 = "socket.request.max.bytes",
     socket_listen_backlog_size: i32 = "socket.listen.backlog.size",
     connections_max_idle_ms: i64 = "connections.max.idle.ms",

@@ -19,7 +19,7 @@ use crate::quorum::{QuorumReply, QuorumRequest};
 /// What one shard sends another.
 #[derive(Debug)]
 pub enum Message {
-    /// Asks something; takes a credit, and is answered by exactly one reply.
+    /// Asks something; answered by exactly one reply unless it is a notification.
     Request {
         /// The asker's name for it.
         id: Token,
@@ -91,16 +91,11 @@ pub enum Request {
     LogSizes,
     /// Keep replicas in other log directories.
     MoveReplicas(Arc<[WantedDirectory]>),
-    /// To a home shard: the answer to a question that was answered by [`Reply::Later`]. Answered by
-    /// [`Reply::Taken`].
-    Late {
-        /// The name that the question had.
-        id: Token,
-        /// The answer.
-        body: Box<Reply>,
-    },
+    /// The earlier request with the same id has timed out, or its client has gone: reply to it now,
+    /// with REQUEST_TIMED_OUT for what is unfinished. A notification.
+    Expire,
     /// To the shard that keeps the log directories: where the asker's logs stand. Answered by
-    /// [`Reply::Checkpointed`], and by [`Reply::Taken`] where the asker stops.
+    /// [`Reply::Checkpointed`] unless the asker stops.
     Checkpoints {
         /// The asker has no folders of topics that were deleted up to this offset.
         settled: Offset,
@@ -111,8 +106,8 @@ pub enum Request {
         /// Directories, by index, in which not every log could be closed in order.
         unclosed: Vec<u16>,
     },
-    /// To the shard that keeps the log directories: one of them can no longer be trusted. Answered
-    /// by [`Reply::Taken`].
+    /// To the shard that keeps the log directories: one of them can no longer be trusted. A
+    /// notification.
     DirectoryFailed {
         /// Which, by index.
         directory: u16,
@@ -120,12 +115,11 @@ pub enum Request {
         sentence: String,
     },
     /// To the other data shards, from the one that keeps the log directories: the node stops, and
-    /// the controller counts on it no more. Answered by [`Reply::Taken`].
+    /// the controller counts on it no more. A notification.
     CloseLogs,
-    /// To a home shard: what its watches have waited for. Answered by [`Reply::Taken`].
+    /// To a home shard: what its watches have waited for. A notification.
     News(Vec<News>),
-    /// To an owner: nobody waits at this connection of the asker any more. Answered by
-    /// [`Reply::Taken`].
+    /// To an owner: nobody waits at this connection of the asker any more. A notification.
     Unwatch(SocketId),
 }
 
@@ -148,8 +142,11 @@ pub enum Reply {
     DeleteRecords(Vec<Deleted>),
     /// Of the coordinators, in the order of what they were asked.
     Group(Vec<GroupReply>),
-    /// Not yet: the question stays open and is answered by [`Request::Late`].
-    Later,
+    /// Not the final reply: the request is parked and no longer needs this much of its memory.
+    Parked {
+        /// What the home shard may return to the memory budget.
+        released_bytes: usize,
+    },
     /// The sizes.
     LogSizes(Vec<LogSize>),
     /// What comes of the moves of those replicas that the answering shard owns, by their indexes in
@@ -157,8 +154,6 @@ pub enum Reply {
     MoveReplicas(Vec<(usize, ErrorCode)>),
     /// The checkpoints are written; the offset is that of the request.
     Checkpointed(Offset),
-    /// The news has arrived.
-    Taken,
 }
 
 /// A question to the coordinator on one partition of the offsets topic.

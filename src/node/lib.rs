@@ -42,8 +42,8 @@ pub struct NodePlan {
     pub controller_listeners: Arc<[ListenerSetup]>,
     /// How many data shards it has; none where it is no broker.
     pub data_shards: u16,
-    /// Slots of a lane between two machines.
-    pub lane_slots: u32,
+    /// The memory budget for requests and responses, over all listeners. Any value makes progress.
+    pub memory_bytes: usize,
     /// From which level on it writes log lines, until that is altered.
     pub log_levels: Arc<LogLevels>,
     /// Everything random in it follows from this.
@@ -113,7 +113,7 @@ fn setup(plan: &NodePlan, shard: ShardId, quorum: ShardId) -> Setup {
         shard,
         data_shards: plan.data_shards,
         quorum,
-        lane_slots: plan.lane_slots,
+        memory_bytes: plan.memory_bytes / usize::from(plan.data_shards),
         node: plan.config.node_id,
         cluster_id: Arc::clone(&plan.cluster_id),
         config: Arc::clone(&plan.config),

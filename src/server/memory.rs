@@ -1,12 +1,20 @@
 //! How much memory there is.
 
 use std::fs;
+use std::path::{Path, PathBuf};
+
+use config::SimpleSettings;
 
 /// Where the kernel says how much memory the machine has.
 const MEMINFO: &str = "/proc/meminfo";
-/// Where it says how much a container may use: cgroups of the second version, then of the first.
-const CONTAINER_LIMITS: [&str; 2] =
-    ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
+/// Where it names the cgroups of this process.
+const OWN_CGROUPS: &str = "/proc/self/cgroup";
+/// Requests and responses may take a quarter of the memory at most.
+const BUDGET_SHARE: u64 = 4;
+/// The budget where memory is plentiful. More would only lengthen queues and evict the page cache.
+const BUDGET_BYTES: u64 = 256 << 20;
+/// The same for each data shard of a node that has many.
+const BUDGET_BYTES_PER_SHARD: u64 = 32 << 20;
 /// Assumed where nothing is said.
 const ASSUMED_BYTES: u64 = 2 << 30;
 /// A tenth of the memory may wait for disks: there the kernel begins to write on its own
@@ -22,12 +30,42 @@ pub(crate) fn dirty_bytes_max(directories: usize) -> u64 {
     share.max(DIRTY_BYTES_MIN)
 }
 
+/// The node's memory budget for requests and responses: `queued.max.request.bytes` if it is set.
+pub(crate) fn budget_bytes(settings: &SimpleSettings, data_shards: usize) -> usize {
+    let configured = u64::try_from(settings.queued_max_request_bytes).ok().filter(|it| *it > 0);
+    let bytes = configured.unwrap_or_else(|| default_budget(memory_bytes(), data_shards as u64));
+    usize::try_from(bytes).unwrap_or(usize::MAX)
+}
+
+fn default_budget(memory_bytes: u64, data_shards: u64) -> u64 {
+    BUDGET_BYTES.max(BUDGET_BYTES_PER_SHARD * data_shards).min(memory_bytes / BUDGET_SHARE)
+}
+
 /// What this process may use of the machine's memory.
 fn memory_bytes() -> u64 {
     let machine = fs::read_to_string(MEMINFO).ok().and_then(|text| total_of(&text));
-    let limit = |path: &&str| fs::read_to_string(path).ok()?.trim().parse().ok();
-    let container = CONTAINER_LIMITS.iter().find_map(limit);
-    machine.into_iter().chain(container).min().unwrap_or(ASSUMED_BYTES)
+    let files = limit_files(&fs::read_to_string(OWN_CGROUPS).unwrap_or_default());
+    let limits = files.iter().filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());
+    machine.into_iter().chain(limits).min().unwrap_or(ASSUMED_BYTES)
+}
+
+/// The files with the memory limits of these cgroups (v2 or v1) and of their ancestors.
+fn limit_files(cgroups: &str) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for line in cgroups.lines() {
+        let mut fields = line.splitn(3, ':').skip(1);
+        let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
+        let (root, name) = if controllers.is_empty() {
+            ("/sys/fs/cgroup", "memory.max")
+        } else if controllers.split(',').any(|controller| controller == "memory") {
+            ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+        } else {
+            continue;
+        };
+        let groups = Path::new(group.trim_start_matches('/')).ancestors();
+        files.extend(groups.map(|group| Path::new(root).join(group).join(name)));
+    }
+    files
 }
 
 fn total_of(meminfo: &str) -> Option<u64> {
@@ -39,6 +77,24 @@ fn total_of(meminfo: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn limits_are_read_from_the_own_cgroup_and_its_ancestors() {
+        let under = |name: &str| Path::new("/sys/fs/cgroup").join(name);
+        let v2 = ["a.slice/b.service/memory.max", "a.slice/memory.max", "memory.max"];
+        assert_eq!(limit_files("0::/a.slice/b.service\n"), v2.map(under));
+        assert_eq!(limit_files("0::/\n"), [under("memory.max")]);
+        let v1 = ["memory/pod/memory.limit_in_bytes", "memory/memory.limit_in_bytes"];
+        assert_eq!(limit_files("5:cpu,cpuacct:/other\n4:memory:/pod\n"), v1.map(under));
+    }
+
+    #[test]
+    fn the_budget_follows_memory_and_shards() {
+        for (memory_mb, shards, budget_mb) in [(512, 2, 128), (24_000, 2, 256), (24_000, 32, 1024)]
+        {
+            assert_eq!(default_budget(memory_mb << 20, shards), budget_mb << 20);
+        }
+    }
 
     #[test]
     fn the_total_is_read_in_bytes() {

@@ -70,7 +70,7 @@ pub(crate) fn start(
     let plan = NodePlan {
         data_shards: u16::try_from(layout.data.len())
             .map_err(|_| "corelane.cores: more than 65,535 cores".to_owned())?,
-        lane_slots: u32::try_from(settings.lane_slots).unwrap_or(u32::MAX),
+        memory_bytes: memory::budget_bytes(&config.simple, layout.data.len()),
         cluster_id: directories.cluster_id.as_str().into(),
         log_directories: directories.logs.iter().map(log_directory).collect(),
         dirty_bytes_max: memory::dirty_bytes_max(directories.logs.len()),

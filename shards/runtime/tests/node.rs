@@ -24,7 +24,7 @@ fn arrangements(
 }
 
 #[test]
-fn requests_are_answered_across_machines_with_lanes_full_to_the_last_slot() {
+fn requests_and_replies_keep_their_order_through_full_lanes() {
     const COUNT: u64 = 20_000;
     let (tell, done) = told();
     let make = move || {
@@ -35,8 +35,8 @@ fn requests_are_answered_across_machines_with_lanes_full_to_the_last_slot() {
                 assert_eq!((from, message), (ShardId(1), answered * 2));
                 answered += 1;
             }
-            // As many under way as the lane has slots.
-            while asked < COUNT && asked - answered < 8 {
+            // More in flight than the lane has slots.
+            while asked < COUNT && asked - answered < 100 {
                 effects.request(ShardId(1), asked);
                 asked += 1;
             }
@@ -60,7 +60,7 @@ fn requests_are_answered_across_machines_with_lanes_full_to_the_last_slot() {
 }
 
 #[test]
-fn a_lane_that_overflows_ends_the_node() {
+fn a_backlog_that_overflows_ends_the_node() {
     let make = || {
         let sender = machine(|_, event, effects: &mut Effects<u64>| {
             if let Event::Started = event {
@@ -73,8 +73,9 @@ fn a_lane_that_overflows_ends_the_node() {
         });
         [sender, receiver]
     };
-    for threads in arrangements(make) {
-        let node = start(threads, Settings { lane_slots: 4, ..Settings::default() });
+    for threads in arrangements(make).filter(|threads| threads.len() > 1) {
+        let node =
+            start(threads, Settings { lane_slots: 4, lane_backlog_max: 4, ..Settings::default() });
         match node.wait() {
             Err(RunError::Panicked { message, .. }) => {
                 assert_eq!(message, "the Request lane from shard 0 to shard 1 overflows");

@@ -271,46 +271,23 @@ fn a_paused_connection_is_not_read_until_it_is_resumed() {
 }
 
 #[test]
-fn at_the_receive_budget_reading_waits_for_slices_to_come_back() {
+fn reading_continues_while_slices_pin_every_chunk() {
     let settings = Settings {
         receive_chunk_bytes: 64 << 10,
         receive_bytes_max: 256 << 10,
         ..Settings::default()
     };
-    let (mut held, mut held_bytes) = (Vec::new(), 0);
-    let (tell, let_go) = told::<usize>();
-    let (node, address, events) = node(settings, move |event, effects| match event {
-        Event::Received { bytes, .. } => {
-            held_bytes += bytes.len();
-            held.push(bytes.clone());
-            effects.push(api::Effect::WakeAt(api::Instant::ZERO + Duration::from_nanos(1)));
-        }
-        Event::WakeUp => {
-            assert!(held_bytes <= (256 << 10) + (64 << 10), "{held_bytes} bytes are held");
-            if held_bytes > 200 << 10 {
-                held.clear();
-                tell.send(std::mem::take(&mut held_bytes)).expect("the test counts");
-            }
-        }
-        _ => {}
-    });
-    let writer = thread::spawn(move || {
-        let mut stream = connect(address);
-        stream.write_all(&vec![3; 4 << 20]).expect("writes");
-        stream.shutdown(Shutdown::Write).expect("shuts down");
-        let _ = stream.read(&mut [0]);
-    });
-    let mut received = 0;
-    loop {
-        match next(&events) {
-            Event::Received { bytes, .. } => received += bytes.len(),
-            Event::Closed { .. } => break,
-            _ => {}
-        }
+    let (node, address, events) = node(settings, |_, _| {});
+    let sent: Vec<u8> = (0..4 << 20).map(|index: u32| (index % 251) as u8).collect();
+    let mut stream = connect(address);
+    opened(&events);
+    stream.write_all(&sent).expect("writes");
+    drop(stream);
+    let mut held = Vec::new();
+    while let Event::Received { bytes, .. } = next(&events) {
+        held.push(bytes);
     }
-    assert_eq!(received, 4 << 20);
-    writer.join().expect("no panic");
-    assert!(let_go.try_iter().count() > 3);
+    assert!(held.concat() == sent, "the bytes differ");
     stop(node);
 }
 

@@ -1,24 +1,75 @@
 //! Appends: checked and given to the log in the order they come, answered when they are as
 //! durable as the topic demands.
 
-use base::Token;
+use base::{Offset, Token};
+use bytes::Bytes;
 use intercom::{AppendAnswer, AppendAsk, AppendPartition, Appended, Reply};
 use protocol::ErrorCode;
 
-use super::{Asker, Desk, Owner, PARKED_MAX, Serving};
+use super::{Asker, Desk, Owner, Serving};
 use crate::partition::{Append, Place};
+
+/// An append request that has not been answered yet.
+#[derive(Debug)]
+pub(super) struct PendingAppend {
+    pub(super) asker: Asker,
+    parts: Vec<PartState>,
+    missing: usize,
+    /// Bytes of records that the home shard still charges to its memory budget.
+    charged_bytes: usize,
+}
+
+/// How far the append to one partition has come.
+#[derive(Clone, Debug)]
+enum PartState {
+    /// It waits in the partition's queue.
+    Queued,
+    /// The partition's log has it, below this offset.
+    InLog(Token, Offset),
+    Done(Appended),
+}
+
+impl PendingAppend {
+    /// Whether it waits for nothing but followers.
+    pub(super) fn is_written(&self, has_written: impl Fn(Token, Offset) -> bool) -> bool {
+        self.parts.iter().all(|part| match part {
+            PartState::Queued => false,
+            PartState::InLog(partition, end) => has_written(*partition, *end),
+            PartState::Done(_) => true,
+        })
+    }
+
+    /// Tells the home shard, once, that the records have left memory.
+    pub(super) fn release_records(&mut self, desk: &mut Desk<'_>) {
+        let released_bytes = std::mem::take(&mut self.charged_bytes);
+        if released_bytes > 0 {
+            desk.reply(self.asker, Reply::Parked { released_bytes });
+        }
+    }
+
+    /// Replies. Unfinished partitions get REQUEST_TIMED_OUT.
+    pub(super) fn reply(self, desk: &mut Desk<'_>) {
+        let partitions = self.parts.into_iter().map(|part| match part {
+            PartState::Done(appended) => appended,
+            _ => Appended::refused(ErrorCode::REQUEST_TIMED_OUT, None),
+        });
+        desk.reply(self.asker, Reply::Append(AppendAnswer { partitions: partitions.collect() }));
+    }
+}
 
 impl Owner {
     pub(super) fn append(&mut self, desk: &mut Desk<'_>, asker: Asker, ask: AppendAsk) {
         let missing = ask.partitions.len();
-        let outcomes = vec![None; missing];
-        let serving = Serving::Append { asker, outcomes, missing, is_late: false };
-        let token = self.serving.insert(serving).expect("there was room");
+        let charged_bytes = ask.partitions.iter().map(|part| part.records.len()).sum();
+        let parts = vec![PartState::Queued; missing];
+        let pending = PendingAppend { asker, parts, missing, charged_bytes };
+        if missing == 0 {
+            return pending.reply(desk);
+        }
+        let token = self.serving.insert(Serving::Append(pending)).expect("there was room");
+        self.purgatory.schedule(desk.now.mono);
         for (index, part) in ask.partitions.into_iter().enumerate() {
             self.append_part(desk, part, Place { ask: token, index });
-        }
-        if missing == 0 {
-            self.answer_append(desk, token);
         }
     }
 
@@ -31,15 +82,11 @@ impl Owner {
         };
         let partition = self.partition(token);
         let directory = partition.directory;
-        if partition.is_opening() {
-            let code = ErrorCode::NOT_LEADER_OR_FOLLOWER;
-            self.wait_in_queue(desk, token, part, place, code);
-        } else if partition.has_queue() {
-            self.wait_in_queue(desk, token, part, place, ErrorCode::REQUEST_TIMED_OUT);
-        } else if self.is_behind(directory) {
-            if self.wait_in_queue(desk, token, part, place, ErrorCode::REQUEST_TIMED_OUT) {
-                self.wait_for_disk(token);
-            }
+        if partition.is_opening() || partition.has_queue() {
+            self.enqueue(token, part, place);
+        } else if self.blocks_producers(directory) || self.is_congested(token) {
+            self.enqueue(token, part, place);
+            self.wait_for_disk(token);
         } else {
             self.append_now(desk, token, part, place);
         }
@@ -57,72 +104,48 @@ impl Owner {
         let append = self.partition(token).append(desk.now, &part, place, &mut budget);
         *self.bytes_to_check() = budget;
         match append {
-            Append::Done(answer) => {
-                self.touch(token);
-                if let Some(answer) = answer {
-                    self.appended(desk, place, *answer);
-                }
-            }
+            Append::Done(answer) => self.reached_log(desk, token, place, answer),
             Append::Paused(check) => {
-                if self.wait_in_queue(desk, token, part, place, ErrorCode::REQUEST_TIMED_OUT) {
-                    self.check_later(token, check);
-                }
+                self.enqueue(token, part, place);
+                self.check_later(token, check);
             }
         }
     }
 
-    /// Keeps a part of an append, which can take minutes. False where too much waits already: it is
-    /// refused.
-    fn wait_in_queue(
+    /// Queues a part. The memory budgets of the home shards bound the queue: they charge the
+    /// records until they are written. The copy unpins the core's receive chunk.
+    fn enqueue(&mut self, token: Token, mut part: AppendPartition, place: Place) {
+        part.records = Bytes::copy_from_slice(&part.records);
+        self.partition(token).queue.push_back((part, place));
+    }
+
+    /// The log has taken a part, or `result` is already known.
+    pub(super) fn reached_log(
         &mut self,
         desk: &mut Desk<'_>,
         token: Token,
-        mut part: AppendPartition,
         place: Place,
-        refused: ErrorCode,
-    ) -> bool {
-        let partition = self.partition(token);
-        let (directory, has_place) = (partition.directory, partition.queue.len() < PARKED_MAX);
-        let is_kept = has_place && self.keep(directory, &mut part);
-        if is_kept {
-            self.partition(token).queue.push_back((part, place));
-            self.say_later(desk, place.ask);
-        } else {
-            self.appended(desk, place, Appended::refused(refused, None));
+        result: Option<Box<Appended>>,
+    ) {
+        self.touch(token);
+        if let Some(result) = result {
+            return self.appended(desk, place, *result);
         }
-        is_kept
+        let end = self.partition(token).log.end_offset();
+        if let Some(Serving::Append(pending)) = self.serving.get_mut(place.ask) {
+            pending.parts[place.index] = PartState::InLog(token, end);
+        }
     }
 
-    /// One partition of an ask is done.
+    /// One partition of a request is done. The request may have expired meanwhile.
     pub(super) fn appended(&mut self, desk: &mut Desk<'_>, place: Place, appended: Appended) {
-        let serving = self.serving.get_mut(place.ask);
-        let Some(Serving::Append { outcomes, missing, .. }) = serving else {
-            unreachable!("an append was answered before all of it was done");
-        };
-        outcomes[place.index] = Some(appended);
-        *missing -= 1;
-        if *missing == 0 {
-            self.answer_append(desk, place.ask);
-        }
-    }
-
-    fn answer_append(&mut self, desk: &mut Desk<'_>, token: Token) {
-        let Some(Serving::Append { asker, outcomes, is_late, .. }) = self.serving.remove(token)
-        else {
-            unreachable!("only appends are answered here");
-        };
-        let partitions = outcomes.into_iter().flatten().collect();
-        let reply = Reply::Append(AppendAnswer { partitions });
-        if is_late { desk.reply_late(asker, reply) } else { desk.reply(asker, reply) }
-    }
-
-    /// Says that an append takes a while: its client is not read meanwhile.
-    pub(super) fn say_later(&mut self, desk: &mut Desk<'_>, token: Token) {
-        if let Some(Serving::Append { asker, is_late, .. }) = self.serving.get_mut(token)
-            && !std::mem::replace(is_late, true)
+        let Some(Serving::Append(pending)) = self.serving.get_mut(place.ask) else { return };
+        pending.parts[place.index] = PartState::Done(appended);
+        pending.missing -= 1;
+        if pending.missing == 0
+            && let Some(Serving::Append(pending)) = self.serving.remove(place.ask)
         {
-            let asker = *asker;
-            desk.reply(asker, Reply::Later);
+            pending.reply(desk);
         }
     }
 }
@@ -138,7 +161,6 @@ mod tests {
         Instant, LeaderEpoch, Now, Offset, PartitionIndex, Random, ShardId, TopicPartition,
     };
     use base::{NodeId, ProducerEpoch, ProducerId, Uuid};
-    use bytes::Bytes;
     use commitlog::Checkpoints;
     use config::{BrokerConfig, Pairs};
     use intercom::{FoundOffset, Message, OffsetsPartition, PartitionKey, Request};
@@ -206,7 +228,7 @@ mod tests {
                 shard: ME,
                 data_shards: 1,
                 quorum: ShardId(1),
-                lane_slots: 16,
+                memory_bytes: 128 << 20,
                 node: NodeId(1),
                 cluster_id: "c".into(),
                 log_directories: Vec::new().into(),
@@ -216,7 +238,7 @@ mod tests {
                 config: Arc::clone(&config),
             };
             let owner = Owner::new(&setup, group_config(&setup.config), Random::new(1));
-            let (mail, files) = (Mail::new(ME, 2, setup.lane_slots), Files::default());
+            let (mail, files) = (Mail::new(ME), Files::default());
             let disk = Disk::new();
             let (effects, held) = (Effects::new(), Vec::new());
             let (topic, holds_write_backs) = ("t", false);
@@ -370,7 +392,7 @@ mod tests {
             }
         }
 
-        /// What was answered: the codes, and how many were told that it takes a while.
+        /// What was answered: the codes, and how many requests still wait.
         fn answers(&mut self) -> (Vec<ErrorCode>, usize) {
             let (answers, later) = self.numbered_answers();
             (answers.into_iter().map(|(_, code, _)| code).collect(), later)
@@ -378,15 +400,13 @@ mod tests {
 
         /// The numbers of what was answered, with code and base offset.
         fn numbered_answers(&mut self) -> (Vec<(u64, ErrorCode, i64)>, usize) {
-            let (mut answers, mut later) = (Vec::new(), 0);
+            let mut answers = Vec::new();
             while let Some(message) = self.mail.next_local() {
                 let (id, body) = match message {
                     Message::Reply { id, body } => (id, body),
-                    Message::Request { body: Request::Late { id, body }, .. } => (id, *body),
                     other => panic!("{other:?}"),
                 };
                 match body {
-                    Reply::Later => later += 1,
                     Reply::Append(answer) => {
                         let appended = &answer.partitions[0];
                         answers.push((id.to_bits(), appended.error, appended.base_offset.0));
@@ -394,7 +414,7 @@ mod tests {
                     other => panic!("{other:?}"),
                 }
             }
-            (answers, later)
+            (answers, self.owner.serving.len())
         }
     }
 
@@ -454,9 +474,9 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_for_a_log_to_open_pins_nothing_and_is_bounded() {
+    fn what_waits_for_a_log_to_open_pins_no_chunk_and_is_not_refused() {
         const BYTES: usize = 1 << 20;
-        const FIT: usize = 31;
+        const BATCHES: usize = 34;
         let mut bench = Bench::new();
         let clean_shutdown = false;
         let (recovery_point, log_start_offset) = (Offset(0), Offset(0));
@@ -470,23 +490,30 @@ mod tests {
         };
         bench.open(KEY, Found::Log(found, Offset(0)));
         let received = batch(&vec![7; BYTES]);
-        for _ in 0..FIT + 3 {
+        for _ in 0..BATCHES {
             bench.send(received.clone());
         }
         assert!(received.is_unique(), "the core can receive into it again");
-        let (codes, later) = bench.answers();
-        assert_eq!(codes, [ErrorCode::NOT_LEADER_OR_FOLLOWER; 3], "it is tried again");
-        assert_eq!(later, FIT, "no slot of a lane is kept");
-        // What was refused left room for what is small.
-        bench.send(batch(b"small"));
-        assert_eq!(bench.answers(), (vec![], 1));
+        assert_eq!(bench.answers(), (vec![], BATCHES));
 
         bench.with(|owner, desk| owner.delete(desk, KEY, Offset(1), Uuid([2; 16])));
         let (codes, _) = bench.answers();
-        assert_eq!(codes, [ErrorCode::NOT_LEADER_OR_FOLLOWER; FIT + 1]);
+        assert_eq!(codes, [ErrorCode::NOT_LEADER_OR_FOLLOWER; BATCHES]);
         bench.open(KEY, Found::Nothing);
         bench.send(received.clone());
         assert_eq!(bench.answers(), (vec![], 1), "there is room again");
+    }
+
+    #[test]
+    fn a_burst_beyond_what_a_log_buffers_is_stored_in_order() {
+        const BYTES: usize = 1_000_000;
+        let batches = (commitlog::UNWRITTEN_BYTES_MAX / BYTES + 5) as u64;
+        let mut bench = Bench::with_open(1);
+        let records = batch(&vec![7; BYTES]);
+        (0..batches).for_each(|number| bench.send_to(0, number, records.clone()));
+        (0..batches).for_each(|_| bench.end_turn());
+        let stored = (0..batches).map(|number| (number, ErrorCode::NONE, number as i64));
+        assert_eq!(bench.numbered_answers(), (stored.collect(), 0));
     }
 
     #[test]
@@ -597,7 +624,7 @@ mod tests {
         bench.end_turn();
         bench.send_to(1, 4, batch(b"last"));
         bench.end_turn();
-        assert_eq!(bench.numbered_answers(), (vec![], 3), "the disk is behind");
+        assert_eq!(bench.numbered_answers(), (vec![], 4), "the disk is behind");
 
         bench.holds_write_backs = false;
         let held = std::mem::take(&mut bench.held);

@@ -4,8 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use base::Token;
-use bytes::Bytes;
-use intercom::AppendPartition;
 use protocol::ErrorCode;
 
 use super::{Desk, Notice, Owner};
@@ -16,9 +14,9 @@ const DIRTY_BYTES_PER_SHARD_MIN: u64 = 32 << 20;
 /// Logs of one directory that a shard has brought to the disk at a time because of the directory's
 /// dirt. Few, so that the disk gets long runs of bytes.
 const WRITE_BACKS_MAX: usize = 4;
-/// Bytes of appends that wait in one directory: for its disk to have less dirt, for a log in it to
-/// open, or for a check; more are told to try again.
-const WAITING_BYTES_MAX: usize = 32 << 20;
+/// Unwritten bytes of one log at which producers wait. The rest of the log's own limit is left for
+/// the batch in progress and for coordinators.
+const UNWRITTEN_BYTES_MAX: usize = commitlog::UNWRITTEN_BYTES_MAX / 2;
 
 /// What the shard knows of the node's log directories, by their index.
 #[derive(Debug)]
@@ -44,21 +42,6 @@ struct Disk {
     cleaning: BTreeSet<Token>,
     /// Partitions with appends in their queues that wait until there is less, in order.
     waiting: VecDeque<Token>,
-    /// Bytes in the queues of all its partitions, whatever they wait for.
-    waiting_bytes: usize,
-}
-
-impl Disk {
-    /// Counts what waits, and makes it own its bytes: others are received into the same chunk of
-    /// the core, and are not to wait as well. False where it would be too much.
-    fn keep(&mut self, part: &mut AppendPartition) -> bool {
-        if self.waiting_bytes + part.records.len() > WAITING_BYTES_MAX {
-            return false;
-        }
-        part.records = Bytes::copy_from_slice(&part.records);
-        self.waiting_bytes += part.records.len();
-        true
-    }
 }
 
 impl Directories {
@@ -83,8 +66,16 @@ impl Directories {
 /// A disk that is slower than what is written to it: its dirt is bounded, and who writes more of it
 /// waits and is not read.
 impl Owner {
-    /// Whether appends have to wait for this directory: its disk is behind, or others wait.
+    /// Whether followers have to wait for this directory. They may dirty a quarter more than
+    /// producers, so that producers cannot starve replication.
     pub(super) fn is_behind(&self, directory: u16) -> bool {
+        let max = self.directories.dirty_bytes_max;
+        let disk = self.directories.is_any_behind.then(|| self.directories.disks.get(&directory));
+        disk.flatten().is_some_and(|disk| disk.dirty_bytes >= max.saturating_add(max / 4))
+    }
+
+    /// Whether producers have to wait for this directory: its disk is behind, or others wait.
+    pub(super) fn blocks_producers(&self, directory: u16) -> bool {
         let disk = self.directories.is_any_behind.then(|| self.directories.disks.get(&directory));
         disk.flatten().is_some_and(|disk| {
             disk.dirty_bytes >= self.directories.dirty_bytes_max || !disk.waiting.is_empty()
@@ -111,15 +102,10 @@ impl Owner {
         }
     }
 
-    /// Makes a part of an append ready to wait; false where too much waits already.
-    pub(super) fn keep(&mut self, directory: u16, part: &mut AppendPartition) -> bool {
-        self.directories.disks.entry(directory).or_default().keep(part)
-    }
-
-    /// A part that was kept waits no more.
-    pub(super) fn waited(&mut self, directory: u16, part: &AppendPartition) {
-        let disk = self.directories.disks.get_mut(&directory).expect("the part was kept");
-        disk.waiting_bytes -= part.records.len();
+    /// Whether a log has so much to write that producers wait.
+    pub(super) fn is_congested(&self, token: Token) -> bool {
+        let partition = self.partitions.get(token);
+        partition.is_some_and(|partition| partition.log.unwritten_bytes() >= UNWRITTEN_BYTES_MAX)
     }
 
     /// Appends what waited for a directory that has less dirt now.
@@ -131,10 +117,13 @@ impl Owner {
             self.count_dirt(self.touched[touched]);
         }
         for directory in self.directories.disks.keys().copied().collect::<Vec<u16>>() {
-            while !self.is_dirty(directory)
-                && let Some(disk) = self.directories.disks.get_mut(&directory)
-                && let Some(token) = disk.waiting.pop_front()
-            {
+            // A congested log goes back to the end of the queue.
+            for _ in 0..self.directories.disks[&directory].waiting.len() {
+                if self.is_dirty(directory) {
+                    break;
+                }
+                let disk = self.directories.disks.get_mut(&directory);
+                let Some(token) = disk.and_then(|disk| disk.waiting.pop_front()) else { break };
                 self.move_queue(desk, token);
             }
         }
@@ -165,14 +154,6 @@ impl Owner {
         disk.dirty_bytes -= counted;
         disk.cleaning.remove(&token);
         disk.dirty.retain(|other| *other != token);
-    }
-
-    /// What waits in the queue of a partition waits for another directory from now on.
-    pub(super) fn moves_waiting_bytes(&mut self, token: Token, from: u16, to: u16) {
-        let parts = self.partition(token).queue.iter();
-        let bytes: usize = parts.map(|(part, _)| part.records.len()).sum();
-        self.directories.disks.entry(from).or_default().waiting_bytes -= bytes;
-        self.directories.disks.entry(to).or_default().waiting_bytes += bytes;
     }
 
     /// Brings to the disk what has been dirty for the longest, where a directory has much dirt.

@@ -30,8 +30,6 @@ pub(super) struct Hosts {
     tickets_max: usize,
     /// Coordinators that were called in this turn.
     pub(super) called: Vec<Token>,
-    /// Asks that may wait for long and have to be told so at the end of the turn.
-    patient: Vec<Token>,
 }
 
 impl Hosts {
@@ -43,7 +41,6 @@ impl Hosts {
             tickets: Slab::new(tickets_max),
             tickets_max,
             called: Vec::new(),
-            patient: Vec::new(),
         }
     }
 
@@ -109,13 +106,13 @@ impl Owner {
 
     /// Handles what is asked of groups.
     pub(super) fn ask_groups(&mut self, desk: &mut Desk<'_>, asker: Asker, asks: Vec<GroupAsk>) {
-        let patient = asks.iter().any(|ask| may_wait(&ask.call.request));
-        let gathering = Gathering::new(asker, asks.len());
-        let serving = Serving::Group { gathering, is_late: false };
-        let token = self.serving.insert(serving).expect("there was room");
-        if patient {
-            self.hosts.patient.push(token);
+        if asks.iter().any(|ask| may_wait(&ask.call.request)) {
+            // The request becomes group state. It waits for other members' requests, which need
+            // the same memory budget.
+            desk.reply(asker, Reply::Parked { released_bytes: usize::MAX });
         }
+        let serving = Serving::Group(Gathering::new(asker, asks.len()));
+        let token = self.serving.insert(serving).expect("there was room");
         for (index, GroupAsk { key, call }) in asks.into_iter().enumerate() {
             let place = Place { ask: token, index };
             let partition = self.find(key).ok();
@@ -131,8 +128,7 @@ impl Owner {
         }
     }
 
-    /// Gives out what the coordinators of this turn have decided; what is not answered by then and
-    /// may wait for long gives its slot of the lane back.
+    /// Gives out what the coordinators of this turn have decided.
     pub(super) fn end_group_turn(&mut self, desk: &mut Desk<'_>) {
         let mut held = Vec::new();
         while let Some(token) = self.hosts.called.pop() {
@@ -144,12 +140,6 @@ impl Owner {
             }
         }
         self.hosts.called = held;
-        for token in std::mem::take(&mut self.hosts.patient) {
-            if let Some(Serving::Group { gathering, is_late }) = self.serving.get_mut(token) {
-                *is_late = true;
-                desk.reply(gathering.asker, Reply::Later);
-            }
-        }
     }
 
     /// A coordinator's records are written, or could not be.
@@ -252,19 +242,13 @@ impl Owner {
     }
 
     fn group_answered(&mut self, desk: &mut Desk<'_>, place: Place, reply: GroupReply) {
-        let Some(Serving::Group { gathering, .. }) = self.serving.get_mut(place.ask) else {
+        let Some(Serving::Group(gathering)) = self.serving.get_mut(place.ask) else {
             unreachable!("a request of groups was answered before all of it was done");
         };
         if gathering.set(place.index, reply)
-            && let Some(Serving::Group { gathering, is_late }) = self.serving.remove(place.ask)
+            && let Some(Serving::Group(gathering)) = self.serving.remove(place.ask)
         {
-            let asker = gathering.asker;
-            let reply = Reply::Group(gathering.into_outcomes());
-            if is_late {
-                desk.reply_late(asker, reply);
-            } else {
-                desk.reply(asker, reply);
-            }
+            desk.reply(gathering.asker, Reply::Group(gathering.into_outcomes()));
         }
     }
 }

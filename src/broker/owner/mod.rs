@@ -15,6 +15,7 @@ mod marks;
 mod moves;
 mod offsets;
 mod producers;
+mod purgatory;
 mod replicas;
 mod rounds;
 mod turns;
@@ -27,6 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::{Effects, FileEffect};
+use append::PendingAppend;
 use base::{Duration, Instant, Map, Now, Offset, Random, ShardId, Slab, Timers, Token};
 use cleaning::Cleaning;
 use commitlog::{LogEvent, LogState, LogStep, Ticket};
@@ -41,6 +43,7 @@ use metadata::Image;
 use moves::Moves;
 use network::Complaints;
 use protocol::ErrorCode;
+use purgatory::Purgatory;
 use replica::Change;
 use rounds::Rounds;
 
@@ -56,17 +59,14 @@ const PARTITIONS_MAX: usize = 1 << 20;
 /// Logs of a shard beside those of its partitions: copies in other directories, and logs that are
 /// deleted or were moved and go after `file.delete.delay.ms`. With more, no further move begins.
 const COPIES_MAX: usize = 1 << 16;
-/// Asks that wait at once, for each call that a shard may have under way; more are told to try
-/// again. They can be more than the calls of those who ask: what a client has asked that goes away
-/// waits on.
-const SERVING_PER_CALL_MAX: usize = 16;
-/// Of them, requests of groups: those may wait for minutes, and are not to keep out the others.
-const TICKETS_PER_CALL_MAX: usize = SERVING_PER_CALL_MAX / 2;
-/// Asks that may wait for one partition to open; more are told to try again.
-const PARKED_MAX: usize = 1 << 12;
+/// Requests that wait at once. The memory budgets of the home shards keep the number far lower.
+const SERVING_MAX: usize = 1 << 24;
+/// Group requests that wait at once, for each of [`Setup::calls_max`]. A JoinGroup outlives its
+/// connection and is outside the memory budget. More are told to retry.
+const TICKETS_PER_CALL_MAX: usize = 8;
 
 /// Whom an answer goes to.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Asker {
     pub(crate) shard: ShardId,
     pub(crate) id: Token,
@@ -75,20 +75,10 @@ pub(crate) struct Asker {
 /// An ask that could not be answered at once.
 #[derive(Debug)]
 enum Serving {
-    Append {
-        asker: Asker,
-        outcomes: Vec<Option<Appended>>,
-        missing: usize,
-        /// Whether the asker was told that it takes a while.
-        is_late: bool,
-    },
+    Append(PendingAppend),
     Offsets(Gathering<FoundOffset>),
     Deletes(Gathering<Deleted>),
-    Group {
-        gathering: Gathering<GroupReply>,
-        /// Whether the asker was told to wait for a [`Request::Late`].
-        is_late: bool,
-    },
+    Group(Gathering<GroupReply>),
     /// It is asked anew when what it waits for is there.
     Again {
         asker: Asker,
@@ -174,12 +164,6 @@ impl Desk<'_> {
     fn reply(&mut self, asker: Asker, body: Reply) {
         self.mail.reply(self.effects, asker.shard, asker.id, body);
     }
-
-    /// Answers what was answered by "later" before.
-    fn reply_late(&mut self, asker: Asker, body: Reply) {
-        let request = Request::Late { id: asker.id, body: Box::new(body) };
-        self.mail.request(self.effects, asker.shard, Token::NONE, request);
-    }
 }
 
 /// The partitions of a shard.
@@ -207,6 +191,7 @@ pub(crate) struct Owner {
     cleaning: Cleaning,
     rounds: Rounds,
     serving: Slab<Serving>,
+    purgatory: Purgatory,
     line: Line,
     /// Whom a search by timestamp is for, and what they asked.
     searches: Map<(Token, Ticket), (Place, OffsetsPartition)>,
@@ -254,7 +239,8 @@ impl Owner {
             cleaning: Cleaning::new(&setup.config, setup.data_shards, random.fork("cleaning")),
             rounds: Rounds::default(),
             random,
-            serving: Slab::new(setup.calls_max * SERVING_PER_CALL_MAX),
+            serving: Slab::new(SERVING_MAX),
+            purgatory: Purgatory::default(),
             line: Line::default(),
             searches: Map::default(),
             locating: Map::default(),
@@ -289,6 +275,7 @@ impl Owner {
             Request::Producers(list) => self.producers(desk, asker, &list),
             Request::DeleteRecords(list) => self.delete_records(desk, asker, &list),
             Request::Group(asks) => self.ask_groups(desk, asker, asks),
+            Request::Expire => self.purgatory.expire(desk.now.mono, asker),
             Request::LogSizes => {
                 let sizes = self.log_sizes();
                 desk.reply(asker, Reply::LogSizes(sizes));
@@ -296,7 +283,6 @@ impl Owner {
             Request::Quorum(_)
             | Request::News(_)
             | Request::Unwatch(_)
-            | Request::Late { .. }
             | Request::DirectoryFailed { .. }
             | Request::CloseLogs
             | Request::MoveReplicas(_)
@@ -336,7 +322,7 @@ impl Owner {
     /// When this wants to be called next.
     pub(crate) fn next_alarm(&self) -> Option<Instant> {
         let watches = self.watches.next_at();
-        self.alarms.next_at().into_iter().chain(watches).min()
+        self.alarms.next_at().into_iter().chain(watches).chain(self.purgatory.next_sweep()).min()
     }
 
     /// The partition that `key` names, or the code to answer with.
@@ -365,7 +351,7 @@ impl Owner {
             | Request::Quorum(_)
             | Request::News(_)
             | Request::Unwatch(_)
-            | Request::Late { .. }
+            | Request::Expire
             | Request::DirectoryFailed { .. }
             | Request::CloseLogs
             | Request::MoveReplicas(_)
@@ -377,9 +363,6 @@ impl Owner {
 
     /// Keeps an ask until the partition is open.
     fn park(&mut self, desk: &mut Desk<'_>, token: Token, asker: Asker, request: Request) {
-        if self.partition(token).parked.len() >= PARKED_MAX {
-            return desk.reply(asker, refuse_all(&request, ErrorCode::NOT_LEADER_OR_FOLLOWER));
-        }
         match self.serving.insert(Serving::Again { asker, request }) {
             Ok(serving) => self.partition(token).parked.push(serving),
             Err(Serving::Again { asker, request }) => {
@@ -471,7 +454,7 @@ fn refuse_all(request: &Request, error: ErrorCode) -> Reply {
         | Request::Quorum(_)
         | Request::News(_)
         | Request::Unwatch(_)
-        | Request::Late { .. }
+        | Request::Expire
         | Request::DirectoryFailed { .. }
         | Request::CloseLogs
         | Request::MoveReplicas(_)

@@ -831,14 +831,12 @@ impl Owner {
         }
         let mut old = self.partitions.remove(copy).expect("it speaks");
         let partition = self.partitions.get_mut(source).expect("it moves");
-        let from = partition.directory;
         partition.replace_log(&mut old);
         let (to, name) = (partition.directory, partition.name.clone());
         partition.log.succeed(desk.now, &mut old.log, &mut self.log_effects);
         old.log.remove_renamed(desk.now);
         self.file_log_effects(desk, source);
         self.unmark_copy(desk, source);
-        self.moves_waiting_bytes(source, from, to);
         let old = self.partitions.insert(old).expect("there was room for it");
         self.set_log_alarm(old);
         self.set_log_alarm(source);

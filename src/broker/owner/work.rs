@@ -133,8 +133,7 @@ impl Owner {
         self.line.checks.retain(|other| *other != token);
         self.forget_to_wait(directory, token);
         let code = self.find(key).err().unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        for (part, place) in queue {
-            self.waited(directory, &part);
+        for (_, place) in queue {
             self.appended(desk, place, Appended::refused(code, None));
         }
     }
@@ -197,7 +196,7 @@ impl Owner {
                 if shares && *budget < bytes {
                     return Progress::Shared;
                 }
-                if self.is_dirty(directory) {
+                if self.is_dirty(directory) || self.is_congested(token) {
                     return Progress::ForDisk;
                 }
             }
@@ -208,13 +207,9 @@ impl Owner {
                     return Progress::Paused;
                 }
                 Append::Done(answer) => {
-                    let (part, place) = partition.queue.pop_front().expect("it was appended");
-                    self.waited(directory, &part);
+                    let (_, place) = partition.queue.pop_front().expect("it was appended");
                     self.count_dirt(token);
-                    self.touch(token);
-                    if let Some(answer) = answer {
-                        self.appended(desk, place, *answer);
-                    }
+                    self.reached_log(desk, token, place, answer);
                 }
             }
         }

@@ -530,7 +530,7 @@ fn setup(
         shard: ShardId(shard),
         data_shards,
         quorum: ShardId(data_shards),
-        lane_slots: SLOTS,
+        memory_bytes: 128 << 20,
         node: NodeId(1),
         cluster_id: "test-cluster".into(),
         config: Arc::new(BrokerConfig::parse(text.as_bytes()).expect("valid")),

@@ -422,7 +422,7 @@ fn setup(node: usize, id: NodeId) -> Setup {
         shard: ShardId(0),
         data_shards: 1,
         quorum: ShardId(1),
-        lane_slots: SLOTS,
+        memory_bytes: 128 << 20,
         node: id,
         cluster_id: "test-cluster".into(),
         config: Arc::new(BrokerConfig::parse(text.as_bytes()).expect("valid")),
