@@ -10,7 +10,7 @@ use bytes::Bytes;
 use commitlog::LogState;
 use intercom::{FetchPartition, Follower, PartitionKey};
 use protocol::ErrorCode;
-use records::StoredBatch;
+use records::{BatchHeader, StoredBatch};
 use replica::{Change, EpochEnd, Fetched, Refusal, Restart};
 
 use super::copying::{BadPiece, Batches};
@@ -257,6 +257,13 @@ impl Owner {
         let partition = self.partition(token);
         let end = partition.log.end_offset();
         let batches = Batches::read(records, end)?;
+        // The fetch was made in the partition's current epoch. A later batch means that the leader
+        // was deposed and its log changed while it sent the response (KAFKA-18723).
+        let epochs = batches.batches.iter().map(|it| BatchHeader::read(&it.header).leader_epoch);
+        if let Some(epoch) = epochs.max().filter(|epoch| *epoch > partition.leader_epoch()) {
+            let why = format!("a batch has leader epoch {epoch}, later than that of the fetch");
+            return Err(BadPiece::Damaged(why));
+        }
         if !batches.batches.is_empty() {
             let appended = partition.log.append_copied(now, &batches.batches);
             let appended = appended.map_err(|error| BadPiece::Damaged(error.to_string()))?;

@@ -3,6 +3,8 @@
 //! the end all three have the same bytes.
 #![allow(clippy::disallowed_types, reason = "the test looks into the machines from outside")]
 
+mod safety;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -63,7 +65,11 @@ fn change(cluster: &Cluster, topic_id: Uuid, change: impl FnOnce(&mut PartitionC
 }
 
 fn demand(cluster: &Cluster, isr_min: &str) {
-    let (name, value) = ("min.insync.replicas".into(), Some(isr_min.into()));
+    set_topic_config(cluster, "min.insync.replicas", isr_min);
+}
+
+fn set_topic_config(cluster: &Cluster, name: &str, value: &str) {
+    let (name, value) = (name.into(), Some(value.into()));
     let resource_name = "t".into();
     replay(
         cluster,
@@ -236,10 +242,25 @@ struct Brokers {
     /// Whether the controller cannot be asked for other in-sync replicas.
     is_away: Arc<AtomicBool>,
     random: Random,
+    /// Additional lines of every broker's properties file.
+    settings: &'static str,
 }
 
 impl Brokers {
     fn new(seed: u64, faults: FaultPlan) -> Self {
+        Self::with_settings(seed, faults, "")
+    }
+
+    /// A fault-free cluster that has committed one record, with its leader and its followers.
+    fn running(settings: &'static str) -> (Self, usize, [usize; 2]) {
+        let mut world = Self::with_settings(1, FaultPlan::calm(), settings);
+        world.settle();
+        assert_eq!(world.produce("first"), Some(0));
+        let leader = world.leader().expect("it took a record");
+        (world, leader, [(leader + 1) % NODES, (leader + 2) % NODES])
+    }
+
+    fn with_settings(seed: u64, faults: FaultPlan, settings: &'static str) -> Self {
         let options = WorldOptions {
             seed,
             faults,
@@ -265,7 +286,7 @@ impl Brokers {
         }
         demand(&cluster, "2");
         let (fake, random) = (Fake::new(options), Random::new(seed));
-        let mut world = Self { fake, cluster, is_away: Arc::default(), random };
+        let mut world = Self { fake, cluster, is_away: Arc::default(), random, settings };
         for node in 0..NODES {
             assert_eq!(world.fake.add_node(), node);
             world.fake.disk(node).install_directory(Path::new(DATA));
@@ -277,7 +298,7 @@ impl Brokers {
     fn start(&mut self, node: usize) {
         let id = NodeId(i32::try_from(node).expect("few") + 1);
         let random = Random::new(self.random.next_u64());
-        let shard = Shard::new(setup(node, id), random);
+        let shard = Shard::new(setup(node, id, self.settings), random);
         let mut placement = Placement::new(1);
         TOPICS.iter().for_each(|(topic, _)| placement.place(*topic, 1));
         let cluster = Arc::clone(&self.cluster);
@@ -408,13 +429,17 @@ impl Brokers {
     }
 }
 
-fn setup(node: usize, id: NodeId) -> Setup {
+fn id_of(node: usize) -> i32 {
+    i32::try_from(node).expect("few") + 1
+}
+
+fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
     let text = format!(
         "process.roles=broker\nnode.id={id}\ncontroller.listener.names=C\n\
          listeners=PLAINTEXT://127.0.0.1:{PORT}\nreplica.lag.time.max.ms=2000\n\
          replica.fetch.backoff.ms=100\n\
          listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:PLAINTEXT\n\
-         controller.quorum.voters=9@127.0.0.1:9093\nlog.dirs={DATA}\n"
+         controller.quorum.voters=9@127.0.0.1:9093\nlog.dirs={DATA}\n{settings}"
     );
     let address = Fake::<Message>::address(node, PORT);
     let directory = LogDirectorySetup { path: DATA.into(), id: Uuid([9; 16]), offline: None };
