@@ -88,6 +88,8 @@ pub struct Follower {
     pub node: NodeId,
     /// Its broker epoch, or −1.
     pub broker_epoch: i64,
+    /// Whether the request was read before. Only its arrival shows that the follower is alive.
+    pub is_reread: bool,
 }
 
 /// One partition of a [`FetchAsk`].

@@ -337,12 +337,10 @@ impl Cluster {
     }
 
     fn propose(&mut self, node: NodeId) {
-        let (now, planted) = (self.now, self.planted);
         let at = &mut self.nodes[node.0 as usize];
-        let (end, high_watermark) = (at.end(), at.high_watermark);
+        let end = at.end();
         let Some(leader) = at.leader.as_mut() else { return };
-        let may_join = |node, epoch| at.seen.may_join(node, epoch, planted);
-        if let Some(change) = leader.propose(now, end, high_watermark, may_join) {
+        if let Some(change) = leader.propose(self.now, end) {
             self.messages.push((None, Message::Alter(node, change)));
         }
     }
@@ -456,6 +454,11 @@ impl Cluster {
         }
         if from.offset > log_end || leader.fetched(now, from, log_end).is_err() {
             return Message::Nothing;
+        }
+        let may_join = |node, epoch| at.seen.may_join(node, epoch, self.planted);
+        if let Some(change) = leader.propose_expansion(now, from.node, at.high_watermark, may_join)
+        {
+            self.messages.push((None, Message::Alter(to, change)));
         }
         self.advance(to);
         let at = &self.nodes[to.0 as usize];

@@ -272,39 +272,49 @@ impl Leader {
         alive.map(|(_, follower)| follower.log_start).fold(leader_start, Offset::min)
     }
 
-    /// The change of the ISR that is due, if one is: who has caught up joins, who has not for
-    /// `replica.lag.time.max.ms` leaves, and what has no answer is proposed again. An answer or
-    /// newer metadata must follow before there is another.
-    pub fn propose(
+    /// Proposes to add `node` to the ISR if it has caught up. Call this only for a Fetch that has
+    /// just arrived from that follower: a stored position says nothing about whether it is alive.
+    pub fn propose_expansion(
         &mut self,
         now: Instant,
-        leader_end: Offset,
+        node: NodeId,
         high_watermark: Offset,
         may_join: impl Fn(NodeId, i64) -> bool,
     ) -> Option<Change> {
+        if self.pending.is_some() || self.isr.contains(&node) {
+            return None;
+        }
+        let follower = self.followers.get_mut(&node)?;
+        let has_caught_up = follower.end >= high_watermark.max(self.epoch_start);
+        if !has_caught_up || !may_join(node, follower.broker_epoch) {
+            return None;
+        }
+        // A new member gets the full lag time to reach the log end before it can be removed.
+        follower.caught_up_at = Some(now);
+        let isr: Vec<NodeId> = self.isr.iter().copied().chain([node]).collect();
+        Some(self.submit(&isr))
+    }
+
+    /// Proposes to remove the followers that have lagged for `replica.lag.time.max.ms`, or repeats
+    /// a change whose outcome is unknown. A response or newer metadata must follow before there is
+    /// another change.
+    pub fn propose(&mut self, now: Instant, leader_end: Offset) -> Option<Change> {
         if let Some(pending) = &mut self.pending {
             let was_sent = std::mem::replace(&mut pending.is_sent, true);
             return (!was_sent).then(|| pending.change.clone());
         }
-        let joins = |node: &NodeId, follower: &Follower| {
-            follower.end >= high_watermark.max(self.epoch_start)
-                && may_join(*node, follower.broker_epoch)
+        let stays = |node: &NodeId| {
+            let follower = self.followers.get(node);
+            follower.is_none_or(|it| it.is_caught_up(now, leader_end, self.lag_max))
         };
-        let outside = self.followers.iter().filter(|(node, _)| !self.isr.contains(node));
-        let joining: Vec<NodeId> =
-            outside.filter(|(node, it)| joins(node, it)).map(|(node, _)| *node).collect();
-        let isr: Vec<NodeId> = if joining.is_empty() {
-            let stays = |node: &&NodeId| {
-                let follower = self.followers.get(node);
-                follower.is_none_or(|it| it.is_caught_up(now, leader_end, self.lag_max))
-            };
-            self.isr.iter().filter(stays).copied().collect()
-        } else {
-            self.isr.iter().chain(&joining).copied().collect()
-        };
-        if isr.len() == self.isr.len() {
+        if self.isr.iter().all(stays) {
             return None;
         }
+        let isr: Vec<NodeId> = self.isr.iter().copied().filter(stays).collect();
+        Some(self.submit(&isr))
+    }
+
+    fn submit(&mut self, isr: &[NodeId]) -> Change {
         let epoch = |node: &NodeId| self.followers.get(node).map_or(-1, |it| it.broker_epoch);
         let change = Change {
             leader_epoch: self.leader_epoch,
@@ -312,7 +322,7 @@ impl Leader {
             isr: isr.iter().map(|node| (*node, epoch(node))).collect(),
         };
         self.pending = Some(Pending { change: change.clone(), is_sent: true });
-        Some(change)
+        change
     }
 
     /// The controller has made the change: this is the partition now, if it isn't older than what
@@ -414,23 +424,26 @@ mod tests {
         let any = |_, _| true;
         let (end, committed) = (Offset(20), Offset(15));
         let mut joining = leader(&[1, 2]);
-        assert_eq!(joining.propose(at(1), end, committed, any), None);
+        assert_eq!(joining.propose_expansion(at(1), NodeId(3), committed, any), None);
         for (offset, joins) in [(14, false), (15, true)] {
             fetch(&mut joining, 1, 3, offset, 20);
-            let found = isr_of(joining.clone().propose(at(1), end, committed, any));
+            let found = isr_of(joining.clone().propose_expansion(at(1), NodeId(3), committed, any));
             assert_eq!(found.is_some(), joins, "from {offset}");
-            let early = joining.clone().propose(at(1), end, Offset(3), any);
+            let early = joining.clone().propose_expansion(at(1), NodeId(3), Offset(3), any);
             assert!(early.is_some(), "it has all of the epochs before");
-            assert_eq!(joining.clone().propose(at(1), end, committed, |_, _| false), None);
+            assert_eq!(
+                joining.clone().propose_expansion(at(1), NodeId(3), committed, |_, _| false),
+                None
+            );
         }
         let mut leaving = leader(&[1, 2, 3]);
         fetch(&mut leaving, 1, 2, 20, 20);
         fetch(&mut leaving, 1, 3, 12, 20);
-        assert_eq!(leaving.propose(at(30), end, committed, any), None);
-        let change = leaving.propose(at(31), end, committed, any).expect("3 is out of sync");
+        assert_eq!(leaving.propose(at(30), end), None);
+        let change = leaving.propose(at(31), end).expect("3 is out of sync");
         assert_eq!(change.isr, [(NodeId(1), -1), (NodeId(2), 100)]);
         assert_eq!((change.leader_epoch, change.partition_epoch), (LeaderEpoch(5), 7));
-        assert_eq!(leaving.propose(at(32), end, committed, any), None, "one at a time");
+        assert_eq!(leaving.propose(at(32), end), None, "one at a time");
         let found = leaving.high_watermark(at(32), end, 2, |_, _| false);
         assert_eq!(found, Some(Offset(12)), "the controller may still have it in the ISR");
     }
@@ -441,12 +454,13 @@ mod tests {
         let proposed = || {
             let mut leader = leader(&[1, 2]);
             fetch(&mut leader, 1, 3, 20, 20);
-            let change = leader.propose(at(1), Offset(20), Offset(20), any);
+            let change = leader.propose_expansion(at(1), NodeId(3), Offset(20), any);
             assert_eq!(isr_of(change), Some(vec![1, 2, 3]));
             leader
         };
         let again = |leader: &mut Leader| {
-            isr_of(leader.propose(at(2), Offset(20), Offset(20), any)).is_some()
+            let expansion = leader.propose_expansion(at(2), NodeId(3), Offset(20), any);
+            expansion.or_else(|| leader.propose(at(2), Offset(20))).is_some()
         };
         for (refusal, is_maximal, is_again) in
             [(Refusal::NotMade, false, true), (Refusal::Outdated, true, false)]
@@ -468,7 +482,7 @@ mod tests {
         assert_eq!(answered.isr(), nodes(&[1, 2, 3]), "old metadata change nothing");
         let mut shrunk = leader(&[1, 2, 3]);
         fetch(&mut shrunk, 1, 2, 20, 20);
-        let change = shrunk.propose(at(40), Offset(20), Offset(10), any);
+        let change = shrunk.propose(at(40), Offset(20));
         assert_eq!(isr_of(change), Some(vec![1, 2]));
         shrunk.changed(LeaderEpoch(5), 8, &nodes(&[1, 2]));
         assert!(shrunk.may_be_in_sync(NodeId(3)), "what the topic demands by then is not known");
@@ -489,5 +503,16 @@ mod tests {
         assert_eq!(again(4, 100), Err(NoReplica::Unknown));
         assert_eq!(again(2, 101), Ok(()));
         assert_eq!(leader.low_watermark(Offset(5), |node| node == NodeId(2)), Offset(0));
+    }
+
+    #[test]
+    fn a_follower_that_joins_below_the_log_end_gets_the_full_lag_time() {
+        let mut leader = leader(&[1]);
+        fetch(&mut leader, 100, 2, 15, 20);
+        let change = leader.propose_expansion(at(100), NodeId(2), Offset(15), |_, _| true);
+        assert_eq!(isr_of(change), Some(vec![1, 2]));
+        leader.update(at(100), &partition(8, &[1, 2]));
+        assert_eq!(leader.propose(at(130), Offset(20)), None);
+        assert_eq!(isr_of(leader.propose(at(131), Offset(20))), Some(vec![1]));
     }
 }

@@ -184,6 +184,9 @@ impl State {
             let ask = FetchAsk { partitions, bytes_max, read_committed, follower, watch };
             shard.ask(io, call, owner, Request::Fetch(ask));
         }
+        if let Some(follower) = &mut self.follower {
+            follower.is_reread = true;
+        }
         if self.awaited.is_empty() {
             return (*self).finish(shard, io, call);
         }
@@ -356,7 +359,8 @@ fn part_of(key: PartitionKey, wanted: &Wanted) -> FetchPartition {
 fn follower_of(request: &FetchRequest) -> Option<Follower> {
     let state = &request.replica_state;
     let id = request.replica_id.max(state.replica_id);
-    (id >= 0).then_some(Follower { node: NodeId(id), broker_epoch: state.replica_epoch })
+    let (node, broker_epoch) = (NodeId(id), state.replica_epoch);
+    (id >= 0).then_some(Follower { node, broker_epoch, is_reread: false })
 }
 
 fn topic_key(name: &Str, id: base::Uuid, by_id: bool) -> TopicKey {

@@ -24,13 +24,15 @@ struct Found {
 }
 
 impl Owner {
-    pub(super) fn fetch(&mut self, desk: &mut Desk<'_>, asker: Asker, ask: FetchAsk) {
+    pub(super) fn fetch(&mut self, desk: &mut Desk<'_>, asker: Asker, mut ask: FetchAsk) {
         if let Some(watch) = ask.watch {
             self.unwatch_connection(asker.shard, watch.connection);
         }
-        if let Some(follower) = ask.follower {
+        if let Some(follower) = &mut ask.follower
+            && !std::mem::replace(&mut follower.is_reread, true)
+        {
             for part in &ask.partitions {
-                self.follower_fetched(desk, follower, part);
+                self.follower_fetched(desk, *follower, part);
             }
         }
         match self.read(desk, &ask) {

@@ -96,10 +96,11 @@ impl Owner {
         let Some(leader) = partition.followers.as_deref_mut().filter(|_| is_here && agrees) else {
             return;
         };
-        let Follower { node, broker_epoch } = follower;
+        let Follower { node, broker_epoch, .. } = follower;
         let FetchPartition { offset, log_start, .. } = *part;
         let fetched = Fetched { node, broker_epoch, offset, log_start };
         if leader.fetched(now, fetched, end).is_ok() {
+            self.expand_isr(desk, token, node);
             self.propose_isr(desk, token);
             self.advanced(desk, token);
             self.starts_moved(desk, token);
@@ -130,20 +131,36 @@ impl Owner {
         }
     }
 
+    /// Removes lagging followers from the ISR, or repeats a change whose outcome is unknown.
     fn propose_isr(&mut self, desk: &Desk<'_>, token: Token) {
+        let partition = self.partition(token);
+        let end = partition.log.written_end_offset();
+        let Some(leader) = partition.followers.as_deref_mut() else { return };
+        if let Some(change) = leader.propose(desk.now.mono, end) {
+            self.submit_isr_change(token, change);
+        }
+    }
+
+    /// Adds a follower whose Fetch has just arrived to the ISR, if it has caught up.
+    fn expand_isr(&mut self, desk: &Desk<'_>, token: Token, node: NodeId) {
         let (now, image) = (desk.now.mono, desk.image);
         let partition = self.partition(token);
-        let (key, end) = (partition.key, partition.log.written_end_offset());
         let high_watermark = partition.high_watermark();
         let Some(leader) = partition.followers.as_deref_mut() else { return };
         let may_join =
             |node, epoch| image.is_some_and(|image| replica::may_join(image, node, epoch));
-        if let Some(change) = leader.propose(now, end, high_watermark, may_join) {
-            let (name, before) = (&partition.name, leader_isr(partition.followers.as_deref()));
-            let after: Vec<i32> = change.isr.iter().map(|(node, _)| node.0).collect();
-            tracing::info!(partition = %name, ?before, ?after, "the ISR is to change");
-            self.proposals.insert(key, change);
+        if let Some(change) = leader.propose_expansion(now, node, high_watermark, may_join) {
+            self.submit_isr_change(token, change);
         }
+    }
+
+    fn submit_isr_change(&mut self, token: Token, change: Change) {
+        let partition = self.partition(token);
+        let (key, from) = (partition.key, leader_isr(partition.followers.as_deref()));
+        let to: Vec<i32> = change.isr.iter().map(|(node, _)| node.0).collect();
+        let action = if to.len() > from.len() { "expanding" } else { "shrinking" };
+        tracing::info!(partition = %partition.name, ?from, ?to, "{action} ISR");
+        self.proposals.insert(key, change);
     }
 
     /// The changes of in-sync replicas that the controller is to be asked for.

@@ -22,3 +22,27 @@ fn a_follower_rejects_batches_of_a_later_epoch_than_its_fetch() {
     world.settle();
     assert!(world.log_of(follower) == world.log_of(leader));
 }
+
+/// Under the minimum ISR the high watermark stays at the last position of the stopped follower.
+#[test]
+fn a_stopped_follower_leaves_the_isr_once() {
+    let (mut world, _, [follower, _]) = Brokers::running("");
+    demand(&world.cluster, "3");
+    let before = partition(&world.cluster, TOPIC).partition_epoch;
+    world.end(follower);
+    assert_eq!(world.produce("late"), None);
+    world.pause(Duration::from_secs(10));
+    let after = partition(&world.cluster, TOPIC);
+    assert_eq!((after.isr.len(), after.partition_epoch), (2, before + 1));
+}
+
+#[test]
+fn the_timeout_of_a_parked_fetch_does_not_expand_the_isr() {
+    let (mut world, leader, [stopped, other]) = Brokers::running("");
+    world.pause(Duration::from_millis(50));
+    world.fake.cut(stopped, Duration::from_secs(60));
+    let isr = vec![id_of(leader), id_of(other)];
+    change(&world.cluster, TOPIC, |record| record.isr = Some(isr.clone()));
+    world.pause(Duration::from_secs(3));
+    assert_eq!(ids_of(&partition(&world.cluster, TOPIC).isr), isr);
+}
