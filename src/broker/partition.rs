@@ -256,7 +256,8 @@ impl Partition {
     /// Up to where a coordinator loads. The last leader may have acknowledged more than it has told
     /// this node: of replicas, everything counts.
     pub(crate) fn loadable_end(&self) -> Offset {
-        if self.is_replicated { self.log.written_end_offset() } else { self.high_watermark }
+        let first = self.waiting.front().filter(|_| !self.is_replicated);
+        first.map_or(self.log.written_end_offset(), |waiting| waiting.base_offset)
     }
 
     fn set_high_watermark(&mut self, offset: Offset) {
@@ -305,7 +306,7 @@ impl Partition {
         self.set_leader(leads, state.leader_epoch);
         let alone = leads && !self.is_replicated && self.has_opened;
         let readable = if alone { self.acknowledged_end() } else { self.high_watermark };
-        self.set_high_watermark(readable);
+        self.set_high_watermark(readable.max(self.high_watermark));
         if alone {
             // Nobody has to have them any more.
             self.replicating.drain(..).rev().for_each(|waiting| self.waiting.push_front(waiting));
@@ -331,6 +332,7 @@ impl Partition {
     pub(crate) fn was_cut(&mut self) {
         let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
         self.set_high_watermark(self.high_watermark.max(start).min(end));
+        self.count_unsynced_tail();
         if let Some(leader) = &mut self.followers {
             leader.begins_at(end);
         }
@@ -363,15 +365,35 @@ impl Partition {
 
     /// As a follower: whether all that it has is as durable as the topic demands.
     pub(crate) fn has_settled(&self) -> bool {
-        let end = self.log.end_offset();
-        let is_synced = self.rules.flush_messages > 1 || self.log.flushed_end_offset() >= end;
-        self.log.written_end_offset() == end && is_synced && !self.is_cut
+        self.stored_end() == self.log.end_offset() && !self.is_cut
+    }
+
+    /// Whether every record is synced before it counts (`flush.messages=1`).
+    fn syncs_every_record(&self) -> bool {
+        self.rules.flush_messages <= 1
+    }
+
+    /// The end of what is written and, under `flush.messages=1`, synced.
+    fn stored_end(&self) -> Offset {
+        match self.syncs_every_record() {
+            true => self.log.durable_end_offset(),
+            false => self.log.written_end_offset(),
+        }
+    }
+
+    /// Schedules a sync of records that no append has counted, such as recovered ones.
+    fn count_unsynced_tail(&mut self) {
+        if self.syncs_every_record() {
+            let unsynced = self.log.end_offset().0 - self.stored_end().0;
+            self.unflushed_records = self.unflushed_records.max(unsynced);
+        }
     }
 
     /// The rules of its topic have changed.
     pub(crate) fn set_rules(&mut self, rules: Arc<TopicRules>) {
         self.log.set_config(rules.log.clone());
         self.rules = rules;
+        self.count_unsynced_tail();
     }
 
     /// Whether its topic lets old records go at all (`delete` in `cleanup.policy`).
@@ -387,6 +409,7 @@ impl Partition {
         let readable = known.max(self.log.log_start_offset()).min(end);
         self.set_high_watermark(if self.is_replicated { readable } else { end });
         self.has_opened = true;
+        self.count_unsynced_tail();
         if let Some(leader) = &mut self.followers {
             leader.begins_at(end);
         }
@@ -506,7 +529,13 @@ impl Partition {
         let first = behind.checked_sub(1).and_then(|first| self.waiting.get(first));
         let first = first.filter(|first| first.end_offset == end_offset);
         let is_everywhere = end_offset <= self.high_watermark;
-        if is_everywhere || (first.is_none() && !needs_all) {
+        // A batch that was fetched from the previous leader has no append that waits for it.
+        let is_stored = first.is_none() && end_offset <= self.stored_end();
+        let durability = match self.syncs_every_record() {
+            true => Durability::Synced(end_offset),
+            false => Durability::Written(end_offset),
+        };
+        if is_everywhere || (is_stored && !needs_all) {
             return Some(Appended {
                 error: ErrorCode::NONE,
                 message: None,
@@ -518,14 +547,14 @@ impl Partition {
         }
         let waiting = Waiting {
             base_offset: earlier.first_offset,
-            durability: first.map_or(Durability::Written(end_offset), |first| first.durability),
+            durability: first.map_or(durability, |first| first.durability),
             end_offset,
             waiter,
             needs_all,
             // Kafka gives the batch's timestamp here, whoever set it.
             log_append_time_ms: earlier.timestamp,
         };
-        if first.is_some() {
+        if !is_stored {
             self.waiting.insert(behind, waiting);
         } else {
             // It is as durable here as it has to be: only followers lack it.
@@ -640,6 +669,10 @@ impl Partition {
         }
         if self.is_replicated {
             self.replicated(now, image, &mut progress);
+        } else if self.unavailable().is_none() && self.acknowledged_end() > self.high_watermark {
+            // The only replica has stored what it fetched as a follower.
+            self.set_high_watermark(self.acknowledged_end());
+            progress.moved = true;
         }
         progress
     }
@@ -683,8 +716,8 @@ impl Partition {
 
     /// The end of what is as durable on this node as it has to be.
     pub(crate) fn acknowledged_end(&self) -> Offset {
-        let first = self.waiting.front();
-        first.map_or(self.log.written_end_offset(), |waiting| waiting.base_offset)
+        let stored = self.stored_end();
+        self.waiting.front().map_or(stored, |waiting| waiting.base_offset.min(stored))
     }
 
     /// Nothing is taken that has to be on more replicas than are in sync.

@@ -94,6 +94,8 @@ impl Owner {
         for token in token.into_iter().chain(copy) {
             if let Some(partition) = self.partitions.get_mut(token) {
                 partition.set_rules(Arc::clone(rules));
+                // A lower `flush.messages` can make a sync due.
+                self.touch(token);
             }
         }
     }

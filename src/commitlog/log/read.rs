@@ -58,6 +58,15 @@ pub struct ReadPlan {
 }
 
 impl Log {
+    /// No record below this offset needs a sync. It is above [`Log::flushed_end_offset`] where a
+    /// log was recovered, or restarted at a later offset, and has not been synced since.
+    pub fn durable_end_offset(&self) -> Offset {
+        let sealing = self.writer.sealing.front().map(|sealing| sealing.base);
+        let unsealed = sealing.or_else(|| self.segments.last().map(|active| active.base));
+        let sealed_end = unsealed.unwrap_or_default().min(self.written_end_offset());
+        self.flushed_end_offset().max(sealed_end)
+    }
+
     /// Reads from an offset on. What was written lately, and what follows an earlier read, is
     /// found without an effect.
     ///

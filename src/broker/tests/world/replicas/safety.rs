@@ -1,5 +1,7 @@
 //! What a follower may append, when it counts as in sync, and what counts as committed.
 
+use fakeworld::{Delay, Trouble};
+
 use super::*;
 
 const SEGMENT: &str = "/data/t-0/00000000000000000000.log";
@@ -45,4 +47,59 @@ fn the_timeout_of_a_parked_fetch_does_not_expand_the_isr() {
     change(&world.cluster, TOPIC, |record| record.isr = Some(isr.clone()));
     world.pause(Duration::from_secs(3));
     assert_eq!(ids_of(&partition(&world.cluster, TOPIC).isr), isr);
+}
+
+const SYNCS: &str = "log.flush.interval.messages=1\n";
+
+impl Brokers {
+    fn slow_down_syncs(&mut self, node: usize) {
+        let trouble = Trouble::SlowSyncs(Delay::us(1_500_000, 1_500_000));
+        self.fake.set_trouble(node, Path::new(DATA), Some(trouble));
+    }
+
+    fn high_watermark_of(&mut self, node: usize) -> i64 {
+        let response = self.call::<FetchRequest>(node, 12, &client::fetch("t", 0, 0, 0));
+        response.expect("the broker is up").responses[0].partitions[0].high_watermark
+    }
+}
+
+#[test]
+fn a_new_leader_commits_its_fetched_tail_only_after_the_sync() {
+    for is_only_replica in [false, true] {
+        let (mut world, _, [next, _]) = Brokers::running(SYNCS);
+        world.pause(Duration::from_millis(100));
+        world.slow_down_syncs(next);
+        assert_eq!(world.produce("unsynced"), None);
+        change(&world.cluster, TOPIC, |record| {
+            record.leader = id_of(next);
+            record.replicas = is_only_replica.then(|| vec![id_of(next)]);
+            record.isr.clone_from(&record.replicas);
+        });
+        world.pause(Duration::from_millis(400));
+        assert_eq!(world.high_watermark_of(next), 1, "only replica: {is_only_replica}");
+        world.pause(Duration::from_millis(400));
+        assert_eq!(world.high_watermark_of(next), 2, "only replica: {is_only_replica}");
+    }
+}
+
+#[test]
+fn followers_keep_fetching_when_a_topic_starts_to_sync_every_record() {
+    let (mut world, ..) = Brokers::running("");
+    world.pause(Duration::from_millis(100));
+    set_topic_config(&world.cluster, "flush.messages", "1");
+    world.pause(Duration::from_millis(100));
+    assert_eq!(world.produce("second"), Some(1));
+}
+
+#[test]
+fn a_follower_that_syncs_every_record_rejoins_after_recovery_and_after_a_full_truncation() {
+    let (mut world, leader, [follower, _]) = Brokers::running(SYNCS);
+    world.crash(follower);
+    world.pause(Duration::from_secs(3));
+    assert_eq!((world.produce("second"), world.produce("third")), (Some(1), Some(2)));
+    let request = client::delete_records("t", 0, 2);
+    world.call::<DeleteRecordsRequest>(leader, 2, &request).expect("a response");
+    world.start(follower);
+    world.settle();
+    assert_eq!(world.log_of(follower).len(), crate::batch(&["third"]).len());
 }
