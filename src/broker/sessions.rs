@@ -41,6 +41,17 @@ pub(crate) struct Wanted {
     pub(crate) last_fetched_epoch: i32,
     /// Where the log of a follower begins.
     pub(crate) log_start_offset: i64,
+    /// The high watermark of a follower (KIP-1166); `i64::MAX` if the request has none.
+    pub(crate) high_watermark: i64,
+}
+
+impl Wanted {
+    /// Whether a follower reports older offsets than `told`. It has discarded a response then, for
+    /// example to truncate, and an idle partition would never be sent again.
+    fn is_behind(&self, told: Told) -> bool {
+        self.high_watermark < told.high_watermark
+            || (0..told.log_start_offset).contains(&self.log_start_offset)
+    }
 }
 
 /// What a consumer was last told of a partition.
@@ -245,7 +256,7 @@ impl Session {
     fn tell(&mut self, key: &FetchKey, told: Option<Told>, to_the_end: bool) -> bool {
         let Some(place) = self.places.get_mut(key) else { return true };
         let Some(entry) = self.order.get_mut(place) else { return true };
-        let news = told.is_none() || entry.told != told;
+        let news = entry.told != told || told.is_none_or(|told| entry.wanted.is_behind(told));
         entry.told = told;
         if to_the_end {
             let entry = self.order.remove(place).expect("it was there a line ago");
@@ -277,6 +288,7 @@ mod tests {
             leader_epoch: -1,
             last_fetched_epoch: -1,
             log_start_offset: -1,
+            high_watermark: i64::MAX,
         }
     }
 
@@ -337,5 +349,18 @@ mod tests {
         assert_eq!(sessions.create(false, one(), Instant::ZERO), NO_SESSION);
         assert_ne!(sessions.create(false, one(), Instant::ZERO + EVICTION_IDLE), NO_SESSION);
         assert_eq!(sessions.len(), 1);
+    }
+
+    #[test]
+    fn offsets_are_repeated_until_the_follower_reports_them() {
+        let told = Some(Told { high_watermark: 5, log_start_offset: 2 });
+        for (high_watermark, log_start_offset, is_repeated) in
+            [(4, 2, true), (5, 1, true), (5, 2, false), (i64::MAX, -1, false)]
+        {
+            let mut sessions = Sessions::new(1, Random::new(1));
+            let wanted = Wanted { high_watermark, log_start_offset, ..wanted(5) };
+            let id = sessions.create(false, vec![(key(0), wanted, told)], Instant::ZERO);
+            assert_eq!(sessions.is_news(id, &key(0), told, false), is_repeated, "{wanted:?}");
+        }
     }
 }

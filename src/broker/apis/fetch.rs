@@ -379,6 +379,7 @@ fn wanted_of(request: &FetchRequest, by_id: bool) -> Vec<(FetchKey, Wanted)> {
                 leader_epoch: part.current_leader_epoch,
                 last_fetched_epoch: part.last_fetched_epoch,
                 log_start_offset: part.log_start_offset,
+                high_watermark: part.high_watermark,
             };
             wanted.push((key, what));
         }

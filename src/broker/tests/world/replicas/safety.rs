@@ -103,3 +103,21 @@ fn a_follower_that_syncs_every_record_rejoins_after_recovery_and_after_a_full_tr
     world.settle();
     assert_eq!(world.log_of(follower).len(), crate::batch(&["third"]).len());
 }
+
+/// The only response in which the high watermark is new also tells the follower to truncate.
+#[test]
+fn a_follower_learns_the_high_watermark_of_an_idle_partition_after_truncating() {
+    let (mut world, old, followers) = Brokers::running("");
+    followers.iter().for_each(|node| world.end_by(*node, Crash::Process));
+    assert_eq!(world.produce("lost"), None);
+    world.end_by(old, Crash::Process);
+    fence(&world.cluster, NodeId(id_of(old)));
+    followers.iter().for_each(|node| world.start(*node));
+    world.pause(Duration::from_secs(3));
+    world.start(old);
+    assert_eq!(world.settle(), ["first"]);
+    world.pause(Duration::from_secs(12));
+    let checkpoint = world.fake.disk(old).peek(Path::new("/data/replication-offset-checkpoint"));
+    let checkpoint = String::from_utf8_lossy(checkpoint.expect("it was written"));
+    assert!(checkpoint.lines().any(|line| line == "t 0 1"), "{checkpoint}");
+}
