@@ -136,7 +136,7 @@ impl Node {
 
     fn epoch_end(&self, epoch: LeaderEpoch) -> EpochEnd {
         let end = self.log.partition_point(|entry| entry.epoch <= epoch);
-        let epoch = end.checked_sub(1).map_or(LeaderEpoch::NONE, |last| self.log[last].epoch);
+        let epoch = end.checked_sub(1).map_or(epoch, |last| self.log[last].epoch);
         EpochEnd { epoch, end: Offset(end as i64) }
     }
 }
@@ -162,6 +162,8 @@ struct Cluster {
     messages: Vec<(Option<NodeId>, Message)>,
     acknowledged: BTreeMap<usize, Entry>,
     next_value: u64,
+    /// ISR changes are delayed until then, so that they can outlive the follower that they add.
+    controller_frozen_until: Instant,
 }
 
 impl Cluster {
@@ -183,7 +185,17 @@ impl Cluster {
         let (random, now) = (Random::new(seed), Instant::ZERO);
         let (messages, acknowledged, next_value) = (Vec::new(), BTreeMap::new(), 0);
         let metadata = seen;
-        Self { random, planted, now, metadata, nodes, messages, acknowledged, next_value }
+        Self {
+            random,
+            planted,
+            now,
+            metadata,
+            nodes,
+            messages,
+            acknowledged,
+            next_value,
+            controller_frozen_until: now,
+        }
     }
 
     fn run(mut self) -> Result<(), String> {
@@ -217,6 +229,9 @@ impl Cluster {
             50..55 => self.propose(node),
             55 if is_storm => self.nodes[node.0 as usize].frozen_until = self.now + FREEZE,
             56 if is_storm => self.metadata.demand(3 - self.metadata.isr_min),
+            57 if is_storm && self.random.chance(30) => {
+                self.controller_frozen_until = self.now + FREEZE
+            }
             _ if self.messages.is_empty() => {}
             _ => {
                 let index = self.random.below(self.messages.len() as u64) as usize;
@@ -227,6 +242,9 @@ impl Cluster {
                     (Some(to), Message::Altered(Partition { partition_epoch, .. })) if is_lost => {
                         let unknown = Message::Refused(partition_epoch - 1, Refusal::Unknown);
                         self.messages.push((Some(to), unknown));
+                    }
+                    (None, message) if self.now < self.controller_frozen_until => {
+                        self.messages.push((None, message));
                     }
                     (Some(to), message) => self.deliver(to, message),
                     (None, message) => self.control(message),
@@ -252,10 +270,11 @@ impl Cluster {
             at.high_watermark = at.high_watermark.min(at.end());
         }
         self.metadata.brokers.entry(node).and_modify(|it| it.1 = true);
+        let before = self.metadata.partition.clone();
         self.metadata.leave_isr(node, is_clean);
         if self.metadata.partition.leader == node {
             self.metadata.elect()
-        } else {
+        } else if self.metadata.partition != before {
             self.metadata.settle()
         }
     }
