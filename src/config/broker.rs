@@ -128,6 +128,7 @@ simple_settings! {
     replica_socket_timeout_ms: i32 = "replica.socket.timeout.ms",
     default_replication_factor: i32 = "default.replication.factor",
     auto_create_topics_enable: bool = "auto.create.topics.enable",
+    controlled_shutdown_enable: bool = "controlled.shutdown.enable",
     delete_topic_enable: bool = "delete.topic.enable",
     fetch_max_bytes: i32 = "fetch.max.bytes",
     max_incremental_fetch_session_cache_slots: i32 = "max.incremental.fetch.session.cache.slots",
@@ -249,6 +250,8 @@ pub struct BrokerConfig {
     pub advertised_controller_listeners: Vec<Listener>,
     /// `controller.listener.names`, in upper case.
     pub controller_listener_names: Vec<String>,
+    /// The listener over which this node connects to controllers, and its protocol.
+    pub controller_listener: (String, SecurityProtocol),
     /// The listener over which brokers speak to each other, and its protocol.
     pub inter_broker_listener: (String, SecurityProtocol),
     /// `controller.quorum.voters`.
@@ -305,6 +308,7 @@ impl BrokerConfig {
             advertised_listeners: parts.listeners.advertised,
             advertised_controller_listeners: parts.listeners.advertised_controllers,
             controller_listener_names: parts.listeners.controller_names,
+            controller_listener: parts.controller_listener,
             inter_broker_listener: parts.inter_broker_listener,
             quorum_voters: parts.voters,
             quorum_bootstrap_servers: parts.bootstrap_servers,

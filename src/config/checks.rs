@@ -34,6 +34,7 @@ pub(crate) struct Parts {
     pub(crate) node_id: NodeId,
     pub(crate) roles: ProcessRoles,
     pub(crate) listeners: Listeners,
+    pub(crate) controller_listener: (String, SecurityProtocol),
     pub(crate) inter_broker_listener: (String, SecurityProtocol),
     pub(crate) voters: Vec<Voter>,
     pub(crate) bootstrap_servers: Vec<HostPort>,
@@ -88,6 +89,7 @@ pub(crate) fn check(settings: &Settings) -> Result<Parts, String> {
     Ok(Parts {
         node_id,
         roles,
+        controller_listener: controller_listener(&listeners),
         listeners,
         inter_broker_listener,
         voters,
@@ -237,6 +239,13 @@ fn protocol_map(settings: &Settings, controller_names: &[String]) -> Result<Prot
         map.insert(name, SecurityProtocol::Plaintext);
     }
     Ok(map)
+}
+
+/// The first of `controller.listener.names`. Requires that the checks of the roles have passed.
+fn controller_listener(listeners: &Listeners) -> (String, SecurityProtocol) {
+    let name = listeners.controller_names.first().expect("the list is not empty").to_uppercase();
+    let protocol = listeners.protocols.get(&name).expect("controller listeners have a protocol");
+    (name, protocol)
 }
 
 fn inter_broker_listener(

@@ -16,6 +16,7 @@ pub(crate) struct Listeners {
 /// # Errors
 /// A sentence, for a protocol that is not spoken yet or a host that is not found.
 pub(crate) fn listeners(config: &BrokerConfig) -> Result<Listeners, String> {
+    check_outbound_links(config)?;
     let is_controllers =
         |listener: &&Listener| config.controller_listener_names.contains(&listener.name);
     let (of_controller, of_broker): (Vec<_>, Vec<_>) =
@@ -24,6 +25,28 @@ pub(crate) fn listeners(config: &BrokerConfig) -> Result<Listeners, String> {
         listeners.into_iter().map(|listener| setup(config, listener)).collect()
     };
     Ok(Listeners { of_broker: set_up(of_broker)?, of_controller: set_up(of_controller)? })
+}
+
+/// Refuses links to other nodes that are configured as secure, since they would use plaintext.
+fn check_outbound_links(config: &BrokerConfig) -> Result<(), String> {
+    let check = |link: &str, (name, protocol): &(String, SecurityProtocol), keys: &str| {
+        if *protocol == SecurityProtocol::Plaintext {
+            return Ok(());
+        }
+        Err(format!(
+            "the {link} listener {name} is configured as {}, but only PLAINTEXT is supported: \
+             refusing to connect without that protection. Check {keys} and \
+             listener.security.protocol.map",
+            protocol.name()
+        ))
+    };
+    check("controller", &config.controller_listener, "controller.listener.names")?;
+    // A node that is only a controller never connects to a broker.
+    if config.roles.broker {
+        let keys = "inter.broker.listener.name, security.inter.broker.protocol";
+        check("inter-broker", &config.inter_broker_listener, keys)?;
+    }
+    Ok(())
 }
 
 fn setup(config: &BrokerConfig, listener: &Listener) -> Result<ListenerSetup, String> {
@@ -90,4 +113,51 @@ pub(crate) fn machine_name() -> String {
     // Some networks name every address, and know no address of such a name.
     let canonical = dns_lookup::lookup_addr(own).ok();
     canonical.filter(|canonical| addresses(canonical).contains(own)).unwrap_or(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BROKER: &str = "process.roles=broker\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092";
+    const CONTROLLER: &str = "process.roles=controller\nnode.id=9\nlisteners=C://127.0.0.1:9093";
+
+    fn refusal(node: &str, protocols: &str, more: &str) -> Option<String> {
+        let file = format!(
+            "{node}\ncontroller.quorum.voters=9@127.0.0.1:9093\ncontroller.listener.names=C\n\
+             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,{protocols}\n{more}"
+        );
+        listeners(&BrokerConfig::parse(file.as_bytes()).expect("is valid")).err()
+    }
+
+    #[test]
+    fn a_secure_controller_link_is_refused() {
+        for protocol in ["SSL", "SASL_PLAINTEXT", "SASL_SSL"] {
+            for (node, more) in
+                [(BROKER, ""), (BROKER, "controller.listener.names=c"), (CONTROLLER, "")]
+            {
+                let message = refusal(node, &format!("C:{protocol}"), more).expect("is refused");
+                let expected = format!("the controller listener C is configured as {protocol},");
+                assert!(message.starts_with(&expected), "{message}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_secure_inter_broker_link_is_refused() {
+        for (protocols, selection) in [
+            ("C:PLAINTEXT,SSL:SSL", "inter.broker.listener.name=SSL"),
+            ("C:PLAINTEXT,SSL:PLAINTEXT", "security.inter.broker.protocol=SSL"),
+        ] {
+            let more = format!("listeners=SSL://127.0.0.1:9092\n{selection}");
+            let message = refusal(BROKER, protocols, &more).expect("is refused");
+            assert!(message.starts_with("the inter-broker listener SSL is"), "{message}");
+        }
+    }
+
+    #[test]
+    fn a_secure_protocol_that_the_node_does_not_use_is_accepted() {
+        assert_eq!(refusal(BROKER, "C:PLAINTEXT,D:SSL", "controller.listener.names=C,D"), None);
+        assert_eq!(refusal(CONTROLLER, "C:PLAINTEXT", "security.inter.broker.protocol=SSL"), None);
+    }
 }
