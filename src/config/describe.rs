@@ -175,7 +175,8 @@ pub fn describe_new_topic(layers: &Layers, overrides: &Pairs) -> Vec<Entry> {
             synonyms: Vec::new(),
         }
     };
-    let shown = key::TOPIC.keys().iter().filter(|key| !key.internal);
+    let is_shown = |key: &&Key| !key.internal || overrides.contains_key(key.name);
+    let shown = key::TOPIC.keys().iter().filter(is_shown);
     let mut entries: Vec<Entry> = shown.map(entry).collect();
     entries.sort_by(|one, other| one.name.cmp(&other.name));
     entries
@@ -314,5 +315,8 @@ mod tests {
             ("segment.ms", "43200000", Source::StaticBroker),
         ];
         assert_eq!(set, expected);
+        let entries = describe_new_topic(&layers, &pairs("internal.segment.bytes=1000\n"));
+        let internal = entries.iter().find(|entry| entry.name == "internal.segment.bytes");
+        assert_eq!(internal.and_then(|entry| entry.value.as_deref()), Some("1000"));
     }
 }
