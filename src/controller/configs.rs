@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::{LogLevels, NodeId};
-use config::{AlterError, Altered, Change, Layers, Operation, Pairs, Scope};
+use config::{AlterError, Altered, CORDONED_LOG_DIRS, Change, Layers, Operation, Pairs, Scope};
 use metadata::{Image, Resource, ResourceType, VersionedRecord, topic_name_error};
 use protocol::alter_configs_request::AlterableConfig as ReplacedConfig;
 use protocol::alter_configs_response::AlterConfigsResourceResponse as ReplacedResource;
@@ -25,12 +25,22 @@ pub(crate) const MIN_ISR: &str = "min.insync.replicas";
 /// The longest value that a configuration can have (`Short.MAX_VALUE`), in UTF-16 units.
 const VALUE_LENGTH_MAX: usize = 32_767;
 
+/// How a request reached the controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// A broker validated it against its own configuration and forwarded it.
+    Forwarded,
+    /// The client sent it to a controller listener.
+    Direct,
+}
+
 /// What IncrementalAlterConfigs leads to. The levels of the log are no part of the metadata: each
 /// node has its own, and they are altered at once.
 pub fn incremental_alter_configs(
     params: &Params,
     image: &Image,
     log_levels: &mut Arc<LogLevels>,
+    route: Route,
     request: &IncrementalAlterConfigsRequest,
 ) -> Proposal<IncrementalAlterConfigsResponse> {
     let resources = request.resources.iter();
@@ -50,6 +60,8 @@ pub fn incremental_alter_configs(
         }
         if let Kind::Broker = target.kind {
             let altered = alter_broker(None, image, name, configs)?;
+            check_cordon_route(image, &target.resource, route, &altered)
+                .map_err(Refusal::ByController)?;
             return records_of(image, &target.resource, altered).map_err(Refusal::ByController);
         }
         let old = pairs_of(image, &target.resource);
@@ -85,6 +97,7 @@ pub fn incremental_alter_configs(
 pub fn alter_configs(
     params: &Params,
     image: &Image,
+    route: Route,
     request: &AlterConfigsRequest,
 ) -> Proposal<AlterConfigsResponse> {
     let resources = request.resources.iter();
@@ -98,6 +111,8 @@ pub fn alter_configs(
         let target = Target::of(image, code, name)?;
         if let Kind::Broker = target.kind {
             let altered = replace_broker(None, image, name, configs)?;
+            check_cordon_route(image, &target.resource, route, &altered)
+                .map_err(Refusal::ByController)?;
             return records_of(image, &target.resource, altered).map_err(Refusal::ByController);
         }
         let old = pairs_of(image, &target.resource);
@@ -424,12 +439,33 @@ fn check_min_isr(
 
 /// The metadata must have room for what heartbeats say of it.
 fn check_cordon(image: &Image, resource: &Resource, key: &str) -> Result<(), ApiError> {
-    let is_cordon = key == "cordoned.log.dirs" && resource.resource_type == ResourceType::Broker;
+    let is_cordon = key == CORDONED_LOG_DIRS && resource.resource_type == ResourceType::Broker;
     if !is_cordon || image.metadata_version().has_cordoned_directories() {
         return Ok(());
     }
     let message = "The cordoned.log.dirs configuration value cannot be set because it requires \
                    metadata.version >= 4.3-IV0";
+    Err(ApiError::new(ErrorCode::INVALID_CONFIG, message))
+}
+
+/// Only a broker knows the paths of its directories, so a direct request can only uncordon.
+fn check_cordon_route(
+    image: &Image,
+    resource: &Resource,
+    route: Route,
+    altered: &Altered,
+) -> Result<(), ApiError> {
+    fn directories(list: Option<&str>) -> BTreeSet<&str> {
+        list.unwrap_or("").split(',').map(str::trim).filter(|path| !path.is_empty()).collect()
+    }
+    let old = image.config(resource, CORDONED_LOG_DIRS).map(|value| &**value);
+    let new = altered.iter().find(|(key, _)| key == CORDONED_LOG_DIRS);
+    let new = new.and_then(|(_, value)| value.as_deref());
+    if route == Route::Forwarded || directories(new).is_subset(&directories(old)) {
+        return Ok(());
+    }
+    let message = "A controller cannot validate additions to cordoned.log.dirs. Send the request \
+                   to the broker (--bootstrap-server).";
     Err(ApiError::new(ErrorCode::INVALID_CONFIG, message))
 }
 
@@ -455,5 +491,41 @@ pub(crate) fn refused(error: AlterError) -> ApiError {
     match error {
         AlterError::InvalidConfig(message) => ApiError::new(ErrorCode::INVALID_CONFIG, message),
         AlterError::InvalidRequest(message) => ApiError::new(ErrorCode::INVALID_REQUEST, message),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::incremental_alter_configs_request::AlterConfigsResource;
+
+    use super::*;
+    use crate::testing::{after, image_with_brokers, params};
+
+    #[test]
+    fn a_direct_request_can_uncordon_but_not_cordon() {
+        let mut image = image_with_brokers(&[(1, None, false)]);
+        for (route, value, expected) in [
+            (Route::Direct, "/a", ErrorCode::INVALID_CONFIG),
+            (Route::Forwarded, "/a,/b", ErrorCode::NONE),
+            (Route::Direct, "/b, /a", ErrorCode::NONE),
+            (Route::Direct, "/a", ErrorCode::NONE),
+            (Route::Direct, "/a,/b", ErrorCode::INVALID_CONFIG),
+            (Route::Direct, "*", ErrorCode::INVALID_CONFIG),
+            (Route::Direct, "", ErrorCode::NONE),
+        ] {
+            let name = CORDONED_LOG_DIRS.into();
+            let config = AlteredConfig { name, value: Some(value.into()), ..Default::default() };
+            let resources = vec![AlterConfigsResource {
+                resource_type: ResourceType::Broker.code(),
+                resource_name: "1".into(),
+                configs: vec![config],
+                ..Default::default()
+            }];
+            let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+            let proposal =
+                incremental_alter_configs(&params(), &image, &mut Arc::default(), route, &request);
+            assert_eq!(proposal.response.responses[0].error_code, expected, "{route:?} {value}");
+            image = after(&image, &proposal.records);
+        }
     }
 }

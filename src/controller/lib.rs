@@ -44,7 +44,8 @@ pub use activation::{Activation, activation_records};
 pub use alter_partition::alter_partition;
 pub use brokers::{fence_stale_broker, heartbeat, register_broker, unregister_broker};
 pub use configs::{
-    alter_broker, alter_configs, check_config_keys, incremental_alter_configs, replace_broker,
+    Route, alter_broker, alter_configs, check_config_keys, incremental_alter_configs,
+    replace_broker,
 };
 pub use controllers::{register_controller, unregister_controller};
 pub use describing::{OwnConfig, describe_configs};

@@ -413,7 +413,13 @@ fn alter(
         resources: vec![asked],
         ..IncrementalAlterConfigsRequest::default()
     };
-    let proposal = incremental_alter_configs(&params(), image, &mut Arc::default(), &request);
+    let proposal = incremental_alter_configs(
+        &params(),
+        image,
+        &mut Arc::default(),
+        crate::Route::Forwarded,
+        &request,
+    );
     let result = &proposal.response.responses[0];
     let message = result.error_message.as_deref().map(str::to_owned);
     (result.error_code, message, names(&proposal.records))

@@ -3,7 +3,7 @@
 
 use base::{Now, Uuid};
 use bytes::Bytes;
-use controller::{Proposal, QuorumVersion, Unsecured};
+use controller::{Proposal, QuorumVersion, Route, Unsecured};
 use metadata::ResourceType;
 use protocol::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterClientQuotasRequest,
@@ -32,6 +32,7 @@ pub(crate) type Decided = Result<Proposal<Bytes>, String>;
 struct Context<'a> {
     now: Now,
     user: &'a str,
+    route: Route,
 }
 
 /// What is done with the requests of one API.
@@ -39,14 +40,14 @@ type Rule = fn(&mut Quorum, Context<'_>, &RequestFrame) -> Decided;
 
 /// Every API with its rule, by number.
 static APIS: [(ApiKey, Rule); 29] = [
-    (ApiKey::CreateTopics, |quorum, Context { now, user }, frame| {
+    (ApiKey::CreateTopics, |quorum, Context { now, user, .. }, frame| {
         answer::<CreateTopicsRequest>(frame, |request| {
             let (params, image) = (&quorum.controller, quorum.timeline.applied());
             let quota = &mut quorum.mutation_quotas.quota_for(now.mono, image, user, frame);
             controller::create_topics(params, image, &mut quorum.random, quota, request)
         })
     }),
-    (ApiKey::DeleteTopics, |quorum, Context { now, user }, frame| {
+    (ApiKey::DeleteTopics, |quorum, Context { now, user, .. }, frame| {
         answer::<DeleteTopicsRequest>(frame, |request| {
             let (params, image) = (&quorum.controller, quorum.timeline.applied());
             let quota = &mut quorum.mutation_quotas.quota_for(now.mono, image, user, frame);
@@ -70,12 +71,12 @@ static APIS: [(ApiKey, Rule); 29] = [
             Proposal::nothing(controller::describe_configs(&own, image, request))
         })
     }),
-    (ApiKey::AlterConfigs, |quorum, _, frame| {
+    (ApiKey::AlterConfigs, |quorum, Context { route, .. }, frame| {
         answer::<AlterConfigsRequest>(frame, |request| {
-            controller::alter_configs(&quorum.controller, quorum.timeline.applied(), request)
+            controller::alter_configs(&quorum.controller, quorum.timeline.applied(), route, request)
         })
     }),
-    (ApiKey::CreatePartitions, |quorum, Context { now, user }, frame| {
+    (ApiKey::CreatePartitions, |quorum, Context { now, user, .. }, frame| {
         answer::<CreatePartitionsRequest>(frame, |request| {
             let image = quorum.timeline.applied();
             let quota = &mut quorum.mutation_quotas.quota_for(now.mono, image, user, frame);
@@ -87,11 +88,11 @@ static APIS: [(ApiKey, Rule); 29] = [
             controller::elect_leaders(&quorum.controller, quorum.timeline.applied(), request)
         })
     }),
-    (ApiKey::IncrementalAlterConfigs, |quorum, _, frame| {
+    (ApiKey::IncrementalAlterConfigs, |quorum, Context { route, .. }, frame| {
         answer::<IncrementalAlterConfigsRequest>(frame, |request| {
             let (params, image) = (&quorum.controller, quorum.timeline.applied());
             let log_levels = &mut quorum.log_levels;
-            controller::incremental_alter_configs(params, image, log_levels, request)
+            controller::incremental_alter_configs(params, image, log_levels, route, request)
         })
     }),
     (ApiKey::AlterPartitionReassignments, |quorum, _, frame| {
@@ -262,7 +263,12 @@ pub(crate) fn of_voters(frame: &RequestFrame) -> Option<(RequestFrame, Option<Re
 
 /// Decides about a request that no other node has passed on.
 pub(crate) fn decide(quorum: &mut Quorum, now: Now, frame: &RequestFrame) -> Decided {
-    decide_for(quorum, Context { now, user: principal::ANONYMOUS }, frame)
+    decide_for(quorum, Context { now, user: principal::ANONYMOUS, route: Route::Direct }, frame)
+}
+
+/// Decides about a request that this node's own broker forwards, without an Envelope.
+pub(crate) fn decide_forwarded(quorum: &mut Quorum, now: Now, frame: &RequestFrame) -> Decided {
+    decide_for(quorum, Context { now, user: principal::ANONYMOUS, route: Route::Forwarded }, frame)
 }
 
 fn decide_for(quorum: &mut Quorum, context: Context<'_>, frame: &RequestFrame) -> Decided {
@@ -298,7 +304,7 @@ fn envelope(
     let has_address = matches!(request.client_host_address.len(), 4 | 16);
     let decided = match principal::user_of(request.request_principal) {
         Some(user) if has_address && !is_nested => {
-            decide_for(quorum, Context { now, user: &user }, &inner)
+            decide_for(quorum, Context { now, user: &user, route: Route::Forwarded }, &inner)
         }
         _ => Err("it has an Envelope in it, or no address or name of a client".to_owned()),
     };

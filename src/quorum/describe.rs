@@ -6,7 +6,7 @@ use protocol::describe_cluster_response::DescribeClusterBroker;
 use protocol::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};
 use protocol::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest, DescribeQuorumResponse,
-    ErrorCode,
+    ErrorCode, Str,
 };
 
 use metadata::Controller;
@@ -91,7 +91,7 @@ impl Quorum {
         let topics = topics.collect();
         let nodes = if is_ours { self.voter_nodes() } else { Vec::new() };
         DescribeQuorumResponse {
-            error_message: None,
+            error_message: Some(Str::new()),
             topics,
             nodes,
             ..DescribeQuorumResponse::default()
@@ -111,22 +111,22 @@ impl Quorum {
                 ..PartitionData::default()
             };
         };
-        let states = |replicas: Vec<&Progress>| {
-            replicas.into_iter().map(|replica| self.state_of(now, replica)).collect()
+        let states = |replicas: Vec<&Progress>, is_voter| {
+            replicas.into_iter().map(|replica| self.state_of(now, replica, is_voter)).collect()
         };
         PartitionData {
             partition_index: 0,
-            error_message: None,
+            error_message: Some(Str::new()),
             leader_id,
             leader_epoch,
             high_watermark: self.raft.high_watermark().map_or(-1, |offset| offset.0),
-            current_voters: states(voters),
-            observers: states(observers),
+            current_voters: states(voters, true),
+            observers: states(observers, false),
             ..PartitionData::default()
         }
     }
 
-    fn state_of(&self, now: Now, replica: &Progress) -> ReplicaState {
+    fn state_of(&self, now: Now, replica: &Progress, is_voter: bool) -> ReplicaState {
         let is_self = replica.key.id == self.node();
         let wall_ms = |at: Option<Now>| match at {
             _ if is_self => now.wall_ms,
@@ -134,7 +134,8 @@ impl Quorum {
             None => -1,
         };
         let end_offset = if is_self { Some(self.raft.end_offset()) } else { replica.end_offset };
-        let has_directories = self.raft.kraft_version() > 0;
+        // A static voter set has no directory ids; observers report theirs in any case.
+        let has_directories = self.raft.kraft_version() > 0 || !is_voter;
         ReplicaState {
             replica_id: replica.key.id.0,
             replica_directory_id: if has_directories { replica.key.directory } else { Uuid::ZERO },

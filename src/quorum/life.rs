@@ -3,8 +3,8 @@
 //!
 //! The broker registers when its data shards are ready, says every
 //! `broker.heartbeat.interval.ms` that it is there and up to where it has read the metadata log,
-//! and asks to go before it stops. It does so in the same words whether this node is the active
-//! controller or another one is.
+//! and asks to go before it stops, unless `controlled.shutdown.enable` is false. It sends the same
+//! requests whether this node is the active controller or another one is.
 //!
 //! | state | asks | goes on |
 //! |---|---|---|
@@ -21,7 +21,7 @@
 use api::Effects;
 use base::{Duration, Instant, Now, Uuid};
 use intercom::{Endpoint, Message, QuorumReply};
-use metadata::Image;
+use metadata::{Image, TopicChange};
 use network::{Answer, Why};
 use protocol::broker_registration_request::{Feature, Listener};
 use protocol::{BrokerHeartbeatRequest, BrokerRegistrationRequest, ErrorCode};
@@ -74,6 +74,20 @@ impl Quorum {
         self.broker.has_news = true;
     }
 
+    /// Chooses log directories for the broker's new replicas before `image` is published.
+    pub(crate) fn place_new_replicas(&mut self, image: &Image, changes: &[TopicChange]) {
+        let (node, broker) = (self.node(), &self.broker);
+        let mut usable = match image.broker(node) {
+            // The data shards have not reported their directories yet.
+            Some(previous) if broker.state == BrokerState::Starting => previous.directories.clone(),
+            _ => broker.registration.log_dirs.clone(),
+        };
+        usable.retain(|id| {
+            !broker.failed_directories.contains(id) && !broker.cordoned_directories.contains(id)
+        });
+        self.owners.choose_directories(image, changes, node, &usable);
+    }
+
     /// The broker is to stop, and asks for leave.
     pub(crate) fn broker_stopping(
         &mut self,
@@ -87,6 +101,12 @@ impl Quorum {
             return self.broker_may_go(now, from, effects);
         }
         self.tell_epoch(now, effects);
+        if !self.params.config.simple.controlled_shutdown_enable {
+            tracing::info!(
+                "controlled shutdown is disabled: leaders move when the session expires"
+            );
+            return self.broker_may_go(now, from, effects);
+        }
         self.broker.give_up_at = Some(now.mono + self.session_timeout());
         self.broker.state = BrokerState::Stopping;
         self.broker.waits = Some(from);

@@ -197,9 +197,9 @@ impl Quorum {
                 | ApiKey::CreateDelegationToken
                 | ApiKey::RenewDelegationToken
                 | ApiKey::ExpireDelegationToken,
-            ) => self.decide(now, frame, effects).map(|proposal| proposal.response),
+            ) => self.decide(now, from, frame, effects).map(|proposal| proposal.response),
             Some(ApiKey::IncrementalAlterConfigs) if apis::is_of_loggers(frame) => {
-                self.decide(now, frame, effects).map(|proposal| proposal.response)
+                self.decide(now, from, frame, effects).map(|proposal| proposal.response)
             }
             _ => {
                 let sentence = match self.other_controller() {
@@ -259,6 +259,7 @@ impl Quorum {
                 self.owners.topic_is_here(topic);
             }
         }
+        self.place_new_replicas(&image, &changes);
         self.published = Some(image);
         self.post_image(effects);
     }

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{Offset, ShardId, TopicId};
+use base::{NodeId, Offset, ShardId, TopicId, Uuid};
 use intercom::Placement;
-use metadata::{Image, Topic};
+use metadata::{Image, Topic, TopicChange};
 
 /// The table of owners.
 #[derive(Debug)]
@@ -65,6 +65,25 @@ impl Owners {
         }
     }
 
+    /// Chooses among the `usable` log directories for the new replicas of `node`.
+    pub(crate) fn choose_directories(
+        &mut self,
+        image: &Image,
+        changes: &[TopicChange],
+        node: NodeId,
+        usable: &[Uuid],
+    ) {
+        let needs_directories = |change: &TopicChange| match change {
+            TopicChange::Added(topic) | TopicChange::Changed { new: topic, .. } => {
+                self.placement.needs_directories(node, topic.partitions.values())
+            }
+            TopicChange::Removed(_) => false,
+        };
+        if usable.len() > 1 && changes.iter().any(needs_directories) {
+            self.placement.choose_directories(image, node, usable);
+        }
+    }
+
     /// A data shard has renamed everything that was deleted up to `offset`. True if topics of
     /// `image` have got owners by that.
     pub(crate) fn settled(&mut self, shard: ShardId, offset: Offset, image: &Image) -> bool {
@@ -85,7 +104,7 @@ impl Owners {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use base::{PartitionIndex, Uuid};
+    use base::PartitionIndex;
     use intercom::PartitionKey;
     use protocol::{PartitionRecord, RemoveTopicRecord, TopicRecord};
 

@@ -35,7 +35,7 @@ impl Quorum {
             if let Some((asked, envelope)) = apis::of_voters(frame) {
                 return self.serve_passed(now, (waiting.from, asked, envelope), effects);
             }
-            let decided = self.decide(now, frame, effects);
+            let decided = self.decide(now, waiting.from, frame, effects);
             return self.accept(now, waiting, decided);
         }
         let Waiting { from, request, since } = waiting;
@@ -59,11 +59,15 @@ impl Quorum {
     pub(crate) fn decide(
         &mut self,
         now: Now,
+        from: Asker,
         frame: &RequestFrame,
         effects: &mut Effects<Message>,
     ) -> Decided {
         let before = Arc::clone(&self.log_levels);
-        let decided = apis::decide(self, now, frame);
+        let decided = match from {
+            Asker::Shard { .. } => apis::decide_forwarded(self, now, frame),
+            _ => apis::decide(self, now, frame),
+        };
         if !Arc::ptr_eq(&before, &self.log_levels) {
             effects.push(Effect::SetLogLevels(Arc::clone(&self.log_levels)));
             self.post_image(effects);

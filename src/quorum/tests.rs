@@ -421,6 +421,46 @@ fn a_broker_lives_where_nothing_is_written() {
 }
 
 #[test]
+fn without_controlled_shutdown_a_broker_stops_unannounced_and_restarts() {
+    let settings = [
+        ("controlled.shutdown.enable", "false"),
+        ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
+    ];
+    let mut cluster = Cluster::with(2, FaultPlan::calm(), config(&settings));
+    let heard = cluster.start(vec![ready(), create("orders", 1)]);
+    cluster.run_until(&heard, 2);
+    let asked_at = cluster.world.now();
+    cluster.stop();
+    assert!(cluster.world.now() < asked_at + Duration::from_secs(1), "{:?}", cluster.world.now());
+    let last = cluster.log().into_iter().rfind(|batch| batch[..] != ["no-op"]);
+    assert_eq!(last.expect("the log has records"), ["topic orders", "partition 0"]);
+
+    let heard = cluster.start(vec![ready(), create("more", 1)]);
+    cluster.run_until(&heard, 2);
+    assert_eq!(code(&heard.borrow().replies[1]), ErrorCode::NONE);
+}
+
+#[test]
+fn new_replicas_are_placed_in_usable_directories() {
+    let mut cluster = Cluster::new(2, FaultPlan::calm());
+    let [failed, cordoned, usable] = [7, 8, 9].map(|id| Uuid([id; 16]));
+    let mut ready = ready();
+    if let QuorumRequest::BrokerReady { directories, .. } = &mut ready {
+        directories.extend([failed, cordoned, usable]);
+    }
+    let changed =
+        QuorumRequest::DirectoriesChanged { failed: vec![failed], cordoned: vec![cordoned] };
+    let heard = cluster.start(vec![ready, changed, create("orders", 2)]);
+    cluster.run_until(&heard, 3);
+    cluster.run_for(Duration::from_millis(50));
+    let published = heard.borrow_mut().published.pop().expect("was published");
+    let topic = published.image.topic_id("orders").expect("was created");
+    let key = |index| intercom::PartitionKey { topic, partition: base::PartitionIndex(index) };
+    let chosen = [0, 1].map(|index| published.placement.directory(key(index)));
+    assert_eq!(chosen, [Some(usable), Some(cluster.directory_id)]);
+}
+
+#[test]
 fn a_broker_that_was_unregistered_stays_out() {
     let mut cluster = Cluster::new(2, FaultPlan::calm());
     let unregister = UnregisterBrokerRequest { broker_id: 1, ..Default::default() };
@@ -666,6 +706,8 @@ fn the_quorum_is_described() {
     assert_eq!((ours.error_code, ours.leader_id, ours.leader_epoch), (ErrorCode::NONE, 1, 1));
     assert_eq!(ours.current_voters[0].replica_directory_id, cluster.directory_id);
     assert_eq!(ours.current_voters[0].log_end_offset, ours.high_watermark);
+    assert_eq!(response.error_message.as_deref(), Some(""));
+    assert_eq!(ours.error_message.as_deref(), Some(""));
     let other = &response.topics[1].partitions[0];
     assert_eq!(other.error_code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     assert_eq!(
