@@ -5,6 +5,7 @@
 
 mod apis;
 mod assignments;
+mod auto_creation;
 mod check;
 mod directories;
 mod fetchers;

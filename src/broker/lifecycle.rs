@@ -252,6 +252,7 @@ impl Shard {
             }
             QuorumReply::BrokerStopping => self.close_logs(io),
             QuorumReply::DirectoriesChanged => {}
+            QuorumReply::Api(response) => self.auto_creation_completed(io, response),
             QuorumReply::AlterPartition(response) => self.isrs_answered(io, &response),
             QuorumReply::AssignDirectories(is_known) => {
                 let known = self.assignments.answered(is_known);

@@ -22,6 +22,7 @@ use network::{Complaints, Connections};
 use protocol::{ApiKey, ErrorCode, Str};
 
 use crate::assignments::Assignments;
+use crate::auto_creation::AutoCreation;
 use crate::fetchers::Fetchers;
 use crate::files::{FileStep, Files};
 use crate::life::Life;
@@ -255,6 +256,7 @@ pub struct Shard {
     pub(crate) ignored_settings: BTreeSet<String>,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) assignments: Assignments,
+    pub(crate) auto_creation: AutoCreation,
     pub(crate) wanted: WantedDirectories,
     /// Calls that wait for a newer image.
     pub(crate) awaiting_view: Vec<Token>,
@@ -295,6 +297,7 @@ impl Shard {
             ignored_settings: BTreeSet::new(),
             producer_ids: ProducerIds::default(),
             assignments: Assignments::default(),
+            auto_creation: AutoCreation::default(),
             wanted: WantedDirectories::default(),
             awaiting_view: Vec::new(),
             unplaced: BTreeSet::new(),

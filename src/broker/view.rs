@@ -11,12 +11,10 @@ use intercom::{FoundFuture, Message, PartitionKey, Published};
 use metadata::{Change, Image, Partition, Resource, ResourceType, Topic, TopicChange};
 
 use protocol::Str;
-use protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
 use crate::owner::{Found, Opening};
 use crate::rules::TopicRules;
 use crate::shard::{Io, Shard};
-use crate::topics;
 
 impl Shard {
     /// The quorum shard has newer metadata.
@@ -49,38 +47,6 @@ impl Shard {
         }
         // From now on every log is new.
         self.life.forget_logs();
-    }
-
-    /// A topic as the broker makes one that a client asks for, or that it needs itself
-    /// (`AutoTopicCreationManager`).
-    pub(crate) fn new_topic(&self, name: &str) -> CreatableTopic {
-        let simple = &self.layers.current().simple;
-        if name != topics::OFFSETS_TOPIC {
-            return CreatableTopic {
-                name: name.into(),
-                num_partitions: -1,
-                replication_factor: -1,
-                ..Default::default()
-            };
-        }
-        let segment_bytes = simple.offsets_topic_segment_bytes.to_string();
-        let configs = [
-            ("cleanup.policy", "compact"),
-            ("compression.type", "producer"),
-            ("segment.bytes", segment_bytes.as_str()),
-        ];
-        let config = |(name, value): (&str, &str)| CreatableTopicConfig {
-            name: name.into(),
-            value: Some(value.into()),
-            ..Default::default()
-        };
-        CreatableTopic {
-            name: name.into(),
-            num_partitions: simple.offsets_topic_num_partitions,
-            replication_factor: simple.offsets_topic_replication_factor,
-            configs: configs.into_iter().map(config).collect(),
-            ..Default::default()
-        }
     }
 
     fn apply_changes(&mut self, io: &mut Io<'_>, old: &Image) {
@@ -188,7 +154,7 @@ impl Shard {
         rules: Arc<TopicRules>,
     ) -> Opening {
         let name = TopicPartition { topic: Arc::clone(topic), partition: key.partition };
-        let (directory, found) = self.place_of_log(&name, partition);
+        let (directory, found) = self.place_of_log(key, &name, partition);
         let path = self.setup.log_directories[usize::from(directory)].path.join(name.to_string());
         Opening { key, name, directory, path, rules, state: Arc::clone(partition), found }
     }
@@ -229,7 +195,12 @@ impl Shard {
     /// it; else where the controller assigned it; else in the directory with the fewest logs. A log
     /// that may lie in a directory that is offline is not made anew elsewhere
     /// (`LogManager.getOrCreateLog`).
-    fn place_of_log(&self, name: &TopicPartition, partition: &Partition) -> (u16, Found) {
+    fn place_of_log(
+        &self,
+        key: PartitionKey,
+        name: &TopicPartition,
+        partition: &Partition,
+    ) -> (u16, Found) {
         if let Some(found) = self.find_log(name) {
             return found;
         }
@@ -246,9 +217,17 @@ impl Shard {
             (_, Some(index)) if self.has_waiting_copy(name) => (index, Found::Offline),
             (None, Some(index)) if was_before => (index, Found::Offline),
             (Some(index), _) => (index, Found::Nothing),
-            (None, _) => (self.emptiest_directory(), Found::Nothing),
+            (None, _) => (self.directory_for_new_log(key), Found::Nothing),
         };
         (u16::try_from(index).expect("directories are few"), found)
+    }
+
+    /// The directory that the node's placement chose, unless it has failed or was cordoned since.
+    fn directory_for_new_log(&self, key: PartitionKey) -> usize {
+        let chosen = self.view.as_ref().and_then(|view| view.placement.directory(key));
+        let chosen = self.setup.log_directories.iter().position(|one| Some(one.id) == chosen);
+        let usable = chosen.filter(|index| !self.is_offline(*index) && !self.is_cordoned(*index));
+        usable.unwrap_or_else(|| self.emptiest_directory())
     }
 
     /// The directory that is online and has the fewest logs of this shard. One that is cordoned is

@@ -30,6 +30,7 @@ mod python;
 mod quorum;
 mod rebuild;
 mod replication;
+mod separate_roles;
 mod start;
 mod strangers;
 mod topics;

@@ -1,95 +1,145 @@
-//! Topics that are made because a client, or the broker itself, needs them: the call goes on when
-//! the image has them, or when they cannot be made.
+//! The CreateTopics requests of automatic topic creation. They belong to the shard and not to the
+//! client request that triggered them.
 
-use base::{Duration, ShardId, Token};
-use intercom::Reply;
-use protocol::create_topics_request::CreatableTopic;
-use protocol::{
-    CreateTopicsRequest, CreateTopicsResponse, ErrorCode, Message as _, RequestFrame, Str,
-};
+use base::Token;
+use bytes::Bytes;
+use config::BrokerConfig;
+use intercom::QuorumRequest;
+use network::Answer;
+use protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use protocol::{ApiKey, CreateTopicsRequest, ErrorCode, Message as _, RequestFrame, Str};
 
-use super::forwarded;
-use crate::shard::{Io, Shard, Waiting};
+use crate::auto_creation::{Batch, Requester};
+use crate::shard::{Io, Shard};
+use crate::topics::OFFSETS_TOPIC;
 
-/// How long a call waits for topics to be made, at most.
-const CREATION_WAIT: Duration = Duration::from_secs(5);
-/// The version in which the controller is asked.
+/// `timeout_ms` of the requests.
+const TIMEOUT_MS: i32 = 30_000;
+/// The version of the requests.
 const VERSION: i16 = *CreateTopicsRequest::VERSIONS.end();
 
-/// Goes on with a call, whether the topics are there or not.
-type Resume = fn(&mut Shard, &mut Io<'_>, Token, &RequestFrame);
-
-/// A call that waits for topics to be made.
-#[derive(Debug)]
-struct Creation {
-    frame: RequestFrame,
-    resume: Resume,
-    /// The topics that are being made.
-    awaited: Vec<Str>,
-}
-
-/// Has topics made, and goes on with the call afterwards. They count for the quota of the
-/// client id; what the node itself needs has none.
-pub(crate) fn create(
-    shard: &mut Shard,
-    io: &mut Io<'_>,
-    call: Token,
-    frame: &RequestFrame,
-    topics: Vec<CreatableTopic>,
-    client_id: Option<Str>,
-    resume: Resume,
-) {
-    let awaited = topics.iter().map(|topic| topic.name.clone()).collect();
-    let creation = Creation { frame: frame.clone(), resume, awaited };
-    shard.wait(call, Box::new(creation));
-    shard.set_timer(call, io.now.mono + CREATION_WAIT);
-    shard.await_view(call);
-    let timeout_ms = i32::try_from(CREATION_WAIT.as_millis()).expect("a few seconds");
-    let request = CreateTopicsRequest { topics, timeout_ms, ..Default::default() };
-    let request = RequestFrame::of(0, client_id, VERSION, &request);
-    forwarded::ask(shard, io, call, request.expect("the newest version carries everything"));
-}
-
-impl Waiting for Creation {
-    /// The controller has answered: what it refused is not waited for.
-    fn answered(
-        mut self: Box<Self>,
-        shard: &mut Shard,
+impl Shard {
+    /// Creates topics in the background. They count against the quota of `client_id`.
+    pub(crate) fn auto_create<'a>(
+        &mut self,
         io: &mut Io<'_>,
         call: Token,
-        _: ShardId,
-        reply: Reply,
+        client_id: Option<&str>,
+        topics: impl IntoIterator<Item = &'a str>,
     ) {
-        let response = forwarded::response::<CreateTopicsRequest>(reply, VERSION);
-        let response = response.unwrap_or_else(|sentence| {
-            tracing::warn!("no topics are made: {sentence}");
-            self.awaited.clear();
-            CreateTopicsResponse::default()
+        let client_id = client_id.map(str::to_owned);
+        let requester = Requester { client_id, address: self.address_of(call) };
+        for topic in topics {
+            self.auto_creation.enqueue(io.now.mono, &requester, topic);
+        }
+        self.send_auto_creation(io);
+    }
+
+    /// Handles the controller's response, or the reason why there is none.
+    pub(crate) fn auto_creation_completed(
+        &mut self,
+        io: &mut Io<'_>,
+        response: Result<Bytes, String>,
+    ) {
+        let existing = response.and_then(|frame| existing_topics(&frame)).unwrap_or_else(|error| {
+            tracing::warn!("automatic topic creation failed: {error}");
+            Vec::new()
         });
-        for topic in response.topics {
-            let exists = [ErrorCode::NONE, ErrorCode::TOPIC_ALREADY_EXISTS];
-            if !exists.contains(&topic.error_code) {
-                let why = topic.error_message.unwrap_or_default();
-                tracing::warn!(topic = %topic.name, error = %topic.error_code, "not made: {why}");
-                self.awaited.retain(|name| *name != topic.name);
-            }
-        }
-        self.view_changed(shard, io, call);
+        self.auto_creation.complete(|topic| existing.iter().any(|name| **name == *topic));
+        // No image will wake the requests that wait for a topic that was refused.
+        self.view_changed(io);
+        self.send_auto_creation(io);
     }
 
-    /// There may be a newer image: does it have what is waited for?
-    fn view_changed(self: Box<Self>, shard: &mut Shard, io: &mut Io<'_>, call: Token) {
-        let view = shard.view.as_ref();
-        let is_there = |name: &Str| view.is_some_and(|view| view.image.topic_id(name).is_some());
-        if self.awaited.iter().all(is_there) {
-            return self.timed_out(shard, io, call);
+    fn send_auto_creation(&mut self, io: &mut Io<'_>) {
+        if self.is_stopping() {
+            return;
         }
-        shard.await_view(call);
-        shard.wait(call, self);
+        let Some(batch) = self.auto_creation.next_batch(io.now.mono) else { return };
+        let Batch { requester: Requester { client_id, address }, topics, .. } = batch;
+        let topics = topics.iter().map(|name| new_topic(self.layers.current(), name)).collect();
+        let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
+        let frame = RequestFrame::of(0, client_id.map(Str::from), VERSION, &request);
+        let frame = frame.expect("the newest version carries everything");
+        self.ask_quorum_for_shard(io, QuorumRequest::Api(frame, address));
     }
+}
 
-    /// Nothing more is waited for.
-    fn timed_out(self: Box<Self>, shard: &mut Shard, io: &mut Io<'_>, call: Token) {
-        (self.resume)(shard, io, call, &self.frame);
+/// The topics that exist according to a response. Logs the first failure.
+fn existing_topics(frame: &Bytes) -> Result<Vec<Str>, String> {
+    let response = Answer::of_frame(ApiKey::CreateTopics, VERSION, frame)
+        .and_then(|answer| answer.decode::<CreateTopicsRequest>())
+        .map_err(|error| error.to_string())?;
+    let exists = [ErrorCode::NONE, ErrorCode::TOPIC_ALREADY_EXISTS];
+    let (existing, failed): (Vec<_>, Vec<_>) =
+        response.topics.into_iter().partition(|topic| exists.contains(&topic.error_code));
+    if let Some(first) = failed.first() {
+        tracing::warn!(
+            topic = %first.name,
+            error = %first.error_code,
+            failed_topics = failed.len(),
+            "automatic topic creation failed: {}",
+            first.error_message.as_deref().unwrap_or_default()
+        );
+    }
+    Ok(existing.into_iter().map(|topic| topic.name).collect())
+}
+
+/// A default applies if this broker sets it explicitly; -1 selects the controller's default.
+fn new_topic(config: &BrokerConfig, name: &str) -> CreatableTopic {
+    if name == OFFSETS_TOPIC {
+        return offsets_topic(config);
+    }
+    let is_set = |key: &str| config.settings().originals().contains_key(key);
+    let replicas = i16::try_from(config.simple.default_replication_factor).unwrap_or(i16::MAX);
+    CreatableTopic {
+        name: name.into(),
+        num_partitions: if is_set("num.partitions") { config.simple.num_partitions } else { -1 },
+        replication_factor: if is_set("default.replication.factor") { replicas } else { -1 },
+        ..Default::default()
+    }
+}
+
+fn offsets_topic(config: &BrokerConfig) -> CreatableTopic {
+    let segment_bytes = config.simple.offsets_topic_segment_bytes.to_string();
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("compression.type", "producer"),
+        ("segment.bytes", segment_bytes.as_str()),
+    ];
+    let entry = |(name, value): (&str, &str)| CreatableTopicConfig {
+        name: name.into(),
+        value: Some(value.into()),
+        ..Default::default()
+    };
+    CreatableTopic {
+        name: OFFSETS_TOPIC.into(),
+        num_partitions: config.simple.offsets_topic_num_partitions,
+        replication_factor: config.simple.offsets_topic_replication_factor,
+        configs: configs.into_iter().map(entry).collect(),
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_explicit_broker_defaults_override_the_controller() {
+        for (settings, expected) in [
+            ("", (-1, -1)),
+            ("num.partitions=1", (1, -1)),
+            ("default.replication.factor=3", (-1, 3)),
+            ("num.partitions=5\ndefault.replication.factor=1", (5, 1)),
+        ] {
+            let file = format!(
+                "process.roles=broker\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
+                 controller.quorum.voters=9@127.0.0.1:9093\n{settings}"
+            );
+            let config = BrokerConfig::parse(file.as_bytes()).expect("is valid");
+            let topic = new_topic(&config, "orders");
+            assert_eq!((topic.num_partitions, topic.replication_factor), expected, "{settings}");
+        }
     }
 }

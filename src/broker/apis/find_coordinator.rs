@@ -1,15 +1,18 @@
 //! FindCoordinator: which broker leads the partition that a group belongs to.
 
-use base::{PartitionIndex, Token};
+use base::{Duration, PartitionIndex, ShardId, Token};
 use group::CoordinatorNode;
+use intercom::Reply;
 use protocol::{DecodeError, ErrorCode, FindCoordinatorRequest, RequestFrame, Str};
 
-use super::creation;
-use crate::shard::{Io, Shard};
+use crate::shard::{Io, Shard, Waiting};
 use crate::topics::OFFSETS_TOPIC;
 
 /// `key_type` of groups.
 const GROUP: i8 = 0;
+/// How long a request waits for the offsets topic. Waiting spares the first consumer of a cluster
+/// its retry backoff.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn start(
     shard: &mut Shard,
@@ -19,15 +22,36 @@ pub(crate) fn start(
 ) -> Result<(), DecodeError> {
     let request: FindCoordinatorRequest = frame.body()?;
     if request.key_type == GROUP && shard.offsets_partitions() == 0 {
-        let topics = vec![shard.new_topic(OFFSETS_TOPIC)];
-        creation::create(shard, io, call, frame, topics, None, |shard, io, call, frame| {
-            let request = frame.body().expect("it was decoded before");
-            respond(shard, io, call, frame.version, &request);
-        });
+        shard.auto_create(io, call, None, [OFFSETS_TOPIC]);
+        shard.wait(call, Box::new(AwaitingOffsetsTopic(request)));
+        shard.set_timer(call, io.now.mono + CREATION_TIMEOUT);
+        shard.await_view(call);
     } else {
         respond(shard, io, call, frame.version, &request);
     }
     Ok(())
+}
+
+/// A request that waits until the offsets topic is in the image, or cannot be created.
+#[derive(Debug)]
+struct AwaitingOffsetsTopic(FindCoordinatorRequest);
+
+impl Waiting for AwaitingOffsetsTopic {
+    fn answered(self: Box<Self>, _: &mut Shard, _: &mut Io<'_>, _: Token, _: ShardId, _: Reply) {
+        unreachable!("FindCoordinator sends no request to a shard");
+    }
+
+    fn view_changed(self: Box<Self>, shard: &mut Shard, io: &mut Io<'_>, call: Token) {
+        if shard.offsets_partitions() > 0 || shard.auto_creation.has_failed(OFFSETS_TOPIC) {
+            return respond(shard, io, call, shard.head(call).version, &self.0);
+        }
+        shard.await_view(call);
+        shard.wait(call, self);
+    }
+
+    fn timed_out(self: Box<Self>, shard: &mut Shard, io: &mut Io<'_>, call: Token) {
+        respond(shard, io, call, shard.head(call).version, &self.0);
+    }
 }
 
 fn respond(

@@ -1,20 +1,22 @@
-//! Metadata: brokers and topics from the image; topics that are missing may be made.
+//! Metadata: brokers and topics from the image; missing topics are created in the background.
+
+use std::collections::BTreeSet;
 
 use ::metadata::{Image, Partition, Topic};
-use base::{NodeId, PartitionIndex, Token};
-use protocol::create_topics_request::CreatableTopic;
+use base::{NodeId, PartitionIndex, Token, TopicId};
 use protocol::metadata_request::MetadataRequestTopic;
 use protocol::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use protocol::{DecodeError, ErrorCode, MetadataRequest, MetadataResponse, RequestFrame, Str};
 
-use super::creation;
 use crate::shard::{Io, Shard};
 use crate::topics;
 
-/// Topics that one request may make; the others are made by the client's next one.
-const AUTO_CREATED_TOPICS_MAX: usize = 100;
+/// The first version that lists replicas whose broker is unavailable.
+const UNAVAILABLE_REPLICAS_FIRST_VERSION: i16 = 1;
+/// The first version whose clients know LISTENER_NOT_FOUND.
+const LISTENER_NOT_FOUND_FIRST_VERSION: i16 = 6;
 
 pub(crate) fn start(
     shard: &mut Shard,
@@ -23,16 +25,17 @@ pub(crate) fn start(
     frame: &RequestFrame,
 ) -> Result<(), DecodeError> {
     let request = decoded(frame)?;
-    let missing = topics_to_create(shard, &request);
-    if missing.is_empty() {
-        respond(shard, io, call, &request);
-    } else {
-        let client_id = frame.client_id.clone();
-        creation::create(shard, io, call, frame, missing, client_id, |shard, io, call, frame| {
-            let request = decoded(frame).expect("it was decoded before");
-            respond(shard, io, call, &request);
-        });
+    let response = response(shard, call, &request);
+    if request.allow_auto_topic_creation && shard.layers.current().simple.auto_create_topics_enable
+    {
+        let missing = response
+            .topics
+            .iter()
+            .filter(|topic| topic.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+            .filter_map(|topic| topic.name.as_deref());
+        shard.auto_create(io, call, frame.client_id.as_deref(), missing);
     }
+    shard.respond::<MetadataRequest>(io, call, &response);
     Ok(())
 }
 
@@ -43,27 +46,6 @@ fn decoded(frame: &RequestFrame) -> Result<MetadataRequest, DecodeError> {
         request.topics = None;
     }
     Ok(request)
-}
-
-fn topics_to_create(shard: &Shard, request: &MetadataRequest) -> Vec<CreatableTopic> {
-    let enabled = shard.layers.current().simple.auto_create_topics_enable;
-    let Some(view) = &shard.view else { return Vec::new() };
-    if !enabled || !request.allow_auto_topic_creation {
-        return Vec::new();
-    }
-    let named = request.topics.iter().flatten().filter_map(|topic| topic.name.as_ref());
-    let missing =
-        named.filter(|name| topics::is_valid_name(name) && view.image.topic_id(name).is_none());
-    let mut missing: Vec<&Str> = missing.collect();
-    missing.sort();
-    missing.dedup();
-    let missing = missing.into_iter().take(AUTO_CREATED_TOPICS_MAX);
-    missing.map(|name| shard.new_topic(name)).collect()
-}
-
-fn respond(shard: &mut Shard, io: &mut Io<'_>, call: Token, request: &MetadataRequest) {
-    let response = response(shard, call, request);
-    shard.respond::<MetadataRequest>(io, call, &response);
 }
 
 fn response(shard: &Shard, call: Token, request: &MetadataRequest) -> MetadataResponse {
@@ -90,29 +72,74 @@ fn response(shard: &Shard, call: Token, request: &MetadataRequest) -> MetadataRe
             let ids = image.topic_ids().values();
             ids.filter_map(|id| image.topic(*id)).map(|topic| described(image, topic)).collect()
         }
-        Some(topics) => topics.iter().map(|topic| answer_for(image, topic)).collect(),
+        Some(topics) => requested_topics(image, topics),
     };
+    let version = shard.head(call).version;
+    let reachable: BTreeSet<i32> = response.brokers.iter().map(|broker| broker.node_id).collect();
+    for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        mark_unreachable(partition, &reachable, version);
+    }
     response
 }
 
-fn answer_for(image: &Image, asked: &MetadataRequestTopic) -> MetadataResponseTopic {
-    // An id counts where there is one, whatever stands in the name (Java's client sends an empty
-    // name with it).
-    let name = asked.name.clone().filter(|_| asked.topic_id.is_zero());
-    let found = match &name {
-        Some(name) => image.topic_by_name(name),
-        None => image.topic(asked.topic_id),
-    };
-    if let Some(topic) = found {
-        return described(image, topic);
+/// One entry per topic, however often the request names it, by name or by id.
+fn requested_topics(
+    image: &Image,
+    requested: &[MetadataRequestTopic],
+) -> Vec<MetadataResponseTopic> {
+    let mut seen = BTreeSet::new();
+    let entries = requested.iter().filter_map(|requested| {
+        // An id takes precedence over the name: Java's client sends an empty name with it.
+        let name = requested.name.as_ref().filter(|_| requested.topic_id.is_zero());
+        let found = match name {
+            Some(name) => image.topic_by_name(name),
+            None => image.topic(requested.topic_id),
+        };
+        let id = requested.topic_id;
+        match found {
+            Some(topic) => seen.insert((None, topic.id)).then(|| described(image, topic)),
+            None => seen.insert((name, id)).then(|| unknown(name.cloned(), id)),
+        }
+    });
+    entries.collect()
+}
+
+/// Accounts for brokers that the response does not list: they are fenced or lack the listener.
+fn mark_unreachable(
+    partition: &mut MetadataResponsePartition,
+    reachable: &BTreeSet<i32>,
+    version: i16,
+) {
+    let is_reachable = |node: &i32| reachable.contains(node);
+    if partition.replica_nodes.iter().all(is_reachable) {
+        return;
     }
+    let is_offline = |node: &i32| !is_reachable(node) || partition.offline_replicas.contains(node);
+    partition.offline_replicas =
+        partition.replica_nodes.iter().copied().filter(is_offline).collect();
+    if partition.error_code == ErrorCode::NONE && !is_reachable(&partition.leader_id) {
+        partition.leader_id = NodeId::NONE.0;
+        partition.error_code = match version {
+            LISTENER_NOT_FOUND_FIRST_VERSION.. => ErrorCode::LISTENER_NOT_FOUND,
+            _ => ErrorCode::LEADER_NOT_AVAILABLE,
+        };
+    }
+    if version < UNAVAILABLE_REPLICAS_FIRST_VERSION {
+        partition.replica_nodes.retain(is_reachable);
+        partition.isr_nodes.retain(is_reachable);
+        if partition.error_code == ErrorCode::NONE {
+            partition.error_code = ErrorCode::REPLICA_NOT_AVAILABLE;
+        }
+    }
+}
+
+fn unknown(name: Option<Str>, topic_id: TopicId) -> MetadataResponseTopic {
     let error_code = match &name {
         Some(name) if !topics::is_valid_name(name) => ErrorCode::INVALID_TOPIC_EXCEPTION,
         Some(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         None => ErrorCode::UNKNOWN_TOPIC_ID,
     };
     let is_internal = name.as_ref().is_some_and(|name| topics::is_internal(name));
-    let topic_id = asked.topic_id;
     MetadataResponseTopic { error_code, name, topic_id, is_internal, ..Default::default() }
 }
 
@@ -151,5 +178,33 @@ pub(crate) fn row(
         isr_nodes: ids(&partition.isr),
         offline_replicas: offline.map(|replica| replica.0).collect(),
         ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreachable_brokers_are_reported_as_the_version_requires() {
+        for (version, reachable, error, leader, replicas, offline) in [
+            (0, vec![1, 2], ErrorCode::NONE, 1, vec![1, 2], vec![]),
+            (0, vec![1], ErrorCode::REPLICA_NOT_AVAILABLE, 1, vec![1], vec![2]),
+            (1, vec![1], ErrorCode::NONE, 1, vec![1, 2], vec![2]),
+            (0, vec![2], ErrorCode::LEADER_NOT_AVAILABLE, -1, vec![2], vec![1]),
+            (5, vec![2], ErrorCode::LEADER_NOT_AVAILABLE, -1, vec![1, 2], vec![1]),
+            (6, vec![2], ErrorCode::LISTENER_NOT_FOUND, -1, vec![1, 2], vec![1]),
+        ] {
+            let mut partition = MetadataResponsePartition {
+                leader_id: 1,
+                replica_nodes: vec![1, 2],
+                isr_nodes: vec![1, 2],
+                ..Default::default()
+            };
+            mark_unreachable(&mut partition, &reachable.into_iter().collect(), version);
+            assert_eq!((partition.error_code, partition.leader_id), (error, leader));
+            assert_eq!((&partition.replica_nodes, &partition.isr_nodes), (&replicas, &replicas));
+            assert_eq!(partition.offline_replicas, offline);
+        }
     }
 }

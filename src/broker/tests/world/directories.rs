@@ -60,6 +60,20 @@ fn the_controller_learns_where_logs_are() {
 }
 
 #[test]
+fn new_partitions_are_balanced_over_the_directories_of_the_node() {
+    for (shards, partitions) in [(2, 2), (3, 4), (16, 6)] {
+        let mut world = World::with_directories(1, shards, FaultPlan::calm(), BOTH);
+        world.create_topic("orders", partitions);
+        for partition in 0..partitions {
+            produced(&mut world, "orders", partition, &["a"]);
+        }
+        world.pause();
+        let counts = [0, 1].map(|directory| partitions_in(&world, directory).len());
+        assert_eq!(counts, [partitions as usize / 2; 2], "{shards} shards");
+    }
+}
+
+#[test]
 fn a_directory_that_fails_takes_its_partitions_offline_and_no_others() {
     for seed in 0..10 {
         let mut world = two_directories(seed, crate::slow(seed));

@@ -110,6 +110,9 @@ fn a_topic_that_is_missing_is_made_when_its_metadata_are_asked_for() {
         ..Default::default()
     };
     let response = world.call::<MetadataRequest>(12, &request);
+    assert_eq!(response.topics[0].error_code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    world.pause();
+    let response = world.call::<MetadataRequest>(12, &request);
     assert_eq!(response.topics[0].error_code, ErrorCode::NONE);
     assert_eq!(response.topics[0].partitions.len(), 1);
     assert_eq!(response.brokers.len(), 1);
@@ -118,6 +121,36 @@ fn a_topic_that_is_missing_is_made_when_its_metadata_are_asked_for() {
     request.topics = Some(vec![client::named("other")]);
     let response = world.call::<MetadataRequest>(12, &request);
     assert_eq!(response.topics[0].error_code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    world.pause();
+    assert_eq!(world.image().topic_id("other"), None);
+}
+
+#[test]
+fn metadata_lists_a_repeated_topic_once() {
+    let mut world = World::new(1, 1, FaultPlan::calm());
+    world.create_topic("orders", 3);
+    let mut topics = ["orders", "missing", "in valid", "ignored", "ignored"].map(client::named);
+    topics[3].topic_id = world.image().topic_id("orders").expect("was created");
+    topics[4].topic_id = base::Uuid([1; 16]);
+    let topics = Some(topics.iter().cycle().take(5_000).cloned().collect());
+    let response = world.call(12, &MetadataRequest { topics, ..Default::default() });
+    let codes: Vec<ErrorCode> = response.topics.iter().map(|topic| topic.error_code).collect();
+    let expected = [
+        ErrorCode::NONE,
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode::INVALID_TOPIC_EXCEPTION,
+        ErrorCode::UNKNOWN_TOPIC_ID,
+    ];
+    assert_eq!(codes, expected);
+}
+
+#[test]
+fn one_metadata_request_creates_topics_in_several_batches() {
+    let mut world = World::new(1, 1, FaultPlan::calm());
+    let topics = Some((0..120).map(|number| client::named(&format!("t{number}"))).collect());
+    world.call(12, &MetadataRequest { topics, ..Default::default() });
+    world.pause();
+    assert_eq!(world.image().topics().len(), 120);
 }
 
 #[test]

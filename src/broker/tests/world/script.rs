@@ -140,6 +140,9 @@ impl Script {
             let topic = image.topic(id).expect("it is deleted when it has owners");
             self.placement.place(id, topic.partitions.len());
         }
+        if let Some(broker) = image.broker(NodeId(1)) {
+            self.placement.choose_directories(&image, broker.id, &broker.directories);
+        }
     }
 
     fn partitions_in(&self, directories: &[Uuid]) -> Vec<PartitionKey> {
