@@ -14,15 +14,14 @@ type Handle = Arc<dyn Any + Send + Sync>;
 ///
 /// A machine makes one with [`FileRef::new`] and need not open or close anything; 100,000
 /// partitions do not mean 300,000 open files. A clone can go to another core inside a
-/// [`FileSlice`]: the open handle is shared then, so that a file that was renamed or removed
-/// meanwhile can still be sent to its end.
+/// [`FileSlice`]: it shares the open handle and follows renames.
 ///
 /// Two references are equal when one is a clone of the other.
 #[derive(Clone)]
 pub struct FileRef(Arc<FileNode>);
 
 #[allow(clippy::disallowed_types)] // The one thing of a node that cores share: a slot that is
-// written when a file is opened, closed or renamed, so next to never, and only by drivers.
+// written when a file is opened, closed, renamed or revoked, so next to never.
 struct FileNode {
     slot: std::sync::Mutex<Slot>,
 }
@@ -30,19 +29,31 @@ struct FileNode {
 struct Slot {
     path: Arc<Path>,
     handle: Option<Handle>,
+    is_revoked: bool,
 }
 
 impl FileRef {
     /// Names the file at `path`. Nothing is opened or created yet.
     #[allow(clippy::disallowed_types)] // See `FileNode`.
     pub fn new(path: impl Into<PathBuf>) -> Self {
-        let slot = Slot { path: Arc::from(path.into()), handle: None };
+        let slot = Slot { path: Arc::from(path.into()), handle: None, is_revoked: false };
         Self(Arc::new(FileNode { slot: std::sync::Mutex::new(slot) }))
     }
 
     /// Where it is now.
     pub fn path(&self) -> Arc<Path> {
         self.with(|slot| Arc::clone(&slot.path))
+    }
+
+    /// Declares that the path may name another file from now on, so that no driver opens it to send
+    /// a slice. Call it before requesting the effect that reuses the path.
+    pub fn revoke(&self) {
+        self.with(|slot| slot.is_revoked = true);
+    }
+
+    /// For drivers: whether it was revoked. Check after opening, since the owner runs concurrently.
+    pub fn is_revoked(&self) -> bool {
+        self.with(|slot| slot.is_revoked)
     }
 
     /// For drivers: the file has been moved to `path`.
@@ -128,7 +139,11 @@ impl fmt::Debug for FileRef {
     }
 }
 
-/// A range of a file that is to be sent. It keeps the file from vanishing under the send.
+/// A range of a file that is to be sent.
+///
+/// Its bytes are read as late as when the peer receives them, so the owner of the file must never
+/// overwrite them, not even after a truncation. The connection fails if the file is too short when
+/// the slice is sent, or is removed or revoked when the driver has to open it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileSlice {
     /// The file.
