@@ -8,6 +8,7 @@ mod place;
 mod producers;
 mod read;
 mod search;
+mod slices;
 mod write_back;
 
 use std::collections::VecDeque;
@@ -413,6 +414,9 @@ impl Log {
                     self.state = LogState::Removing;
                     return;
                 }
+                if event.is_some() {
+                    self.roll_after_truncation(now, out);
+                }
                 let opened = LogEvent::Opened { log_start_offset, end_offset, cases };
                 events.push(event.unwrap_or(opened));
                 self.write_epochs(now, out);
@@ -462,6 +466,7 @@ impl Log {
         self.forget_searches();
         self.forget_places();
         self.tail.clear();
+        self.revoke_files();
         self.set_aside.clear();
         self.dropping = None;
         self.retry_at = None;

@@ -740,7 +740,8 @@ impl Log {
         self.tail.forget_below(next);
         // A snapshot of the producers stays where the new segment begins.
         let files = old.iter().flat_map(|it| it.files(&self.directory, it.base != base));
-        let files = files.map(|(_, file)| file).collect();
+        let files: Vec<_> = files.map(|(_, file)| file).collect();
+        self.revoke_replaced_by(&files);
         (Named { base, next, offset_entries, time_entries }, files)
     }
 }

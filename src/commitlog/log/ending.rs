@@ -156,11 +156,7 @@ impl Log {
         let count = by_age.max(by_size);
         let is_settled = self.writer.is_idle() && up_to >= self.writer.end;
         if count == self.segments.len() && is_settled && self.active().bytes > 0 {
-            self.roll(now, self.writer.end);
-            let directory = self.directory.clone();
-            let token = LogStep(Step::Prepare);
-            self.writer.preparing += self.active_mut().prepare(&directory, token, out);
-            self.seal_next(out);
+            self.roll_at_end(now, out);
         }
         let ends = self.segments.iter().skip(1).take(count);
         let reached = ends.map(|next| next.base).take_while(|base| *base <= up_to).last();
@@ -170,6 +166,15 @@ impl Log {
             events.push(LogEvent::StartMoved { log_start_offset });
             self.begin_at(now, log_start_offset, out);
         }
+    }
+
+    /// Seals the active segment and creates an empty one. The writer must be idle.
+    pub(super) fn roll_at_end(&mut self, now: Now, out: &mut LogEffects) {
+        self.roll(now, self.writer.end);
+        let directory = self.directory.clone();
+        let token = LogStep(Step::Prepare);
+        self.writer.preparing += self.active_mut().prepare(&directory, token, out);
+        self.seal_next(out);
     }
 
     /// Moves the start of the log on, and deletes what lies below it.
@@ -334,6 +339,7 @@ impl Log {
             return;
         }
         while let Some((_, file)) = self.set_aside.pop_front_if(|(due, _)| *due <= now.mono) {
+            file.revoke();
             let path = file.path().to_path_buf();
             // What was not there to be renamed has the name that a new file may have by now.
             if path.as_os_str().as_encoded_bytes().ends_with(names::DELETED.as_bytes()) {
@@ -367,6 +373,7 @@ impl Log {
                 let path = names::segment_file(&self.directory, base, ending);
                 let place = self.set_aside.iter().position(|(_, file)| *file.path() == *path);
                 if let Some((_, file)) = place.and_then(|place| self.set_aside.remove(place)) {
+                    file.revoke();
                     let token = LogStep(Step::SetAside(base, ending));
                     out.push(FileEffect::Remove { token, path, files: vec![file] });
                     return;
@@ -446,9 +453,18 @@ impl Log {
             (self.segment_of(offset) + 1, 0)
         } else {
             match self.start_of(offset) {
-                Ok(Some((place, position))) if position > 0 || place == 0 => (place + 1, position),
+                Ok(Some((place, position))) if position > 0 => (place + 1, position),
+                Ok(Some((0, _))) => {
+                    // The file is deleted, since an emptied one would be refilled.
+                    let cutting = self.cutting.as_mut().expect("it is being truncated");
+                    cutting.offset = offset.min(self.log_start_offset);
+                    (0, 0)
+                }
                 Ok(Some((place, _))) => (place, self.segments[place - 1].bytes),
-                Err(_) => (self.segment_of(offset), 0),
+                Err(_) => {
+                    let kept = &self.segments[..self.segment_of(offset)];
+                    (kept.len(), kept.last().map_or(0, |segment| segment.bytes))
+                }
                 Ok(None) => {
                     // Its event brings us here again; when there is no room, another's does.
                     self.begin_locate(offset, out);
@@ -492,6 +508,7 @@ impl Log {
             let outstanding = u32::try_from(files.len()).expect("a segment has few files");
             cutting.stage = CuttingStage::Dropping { outstanding };
             let due = now.mono + self.config.file_delete_delay;
+            self.revoke_replaced_by(&files);
             self.set_aside.extend(files.into_iter().map(|file| (due, file)));
         } else if let Some(last) = self.segments.last_mut() {
             last.bytes = cutting.position;
@@ -536,6 +553,9 @@ impl Log {
     /// Loads what is left, as when a log is opened.
     fn open_again(&mut self, out: &mut LogEffects) {
         self.cutting.as_mut().expect("it is being cut").stage = CuttingStage::Opening;
+        // Loading deletes the remaining segments if the log now ends below its start offset.
+        let kept: Vec<_> = self.segments.iter().map(|segment| segment.log.clone()).collect();
+        self.revoke_replaced_by(&kept);
         let found = Checkpoints {
             clean_shutdown: true,
             recovery_point: self.writer.flushed_end,
@@ -558,6 +578,7 @@ impl Log {
     /// After the end was cut off, what is newer in memory than on disk holds. Returns the event.
     pub(super) fn keep_over_cut(&mut self, opened: &mut Opened) -> Option<LogEvent> {
         self.cutting.take()?;
+        self.carry_over_files(&mut opened.segments);
         opened.epochs = std::mem::take(&mut self.epochs);
         opened.aborted = std::mem::take(&mut self.aborted);
         opened.flushed_end_offset = self.writer.flushed_end.min(opened.end_offset);
@@ -604,6 +625,7 @@ impl Log {
         let outstanding = u32::try_from(files.len()).expect("a segment has few files");
         self.dropping = Some(Dropping::Renaming { outstanding, refused: Vec::new() });
         let due = now.mono + self.config.file_delete_delay;
+        self.revoke_replaced_by(&files);
         self.set_aside.extend(files.into_iter().map(|file| (due, file)));
         self.forget_places();
         self.aborted.truncate_from_start(self.segments[0].base);

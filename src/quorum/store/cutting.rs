@@ -40,6 +40,7 @@ impl Store {
         self.again_at = None;
         self.cut = Some(Cut::Truncation(from));
         log.truncate_to(now, from, &mut self.effects, &mut self.log_events);
+        self.fail_waiting_reads();
         self.pass_effects(effects);
         self.take_log_events(now, effects);
     }
@@ -60,6 +61,7 @@ impl Store {
         self.again_at = None;
         self.cut = Some(cut);
         log.begin_anew(now, start, &mut self.effects, &mut self.log_events);
+        self.fail_waiting_reads();
         self.pass_effects(effects);
         self.take_log_events(now, effects);
     }

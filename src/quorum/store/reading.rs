@@ -105,6 +105,16 @@ impl Store {
         self.pass_effects(effects);
     }
 
+    /// Fails the peers' reads that have no file position yet. Resumed after a truncation, they
+    /// would return the new leader's records in a response of the old epoch.
+    pub(super) fn fail_waiting_reads(&mut self) {
+        let reads = self.reads.0.iter();
+        let waiting = reads.filter(|(_, read)| read.asked.is_some() && read.parts.is_none());
+        for token in waiting.map(|(token, _)| token).collect::<Vec<_>>() {
+            self.end_read(token, Err("the metadata log was truncated".to_owned()));
+        }
+    }
+
     fn begin_read(&mut self, token: Token, effects: &mut Effects<Message>) {
         let read = self.reads.0.get_mut(token).expect("it is under way");
         let log = self.log.as_mut().expect("the log is open");

@@ -34,6 +34,8 @@ enum Ask {
     Truncate(i64),
     /// From, up to, and how many bytes.
     Range(i64, i64, u32),
+    /// Reads from an offset to the end, and goes on at once.
+    RangeOnly(i64),
     SnapshotPart(SnapshotId, u64, u32),
     /// A snapshot with this content, in two parts.
     Install(SnapshotId, Bytes),
@@ -152,6 +154,10 @@ impl Keeper {
             }
             Some(Ask::Range(from, up_to, bytes_max)) => {
                 store.read_range(Token::NONE, (Offset(from), Offset(up_to)), bytes_max, effects);
+            }
+            Some(Ask::RangeOnly(from)) => {
+                store.read_range(Token::NONE, (Offset(from), Offset(self.end)), 1 << 20, effects);
+                self.next(now, effects, told);
             }
             Some(Ask::SnapshotPart(id, position, bytes_max)) => {
                 store.read_snapshot_part(Token::NONE, (id, position), bytes_max, effects);
@@ -510,4 +516,15 @@ fn ranges_of_the_log_are_whole_batches() {
     }
     let told = bench.run(&[Ask::Range(99, 100, 1)]);
     assert!(told.borrow().reads[0].is_err());
+}
+
+#[test]
+fn a_read_that_waits_for_its_position_does_not_outlive_a_truncation() {
+    let mut bench = Bench::new(1);
+    bench.run(&[Ask::Append(1, 12)]);
+    bench.stop();
+    let told = bench.run(&[Ask::RangeOnly(5), Ask::Truncate(4), Ask::AppendOnly(2, 12)]);
+    bench.run_for(Duration::from_secs(1));
+    assert!(told.borrow().truncated);
+    assert_eq!(told.borrow().reads, [Err("the metadata log was truncated".to_owned())]);
 }
