@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use api::Token;
 use api::{Effect, Effects, Event, FileEffect, Instant, Lane, Machine, Now, ShardId, SocketEffect};
-use api::{FileSlice, Token};
 use base::{Duration, LogLevels};
 use ring::{Completion, Operation, Ring, Wait};
 
@@ -11,8 +11,8 @@ use crate::clock::Clock;
 use crate::counters::Counters;
 use crate::files::{self, Files};
 use crate::links::{HandedOver, Links};
-use crate::network::{self, Network, Next};
-use crate::purpose::{Purpose, Seat};
+use crate::network::{self, Network};
+use crate::purpose::{Next, Purpose, Seat};
 use crate::settings::Settings;
 use crate::shared::{RunError, Shared};
 use crate::spin::Spinner;
@@ -276,7 +276,6 @@ impl<M: Send + 'static> Core<M> {
                 MeshEffect::Post { to, message } => links.post(seat, to, message),
             }
         }
-        let mut open = |slice: &FileSlice| files.open_to_send(&slice.file, now);
         let mut tools = network::Tools { ring, next, now };
         for (seat, effect) in sorted.sockets.drain(..) {
             match effect {
@@ -291,10 +290,10 @@ impl<M: Send + 'static> Core<M> {
                         links.hand_over(place.thread, given);
                     }
                 }
-                effect => network.perform(seat, effect, &mut open, &mut tools),
+                effect => network.perform(seat, effect, files, &mut tools),
             }
         }
-        network.send(&mut tools);
+        network.send(files, &mut tools);
         for seat in sorted.stopped.drain(..) {
             let seated = &mut self.seats[usize::from(seat)];
             assert!(!seated.stopped, "a machine stopped twice");

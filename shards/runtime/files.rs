@@ -16,13 +16,12 @@ use bytes::BytesMut;
 use ring::{Completion, OpenCount, OpenFile, Operation, Ring, io_error};
 
 use crate::counters::Counters;
-use crate::network::Next;
-use crate::purpose::{Purpose, Seat};
+use crate::purpose::{Next, Purpose, Seat};
 
 /// File operations that wait for the ring, over all machines of a core. A machine limits its own.
 const OPERATIONS_MAX: usize = 1 << 20;
 /// How long an effect waits for a file descriptor before it is tried again.
-const DESCRIPTOR_RETRY: Duration = Duration::from_millis(10);
+pub(crate) const DESCRIPTOR_RETRY: Duration = Duration::from_millis(10);
 /// How often there is a line about that, at most.
 const DESCRIPTOR_LINE_EVERY: Duration = Duration::from_secs(10);
 /// A read of more is bounded by the file's length before memory is taken for it.
@@ -221,16 +220,21 @@ impl Files {
         if let Some(file) = file_of(&effect) {
             self.busy.entry(file.identity()).or_default().is_starved = true;
         }
-        if self.say_starved_at <= tools.now {
-            self.say_starved_at = tools.now + DESCRIPTOR_LINE_EVERY;
+        self.starved.push_back((seat, effect));
+        self.request_descriptors(tools.now);
+        self.try_again_at = tools.now + DESCRIPTOR_RETRY;
+    }
+
+    /// Has all cores close idle files at the end of this turn.
+    fn request_descriptors(&mut self, now: Instant) {
+        if self.say_starved_at <= now {
+            self.say_starved_at = now + DESCRIPTOR_LINE_EVERY;
             tracing::warn!(
                 "the process has as many open files as it may: what needs another one waits. \
                  Allow more with `ulimit -n` or LimitNOFILE"
             );
         }
-        self.starved.push_back((seat, effect));
         self.wants_descriptors = true;
-        self.try_again_at = tools.now + DESCRIPTOR_RETRY;
     }
 
     fn perform_now<M>(&mut self, seat: Seat, effect: FileEffect<Token>, tools: &mut Tools<'_, M>) {
@@ -428,17 +432,37 @@ impl Files {
         }
     }
 
-    /// The open file of a slice that is to be sent.
+    /// The open file of a slice that is sent now; `None` while no descriptor is available.
     ///
     /// # Errors
-    /// It cannot be opened.
+    /// It cannot be opened, or was revoked.
     pub(crate) fn open_to_send(
         &mut self,
         file: &FileRef,
         now: Instant,
-    ) -> Result<Arc<OpenFile>, IoError> {
-        self.open(file, false, now)
-            .map_err(|error| io_error("read from", file.path().display(), &error))
+    ) -> io::Result<Option<Arc<OpenFile>>> {
+        let error = match self.open(file, false, now) {
+            _ if file.is_revoked() => io::Error::other("the file was deleted or replaced"),
+            Ok(open) => return Ok(Some(open)),
+            Err(error) => error,
+        };
+        let error = io_error("read from", file.path().display(), &error);
+        if !is_starved_by(&error) {
+            return Err(io::Error::other(error));
+        }
+        self.request_descriptors(now);
+        Ok(None)
+    }
+
+    /// The open file for a queued slice to hold, so that the send survives the file's removal.
+    /// `None` once half of the node's open file limit is in use: responses that nobody reads must
+    /// not take the descriptors that everything else needs.
+    pub(crate) fn pin(&mut self, file: &FileRef, now: Instant) -> Option<Arc<OpenFile>> {
+        if self.open_count.load(Ordering::Relaxed) >= self.open_files_max / 2 {
+            return None;
+        }
+        // An error is reported when the slice is sent.
+        self.open_to_send(file, now).ok().flatten()
     }
 
     fn change<R>(

@@ -6,19 +6,20 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use api::{CloseReason, Event, FileSlice, Instant, IoError, IoErrorKind, Part, SocketEffect};
+use api::{CloseReason, Event, Instant, IoError, IoErrorKind, Part, SocketEffect};
 use api::{SocketId, Token};
 use base::{Duration, Slab};
 use bytes::{Bytes, BytesMut};
 use ring::io_error;
-use ring::{Bell, ChunkPool, Completion, Listener, OpenFile, Operation, OperationId, Ring, Socket};
+use ring::{Bell, ChunkPool, Completion, Listener, Operation, OperationId, Ring, Socket};
 
 use crate::connection::{Connection, Sending, Stage};
 use crate::counters::Counters;
+use crate::files::{DESCRIPTOR_RETRY, Files};
 use crate::links::HandedOver;
 use crate::lookups::{Lookups, Wanted};
-use crate::purpose::{Purpose, Seat};
-use crate::sending::{Budget, Pending, Stopped};
+use crate::purpose::{Next, Purpose, Seat};
+use crate::sending::{Budget, Pending, Source, Stopped};
 use crate::settings::Settings;
 use crate::transport::Transport;
 
@@ -26,9 +27,6 @@ use crate::transport::Transport;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How many connections share one turn's bytes of files; the others have their turn after them.
 const FILE_SENDERS_A_TURN_MAX: usize = 2;
-
-/// The events of the next turn.
-pub(crate) type Next<M> = Vec<(Seat, Event<M>)>;
 
 struct Listening {
     number: u32,
@@ -58,6 +56,8 @@ pub(crate) struct Network {
     to_send_files: VecDeque<(Seat, SocketId)>,
     /// Received into, and copied from, while slices pin all chunks.
     scratch: BytesMut,
+    /// Those whose next part is a file that found no descriptor, and when each tries again.
+    to_reopen: VecDeque<(Instant, Seat, SocketId)>,
     counters: Arc<Counters>,
 }
 
@@ -88,6 +88,7 @@ impl Network {
             to_send: VecDeque::new(),
             to_send_files: VecDeque::new(),
             scratch: BytesMut::new(),
+            to_reopen: VecDeque::new(),
             counters,
         }
     }
@@ -100,7 +101,8 @@ impl Network {
     /// When it must look again by itself, if at all.
     pub(crate) fn look_again_at(&self) -> Instant {
         let paused = self.listening.iter().filter_map(|listening| listening.paused_until).min();
-        paused.unwrap_or(Instant::FAR_FUTURE)
+        let reopen = self.to_reopen.front().map(|(at, ..)| *at);
+        paused.into_iter().chain(reopen).min().unwrap_or(Instant::FAR_FUTURE)
     }
 
     /// Performs an effect of the machine at `seat`, but for handing over, which crosses cores.
@@ -108,7 +110,7 @@ impl Network {
         &mut self,
         seat: Seat,
         effect: SocketEffect,
-        open: &mut dyn FnMut(&FileSlice) -> Result<Arc<OpenFile>, IoError>,
+        files: &mut Files,
         tools: &mut Tools<'_, M>,
     ) {
         match effect {
@@ -126,7 +128,7 @@ impl Network {
                 Ok(ip) => self.connect(seat, token, vec![SocketAddr::new(ip, to.port)], tools),
                 Err(_) => self.lookups.start(Wanted { seat, token, to }),
             },
-            SocketEffect::Send { socket, parts } => self.queue(seat, socket, parts, open, tools),
+            SocketEffect::Send { socket, parts } => self.queue(seat, socket, parts, files, tools),
             SocketEffect::Close { socket, flush } => self.close(seat, socket, flush, tools),
             SocketEffect::PauseRead { socket } => {
                 if let Some(connection) = self.connection(seat, socket) {
@@ -336,7 +338,7 @@ impl Network {
         seat: Seat,
         socket: SocketId,
         parts: Vec<Part>,
-        open: &mut dyn FnMut(&FileSlice) -> Result<Arc<OpenFile>, IoError>,
+        files: &mut Files,
         tools: &mut Tools<'_, M>,
     ) {
         let Some(connection) = self.connections[usize::from(seat)].get_mut(socket.0) else {
@@ -348,15 +350,12 @@ impl Network {
         for part in parts {
             match part {
                 Part::Bytes(bytes) => connection.queue.push(Pending::Bytes(bytes)),
-                Part::File(slice) => match open(&slice) {
-                    Ok(file) => {
-                        let (position, left) = (slice.position, u64::from(slice.length));
-                        connection.queue.push(Pending::File { file, position, left });
-                    }
-                    Err(error) => {
-                        return self.end(seat, socket, CloseReason::Failed(error), tools);
-                    }
-                },
+                Part::File(slice) => {
+                    let (position, left) = (slice.position, u64::from(slice.length));
+                    let pinned = files.pin(&slice.file, tools.now);
+                    let file = pinned.map_or(Source::Named(slice.file), Source::Pinned);
+                    connection.queue.push(Pending::File { file, position, left });
+                }
             }
         }
         self.list_to_send(seat, socket);
@@ -576,9 +575,12 @@ impl Network {
     }
 
     /// Sends: first what is in memory, then files, within the bytes of one turn.
-    pub(crate) fn send<M>(&mut self, tools: &mut Tools<'_, M>) {
+    pub(crate) fn send<M>(&mut self, files: &mut Files, tools: &mut Tools<'_, M>) {
+        while let Some((_, seat, socket)) = self.to_reopen.pop_front_if(|it| it.0 <= tools.now) {
+            self.to_send_files.push_back((seat, socket));
+        }
         while let Some((seat, socket)) = self.to_send.pop_front() {
-            self.send_on(seat, socket, 0, tools);
+            self.send_on(seat, socket, 0, files, tools);
         }
         let mut left = self.settings.send_file_turn_bytes;
         let sharing = self.to_send_files.len().clamp(1, FILE_SENDERS_A_TURN_MAX);
@@ -588,7 +590,7 @@ impl Network {
                 break;
             }
             let Some((seat, socket)) = self.to_send_files.pop_front() else { break };
-            left -= self.send_on(seat, socket, share.min(left), tools);
+            left -= self.send_on(seat, socket, share.min(left), files, tools);
         }
     }
 
@@ -598,6 +600,7 @@ impl Network {
         seat: Seat,
         socket: SocketId,
         file_bytes: usize,
+        files: &mut Files,
         tools: &mut Tools<'_, M>,
     ) -> usize {
         let Some(connection) = self.connections[usize::from(seat)].get_mut(socket.0) else {
@@ -607,7 +610,8 @@ impl Network {
         if connection.sending != Sending::Ready {
             return 0;
         }
-        let mut budget = Budget { file_bytes, sent_bytes: 0, counters: &self.counters };
+        let (counters, now) = (&*self.counters, tools.now);
+        let mut budget = Budget { file_bytes, sent_bytes: 0, counters, files, now };
         let result =
             connection.queue.send(&connection.socket, &mut connection.transport, &mut budget);
         let used = file_bytes - budget.file_bytes;
@@ -628,6 +632,10 @@ impl Network {
             Ok(Stopped::FileTurn) => {
                 connection.listed_to_send = true;
                 self.to_send_files.push_back((seat, socket));
+            }
+            Ok(Stopped::NoDescriptor) => {
+                connection.listed_to_send = true;
+                self.to_reopen.push_back((now + DESCRIPTOR_RETRY, seat, socket));
             }
             Ok(Stopped::Cold(read, ahead)) => {
                 tools.ring.start(read, Purpose::Warmed(seat, socket));

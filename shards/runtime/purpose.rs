@@ -23,3 +23,6 @@ pub(crate) enum Purpose {
     /// Nobody waits for it.
     Nobody,
 }
+
+/// The events of the next turn.
+pub(crate) type Next<M> = Vec<(Seat, api::Event<M>)>;

@@ -4,11 +4,12 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use api::Advice;
+use api::{Advice, FileRef, Instant};
 use bytes::{Buf, Bytes, BytesMut};
 use ring::{OpenFile, Operation, Residency, Socket};
 
 use crate::counters::Counters;
+use crate::files::Files;
 use crate::transport::{Transforming, Transport};
 
 /// How far ahead the page cache is asked about at once.
@@ -22,12 +23,29 @@ const AHEAD_BYTES: u64 = 2 << 20;
 /// One part of what is to be sent.
 pub(crate) enum Pending {
     Bytes(Bytes),
-    /// A range of a file that stays open until it has left.
+    /// A range of a file.
     File {
-        file: Arc<OpenFile>,
+        file: Source,
         position: u64,
         left: u64,
     },
+}
+
+/// The file of a queued slice.
+pub(crate) enum Source {
+    /// It stays open until the slice is sent.
+    Pinned(Arc<OpenFile>),
+    /// It needs a descriptor only while the socket takes bytes of it.
+    Named(FileRef),
+}
+
+impl Source {
+    fn open(&self, budget: &mut Budget<'_>) -> io::Result<Option<Arc<OpenFile>>> {
+        match self {
+            Self::Pinned(open) => Ok(Some(Arc::clone(open))),
+            Self::Named(file) => budget.files.open_to_send(file, budget.now),
+        }
+    }
 }
 
 /// The parts that a connection has yet to send, in order.
@@ -49,6 +67,8 @@ pub(crate) enum Stopped {
     Blocked,
     /// The next part is a file, and this turn has no bytes left for files.
     FileTurn,
+    /// The next part is a file, and the process has no descriptor left to open it.
+    NoDescriptor,
     /// This must be read first; and that is to be read ahead, for which nobody waits.
     Cold(Operation, Option<Operation>),
 }
@@ -60,6 +80,8 @@ pub(crate) struct Budget<'a> {
     /// How many bytes of the machine's the kernel took.
     pub(crate) sent_bytes: u64,
     pub(crate) counters: &'a Counters,
+    pub(crate) files: &'a mut Files,
+    pub(crate) now: Instant,
 }
 
 impl SendQueue {
@@ -154,6 +176,7 @@ impl SendQueue {
         if budget.file_bytes == 0 {
             return Ok(Some(Stopped::FileTurn));
         }
+        let Some(file) = &file.open(budget)? else { return Ok(Some(Stopped::NoDescriptor)) };
         let mut wanted = usize::try_from(*left).unwrap_or(usize::MAX).min(budget.file_bytes);
         if self.resident_until <= *position {
             match resident_until(file, *position, *left, wanted as u64) {
@@ -255,6 +278,9 @@ impl SendQueue {
             }
             Some(Pending::File { .. }) if budget.file_bytes == 0 => Ok(Some(Stopped::FileTurn)),
             Some(Pending::File { file, position, left }) => {
+                let Some(file) = &file.open(budget)? else {
+                    return Ok(Some(Stopped::NoDescriptor));
+                };
                 let wanted = usize::try_from(*left).unwrap_or(usize::MAX);
                 let wanted = wanted.min(READ_BYTES_MAX).min(budget.file_bytes);
                 let mut plain = BytesMut::with_capacity(wanted);
