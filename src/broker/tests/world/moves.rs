@@ -15,7 +15,7 @@ use protocol::{
 use records::Batches;
 
 use crate::client::{self, Begun, DIRECTORY, SECOND_DIRECTORY, THIRD_DIRECTORY, World};
-use crate::{TRIES, batch, fetched, produced};
+use crate::{TRIES, batch, produced};
 
 const BOTH: [&str; 2] = [DIRECTORY, SECOND_DIRECTORY];
 const ALL: &[&str] = &[DIRECTORY, SECOND_DIRECTORY, THIRD_DIRECTORY];
@@ -706,5 +706,17 @@ fn a_full_disk_does_not_keep_a_partition_that_moves_from_being_read() {
         let settled = (0..TRIES).any(|_| settles(&mut world, TOPIC, 0) == to);
         assert!(settled, "after {moments:?}");
         assert_eq!(fetched(&mut world, TOPIC, 0, 1), ["b", "z"], "after {moments:?}");
+    }
+}
+
+/// Everything from `offset` on. One fetch ends with its segment, and a truncated copy has several.
+fn fetched(world: &mut World, topic: &str, partition: i32, offset: i64) -> Vec<String> {
+    let mut values = Vec::new();
+    loop {
+        let more = crate::fetched(world, topic, partition, offset + values.len() as i64);
+        if more.is_empty() {
+            return values;
+        }
+        values.extend(more);
     }
 }
