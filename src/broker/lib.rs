@@ -12,6 +12,7 @@ mod fetchers;
 mod files;
 mod following;
 mod isr;
+mod leader_hints;
 mod life;
 mod lifecycle;
 mod machine;

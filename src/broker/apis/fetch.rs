@@ -12,6 +12,7 @@ use protocol::fetch_response::{
 };
 use protocol::{DecodeError, ErrorCode, FetchRequest, FetchResponse, Records, RequestFrame, Str};
 
+use crate::leader_hints;
 use crate::sessions::{Context, FetchKey, NO_SESSION, SessionError, Told, TopicKey, Wanted};
 use crate::shard::{Io, Shard, Waiting};
 
@@ -239,6 +240,7 @@ impl State {
             let data = data_of(index, fetched, read_committed, &mut gaps);
             push(&mut response, &entry.key.topic, data);
         }
+        leader_hints::add_to_fetch(shard, call, &mut response);
         shard.respond_with_gaps::<FetchRequest>(io, call, &response, gaps);
     }
 }

@@ -11,6 +11,7 @@ use protocol::{
 };
 use records::{Batch, BatchHeader, Codec};
 
+use crate::leader_hints;
 use crate::shard::{Io, Shard};
 use crate::spread::{TopicOutcomes, spread_topics};
 use crate::topics::is_internal;
@@ -96,7 +97,10 @@ fn finish(
         },
     );
     if acks != 0 {
-        let response = ProduceResponse { responses, ..Default::default() };
+        let mut response = ProduceResponse { responses, ..Default::default() };
+        if failed {
+            leader_hints::add_to_produce(shard, call, &mut response);
+        }
         return shard.respond::<ProduceRequest>(io, call, &response);
     }
     if failed {

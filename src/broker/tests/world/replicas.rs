@@ -3,6 +3,7 @@
 //! the end all three have the same bytes.
 #![allow(clippy::disallowed_types, reason = "the test looks into the machines from outside")]
 
+mod fetching;
 mod safety;
 
 use std::collections::BTreeMap;
@@ -195,6 +196,7 @@ impl Quorum {
                     broker_epoch: epoch,
                     end_points: end_points.collect(),
                     fenced: false,
+                    rack: Some(format!("rack-{}", self.node).into()),
                     log_dirs: directories,
                     ..Default::default()
                 };
