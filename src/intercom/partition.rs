@@ -151,7 +151,10 @@ pub struct Fetched {
     pub parts: Vec<Part>,
     /// How many bytes `parts` have.
     pub bytes: u32,
-    /// How many of them are kept at least when `parts` are cut, so that a whole batch is left.
+    /// What counts towards the request's minimum bytes: the backlog up to the byte limit, even if
+    /// whole batches do not fill it. [`Fetched::ENOUGH`] if the response must not wait.
+    pub bytes_available: u32,
+    /// How many bytes of `parts` are kept at least when they are cut: a whole batch.
     pub bytes_uncut: u32,
     /// Who aborted a transaction that has records among them, and where it began; only for those
     /// who read what was committed.
@@ -162,6 +165,9 @@ pub struct Fetched {
 }
 
 impl Fetched {
+    /// A value of `bytes_available` that satisfies any minimum.
+    pub const ENOUGH: u32 = u32::MAX;
+
     /// A partition that cannot be read.
     pub fn refused(error: ErrorCode) -> Self {
         Self {
@@ -171,6 +177,7 @@ impl Fetched {
             log_start_offset: Offset(-1),
             parts: Vec::new(),
             bytes: 0,
+            bytes_available: Self::ENOUGH,
             bytes_uncut: 0,
             aborted: Vec::new(),
             diverging: None,

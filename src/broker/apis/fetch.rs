@@ -89,7 +89,7 @@ pub(crate) fn start(
         context,
         by_id,
         entries,
-        bytes_min: u32::try_from(request.min_bytes).unwrap_or(0),
+        bytes_min: u32::try_from(request.min_bytes.min(bytes_max.max(1))).unwrap_or(0),
         bytes_max: u32::try_from(bytes_max).unwrap_or(0),
         read_committed: request.isolation_level == READ_COMMITTED,
         follower: follower_of(&request),
@@ -206,10 +206,9 @@ impl State {
         if !self.awaited.is_empty() {
             return shard.wait(call, self);
         }
-        let fetched = || self.entries.iter().filter_map(|entry| entry.fetched.as_ref());
-        let bytes: u64 = fetched().map(|fetched| u64::from(fetched.bytes)).sum();
-        let failed = fetched().any(|it| it.error.is_error() || it.diverging.is_some());
-        if self.timed_out || failed || bytes >= u64::from(self.bytes_min) {
+        let fetched = self.entries.iter().filter_map(|entry| entry.fetched.as_ref());
+        let bytes: u64 = fetched.map(|fetched| u64::from(fetched.bytes_available)).sum();
+        if self.timed_out || bytes >= u64::from(self.bytes_min) {
             return (*self).finish(shard, io, call);
         }
         shard.set_timer(call, self.until);

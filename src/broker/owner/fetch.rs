@@ -3,7 +3,7 @@
 
 use api::SocketId;
 use base::{Instant, Map, ShardId, Token};
-use commitlog::{Read, ReadError, ReadRequest, Ticket};
+use commitlog::{Read, ReadError, ReadPlan, ReadRequest, Ticket};
 use intercom::{FetchAsk, FetchPartition, Fetched, News, Reply, Request, Watch};
 use protocol::ErrorCode;
 
@@ -19,8 +19,7 @@ struct NotYet {
 /// What the partitions of an ask have.
 struct Found {
     partitions: Vec<Fetched>,
-    bytes: u32,
-    failed: bool,
+    bytes_available: u32,
 }
 
 impl Owner {
@@ -38,9 +37,9 @@ impl Owner {
         match self.read(desk, &ask) {
             Ok(found) => {
                 desk.reply(asker, Reply::Fetch(found.partitions));
-                let waits = |watch: &Watch| !found.failed && found.bytes < watch.bytes_min;
+                let waits = |watch: &Watch| found.bytes_available < watch.bytes_min;
                 if let Some(watch) = ask.watch.filter(waits) {
-                    self.watch(asker.shard, watch, ask, found.bytes);
+                    self.watch(asker.shard, watch, ask, found.bytes_available);
                 }
             }
             Err(not_yet) => {
@@ -58,7 +57,7 @@ impl Owner {
         for token in std::mem::take(&mut self.news) {
             let Some(waiter) = watches.look(token) else { continue };
             match self.read(desk, &waiter.ask) {
-                Ok(found) if found.failed || found.bytes >= waiter.bytes_enough => {
+                Ok(found) if found.bytes_available >= waiter.bytes_enough => {
                     let news = News { call: waiter.watch.call, partitions: found.partitions };
                     by_home.entry(waiter.home).or_default().push(news);
                     self.unwatch(&mut watches, token);
@@ -76,16 +75,17 @@ impl Owner {
     /// Reads the partitions of an ask in their order, as far as its bytes go.
     fn read(&mut self, desk: &mut Desk<'_>, ask: &FetchAsk) -> Result<Found, NotYet> {
         let mut budget = ask.bytes_max;
-        let (mut partitions, mut failed) = (Vec::with_capacity(ask.partitions.len()), false);
+        let mut partitions = Vec::with_capacity(ask.partitions.len());
+        let mut bytes_available = 0_u32;
         for part in &ask.partitions {
             // The first batch of a request is returned however large it is.
             let first = budget == ask.bytes_max;
             let fetched = self.fetch_one(desk, ask, part, (budget, first))?;
-            failed |= fetched.error != ErrorCode::NONE || fetched.diverging.is_some();
+            bytes_available = bytes_available.saturating_add(fetched.bytes_available);
             budget = budget.saturating_sub(fetched.bytes);
             partitions.push(fetched);
         }
-        Ok(Found { partitions, bytes: ask.bytes_max - budget, failed })
+        Ok(Found { partitions, bytes_available })
     }
 
     fn fetch_one(
@@ -136,6 +136,7 @@ impl Owner {
         self.file_log_effects(desk, token);
         match read {
             Ok(Read::Plan(plan)) => {
+                fetched.bytes_available = bytes_available(&plan, request.bytes_max);
                 fetched.parts = plan.parts;
                 fetched.bytes = plan.bytes;
                 fetched.bytes_uncut = plan.first_bytes;
@@ -226,5 +227,17 @@ impl Owner {
                 partition.watches.remove(&token);
             }
         }
+    }
+}
+
+/// What a read counts towards the minimum bytes of its request (`DelayedFetch`).
+fn bytes_available(plan: &ReadPlan, bytes_max: u32) -> u32 {
+    if plan.has_later_segment {
+        // Waiting cannot make this read any larger.
+        Fetched::ENOUGH
+    } else if plan.is_limited {
+        plan.bytes.max(bytes_max)
+    } else {
+        plan.bytes
     }
 }

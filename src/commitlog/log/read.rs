@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use api::{FileSlice, Part};
 use base::Offset;
+use records::BatchHeader;
 
 use super::place::{FoundBatch, Located, ReadError};
 use super::search::Flow;
@@ -55,6 +56,10 @@ pub struct ReadPlan {
     pub first_bytes: u32,
     /// No batch of them begins here or above.
     pub below: Offset,
+    /// Whether the read stopped at its byte limit, with more to show.
+    pub is_limited: bool,
+    /// Whether a later segment has more to show. A read never spans two files.
+    pub has_later_segment: bool,
 }
 
 impl Log {
@@ -90,8 +95,13 @@ impl Log {
         if let Some(found) = self.tail.read(offset, up_to, bytes_max, request.at_least_one) {
             let bytes = found.iter().map(|part| part.len() as u32).sum();
             let first_bytes = found.first().map_or(0, |part| part.len() as u32);
+            let last = found.last().and_then(|batch| batch.first_chunk());
+            let next = last.map(|header| BatchHeader::read(header).next_offset());
+            let is_limited = next.map_or(!request.at_least_one, |next| next < up_to);
             let parts = found.into_iter().map(Part::Bytes).collect();
-            return Ok(Read::Plan(ReadPlan { parts, bytes, first_bytes, below: up_to }));
+            let (below, has_later_segment) = (up_to, false);
+            let plan = ReadPlan { parts, bytes, first_bytes, below, is_limited, has_later_segment };
+            return Ok(Read::Plan(plan));
         }
         self.read_file(request, up_to, out)
     }
@@ -145,8 +155,10 @@ impl Log {
         };
         let segment = &self.segments[place];
         let length = end.min(limit) - start;
+        let has_later_segment = self.segments.get(place + 1).is_some_and(|next| next.base < up_to);
+        let empty = ReadPlan { is_limited: end < limit, has_later_segment, ..ReadPlan::default() };
         if length == 0 {
-            return Ok(Read::Plan(ReadPlan::default()));
+            return Ok(Read::Plan(empty));
         }
         // Where the first batch ends is not looked up for this: the next known boundary will do.
         let boundary = || segment.marks.first_behind(start).map(|mark| mark.position - start);
@@ -156,7 +168,7 @@ impl Log {
             .map_or(up_to, |mark| up_to.min(segment.base.plus(i64::from(mark.relative_offset))));
         let (file, position) = (segment.log.clone(), u64::from(start));
         let parts = vec![Part::File(FileSlice { file, position, length })];
-        Ok(Read::Plan(ReadPlan { parts, bytes: length, first_bytes, below }))
+        Ok(Read::Plan(ReadPlan { parts, bytes: length, first_bytes, below, ..empty }))
     }
 
     /// The segment and position at which reading from `offset` begins, if they are known.

@@ -48,3 +48,42 @@ fn errors_about_leadership_name_the_leader_and_its_endpoint() {
         assert_eq!(((hint.leader_id, hint.leader_epoch), nodes), expected(version >= 16));
     }
 }
+
+#[test]
+fn min_bytes_is_compared_with_the_backlog_of_all_owners() {
+    // Small batches are read from memory, large ones from the file.
+    for value_bytes in [1_000, 10_000] {
+        let (mut world, _) = crate::two_owners(1);
+        let value = "x".repeat(value_bytes as usize);
+        for index in 0..20 {
+            crate::produced(&mut world, "orders", index % 2, &[&value]);
+        }
+        let limit = value_bytes * 5 / 2;
+        for (offset, min_bytes, max_bytes, partition_max_bytes, waits) in [
+            (0, limit, limit, i32::MAX, false),
+            (0, i32::MAX, limit, i32::MAX, false),
+            (0, 2 * limit, i32::MAX, limit, false),
+            (0, 2 * limit + 1, i32::MAX, limit, true),
+            (8, 2 * limit, i32::MAX, limit, true),
+        ] {
+            let mut request = client::fetch_all("orders", &[(0, 0), (1, offset)], 1_000);
+            (request.min_bytes, request.max_bytes) = (min_bytes, max_bytes);
+            for part in &mut request.topics[0].partitions {
+                part.partition_max_bytes = partition_max_bytes;
+            }
+            let before = world.now();
+            world.call(12, &request);
+            assert_eq!(world.now().since(before) >= Duration::from_secs(1), waits, "{request:?}");
+        }
+    }
+}
+
+#[test]
+fn a_fetch_does_not_wait_at_the_end_of_an_older_segment() {
+    let (mut world, leader, _) = Brokers::running("log.segment.bytes=1048576\n");
+    for offset in 1..3 {
+        assert_eq!(world.produce(&"x".repeat(600_000)), Some(offset));
+    }
+    let request = FetchRequest { min_bytes: 1 << 20, ..client::fetch("t", 0, 1, 60_000) };
+    assert_eq!(client::offsets(&world.fetch_from(leader, 12, &request)), Some((1, 2)));
+}
