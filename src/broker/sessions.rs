@@ -1,7 +1,7 @@
 //! Incremental fetch sessions (KIP-227): what a consumer fetches is said once and then only
 //! changed, and an answer names only the partitions of which there is news.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
 use base::{Duration, Instant, Map, Random, Uuid};
@@ -15,6 +15,12 @@ pub(crate) const NO_SESSION: i32 = 0;
 /// A session that was idle this long gives its place to a newer one
 /// (`FetchSession` in Kafka: `min.incremental.fetch.session.eviction.ms`).
 const EVICTION_IDLE: Duration = Duration::from_secs(120);
+/// Partitions that the cache may hold for each of its slots, on average. One takes about 250 bytes.
+const PARTITIONS_PER_SLOT: usize = 250;
+/// Partitions that a shard's cache may hold however few slots it has.
+const PARTITIONS_MIN: usize = 10_000;
+/// The longest valid topic name.
+const NAME_BYTES_MAX: usize = 249;
 
 /// How a request names a topic: by id from version 13 on, by name before.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,6 +36,23 @@ pub(crate) enum TopicKey {
 pub(crate) struct FetchKey {
     pub(crate) topic: TopicKey,
     pub(crate) partition: i32,
+}
+
+impl FetchKey {
+    /// How many partitions it counts as: one, unless an invalid name takes the memory of more.
+    fn weight(&self) -> usize {
+        match &self.topic {
+            TopicKey::Name(name) => name.len().div_ceil(NAME_BYTES_MAX).max(1),
+            TopicKey::Id(_) => 1,
+        }
+    }
+}
+
+/// Who fetches. A follower's session takes precedence in a full cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Priority {
+    Consumer,
+    Follower,
 }
 
 /// What a consumer wants of a partition.
@@ -74,6 +97,9 @@ struct Session {
     /// The epoch that the next request must carry.
     next_epoch: i32,
     by_id: bool,
+    priority: Priority,
+    /// The sum of its partitions' weights.
+    weight: usize,
     last_used: Instant,
     order: BTreeMap<u64, Entry>,
     places: Map<FetchKey, u64>,
@@ -109,6 +135,8 @@ pub(crate) enum SessionError {
 #[derive(Debug)]
 pub(crate) struct Sessions {
     limit: usize,
+    /// The limit of all sessions' weights together.
+    partitions_max: usize,
     sessions: BTreeMap<i32, Session>,
     random: Random,
 }
@@ -117,7 +145,8 @@ impl Sessions {
     /// At most `limit` sessions (this shard's share of
     /// `max.incremental.fetch.session.cache.slots`).
     pub(crate) fn new(limit: usize, random: Random) -> Self {
-        Self { limit, sessions: BTreeMap::new(), random }
+        let partitions_max = limit.saturating_mul(PARTITIONS_PER_SLOT).max(PARTITIONS_MIN);
+        Self { limit, partitions_max, sessions: BTreeMap::new(), random }
     }
 
     /// Looks up what a request refers to, and brings the session up to date with it: `changed`
@@ -143,6 +172,7 @@ impl Sessions {
         if session.by_id != by_id {
             return Err(SessionError::TopicIdMismatch);
         }
+        let weight_before = session.weight;
         for (key, wanted) in changed {
             session.want(key.clone(), *wanted);
         }
@@ -155,6 +185,14 @@ impl Sessions {
         }
         session.next_epoch = following(epoch);
         session.last_used = now;
+        if session.weight > weight_before {
+            // A session that outgrows the cache is closed, and its client sends a full request.
+            let session = self.sessions.remove(&id).expect("it was found above");
+            if !self.make_room(session.priority, session.weight, now) {
+                return Err(SessionError::NotFound);
+            }
+            self.sessions.insert(id, session);
+        }
         Ok(Context::Incremental { id })
     }
 
@@ -168,16 +206,20 @@ impl Sessions {
     pub(crate) fn create(
         &mut self,
         by_id: bool,
+        priority: Priority,
         partitions: Vec<(FetchKey, Wanted, Option<Told>)>,
         now: Instant,
     ) -> i32 {
-        if partitions.is_empty() || !self.make_room(now) {
+        let weight = partitions.iter().map(|(key, ..)| key.weight()).sum();
+        if partitions.is_empty() || !self.make_room(priority, weight, now) {
             return NO_SESSION;
         }
         let id = self.free_id();
         let mut session = Session {
             next_epoch: following(INITIAL_EPOCH),
             by_id,
+            priority,
+            weight: 0,
             last_used: now,
             order: BTreeMap::new(),
             places: Map::default(),
@@ -211,17 +253,25 @@ impl Sessions {
         self.sessions.len()
     }
 
-    fn make_room(&mut self, now: Instant) -> bool {
-        if self.sessions.len() < self.limit {
-            return true;
+    /// Makes room for one more session by evicting idle sessions and those of a lower priority,
+    /// least recently used first. Evicts nothing if that would not be enough.
+    fn make_room(&mut self, priority: Priority, weight: usize, now: Instant) -> bool {
+        let mut total = weight + self.sessions.values().map(|it| it.weight).sum::<usize>();
+        let mut candidates: BinaryHeap<_> = self
+            .sessions
+            .iter()
+            .filter(|(_, it)| it.priority < priority || now.since(it.last_used) >= EVICTION_IDLE)
+            .map(|(id, it)| (now.since(it.last_used), *id, it.weight))
+            .collect();
+        let mut evicted = Vec::new();
+        while self.sessions.len() - evicted.len() >= self.limit || total > self.partitions_max {
+            let Some((_, id, weight)) = candidates.pop() else { return false };
+            total -= weight;
+            evicted.push(id);
         }
-        let oldest = self.sessions.iter().min_by_key(|(_, session)| session.last_used);
-        let Some((id, session)) = oldest else { return false };
-        if now.since(session.last_used) < EVICTION_IDLE {
-            return false;
+        for id in evicted {
+            self.sessions.remove(&id);
         }
-        let id = *id;
-        self.sessions.remove(&id);
         true
     }
 
@@ -241,6 +291,7 @@ impl Session {
             entry.wanted = wanted;
             return;
         }
+        self.weight += key.weight();
         self.places.insert(key.clone(), self.next_place);
         self.order.insert(self.next_place, Entry { key, wanted, told: None });
         self.next_place += 1;
@@ -249,6 +300,10 @@ impl Session {
     fn forget(&mut self, key: &FetchKey) {
         if let Some(place) = self.places.remove(key) {
             self.order.remove(&place);
+            self.weight -= key.weight();
+            if self.places.len() < self.places.capacity() / 4 {
+                self.places.shrink_to_fit();
+            }
         }
     }
 
@@ -275,6 +330,7 @@ pub(crate) fn following(epoch: i32) -> i32 {
 
 #[cfg(test)]
 mod tests {
+    use super::Priority::{Consumer, Follower};
     use super::*;
 
     fn key(partition: i32) -> FetchKey {
@@ -299,7 +355,7 @@ mod tests {
     fn with_session(limit: usize) -> (Sessions, i32) {
         let mut sessions = Sessions::new(limit, Random::new(1));
         let both = vec![(key(0), wanted(0), told(5)), (key(1), wanted(0), told(5))];
-        let id = sessions.create(false, both, Instant::ZERO);
+        let id = sessions.create(false, Consumer, both, Instant::ZERO);
         (sessions, id)
     }
 
@@ -346,8 +402,11 @@ mod tests {
     fn a_full_cache_gives_way_only_when_somebody_is_idle() {
         let (mut sessions, _) = with_session(1);
         let one = || vec![(key(0), wanted(0), told(0))];
-        assert_eq!(sessions.create(false, one(), Instant::ZERO), NO_SESSION);
-        assert_ne!(sessions.create(false, one(), Instant::ZERO + EVICTION_IDLE), NO_SESSION);
+        assert_eq!(sessions.create(false, Consumer, one(), Instant::ZERO), NO_SESSION);
+        assert_ne!(
+            sessions.create(false, Consumer, one(), Instant::ZERO + EVICTION_IDLE),
+            NO_SESSION
+        );
         assert_eq!(sessions.len(), 1);
     }
 
@@ -359,8 +418,39 @@ mod tests {
         {
             let mut sessions = Sessions::new(1, Random::new(1));
             let wanted = Wanted { high_watermark, log_start_offset, ..wanted(5) };
-            let id = sessions.create(false, vec![(key(0), wanted, told)], Instant::ZERO);
+            let id = sessions.create(false, Consumer, vec![(key(0), wanted, told)], Instant::ZERO);
             assert_eq!(sessions.is_news(id, &key(0), told, false), is_repeated, "{wanted:?}");
         }
+    }
+
+    fn create(sessions: &mut Sessions, priority: Priority, partitions: usize) -> i32 {
+        let partitions = (0..).take(partitions).map(|index| (key(index), wanted(0), None));
+        sessions.create(false, priority, partitions.collect(), Instant::ZERO)
+    }
+
+    #[test]
+    fn a_follower_evicts_a_consumer_but_no_active_follower() {
+        let (mut sessions, consumer) = with_session(1);
+        assert_ne!(create(&mut sessions, Follower, 1), NO_SESSION);
+        assert_eq!(sessions.wanted(consumer), []);
+        assert_eq!(create(&mut sessions, Follower, 1), NO_SESSION);
+        assert_eq!(create(&mut sessions, Consumer, 1), NO_SESSION);
+    }
+
+    #[test]
+    fn the_partitions_of_all_sessions_are_limited() {
+        let (mut sessions, small) = with_session(10);
+        assert_eq!(create(&mut sessions, Consumer, PARTITIONS_MIN - 1), NO_SESSION);
+        assert_ne!(create(&mut sessions, Consumer, PARTITIONS_MIN - 2), NO_SESSION);
+        assert_eq!(create(&mut sessions, Follower, PARTITIONS_MIN + 1), NO_SESSION);
+        assert_eq!(sessions.len(), 2, "nothing is evicted in vain");
+        let mut replace = |epoch, old, new| {
+            sessions.open(small, epoch, false, &[(new, wanted(0))], &[old], Instant::ZERO)
+        };
+        assert_eq!(replace(1, key(0), key(2)), Ok(Context::Incremental { id: small }));
+        let long = FetchKey { topic: TopicKey::Name("x".repeat(250).into()), partition: 0 };
+        assert_eq!(replace(2, key(2), long), Err(SessionError::NotFound));
+        assert_ne!(create(&mut sessions, Follower, 3), NO_SESSION);
+        assert_eq!(sessions.len(), 1);
     }
 }

@@ -13,7 +13,9 @@ use protocol::fetch_response::{
 use protocol::{DecodeError, ErrorCode, FetchRequest, FetchResponse, Records, RequestFrame, Str};
 
 use crate::leader_hints;
-use crate::sessions::{Context, FetchKey, NO_SESSION, SessionError, Told, TopicKey, Wanted};
+use crate::sessions::{
+    Context, FetchKey, NO_SESSION, Priority, SessionError, Told, TopicKey, Wanted,
+};
 use crate::shard::{Io, Shard, Waiting};
 
 /// The first version that names topics by id (KIP-516).
@@ -222,7 +224,8 @@ impl State {
     fn finish(self, shard: &mut Shard, io: &mut Io<'_>, call: Token) {
         let State { context, by_id, mut entries, bytes_max, read_committed, .. } = self;
         spend(&mut entries, bytes_max);
-        let session_id = session_of(shard, io, &context, by_id, &entries);
+        let priority = self.follower.map_or(Priority::Consumer, |_| Priority::Follower);
+        let session_id = session_of(shard, io, &context, by_id, priority, &entries);
         let mut response = FetchResponse { session_id, ..Default::default() };
         let mut gaps = Vec::new();
         for entry in entries {
@@ -262,6 +265,7 @@ fn session_of(
     io: &Io<'_>,
     context: &Context,
     by_id: bool,
+    priority: Priority,
     entries: &[Entry],
 ) -> i32 {
     match context {
@@ -272,7 +276,7 @@ fn session_of(
                 let told = entry.fetched.as_ref().and_then(told_of);
                 (entry.key.clone(), entry.wanted, told)
             });
-            shard.sessions.create(by_id, partitions.collect(), io.now.mono)
+            shard.sessions.create(by_id, priority, partitions.collect(), io.now.mono)
         }
     }
 }
