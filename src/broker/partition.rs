@@ -87,6 +87,8 @@ pub(crate) struct Partition {
     pub(crate) is_cut: bool,
     /// As a follower: where the leader's log begins.
     pub(crate) leader_start: Offset,
+    /// As a follower: the high watermark that the current leader sent last.
+    leader_high_watermark: Option<Offset>,
     /// As a follower: what its log takes first once it has begun anew, and under which leader.
     pub(crate) begins_with: Option<(LeaderEpoch, Bytes)>,
     /// Records that were appended since a sync was last demanded by `flush.messages`.
@@ -167,6 +169,7 @@ impl Partition {
             deletes: Vec::new(),
             is_cut: false,
             leader_start: Offset(0),
+            leader_high_watermark: None,
             begins_with: None,
             unflushed_records: 0,
             counted_dirt: 0,
@@ -284,6 +287,9 @@ impl Partition {
 
     /// Who leads it has changed.
     fn set_leader(&mut self, leads: bool, leader_epoch: LeaderEpoch) {
+        if leader_epoch != self.leader_epoch {
+            self.leader_high_watermark = None;
+        }
         self.leads = leads;
         self.leader_epoch = leader_epoch;
     }
@@ -325,7 +331,18 @@ impl Partition {
 
     /// As a follower: this can be read, as its leader says.
     pub(crate) fn follow_leader(&mut self, high_watermark: Offset) {
+        self.leader_high_watermark = Some(high_watermark);
         self.set_high_watermark(high_watermark.min(self.log.end_offset()));
+    }
+
+    /// As a follower: the error for a consumer's offset beyond the local log, if it is. An offset
+    /// that is known to exist must not make the consumer reset its position (KIP-392).
+    pub(crate) fn check_replicated(&self, offset: Offset) -> Result<(), ErrorCode> {
+        if self.leads || offset <= self.log.written_end_offset() {
+            return Ok(());
+        }
+        let exists = offset <= self.log.end_offset() || Some(offset) <= self.leader_high_watermark;
+        Err(if exists { ErrorCode::OFFSET_NOT_AVAILABLE } else { ErrorCode::OFFSET_OUT_OF_RANGE })
     }
 
     /// Its log was cut at the end, or begins anew.

@@ -117,6 +117,7 @@ mod tests {
             bytes_max: 1,
             read_committed: false,
             follower: None,
+            source: intercom::FetchSource::Leader,
             watch: Some(watch),
         };
         watches.set(HOME, watch, ask, 7).expect("there is room")

@@ -117,6 +117,7 @@ simple_settings! {
     corelane_cores: CountOrAuto = "corelane.cores",
     corelane_quorum_cores: CountOrAuto = "corelane.quorum.cores",
     broker_rack: Option<String> = "broker.rack",
+    replica_selector_class: Option<String> = "replica.selector.class",
     message_max_bytes: i32 = "message.max.bytes",
     num_partitions: i32 = "num.partitions",
     replica_lag_time_max_ms: i64 = "replica.lag.time.max.ms",
@@ -219,6 +220,9 @@ const OF_THE_FILE: &[&str] = &[
     "log.cleaner.io.buffer.load.factor",
     "log.cleaner.io.max.bytes.per.second",
 ];
+
+/// The only value of `replica.selector.class` that is implemented.
+const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 /// Whether this build of Corelane heeds a broker's key.
 pub fn is_used(name: &str) -> bool {
@@ -324,6 +328,22 @@ impl BrokerConfig {
     /// Every key with its value.
     pub fn settings(&self) -> &Settings {
         &self.settings
+    }
+
+    /// Whether leaders send consumers to a follower in the consumer's rack (KIP-392).
+    pub fn selects_replicas_by_rack(&self) -> bool {
+        self.simple.replica_selector_class.as_deref() == Some(RACK_AWARE_SELECTOR)
+    }
+
+    /// The warning for a `replica.selector.class` that is set and not implemented.
+    pub fn replica_selector_warning(&self) -> Option<String> {
+        let class = self.simple.replica_selector_class.as_deref()?;
+        (!class.is_empty() && !self.selects_replicas_by_rack()).then(|| {
+            format!(
+                "ignoring replica.selector.class={class}: only {RACK_AWARE_SELECTOR} is \
+                 supported, so consumers will read from leaders"
+            )
+        })
     }
 
     /// Whether a directory of `log.dirs` takes no new logs (`cordoned.log.dirs`, KIP-1066).

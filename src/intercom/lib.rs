@@ -20,9 +20,10 @@ pub use message::{
 };
 pub use metadata::Endpoint;
 pub use partition::{
-    ActiveProducer, AppendAnswer, AppendAsk, AppendPartition, Appended, DeletePartition, Deleted,
-    EpochEnd, EpochEndPartition, FetchAsk, FetchPartition, Fetched, Follower, FoundOffset,
-    FoundProducers, LogSize, News, OffsetsPartition, ProducersPartition, WantedDirectory, Watch,
+    ActiveProducer, AppendAnswer, AppendAsk, AppendPartition, Appended, ClientLocation,
+    DeletePartition, Deleted, EpochEnd, EpochEndPartition, FetchAsk, FetchPartition, FetchSource,
+    Fetched, Follower, FoundOffset, FoundProducers, LogSize, News, OffsetsPartition,
+    ProducersPartition, WantedDirectory, Watch,
 };
 pub use placement::{PartitionKey, Placement};
 pub use quorum::{ProducerIdBlock, QuorumReply, QuorumRequest};

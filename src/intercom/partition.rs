@@ -1,11 +1,13 @@
 //! What a connection's home shard asks of the shard that owns a partition.
 
+use std::sync::Arc;
+
 use api::{Part, SocketId};
 use base::{
     Instant, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, ShardId, Token, TopicPartition,
 };
 use bytes::Bytes;
-use protocol::ErrorCode;
+use protocol::{ErrorCode, Str};
 
 use crate::PartitionKey;
 
@@ -77,8 +79,30 @@ pub struct FetchAsk {
     pub read_committed: bool,
     /// Which follower reads, if one does: all that is written, and the leader notes how far it is.
     pub follower: Option<Follower>,
+    /// Which replicas may serve the request.
+    pub source: FetchSource,
     /// Who waits where there is too little.
     pub watch: Option<Watch>,
+}
+
+/// Which replicas may serve a fetch (KIP-392).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FetchSource {
+    /// Only the leader.
+    Leader,
+    /// The leader or a follower.
+    AnyReplica,
+    /// Any replica, but the leader redirects the consumer to a follower in its rack.
+    Nearest(Arc<ClientLocation>),
+}
+
+/// Where a consumer is.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ClientLocation {
+    /// Its `client.rack`.
+    pub rack: Str,
+    /// The listener that it uses.
+    pub listener: Str,
 }
 
 /// A broker that fetches as a replica.
@@ -90,6 +114,8 @@ pub struct Follower {
     pub broker_epoch: i64,
     /// Whether the request was read before. Only its arrival shows that the follower is alive.
     pub is_reread: bool,
+    /// Whether a new high watermark completes its fetch, because it may have consumers.
+    pub awaits_high_watermark: bool,
 }
 
 /// One partition of a [`FetchAsk`].
@@ -107,6 +133,8 @@ pub struct FetchPartition {
     pub last_epoch: LeaderEpoch,
     /// Where the log of a follower begins.
     pub log_start: Offset,
+    /// The high watermark of a follower; `i64::MAX` if the request has none.
+    pub high_watermark: Offset,
 }
 
 /// Who waits for more than a [`FetchAsk`] found. The owner reads again when there is news, and
@@ -162,6 +190,8 @@ pub struct Fetched {
     /// Where there are none, as what the reader has last is not in this log: the largest epoch up
     /// to that of its last record, and where it ends here.
     pub diverging: Option<(LeaderEpoch, Offset)>,
+    /// The follower that the consumer should read from instead. There are no records then.
+    pub preferred_replica: Option<NodeId>,
 }
 
 impl Fetched {
@@ -181,6 +211,7 @@ impl Fetched {
             bytes_uncut: 0,
             aborted: Vec::new(),
             diverging: None,
+            preferred_replica: None,
         }
     }
 

@@ -183,6 +183,22 @@ impl Leader {
         self.followers.contains_key(&node)
     }
 
+    /// The node that leads.
+    pub(crate) fn node(&self) -> NodeId {
+        self.node
+    }
+
+    /// The in-sync followers that can serve a fetch at `offset`, each with its log end offset.
+    pub(crate) fn in_sync_followers_at(
+        &self,
+        offset: Offset,
+    ) -> impl Iterator<Item = (NodeId, Offset)> {
+        self.isr.iter().filter_map(move |node| {
+            let follower = self.followers.get(node)?;
+            (follower.log_start..=follower.end).contains(&offset).then_some((*node, follower.end))
+        })
+    }
+
     /// The ISR as the metadata have it.
     pub fn isr(&self) -> &[NodeId] {
         &self.isr

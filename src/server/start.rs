@@ -123,6 +123,9 @@ fn warn_of_settings(config: &BrokerConfig) {
     if !unused.is_empty() {
         tracing::warn!("settings of Apache Kafka that are not used yet: {}", unused.join(", "));
     }
+    if let Some(warning) = config.replica_selector_warning() {
+        tracing::warn!("{warning}");
+    }
     if !unknown.is_empty() {
         tracing::warn!("settings that are not known: {}", unknown.join(", "));
     }

@@ -6,7 +6,10 @@ use std::sync::Arc;
 
 use api::{Part, SocketId};
 use base::{Duration, Instant, LeaderEpoch, NodeId, Offset, PartitionIndex, ShardId, Token};
-use intercom::{FetchAsk, FetchPartition, Fetched, Follower, PartitionKey, Reply, Request, Watch};
+use intercom::{
+    ClientLocation, FetchAsk, FetchPartition, FetchSource, Fetched, Follower, PartitionKey, Reply,
+    Request, Watch,
+};
 use protocol::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchableTopicResponse, PartitionData,
 };
@@ -20,6 +23,10 @@ use crate::shard::{Io, Shard, Waiting};
 
 /// The first version that names topics by id (KIP-516).
 const TOPIC_ID_FIRST_VERSION: i16 = 13;
+/// The first version whose consumers may read from followers (KIP-392).
+const FOLLOWER_READS_FIRST_VERSION: i16 = 11;
+/// `replica_id` of a tool that reads any replica (`FetchRequest.DEBUGGING_CONSUMER_ID`).
+const DEBUGGING_CONSUMER: i32 = -2;
 /// `isolation_level` of a consumer that reads only what was committed.
 const READ_COMMITTED: i8 = 1;
 
@@ -48,6 +55,7 @@ struct State {
     bytes_max: u32,
     read_committed: bool,
     follower: Option<Follower>,
+    source: FetchSource,
     /// When an answer leaves whatever there is.
     until: Instant,
     timed_out: bool,
@@ -94,7 +102,8 @@ pub(crate) fn start(
         bytes_min: u32::try_from(request.min_bytes.min(bytes_max.max(1))).unwrap_or(0),
         bytes_max: u32::try_from(bytes_max).unwrap_or(0),
         read_committed: request.isolation_level == READ_COMMITTED,
-        follower: follower_of(&request),
+        follower: follower_of(shard, &request),
+        source: source_of(shard, call, &request, frame.version),
         until: io.now.mono + wait,
         timed_out: wait.is_zero(),
         awaited: Vec::new(),
@@ -184,7 +193,8 @@ impl State {
         self.told.retain(|owner| !by_owner.contains_key(owner));
         for (owner, partitions) in by_owner {
             self.awaited.push(owner);
-            let ask = FetchAsk { partitions, bytes_max, read_committed, follower, watch };
+            let source = self.source.clone();
+            let ask = FetchAsk { partitions, bytes_max, read_committed, follower, source, watch };
             shard.ask(io, call, owner, Request::Fetch(ask));
         }
         if let Some(follower) = &mut self.follower {
@@ -234,7 +244,7 @@ impl State {
             if let Context::Incremental { id } = context {
                 let has_records = fetched.bytes > 0;
                 let is_news = shard.sessions.is_news(id, &entry.key, told, has_records);
-                if !is_news && fetched.diverging.is_none() {
+                if !is_news && fetched.diverging.is_none() && fetched.preferred_replica.is_none() {
                     continue;
                 }
             }
@@ -316,6 +326,7 @@ fn data_of(
         last_stable_offset: fetched.last_stable_offset.0,
         log_start_offset: fetched.log_start_offset.0,
         aborted_transactions: read_committed.then(|| aborted.collect()),
+        preferred_read_replica: fetched.preferred_replica.unwrap_or(NodeId::NONE).0,
         records: Some(records),
         diverging_epoch: diverging.unwrap_or_default(),
         ..Default::default()
@@ -357,15 +368,31 @@ fn part_of(key: PartitionKey, wanted: &Wanted) -> FetchPartition {
         leader_epoch: LeaderEpoch(wanted.leader_epoch),
         last_epoch: LeaderEpoch(wanted.last_fetched_epoch),
         log_start: Offset(wanted.log_start_offset),
+        high_watermark: Offset(wanted.high_watermark),
     }
 }
 
 /// The broker that fetches as a replica, if one does: another field says it since version 15.
-fn follower_of(request: &FetchRequest) -> Option<Follower> {
+fn follower_of(shard: &Shard, request: &FetchRequest) -> Option<Follower> {
     let state = &request.replica_state;
     let id = request.replica_id.max(state.replica_id);
     let (node, broker_epoch) = (NodeId(id), state.replica_epoch);
-    (id >= 0).then_some(Follower { node, broker_epoch, is_reread: false })
+    // It costs a round trip for each move of the high watermark, which only follower reads justify.
+    let awaits_high_watermark = shard.setup.config.selects_replicas_by_rack();
+    (id >= 0).then_some(Follower { node, broker_epoch, is_reread: false, awaits_high_watermark })
+}
+
+fn source_of(shard: &Shard, call: Token, request: &FetchRequest, version: i16) -> FetchSource {
+    let is_old = version < FOLLOWER_READS_FIRST_VERSION && request.replica_id != DEBUGGING_CONSUMER;
+    if is_old || follower_of(shard, request).is_some() {
+        FetchSource::Leader
+    } else if request.rack_id.is_empty() || !shard.setup.config.selects_replicas_by_rack() {
+        FetchSource::AnyReplica
+    } else {
+        // A copy, so that a parked fetch does not keep the request's frame.
+        let (rack, listener) = (Str::from(&*request.rack_id), shard.listener_of(call).into());
+        FetchSource::Nearest(Arc::new(ClientLocation { rack, listener }))
+    }
 }
 
 fn topic_key(name: &Str, id: base::Uuid, by_id: bool) -> TopicKey {

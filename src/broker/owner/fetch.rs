@@ -4,7 +4,9 @@
 use api::SocketId;
 use base::{Instant, Map, ShardId, Token};
 use commitlog::{Read, ReadError, ReadPlan, ReadRequest, Ticket};
-use intercom::{FetchAsk, FetchPartition, Fetched, News, Reply, Request, Watch};
+use intercom::{
+    ClientLocation, FetchAsk, FetchPartition, FetchSource, Fetched, News, Reply, Request, Watch,
+};
 use protocol::ErrorCode;
 
 use super::{Asker, Desk, Owner, Serving, refuse_all};
@@ -95,43 +97,81 @@ impl Owner {
         part: &FetchPartition,
         (budget, at_least_one): (u32, bool),
     ) -> Result<Fetched, NotYet> {
-        let read_committed = ask.read_committed;
-        let token = match self.find(part.key) {
-            Ok(token) => token,
+        let (token, fetched) = match self.validate_fetch(desk, ask, part) {
+            Ok(valid) => valid,
             Err(code) => return Ok(Fetched::refused(code)),
         };
-        let partition = self.partitions.get_mut(token).expect("it was found a line ago");
-        if let Err(code) = partition.check_leader_epoch(part.leader_epoch) {
-            return Ok(Fetched::refused(code));
-        }
-        let up_to = match ask.follower {
-            Some(follower) if !partition.is_followed_by(follower.node) => {
-                // The newer of the two images may not be here yet.
-                return Ok(Fetched::refused(ErrorCode::UNKNOWN_LEADER_EPOCH));
-            }
-            Some(_) => partition.log.written_end_offset(),
-            None => partition.readable_end(read_committed),
-        };
-        let diverging = match partition.diverging(part) {
-            Ok(diverging) => diverging,
-            Err(code) => return Ok(Fetched::refused(code)),
-        };
-        let request = ReadRequest {
-            offset: part.offset,
-            up_to,
-            bytes_max: part.bytes_max.min(budget),
-            at_least_one,
-        };
-        let mut fetched = Fetched {
-            high_watermark: partition.high_watermark(),
-            last_stable_offset: partition.last_stable_offset(),
-            log_start_offset: partition.log.log_start_offset(),
-            diverging,
-            ..Fetched::refused(ErrorCode::NONE)
-        };
-        if diverging.is_some() {
+        if fetched.diverging.is_some() || fetched.preferred_replica.is_some() {
             return Ok(fetched);
         }
+        let partition = self.partition(token);
+        let (offset, bytes_max) = (part.offset, part.bytes_max.min(budget));
+        let request = |up_to| ReadRequest { offset, up_to, bytes_max, at_least_one };
+        let Some(follower) = ask.follower else {
+            let request = request(partition.readable_end(ask.read_committed));
+            return self.read_records(desk, token, request, ask.read_committed, fetched);
+        };
+        let up_to = partition.log.written_end_offset();
+        let mut fetched = self.read_records(desk, token, request(up_to), false, fetched)?;
+        let is_stale = part.high_watermark < fetched.high_watermark.min(offset);
+        if is_stale && follower.awaits_high_watermark {
+            fetched.bytes_available = Fetched::ENOUGH;
+        }
+        Ok(fetched)
+    }
+
+    /// Checks that this replica may serve the partition, and returns a result without records.
+    fn validate_fetch(
+        &mut self,
+        desk: &Desk<'_>,
+        ask: &FetchAsk,
+        part: &FetchPartition,
+    ) -> Result<(Token, Fetched), ErrorCode> {
+        let token = match ask.source {
+            FetchSource::Leader => self.find(part.key)?,
+            FetchSource::AnyReplica | FetchSource::Nearest(_) => self.find_replica(part.key)?,
+        };
+        let partition = self.partition(token);
+        partition.check_leader_epoch(part.leader_epoch)?;
+        if partition.is_cut {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        if ask.follower.is_some_and(|follower| !partition.is_followed_by(follower.node)) {
+            // The newer of the two images may not be here yet.
+            return Err(ErrorCode::UNKNOWN_LEADER_EPOCH);
+        }
+        partition.check_replicated(part.offset)?;
+        let (offset, log_start_offset) = (part.offset, partition.log.log_start_offset());
+        let preferred_replica = match (&ask.source, desk.image, &partition.followers) {
+            (FetchSource::Nearest(client), Some(image), Some(leader))
+                if offset >= log_start_offset =>
+            {
+                let ClientLocation { rack, listener } = &**client;
+                replica::preferred_read_replica(image, leader, rack, listener, offset)
+            }
+            _ => None,
+        };
+        let fetched = Fetched {
+            high_watermark: partition.high_watermark(),
+            last_stable_offset: partition.last_stable_offset(),
+            log_start_offset,
+            diverging: partition.diverging(part)?,
+            preferred_replica,
+            ..Fetched::refused(ErrorCode::NONE)
+        };
+        Ok((token, fetched))
+    }
+
+    /// Adds the records to `fetched`.
+    fn read_records(
+        &mut self,
+        desk: &mut Desk<'_>,
+        token: Token,
+        request: ReadRequest,
+        read_committed: bool,
+        mut fetched: Fetched,
+    ) -> Result<Fetched, NotYet> {
+        let partition = self.partitions.get_mut(token).expect("the fetch was validated");
         let read = partition.log.read(request, &mut self.log_effects);
         self.file_log_effects(desk, token);
         match read {
@@ -142,7 +182,7 @@ impl Owner {
                 fetched.bytes_uncut = plan.first_bytes;
                 if read_committed {
                     let log = &self.partition(token).log;
-                    let aborted = log.aborted_transactions(part.offset, plan.below);
+                    let aborted = log.aborted_transactions(request.offset, plan.below);
                     fetched.aborted = aborted.map(|it| (it.producer_id, it.first_offset)).collect();
                 }
                 Ok(fetched)

@@ -421,8 +421,8 @@ impl Owner {
     fn written(&mut self, desk: &mut Desk<'_>, token: Token) {
         self.advanced(desk, token);
         self.follow_leader_start(desk, token);
-        // Followers read what is not committed yet.
-        if self.partition(token).followers.is_some() {
+        // Followers read what is not committed yet, and a follower may write what already is.
+        if self.partition(token).is_replicated() {
             self.wake(token);
         }
     }

@@ -14,7 +14,7 @@ impl Owner {
         list: &[ProducersPartition],
     ) {
         let found = |part: &ProducersPartition| -> Result<FoundProducers, ErrorCode> {
-            let token = self.find(part.key)?;
+            let token = self.find_replica(part.key)?;
             let partition = self.partitions.get(token).expect("it was found a line ago");
             let producers = partition.log.producers().map(active).collect();
             Ok(FoundProducers { error: ErrorCode::NONE, producers })

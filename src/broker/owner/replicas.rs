@@ -38,6 +38,16 @@ pub(crate) struct FromLeader {
 }
 
 impl Owner {
+    /// The partition that `key` names, whether this node leads or follows it, or the error code.
+    pub(super) fn find_replica(&self, key: PartitionKey) -> Result<Token, ErrorCode> {
+        let is_open_follower = |token: &Token| {
+            let partition = self.partitions.get(*token);
+            partition.is_some_and(|it| it.is_follower() && it.log.state() == LogState::Open)
+        };
+        self.find(key)
+            .or_else(|code| self.by_key.get(&key).copied().filter(is_open_follower).ok_or(code))
+    }
+
     /// The metadata say something new of a partition: who leads it, or who is in sync.
     pub(crate) fn set_state(
         &mut self,
@@ -48,7 +58,7 @@ impl Owner {
         let Some(&token) = self.by_key.get(&key) else { return };
         let here = self.here;
         let partition = self.partition(token);
-        let was_led_in = partition.led_in();
+        let epoch_before = partition.leader_epoch();
         partition.set_state(desk.now.mono, here, state);
         let (led_in, is_follower) = (partition.led_in(), partition.is_follower());
         let is_usable = !partition.is_opening() && partition.unavailable().is_none();
@@ -68,10 +78,10 @@ impl Owner {
                     self.refuse_from(desk, token, Offset(0), code);
                     self.refuse_deletes(desk, token, code);
                 }
-                if was_led_in.is_some() {
-                    self.wake(token);
-                }
             }
+        }
+        if state.leader_epoch != epoch_before {
+            self.wake(token);
         }
         self.host_if_led(desk, token);
     }
@@ -261,6 +271,7 @@ impl Owner {
             Err(BadPiece::Damaged(why)) => return Err(why),
         }
         self.partition(token).follow_leader(sent.high_watermark);
+        self.wake(token);
         self.follow_leader_start(desk, token);
         Ok(())
     }
@@ -382,6 +393,9 @@ impl Owner {
         self.host_if_led(desk, token);
         self.move_queue(desk, token);
         self.ask_again(desk, parked);
+        // A truncation drops the log's searches, and may have removed what consumers wait behind.
+        self.end_searches(desk, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        self.wake(token);
     }
 }
 

@@ -1,8 +1,20 @@
 //! Which replica serves a client, and when a Fetch completes.
 
-use protocol::fetch_response;
+use base::{ProducerEpoch, ProducerId};
+use protocol::describe_producers_request::TopicRequest;
+use protocol::{DescribeProducersRequest, fetch_response};
+use records::{BatchBuilder, Compression, NewRecord};
 
 use super::*;
+
+const BY_RACK: &str =
+    "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector\n";
+
+/// A long poll of a consumer in the rack of `node`.
+fn fetch_near(node: usize, offset: i64) -> FetchRequest {
+    let rack_id = format!("rack-{}", id_of(node)).into();
+    FetchRequest { rack_id, ..client::fetch("t", 0, offset, 60_000) }
+}
 
 impl Brokers {
     fn fetch_from(
@@ -86,4 +98,110 @@ fn a_fetch_does_not_wait_at_the_end_of_an_older_segment() {
     }
     let request = FetchRequest { min_bytes: 1 << 20, ..client::fetch("t", 0, 1, 60_000) };
     assert_eq!(client::offsets(&world.fetch_from(leader, 12, &request)), Some((1, 2)));
+}
+
+#[test]
+fn the_leader_redirects_a_consumer_to_an_in_sync_follower_in_its_rack() {
+    let (mut world, leader, [follower, lagging]) = Brokers::running(BY_RACK);
+    world.end(lagging);
+    assert_eq!(world.produce("second"), None);
+    world.pause(Duration::from_secs(3));
+    for (asked, near, preferred, records) in [
+        (leader, follower, id_of(follower), 0),
+        (leader, leader, -1, 2),
+        (leader, lagging, -1, 2),
+        (leader, NODES, -1, 2),
+        (follower, leader, -1, 2),
+    ] {
+        let data = world.fetch_from(asked, 11, &fetch_near(near, 0));
+        let found = (data.preferred_read_replica, client::values(&data).len(), data.high_watermark);
+        assert_eq!(found, (preferred, records, 2), "broker {asked}, rack of {near}");
+    }
+    let beyond = world.fetch_from(leader, 11, &fetch_near(follower, 3));
+    assert_eq!(beyond.error_code, ErrorCode::OFFSET_OUT_OF_RANGE);
+
+    let mut request = FetchRequest { session_epoch: 0, ..fetch_near(follower, 0) };
+    request.session_id = world.call(leader, 11, &request).expect("a response").session_id;
+    request.session_epoch = 1;
+    assert_eq!(world.fetch_from(leader, 11, &request).preferred_read_replica, id_of(follower));
+}
+
+#[test]
+fn an_unknown_selector_is_a_warning_and_redirects_nobody() {
+    let warning = |settings| setup(0, NodeId(1), settings).config.replica_selector_warning();
+    let unknown = "replica.selector.class=com.example.Selector\n";
+    assert!(warning(unknown).is_some_and(|text| text.contains("com.example.Selector")));
+    assert_eq!((warning(""), warning(BY_RACK)), (None, None));
+    for settings in ["", unknown] {
+        let (mut world, leader, [follower, _]) = Brokers::running(settings);
+        let data = world.fetch_from(leader, 11, &fetch_near(follower, 0));
+        assert_eq!(client::values(&data), ["first"]);
+    }
+}
+
+#[test]
+fn a_follower_serves_records_as_soon_as_they_are_committed_and_no_sooner() {
+    let (mut world, _, [follower, slow]) = Brokers::running(BY_RACK);
+    let committed_at = world.fake.now() + Duration::from_millis(1_200);
+    world.fake.cut(slow, Duration::from_millis(1_200));
+    assert_eq!(world.produce("second"), None);
+    let data = world.fetch_from(follower, 12, &fetch_near(follower, 1));
+    assert_eq!(client::values(&data), ["second"]);
+    assert!((committed_at..committed_at + Duration::from_millis(50)).contains(&world.fake.now()));
+}
+
+#[test]
+fn a_follower_serves_neither_old_consumers_nor_other_followers() {
+    let (mut world, _, [follower, other]) = Brokers::running(BY_RACK);
+    for (version, replica_id, expected) in [
+        (10, -1, ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        (12, id_of(other), ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        (10, -2, ErrorCode::NONE),
+    ] {
+        let request = FetchRequest { replica_id, ..fetch_near(follower, 0) };
+        assert_eq!(world.fetch_from(follower, version, &request).error_code, expected);
+    }
+}
+
+#[test]
+fn a_follower_with_a_slow_disk_holds_one_response_and_knows_which_offsets_it_lacks() {
+    let settings = "replica.fetch.response.max.bytes=35000\nlog.flush.interval.messages=1\n";
+    let (mut world, _, [follower, _]) = Brokers::running(settings);
+    world.pause(Duration::from_millis(50));
+    world.fake.cut(follower, Duration::from_secs(2));
+    fence(&world.cluster, NodeId(id_of(follower)));
+    world.pause(Duration::from_secs(1));
+    for offset in 1..20 {
+        assert_eq!(world.produce(&"x".repeat(10_000)), Some(offset));
+    }
+    world.slow_down_syncs(follower);
+    world.pause(Duration::from_secs(2));
+    assert_eq!(world.log_of(follower).len() / 10_000, 3);
+    for (offset, expected) in [
+        (4, ErrorCode::NONE),
+        (5, ErrorCode::OFFSET_NOT_AVAILABLE),
+        (20, ErrorCode::OFFSET_NOT_AVAILABLE),
+        (21, ErrorCode::OFFSET_OUT_OF_RANGE),
+    ] {
+        let data = world.fetch_from(follower, 12, &client::fetch("t", 0, offset, 0));
+        assert_eq!(data.error_code, expected, "offset {offset}");
+    }
+}
+
+#[test]
+fn every_replica_describes_its_producers() {
+    let (mut world, leader, _) = Brokers::running("");
+    let builder = BatchBuilder::new(Offset(0), Compression::None);
+    let mut builder = builder.producer(ProducerId(5), ProducerEpoch(2), 0);
+    builder.append(&NewRecord { timestamp: 1_000, ..Default::default() });
+    let request = client::produce("t", 0, builder.build().bytes().clone());
+    world.call(leader, 9, &request).expect("a response");
+    let topic = TopicRequest { name: "t".into(), partition_indexes: vec![0], ..Default::default() };
+    let request = DescribeProducersRequest { topics: vec![topic], ..Default::default() };
+    for node in 0..NODES {
+        let response = world.call(node, 0, &request).expect("a response");
+        let producers = response.topics[0].partitions[0].active_producers.iter();
+        let found: Vec<_> = producers.map(|it| (it.producer_id, it.producer_epoch)).collect();
+        assert_eq!(found, [(5, 2)], "broker {node}");
+    }
 }

@@ -52,7 +52,7 @@ fn the_timeout_of_a_parked_fetch_does_not_expand_the_isr() {
 const SYNCS: &str = "log.flush.interval.messages=1\n";
 
 impl Brokers {
-    fn slow_down_syncs(&mut self, node: usize) {
+    pub(super) fn slow_down_syncs(&mut self, node: usize) {
         let trouble = Trouble::SlowSyncs(Delay::us(1_500_000, 1_500_000));
         self.fake.set_trouble(node, Path::new(DATA), Some(trouble));
     }
