@@ -11,6 +11,7 @@ use protocol::Str;
 
 use crate::owner::Position;
 use crate::sessions::{INITIAL_EPOCH, NO_SESSION, following};
+use crate::throttle::Throttle;
 
 /// What a leader was asked.
 #[derive(Debug)]
@@ -95,6 +96,7 @@ pub(crate) struct Leader {
 pub(crate) struct Fetchers {
     pub(crate) peers: Peers<NodeId, Asked>,
     pub(crate) leaders: BTreeMap<NodeId, Leader>,
+    pub(crate) throttle: Throttle,
     by_partition: Map<PartitionKey, NodeId>,
 }
 
@@ -103,7 +105,12 @@ impl Fetchers {
     pub(crate) fn new(node: NodeId, random: Random) -> Self {
         let client_id: Str = format!("broker-{node}-fetcher").into();
         let peers = Peers::new(client_id, PeerSettings::default(), random);
-        Self { peers, leaders: BTreeMap::new(), by_partition: Map::default() }
+        Self {
+            peers,
+            leaders: BTreeMap::new(),
+            throttle: Throttle::default(),
+            by_partition: Map::default(),
+        }
     }
 
     /// A partition is fetched from `leader` from now on, or from nobody.

@@ -20,6 +20,7 @@ use protocol::{ErrorCode, FetchRequest, ListOffsetsRequest, Records};
 use crate::fetchers::Asked;
 use crate::owner::{FromLeader, Position};
 use crate::shard::{Io, Shard};
+use crate::throttle::{Quota, Side};
 
 /// How soon a leader is asked again of whose partitions none can take anything now.
 const IDLE_FOR: Duration = Duration::from_millis(50);
@@ -29,6 +30,15 @@ const LATEST: i64 = -1;
 const EARLIEST: i64 = -4;
 
 impl Shard {
+    /// Applies the replication throttles of the newest metadata.
+    pub(crate) fn update_throttles(&mut self, io: &Io<'_>) {
+        let Some(view) = &self.view else { return };
+        let (node, shard) = (self.setup.node, self.setup.shard);
+        let quota = |side| Quota::of(side, &view.image, &view.placement, node, shard);
+        self.owner.set_leader_quota(io.now, quota(Side::Leader));
+        self.fetchers.throttle.set_quota(io.now.mono, quota(Side::Follower));
+    }
+
     /// Takes what the leaders have answered.
     pub(crate) fn take_from_leaders(&mut self, io: &mut Io<'_>) {
         while let Some(event) = self.fetchers.peers.next_event() {
@@ -99,7 +109,10 @@ impl Shard {
             .map(|(key, _)| *key)
             .partition(|key| Some(*key) < first);
         let in_order = after.into_iter().chain(before);
+        let throttle = &mut self.fetchers.throttle;
         let wanted: Vec<(PartitionKey, Position)> = in_order
+            // A replica that has caught up needs one more fetch to join the ISR.
+            .filter(|key| !throttle.is_exceeded(now, *key) || self.owner.has_caught_up(*key))
             .filter_map(|key| self.owner.position_of(key).map(|position| (key, position)))
             .collect();
         if wanted.is_empty() {
@@ -215,6 +228,7 @@ impl Shard {
         match data.error_code {
             ErrorCode::NONE => {
                 let sent = from_leader(data);
+                self.fetchers.throttle.record(io.now.mono, key, sent.records.len());
                 let taken = self.with_owner(io, |owner, desk| {
                     owner.take_from_leader(desk, key, position, &sent)
                 });

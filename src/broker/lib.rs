@@ -27,6 +27,7 @@ mod setup;
 mod shard;
 mod spread;
 mod strays;
+mod throttle;
 mod topics;
 mod view;
 mod wanted;

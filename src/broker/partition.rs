@@ -335,6 +335,11 @@ impl Partition {
         self.set_high_watermark(high_watermark.min(self.log.end_offset()));
     }
 
+    /// As a follower: whether it has everything that it knows to be committed.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.leader_high_watermark.is_some_and(|committed| committed <= self.log.end_offset())
+    }
+
     /// As a follower: the error for a consumer's offset beyond the local log, if it is. An offset
     /// that is known to exist must not make the consumer reset its position (KIP-392).
     pub(crate) fn check_replicated(&self, offset: Offset) -> Result<(), ErrorCode> {

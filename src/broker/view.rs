@@ -31,6 +31,7 @@ impl Shard {
             Some(_) => {}
         }
         self.fetchers.forget_idle(io.effects);
+        self.update_throttles(io);
         self.report_settled(io);
         self.assignments.view_changed();
         self.serve_when_unfenced(io);

@@ -43,7 +43,7 @@ pub use properties::{Pairs, PropertiesError, parse as parse_properties};
 pub use quorum::Voter;
 pub use resources::{apply_to_values, replace_client_metrics, replace_group};
 pub use settings::Settings;
-pub use topic::{Compression, ThrottledReplicas, TimestampType, TopicConfig, TopicValues};
+pub use topic::{Compression, TimestampType, TopicConfig, TopicValues};
 pub use value::Value;
 
 #[cfg(test)]

@@ -31,15 +31,6 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// Which partitions' replicas are throttled.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ThrottledReplicas {
-    /// `*`.
-    All,
-    /// `partition:broker` each.
-    These(Vec<String>),
-}
-
 /// Every key of a topic with its value, in the order of [`key::TOPIC`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicValues(Vec<Value>);
@@ -177,10 +168,6 @@ pub struct TopicConfig {
     pub segment_ms: i64,
     /// `unclean.leader.election.enable`.
     pub unclean_leader_election: bool,
-    /// `leader.replication.throttled.replicas`.
-    pub leader_throttled: ThrottledReplicas,
-    /// `follower.replication.throttled.replicas`.
-    pub follower_throttled: ThrottledReplicas,
     /// `remote.storage.enable`.
     pub remote_storage: bool,
     /// `remote.log.copy.disable`.
@@ -239,8 +226,6 @@ impl TopicConfig {
             segment_jitter_ms: values.integer("segment.jitter.ms"),
             segment_ms: values.integer("segment.ms"),
             unclean_leader_election: values.boolean("unclean.leader.election.enable"),
-            leader_throttled: throttled(values.list("leader.replication.throttled.replicas")),
-            follower_throttled: throttled(values.list("follower.replication.throttled.replicas")),
             remote_storage: values.boolean("remote.storage.enable"),
             remote_copy_disabled: values.boolean("remote.log.copy.disable"),
             remote_delete_on_disable: values.boolean("remote.log.delete.on.disable"),
@@ -279,13 +264,6 @@ fn ratio(values: &TopicValues) -> f64 {
     match values.value("min.cleanable.dirty.ratio") {
         Value::Double(ratio) => *ratio,
         other => panic!("min.cleanable.dirty.ratio is {other}, and no double"),
-    }
-}
-
-fn throttled(values: &[String]) -> ThrottledReplicas {
-    match values {
-        [star] if star == "*" => ThrottledReplicas::All,
-        these => ThrottledReplicas::These(these.to_vec()),
     }
 }
 

@@ -276,7 +276,7 @@ impl Leader {
     }
 
     /// Whether the controller may have the replica in the ISR.
-    fn may_be_in_sync(&self, node: NodeId) -> bool {
+    pub fn may_be_in_sync(&self, node: NodeId) -> bool {
         let pending = self.pending.iter().flat_map(|pending| &pending.change.isr);
         self.isr.contains(&node) || pending.into_iter().any(|(member, _)| *member == node)
     }

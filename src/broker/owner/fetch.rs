@@ -111,8 +111,17 @@ impl Owner {
             let request = request(partition.readable_end(ask.read_committed));
             return self.read_records(desk, token, request, ask.read_committed, fetched);
         };
-        let up_to = partition.log.written_end_offset();
+        let (now, replica) = (desk.now.mono, (part.key, follower.node));
+        let end = partition.log.written_end_offset();
+        let is_in_sync =
+            partition.followers.as_ref().is_some_and(|it| it.may_be_in_sync(follower.node));
+        let is_admitted = is_in_sync || self.leader_throttle.admits_read(now, replica, offset);
+        // An empty read still reports an offset that is out of range.
+        let up_to = if is_admitted { end } else { offset };
         let mut fetched = self.read_records(desk, token, request(up_to), false, fetched)?;
+        if !is_in_sync {
+            self.leader_throttle.record_read(now, replica, offset, fetched.bytes);
+        }
         let is_stale = part.high_watermark < fetched.high_watermark.min(offset);
         if is_stale && follower.awaits_high_watermark {
             fetched.bytes_available = Fetched::ENOUGH;

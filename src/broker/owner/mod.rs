@@ -51,6 +51,7 @@ use crate::files::Files;
 use crate::mail::Mail;
 use crate::partition::{Here, Partition, Place};
 use crate::setup::Setup;
+use crate::throttle::Throttle;
 use crate::watches::Watches;
 use work::Line;
 
@@ -198,6 +199,8 @@ pub(crate) struct Owner {
     /// Which asks wait for a position to be found; without a ticket, for any search to end.
     locating: Map<(Token, Option<Ticket>), Vec<Token>>,
     watches: Watches,
+    /// Limits what followers outside the ISR are sent.
+    leader_throttle: Throttle,
     /// Watches that had news in this turn.
     news: Vec<Token>,
     /// Which coordinators wait for a position to be found, as in `locating`.
@@ -245,6 +248,7 @@ impl Owner {
             searches: Map::default(),
             locating: Map::default(),
             watches: Watches::default(),
+            leader_throttle: Throttle::default(),
             news: Vec::new(),
             alarms: Timers::default(),
             log_alarms: Map::default(),

@@ -15,6 +15,8 @@ use replica::{Change, EpochEnd, Fetched, Refusal, Restart};
 
 use super::copying::{BadPiece, Batches};
 use super::{Desk, Owner};
+use crate::partition::Partition;
+use crate::throttle::Quota;
 
 /// From where on a follower fetches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +91,11 @@ impl Owner {
 
 /// The leader's side.
 impl Owner {
+    /// Limits what is sent to followers outside the ISR.
+    pub(crate) fn set_leader_quota(&mut self, now: Now, quota: Quota) {
+        self.leader_throttle.set_quota(now.mono, quota);
+    }
+
     /// A follower fetches, and has everything below: what waited for it may be done.
     pub(super) fn follower_fetched(
         &mut self,
@@ -235,6 +242,12 @@ impl Owner {
         let partition = self.by_key.get(&key).and_then(|token| self.partitions.get(*token));
         let usable = |log: &LogState| matches!(log, LogState::Open | LogState::Opening);
         partition.is_some_and(|it| it.is_follower() && usable(&it.log.state()) && !it.has_settled())
+    }
+
+    /// Whether a follower has everything that it knows to be committed.
+    pub(crate) fn has_caught_up(&self, key: PartitionKey) -> bool {
+        let partition = self.by_key.get(&key).and_then(|token| self.partitions.get(*token));
+        partition.is_some_and(Partition::has_caught_up)
     }
 
     /// Whether what was asked for a partition can still be of use.

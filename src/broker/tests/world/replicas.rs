@@ -5,6 +5,7 @@
 
 mod fetching;
 mod safety;
+mod throttles;
 
 use std::collections::BTreeMap;
 use std::path::Path;
