@@ -169,6 +169,12 @@ impl Leader {
 
     fn take(&mut self, now: Instant, partition: &Partition) {
         self.partition_epoch = partition.partition_epoch;
+        for node in self.isr.iter().filter(|node| !partition.isr.contains(node)) {
+            // It must not hold back the high watermark when it returns far behind.
+            if let Some(follower) = self.followers.get_mut(node) {
+                (follower.caught_up_at, follower.leader_end) = (None, Offset(i64::MAX));
+            }
+        }
         self.isr.clone_from(&partition.isr);
         self.pending = None;
         self.followers.retain(|node, _| partition.replicas.contains(node));
@@ -273,6 +279,12 @@ impl Leader {
         let behind = self.followers.iter().filter(|(_, follower)| follower.end < leader_end);
         let behind = behind.filter(|(node, follower)| counts(node, follower));
         Some(behind.map(|(_, follower)| follower.end).min().unwrap_or(leader_end))
+    }
+
+    /// Whether the follower has reached the log end within the lag time. The high watermark waits
+    /// for such a follower even outside the ISR, so that it can join.
+    pub fn is_caught_up(&self, now: Instant, node: NodeId, leader_end: Offset) -> bool {
+        self.followers.get(&node).is_some_and(|it| it.is_caught_up(now, leader_end, self.lag_max))
     }
 
     /// Whether the controller may have the replica in the ISR.
@@ -530,5 +542,15 @@ mod tests {
         leader.update(at(100), &partition(8, &[1, 2]));
         assert_eq!(leader.propose(at(130), Offset(20)), None);
         assert_eq!(isr_of(leader.propose(at(131), Offset(20))), Some(vec![1]));
+    }
+
+    #[test]
+    fn a_follower_that_returns_far_behind_does_not_hold_back_the_high_watermark() {
+        let mut leader = leader(&[1, 2, 3]);
+        fetch(&mut leader, 1, 3, 20, 20);
+        leader.update(at(2), &partition(8, &[1, 2]));
+        fetch(&mut leader, 3, 2, 900, 900);
+        fetch(&mut leader, 3, 3, 20, 900);
+        assert_eq!(leader.high_watermark(at(3), Offset(900), 2, |_, _| true), Some(Offset(900)));
     }
 }

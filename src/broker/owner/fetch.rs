@@ -113,9 +113,12 @@ impl Owner {
         };
         let (now, replica) = (desk.now.mono, (part.key, follower.node));
         let end = partition.log.written_end_offset();
-        let is_in_sync =
-            partition.followers.as_ref().is_some_and(|it| it.may_be_in_sync(follower.node));
-        let is_admitted = is_in_sync || self.leader_throttle.admits_read(now, replica, offset);
+        let leader = partition.followers.as_deref().expect("the fetch was validated");
+        let is_in_sync = leader.may_be_in_sync(follower.node);
+        // Delaying a follower for which the high watermark waits would delay producers.
+        let is_joining = !is_in_sync && leader.is_caught_up(now, follower.node, end);
+        let is_admitted =
+            is_in_sync || self.leader_throttle.admits_read(now, replica, offset) || is_joining;
         // An empty read still reports an offset that is out of range.
         let up_to = if is_admitted { end } else { offset };
         let mut fetched = self.read_records(desk, token, request(up_to), false, fetched)?;
