@@ -150,6 +150,7 @@ simple_settings! {
     group_max_size: i32 = "group.max.size",
     offset_metadata_max_bytes: i32 = "offset.metadata.max.bytes",
     offsets_retention_minutes: i32 = "offsets.retention.minutes",
+    offsets_commit_timeout_ms: i32 = "offsets.commit.timeout.ms",
     offsets_retention_check_interval_ms: i64 = "offsets.retention.check.interval.ms",
     offsets_topic_num_partitions: i32 = "offsets.topic.num.partitions",
     offsets_topic_replication_factor: i16 = "offsets.topic.replication.factor",
