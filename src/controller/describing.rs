@@ -1,6 +1,8 @@
 //! DescribeConfigs, which brokers and controllers answer alike: every key of a topic or node, with
 //! where its value comes from (`ConfigHelper`).
 
+use std::collections::BTreeSet;
+
 use base::{LogLevel, LogLevels, NodeId};
 use config::{Entry, Layers, Source};
 use metadata::{Image, Resource, ResourceType};
@@ -14,6 +16,11 @@ use crate::params::pairs_of;
 
 /// Where the level of a logger comes from (`ConfigSource.DYNAMIC_BROKER_LOGGER_CONFIG`).
 const SOURCE_OF_LOG_LEVELS: i8 = 6;
+/// Config entries that one request may have computed, besides those of each existing topic once.
+/// Eight bytes of a request name a broker, which has hundreds of entries.
+const ENTRIES_PER_REQUEST_MAX: usize = 20_000;
+/// A long value counts as one more entry for each this many bytes.
+const ENTRY_BYTES: usize = 256;
 
 /// What a node knows of itself.
 #[derive(Debug)]
@@ -28,16 +35,40 @@ pub struct OwnConfig<'a> {
 
 /// Describes what is asked for, as a node sees it: by its own configuration and by the metadata. Of
 /// nodes it knows only itself.
+///
+/// Every existing topic is described once, since tools request all topics together. Other resources
+/// and repeats share a limit of 20,000 entries, past which they get INVALID_REQUEST.
 pub fn describe_configs(
     own: &OwnConfig<'_>,
     image: &Image,
     request: &DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
-    let results = request.resources.iter().map(|resource| match describe(own, image, resource) {
-        Ok(configs) => result(request, resource, ErrorCode::NONE, None, configs),
-        Err((code, message)) => result(request, resource, code, Some(message), Vec::new()),
+    let (mut topics, mut entries) = (BTreeSet::new(), 0);
+    let results = request.resources.iter().map(|resource| {
+        let is_exempt = resource.resource_type == ResourceType::Topic.code()
+            && image.topic_id(&resource.resource_name).is_some_and(|id| topics.insert(id));
+        if !is_exempt && entries >= ENTRIES_PER_REQUEST_MAX {
+            let message = Str::from_static("Too many resources; split the request.");
+            return result(request, resource, ErrorCode::INVALID_REQUEST, message, Vec::new());
+        }
+        let (code, message, configs) = match describe(own, image, resource) {
+            Ok(configs) => (ErrorCode::NONE, Str::new(), configs),
+            Err((code, message)) => (code, message.into(), Vec::new()),
+        };
+        if !is_exempt {
+            // Counted before the key filter, which saves no computation.
+            entries += configs.iter().map(weight).sum::<usize>().max(1);
+        }
+        result(request, resource, code, message, configs)
     });
     DescribeConfigsResponse { results: results.collect(), ..Default::default() }
+}
+
+/// How much an entry counts against [`ENTRIES_PER_REQUEST_MAX`].
+fn weight(entry: &DescribeConfigsResourceResult) -> usize {
+    let values = entry.synonyms.iter().map(|synonym| &synonym.value).chain([&entry.value]);
+    let bytes: usize = values.flatten().map(|value| value.len()).sum();
+    1 + (entry.name.len() + bytes) / ENTRY_BYTES
 }
 
 type Described = Result<Vec<DescribeConfigsResourceResult>, (ErrorCode, String)>;
@@ -152,17 +183,22 @@ fn result(
     request: &DescribeConfigsRequest,
     resource: &DescribeConfigsResource,
     error_code: ErrorCode,
-    error_message: Option<String>,
+    error_message: Str,
     mut configs: Vec<DescribeConfigsResourceResult>,
 ) -> DescribeConfigsResult {
     // No keys at all stand for every key.
     let wanted = resource.configuration_keys.as_ref().filter(|wanted| !wanted.is_empty());
     if let Some(wanted) = wanted {
-        configs.retain(|config| wanted.contains(&config.name));
+        let mut unwanted: BTreeSet<Str> = configs.iter().map(|one| one.name.clone()).collect();
+        for name in wanted {
+            unwanted.remove(name);
+        }
+        configs.retain(|config| !unwanted.contains(&config.name));
+        configs.shrink_to_fit();
     }
     for config in &mut configs {
         if !request.include_synonyms {
-            config.synonyms.clear();
+            config.synonyms = Vec::new();
         }
         if request.include_documentation
             && let Some(text) = config::documentation(&config.name)
@@ -173,10 +209,79 @@ fn result(
     DescribeConfigsResult {
         error_code,
         // Kafka's success has an empty message and no null.
-        error_message: Some(error_message.unwrap_or_default().into()),
+        error_message: Some(error_message),
         resource_type: resource.resource_type,
         resource_name: resource.resource_name.clone(),
         configs,
         ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base::Uuid;
+    use protocol::{ConfigRecord, TopicRecord};
+
+    use super::*;
+    use crate::testing::params;
+
+    fn image_with_topics(count: u128) -> Image {
+        let mut image = Image::default();
+        for number in 1..=count {
+            let (name, topic_id) = (number.to_string().into(), Uuid(number.to_be_bytes()));
+            let record = TopicRecord { name, topic_id, ..Default::default() };
+            image.replay(&record.into()).expect("is valid");
+        }
+        image
+    }
+
+    fn resource(kind: ResourceType, name: u32) -> DescribeConfigsResource {
+        let (resource_type, resource_name) = (kind.code(), name.to_string().into());
+        DescribeConfigsResource { resource_type, resource_name, ..Default::default() }
+    }
+
+    fn results(
+        image: &Image,
+        resources: Vec<DescribeConfigsResource>,
+    ) -> Vec<DescribeConfigsResult> {
+        let (params, log_levels) = (params(), &LogLevels::default());
+        let own = OwnConfig { node: params.node, layers: &params.layers(image), log_levels };
+        let request = DescribeConfigsRequest { resources, ..Default::default() };
+        describe_configs(&own, image, &request).results
+    }
+
+    #[test]
+    fn repeats_are_limited_and_distinct_topics_are_not() {
+        let mut resources = vec![resource(ResourceType::Broker, 1); 100];
+        resources.extend((1..=600).chain([1]).map(|name| resource(ResourceType::Topic, name)));
+        let results = results(&image_with_topics(600), resources);
+        let entries: usize = results[..100].iter().map(|result| result.configs.len()).sum();
+        assert!((19_000..21_000).contains(&entries), "{entries}");
+        assert!(results[100..700].iter().all(|result| result.configs.len() == 37));
+        for refused in [&results[99], &results[700]] {
+            assert_eq!(
+                (refused.error_code, refused.configs.len()),
+                (ErrorCode::INVALID_REQUEST, 0)
+            );
+        }
+    }
+
+    #[test]
+    fn long_values_count_by_size_even_when_filtered_out() {
+        let mut image = image_with_topics(1);
+        let record = ConfigRecord {
+            resource_type: ResourceType::Topic.code(),
+            resource_name: "1".into(),
+            name: "leader.replication.throttled.replicas".into(),
+            value: Some(format!("{}:1", "0".repeat(30_000)).into()),
+            ..Default::default()
+        };
+        image.replay(&record.into()).expect("is valid");
+        let mut topic = resource(ResourceType::Topic, 1);
+        topic.configuration_keys = Some(["flush.ms", "other", "flush.ms"].map(Str::from).into());
+        let results = results(&image, vec![topic; 100]);
+        let names: Vec<&str> = results[1].configs.iter().map(|config| &*config.name).collect();
+        assert_eq!(names, ["flush.ms"]);
+        assert_eq!(results[99].error_code, ErrorCode::INVALID_REQUEST);
     }
 }
