@@ -16,8 +16,10 @@ pub enum PropertiesError {
 
 /// Reads the bytes of a file. They are ISO-8859-1: one byte, one character; any other character is
 /// written `\uXXXX`, in UTF-16. A key that stands twice has its last value. Half of a surrogate
-/// pair, which Java keeps, becomes U+FFFD.
+/// pair, which Java keeps, becomes U+FFFD. A UTF-8 byte order mark is skipped: Java reads it as
+/// part of the first key, which silently disables that setting.
 pub fn parse(file: &[u8]) -> Result<Pairs, PropertiesError> {
+    let file = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file);
     let mut pairs = Pairs::new();
     let mut lines = NaturalLines { rest: file };
     while let Some(line) = lines.next_logical() {
@@ -173,6 +175,12 @@ mod tests {
             let ours = parse(&file).map_err(|error| error.to_string());
             assert_eq!(ours, expected, "{:?}", String::from_utf8_lossy(&file));
         }
+    }
+
+    #[test]
+    fn a_byte_order_mark_does_not_hide_the_first_key() {
+        let expected = Pairs::from([("key".to_owned(), "value".to_owned())]);
+        assert_eq!(parse(b"\xef\xbb\xbfkey=value\r\n"), Ok(expected));
     }
 
     proptest! {
