@@ -21,6 +21,7 @@ mod moves;
 mod owner;
 mod partition;
 mod producer_ids;
+mod requests;
 mod rules;
 mod sessions;
 mod setup;

@@ -33,8 +33,6 @@ use crate::topics;
 
 /// How long after a cleaning checkpoints are written.
 const CLEANED_CHECKPOINT: Duration = Duration::from_secs(5);
-/// How often a shard looks for idle connections within `connections.max.idle.ms`.
-const IDLE_CHECKS: u32 = 10;
 /// Sockets that may be accepted before the node is ready; more wait in the kernel's backlog.
 const EARLY_SOCKETS_MAX: usize = 1 << 10;
 
@@ -182,7 +180,6 @@ impl Shard {
     fn set_timers(&mut self, io: &Io<'_>) {
         let simple = &self.setup.config.simple;
         let retention = simple.log_retention_check_interval_ms;
-        let idle = simple.connections_max_idle_ms;
         let checkpoints = i64::from(simple.log_flush_offset_checkpoint_interval_ms);
         self.checkpoints_at = later(io, checkpoints);
         self.timers.set(self.next_checkpoints(io), Timer::Checkpoint);
@@ -190,9 +187,6 @@ impl Shard {
         let producers = i64::from(simple.producer_id_expiration_check_interval_ms);
         self.timers.set(later(io, producers), Timer::Producers);
         self.timers.set(later(io, simple.log_cleaner_backoff_ms), Timer::Cleaning);
-        if idle > 0 {
-            self.timers.set(later(io, idle / i64::from(IDLE_CHECKS)), Timer::Idle);
-        }
     }
 
     pub(crate) fn listening(
@@ -309,7 +303,7 @@ impl Shard {
 
     /// Tells the keeper how many connections there are.
     pub(crate) fn report_load(&mut self, io: &mut Io<'_>) {
-        let connections = self.connections.count();
+        let connections = u32::try_from(self.server.connection_count()).unwrap_or(u32::MAX);
         if self.setup.is_keeper() {
             self.life.note_load(self.setup.shard, connections);
         } else {
@@ -389,9 +383,7 @@ impl Shard {
     fn logs_closed(&mut self, io: &mut Io<'_>) {
         self.life.enter(LifeStage::Checkpointing);
         // Only now: what was being written when the node was asked to stop has been answered.
-        for socket in self.connections.all() {
-            self.connections.close(socket, io.now.mono, io.effects);
-        }
+        self.server.close_all(io.now.mono, io.effects);
         self.send_checkpoints(io);
         if !self.setup.is_keeper() {
             self.life.enter(LifeStage::Stopped);
@@ -536,14 +528,6 @@ impl Shard {
             self.life.enter(LifeStage::Stopped);
             io.effects.push(Effect::Stopped);
         }
-    }
-
-    /// Closes connections that were idle for `connections.max.idle.ms`.
-    pub(crate) fn close_idle(&mut self, io: &mut Io<'_>) {
-        let idle_ms = self.setup.config.simple.connections_max_idle_ms;
-        let idle = Duration::from_millis(u64::try_from(idle_ms).unwrap_or(0));
-        self.connections.close_idle(io.now.mono, idle, io.effects);
-        self.timers.set(later(io, idle_ms / i64::from(IDLE_CHECKS)), Timer::Idle);
     }
 
     /// Begins to let go of segments that their topic's retention gives up.

@@ -2,16 +2,33 @@
 //! step and at the end of a turn.
 
 use api::{Effects, Event, FileOutcome, Machine, SocketId};
-use base::{Instant, Now, ShardId, Token};
-use bytes::Bytes;
+use base::{Instant, Now, Random, ShardId, Token};
 use intercom::{Message, News, Reply, Request};
-use network::{REQUEST_BYTES_MAX, Room, STALL_MAX};
-use protocol::{ApiKey, RequestFrame};
+use network::{Role, Server, ServerSettings};
 
 use crate::apis;
 use crate::files::FileStep;
 use crate::owner::Asker;
-use crate::shard::{Call, Head, Io, Shard, Stage, Timer};
+use crate::setup::Setup;
+use crate::shard::{Io, Shard, Timer};
+
+impl Shard {
+    /// A shard that has done nothing yet.
+    pub fn new(setup: Setup, random: Random) -> Self {
+        let server = Server::new(ServerSettings {
+            role: Role::Broker,
+            apis: apis::handled().collect(),
+            listeners: setup.listeners.iter().map(|listener| listener.name.clone()).collect(),
+            memory_bytes: setup.memory_bytes,
+            request_bytes_max: setup.config.simple.socket_request_max_bytes,
+            idle_ms_max: setup.config.simple.connections_max_idle_ms,
+            warn: |peer, listener, suppressed, message| {
+                tracing::warn!(%peer, listener, suppressed, "{message}");
+            },
+        });
+        Self::with_server(setup, server, random)
+    }
+}
 
 impl Machine for Shard {
     type Message = Message;
@@ -24,22 +41,15 @@ impl Machine for Shard {
             Event::Listening { token, result } => self.listening(io, token, result),
             Event::Accepted { token, socket, .. } => self.accepted(io, token, socket),
             Event::Opened { socket, listener, peer } => {
-                self.connections.open(socket, listener, peer, now.mono);
+                self.server.opened(now.mono, socket, listener, peer);
                 self.report_load(io);
             }
             Event::Received { socket, bytes } => {
-                if self.fetchers.received(now.mono, socket, &bytes, io.effects) {
-                    // It is looked at when the turn ends.
-                } else if self.connections.received(socket, bytes, now.mono) {
-                    self.ready.push_back(socket);
+                if !self.fetchers.received(now.mono, socket, &bytes, io.effects) {
+                    self.server.received(now.mono, socket, bytes);
                 }
             }
-            Event::Sent { socket, bytes } => {
-                if self.connections.sent(socket, bytes) {
-                    self.connections.touch(socket);
-                    self.ready.push_back(socket);
-                }
-            }
+            Event::Sent { socket, bytes } => self.server.sent(now.mono, socket, bytes),
             Event::Closed { socket, .. } => self.closed(io, socket),
             Event::File { token, outcome } => self.on_file(io, token, outcome),
             Event::Mesh { from, message } => self.on_message(io, from, message),
@@ -65,179 +75,43 @@ impl Machine for Shard {
         self.ask_leaders(io);
         self.propose_isrs(io);
         self.settle(io);
-        if let Some(favourite) = self.connections.end_of_turn(self.call_bytes, io.effects) {
-            self.watch_favourite(io, favourite);
-        }
+        self.server.end_of_turn(now.mono, io.effects);
         self.set_wake_up(io);
+    }
+
+    fn receive_window(&self, socket: SocketId) -> usize {
+        self.server.receive_window(socket)
+    }
+
+    fn held(&self) -> Vec<(&'static str, u64)> {
+        let mut held = self.server.held();
+        held.push(("requests parked at partitions", self.owner.parked_requests() as u64));
+        held
     }
 }
 
 /// Home of connections.
 impl Shard {
-    /// Sends the answers that are next in order, then starts what may start. Ends when there is
-    /// nothing left that this shard can do by itself.
+    /// Handles the shard's messages to itself and starts admitted requests, until neither is left.
     fn settle(&mut self, io: &mut Io<'_>) {
         // A log can speak in any call: one that has nothing left to write is closed at once.
         self.take_notices(io);
         loop {
-            if self.has_room_for_calls() {
-                self.ready.append(&mut self.starved);
-            }
             while let Some(message) = self.mail.next_local() {
                 self.on_message(io, self.setup.shard, message);
             }
-            let Some(socket) = self.ready.pop_front() else { break };
-            self.release(socket);
-            self.start_calls(io, socket);
-        }
-    }
-
-    /// Puts the answers that are next in order into the connection's outbox.
-    fn release(&mut self, socket: SocketId) {
-        while let Some(connection) = self.connections.get_mut(socket) {
-            let Some(&oldest) = connection.calls.front() else { break };
-            let stage = self.calls.get(oldest).map(|call| &call.stage);
-            if !matches!(stage, Some(Stage::Answered(_) | Stage::Silent)) {
+            let Some((call, frame)) = self.server.next_request(io.now.mono, io.effects) else {
                 break;
-            }
-            connection.calls.pop_front();
-            connection.exclusive &= !connection.calls.is_empty();
-            let call = self.calls.remove(oldest).expect("it was looked at a line ago");
-            self.call_bytes -= call.bytes;
-            connection.slow_calls -= usize::from(call.is_slow);
-            if let Stage::Answered(parts) = call.stage {
-                self.connections.answer(socket, parts);
-            }
+            };
+            self.start_request(io, call, &frame);
         }
-    }
-
-    fn start_calls(&mut self, io: &mut Io<'_>, socket: SocketId) {
-        let limit = self.setup.config.simple.socket_request_max_bytes;
-        loop {
-            if !self.has_room_for_calls() {
-                self.connections.touch(socket);
-                return self.starved.push_back(socket);
-            }
-            let Some(connection) = self.connections.get_mut(socket) else { return };
-            match connection.room() {
-                Room::Free => {}
-                Room::Wait => return self.connections.touch(socket),
-                Room::NextTurn => {
-                    self.next_turn.push(socket);
-                    return self.connections.touch(socket);
-                }
-            }
-            match connection.next_frame(limit) {
-                Ok(None) => return self.connections.touch(socket),
-                Ok(Some(frame)) => self.start_call(io, socket, frame),
-                Err(error) => {
-                    return self.close_on(io, socket, &error.to_string());
-                }
-            }
-        }
-    }
-
-    /// Whether another call may start: it has a place, and what it asks of others will leave.
-    fn has_room_for_calls(&self) -> bool {
-        !self.calls.is_full() && self.call_bytes < REQUEST_BYTES_MAX
-    }
-
-    fn start_call(&mut self, io: &mut Io<'_>, socket: SocketId, frame: bytes::Bytes) {
-        if let Err(error) = self.try_start_call(io, socket, frame) {
-            self.close_on(io, socket, &error);
-        }
-    }
-
-    /// Closes the connection of a client that misbehaves; the sentence says how.
-    pub(crate) fn close_on(&mut self, io: &mut Io<'_>, socket: SocketId, sentence: &str) {
-        self.complain_of(io, socket, &format!("closing a connection: {sentence}"));
-        self.connections.close(socket, io.now.mono, io.effects);
-    }
-
-    /// Has a line about a client in the log, unless its listener had one just now.
-    pub(crate) fn complain_of(&mut self, io: &Io<'_>, socket: SocketId, sentence: &str) {
-        let Some(connection) = self.connections.get(socket) else { return };
-        let (peer, listener) = (connection.peer, connection.listener);
-        if let Some(suppressed) = self.complaints.may_say(io.now.mono, listener) {
-            let name = self.setup.listeners.get(usize::from(listener));
-            let listener = name.map_or("", |listener| &*listener.name);
-            tracing::warn!(%peer, listener, suppressed, "{sentence}");
-        }
-    }
-
-    /// An error is a sentence on why the frame is no request that is served here.
-    fn try_start_call(
-        &mut self,
-        io: &mut Io<'_>,
-        socket: SocketId,
-        frame: bytes::Bytes,
-    ) -> Result<(), String> {
-        let bytes = frame.len();
-        let frame = RequestFrame::decode(own(frame)).map_err(|error| error.to_string())?;
-        let handler = apis::handler_of(&frame)?;
-        let head = Head {
-            api_key: handler.api_key,
-            version: frame.version,
-            correlation_id: frame.correlation_id,
-        };
-        let (stage, is_slow) = (Stage::Started, false);
-        let call = Call { socket, head, bytes, is_slow, stage, timer: None };
-        let call = self.calls.insert(call).expect("there was room before the frame was cut");
-        self.call_bytes += bytes;
-        if let Some(connection) = self.connections.get_mut(socket) {
-            connection.starts(call, !handler.pipelined);
-        }
-        (handler.start)(self, io, call, &frame)
-            .map_err(|error| format!("{} version {}: {error}", head.api_key, head.version))
     }
 
     fn closed(&mut self, io: &mut Io<'_>, socket: SocketId) {
-        if self.fetchers.peers.on_closed(io.now.mono, socket, io.effects) {
-            return;
+        if !self.fetchers.peers.on_closed(io.now.mono, socket, io.effects) {
+            self.abandon_requests(io, socket);
+            self.report_load(io);
         }
-        let Some(connection) = self.connections.remove(socket) else { return };
-        connection.muted.and_then(|timer| self.timers.cancel(timer));
-        // What they still wait for will find nobody: an answer that nobody reads is not made.
-        for call in connection.calls {
-            let Some(call) = self.calls.remove(call) else { continue };
-            self.call_bytes -= call.bytes;
-            if let Some(timer) = call.timer {
-                self.timers.cancel(timer);
-            }
-            if let Stage::Waiting(waiting) = call.stage {
-                waiting.abandoned(self, io, socket);
-            }
-        }
-        self.report_load(io);
-    }
-}
-
-/// The request as the call may keep it. A slice of what the core received keeps a whole chunk of it
-/// from being used again, and a call can last for minutes; only the records of Produce are handed
-/// on as they came, and are let go of when they are written.
-fn own(frame: Bytes) -> Bytes {
-    const PRODUCE: [u8; 2] = (ApiKey::Produce as i16).to_be_bytes();
-    if frame.starts_with(&PRODUCE) { frame } else { Bytes::copy_from_slice(&frame) }
-}
-
-/// Memory of requests.
-impl Shard {
-    fn watch_favourite(&mut self, io: &Io<'_>, socket: SocketId) {
-        self.timers.set(io.now.mono + STALL_MAX, Timer::Favourite(socket));
-    }
-
-    /// The one connection that is still read has to send something, or it stands in everybody's
-    /// way.
-    fn check_favourite(&mut self, io: &mut Io<'_>, socket: SocketId) {
-        if !self.connections.is_favourite(socket) {
-            return;
-        }
-        if self.connections.favourite_stalls() {
-            let sentence = "the memory for requests is full, and it does not send the rest of its \
-                            own, or too slowly";
-            return self.close_on(io, socket, sentence);
-        }
-        self.watch_favourite(io, socket);
     }
 }
 
@@ -282,9 +156,8 @@ impl Shard {
     fn on_message(&mut self, io: &mut Io<'_>, from: ShardId, message: Message) {
         match message {
             Message::Request { id, body } => self.on_request(io, Asker { shard: from, id }, body),
-            Message::Reply { id, body } => {
-                self.on_reply(io, id, body);
-            }
+            Message::Reply { id: Token::NONE, body } => self.on_reply_to_shard(io, body),
+            Message::Reply { id, body } => self.on_reply(io, from, id, body),
             Message::Published(published) => self.published(io, published),
             Message::Found(found) => self.found_directories(io, found),
             Message::Load { connections } => self.life.note_load(from, connections),
@@ -333,20 +206,6 @@ impl Shard {
         }
     }
 
-    fn on_reply(&mut self, io: &mut Io<'_>, id: Token, reply: Reply) {
-        if matches!(reply, Reply::Parked { .. }) {
-            return;
-        }
-        if id == Token::NONE {
-            return self.on_reply_to_shard(io, reply);
-        }
-        // Nobody needs the answer if the question was forgotten.
-        let Some(ask) = self.asks.remove(id) else { return };
-        if let Some(waiting) = self.take_waiting(ask.call) {
-            waiting.answered(self, io, ask.call, ask.to, reply);
-        }
-    }
-
     /// A reply to what the shard asked for itself and not for a call.
     fn on_reply_to_shard(&mut self, io: &mut Io<'_>, reply: Reply) {
         match reply {
@@ -358,7 +217,7 @@ impl Shard {
 
     fn on_time(&mut self, io: &mut Io<'_>) {
         self.wake_at = Instant::FAR_FUTURE;
-        self.ready.extend(self.next_turn.drain(..));
+        self.server.on_time(io.now.mono, io.effects);
         self.with_owner(io, |owner, desk| {
             owner.on_time(desk);
             owner.sweep_purgatory(desk);
@@ -366,11 +225,7 @@ impl Shard {
         self.fetchers.peers.on_time(io.now.mono, io.effects);
         while let Some(timer) = self.timers.expired(io.now.mono) {
             match timer {
-                Timer::Call(call) => {
-                    if let Some(waiting) = self.take_waiting(call) {
-                        waiting.timed_out(self, io, call);
-                    }
-                }
+                Timer::Call(call) => self.time_out(io, call),
                 Timer::Checkpoint => self.checkpoints_are_due(io),
                 Timer::Cleaned => self.cleaned_checkpoints_are_due(io),
                 Timer::Retention => self.look_for_retention(io),
@@ -379,41 +234,20 @@ impl Shard {
                 Timer::Listen(index) => self.listen(io, index),
                 Timer::InSync => self.look_for_lag(io),
                 Timer::ProposeAgain => self.propose_unheard(io),
-                Timer::Idle => self.close_idle(io),
-                Timer::Favourite(socket) => self.check_favourite(io, socket),
-                Timer::Unmute(socket) => {
-                    let Some(connection) = self.connections.get_mut(socket) else { continue };
-                    connection.muted = None;
-                    self.ready.push_back(socket);
-                }
+                Timer::Deadlines => self.check_deadlines(io),
             }
         }
     }
 
     fn set_wake_up(&mut self, io: &mut Io<'_>) {
         let next = self.timers.next_at().into_iter().chain(self.owner.next_alarm());
-        let next = next.chain(self.fetchers.next_timer()).min();
-        let is_busy =
-            !self.next_turn.is_empty() || self.owner.has_work() || self.owner.has_touched();
+        let next =
+            next.chain(self.fetchers.next_timer()).chain(self.server.next_timer(io.now.mono)).min();
+        let is_busy = self.owner.has_work() || self.owner.has_touched();
         let next = if is_busy { io.now.mono } else { next.unwrap_or(Instant::FAR_FUTURE) };
         if next != self.wake_at {
             self.wake_at = next;
             io.effects.push(api::Effect::WakeAt(next));
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_produce_keeps_what_the_core_received() {
-        let is_kept = |frame: &'static [u8]| {
-            let frame = Bytes::from_static(frame);
-            own(frame.clone()).as_ptr() == frame.as_ptr()
-        };
-        assert!(is_kept(&[0, 0, 0, 9, 1]));
-        assert!(!is_kept(&[0, 1, 0, 9, 1]) && !is_kept(&[1, 0, 0, 9]) && !is_kept(&[0]));
     }
 }

@@ -41,8 +41,7 @@ pub struct Setup {
     /// disk. A disk that is slower than the network would else be covered by the page cache until
     /// the kernel's limit of dirty memory stalls every write of a core, to any disk.
     pub dirty_bytes_max: u64,
-    /// Calls of one shard at once; at the limit no connection starts another one. What may wait at
-    /// an owner is bounded by it too, since a client that goes away leaves there what it asked.
+    /// Scales the limit on requests that wait at the group coordinators of one shard.
     pub calls_max: usize,
     /// The listeners for clients. The first data shard opens them; the others know their names.
     pub listeners: Arc<[ListenerSetup]>,

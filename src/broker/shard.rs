@@ -1,25 +1,24 @@
 //! A data shard: what it is made of, and what the handlers of its APIs do with it.
 //!
 //! The shard has two sides. As *home* of a connection it parses requests, asks the owners of
-//! their partitions and answers in order (`connections`, `apis`). As *owner* of partitions it
+//! their partitions and answers in order (`requests`, `apis`). As *owner* of partitions it
 //! serves what homes ask (`owner`), its own home among them. `machine` takes its events apart,
 //! `lifecycle` leads it from start to stop, `view` from metadata to partitions.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::net::IpAddr;
 
 use api::{Effects, FileEffect, Part, SocketId, Space};
 use base::{
-    Duration, Instant, Now, Offset, PartitionIndex, Random, ShardId, Slab, TimerId, Timers, Token,
-    TopicId,
+    Instant, Now, Offset, PartitionIndex, Random, ShardId, TimerId, Timers, Token, TopicId,
 };
 use config::{BrokerConfig, Layers};
 use intercom::{
     Fetched, Message, PartitionKey, Published, QuorumReply, QuorumRequest, Reply, Request,
 };
-use network::{Complaints, Connections};
-use protocol::{ApiKey, ErrorCode, Str};
+use network::{RequestContext, Server};
+use protocol::{ErrorCode, Str};
 
 use crate::assignments::Assignments;
 use crate::auto_creation::AutoCreation;
@@ -34,10 +33,6 @@ use crate::sessions::Sessions;
 use crate::setup::Setup;
 use crate::topics::OFFSETS_TOPIC;
 use crate::wanted::WantedDirectories;
-
-/// Questions under way at once, for each call that may be under way and each machine that it may
-/// ask: a call asks a machine one thing at a time, and as many may be left of calls that are gone.
-const ASKS_PER_CALL_AND_MACHINE_MAX: usize = 2;
 
 /// What a step works with: the time, and the list of what is to be done.
 pub(crate) struct Io<'a> {
@@ -66,46 +61,24 @@ pub(crate) enum Timer {
     InSync,
     /// Changes of in-sync replicas have to be asked for again.
     ProposeAgain,
-    /// Connections may have been idle for too long.
-    Idle,
-    /// The connection that is read while memory is short may have sent nothing.
-    Favourite(SocketId),
-    /// The client of a connection has waited for its quota.
-    Unmute(SocketId),
+    /// Requests may have passed their deadlines.
+    Deadlines,
 }
 
-/// What the answer to a request has to repeat of it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Head {
-    pub(crate) api_key: ApiKey,
-    pub(crate) version: i16,
-    pub(crate) correlation_id: i32,
-}
-
-/// One request under way.
-#[derive(Debug)]
+/// The home shard's state of one pending request.
+#[derive(Debug, Default)]
 pub(crate) struct Call {
-    pub(crate) socket: SocketId,
-    pub(crate) head: Head,
-    /// How long the request is.
-    pub(crate) bytes: usize,
-    /// Whether it waits for a disk that is behind.
-    pub(crate) is_slow: bool,
-    pub(crate) stage: Stage,
+    pub(crate) waiting: Option<Box<dyn Waiting>>,
     pub(crate) timer: Option<TimerId>,
-}
-
-/// How far a request has come.
-#[derive(Debug)]
-pub(crate) enum Stage {
-    /// Its handler is at work.
-    Started,
-    /// It waits for others.
-    Waiting(Box<dyn Waiting>),
-    /// The answer waits for those of earlier requests.
-    Answered(Vec<Part>),
-    /// It is done and there is no answer (acks=0).
-    Silent,
+    /// When it stops waiting for other shards, unless it has a timer.
+    pub(crate) deadline: Option<Instant>,
+    /// A bit for each shard that was sent a part of it.
+    pub(crate) shards: u64,
+    /// Whether those were told to reply now.
+    pub(crate) is_expired: bool,
+    pub(crate) awaits_coordinator: bool,
+    /// Partitions that it reads. Those of a fetch session are not in the frame.
+    pub(crate) fetch_partitions: usize,
 }
 
 /// A call that waits for others. What happens takes it out of the call; if it waits on, it is put
@@ -163,13 +136,6 @@ pub(crate) trait Waiting: Debug {
         let _ = (shard, io, call, directory, space);
         unreachable!("{self:?} has measured nothing");
     }
-}
-
-/// A question of a call to a shard.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Ask {
-    pub(crate) call: Token,
-    pub(crate) to: ShardId,
 }
 
 /// Passes on what the quorum shard answered.
@@ -234,7 +200,7 @@ pub struct Shard {
     pub(crate) life: Life,
     /// The newest metadata; none until the quorum shard has loaded its log.
     pub(crate) view: Option<Published>,
-    pub(crate) connections: Connections,
+    pub(crate) server: Server<Call>,
     pub(crate) sessions: Sessions,
     pub(crate) owner: Owner,
     pub(crate) fetchers: Fetchers,
@@ -266,24 +232,14 @@ pub struct Shard {
     /// Replicas that this node has given up, with the image that lacks them. One that comes back is
     /// made anew when nothing speaks of the old one any more.
     pub(crate) given_up: BTreeMap<PartitionKey, Offset>,
-    pub(crate) calls: Slab<Call>,
-    /// Bytes of the requests under way.
-    pub(crate) call_bytes: usize,
-    pub(crate) complaints: Complaints,
-    pub(crate) asks: Slab<Ask>,
-    /// Connections whose next request may be there and may start.
-    pub(crate) ready: VecDeque<SocketId>,
-    /// Connections that have started enough requests in this turn.
-    pub(crate) next_turn: Vec<SocketId>,
-    /// Connections that have to wait until there is room for another call.
-    pub(crate) starved: VecDeque<SocketId>,
+    /// Whether the timer of [`Timer::Deadlines`] is set.
+    pub(crate) has_deadline_timer: bool,
     pub(crate) wake_at: Instant,
 }
 
 impl Shard {
-    /// A shard that has done nothing yet.
-    pub fn new(setup: Setup, random: Random) -> Self {
-        let machines = usize::from(setup.data_shards) + 1;
+    /// A shard that has done nothing yet, behind this server.
+    pub(crate) fn with_server(setup: Setup, server: Server<Call>, random: Random) -> Self {
         let owner = Owner::new(&setup, group_config(&setup.config), random.fork("groups"));
         let fetchers = Fetchers::new(setup.node, random.fork("fetchers"));
         // Those of the whole node, of which each shard has its part.
@@ -303,11 +259,9 @@ impl Shard {
             unplaced: BTreeSet::new(),
             names: Names::default(),
             given_up: BTreeMap::new(),
-            calls: Slab::new(setup.calls_max),
-            asks: Slab::new(setup.calls_max * machines * ASKS_PER_CALL_AND_MACHINE_MAX),
             setup,
             view: None,
-            connections: Connections::default(),
+            server,
             sessions: Sessions::new(sessions_max, random.fork("sessions")),
             owner,
             fetchers,
@@ -318,11 +272,7 @@ impl Shard {
             checkpoints_are_soon: false,
             checkpoints_at: Instant::ZERO,
             files: Files::default(),
-            call_bytes: 0,
-            complaints: Complaints::default(),
-            ready: VecDeque::new(),
-            next_turn: Vec::new(),
-            starved: VecDeque::new(),
+            has_deadline_timer: false,
             wake_at: Instant::FAR_FUTURE,
         }
     }
@@ -378,9 +328,7 @@ impl Shard {
 
     /// The name of the listener that a call came by.
     pub(crate) fn listener_of(&self, call: Token) -> &str {
-        let socket = self.socket(call);
-        let connection = socket.and_then(|socket| self.connections.get(socket));
-        let listener = connection.map_or(0, |connection| usize::from(connection.listener));
+        let listener = usize::from(self.head(call).listener);
         self.setup.listeners.get(listener).map_or("", |listener| &listener.name)
     }
 
@@ -393,9 +341,7 @@ impl Shard {
 
     /// The address that a call came from, as Java prints it.
     pub(crate) fn client_host(&self, call: Token) -> Str {
-        let socket = self.socket(call);
-        let peer = socket.and_then(|socket| self.connections.get(socket)).map(|one| one.peer);
-        peer.map_or_else(Str::default, |peer| format!("/{}", peer.ip()).into())
+        format!("/{}", self.address_of(call)).into()
     }
 
     /// The name of a topic.
@@ -418,81 +364,22 @@ impl Shard {
 
     /// The call is answered in another version than it came in.
     pub(crate) fn answer_in_version(&mut self, call: Token, version: i16) {
-        if let Some(call) = self.calls.get_mut(call) {
-            call.head.version = version;
-        }
+        self.server.set_response_version(call, version);
     }
 
     /// The call's version and the like.
-    pub(crate) fn head(&self, call: Token) -> Head {
-        self.calls.get(call).expect("a handler works on a call that is under way").head
+    pub(crate) fn head(&self, call: Token) -> RequestContext {
+        *self.server.context(call).expect("a handler works on a pending request")
     }
 
     /// The socket that a call came by.
     pub(crate) fn socket(&self, call: Token) -> Option<SocketId> {
-        self.calls.get(call).map(|call| call.socket)
+        self.server.context(call).map(|context| context.socket)
     }
 
-    /// From where a call came that has just begun.
+    /// From where a call came.
     pub(crate) fn address_of(&self, call: Token) -> IpAddr {
-        let connection = self.socket(call).and_then(|socket| self.connections.get(socket));
-        connection.expect("the call has come just now").peer.ip()
-    }
-
-    /// The call waits for what this says.
-    pub(crate) fn wait(&mut self, call: Token, waiting: Box<dyn Waiting>) {
-        if let Some(call) = self.calls.get_mut(call) {
-            call.stage = Stage::Waiting(waiting);
-        }
-    }
-
-    /// Takes out what a call waits for; nothing when it is gone, or waits for nothing.
-    pub(crate) fn take_waiting(&mut self, call: Token) -> Option<Box<dyn Waiting>> {
-        let call = self.calls.get_mut(call)?;
-        match std::mem::replace(&mut call.stage, Stage::Started) {
-            Stage::Waiting(waiting) => Some(waiting),
-            other => {
-                call.stage = other;
-                None
-            }
-        }
-    }
-
-    /// The call is told when this time comes; an earlier time of it is forgotten.
-    pub(crate) fn set_timer(&mut self, token: Token, at: Instant) {
-        let Some(call) = self.calls.get_mut(token) else { return };
-        if let Some(timer) = call.timer.take() {
-            self.timers.cancel(timer);
-        }
-        call.timer = Some(self.timers.set(at, Timer::Call(token)));
-    }
-
-    /// The call waits no longer than this for followers, which may be behind, or gone. Where there
-    /// is no other broker it waits for none.
-    pub(crate) fn limit_replication(&mut self, io: &Io<'_>, call: Token, timeout_ms: i32) {
-        if self.view.as_ref().is_some_and(|view| view.image.brokers().len() > 1) {
-            let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-            self.set_timer(call, io.now.mono + timeout);
-        }
-    }
-
-    /// Asks a shard something on behalf of a call.
-    pub(crate) fn ask(&mut self, io: &mut Io<'_>, call: Token, to: ShardId, body: Request) {
-        if self.asks.is_full() {
-            self.forget_abandoned_asks();
-        }
-        let ask = Ask { call, to };
-        let id = self.asks.insert(ask).expect("a call asks a machine one thing at a time");
-        self.mail.request(io.effects, to, id, body);
-    }
-
-    /// Forgets the questions of calls that are gone: their connection was closed before an owner
-    /// answered, which can take it minutes. It leaves half of the room at least.
-    fn forget_abandoned_asks(&mut self) {
-        let asks = self.asks.iter().filter(|(_, ask)| self.calls.get(ask.call).is_none());
-        for id in asks.map(|(id, _)| id).collect::<Vec<Token>>() {
-            self.asks.remove(id);
-        }
+        self.head(call).peer.ip()
     }
 
     /// Asks the quorum shard, and passes its answer to `forwarded`.
@@ -534,7 +421,6 @@ impl Shard {
                 // A response that its version cannot carry is a fault of this broker. The client
                 // learns of it by the closed connection, the operator by this line.
                 tracing::error!(api = %head.api_key, version = head.version, %error, "no answer");
-                self.stay_silent(call);
                 return self.close_connection_of(io, call);
             }
         };
@@ -548,51 +434,6 @@ impl Shard {
                 }
             }
         }
-        self.answer(call, parts);
-    }
-
-    /// Answers a call by a response that is written already.
-    pub(crate) fn answer(&mut self, call: Token, parts: Vec<Part>) {
-        self.done(call, Stage::Answered(parts));
-    }
-
-    /// The connection that a call came by starts no other one for this time.
-    pub(crate) fn mute(&mut self, io: &Io<'_>, call: Token, throttle_time: Duration) {
-        let Some(socket) = self.socket(call).filter(|_| !throttle_time.is_zero()) else { return };
-        if let Some(connection) = self.connections.get_mut(socket) {
-            let timer = self.timers.set(io.now.mono + throttle_time, Timer::Unmute(socket));
-            let before = connection.muted.replace(timer);
-            before.and_then(|timer| self.timers.cancel(timer));
-        }
-    }
-
-    /// The call was no request: its connection is closed, and the sentence says why.
-    pub(crate) fn refuse(&mut self, io: &mut Io<'_>, call: Token, sentence: &str) {
-        self.stay_silent(call);
-        if let Some(socket) = self.socket(call) {
-            self.close_on(io, socket, sentence);
-        }
-    }
-
-    /// The call is done without an answer (acks=0).
-    pub(crate) fn stay_silent(&mut self, call: Token) {
-        self.done(call, Stage::Silent);
-    }
-
-    /// Closes the connection that a call came by, when what was answered has left.
-    pub(crate) fn close_connection_of(&mut self, io: &mut Io<'_>, call: Token) {
-        if let Some(socket) = self.socket(call) {
-            self.connections.close(socket, io.now.mono, io.effects);
-        }
-    }
-
-    /// The answer leaves when those before it have left.
-    fn done(&mut self, token: Token, stage: Stage) {
-        let Some(call) = self.calls.get_mut(token) else { return };
-        if let Some(timer) = call.timer.take() {
-            self.timers.cancel(timer);
-        }
-        call.stage = stage;
-        self.ready.push_back(call.socket);
+        self.answer(io, call, parts);
     }
 }

@@ -5,7 +5,7 @@ use std::fmt::{self, Debug};
 use std::iter::Map;
 use std::vec::IntoIter;
 
-use base::{ShardId, Token};
+use base::{Duration, ShardId, Token};
 use group::GroupReply;
 use intercom::{
     AppendAsk, AppendPartition, Appended, DeletePartition, Deleted, EpochEnd, EpochEndPartition,
@@ -15,6 +15,9 @@ use intercom::{
 use protocol::ErrorCode;
 
 use crate::shard::{Io, Shard, Waiting};
+
+/// How long owners have, after a timeout, to report the partitions that did succeed.
+const EXPIRY_GRACE: Duration = Duration::from_millis(200);
 
 /// What the owner of one partition is asked about it.
 pub(crate) trait Part: Sized + 'static {
@@ -266,6 +269,10 @@ where
     }
 
     fn timed_out(mut self: Box<Self>, shard: &mut Shard, io: &mut Io<'_>, call: Token) {
+        if shard.expire(io, call) {
+            shard.set_timer(call, io.now.mono + EXPIRY_GRACE);
+            return shard.wait(call, self);
+        }
         for (_, slot) in &mut self.answers.slots {
             if matches!(slot, Slot::Asked(_)) {
                 *slot = Slot::Known(P::late());

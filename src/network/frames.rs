@@ -24,8 +24,9 @@ pub enum FrameError {
 /// What has arrived on one connection and is no whole frame yet.
 ///
 /// A frame that lies whole in what the core received is a slice of it and is never copied. Only
-/// an unfinished rest is copied, into a buffer that grows with the bytes that came and never with
-/// the length that was claimed. An idle connection holds nothing.
+/// an unfinished rest is copied, into a buffer that grows with the bytes that came unless the
+/// memory budget covers the length that was claimed.
+/// An idle connection holds nothing.
 #[derive(Debug, Default)]
 pub struct Frames {
     /// The unfinished frame, with its length in front.
@@ -72,6 +73,32 @@ impl Frames {
         }
         frame.advance(LENGTH_BYTES);
         Ok(Some(frame))
+    }
+
+    /// The length of the next frame and its first `wanted` bytes, once they have arrived.
+    pub(crate) fn peek(
+        &mut self,
+        limit: i32,
+        wanted: usize,
+    ) -> Result<Option<(usize, &[u8])>, FrameError> {
+        if !self.rest.is_empty() {
+            self.top_up(LENGTH_BYTES);
+            let length = claimed_length(&self.rest, limit)?.unwrap_or(0);
+            self.top_up(LENGTH_BYTES + length.min(wanted));
+        }
+        let bytes: &[u8] = if self.rest.is_empty() { &self.fresh } else { &self.rest };
+        let Some(length) = claimed_length(bytes, limit)? else { return Ok(None) };
+        Ok(bytes[LENGTH_BYTES..].get(..length.min(wanted)).map(|prefix| (length, prefix)))
+    }
+
+    /// How many bytes of the next frame, which has this length, have not arrived yet.
+    pub(crate) fn missing_bytes(&self, length: usize) -> usize {
+        (LENGTH_BYTES + length).saturating_sub(self.held_bytes())
+    }
+
+    /// Allocates for a frame of this length at once, which saves growing the buffer step by step.
+    pub(crate) fn reserve(&mut self, length: usize) {
+        self.rest.reserve((LENGTH_BYTES + length).saturating_sub(self.rest.len()));
     }
 
     /// Lets go of the core's chunk: what is still unread of it is copied. Called at the end of a

@@ -1,24 +1,25 @@
 //! What a machine of this system makes of sockets: requests on connections.
 //!
-//! [`Connections`] are those that others have opened to it: streams are cut into requests
-//! ([`Frames`]), answers leave in their order, and memory has its limits. [`Peers`] are those that
-//! it has opened itself, one a node: questions leave by them, and answers or failures come back.
+//! The [`Server`] runs the connections that others have opened, for brokers and controllers alike:
+//! it splits streams into requests, admits them within a memory budget and sends responses in
+//! order. [`Peers`] are the connections that a machine has opened itself, one a node.
 //!
 //! Depends on: `base`, `protocol`, `shards/api`. Deliberately absent: what a request means.
 
+mod budget;
+mod class;
 mod complaints;
-mod connections;
+mod connection;
 mod frames;
 mod peers;
 mod served;
+mod server;
 
+pub use class::{Role, is_cluster_traffic};
 pub use complaints::Complaints;
-pub use connections::{
-    CALLS_PER_CONNECTION_MAX, Connection, Connections, REQUEST_BYTES_MAX, Room, STALL_MAX,
-    UNSENT_BYTES_MAX,
-};
 pub use frames::{FrameError, Frames};
 pub use peers::{
     Answer, AnswerError, PEER_QUESTIONS_MAX, PeerEvent, PeerSettings, Peers, Question, Why,
 };
-pub use served::{Bound, bound, taken_api, throttle_time};
+pub use served::{Bound, bound};
+pub use server::{RequestContext, Server, ServerSettings};

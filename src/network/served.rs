@@ -20,7 +20,7 @@ const ADDRESS_RETRY: Duration = Duration::from_millis(20);
 ///
 /// # Errors
 /// That sentence, in Kafka's words.
-pub fn taken_api(
+pub(crate) fn taken_api(
     frame: &RequestFrame,
     taken: impl IntoIterator<Item = ApiKey>,
 ) -> Result<ApiKey, String> {
@@ -45,7 +45,7 @@ pub fn taken_api(
 /// so, where the client has made or deleted more partitions than its quota allows (KIP-599). The
 /// frame has its length first. It may be what another node has sent: one that is no such response
 /// says nothing.
-pub fn throttle_time(api_key: ApiKey, version: i16, frame: &Bytes) -> Duration {
+pub(crate) fn throttle_time(api_key: ApiKey, version: i16, frame: &Bytes) -> Duration {
     if !matches!(api_key, ApiKey::CreateTopics | ApiKey::CreatePartitions | ApiKey::DeleteTopics) {
         return Duration::ZERO;
     }

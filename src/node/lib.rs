@@ -99,6 +99,7 @@ pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
         directory: plan.metadata_directory.clone(),
         directory_id: plan.metadata_directory_id,
         data_shards: plan.data_shards,
+        memory_bytes: controller_memory_bytes(plan),
         listeners: Arc::clone(&plan.controller_listeners),
         log_levels: Arc::clone(&plan.log_levels),
         random: random.fork("quorum"),
@@ -108,12 +109,22 @@ pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
     Ok(machines)
 }
 
+/// The controller listeners' part of the memory budget. The data shards split the rest evenly.
+fn controller_memory_bytes(plan: &NodePlan) -> usize {
+    match (plan.config.roles.controller, plan.data_shards) {
+        (false, _) => 0,
+        (true, 0) => plan.memory_bytes,
+        (true, _) => plan.memory_bytes / 8,
+    }
+}
+
 fn setup(plan: &NodePlan, shard: ShardId, quorum: ShardId) -> Setup {
     Setup {
         shard,
         data_shards: plan.data_shards,
         quorum,
-        memory_bytes: plan.memory_bytes / usize::from(plan.data_shards),
+        memory_bytes: (plan.memory_bytes - controller_memory_bytes(plan))
+            / usize::from(plan.data_shards),
         node: plan.config.node_id,
         cluster_id: Arc::clone(&plan.cluster_id),
         config: Arc::clone(&plan.config),

@@ -1,5 +1,7 @@
 //! Frames: what stands before a request or response on a connection.
 
+use std::cell::Cell;
+
 use base::wire::{DecodeError, EncodeError, Encoded, Message, Reader, Str, Writer};
 use bytes::Bytes;
 
@@ -7,6 +9,11 @@ use crate::{ApiKey, Request, RequestHeader, ResponseHeader};
 
 /// The bytes that stand before every frame and say how long it is.
 const LENGTH_BYTES: usize = 4;
+/// Array elements and tagged fields of one client request, all levels together. An element can be
+/// one byte on the wire and hundreds in memory, so the frame's length alone bounds too little.
+const CLIENT_ELEMENTS_MAX: usize = 200_000;
+/// The same for a request of another node, which may name every partition that the node has.
+const NODE_ELEMENTS_MAX: usize = 1_000_000;
 
 /// A request whose header was read: the body is still bytes.
 #[derive(Clone, Debug)]
@@ -22,6 +29,7 @@ pub struct RequestFrame {
     /// What the client calls itself.
     pub client_id: Option<Str>,
     body: Reader,
+    decoded: Cell<usize>,
 }
 
 impl RequestFrame {
@@ -34,6 +42,7 @@ impl RequestFrame {
     /// # Errors
     /// If the header is not whole.
     pub fn decode(frame: Bytes) -> Result<Self, DecodeError> {
+        let decoded = Cell::new(0);
         let mut peek = Reader::new(frame.clone());
         let (api_code, version) = (peek.i16()?, peek.i16()?);
         let api_key = ApiKey::from_code(api_code);
@@ -41,12 +50,21 @@ impl RequestFrame {
         let Some(key) = known else {
             let (correlation_id, client_id) = (peek.i32()?, None);
             let body = Reader::new(Bytes::new());
-            return Ok(Self { api_code, api_key, version, correlation_id, client_id, body });
+            return Ok(Self {
+                api_code,
+                api_key,
+                version,
+                correlation_id,
+                client_id,
+                body,
+                decoded,
+            });
         };
         let mut body = Reader::new(frame);
         let header = RequestHeader::decode(&mut body, key.request_header_version(version))?;
+        body.limit_elements(CLIENT_ELEMENTS_MAX);
         let (correlation_id, client_id) = (header.correlation_id, header.client_id);
-        Ok(Self { api_code, api_key, version, correlation_id, client_id, body })
+        Ok(Self { api_code, api_key, version, correlation_id, client_id, body, decoded })
     }
 
     /// A request of the node's own, as if it had come by a connection.
@@ -62,8 +80,9 @@ impl RequestFrame {
         let mut body = Writer::with_capacity(0);
         request.encode(&mut body, version);
         let body = Reader::new(body.finish()?.into_bytes());
+        let decoded = Cell::new(0);
         let (api_code, api_key) = (R::API_KEY.code(), Some(R::API_KEY));
-        Ok(Self { api_code, api_key, version, correlation_id, client_id, body })
+        Ok(Self { api_code, api_key, version, correlation_id, client_id, body, decoded })
     }
 
     /// Whether the API exists and has the version.
@@ -99,7 +118,20 @@ impl RequestFrame {
     /// If the frame is of another API.
     pub fn body<R: Request>(&self) -> Result<R, DecodeError> {
         assert_eq!(self.api_key, Some(R::API_KEY), "the body of another API was asked for");
-        R::decode(&mut self.body.clone(), self.version)
+        let mut body = self.body.clone();
+        let request = R::decode(&mut body, self.version);
+        self.decoded.set(self.body.elements_left() - body.elements_left());
+        request
+    }
+
+    /// How many array elements and tagged fields [`RequestFrame::body`] has read.
+    pub fn decoded_elements(&self) -> usize {
+        self.decoded.get()
+    }
+
+    /// Applies the element limit of requests between nodes.
+    pub fn trust_as_node(&mut self) {
+        self.body.limit_elements(NODE_ELEMENTS_MAX);
     }
 }
 
@@ -171,6 +203,25 @@ mod tests {
         let (length, frame) = (frame.slice(..LENGTH_BYTES), frame.slice(LENGTH_BYTES..));
         assert_eq!(length.as_ref(), (frame.len() as u32).to_be_bytes());
         frame
+    }
+
+    #[test]
+    fn elements_are_limited_over_all_arrays_of_a_request() {
+        let frame = |partitions: usize| {
+            let partitions = vec![0; partitions];
+            let topic = fetch_request::ForgottenTopic { partitions, ..Default::default() };
+            let forgotten_topics_data = vec![topic; 2];
+            let request = FetchRequest { forgotten_topics_data, ..Default::default() };
+            let frame = encode_request(7, None, 12, &request).expect("carried").into_bytes();
+            RequestFrame::decode(without_length(frame)).expect("a header")
+        };
+        let at_limit = frame(CLIENT_ELEMENTS_MAX / 2 - 1);
+        assert!(at_limit.body::<FetchRequest>().is_ok());
+        assert_eq!(at_limit.decoded_elements(), CLIENT_ELEMENTS_MAX);
+        let mut over = frame(CLIENT_ELEMENTS_MAX / 2);
+        assert_eq!(over.body::<FetchRequest>().err(), Some(DecodeError::TooManyElements));
+        over.trust_as_node();
+        assert!(over.body::<FetchRequest>().is_ok());
     }
 
     #[test]

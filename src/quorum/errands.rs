@@ -29,7 +29,7 @@ impl Quorum {
             Errand::RegisterController => self.controller_registered(now, answer),
             Errand::RegisterBroker => self.broker_registered(now, answer, effects),
             Errand::Heartbeat => self.broker_heard(now, answer, effects),
-            Errand::Passed(token) => self.passed_on(now, token, answer, effects),
+            Errand::Passed(line, token) => self.passed_on(now, line, token, answer, effects),
         }
     }
 }

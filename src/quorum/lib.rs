@@ -25,6 +25,7 @@ mod owners;
 mod passing;
 mod peers;
 mod principal;
+mod queue;
 mod refusals;
 mod replay;
 mod replica;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::{Effect, Effects, Event, Machine};
+use api::{Effect, Effects, Event, Machine, SocketId};
 use base::{Instant, NodeId, Now, Offset, ShardId};
 use bytes::Bytes;
 use controller::ApiError;
@@ -17,11 +17,16 @@ use crate::apis;
 use crate::refusals::refusal;
 use crate::replay;
 use crate::requests;
-use crate::shard::{Asker, BrokerState, Pending, Quorum, Stage, Waiting};
+use crate::shard::{Asker, BrokerState, Pending, Quorum, QuorumParams, Stage, Waiting};
 use crate::store::StoreEvent;
 use crate::wire;
 
 impl Quorum {
+    /// The quorum shard of a node whose directory was formatted.
+    pub fn new(params: QuorumParams) -> Self {
+        Self::with_apis(params, apis::taken())
+    }
+
     /// Appends the records of a proposal as one batch and applies them at once. Returns the offset
     /// below which everything must be committed before its answer may leave.
     pub(crate) fn propose(&mut self, now: Now, records: &[VersionedRecord]) -> Offset {
@@ -143,8 +148,8 @@ impl Quorum {
     /// Starts the requests that have come in by the controller's listeners.
     fn take_requests(&mut self, now: Now, effects: &mut Effects<Message>) {
         while let Some((call, frame)) = self.clients.next_request(now, effects) {
-            match network::taken_api(&frame, apis::taken()) {
-                Ok(ApiKey::ApiVersions) => {
+            match frame.api_key.expect("the server admits only known APIs") {
+                ApiKey::ApiVersions => {
                     if let Ok(ApiVersionsRequest { client_software_name, .. }) = frame.body() {
                         self.clients.introduce(call, &client_software_name);
                     }
@@ -154,24 +159,24 @@ impl Quorum {
                     }
                 }
                 // Not every feature that the cluster has agreed on is whole here.
-                Ok(key) if apis::is_of_nodes(key) && self.clients.is_of_stranger(call) => {
+                key if apis::is_of_nodes(key) && self.clients.is_of_stranger(call) => {
                     let sentence = format!(
                         "{key} of a node of Apache Kafka, and one cluster cannot have nodes of \
                          both yet"
                     );
                     self.clients.refuse(now, call, &sentence, effects);
                 }
-                Ok(key) if wire::APIS.contains(&key) => {
+                key if wire::APIS.contains(&key) => {
                     self.serve_replica(now, Asker::Client(call), frame, effects);
                 }
-                Ok(_) if self.leads() => {
+                _ if self.leads() => {
+                    self.clients.hold(call);
                     let address = self.clients.address_of(call);
                     let request = Box::new(QuorumRequest::Api(frame, address));
                     let from = Asker::Client(call);
-                    self.waiting.push_back(Waiting { from, request, since: now.mono });
+                    self.queue.push(Waiting { from, request, since: now.mono });
                 }
-                Ok(_) => self.answer_alone(now, Asker::Client(call), &frame, effects),
-                Err(sentence) => self.clients.refuse(now, call, &sentence, effects),
+                _ => self.answer_alone(now, Asker::Client(call), &frame, effects),
             }
         }
     }
@@ -345,12 +350,12 @@ impl Quorum {
     }
 
     /// Whether requests can be decided here or elsewhere.
-    fn can_take_requests(&self, now: Now) -> bool {
+    fn can_take_requests(&self) -> bool {
         match self.stage {
             Stage::Leading { .. } => {
                 self.leads() && !self.store.is_full() && !self.store.is_congested()
             }
-            _ => self.pass_at <= now.mono && self.can_ask_active(),
+            _ => self.can_ask_active(),
         }
     }
 
@@ -379,8 +384,8 @@ impl Quorum {
 
     /// Decides requests where this node leads, and passes them on where another one does.
     fn serve(&mut self, now: Now, effects: &mut Effects<Message>) {
-        while self.can_take_requests(now) {
-            let Some(waiting) = self.waiting.pop_front() else { return };
+        while self.can_take_requests() {
+            let Some(waiting) = self.queue.pop(now.mono) else { return };
             self.handle(now, waiting, effects);
             self.answer_what_is_committed(now, effects);
         }
@@ -404,6 +409,31 @@ impl Quorum {
         matches!(self.stage, Stage::Following | Stage::Leading { .. })
     }
 
+    fn on_message(
+        &mut self,
+        now: Now,
+        shard: ShardId,
+        message: Message,
+        effects: &mut Effects<Message>,
+    ) {
+        match message {
+            Message::Request { id, body: Request::Quorum(request) } => {
+                let from = Asker::Shard { shard, id };
+                let waiting = Waiting { from, request, since: now.mono };
+                if requests::is_of_this_node(&waiting.request) {
+                    self.handle(now, waiting, effects);
+                } else {
+                    self.queue.push(waiting);
+                }
+            }
+            Message::Request { id, body: Request::Expire } => {
+                self.queue.cancel(Asker::Shard { shard, id });
+            }
+            Message::Settled(offset) => self.settled(shard, offset, effects),
+            other => panic!("shard {shard} sent the quorum {other:?}"),
+        }
+    }
+
     fn wake(&mut self, now: Now, effects: &mut Effects<Message>) {
         if self.store.next_timer().is_some_and(|at| at <= now.mono) {
             self.store.on_timer(now, effects);
@@ -412,6 +442,7 @@ impl Quorum {
         if self.is_running() {
             self.raft.on_tick(now, &mut self.outputs);
         }
+        self.expire_requests(now, effects);
         self.clients.on_time(now, effects);
         self.peers.on_time(now.mono, effects);
         self.stop_when_due(now, effects);
@@ -436,22 +467,7 @@ impl Machine for Quorum {
             Event::Stop => {
                 self.life.stop(now, self.broker.epoch.is_some());
             }
-            Event::Mesh {
-                from,
-                message: Message::Request { id, body: Request::Quorum(request) },
-            } => {
-                let from = Asker::Shard { shard: from, id };
-                let waiting = Waiting { from, request, since: now.mono };
-                if requests::is_of_this_node(&waiting.request) {
-                    self.handle(now, waiting, effects);
-                } else {
-                    self.waiting.push_back(waiting);
-                }
-            }
-            Event::Mesh { from, message: Message::Settled(offset) } => {
-                self.settled(from, offset, effects);
-            }
-            Event::Mesh { from, message } => panic!("shard {from} sent the quorum {message:?}"),
+            Event::Mesh { from, message } => self.on_message(now, from, message, effects),
             Event::Listening { token, result } => {
                 self.clients.listening(now, token, result, effects);
             }
@@ -464,15 +480,17 @@ impl Machine for Quorum {
                     self.clients.received(now, socket, bytes);
                 }
             }
-            Event::Sent { socket, bytes } => self.clients.sent(socket, bytes),
+            Event::Sent { socket, bytes } => self.clients.sent(now, socket, bytes),
             Event::Closed { socket, .. } => {
                 self.peers.on_closed(now.mono, socket, effects);
-                // What they asked and nobody has looked at would else be kept for as long as the
-                // disk is full.
-                let gone = self.clients.closed(socket);
-                let is_gone = |from| matches!(from, Asker::Client(call) if gone.contains(&call));
-                self.waiting.retain(|waiting| !is_gone(waiting.from));
-                self.forget_served(is_gone);
+                for call in self.clients.closed(socket) {
+                    let gone = Asker::Client(call);
+                    self.queue.cancel(gone);
+                    if self.served.iter().any(|(_, served)| served.from == gone) {
+                        self.forget_served(|from| from == gone);
+                        self.clients.drop_hold(call);
+                    }
+                }
             }
             Event::Connected { token, result } => {
                 self.peers.on_connected(now.mono, token, result, effects);
@@ -488,6 +506,16 @@ impl Machine for Quorum {
         self.answer_what_is_committed(now, effects);
         self.take_store_events(now, effects);
         self.stop_when_due(now, effects);
+    }
+
+    fn receive_window(&self, socket: SocketId) -> usize {
+        self.clients.server().receive_window(socket)
+    }
+
+    fn held(&self) -> Vec<(&'static str, u64)> {
+        let mut held = self.clients.server().held();
+        held.push(("requests for the controller", self.queue.client_requests() as u64));
+        held
     }
 
     fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
@@ -510,7 +538,7 @@ impl Machine for Quorum {
             self.leaderless.next_timer(),
             self.broker.next_timer().filter(|_| self.can_ask_active()),
             self.broker.give_up_at,
-            Some(self.pass_at).filter(|at| *at > now.mono && !self.waiting.is_empty()),
+            self.queue.end_of_turn(now.mono, !self.pending.is_empty()),
         ];
         let at = timers.into_iter().chain(others.into_iter().flatten()).min();
         effects.push(Effect::WakeAt(at.unwrap_or(Instant::FAR_FUTURE)));

@@ -2,12 +2,12 @@
 //!
 //! Each question becomes the request that Kafka has for it. Where this node is the active
 //! controller it is decided here; else it is sent there, and again until there is an answer or
-//! [`PATIENCE`] is over. What clients sent goes as it came, in an Envelope (KIP-590).
+//! [`REQUEST_TIMEOUT`] is over. What clients sent goes as it came, in an Envelope (KIP-590).
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use api::Effects;
-use base::{Duration, Now, ProducerId, Token, Uuid};
+use base::{Now, ProducerId, Token, Uuid};
 use bytes::{BufMut, Bytes, BytesMut};
 use controller::ApiError;
 use intercom::{Message, PartitionKey, ProducerIdBlock, QuorumReply, QuorumRequest};
@@ -19,16 +19,11 @@ use protocol::{
 };
 
 use crate::apis;
-use crate::peers::Errand;
+use crate::peers::{Errand, Line};
 use crate::principal::anonymous;
+use crate::queue::REQUEST_TIMEOUT;
 use crate::refusals::{Refuse, refusal};
 use crate::shard::{Asker, Quorum, Stage, Waiting};
-
-/// How long the active controller is asked for the same (`request.timeout.ms` of a broker's channel
-/// to the controller).
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-/// How long to wait with everything after a question that nobody answered.
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// What becomes of a question.
 enum Outcome {
@@ -55,7 +50,7 @@ impl Quorum {
         effects: &mut Effects<Message>,
     ) {
         if !self.leads() {
-            return self.ask_controller(now, (errand, request), PATIENCE, effects);
+            return self.ask_controller(now, (errand, request), REQUEST_TIMEOUT, effects);
         }
         let version = *R::VERSIONS.end();
         let frame = RequestFrame::of(0, None, version, &request);
@@ -68,16 +63,8 @@ impl Quorum {
 
     /// Passes a question of a data shard on.
     pub(crate) fn pass_on(&mut self, now: Now, waiting: Waiting, effects: &mut Effects<Message>) {
-        if waiting.since + PATIENCE < now.mono {
-            let reply = unanswered(&waiting.request);
-            return self.reply(now, waiting.from, reply, effects);
-        }
         let request = waiting.request.clone();
-        let question = match self.passed.insert(waiting) {
-            Ok(token) => Errand::Passed(token),
-            // As many as there can be are under way.
-            Err(waiting) => return self.waiting.push_front(waiting),
-        };
+        let question = self.queue.forward(waiting);
         let (broker_id, broker_epoch) = (self.node().0, self.broker.epoch.unwrap_or(-1));
         match *request {
             QuorumRequest::Api(frame, client) => {
@@ -118,21 +105,35 @@ impl Quorum {
     pub(crate) fn passed_on(
         &mut self,
         now: Now,
+        line: Line,
         token: Token,
         answer: Result<Answer, Why>,
         effects: &mut Effects<Message>,
     ) {
-        let Some(waiting) = self.passed.remove(token) else { return };
+        let Some(waiting) = self.queue.complete(line, token) else { return };
         match answer.map_or(Outcome::Again, |answer| outcome(&waiting.request, &answer)) {
             Outcome::Answered(reply) => self.reply(now, waiting.from, reply, effects),
             // The in-sync replicas may be others by then.
             Outcome::Again if matches!(*waiting.request, QuorumRequest::AlterPartition(_)) => {
                 self.reply(now, waiting.from, unanswered(&waiting.request), effects);
             }
-            Outcome::Again => {
-                self.pass_at = now.mono + AGAIN_AFTER;
-                self.waiting.push_back(waiting);
+            Outcome::Again => self.queue.retry(now.mono, waiting),
+        }
+    }
+
+    /// Answers the requests that have timed out or were cancelled with REQUEST_TIMED_OUT.
+    pub(crate) fn expire_requests(&mut self, now: Now, effects: &mut Effects<Message>) {
+        let Some((sweep, mut ended)) = self.queue.sweep(now.mono) else { return };
+        for pending in std::mem::take(&mut self.pending) {
+            // The node's own requests end with the commit or with the leadership.
+            if sweep.ends(&pending.waiting) && !matches!(pending.waiting.from, Asker::Own { .. }) {
+                ended.push(pending.waiting);
+            } else {
+                self.pending.push_back(pending);
             }
+        }
+        for waiting in ended {
+            self.reply(now, waiting.from, unanswered(&waiting.request), effects);
         }
     }
 }
@@ -174,6 +175,9 @@ fn read(request: &QuorumRequest, answer: &Answer) -> Result<Outcome, AnswerError
             let response = answer.decode::<EnvelopeRequest>()?;
             let reply = match response.response_data {
                 Some(data) => Ok(with_length(&data)),
+                None if response.error_code == ErrorCode::REQUEST_TIMED_OUT => {
+                    return Ok(Outcome::Answered(unanswered(request)));
+                }
                 None => Err(format!("the controller says: {}", response.error_code.message())),
             };
             (response.error_code, QuorumReply::Api(reply))

@@ -5,18 +5,20 @@ use network::PeerSettings;
 use raft::{Peer, RequestId};
 
 /// What a connection to a node is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Line {
     /// The replicas of the metadata log among each other.
     Replicas,
     /// That this node is there: registrations and heartbeats, which must be on time.
     Life,
-    /// Everything else that is asked of the active controller.
+    /// ISR changes and directory assignments.
     Requests,
+    /// Requests on behalf of clients.
+    Clients,
 }
 
 /// For what the active controller was asked. An answer comes back with it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Errand {
     /// This node says that it is a controller.
     RegisterController,
@@ -25,7 +27,7 @@ pub(crate) enum Errand {
     /// The broker of this node is there.
     Heartbeat,
     /// A question of a data shard was passed on.
-    Passed(Token),
+    Passed(Line, Token),
 }
 
 impl Errand {
@@ -33,7 +35,7 @@ impl Errand {
     pub(crate) fn line(self) -> Line {
         match self {
             Errand::RegisterController | Errand::RegisterBroker | Errand::Heartbeat => Line::Life,
-            Errand::Passed(_) => Line::Requests,
+            Errand::Passed(line, _) => line,
         }
     }
 }

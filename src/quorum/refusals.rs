@@ -41,6 +41,7 @@ pub(crate) fn refusal(frame: &RequestFrame, error: &ApiError) -> Result<Bytes, S
         Some(ApiKey::ListPartitionReassignments) => refuse::<ListPartitionReassignmentsRequest>,
         Some(ApiKey::AlterClientQuotas) => refuse::<AlterClientQuotasRequest>,
         Some(ApiKey::AlterUserScramCredentials) => refuse::<AlterUserScramCredentialsRequest>,
+        Some(ApiKey::DescribeQuorum) => refuse::<DescribeQuorumRequest>,
         Some(ApiKey::AlterPartition) => refuse::<AlterPartitionRequest>,
         Some(ApiKey::UpdateFeatures) => refuse::<UpdateFeaturesRequest>,
         Some(ApiKey::Envelope) => refuse::<EnvelopeRequest>,
@@ -80,6 +81,7 @@ macro_rules! refused_by_code {
 
 refused_by_code! {
     AlterPartitionRequest => AlterPartitionResponse,
+    DescribeQuorumRequest => DescribeQuorumResponse,
     EnvelopeRequest => EnvelopeResponse,
     BrokerRegistrationRequest => BrokerRegistrationResponse,
     BrokerHeartbeatRequest => BrokerHeartbeatResponse,

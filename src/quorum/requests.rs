@@ -89,13 +89,13 @@ impl Quorum {
     /// Data shards are answered by whoever leads next, all others have to ask again themselves.
     pub(crate) fn decide_no_more(&mut self, now: Now, effects: &mut Effects<Message>) {
         let decided = std::mem::take(&mut self.pending).into_iter().map(|pending| pending.waiting);
-        let undecided = std::mem::take(&mut self.waiting);
+        let undecided = self.queue.take_all();
         for waiting in decided.chain(undecided) {
             match (waiting.from, &*waiting.request) {
                 (Asker::Client(_) | Asker::Own { .. }, QuorumRequest::Api(frame, _)) => {
                     self.answer_alone(now, waiting.from, frame, effects);
                 }
-                _ => self.waiting.push_back(waiting),
+                _ => self.queue.push(waiting),
             }
         }
     }

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use base::{Duration, Instant, LogLevels, NodeId, Now, Offset, Random, ShardId, Slab, Token, Uuid};
+use base::{Duration, Instant, LogLevels, NodeId, Now, Offset, Random, ShardId, Slab, Uuid};
 use bytes::Bytes;
 use commitlog::LogConfig;
 use config::{BrokerConfig, SimpleSettings};
 use controller::MutationQuotas;
-use intercom::{ListenerSetup, QuorumRequest};
+use intercom::ListenerSetup;
 use metadata::{Image, Timeline, VersionedRecord};
 use protocol::{ApiKey, BrokerRegistrationRequest, RequestFrame};
 use raft::snapshot::{Snapshot, SnapshotId};
@@ -22,7 +22,9 @@ use crate::clients::Clients;
 use crate::duties::Duties;
 use crate::leaderless::Leaderless;
 use crate::owners::Owners;
-use crate::peers::{self, Errand, Peers, Registration};
+use crate::peers::{self, Peers, Registration};
+use crate::queue::RequestQueue;
+pub(crate) use crate::queue::{Asker, Waiting};
 use crate::snapshots::Snapshots;
 use crate::store::Store;
 
@@ -33,8 +35,6 @@ const SILENT_BROKER_STOP_MAX: Duration = Duration::from_secs(1);
 
 /// Requests of other replicas that are under way at once; more are refused.
 const SERVED_MAX: usize = 1 << 12;
-/// Questions of data shards that are passed on at once. At the limit the next one waits.
-const PASSED_MAX: usize = 1 << 12;
 
 /// What the quorum shard is made of.
 #[derive(Clone, Debug)]
@@ -49,6 +49,8 @@ pub struct QuorumParams {
     pub directory_id: Uuid,
     /// The data shards of the node, which are the shards from 0 on. This shard is the next one.
     pub data_shards: u16,
+    /// The controller listeners' part of the node's memory budget.
+    pub memory_bytes: usize,
     /// The listeners of the controller.
     pub listeners: Arc<[ListenerSetup]>,
     /// From which level on the node writes log lines at first.
@@ -75,29 +77,6 @@ pub(crate) enum Stage {
     Over,
 }
 
-/// Who has asked.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Asker {
-    /// A data shard of this node.
-    Shard {
-        /// Which one.
-        shard: ShardId,
-        /// Its name for the question.
-        id: Token,
-    },
-    /// A call on a connection to the controller.
-    Client(Token),
-    /// This node itself, as it would ask another.
-    Own {
-        /// For what.
-        errand: Errand,
-        /// What the answer is of.
-        api_key: ApiKey,
-        /// In which version.
-        version: i16,
-    },
-}
-
 /// An answer that waits for its records.
 #[derive(Debug)]
 pub(crate) struct Pending {
@@ -118,15 +97,6 @@ pub(crate) struct Served {
     pub(crate) envelope: Option<RequestFrame>,
     /// The answer, where something is still to be read for it.
     pub(crate) reply: Option<raft::Reply>,
-}
-
-/// A request that waits until this node leads, or until the disk has caught up.
-#[derive(Debug)]
-pub(crate) struct Waiting {
-    /// When it came.
-    pub(crate) since: Instant,
-    pub(crate) from: Asker,
-    pub(crate) request: Box<QuorumRequest>,
 }
 
 /// The quorum shard.
@@ -160,11 +130,7 @@ pub struct Quorum {
     pub(crate) published: Option<Arc<Image>>,
     /// In order of their offsets.
     pub(crate) pending: VecDeque<Pending>,
-    pub(crate) waiting: VecDeque<Waiting>,
-    /// Questions of data shards that another controller is to answer, or this one.
-    pub(crate) passed: Slab<Waiting>,
-    /// When questions may be passed on again.
-    pub(crate) pass_at: Instant,
+    pub(crate) queue: RequestQueue,
     pub(crate) broker: BrokerLife,
     pub(crate) duties: Duties,
     pub(crate) leaderless: Leaderless,
@@ -173,8 +139,8 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// The quorum shard of a node whose directory was formatted.
-    pub fn new(params: QuorumParams) -> Self {
+    /// The quorum shard of a node whose directory was formatted, serving these APIs.
+    pub(crate) fn with_apis(params: QuorumParams, apis: Vec<ApiKey>) -> Self {
         let config = &params.config;
         let node = config.node_id;
         let voters = static_voters(config);
@@ -202,6 +168,8 @@ impl Quorum {
                 ShardId(params.data_shards),
                 Arc::clone(&params.listeners),
                 &config.simple,
+                apis,
+                params.memory_bytes,
             ),
             peers: peers::peers(node, params.random.fork("peers")),
             registration: Registration::default(),
@@ -219,9 +187,7 @@ impl Quorum {
             committed: None,
             published: None,
             pending: VecDeque::new(),
-            waiting: VecDeque::new(),
-            passed: Slab::new(PASSED_MAX),
-            pass_at: Instant::ZERO,
+            queue: RequestQueue::default(),
             broker: BrokerLife::default(),
             duties: Duties::new(&config.simple),
             leaderless: Leaderless::default(),

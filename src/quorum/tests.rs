@@ -181,6 +181,7 @@ impl Cluster {
             directory: PathBuf::from("/data"),
             directory_id: self.directory_id,
             data_shards: 1,
+            memory_bytes: 32 << 20,
             log_levels: Arc::default(),
             random: Random::new(self.starts),
         });
@@ -772,6 +773,7 @@ fn leading(now: Now) -> (Quorum, Vec<Output>) {
         directory: PathBuf::from("/data"),
         directory_id: Uuid([7; 16]),
         data_shards: 1,
+        memory_bytes: 32 << 20,
         log_levels: Arc::default(),
         random: Random::new(1),
     });

@@ -26,6 +26,9 @@ pub enum DecodeError {
         /// What the bytes claim.
         elements: usize,
     },
+    /// All arrays and tagged fields together exceed the reader's limit.
+    #[error("the request has too many array elements; split it into smaller requests")]
+    TooManyElements,
     /// A string is longer than any string may be.
     #[error("the string {field} claims {bytes} bytes")]
     StringTooLong {

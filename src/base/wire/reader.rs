@@ -13,6 +13,8 @@ use crate::varint::{self, BadVarint};
 pub struct Reader {
     frame: Bytes,
     position: usize,
+    /// Array elements and tagged fields that may still be read.
+    elements_left: usize,
 }
 
 macro_rules! fixed_size {
@@ -41,7 +43,17 @@ macro_rules! array_of {
 impl Reader {
     /// Reads from the start of `frame`.
     pub fn new(frame: Bytes) -> Self {
-        Self { frame, position: 0 }
+        Self { frame, position: 0, elements_left: usize::MAX }
+    }
+
+    /// Limits the array elements and tagged fields that are read from here on, all taken together.
+    pub fn limit_elements(&mut self, elements_max: usize) {
+        self.elements_left = elements_max;
+    }
+
+    /// What is left of that limit.
+    pub fn elements_left(&self) -> usize {
+        self.elements_left
     }
 
     /// How many bytes were not read yet.
@@ -178,6 +190,7 @@ impl Reader {
         if elements > self.remaining() || elements > ARRAY_ELEMENTS_MAX {
             return Err(DecodeError::ArrayTooLong { field, elements });
         }
+        self.count_elements(elements)?;
         Ok(Some(elements))
     }
 
@@ -228,6 +241,7 @@ impl Reader {
         if count > TAGGED_FIELDS_MAX || count as usize > self.remaining() {
             return Err(DecodeError::TooManyTags(count));
         }
+        self.count_elements(count as usize)?;
         Ok(count)
     }
 
@@ -267,6 +281,12 @@ impl Reader {
             let (tag, end) = self.tag()?;
             self.unknown_tag(unknown, tag, end)?;
         }
+        Ok(())
+    }
+
+    fn count_elements(&mut self, count: usize) -> Result<(), DecodeError> {
+        let left = self.elements_left.checked_sub(count);
+        self.elements_left = left.ok_or(DecodeError::TooManyElements)?;
         Ok(())
     }
 

@@ -16,7 +16,7 @@ pub(crate) fn start(
     frame: &RequestFrame,
 ) -> Result<(), DecodeError> {
     let request: DeleteRecordsRequest = frame.body()?;
-    shard.limit_replication(io, call, request.timeout_ms);
+    shard.set_timeout(io, call, request.timeout_ms, true);
     let topics = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
     spread_topics(
         shard,

@@ -1,14 +1,13 @@
 //! Requests that the controller answers. Those of clients are passed on whole, and so are the
 //! answers; others are the node's own, for the sake of a client's call.
 
-use api::Part;
 use base::Token;
 use bytes::Bytes;
 use intercom::{QuorumReply, QuorumRequest, Reply, Request};
 use network::Answer;
 use protocol::{DecodeError, RequestFrame};
 
-use crate::shard::{Head, Io, Shard};
+use crate::shard::{Io, Shard};
 
 pub(crate) fn start(
     shard: &mut Shard,
@@ -18,11 +17,7 @@ pub(crate) fn start(
 ) -> Result<(), DecodeError> {
     let request = QuorumRequest::Api(frame.clone(), shard.address_of(call));
     shard.ask_quorum(io, call, request, |shard, io, call, reply| match said(reply) {
-        Ok(frame) => {
-            let Head { api_key, version, .. } = shard.head(call);
-            shard.mute(io, call, network::throttle_time(api_key, version, &frame));
-            shard.answer(call, vec![Part::Bytes(frame)]);
-        }
+        Ok(frame) => shard.answer_forwarded(io, call, frame),
         Err(sentence) => shard.refuse(io, call, &sentence),
     });
     Ok(())

@@ -23,7 +23,8 @@ pub(crate) fn start(
     if request.transactional_id.is_some() {
         // There is no transaction coordinator yet; the code is one that no client tries again.
         if let Some(socket) = shard.socket(call) {
-            shard.complain_of(io, socket, "a client asks for transactions: there are none yet");
+            let message = "a client asks for transactions: there are none yet";
+            shard.server.warn(io.now.mono, socket, message);
         }
         refuse(shard, io, call, ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
         return Ok(());

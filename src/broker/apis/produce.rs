@@ -35,12 +35,12 @@ pub(crate) fn start(
     let request: ProduceRequest = frame.body()?;
     let (version, acks) = (frame.version, request.acks);
     let refused = refusal_of_request(&request);
-    if acks == ALL_IN_SYNC {
-        shard.limit_replication(io, call, request.timeout_ms);
-    }
+    shard.set_timeout(io, call, request.timeout_ms, acks == ALL_IN_SYNC);
     let may_write_internal = frame.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
     let topics = request.topic_data.into_iter();
-    let topics = topics.map(|topic| ((topic.name, topic.topic_id), topic.partition_data));
+    // A slice of the frame would keep the records in memory while the request is parked.
+    let topics =
+        topics.map(|topic| ((Str::from(&*topic.name), topic.topic_id), topic.partition_data));
     spread_topics(
         shard,
         io,
@@ -86,7 +86,8 @@ fn finish(
     let mut failed = false;
     let responses = outcomes.into_topics(
         |index, appended| {
-            failed |= appended.error.is_error();
+            // Records that timed out waiting for the disk are still written.
+            failed |= appended.error.is_error() && appended.error != ErrorCode::REQUEST_TIMED_OUT;
             row(index, appended)
         },
         |(name, topic_id), partition_responses| TopicProduceResponse {
@@ -105,9 +106,9 @@ fn finish(
     }
     if failed {
         // Nothing can be answered; closing tells the client to look again, as in Kafka.
-        shard.close_connection_of(io, call);
+        return shard.close_connection_of(io, call);
     }
-    shard.stay_silent(call);
+    shard.answer(io, call, Vec::new());
 }
 
 fn row(index: i32, appended: Appended) -> PartitionProduceResponse {

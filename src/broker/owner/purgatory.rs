@@ -38,6 +38,11 @@ impl Purgatory {
 }
 
 impl Owner {
+    /// How many requests wait for a partition.
+    pub(crate) fn parked_requests(&self) -> usize {
+        self.serving.len()
+    }
+
     /// Runs the sweep if it is due.
     pub(crate) fn sweep_purgatory(&mut self, desk: &mut Desk<'_>) {
         if self.purgatory.next_sweep.take_if(|at| *at <= desk.now.mono).is_none() {

@@ -164,7 +164,7 @@ fn a_slow_disk_makes_its_own_producers_wait() {
     const SHARDS: u16 = 8;
     const DIRTY_BYTES_MAX: usize = 32 << 20;
     const BATCH_BYTES: usize = 1_000_000;
-    // More than may be dirty and as much again, which may wait.
+    // More than twice what may be dirty.
     const BATCHES: usize = 80;
     let mut world = World::with_directories(1, SHARDS, FaultPlan::calm(), BOTH);
     world.create_topic("orders", 1);
@@ -180,6 +180,7 @@ fn a_slow_disk_makes_its_own_producers_wait() {
     world.set_trouble(slow[0], Some(Trouble::SlowSyncs(Delay::us(60_000_000, 60_000_000))));
     let started = world.now();
     let request = client::produce("orders", 0, batch(&[value.as_str()]));
+    let request = ProduceRequest { timeout_ms: 600_000, ..request };
     let begun: Vec<_> = (0..BATCHES).map(|_| world.begin::<ProduceRequest>(9, &request)).collect();
     // The other directory is as fast as ever, though it may have its partition on the same shard.
     for offset in 0..5 {
@@ -191,19 +192,15 @@ fn a_slow_disk_makes_its_own_producers_wait() {
     assert!(world.now().since(started) < Duration::from_secs(30), "no sync is over");
     assert!(written >= DIRTY_BYTES_MAX, "{written}");
     assert!(written <= DIRTY_BYTES_MAX + 2 * BATCH_BYTES, "{written}");
-    let (mut offsets, mut refused) = (Vec::new(), 0);
+    let mut offsets = Vec::new();
     for begun in begun {
         let response = world.end::<ProduceRequest>(9, begun);
         let partition = &response.responses[0].partition_responses[0];
-        match partition.error_code {
-            ErrorCode::NONE => offsets.push(partition.base_offset),
-            ErrorCode::REQUEST_TIMED_OUT => refused += 1,
-            code => panic!("{code:?}"),
-        }
+        assert_eq!(partition.error_code, ErrorCode::NONE);
+        offsets.push(partition.base_offset);
     }
     offsets.sort_unstable();
-    assert_eq!(offsets, (0..offsets.len() as i64).collect::<Vec<_>>());
-    assert!((64..=70).contains(&offsets.len()), "{} and {refused}", offsets.len());
+    assert_eq!(offsets, (0..BATCHES as i64).collect::<Vec<_>>());
     assert!(world.now().since(started) >= Duration::from_secs(60), "they waited for syncs");
 }
 

@@ -1,0 +1,432 @@
+//! One inbound connection: admission of its next request, and the order of its responses.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+
+use api::{Effects, Part, SocketEffect, SocketId};
+use base::{Instant, Token};
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::budget::{Account, Budget, Need, ORDINARY_REQUEST_BYTES_MAX, Ticket};
+use crate::class::{Class, HEADER_PREFIX_BYTES, Role, classify};
+use crate::frames::{FrameError, Frames};
+
+/// Pipelined Produce requests of one connection.
+const IN_FLIGHT_MAX: usize = 64;
+/// Their bytes, at which the next one waits.
+const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
+/// Requests of one connection that start in one turn.
+const STARTED_PER_TURN_MAX: usize = 64;
+/// Unsent response bytes above which the next request waits.
+const UNSENT_BYTES_MAX: usize = 64 << 10;
+/// What a connection buffers before admission, and the largest request that is not bulk.
+const READ_AHEAD_BYTES: usize = 64 << 10;
+/// What it buffers when the read-ahead memory is used up: enough to classify a request.
+const READ_AHEAD_BYTES_MIN: usize = 512;
+/// Bookkeeping of one request on all shards, beside its frame and its decoded elements.
+const REQUEST_OVERHEAD_BYTES: usize = 1 << 10;
+/// A peer makes progress when it has moved this fraction of the memory that it holds.
+const PROGRESS_DIVISOR: usize = 64;
+/// Checks without progress after which a peer that holds needed memory has stalled.
+const STALL_CHECKS: u8 = 10;
+/// The same for a peer that holds more than [`HUGE_BYTES`].
+const HUGE_STALL_CHECKS: u8 = 3;
+const HUGE_BYTES: usize = 16 << 20;
+
+/// The memory claim of the next request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Claim {
+    pub(crate) account: Account,
+    pub(crate) cost: usize,
+    length: usize,
+}
+
+/// How far the next request is on its way in.
+#[derive(Clone, Copy, Debug)]
+enum Admission {
+    /// Nothing is claimed.
+    None,
+    AwaitingMemory(Claim, Ticket),
+    /// Memory is reserved for the whole frame, so it can always be received to its end.
+    Receiving(Claim),
+    AwaitingStart(Claim, Ticket),
+    Admitted(Claim),
+}
+
+/// Where a connection is in its life.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Open,
+    /// The server has closed it; earlier responses are still being sent.
+    Closing,
+    /// The peer has closed it; `acks=0` requests that it sent are still to be stored.
+    Draining,
+}
+
+/// What [`Connection::poll`] found.
+#[derive(Debug)]
+pub(crate) enum Poll {
+    Request(Bytes, Claim),
+    /// Bytes, memory or a response must come first.
+    Pending,
+    /// It has had its share of this turn.
+    NextTurn,
+}
+
+#[derive(Debug)]
+struct InFlight {
+    request: Token,
+    claim: Claim,
+    /// Set once the request is answered; without parts for `acks=0`.
+    response: Option<(Vec<Part>, Unsent)>,
+}
+
+/// A response that the kernel has not taken completely.
+#[derive(Clone, Copy, Debug)]
+struct Unsent {
+    account: Account,
+    wire_bytes: usize,
+    memory_bytes: usize,
+}
+
+#[derive(Debug)]
+pub(crate) struct Connection {
+    pub(crate) socket: SocketId,
+    pub(crate) peer: SocketAddr,
+    pub(crate) listener: u16,
+    /// Whether a quota keeps its next request from starting.
+    pub(crate) is_muted: bool,
+    stage: Stage,
+    frames: Frames,
+    admission: Admission,
+    read_ahead_bytes: usize,
+    in_flight: VecDeque<InFlight>,
+    in_flight_bytes: usize,
+    outbox: Vec<Part>,
+    unsent: VecDeque<Unsent>,
+    unsent_bytes: usize,
+    started_in_turn: usize,
+    wants_bytes: bool,
+    is_paused: bool,
+    last_active: Instant,
+    progress_bytes: usize,
+    stalled_checks: u8,
+}
+
+/// Requests.
+impl Connection {
+    pub(crate) fn new(socket: SocketId, listener: u16, peer: SocketAddr, now: Instant) -> Self {
+        Self {
+            socket,
+            peer,
+            listener,
+            is_muted: false,
+            stage: Stage::Open,
+            frames: Frames::default(),
+            admission: Admission::None,
+            read_ahead_bytes: 0,
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
+            outbox: Vec::new(),
+            unsent: VecDeque::new(),
+            unsent_bytes: 0,
+            started_in_turn: 0,
+            wants_bytes: true,
+            is_paused: false,
+            last_active: now,
+            progress_bytes: 0,
+            stalled_checks: 0,
+        }
+    }
+
+    pub(crate) fn receive_window(&self, budget: &Budget) -> usize {
+        let reserved = match self.admission {
+            Admission::Receiving(claim) => self.frames.missing_bytes(claim.length),
+            _ => 0,
+        };
+        reserved + budget.read_ahead_room().max(READ_AHEAD_BYTES_MIN)
+    }
+
+    pub(crate) fn received(&mut self, now: Instant, bytes: Bytes) {
+        if self.stage == Stage::Open {
+            self.last_active = now;
+            self.progress_bytes += bytes.len();
+            self.frames.push(bytes);
+        }
+    }
+
+    /// The budget has granted what the connection was queued for.
+    pub(crate) fn granted(&mut self) {
+        match self.admission {
+            Admission::AwaitingMemory(claim, _) => self.reserved(claim),
+            Admission::AwaitingStart(claim, _) => self.admission = Admission::Admitted(claim),
+            other => unreachable!("{other:?} is in no queue"),
+        }
+    }
+
+    /// Takes the next request if it may start. The caller takes over its claim.
+    pub(crate) fn poll(
+        &mut self,
+        own: Token,
+        (role, frame_bytes_max): (Role, i32),
+        budget: &mut Budget,
+    ) -> Result<Poll, FrameError> {
+        let allowance =
+            if budget.read_ahead_room() > 0 { READ_AHEAD_BYTES } else { READ_AHEAD_BYTES_MIN };
+        self.wants_bytes = self.frames.held_bytes() < allowance;
+        let mut poll = Poll::Pending;
+        if matches!(self.admission, Admission::None) && self.stage != Stage::Closing {
+            match self.next_claim(role, frame_bytes_max)? {
+                Some(_) if self.started_in_turn >= STARTED_PER_TURN_MAX => poll = Poll::NextTurn,
+                Some(claim) => match budget.request(claim.account, Need::Memory(claim.cost), own) {
+                    Ok(()) => self.reserved(claim),
+                    Err(ticket) => self.admission = Admission::AwaitingMemory(claim, ticket),
+                },
+                None => {}
+            }
+        }
+        if let Admission::Receiving(claim) = self.admission {
+            self.wants_bytes = self.frames.missing_bytes(claim.length) > 0;
+            if !self.wants_bytes {
+                self.admission = match budget.request(claim.account, Need::Start, own) {
+                    Ok(()) => Admission::Admitted(claim),
+                    Err(ticket) => Admission::AwaitingStart(claim, ticket),
+                };
+            }
+        }
+        if let Admission::Admitted(claim) = self.admission {
+            let frame = self.frames.next(frame_bytes_max)?.expect("all of it has arrived");
+            budget.commit(claim.account, claim.cost);
+            self.admission = Admission::None;
+            poll = Poll::Request(frame, claim);
+        }
+        self.recount_read_ahead(budget);
+        Ok(poll)
+    }
+
+    /// What the next request needs, once only memory keeps it from starting or from being read on.
+    fn next_claim(&mut self, role: Role, limit: i32) -> Result<Option<Claim>, FrameError> {
+        let (length, (class, response_bytes)) = match self.frames.peek(limit, HEADER_PREFIX_BYTES) {
+            Ok(Some((length, prefix))) => (length, classify(role, prefix)),
+            Err(error) if self.in_flight.is_empty() => return Err(error),
+            Ok(None) | Err(_) => return Ok(None),
+        };
+        // A request sees the effects of all earlier ones. Only appends keep their order while they
+        // overlap, because lanes and partition queues do.
+        let may_start = self.in_flight.back().is_none_or(|last| {
+            (class, last.claim.account.class) == (Class::Produce, Class::Produce)
+                && self.in_flight.len() < IN_FLIGHT_MAX
+                && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX
+        });
+        // A claimed length reserves nothing until the peer has filled its read-ahead.
+        let reads_ahead = self.wants_bytes && self.frames.missing_bytes(length) > 0;
+        if !may_start || reads_ahead || self.is_muted || self.unsent_bytes > UNSENT_BYTES_MAX {
+            return Ok(None);
+        }
+        let is_bulk =
+            length > READ_AHEAD_BYTES || !self.in_flight.is_empty() || self.unsent_bytes > 0;
+        let cost = length + REQUEST_OVERHEAD_BYTES + response_bytes;
+        Ok(Some(Claim { account: Account { class, is_bulk }, cost, length }))
+    }
+
+    fn reserved(&mut self, claim: Claim) {
+        if self.frames.missing_bytes(claim.length) == 0 {
+            self.admission = Admission::Admitted(claim);
+        } else {
+            self.frames.reserve(claim.length.min(ORDINARY_REQUEST_BYTES_MAX));
+            self.admission = Admission::Receiving(claim);
+        }
+    }
+
+    fn recount_read_ahead(&mut self, budget: &mut Budget) {
+        let now = match self.admission {
+            Admission::None | Admission::AwaitingMemory(..) => self.frames.pinned_bytes(),
+            Admission::Receiving(claim)
+            | Admission::AwaitingStart(claim, _)
+            | Admission::Admitted(claim) => self.frames.held_bytes().saturating_sub(claim.length),
+        };
+        budget.recount_read_ahead(std::mem::replace(&mut self.read_ahead_bytes, now), now);
+    }
+
+    /// The request that [`Connection::poll`] returned has this token.
+    pub(crate) fn started(&mut self, request: Token, claim: Claim) {
+        self.in_flight.push_back(InFlight { request, claim, response: None });
+        self.in_flight_bytes += claim.length;
+        self.started_in_turn += 1;
+    }
+}
+
+/// Responses.
+impl Connection {
+    /// Queues a response behind those of earlier requests, and charges its memory.
+    pub(crate) fn respond(&mut self, request: Token, parts: Vec<Part>, budget: &mut Budget) {
+        let parts = if self.stage == Stage::Open { parts } else { Vec::new() };
+        let slot = self.in_flight.iter_mut().find(|slot| slot.request == request);
+        let slot = slot.expect("a pending request is in flight on its connection");
+        let memory = |part: &Part| match part {
+            Part::Bytes(bytes) => size_of::<Part>() + bytes.len(),
+            Part::File(_) => size_of::<Part>(),
+        };
+        let unsent = Unsent {
+            account: slot.claim.account,
+            wire_bytes: parts.iter().map(Part::len).sum(),
+            memory_bytes: parts.iter().map(memory).sum(),
+        };
+        budget.charge(unsent.account, unsent.memory_bytes);
+        budget.add_work(unsent.account, unsent.memory_bytes);
+        slot.response = Some((parts, unsent));
+        while let Some(InFlight { claim, response: Some((parts, unsent)), .. }) =
+            self.in_flight.pop_front_if(|slot| slot.response.is_some())
+        {
+            self.in_flight_bytes -= claim.length;
+            if parts.is_empty() {
+                continue;
+            }
+            self.unsent_bytes += unsent.wire_bytes;
+            self.unsent.push_back(unsent);
+            if self.outbox.is_empty() {
+                self.outbox = parts;
+            } else {
+                self.outbox.extend(parts);
+            }
+        }
+    }
+
+    /// The kernel has taken more. Returns whether that unblocks the next request.
+    pub(crate) fn sent(&mut self, now: Instant, mut bytes: usize, budget: &mut Budget) -> bool {
+        let was_blocked = self.unsent_bytes > UNSENT_BYTES_MAX;
+        self.last_active = now;
+        self.progress_bytes += bytes;
+        self.unsent_bytes = self.unsent_bytes.saturating_sub(bytes);
+        while let Some(done) = self.unsent.pop_front_if(|first| first.wire_bytes <= bytes) {
+            bytes -= done.wire_bytes;
+            budget.release(done.account, done.memory_bytes);
+        }
+        if let Some(first) = self.unsent.front_mut() {
+            first.wire_bytes -= bytes;
+        }
+        was_blocked && self.unsent_bytes <= UNSENT_BYTES_MAX
+    }
+
+    /// Sends the turn's responses, unpins the core's chunk, and pauses or resumes reading.
+    pub(crate) fn end_of_turn<M>(&mut self, budget: &mut Budget, effects: &mut Effects<M>) {
+        self.started_in_turn = 0;
+        self.frames.settle();
+        self.recount_read_ahead(budget);
+        if self.stage != Stage::Open {
+            return;
+        }
+        self.send(effects);
+        let socket = self.socket;
+        match (std::mem::replace(&mut self.is_paused, !self.wants_bytes), self.is_paused) {
+            (false, true) => effects.socket(SocketEffect::PauseRead { socket }),
+            (true, false) => effects.socket(SocketEffect::ResumeRead { socket }),
+            _ => {}
+        }
+    }
+
+    fn send<M>(&mut self, effects: &mut Effects<M>) {
+        if !self.outbox.is_empty() {
+            let parts = std::mem::take(&mut self.outbox);
+            effects.socket(SocketEffect::Send { socket: self.socket, parts });
+        }
+    }
+}
+
+/// Ending.
+impl Connection {
+    pub(crate) fn stage(&self) -> Stage {
+        self.stage
+    }
+
+    /// Since when nothing has moved, unless a request is in flight.
+    pub(crate) fn idle_since(&self) -> Option<Instant> {
+        self.in_flight.is_empty().then_some(self.last_active)
+    }
+
+    /// Whether the socket is gone and no request is left.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.stage == Stage::Draining && self.in_flight.is_empty() && self.frames.held_bytes() == 0
+    }
+
+    /// One periodic check. Returns how the peer has stalled, if it holds memory that others wait
+    /// for and has made no progress. Checks are counted, not time: this node may have been paused.
+    pub(crate) fn check_stall(&mut self, budget: &Budget) -> Option<&'static str> {
+        let is_needed = |account, bytes| {
+            budget.is_exhausted(account) || (bytes > HUGE_BYTES && budget.is_any_exhausted())
+        };
+        let unsent = self.unsent.iter().filter(|it| is_needed(it.account, it.memory_bytes));
+        let (held, reason) = match self.admission {
+            Admission::Receiving(claim) if is_needed(claim.account, claim.cost) => {
+                (claim.cost, "the client does not send the rest of its request")
+            }
+            _ => (unsent.map(|it| it.memory_bytes).sum(), "the client does not read its responses"),
+        };
+        if self.progress_bytes >= held.div_ceil(PROGRESS_DIVISOR) {
+            (self.progress_bytes, self.stalled_checks) = (0, 0);
+            return None;
+        }
+        self.stalled_checks = self.stalled_checks.saturating_add(1);
+        let limit = if held > HUGE_BYTES { HUGE_STALL_CHECKS } else { STALL_CHECKS };
+        (self.stalled_checks >= limit).then_some(reason)
+    }
+
+    /// Starts nothing more, and closes the socket once the queued responses have left.
+    pub(crate) fn close<M>(&mut self, budget: &mut Budget, effects: &mut Effects<M>) {
+        self.take_input(budget);
+        if self.stage == Stage::Open {
+            self.stage = Stage::Closing;
+            self.send(effects);
+            effects.socket(SocketEffect::Close { socket: self.socket, flush: true });
+        }
+    }
+
+    /// The socket is gone. Keeps the buffered frames that `keep` selects, releases all other
+    /// memory, and returns the requests that were not answered.
+    pub(crate) fn closed(
+        &mut self,
+        budget: &mut Budget,
+        keep: impl Fn(&Bytes) -> bool,
+    ) -> Vec<Token> {
+        let (mut input, mut kept) = (self.take_input(budget), BytesMut::new());
+        while let Ok(Some(frame)) = input.next(i32::MAX) {
+            if keep(&frame) {
+                kept.put_u32(u32::try_from(frame.len()).expect("it had such a length"));
+                kept.put(frame);
+            }
+        }
+        self.frames.push(kept.freeze());
+        let mut unanswered = Vec::new();
+        for slot in self.in_flight.drain(..) {
+            match slot.response {
+                Some((_, unsent)) => self.unsent.push_back(unsent),
+                None => unanswered.push(slot.request),
+            }
+        }
+        self.unsent.drain(..).for_each(|it| budget.release(it.account, it.memory_bytes));
+        self.outbox.clear();
+        (self.in_flight_bytes, self.unsent_bytes, self.is_muted) = (0, 0, false);
+        self.stage = Stage::Draining;
+        unanswered
+    }
+
+    /// Gives up the claim of the next request, and takes out what is buffered.
+    fn take_input(&mut self, budget: &mut Budget) -> Frames {
+        let admission = std::mem::replace(&mut self.admission, Admission::None);
+        if let Admission::AwaitingMemory(claim, ticket) | Admission::AwaitingStart(claim, ticket) =
+            admission
+        {
+            budget.withdraw(claim.account, ticket);
+        }
+        if let Admission::Receiving(claim)
+        | Admission::AwaitingStart(claim, _)
+        | Admission::Admitted(claim) = admission
+        {
+            budget.commit(claim.account, claim.cost);
+            budget.release(claim.account, claim.cost);
+        }
+        let input = std::mem::take(&mut self.frames);
+        self.recount_read_ahead(budget);
+        input
+    }
+}

@@ -1,0 +1,507 @@
+//! The server loop of broker and controller listeners.
+//!
+//! A machine feeds it socket events, takes admitted requests from [`Server::next_request`] and
+//! answers each with [`Server::respond`]. `S` is the machine's own state of a pending request.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use api::{Effects, Part, SocketEffect, SocketId};
+use base::{Duration, Instant, Map, Slab, TimerId, Timers, Token};
+use bytes::Bytes;
+use protocol::{ApiKey, ProduceRequest, RequestFrame};
+
+use crate::budget::{Account, Budget, ORDINARY_REQUEST_BYTES_MAX};
+use crate::class::{Class, Role};
+use crate::complaints::Complaints;
+use crate::connection::{Claim, Connection, Poll, Stage};
+use crate::served::{taken_api, throttle_time};
+
+/// Size of the tables. The driver bounds connections, and the budget requests, far below it.
+const TABLE_SLOTS: usize = 1 << 30;
+/// Closed connections whose `acks=0` requests still wait for memory.
+const DRAINING_MAX: usize = 1 << 14;
+/// Memory of one decoded array element, with its routing state and its result.
+const ELEMENT_BYTES: usize = 256;
+/// The work of one request and of one decoded element, in bytes of encoding.
+const REQUEST_WORK: usize = 128;
+const ELEMENT_WORK: usize = 32;
+/// How long the peer of a closed connection may take to read the remaining responses.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often stalled peers are looked for while connections wait for memory.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often idle connections are looked for within `connections.max.idle.ms`.
+const IDLE_CHECKS: u32 = 10;
+
+/// What a server is configured with.
+#[derive(Clone, Debug)]
+pub struct ServerSettings {
+    /// Whose listeners it runs.
+    pub role: Role,
+    /// The APIs that it serves. Any other request closes its connection.
+    pub apis: Vec<ApiKey>,
+    /// Listener names, by the number that connections are handed over with.
+    pub listeners: Vec<Arc<str>>,
+    /// Its part of the node's memory budget.
+    pub memory_bytes: usize,
+    /// `socket.request.max.bytes`.
+    pub request_bytes_max: i32,
+    /// `connections.max.idle.ms`; no limit unless positive.
+    pub idle_ms_max: i64,
+    /// Logs a warning about a client under the logger of the machine: its address, its listener,
+    /// the number of suppressed warnings, and the message.
+    pub warn: fn(SocketAddr, &str, u64, &str),
+}
+
+/// Where a request came from, and what its response must repeat.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestContext {
+    /// Its API.
+    pub api_key: ApiKey,
+    /// The version of the response.
+    pub version: i16,
+    /// What the client calls the request.
+    pub correlation_id: i32,
+    /// Its connection.
+    pub socket: SocketId,
+    /// The client's address.
+    pub peer: SocketAddr,
+    /// The number of its listener.
+    pub listener: u16,
+}
+
+/// A request that holds memory.
+#[derive(Debug)]
+struct Entry<S> {
+    context: RequestContext,
+    connection: Token,
+    account: Account,
+    charged_bytes: usize,
+    /// Parts of it that other shards still have.
+    holds: u32,
+    /// None once it is answered or its connection is gone.
+    state: Option<S>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Timer {
+    Idle,
+    StallCheck,
+    Unmute(Token),
+    Flush(SocketId),
+}
+
+/// The inbound connections of one shard, and their requests.
+#[derive(Debug)]
+pub struct Server<S> {
+    settings: ServerSettings,
+    budget: Budget,
+    connections: Slab<Connection>,
+    by_socket: Map<SocketId, Token>,
+    requests: Slab<Entry<S>>,
+    /// Connections to poll in this turn, and in the next.
+    ready: VecDeque<Token>,
+    next_turn: Vec<Token>,
+    /// Connections that have something to do at the end of the turn.
+    touched: Vec<Token>,
+    timers: Timers<Timer>,
+    /// The unmute or flush timer of a connection.
+    connection_timers: Map<Token, TimerId>,
+    has_idle_timer: bool,
+    has_stall_timer: bool,
+    complaints: Complaints,
+}
+
+/// Socket events.
+impl<S: Default> Server<S> {
+    /// A server without connections.
+    pub fn new(settings: ServerSettings) -> Self {
+        Self {
+            budget: Budget::new(settings.memory_bytes),
+            settings,
+            connections: Slab::new(TABLE_SLOTS),
+            by_socket: Map::default(),
+            requests: Slab::new(TABLE_SLOTS),
+            ready: VecDeque::new(),
+            next_turn: Vec::new(),
+            touched: Vec::new(),
+            timers: Timers::default(),
+            connection_timers: Map::default(),
+            has_idle_timer: false,
+            has_stall_timer: false,
+            complaints: Complaints::default(),
+        }
+    }
+
+    /// How many sockets are open.
+    pub fn connection_count(&self) -> usize {
+        self.by_socket.len()
+    }
+
+    /// For [`api::Machine::held`].
+    pub fn held(&self) -> Vec<(&'static str, u64)> {
+        let requests = self.requests.iter().filter(|(_, it)| it.account.class != Class::Cluster);
+        vec![
+            ("requests", requests.count() as u64),
+            ("request and response bytes", self.budget.client_bytes() as u64),
+            ("read-ahead bytes", self.budget.read_ahead_bytes() as u64),
+            ("connections awaiting memory", self.budget.waiters() as u64),
+            ("draining connections", (self.connections.len() - self.by_socket.len()) as u64),
+        ]
+    }
+
+    /// For [`api::Machine::receive_window`]. Sockets that are not the server's have no limit.
+    pub fn receive_window(&self, socket: SocketId) -> usize {
+        let connection = self.by_socket.get(&socket).and_then(|it| self.connections.get(*it));
+        connection.map_or(usize::MAX, |connection| connection.receive_window(&self.budget))
+    }
+
+    /// A connection was handed to this shard.
+    pub fn opened(&mut self, now: Instant, socket: SocketId, listener: u16, peer: SocketAddr) {
+        let connection = Connection::new(socket, listener, peer, now);
+        let token = self.connections.insert(connection).expect("the driver bounds connections");
+        assert!(self.by_socket.insert(socket, token).is_none(), "{socket:?} was opened twice");
+    }
+
+    /// Bytes have arrived.
+    pub fn received(&mut self, now: Instant, socket: SocketId, bytes: Bytes) {
+        let Some(&token) = self.by_socket.get(&socket) else { return };
+        self.connections.get_mut(token).expect("it is open").received(now, bytes);
+        self.ready.push_back(token);
+    }
+
+    /// The kernel has taken response bytes.
+    pub fn sent(&mut self, now: Instant, socket: SocketId, bytes: u64) {
+        let Some(&token) = self.by_socket.get(&socket) else { return };
+        let connection = self.connections.get_mut(token).expect("it is open");
+        if connection.sent(now, usize::try_from(bytes).unwrap_or(usize::MAX), &mut self.budget) {
+            self.ready.push_back(token);
+        }
+    }
+
+    /// A socket is gone. Returns its pending requests, which need no response any more.
+    pub fn closed(&mut self, socket: SocketId) -> Vec<(Token, S)> {
+        let Some(token) = self.by_socket.remove(&socket) else { return Vec::new() };
+        self.connection_timers.remove(&token).and_then(|timer| self.timers.cancel(timer));
+        let may_drain = self.connections.len() - self.by_socket.len() <= DRAINING_MAX;
+        let connection = self.connections.get_mut(token).expect("it was open");
+        let pending =
+            connection.closed(&mut self.budget, |frame| may_drain && expects_no_response(frame));
+        self.ready.push_back(token);
+        pending.into_iter().filter_map(|it| Some((it, self.complete(it)?))).collect()
+    }
+}
+
+/// Requests.
+impl<S: Default> Server<S> {
+    /// The next admitted request. Handle it before calling again, so that admission sees its cost.
+    pub fn next_request<M>(
+        &mut self,
+        now: Instant,
+        effects: &mut Effects<M>,
+    ) -> Option<(Token, RequestFrame)> {
+        loop {
+            let (token, is_granted) = match self.budget.next_grant() {
+                Some(token) => (token, true),
+                None => (self.ready.pop_front()?, false),
+            };
+            self.touch(token);
+            let Some(connection) = self.connections.get_mut(token) else { continue };
+            if is_granted {
+                connection.granted();
+            }
+            let limits = (self.settings.role, self.settings.request_bytes_max);
+            match connection.poll(token, limits, &mut self.budget) {
+                Ok(Poll::Pending) => {}
+                Ok(Poll::NextTurn) => self.next_turn.push(token),
+                Ok(Poll::Request(frame, claim)) => match self.start(token, frame, claim) {
+                    Ok(started) => return Some(started),
+                    Err(reason) => {
+                        self.budget.release(claim.account, claim.cost);
+                        self.close_for(now, token, &reason, effects);
+                    }
+                },
+                Err(error) => self.close_for(now, token, &error.to_string(), effects),
+            }
+        }
+    }
+
+    fn start(
+        &mut self,
+        token: Token,
+        mut frame: Bytes,
+        claim: Claim,
+    ) -> Result<(Token, RequestFrame), String> {
+        let Claim { account, cost: charged_bytes, .. } = claim;
+        self.budget.add_work(account, REQUEST_WORK);
+        if account.class != Class::Produce {
+            self.budget.add_work(account, frame.len());
+            // A slice would pin the core's receive chunk while the request is parked. Records are
+            // written from there, and a larger frame has its own buffer.
+            if frame.len() <= ORDINARY_REQUEST_BYTES_MAX {
+                frame = Bytes::copy_from_slice(&frame);
+            }
+        }
+        let mut frame = RequestFrame::decode(frame).map_err(|error| error.to_string())?;
+        if account.class == Class::Cluster {
+            frame.trust_as_node();
+        }
+        let api_key = taken_api(&frame, self.settings.apis.iter().copied())?;
+        let connection = self.connections.get_mut(token).expect("it was just polled");
+        let Connection { socket, peer, listener, .. } = *connection;
+        let RequestFrame { version, correlation_id, .. } = frame;
+        let context = RequestContext { api_key, version, correlation_id, socket, peer, listener };
+        let state = Some(S::default());
+        let entry = Entry { context, connection: token, account, charged_bytes, holds: 0, state };
+        let request = self.requests.insert(entry).map_err(|_| "too many requests in flight")?;
+        connection.started(request, claim);
+        self.ready.push_back(token);
+        Ok((request, frame))
+    }
+
+    /// The context of a pending request.
+    pub fn context(&self, request: Token) -> Option<&RequestContext> {
+        self.requests.get(request).filter(|it| it.state.is_some()).map(|entry| &entry.context)
+    }
+
+    /// The response is encoded in another version than the request.
+    pub fn set_response_version(&mut self, request: Token, version: i16) {
+        if let Some(entry) = self.requests.get_mut(request) {
+            entry.context.version = version;
+        }
+    }
+
+    /// The machine's state of a pending request.
+    pub fn state_mut(&mut self, request: Token) -> Option<&mut S> {
+        self.requests.get_mut(request)?.state.as_mut()
+    }
+
+    /// All pending requests.
+    pub fn pending(&self) -> impl Iterator<Item = (Token, &S)> {
+        self.requests.iter().filter_map(|(token, entry)| Some((token, entry.state.as_ref()?)))
+    }
+
+    /// Whether other connections wait for the memory that this request holds.
+    pub fn blocks_others(&self, request: Token) -> bool {
+        self.requests.get(request).is_some_and(|entry| self.budget.is_exhausted(entry.account))
+    }
+
+    /// Charges the decoded form of a request, by its number of array elements.
+    pub fn charge_elements(&mut self, request: Token, elements: usize) {
+        if let Some(entry) = self.requests.get_mut(request) {
+            entry.charged_bytes += elements * ELEMENT_BYTES;
+            self.budget.charge(entry.account, elements * ELEMENT_BYTES);
+            self.budget.add_work(entry.account, elements * ELEMENT_WORK);
+        }
+    }
+
+    /// Returns up to so many bytes of a parked request to the budget.
+    pub fn release_bytes(&mut self, request: Token, bytes: usize) {
+        if let Some(entry) = self.requests.get_mut(request) {
+            let bytes = bytes.min(entry.charged_bytes);
+            entry.charged_bytes -= bytes;
+            self.budget.release(entry.account, bytes);
+        }
+    }
+
+    /// A part of the request goes to another shard. Its memory stays charged until the matching
+    /// [`Server::drop_hold`], even after a timeout or a disconnect.
+    pub fn hold(&mut self, request: Token) {
+        self.requests.get_mut(request).expect("only a pending request is sent on").holds += 1;
+    }
+
+    /// Whether other shards still have parts of the request.
+    pub fn is_held(&self, request: Token) -> bool {
+        self.requests.get(request).is_some_and(|entry| entry.holds > 0)
+    }
+
+    /// The other shard has replied.
+    pub fn drop_hold(&mut self, request: Token) {
+        self.requests.get_mut(request).expect("a shard replies once").holds -= 1;
+        self.free_if_unused(request);
+    }
+
+    /// Answers a request; without parts, nothing is sent. Returns its state if it was pending.
+    pub fn respond(&mut self, request: Token, parts: Vec<Part>) -> Option<S> {
+        let token = self.requests.get(request)?.connection;
+        let state = self.complete(request)?;
+        let connection = self.connections.get_mut(token).expect("it outlives its requests");
+        connection.respond(request, parts, &mut self.budget);
+        self.ready.push_back(token);
+        self.touch(token);
+        Some(state)
+    }
+
+    /// Answers with a response of the controller, and mutes the connection for its throttle time.
+    pub fn respond_throttled(&mut self, now: Instant, request: Token, frame: Bytes) -> Option<S> {
+        let context = self.context(request)?;
+        let throttle = throttle_time(context.api_key, context.version, &frame);
+        let token = self.requests.get(request)?.connection;
+        let connection = self.connections.get_mut(token)?;
+        if !throttle.is_zero() && connection.stage() == Stage::Open {
+            connection.is_muted = true;
+            self.set_connection_timer(token, now + throttle, Timer::Unmute(token));
+        }
+        self.respond(request, vec![Part::Bytes(frame)])
+    }
+
+    fn complete(&mut self, request: Token) -> Option<S> {
+        let state = self.requests.get_mut(request)?.state.take();
+        self.free_if_unused(request);
+        state
+    }
+
+    fn free_if_unused(&mut self, request: Token) {
+        if self.requests.get(request).is_some_and(|it| it.state.is_none() && it.holds == 0)
+            && let Some(entry) = self.requests.remove(request)
+        {
+            self.budget.release(entry.account, entry.charged_bytes);
+        }
+    }
+
+    fn touch(&mut self, token: Token) {
+        if self.touched.last() != Some(&token) {
+            self.touched.push(token);
+        }
+    }
+}
+
+/// Closing, and time.
+impl<S: Default> Server<S> {
+    /// Closes a connection once its responses have left, and logs the reason if there is one.
+    pub fn close<M>(
+        &mut self,
+        now: Instant,
+        socket: SocketId,
+        reason: Option<&str>,
+        effects: &mut Effects<M>,
+    ) {
+        match (self.by_socket.get(&socket), reason) {
+            (Some(&token), Some(reason)) => self.close_for(now, token, reason, effects),
+            (Some(&token), None) => self.close_connection(now, token, effects),
+            (None, _) => {}
+        }
+    }
+
+    /// Closes every connection once its responses have left.
+    pub fn close_all<M>(&mut self, now: Instant, effects: &mut Effects<M>) {
+        let all: Vec<Token> = self.connections.iter().map(|(token, _)| token).collect();
+        all.into_iter().for_each(|token| self.close_connection(now, token, effects));
+    }
+
+    /// Logs a warning about a client, at most one a second for each listener.
+    pub fn warn(&mut self, now: Instant, socket: SocketId, message: &str) {
+        let connection = self.by_socket.get(&socket).and_then(|it| self.connections.get(*it));
+        let Some(&Connection { peer, listener, .. }) = connection else { return };
+        if let Some(suppressed) = self.complaints.may_say(now, listener) {
+            let name = self.settings.listeners.get(usize::from(listener)).map_or("", |it| it);
+            (self.settings.warn)(peer, name, suppressed, message);
+        }
+    }
+
+    /// When [`Server::on_time`] and [`Server::next_request`] are to be called.
+    pub fn next_timer(&self, now: Instant) -> Option<Instant> {
+        let has_work = !self.ready.is_empty() || self.budget.grantable().is_some();
+        if has_work { Some(now) } else { self.timers.next_at() }
+    }
+
+    /// Runs the timers that are due.
+    pub fn on_time<M>(&mut self, now: Instant, effects: &mut Effects<M>) {
+        while let Some(timer) = self.timers.expired(now) {
+            match timer {
+                Timer::Idle => self.close_idle(now, effects),
+                Timer::StallCheck => self.close_stalled(now, effects),
+                Timer::Flush(socket) => {
+                    effects.socket(SocketEffect::Close { socket, flush: false });
+                }
+                Timer::Unmute(token) => {
+                    self.connections.get_mut(token).expect("it is open").is_muted = false;
+                    self.ready.push_back(token);
+                }
+            }
+        }
+    }
+
+    /// Sends once per connection, and pauses or resumes reading.
+    pub fn end_of_turn<M>(&mut self, now: Instant, effects: &mut Effects<M>) {
+        for token in self.touched.drain(..) {
+            let Some(connection) = self.connections.get_mut(token) else { continue };
+            connection.end_of_turn(&mut self.budget, effects);
+            if connection.is_drained() {
+                self.connections.remove(token);
+            }
+        }
+        self.ready.extend(self.next_turn.drain(..));
+        self.budget.end_of_turn();
+        if self.budget.waiters() > 0 && !std::mem::replace(&mut self.has_stall_timer, true) {
+            self.timers.set(now + STALL_CHECK_INTERVAL, Timer::StallCheck);
+        }
+        if !self.connections.is_empty()
+            && !std::mem::replace(&mut self.has_idle_timer, true)
+            && let Some(idle_max) = self.idle_max()
+        {
+            self.timers.set(now + idle_max / IDLE_CHECKS, Timer::Idle);
+        }
+    }
+
+    fn idle_max(&self) -> Option<Duration> {
+        let idle_ms = u64::try_from(self.settings.idle_ms_max).ok();
+        idle_ms.filter(|ms| *ms > 0).map(Duration::from_millis)
+    }
+
+    fn close_idle<M>(&mut self, now: Instant, effects: &mut Effects<M>) {
+        self.has_idle_timer = false;
+        let Some(idle_max) = self.idle_max() else { return };
+        let idle = self.connections.iter().filter(|(_, connection)| {
+            connection.idle_since().is_some_and(|since| now.since(since) > idle_max)
+        });
+        for token in idle.map(|(token, _)| token).collect::<Vec<Token>>() {
+            self.close_connection(now, token, effects);
+        }
+    }
+
+    fn close_stalled<M>(&mut self, now: Instant, effects: &mut Effects<M>) {
+        self.has_stall_timer = false;
+        let stalled = self.connections.iter_mut().filter_map(|(token, connection)| {
+            Some((token, connection.socket, connection.check_stall(&self.budget)?))
+        });
+        for (token, socket, reason) in stalled.collect::<Vec<_>>() {
+            let reason = format!("the memory budget is exhausted and {reason}");
+            self.close_for(now, token, &reason, effects);
+            effects.socket(SocketEffect::Close { socket, flush: false });
+        }
+    }
+
+    fn close_for<M>(&mut self, now: Instant, token: Token, reason: &str, effects: &mut Effects<M>) {
+        let Some(connection) = self.connections.get(token) else { return };
+        self.warn(now, connection.socket, &format!("closing a connection: {reason}"));
+        self.close_connection(now, token, effects);
+    }
+
+    fn close_connection<M>(&mut self, now: Instant, token: Token, effects: &mut Effects<M>) {
+        let Some(connection) = self.connections.get_mut(token) else { return };
+        let (was_open, socket) = (connection.stage() == Stage::Open, connection.socket);
+        connection.close(&mut self.budget, effects);
+        if was_open {
+            self.set_connection_timer(token, now + FLUSH_TIMEOUT, Timer::Flush(socket));
+        }
+        self.touch(token);
+    }
+
+    fn set_connection_timer(&mut self, token: Token, at: Instant, timer: Timer) {
+        let replaced = self.connection_timers.insert(token, self.timers.set(at, timer));
+        replaced.and_then(|timer| self.timers.cancel(timer));
+    }
+}
+
+/// Whether the frame is a Produce with `acks=0`, whose client may disconnect right after sending.
+fn expects_no_response(frame: &Bytes) -> bool {
+    RequestFrame::decode(frame.clone()).is_ok_and(|frame| {
+        frame.api_key == Some(ApiKey::Produce)
+            && frame.body::<ProduceRequest>().is_ok_and(|request| request.acks == 0)
+    })
+}
