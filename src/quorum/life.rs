@@ -38,6 +38,8 @@ const TAKEN_ADVICE: &str = " If no earlier process of it has just ended, stop th
                             or give this one a node.id of its own.";
 /// How soon a broker that is to stop asks again whether it may.
 const MAY_GO_AFTER: Duration = Duration::from_millis(20);
+/// How long a controller outlasts its own broker while other brokers are in controlled shutdown.
+const LINGER_MAX: Duration = Duration::from_secs(1);
 
 impl Quorum {
     /// The data shards have their logs and listeners.
@@ -116,6 +118,7 @@ impl Quorum {
     fn broker_may_go(&mut self, now: Now, from: Asker, effects: &mut Effects<Message>) {
         (self.broker.state, self.broker.waits) = (BrokerState::Stopped, None);
         self.life.broker_stops = true;
+        self.broker.give_up_at = self.params.config.roles.controller.then(|| now.mono + LINGER_MAX);
         self.reply(now, from, QuorumReply::BrokerStopping, effects);
     }
 
@@ -380,10 +383,20 @@ impl Quorum {
         }
     }
 
+    /// Whether another broker still needs the quorum to finish its controlled shutdown. When all
+    /// nodes stop at once, the last would otherwise wait out its session timeout.
+    fn lingers(&self) -> bool {
+        let mut brokers = self.timeline.applied().alive_brokers();
+        self.broker.give_up_at.is_some()
+            && brokers.any(|broker| broker.in_controlled_shutdown && broker.id != self.node())
+    }
+
     /// Closes the log once the broker is gone, or its time is up.
     pub(crate) fn stop_when_due(&mut self, now: Now, effects: &mut Effects<Message>) {
         let Some(stop_at) = self.life.stop_at else { return };
-        let is_answered = self.life.broker_stops && (!self.has_pending() || self.store.is_full());
+        let is_answered = self.life.broker_stops
+            && !self.lingers()
+            && (!self.has_pending() || self.store.is_full());
         let is_late = stop_at <= now.mono;
         if !(is_answered || is_late) || matches!(self.stage, Stage::Closing | Stage::Over) {
             return;
