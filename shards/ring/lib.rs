@@ -11,6 +11,7 @@
 //! that may say `unsafe`.
 
 mod bell;
+mod child;
 mod chunk;
 mod directory;
 mod error;
@@ -22,6 +23,7 @@ mod signal;
 mod socket;
 
 pub use bell::Bell;
+pub use child::{spawn_dependent, terminate};
 pub use chunk::ChunkPool;
 pub use directory::{FileLock, list, list_names, make_directory, space};
 pub use error::io_error;

@@ -14,7 +14,7 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Formats and starts a single node on this machine; a second start continues.
+    /// Formats and starts a node, or a cluster, on this machine; restarts reuse the data.
     Dev(DevOptions),
     /// Starts a node with Kafka's own configuration file.
     Start(StartOptions),
@@ -31,7 +31,12 @@ pub(crate) struct DevOptions {
     /// Where the data is kept.
     #[arg(long, default_value = "corelane-data", value_name = "DIR")]
     pub(crate) data: PathBuf,
-    /// The port for clients on 127.0.0.1, 0 for any; the next one is kept for controllers.
+    /// The number of nodes, from 1 to 9. Each is a broker and a controller.
+    #[arg(long, default_value_t = 1, value_name = "COUNT")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=9), allow_negative_numbers = true)]
+    pub(crate) nodes: u16,
+    /// The port for clients on 127.0.0.1, 0 for any; the next one is kept for controllers. Each
+    /// further node takes the next two.
     #[arg(long, default_value_t = 9092, value_name = "PORT")]
     pub(crate) port: u16,
     /// A setting of server.properties, as KEY=VALUE; may be given several times.

@@ -1,16 +1,23 @@
-//! `corelane dev`: a single node that needs no file.
+//! `corelane dev`: a single node, or a local cluster, that needs no configuration file.
+#![allow(clippy::disallowed_methods, reason = "this runs outside the machines")]
+
+mod manifest;
+mod plan;
+mod supervisor;
 
 use std::path::Path;
 
 use base::{Random, Uuid};
 use config::{BrokerConfig, Pairs};
+use ring::FileLock;
 
+use self::manifest::Manifest;
 use crate::cli::DevOptions;
 use crate::format::{self, Wanted};
 use crate::{directories, output, start};
 
 /// What a node on its own needs that differs from Kafka's defaults: one replica of everything, and
-/// groups that do not wait for more members.
+/// groups that do not wait for more members. The nodes of a cluster override some of it.
 const SETTINGS: [(&str, &str); 6] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
@@ -21,16 +28,95 @@ const SETTINGS: [(&str, &str); 6] = [
 ];
 
 pub(crate) fn run(options: &DevOptions) -> Result<(), String> {
+    if options.nodes == 1 { run_single(options) } else { run_cluster(options) }
+}
+
+fn run_single(options: &DevOptions) -> Result<(), String> {
     let (log_levels, _lines) = output::start_logging();
     let config = configuration(options)?;
     let formatted = directories::read_if_formatted(&options.data)?.is_some();
     if !formatted {
+        if let Some(manifest) = Manifest::read(&options.data)? {
+            return Err(other_node_count(options, manifest.nodes));
+        }
         refuse_foreign_data(&options.data)?;
-        format_node(&config)?;
+        format_node(&config, &new_cluster_id()?)?;
     }
     let opened = directories::open(&config)?;
     greet(options, formatted, &opened.cluster_id);
     start::start(config, opened, log_levels)
+}
+
+/// Runs each node as a `corelane start` process, so that it can be paused or killed alone.
+fn run_cluster(options: &DevOptions) -> Result<(), String> {
+    let root = std::path::absolute(&options.data).map_err(|error| format!("--data: {error}"))?;
+    let overrides = start::overrides(&options.settings)?;
+    plan::check_overrides(&overrides)?;
+    let existing = existing_cluster(options)?;
+    let members = plan::members(&root, options.nodes, options.port)?;
+    let mut configs = Vec::new();
+    for member in &members {
+        let mut pairs = common_settings();
+        pairs.extend(member.settings(&members).into_iter().chain(overrides.clone()));
+        let text = plan::properties(&pairs);
+        configs.push((text, start::checked(pairs).map_err(|error| error.to_string())?));
+    }
+    // Nothing is written before the whole command line is known to be valid.
+    let formatted = existing.is_some();
+    let manifest = match existing {
+        Some(manifest) => manifest,
+        None => {
+            let manifest = Manifest { nodes: options.nodes, cluster_id: new_cluster_id()? };
+            manifest.create(&root)?;
+            manifest
+        }
+    };
+    let _lock = FileLock::take(&root.join(".lock"))
+        .map_err(|error| format!("cannot lock {}: {error}", root.display()))?
+        .ok_or_else(|| format!("{} is in use by another `corelane dev`", root.display()))?;
+    for (member, (text, config)) in members.iter().zip(configs) {
+        if directories::read_if_formatted(&member.data())?.is_none() {
+            format_node(&config, &manifest.cluster_id)?;
+        }
+        let file = member.config_file();
+        std::fs::write(&file, text)
+            .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+    }
+    print_data(options, formatted, &manifest.cluster_id);
+    supervisor::run(&members, || {
+        let servers: Vec<String> = members.iter().map(|node| node.address.to_string()).collect();
+        let servers = servers.join(",");
+        output::say(&format!("Bootstrap servers: {servers}"));
+        output::say("The cluster is ready. Ctrl-C stops it. Try, in another terminal:");
+        print_examples(&servers);
+    })
+}
+
+/// The cluster in the data directory; none if that is empty. Any other content is an error.
+fn existing_cluster(options: &DevOptions) -> Result<Option<Manifest>, String> {
+    if directories::read_if_formatted(&options.data)?.is_some() {
+        return Err(other_node_count(options, 1));
+    }
+    match Manifest::read(&options.data)? {
+        Some(found) if found.nodes != options.nodes => Err(other_node_count(options, found.nodes)),
+        None if has_entries(&options.data) => Err(format!(
+            "{} is not empty and holds no local cluster. Give an empty directory with --data",
+            shown(&options.data)
+        )),
+        found => Ok(found),
+    }
+}
+
+fn other_node_count(options: &DevOptions, found: u16) -> String {
+    format!(
+        "{} holds the data of a {found}-node cluster. Start it with --nodes {found}, or give \
+         another directory with --data",
+        shown(&options.data)
+    )
+}
+
+fn common_settings() -> Pairs {
+    SETTINGS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
 fn configuration(options: &DevOptions) -> Result<BrokerConfig, String> {
@@ -39,8 +125,7 @@ fn configuration(options: &DevOptions) -> Result<BrokerConfig, String> {
         port => port.checked_add(1).ok_or("--port: 65535 leaves no next port")?,
     };
     let (port, data) = (options.port, options.data.display());
-    let mut pairs: Pairs =
-        SETTINGS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+    let mut pairs = common_settings();
     let listeners = format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}");
     pairs.insert("listeners".to_owned(), listeners);
     pairs.insert("controller.quorum.voters".to_owned(), format!("1@127.0.0.1:{controller}"));
@@ -51,10 +136,7 @@ fn configuration(options: &DevOptions) -> Result<BrokerConfig, String> {
 
 /// A directory that holds something and has no `meta.properties` is not this command's to format.
 fn refuse_foreign_data(data: &Path) -> Result<(), String> {
-    #[allow(clippy::disallowed_methods)] // Before the machines start there is nobody to do it.
-    let entries = std::fs::read_dir(data);
-    let holds_something = entries.is_ok_and(|mut entries| entries.next().is_some());
-    if !holds_something {
+    if !has_entries(data) {
         return Ok(());
     }
     Err(format!(
@@ -64,23 +146,38 @@ fn refuse_foreign_data(data: &Path) -> Result<(), String> {
     ))
 }
 
-fn format_node(config: &BrokerConfig) -> Result<(), String> {
-    let cluster_id = Uuid::random(&mut Random::new(start::seed()?)).to_string();
-    format::apply(config, Wanted { cluster_id: &cluster_id, ..Wanted::default() })?;
+fn has_entries(directory: &Path) -> bool {
+    std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some())
+}
+
+fn new_cluster_id() -> Result<String, String> {
+    Ok(Uuid::random(&mut Random::new(start::seed()?)).to_string())
+}
+
+fn format_node(config: &BrokerConfig, cluster_id: &str) -> Result<(), String> {
+    format::apply(config, Wanted { cluster_id, ..Wanted::default() })?;
     Ok(())
 }
 
 fn greet(options: &DevOptions, formatted: bool, cluster_id: &str) {
-    let (port, data) = (options.port, shown(&options.data));
-    let did = if formatted { "Continuing with" } else { "Formatted" };
-    output::say(&format!("{did} {data} (cluster {cluster_id})."));
+    print_data(options, formatted, cluster_id);
+    let port = options.port;
     if port == 0 {
         output::say("One node starts on a port that is free, see \"listening\". Ctrl-C stops it.");
         return;
     }
     output::say(&format!("One node starts, for clients on 127.0.0.1:{port}. Ctrl-C stops it."));
     output::say("Try, in another terminal, once it says \"the broker is running\":");
-    let server = format!("--bootstrap-server 127.0.0.1:{port}");
+    print_examples(&format!("127.0.0.1:{port}"));
+}
+
+fn print_data(options: &DevOptions, formatted: bool, cluster_id: &str) {
+    let did = if formatted { "Continuing with" } else { "Formatted" };
+    output::say(&format!("{did} {} (cluster {cluster_id}).", shown(&options.data)));
+}
+
+fn print_examples(servers: &str) {
+    let server = format!("--bootstrap-server {servers}");
     output::say(&format!("  kafka-topics.sh {server} --create --topic orders"));
     output::say(&format!("  kafka-console-producer.sh {server} --topic orders"));
 }
