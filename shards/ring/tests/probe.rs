@@ -16,8 +16,11 @@ fn in_own_process(before: &str, name: &str) {
     let script = format!("{before} exec \"$0\" --exact {name} --ignored --nocapture");
     let mut command = Command::new("sh");
     command.args(["-c", &script]).arg(std::env::current_exe().expect("a path"));
-    let status = command.status().expect("sh runs");
-    assert!(status.success(), "{status}");
+    let output = command.output().expect("sh runs");
+    assert!(output.status.success(), "{output:?}");
+    // A filter that matches no test succeeds, too.
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(stdout.contains(" 1 passed;"), "{name} did not run: {stdout}");
 }
 
 #[test]
