@@ -14,6 +14,9 @@ pub struct Options {
     /// Run only this step; may be given several times.
     #[arg(long, value_name = "STEP")]
     only: Vec<String>,
+    /// Run only fmt, tidy, clippy and the unit tests that need nothing but the Rust toolchain.
+    #[arg(long)]
+    quick: bool,
     /// List the steps.
     #[arg(long)]
     list: bool,
@@ -25,15 +28,26 @@ struct Step {
     run: fn(&Path) -> Result<(), String>,
 }
 
+const FMT: Step = Step { name: "fmt", about: "the source is formatted", run: fmt };
+const TIDY: Step = Step { name: "tidy", about: "edges, cycles, sizes and words", run: tidy::run };
+const CLIPPY: Step = Step { name: "clippy", about: "no lint complains", run: clippy };
+
+const QUICK_STEPS: &[Step] = &[
+    FMT,
+    TIDY,
+    CLIPPY,
+    Step { name: "unit", about: "unit tests that need only Rust", run: quick_unit },
+];
+
 const STEPS: &[Step] = &[
     Step {
         name: "prerequisites",
         about: "Java 17, Maven, Python 3, kcat, FUSE and namespaces are there",
         run: |_| prerequisites::require_all(),
     },
-    Step { name: "fmt", about: "the source is formatted", run: fmt },
-    Step { name: "tidy", about: "edges, cycles, sizes and words", run: tidy::run },
-    Step { name: "clippy", about: "no lint complains", run: clippy },
+    FMT,
+    TIDY,
+    CLIPPY,
     Step { name: "unit", about: "unit tests of every crate", run: unit },
     Step { name: "loom", about: "every order of steps in the mesh between cores", run: loom },
     Step { name: "python", about: "Python's Kafka clients, in target/python", run: python },
@@ -46,19 +60,22 @@ const STEPS: &[Step] = &[
 /// # Errors
 /// A sentence that names the step and how to run it alone.
 pub fn run(options: &Options) -> Result<(), String> {
+    let (steps, flag) = if options.quick { (QUICK_STEPS, " --quick") } else { (STEPS, "") };
     if options.list {
-        for step in STEPS {
+        for step in steps {
             println!("{:14} {}", step.name, step.about);
         }
         return Ok(());
     }
-    if let Some(unknown) = options.only.iter().find(|name| !STEPS.iter().any(|s| s.name == **name))
+    if let Some(unknown) = options.only.iter().find(|name| !steps.iter().any(|s| s.name == **name))
     {
-        return Err(format!("no step is named `{unknown}`: `cargo xtask test --list` lists them"));
+        return Err(format!(
+            "no step is named `{unknown}`: `cargo xtask test{flag} --list` lists them"
+        ));
     }
     let root = workspace_root();
     let started = Instant::now();
-    for step in STEPS {
+    for step in steps {
         if !options.only.is_empty() && !options.only.iter().any(|name| name == step.name) {
             continue;
         }
@@ -72,7 +89,7 @@ pub fn run(options: &Options) -> Result<(), String> {
                 let name = step.name;
                 return Err(format!(
                     "step {name} failed after {seconds:.1} s: {sentence}\n\
-                     run it alone with `cargo xtask test --only {name}`"
+                     run it alone with `cargo xtask test{flag} --only {name}`"
                 ));
             }
         }
@@ -91,6 +108,15 @@ fn clippy(root: &Path) -> Result<(), String> {
 
 fn unit(root: &Path) -> Result<(), String> {
     cargo(root, &["test", "--workspace", "--exclude", "blackbox"])
+}
+
+/// Leaves out the crates whose tests need Java, Python, FUSE or root, and the simulator's seeds.
+fn quick_unit(root: &Path) -> Result<(), String> {
+    let mut arguments = vec!["test", "--workspace"];
+    for package in ["blackbox", "crossproof", "faultfs", "ring", "runtime", "sim"] {
+        arguments.extend(["--exclude", package]);
+    }
+    cargo(root, &arguments)
 }
 
 /// The mesh under its model checker, which needs a build of its own.
