@@ -2,13 +2,23 @@
 
 use std::collections::VecDeque;
 
-use base::{Now, Offset, Token};
+use base::{Duration, Instant, Now, Offset, Token};
 use bytes::Bytes;
 use records::{BatchBuilder, Compression, HEADER_BYTES, NewRecord};
+
+use crate::parked::Parked;
 
 /// By how much a record may become longer than estimated, since the deltas of its offset and its
 /// time are not known yet.
 const RECORD_SLACK_BYTES: usize = 16;
+
+/// An estimate of what a machine keeps for an uncommitted record besides its key and value.
+const RECORD_OVERHEAD_BYTES: usize = 256;
+
+/// A point in the sequence of a coordinator's writes, known before their offsets are. It counts
+/// the bytes that records are charged against [`WriteRules::uncommitted_bytes_max`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Position(u64);
 
 /// How batches are written.
 #[derive(Clone, Copy, Debug)]
@@ -17,12 +27,24 @@ pub struct WriteRules {
     pub compression: Compression,
     /// The largest batch that the partition takes (`max.message.bytes` of its topic).
     pub batch_bytes_max: usize,
+    /// How long a call may wait for the high watermark (`offsets.commit.timeout.ms`).
+    pub commit_timeout: Duration,
+    /// While this much is uncommitted, calls that may write are queued.
+    pub uncommitted_bytes_max: u64,
+    /// The most queued calls, and the most parked replies. Beyond it the oldest times out early.
+    pub waiting_max: usize,
 }
 
 impl Default for WriteRules {
-    /// Kafka's defaults: no compression, and batches of 1 MiB with their frame.
+    /// Kafka's defaults: no compression, batches of 1 MiB with their frame, and 5 s to commit.
     fn default() -> Self {
-        Self { compression: Compression::None, batch_bytes_max: (1 << 20) + 12 }
+        Self {
+            compression: Compression::None,
+            batch_bytes_max: (1 << 20) + 12,
+            commit_timeout: Duration::from_secs(5),
+            uncommitted_bytes_max: 2 << 20,
+            waiting_max: 1 << 16,
+        }
     }
 }
 
@@ -60,22 +82,20 @@ pub enum Output<R> {
     Reload,
 }
 
-/// Batches on their way into the log. `written` counts records; a position in that count is known
-/// before an offset is.
+/// Batches on their way into the log.
 #[derive(Debug)]
 pub(crate) struct Journal<R> {
     rules: WriteRules,
-    written: u64,
-    committed: u64,
+    written: Position,
+    committed: Position,
     high_watermark: Offset,
     open: Option<BatchBuilder>,
     /// Full batches that wait for the one in flight, with the position behind them.
-    sealed: VecDeque<(u64, Bytes)>,
-    in_flight: Option<u64>,
+    sealed: VecDeque<(Position, Bytes)>,
+    in_flight: Option<Position>,
     /// Positions behind appended batches with their last offsets, still above the watermark.
-    appended: VecDeque<(u64, Offset)>,
-    /// Replies in the order of the positions that they wait for.
-    parked: VecDeque<(u64, Token, R)>,
+    appended: VecDeque<(Position, Offset)>,
+    parked: Parked<R>,
     outputs: Vec<Output<R>>,
 }
 
@@ -83,19 +103,22 @@ impl<R> Journal<R> {
     pub(crate) fn new(rules: WriteRules) -> Self {
         Self {
             rules,
-            written: 0,
-            committed: 0,
+            written: Position(0),
+            committed: Position(0),
             high_watermark: Offset(0),
             open: None,
             sealed: VecDeque::new(),
             in_flight: None,
             appended: VecDeque::new(),
-            parked: VecDeque::new(),
+            parked: Parked::new(),
             outputs: Vec::new(),
         }
     }
 
     fn write(&mut self, now: Now, records: &[KeyValue]) -> Result<(), NotWritten> {
+        if records.is_empty() {
+            return Ok(());
+        }
         let new = |record: &KeyValue| -> usize {
             record.key.len() + record.value.as_ref().map_or(0, Bytes::len) + 2 * RECORD_SLACK_BYTES
         };
@@ -116,8 +139,8 @@ impl<R> Journal<R> {
                 value: record.value.as_deref(),
                 headers: &[],
             });
-            self.written += 1;
         }
+        self.written.0 += (bytes + records.len() * RECORD_OVERHEAD_BYTES) as u64;
         Ok(())
     }
 
@@ -127,11 +150,11 @@ impl<R> Journal<R> {
         }
     }
 
-    fn park(&mut self, ticket: Token, reply: R) {
+    fn park(&mut self, deadline: Instant, ticket: Token, reply: R) {
         if self.committed == self.written {
             self.outputs.push(Output::Reply { ticket, reply });
         } else {
-            self.parked.push_back((self.written, ticket, reply));
+            self.parked.push(self.written, deadline, ticket, reply);
         }
     }
 
@@ -170,11 +193,48 @@ impl<R> Journal<R> {
             self.committed = *position;
             self.appended.pop_front();
         }
-        while self.parked.front().is_some_and(|(position, ..)| *position <= self.committed) {
-            if let Some((_, ticket, reply)) = self.parked.pop_front() {
-                self.outputs.push(Output::Reply { ticket, reply });
-            }
+        while let Some((ticket, reply)) = self.parked.pop_committed(self.committed) {
+            self.outputs.push(Output::Reply { ticket, reply });
         }
+    }
+
+    /// The log was loaded up to `end`. What lies above the high watermark counts as a write.
+    pub(crate) fn loaded(&mut self, end: Offset) {
+        if end > self.high_watermark {
+            self.written.0 += 1;
+            self.appended.push_back((self.written, Offset(end.0 - 1)));
+        }
+    }
+
+    pub(crate) fn is_committed(&self, offset: Offset) -> bool {
+        offset < self.high_watermark
+    }
+
+    pub(crate) fn committed(&self) -> Position {
+        self.committed
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.written.0 - self.committed.0 >= self.rules.uncommitted_bytes_max
+    }
+
+    pub(crate) fn rules(&self) -> &WriteRules {
+        &self.rules
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.parked.next_deadline()
+    }
+
+    /// A reply that may wait no longer. Its records stay on their way and may still be committed.
+    pub(crate) fn pop_expired(&mut self, now: Instant) -> Option<(Token, R)> {
+        let is_over_limit = self.parked.len() > self.rules.waiting_max;
+        self.parked.pop_expired(if is_over_limit { Instant::FAR_FUTURE } else { now })
+    }
+
+    /// A turn whose replies time out a full commit timeout from `now`.
+    pub(crate) fn turn(&mut self, now: Now) -> Turn<'_, R> {
+        Turn { now, deadline: now.mono + self.rules.commit_timeout, journal: self }
     }
 
     /// Forgets everything on its way, and gives the replies that waited for it.
@@ -184,7 +244,7 @@ impl<R> Journal<R> {
         self.in_flight = None;
         self.appended.clear();
         self.committed = self.written;
-        self.parked.drain(..).map(|(_, ticket, reply)| (ticket, reply)).collect()
+        std::iter::from_fn(|| self.parked.pop_committed(self.written)).collect()
     }
 
     pub(crate) fn push(&mut self, output: Output<R>) {
@@ -193,6 +253,10 @@ impl<R> Journal<R> {
 
     pub(crate) fn take_outputs(&mut self, out: &mut Vec<Output<R>>) {
         out.append(&mut self.outputs);
+    }
+
+    pub(crate) fn take_replies(&mut self, out: &mut Vec<Output<R>>) {
+        out.extend(self.outputs.extract_if(.., |output| matches!(output, Output::Reply { .. })));
     }
 
     pub(crate) fn is_writing(&self) -> bool {
@@ -205,6 +269,7 @@ impl<R> Journal<R> {
 pub struct Turn<'a, R> {
     /// The time of this turn.
     pub now: Now,
+    pub(crate) deadline: Instant,
     pub(crate) journal: &'a mut Journal<R>,
 }
 
@@ -218,13 +283,18 @@ impl<R> Turn<'_, R> {
         self.journal.write(self.now, records)
     }
 
-    /// Replies when everything that was written so far is committed: what the reply says was read
-    /// from state that rests on it.
-    pub fn reply(&mut self, ticket: Token, reply: R) {
-        self.journal.park(ticket, reply);
+    /// The end of what was written so far.
+    pub fn position(&self) -> Position {
+        self.journal.written
     }
 
-    /// Replies with what rests on no record.
+    /// Replies when everything that was written so far is committed: what the reply says was read
+    /// from state that rests on it. After the commit timeout it is retracted instead.
+    pub fn reply(&mut self, ticket: Token, reply: R) {
+        self.journal.park(self.deadline, ticket, reply);
+    }
+
+    /// Replies with what rests on no uncommitted record.
     pub fn reply_at_once(&mut self, ticket: Token, reply: R) {
         self.journal.push(Output::Reply { ticket, reply });
     }

@@ -1,10 +1,12 @@
 //! The coordinator of one partition: loading, active, unloaded.
 
+use std::collections::VecDeque;
+
 use base::{Instant, Now, Offset, ProducerId, Token};
 use bytes::Bytes;
 use records::{Batch, BatchError, Batches, ControlKey, ControlType};
 
-use crate::journal::{Journal, Output, Turn, WriteRules};
+use crate::journal::{Journal, Output, Position, Turn, WriteRules};
 
 /// Records of one compressed batch, opened while loading. Kafka has no such limit; its batches in
 /// these topics are far smaller.
@@ -36,6 +38,8 @@ pub enum Refusal {
     NotCoordinator,
     /// The append failed with this code of the wire.
     AppendFailed(i16),
+    /// The high watermark did not advance in time. What the call wrote may still be committed.
+    TimedOut,
 }
 
 /// A record of the log.
@@ -49,6 +53,8 @@ pub struct Replayed<'a> {
     pub value: Option<&'a [u8]>,
     /// Whose transaction it belongs to, which has not ended yet.
     pub transaction: Option<ProducerId>,
+    /// Whether it is known to be below the high watermark.
+    pub is_committed: bool,
 }
 
 /// The state of one partition and its rules.
@@ -71,6 +77,12 @@ pub trait Machine {
 
     /// The log is loaded: set timers.
     fn loaded(&mut self, turn: &mut Turn<'_, Self::Reply>);
+
+    /// Everything up to `position` is committed and becomes visible to reads.
+    fn committed(&mut self, position: Position);
+
+    /// Whether a call may write, and so has to queue while too much is uncommitted.
+    fn may_write(call: &Self::Call) -> bool;
 
     /// Handles a call; the reply may come in a later turn.
     fn handle(
@@ -124,6 +136,8 @@ pub struct Coordinator<M: Machine> {
     phase: Phase,
     machine: M,
     journal: Journal<M::Reply>,
+    /// Calls that wait for room in the journal, with their deadlines, oldest first.
+    queued: VecDeque<(Instant, Token, M::Call)>,
     /// Where loading goes on.
     next_offset: Offset,
 }
@@ -132,7 +146,13 @@ impl<M: Machine> Coordinator<M> {
     /// A coordinator that has to be loaded first.
     pub fn new(machine: M, rules: WriteRules) -> Self {
         let journal = Journal::new(rules);
-        Self { phase: Phase::Loading, machine, journal, next_offset: Offset(0) }
+        Self {
+            phase: Phase::Loading,
+            machine,
+            journal,
+            queued: VecDeque::new(),
+            next_offset: Offset(0),
+        }
     }
 
     /// What it does now.
@@ -188,7 +208,8 @@ impl<M: Machine> Coordinator<M> {
                 continue;
             }
             let (offset, value) = (record.offset, record.value);
-            let replayed = Replayed { offset, key, value, transaction };
+            let is_committed = self.journal.is_committed(offset);
+            let replayed = Replayed { offset, key, value, transaction, is_committed };
             let unread = |reason| LoadError::Record { offset, reason };
             self.machine.replay(&replayed).map_err(unread)?;
         }
@@ -199,15 +220,22 @@ impl<M: Machine> Coordinator<M> {
     pub fn loaded(&mut self, now: Now) {
         assert_eq!(self.phase, Phase::Loading, "only a coordinator that loads becomes loaded");
         self.phase = Phase::Active;
-        self.machine.loaded(&mut Turn { now, journal: &mut self.journal });
+        self.journal.loaded(self.next_offset);
+        self.machine.loaded(&mut self.journal.turn(now));
+        self.publish_commit();
     }
 
     /// Handles a call. Its reply comes with `ticket`, at any later time.
     pub fn handle(&mut self, now: Now, context: &M::Context, call: M::Call, ticket: Token) {
         let refusal = match self.phase {
             Phase::Active => {
-                let mut turn = Turn { now, journal: &mut self.journal };
-                return self.machine.handle(&mut turn, context, call, ticket);
+                if M::may_write(&call) && (self.journal.is_full() || !self.queued.is_empty()) {
+                    let deadline = now.mono + self.journal.rules().commit_timeout;
+                    self.queued.push_back((deadline, ticket, call));
+                } else {
+                    self.machine.handle(&mut self.journal.turn(now), context, call, ticket);
+                }
+                return self.expire(now.mono);
             }
             Phase::Loading => Refusal::Loading,
             Phase::Unloaded => Refusal::NotCoordinator,
@@ -216,10 +244,44 @@ impl<M: Machine> Coordinator<M> {
         self.journal.push(Output::Reply { ticket, reply });
     }
 
+    /// Handles the queued calls that there is room for now. Call it before [`Self::end_of_turn`].
+    pub fn resume(&mut self, now: Now, context: &M::Context) {
+        while !self.journal.is_full()
+            && let Some((deadline, ticket, call)) = self.queued.pop_front()
+        {
+            let mut turn = Turn { now, deadline, journal: &mut self.journal };
+            self.machine.handle(&mut turn, context, call, ticket);
+        }
+        self.expire(now.mono);
+    }
+
+    /// Times out the replies and calls that are past their deadline or over the limit.
+    fn expire(&mut self, now: Instant) {
+        while let Some((ticket, reply)) = self.journal.pop_expired(now) {
+            let reply = M::retract(reply, Refusal::TimedOut);
+            self.journal.push(Output::Reply { ticket, reply });
+        }
+        let late = self.queued.partition_point(|(deadline, ..)| *deadline <= now);
+        let excess = self.queued.len().saturating_sub(self.journal.rules().waiting_max);
+        self.refuse_queued(late.max(excess), Refusal::TimedOut);
+    }
+
+    fn refuse_queued(&mut self, count: usize, refusal: Refusal) {
+        for (_, ticket, call) in self.queued.drain(..count) {
+            self.journal.push(Output::Reply { ticket, reply: M::refuse(&call, refusal) });
+        }
+    }
+
+    fn publish_commit(&mut self) {
+        if self.phase == Phase::Active {
+            self.machine.committed(self.journal.committed());
+        }
+    }
+
     /// Lets the machine do something that no client asked for. Nothing while it is not active.
     pub fn act(&mut self, now: Now, action: impl FnOnce(&mut M, &mut Turn<'_, M::Reply>)) {
         if self.phase == Phase::Active {
-            action(&mut self.machine, &mut Turn { now, journal: &mut self.journal });
+            action(&mut self.machine, &mut self.journal.turn(now));
         }
     }
 
@@ -228,7 +290,10 @@ impl<M: Machine> Coordinator<M> {
     /// log is to be loaded again.
     pub fn appended(&mut self, now: Now, outcome: Result<Offset, i16>) {
         match outcome {
-            Ok(last) => self.journal.appended(last),
+            Ok(last) => {
+                self.journal.appended(last);
+                self.publish_commit();
+            }
             Err(code) if self.journal.is_writing() => {
                 self.give_up(now, Refusal::AppendFailed(code));
                 self.phase = Phase::Loading;
@@ -240,19 +305,25 @@ impl<M: Machine> Coordinator<M> {
         }
     }
 
-    /// Everything below `end` is committed.
+    /// Everything below `end` is committed. Call it before loading too.
     pub fn high_watermark(&mut self, end: Offset) {
         self.journal.high_watermark(end);
+        self.publish_commit();
     }
 
     /// When [`Self::on_timer`] is to be called next.
     pub fn next_timer(&self) -> Option<Instant> {
-        self.machine.next_timer()
+        let queued = self.queued.front().map(|(deadline, ..)| *deadline);
+        [self.machine.next_timer(), self.journal.next_deadline(), queued]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Does what is due.
     pub fn on_timer(&mut self, now: Now) {
         self.act(now, |machine, turn| machine.on_timer(turn));
+        self.expire(now.mono);
     }
 
     /// The partition is led elsewhere from now on: everyone who waits is told.
@@ -265,7 +336,8 @@ impl<M: Machine> Coordinator<M> {
         for (ticket, reply) in self.journal.give_up() {
             self.journal.push(Output::Reply { ticket, reply: M::retract(reply, refusal) });
         }
-        self.machine.forget(&mut Turn { now, journal: &mut self.journal });
+        self.refuse_queued(self.queued.len(), refusal);
+        self.machine.forget(&mut self.journal.turn(now));
     }
 
     /// Gives what is to be done. Called at the end of a turn, so that what was written in it goes
@@ -273,6 +345,11 @@ impl<M: Machine> Coordinator<M> {
     pub fn end_of_turn(&mut self, out: &mut Vec<Output<M::Reply>>) {
         self.journal.flush();
         self.journal.take_outputs(out);
+    }
+
+    /// Gives the replies only, at the end of a turn in which the log cannot be used.
+    pub fn take_replies(&mut self, out: &mut Vec<Output<M::Reply>>) {
+        self.journal.take_replies(out);
     }
 }
 

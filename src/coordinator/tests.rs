@@ -30,6 +30,12 @@ impl Machine for Sums {
 
     fn loaded(&mut self, _: &mut Turn<'_, Self::Reply>) {}
 
+    fn committed(&mut self, _: Position) {}
+
+    fn may_write((_, by): &Self::Call) -> bool {
+        *by > 0
+    }
+
     fn handle(
         &mut self,
         turn: &mut Turn<'_, Self::Reply>,
@@ -71,7 +77,7 @@ impl Machine for Sums {
 const NOW: Now = Now { mono: Instant::ZERO, wall_ms: 1_000 };
 
 fn coordinator() -> Coordinator<Sums> {
-    let rules = WriteRules { compression: Compression::None, batch_bytes_max: 200 };
+    let rules = WriteRules { batch_bytes_max: 200, ..WriteRules::default() };
     Coordinator::new(Sums::default(), rules)
 }
 
@@ -215,4 +221,74 @@ fn ends_of_transactions_are_told() {
     let mut coordinator = coordinator();
     assert_eq!(coordinator.load(log.into()).unwrap(), Offset(2));
     assert_eq!(coordinator.machine().ended, vec![(40, true), (41, false)]);
+}
+
+fn at(seconds: u64) -> Now {
+    Now { mono: NOW.mono + base::Duration::from_secs(seconds), ..NOW }
+}
+
+/// A coordinator with room for one uncommitted write, which ticket 1 has taken.
+fn full() -> Coordinator<Sums> {
+    let rules = WriteRules { uncommitted_bytes_max: 1, waiting_max: 2, ..WriteRules::default() };
+    let mut coordinator = Coordinator::new(Sums::default(), rules);
+    coordinator.loaded(NOW);
+    add(&mut coordinator, "a", 1, 1);
+    outputs(&mut coordinator);
+    coordinator.appended(NOW, Ok(Offset(0)));
+    coordinator
+}
+
+const TIMED_OUT: Result<u8, Refusal> = Err(Refusal::TimedOut);
+
+#[test]
+fn parked_replies_and_queued_calls_time_out_once() {
+    let mut coordinator = full();
+    coordinator.handle(at(1), &(), ("a", 1), Token::from_bits(2));
+    for (second, ticket) in [(5, 1), (6, 2)] {
+        assert_eq!(coordinator.next_timer(), Some(at(second).mono));
+        coordinator.on_timer(at(second));
+        assert_eq!(outputs(&mut coordinator), (vec![], vec![(ticket, TIMED_OUT)], false));
+    }
+    assert_eq!(coordinator.next_timer(), None);
+    coordinator.high_watermark(Offset(1));
+    add(&mut coordinator, "a", 0, 3);
+    assert_eq!(outputs(&mut coordinator).1, [(3, Ok(1))], "only the first was written");
+}
+
+#[test]
+fn queued_writes_resume_in_order_and_keep_their_deadline() {
+    let mut coordinator = full();
+    add(&mut coordinator, "a", 10, 2);
+    coordinator.high_watermark(Offset(1));
+    add(&mut coordinator, "a", 100, 3);
+    for (offset, reply) in [(1, (1, Ok(1))), (2, (2, Ok(11)))] {
+        coordinator.resume(at(4), &());
+        assert_eq!(outputs(&mut coordinator).1, [reply]);
+        assert_eq!(coordinator.next_timer(), Some(at(5).mono));
+        coordinator.appended(at(4), Ok(Offset(offset)));
+        coordinator.high_watermark(Offset(offset + 1));
+    }
+    assert_eq!(outputs(&mut coordinator).1, [(3, Ok(111))]);
+}
+
+#[test]
+fn waiting_calls_are_limited_and_released_by_an_unload() {
+    let mut coordinator = full();
+    for (by, ticket) in [(0, 2), (0, 3), (1, 4), (1, 5), (1, 6)] {
+        add(&mut coordinator, "a", by, ticket);
+    }
+    assert_eq!(outputs(&mut coordinator).1, [(1, TIMED_OUT), (4, TIMED_OUT)]);
+    coordinator.unload(NOW);
+    let refused = [2, 3, 5, 6].map(|ticket| (ticket, Err(Refusal::NotCoordinator)));
+    assert_eq!(outputs(&mut coordinator).1, refused);
+}
+
+#[test]
+fn replies_leave_while_appends_are_held_back() {
+    let (mut coordinator, mut out) = (active(), Vec::new());
+    add(&mut coordinator, "a", 1, 1);
+    coordinator.on_timer(at(5));
+    coordinator.take_replies(&mut out);
+    assert!(matches!(out[..], [Output::Reply { reply: TIMED_OUT, .. }]), "{out:?}");
+    assert_eq!(outputs(&mut coordinator).0.len(), 1);
 }

@@ -11,7 +11,7 @@ use protocol::{
 
 use crate::call::deleted;
 use crate::group::{Group, GroupState, Member};
-use crate::machine::{GroupTurn, Groups};
+use crate::machine::{GroupTurn, Groups, own};
 use crate::record::of_no_group;
 
 /// The type of all groups that are here.
@@ -24,21 +24,13 @@ const VERSION_NOT_FOUND: i16 = 6;
 impl Groups {
     /// Names the groups that pass the filters; an empty filter lets all pass.
     pub(crate) fn list(&self, request: &ListGroupsRequest) -> ListGroupsResponse {
-        let passes = |filter: &[Str], value: &str, trim: bool| {
-            let is_it = |asked: &Str| {
-                let asked = if trim { asked.trim() } else { asked };
-                asked.eq_ignore_ascii_case(value)
-            };
-            filter.is_empty() || filter.iter().any(is_it)
-        };
-        let groups = self.groups.iter().filter(|(_, group)| {
-            passes(&request.states_filter, group.state.name(), true)
-                && passes(&request.types_filter, CLASSIC, false)
-        });
+        let states = listed_states(request);
+        let groups = self.visible.groups(&self.groups);
+        let groups = groups.filter(|(_, group)| states.contains(&self.visible.state(group)));
         let groups = groups.map(|(id, group)| ListedGroup {
             group_id: id.clone(),
             protocol_type: group.protocol_type.clone().unwrap_or_default(),
-            group_state: static_str(group.state.name()),
+            group_state: static_str(self.visible.state(group).name()),
             group_type: static_str(CLASSIC),
             ..Default::default()
         });
@@ -51,8 +43,8 @@ impl Groups {
         version: i16,
         request: &DescribeGroupsRequest,
     ) -> DescribeGroupsResponse {
-        let groups = request.groups.iter().map(|id| match self.groups.get(id) {
-            Some(group) => describe_group(id, group),
+        let groups = request.groups.iter().map(|id| match self.visible.group(&self.groups, id) {
+            Some(group) => describe_group(id, group, self.visible.state(group)),
             None => self.describe_missing(id, version),
         });
         DescribeGroupsResponse { groups: groups.collect(), ..Default::default() }
@@ -93,18 +85,39 @@ impl Groups {
         if group.state != GroupState::Empty {
             return Err(ErrorCode::NON_EMPTY_GROUP);
         }
+        let id = &own(id);
         for place in self.offsets.places(id) {
             self.remove_offset(turn, id, &place);
         }
         turn.write(&[of_no_group(id)]).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
-        self.drop_group(id);
+        self.drop_group(turn, id);
         Ok(())
     }
 }
 
+/// An equivalent request with short filters, which is cheap to copy for every coordinator.
+pub fn reduce_list_filters(request: &ListGroupsRequest) -> ListGroupsRequest {
+    let names = listed_states(request).into_iter().map(GroupState::name);
+    // No listed group is dead. That entry keeps the filter from being empty, which matches all.
+    let states_filter = names.chain([DEAD]).map(static_str).collect();
+    ListGroupsRequest { states_filter, ..Default::default() }
+}
+
+/// The states in which a group passes both filters.
+fn listed_states(request: &ListGroupsRequest) -> Vec<GroupState> {
+    let (types, states) = (&request.types_filter, &request.states_filter);
+    if !types.is_empty() && !types.iter().any(|name| name.eq_ignore_ascii_case(CLASSIC)) {
+        return Vec::new();
+    }
+    let is_named = |state: &GroupState| {
+        states.iter().any(|name| name.trim().eq_ignore_ascii_case(state.name()))
+    };
+    GroupState::ALL.into_iter().filter(|state| states.is_empty() || is_named(state)).collect()
+}
+
 /// What members said and were given is shown of a stable group only.
-fn describe_group(id: &Str, group: &Group) -> DescribedGroup {
-    let is_stable = group.state == GroupState::Stable;
+fn describe_group(id: &Str, group: &Group, state: GroupState) -> DescribedGroup {
+    let is_stable = state == GroupState::Stable;
     let protocol = group.protocol_name.clone().unwrap_or_default();
     let member = |(id, member): (&Str, &Member)| {
         let described = DescribedGroupMember {
@@ -125,7 +138,7 @@ fn describe_group(id: &Str, group: &Group) -> DescribedGroup {
     };
     DescribedGroup {
         group_id: id.clone(),
-        group_state: static_str(group.state.name()),
+        group_state: static_str(state.name()),
         protocol_type: group.protocol_type.clone().unwrap_or_default(),
         protocol_data: if is_stable { protocol.clone() } else { Str::new() },
         members: group.members().iter().map(member).collect(),

@@ -89,6 +89,13 @@ pub enum GroupReply {
     Delete(DeleteGroupsResponse),
 }
 
+impl GroupRequest {
+    /// Whether it is served from committed state, without waiting for any write.
+    pub(crate) fn is_read(&self) -> bool {
+        matches!(self, Self::Fetch { .. } | Self::List(_) | Self::Describe(_))
+    }
+}
+
 impl GroupCall {
     /// The answer that says `error` to the whole request.
     pub fn refuse(&self, error: ErrorCode) -> GroupReply {
@@ -132,11 +139,10 @@ impl GroupCall {
     /// The answer to a call that is not handled.
     pub(crate) fn refused(&self, refusal: Refusal) -> GroupReply {
         let is_heartbeat = matches!(self.request, GroupRequest::Heartbeat(_));
-        let is_fetch = matches!(self.request, GroupRequest::Fetch { .. });
         match refusal {
             // A member that beats while its coordinator loads need not join anew.
             Refusal::Loading if is_heartbeat => self.refuse(ErrorCode::NONE),
-            refusal => self.refuse(code_of(refusal, is_fetch)),
+            refusal => self.refuse(code_of(refusal)),
         }
     }
 }
@@ -144,8 +150,7 @@ impl GroupCall {
 impl GroupReply {
     /// The same answer with an error in place of its success, since its records were not written.
     pub(crate) fn retracted(self, refusal: Refusal) -> GroupReply {
-        let is_fetch = matches!(self, GroupReply::Fetch(_));
-        let error = code_of(refusal, is_fetch);
+        let error = code_of(refusal);
         match self {
             GroupReply::Join(_) => GroupReply::Join(join_error(Str::new(), error)),
             GroupReply::Sync(_) => GroupReply::Sync(sync_error(error)),
@@ -162,28 +167,12 @@ impl GroupReply {
                 });
                 GroupReply::Commit(reply)
             }
-            // Which version was asked is not known here, and the first ones have no error of the
-            // whole.
-            GroupReply::Fetch(mut reply) => {
-                reply.error_code = error;
-                for partition in reply.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-                    *partition = no_offset(partition.partition_index, error);
-                }
-                GroupReply::Fetch(reply)
-            }
             GroupReply::DeleteOffsets(_) => GroupReply::DeleteOffsets(OffsetDeleteResponse {
                 error_code: error,
                 ..Default::default()
             }),
-            GroupReply::List(_) => {
-                GroupReply::List(ListGroupsResponse { error_code: error, ..Default::default() })
-            }
-            GroupReply::Describe(mut reply) => {
-                for group in &mut reply.groups {
-                    let group_id = std::mem::take(&mut group.group_id);
-                    *group = DescribedGroup { group_id, error_code: error, ..Default::default() };
-                }
-                GroupReply::Describe(reply)
+            GroupReply::Fetch(_) | GroupReply::List(_) | GroupReply::Describe(_) => {
+                unreachable!("a read is never parked")
             }
             GroupReply::Delete(mut reply) => {
                 for result in &mut reply.results {
@@ -198,21 +187,15 @@ impl GroupReply {
 }
 
 /// What a client is told for a failure of the log (Kafka's
-/// `CoordinatorOperationExceptionHelper`). Clients that fetch offsets know fewer codes.
-fn code_of(refusal: Refusal, is_fetch: bool) -> ErrorCode {
+/// `CoordinatorOperationExceptionHelper`).
+fn code_of(refusal: Refusal) -> ErrorCode {
     let code = match refusal {
         Refusal::Loading => return ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         Refusal::NotCoordinator => return ErrorCode::NOT_COORDINATOR,
+        Refusal::TimedOut => return ErrorCode::COORDINATOR_NOT_AVAILABLE,
         Refusal::AppendFailed(code) => ErrorCode(code),
     };
     match code {
-        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-        | ErrorCode::NOT_ENOUGH_REPLICAS
-        | ErrorCode::REQUEST_TIMED_OUT
-            if is_fetch =>
-        {
-            ErrorCode::NOT_COORDINATOR
-        }
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
         | ErrorCode::NOT_ENOUGH_REPLICAS
         | ErrorCode::REQUEST_TIMED_OUT => ErrorCode::COORDINATOR_NOT_AVAILABLE,
@@ -317,21 +300,4 @@ pub(crate) fn no_offset(partition: i32, error: ErrorCode) -> OffsetFetchResponse
 
 pub(crate) fn deleted(group: &Str, error: ErrorCode) -> DeletableGroupResult {
     DeletableGroupResult { group_id: group.clone(), error_code: error, ..Default::default() }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_fetch_that_is_taken_back_says_so_of_each_partition() {
-        let partitions = vec![no_offset(3, ErrorCode::NONE)];
-        let topics = vec![OffsetFetchResponseTopics { partitions, ..Default::default() }];
-        let reply = GroupReply::Fetch(OffsetFetchResponseGroup { topics, ..Default::default() });
-        let GroupReply::Fetch(reply) = reply.retracted(Refusal::NotCoordinator) else {
-            panic!("it is the answer to another request");
-        };
-        assert_eq!(reply.error_code, ErrorCode::NOT_COORDINATOR);
-        assert_eq!(reply.topics[0].partitions, [no_offset(3, ErrorCode::NOT_COORDINATOR)]);
-    }
 }

@@ -95,9 +95,16 @@ impl Groups {
             response.topics[topic].partitions[partition].error_code = error;
         };
         let (mut records, mut kept) = (Vec::new(), Vec::new());
+        let mut key_bytes = 0;
         for offset in accepted {
+            // Every key repeats the group id. Encoding stops once the write is bound to fail.
+            if key_bytes > self.config.write.batch_bytes_max {
+                kept.push(offset);
+                continue;
+            }
             match of_offset(&group_id, &offset.place, &offset.committed) {
                 Ok(record) => {
+                    key_bytes += record.key.len();
                     records.push(record);
                     kept.push(offset);
                 }
@@ -113,9 +120,13 @@ impl Groups {
         if kept.is_empty() {
             return;
         }
-        self.groups.entry(group_id.clone()).or_insert_with(|| Group::new(Some(turn.now.wall_ms)));
-        for offset in kept {
-            self.offsets.put(group_id.clone(), offset.place, offset.committed);
+        if !self.groups.contains_key(&group_id) {
+            self.groups.insert(group_id.clone(), Group::new(Some(turn.now.wall_ms)));
+            self.visible.group_created(turn.position(), group_id.clone());
+        }
+        for Accepted { place, committed, .. } in kept {
+            let previous = self.offsets.put(group_id.clone(), place.clone(), committed);
+            self.visible.offset_changed(turn.position(), (group_id.clone(), place), previous);
         }
     }
 
@@ -206,12 +217,16 @@ impl Groups {
 
     /// Removes an offset if there is one.
     pub(crate) fn remove_offset(&mut self, turn: &mut GroupTurn<'_>, group: &Str, place: &Place) {
-        let is_there = self.offsets.of(group).is_some_and(|offsets| offsets.contains_key(place));
-        if !is_there && !self.offsets.is_unstable(group, place) {
+        let previous = self.offsets.of(group).and_then(|offsets| offsets.get(place)).cloned();
+        if previous.is_none() && !self.offsets.is_unstable(group, place) {
             return;
         }
         match turn.write(&[of_no_offset(group, place)]) {
-            Ok(()) => self.offsets.remove(group, place),
+            Ok(()) => {
+                self.offsets.remove(group, place);
+                let key = (group.clone(), place.clone());
+                self.visible.offset_changed(turn.position(), key, previous);
+            }
             Err(_) => tracing::warn!(group = %group, topic = %place.0,
                 "the end of an offset does not fit into a record"),
         }

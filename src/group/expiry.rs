@@ -33,7 +33,7 @@ impl Groups {
             let is_empty = self.group_mut(&id).state == GroupState::Empty;
             if all && is_empty && turn.write(&[of_no_group(&id)]).is_ok() {
                 tracing::info!(group = %id, "a group without members and offsets is removed");
-                self.drop_group(&id);
+                self.drop_group(turn, &id);
             }
         }
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::{TimerId, Token};
 use bytes::Bytes;
+use coordinator::Position;
 use protocol::join_group_response::JoinGroupResponseMember;
 use protocol::{ConsumerProtocolSubscription, ErrorCode, Message, Reader, Str};
 
@@ -31,6 +32,9 @@ pub(crate) enum GroupState {
 }
 
 impl GroupState {
+    pub(crate) const ALL: [Self; 4] =
+        [Self::Empty, Self::PreparingRebalance, Self::CompletingRebalance, Self::Stable];
+
     pub(crate) fn name(self) -> &'static str {
         match self {
             GroupState::Empty => "Empty",
@@ -82,6 +86,8 @@ pub(crate) struct Group {
     pub(crate) protocol_type: Option<Str>,
     pub(crate) protocol_name: Option<Str>,
     pub(crate) leader: Option<Str>,
+    /// Where the latest assignment was written.
+    pub(crate) assigned_at: Position,
     members: BTreeMap<Str, Member>,
     static_members: BTreeMap<Str, Str>,
     /// Ids that were given out and not joined with yet.
@@ -110,6 +116,7 @@ impl Group {
             protocol_type: None,
             protocol_name: None,
             leader: None,
+            assigned_at: Position::default(),
             members: BTreeMap::new(),
             static_members: BTreeMap::new(),
             pending: BTreeMap::new(),

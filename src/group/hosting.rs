@@ -60,6 +60,11 @@ impl GroupCoordinator {
         self.inner.handle(now, image, call, ticket);
     }
 
+    /// Handles queued calls that there is room for now. Call it before [`Self::end_of_turn`].
+    pub fn resume(&mut self, now: Now, image: &Image) {
+        self.inner.resume(now, image);
+    }
+
     /// What came of the last [`Output::Append`]: the offset of the batch's last record, or why
     /// there is none.
     pub fn appended(&mut self, now: Now, outcome: Result<Offset, ErrorCode>) {
@@ -94,6 +99,11 @@ impl GroupCoordinator {
     /// Gives what is to be done.
     pub fn end_of_turn(&mut self, out: &mut Vec<Output>) {
         self.inner.end_of_turn(out);
+    }
+
+    /// Gives the replies only, at the end of a turn in which the log cannot be used.
+    pub fn take_replies(&mut self, out: &mut Vec<Output>) {
+        self.inner.take_replies(out);
     }
 
     #[cfg(test)]

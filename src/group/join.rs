@@ -69,8 +69,9 @@ impl Groups {
         self.admit(turn, join);
         if is_new {
             let record = of_new_group(&group_id, self.group_mut(&group_id));
-            if turn.write(&[record]).is_err() {
-                tracing::warn!(group = %group_id, "a group does not fit into a record");
+            match turn.write(&[record]) {
+                Ok(()) => self.visible.group_created(turn.position(), group_id),
+                Err(_) => tracing::warn!(group = %group_id, "a group does not fit into a record"),
             }
         }
     }

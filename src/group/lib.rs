@@ -27,7 +27,9 @@ mod rebalance;
 mod record;
 mod sync;
 mod unserved;
+mod visible;
 
+pub use admin::reduce_list_filters;
 pub use call::{GroupCall, GroupReply, GroupRequest};
 pub use config::GroupConfig;
 pub use find::{CoordinatorNode, find_coordinator};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base::{Instant, Offset, ProducerId, Random, TimerId, Timers, Token};
 use bytes::Bytes;
-use coordinator::{Machine, Refusal, Replayed, Turn};
+use coordinator::{Machine, Position, Refusal, Replayed, Turn};
 use metadata::Image;
 use protocol::{
     ErrorCode, GroupMetadataValue, GroupRecord, OffsetCommitValue, OffsetDeleteResponse, Str,
@@ -16,6 +16,7 @@ use crate::group::{Group, GroupState, Member};
 use crate::offsets::{Committed, Offsets, Place};
 use crate::record::TEXT_BYTES_MAX;
 use crate::unserved::Unserved;
+use crate::visible::Visible;
 
 pub(crate) type GroupTurn<'a> = Turn<'a, GroupReply>;
 
@@ -43,6 +44,7 @@ pub(crate) struct Groups {
     /// Groups of other kinds.
     pub(crate) unserved: Unserved,
     pub(crate) offsets: Offsets,
+    pub(crate) visible: Visible,
     pub(crate) timers: Timers<Alarm>,
 }
 
@@ -54,6 +56,7 @@ impl Groups {
             groups: BTreeMap::new(),
             unserved: Unserved::default(),
             offsets: Offsets::default(),
+            visible: Visible::default(),
             timers: Timers::default(),
         }
     }
@@ -116,14 +119,15 @@ impl Groups {
     }
 
     /// Forgets a group with its timers; its record was written.
-    pub(crate) fn drop_group(&mut self, id: &str) {
-        let Some(group) = self.groups.remove(id) else { return };
+    pub(crate) fn drop_group(&mut self, turn: &GroupTurn<'_>, id: &str) {
+        let Some((id, group)) = self.groups.remove_entry(id) else { return };
         let sessions = group.members().values().map(|member| member.session_timer);
         let pending = group.pending.values().map(|timer| Some(*timer));
         let timers = sessions.chain(pending).chain([group.join_timer, group.sync_timer]);
         timers.flatten().for_each(|timer| {
             self.timers.cancel(timer);
         });
+        self.visible.group_deleted(turn.position(), id, group);
     }
 
     fn replay_offset(
@@ -133,6 +137,9 @@ impl Groups {
         place: Place,
         value: Option<OffsetCommitValue>,
     ) {
+        if !record.is_committed {
+            self.visible.uncommitted_offset_loaded(group.clone());
+        }
         let Some(value) = value else { return self.offsets.remove(&group, &place) };
         if !self.unserved.has(&group) {
             self.groups.entry(group.clone()).or_insert_with(|| Group::new(None));
@@ -148,7 +155,7 @@ impl Groups {
         };
         match record.transaction {
             Some(producer) => self.offsets.put_open(producer, group, place, committed),
-            None => self.offsets.put(group, place, committed),
+            None => drop(self.offsets.put(group, place, committed)),
         }
     }
 
@@ -289,6 +296,7 @@ impl Machine for Groups {
     }
 
     fn loaded(&mut self, turn: &mut GroupTurn<'_>) {
+        self.visible.loaded(turn.position());
         let ids: Vec<Str> = self.groups.keys().cloned().collect();
         for id in ids {
             let members: Vec<Str> = self.group_mut(&id).members().keys().cloned().collect();
@@ -303,6 +311,14 @@ impl Machine for Groups {
         self.set_expiry(turn.now.mono);
     }
 
+    fn committed(&mut self, position: Position) {
+        self.visible.commit(position);
+    }
+
+    fn may_write(call: &GroupCall) -> bool {
+        !call.request.is_read() && !matches!(call.request, GroupRequest::Heartbeat(_))
+    }
+
     fn handle(&mut self, turn: &mut GroupTurn<'_>, image: &Image, call: GroupCall, ticket: Token) {
         if let Err(error) = Self::check_call(&call) {
             return turn.reply_at_once(ticket, call.refuse(error));
@@ -311,11 +327,12 @@ impl Machine for Groups {
         let reply = match &call.request {
             GroupRequest::Join(_) => return self.join(turn, call, ticket),
             GroupRequest::Sync(request) => return self.sync(turn, request, ticket),
-            GroupRequest::Heartbeat(request) => {
-                let outcome = self.heartbeat(turn.now.mono, request);
-                let error = outcome.err().unwrap_or(ErrorCode::NONE);
-                return turn.reply_at_once(ticket, GroupReply::Heartbeat(heartbeat(error)));
-            }
+            // As in Kafka, the session is renewed at once but the response waits for earlier
+            // writes: a coordinator that cannot commit must not tell members that all is well.
+            GroupRequest::Heartbeat(request) => match self.heartbeat(turn.now.mono, request) {
+                Ok(()) => GroupReply::Heartbeat(heartbeat(ErrorCode::NONE)),
+                Err(error) => return turn.reply_at_once(ticket, call.refuse(error)),
+            },
             GroupRequest::Leave(request) => match self.leave(turn, version, request) {
                 Ok(reply) => GroupReply::Leave(reply),
                 Err(error) => call.refuse(error),
@@ -324,6 +341,9 @@ impl Machine for Groups {
                 Ok(reply) => GroupReply::Commit(reply),
                 Err(error) => call.refuse(error),
             },
+            GroupRequest::Fetch { group, .. } if self.visible.is_in_doubt(&group.group_id) => {
+                call.refused(Refusal::Loading)
+            }
             GroupRequest::Fetch { group, require_stable } => {
                 GroupReply::Fetch(self.fetch(image, version, group, *require_stable))
             }
@@ -340,7 +360,11 @@ impl Machine for Groups {
             }
             GroupRequest::Delete(request) => GroupReply::Delete(self.delete(turn, request)),
         };
-        turn.reply(ticket, reply);
+        if call.request.is_read() {
+            turn.reply_at_once(ticket, reply);
+        } else {
+            turn.reply(ticket, reply);
+        }
     }
 
     fn next_timer(&self) -> Option<Instant> {
@@ -369,6 +393,7 @@ impl Machine for Groups {
         }
         self.unserved = Unserved::default();
         self.offsets = Offsets::default();
+        self.visible = Visible::default();
         self.timers = Timers::default();
     }
 

@@ -51,8 +51,14 @@ impl Offsets {
         self.by_group.iter()
     }
 
-    pub(crate) fn put(&mut self, group: Str, place: Place, committed: Committed) {
-        self.by_group.entry(group).or_default().insert(place, committed);
+    /// Returns the offset that it replaces.
+    pub(crate) fn put(
+        &mut self,
+        group: Str,
+        place: Place,
+        committed: Committed,
+    ) -> Option<Committed> {
+        self.by_group.entry(group).or_default().insert(place, committed)
     }
 
     pub(crate) fn put_open(

@@ -1,6 +1,8 @@
 //! Which coordinator a group belongs to, and how requests about several groups are split.
+//!
+//! Splitting drops repetitions, so that a short request cannot multiply a large group's state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use protocol::offset_fetch_response::{
@@ -25,10 +27,11 @@ pub fn coordinator_partition(group: &str, partitions: i32) -> i32 {
     positive % partitions
 }
 
-/// The groups by the partition of `__consumer_offsets`, which has `partitions`.
+/// The distinct groups by the partition of `__consumer_offsets`, which has `partitions`.
 pub fn by_partition(groups: &[Str], partitions: i32) -> BTreeMap<i32, Vec<Str>> {
     let mut by_partition: BTreeMap<i32, Vec<Str>> = BTreeMap::new();
-    for group in groups {
+    let mut seen = BTreeSet::new();
+    for group in groups.iter().filter(|group| seen.insert(*group)) {
         let partition = coordinator_partition(group, partitions);
         by_partition.entry(partition).or_default().push(group.clone());
     }
@@ -41,7 +44,7 @@ pub fn split_offset_fetch(
     version: i16,
 ) -> Vec<OffsetFetchRequestGroup> {
     if version >= VERSION_GROUPS {
-        return request.groups;
+        return without_repetitions(request.groups);
     }
     let topics = request.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
@@ -51,7 +54,33 @@ pub fn split_offset_fetch(
         });
         topics.collect()
     });
-    vec![OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() }]
+    let group_id = request.group_id;
+    without_repetitions(vec![OffsetFetchRequestGroup { group_id, topics, ..Default::default() }])
+}
+
+/// Leaves a group at most one entry for all its offsets, and one that names each partition once.
+fn without_repetitions(groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchRequestGroup> {
+    let mut merged: Vec<OffsetFetchRequestGroup> = Vec::new();
+    let mut indexes = BTreeMap::new();
+    for group in groups {
+        let key = (group.group_id.clone(), group.topics.is_some());
+        let index = *indexes.entry(key).or_insert(merged.len());
+        match merged.get_mut(index).map(|first| &mut first.topics) {
+            Some(Some(topics)) => topics.extend(group.topics.into_iter().flatten()),
+            Some(None) => {}
+            None => merged.push(group),
+        }
+    }
+    for topics in merged.iter_mut().filter_map(|group| group.topics.as_mut()) {
+        let mut seen: BTreeMap<_, BTreeSet<i32>> = BTreeMap::new();
+        topics.retain_mut(|topic| {
+            let seen = seen.entry((topic.name.clone(), topic.topic_id)).or_default();
+            let is_first = seen.is_empty();
+            topic.partition_indexes.retain(|index| seen.insert(*index));
+            is_first || !topic.partition_indexes.is_empty()
+        });
+    }
+    merged
 }
 
 /// The answer to an OffsetFetch request from the groups' answers, in the order of

@@ -69,6 +69,7 @@ impl Groups {
                 member.assignment = assignment;
             }
         }
+        group.assigned_at = turn.position();
         group.transition(GroupState::Stable, turn.now.wall_ms);
         self.answer_sync(turn, id);
     }

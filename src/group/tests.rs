@@ -1,5 +1,8 @@
 //! The rules, one by one.
 
+mod repetitions;
+mod uncommitted;
+
 use std::collections::BTreeMap;
 
 use base::{Instant, Now, Offset, ProducerEpoch, ProducerId, Random, Token, Uuid};
@@ -155,7 +158,9 @@ fn list(world: &mut World, states: &[&str], types: &[&str]) -> Vec<String> {
         types_filter: texts(types),
         ..Default::default()
     };
-    match world.ask(5, GroupRequest::List(request)) {
+    let reply = world.ask(5, GroupRequest::List(reduce_list_filters(&request)));
+    assert_eq!(reply, world.ask(5, GroupRequest::List(request)));
+    match reply {
         GroupReply::List(reply) => {
             reply.groups.iter().map(|group| group.group_id.to_string()).collect()
         }
@@ -509,14 +514,11 @@ fn offsets_are_read_as_each_version_has_them() {
     // A commit under way is not read before it is committed.
     world.holds_back = true;
     let commit_ticket = world.send(9, commit("s", "", -1, &[(TOPIC, 0, 7)]));
-    let group =
-        OffsetFetchRequestGroup { group_id: "s".into(), topics: None, ..Default::default() };
-    let read = world.send(8, GroupRequest::Fetch { group, require_stable: false });
+    assert_eq!(fetch(&mut world, 8, "s", None)[0], (0, 5, none));
     assert!(world.replies.is_empty());
     world.commit_all();
     assert_eq!(commit_codes(world.reply(commit_ticket)), [none]);
-    let GroupReply::Fetch(reply) = world.reply(read) else { panic!() };
-    assert_eq!(fetched(&reply)[0], (0, 7, none));
+    assert_eq!(fetch(&mut world, 8, "s", None)[0], (0, 7, none));
 }
 
 #[test]
@@ -880,7 +882,7 @@ fn groups_have_kafkas_partitions() {
         assert_eq!(coordinator_partition(group, 50), partition, "{group}");
     }
     let groups = ["g".into(), "".into(), "g".into()];
-    let expected = BTreeMap::from([(0, vec!["".into()]), (3, vec!["g".into(), "g".into()])]);
+    let expected = BTreeMap::from([(0, vec!["".into()]), (3, vec!["g".into()])]);
     assert_eq!(by_partition(&groups, 50), expected);
 }
 

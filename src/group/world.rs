@@ -77,6 +77,7 @@ impl World {
     pub(crate) fn loaded_anew(&self) -> GroupCoordinator {
         let mut coordinator =
             GroupCoordinator::new(self.config.clone(), Random::new(1 + self.tickets));
+        coordinator.high_watermark(Offset(self.end));
         let next = coordinator.load(self.log.clone().into()).expect("our own log");
         assert_eq!(next, Offset(self.end));
         coordinator.loaded(self.now());
@@ -110,6 +111,7 @@ impl World {
     pub(crate) fn pump(&mut self) {
         loop {
             let mut outputs = Vec::new();
+            self.coordinator.resume(self.now(), &self.image);
             self.coordinator.end_of_turn(&mut outputs);
             if outputs.is_empty() {
                 return;

@@ -25,6 +25,7 @@ mod kcat;
 mod load;
 mod logs;
 mod metadata_shell;
+mod min_isr_commits;
 mod perf;
 mod python;
 mod quorum;

@@ -82,7 +82,7 @@ pub(crate) fn list(
     call: Token,
     frame: &RequestFrame,
 ) -> Result<(), DecodeError> {
-    let request: ListGroupsRequest = frame.body()?;
+    let request = group::reduce_list_filters(&frame.body()?);
     let asks = (0..shard.offsets_partitions()).map(|partition| {
         let request = GroupRequest::List(request.clone());
         ask_at(shard, call, frame, PartitionIndex(partition), request)
@@ -109,8 +109,13 @@ pub(crate) fn describe(
     frame: &RequestFrame,
 ) -> Result<(), DecodeError> {
     let request: DescribeGroupsRequest = frame.body()?;
+    let include_authorized_operations = request.include_authorized_operations;
     let asks = asks_by_coordinator(shard, call, frame, &request.groups, |groups| {
-        GroupRequest::Describe(DescribeGroupsRequest { groups, ..request.clone() })
+        GroupRequest::Describe(DescribeGroupsRequest {
+            groups,
+            include_authorized_operations,
+            ..Default::default()
+        })
     });
     ask_coordinators::<DescribeGroupsRequest>(shard, io, call, asks, |_, replies| {
         let groups = replies_as!(Describe, replies).flat_map(|described| described.groups);

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use api::{FileEffect, FileOutcome, Part};
-use base::{Map, Offset, Random, Slab, Token};
+use base::{Instant, Map, Offset, Random, Slab, TimerId, Token};
 use bytes::{Bytes, BytesMut};
 use commitlog::{LogState, Read, ReadRequest};
 use group::{GroupCoordinator, GroupReply, GroupRequest, Output};
@@ -57,7 +57,7 @@ struct Host {
     coordinator: GroupCoordinator,
     loading: Option<Loading>,
     /// When its alarm is set.
-    alarm: Option<base::Instant>,
+    alarm: Option<(Instant, TimerId)>,
 }
 
 /// How far a coordinator has read its log.
@@ -132,12 +132,10 @@ impl Owner {
     pub(super) fn end_group_turn(&mut self, desk: &mut Desk<'_>) {
         let mut held = Vec::new();
         while let Some(token) = self.hosts.called.pop() {
-            // What it wants appended waits for the log that takes the place of this one.
-            if self.partitions.get(token).is_some_and(|partition| partition.is_held) {
+            if self.is_log_held(token) && !held.contains(&token) {
                 held.push(token);
-            } else {
-                self.give_outputs(desk, token);
             }
+            self.give_outputs(desk, token);
         }
         self.hosts.called = held;
     }
@@ -200,10 +198,23 @@ impl Owner {
         }
     }
 
+    /// Whether appends wait for the log that takes the place of this one.
+    fn is_log_held(&self, token: Token) -> bool {
+        self.partitions.get(token).is_some_and(|partition| partition.is_held)
+    }
+
     fn give_outputs(&mut self, desk: &mut Desk<'_>, token: Token) {
+        let is_held = self.is_log_held(token);
         let Some(host) = self.hosts.by_partition.get_mut(&token) else { return };
         let mut outputs = Vec::new();
-        host.coordinator.end_of_turn(&mut outputs);
+        if let Some(image) = desk.image {
+            host.coordinator.resume(desk.now, image);
+        }
+        if is_held {
+            host.coordinator.take_replies(&mut outputs);
+        } else {
+            host.coordinator.end_of_turn(&mut outputs);
+        }
         for output in outputs {
             match output {
                 Output::Append { batch } => self.append_for_coordinator(desk, token, &batch),
@@ -235,9 +246,11 @@ impl Owner {
     fn set_coordinator_alarm(&mut self, token: Token) {
         let Some(host) = self.hosts.by_partition.get_mut(&token) else { return };
         let Some(at) = host.coordinator.next_timer() else { return };
-        if host.alarm.is_none_or(|set| at < set) {
-            host.alarm = Some(at);
-            self.alarms.set(at, Alarm::Coordinator(token));
+        if host.alarm.is_none_or(|(set, _)| at < set) {
+            let timer = self.alarms.set(at, Alarm::Coordinator(token));
+            if let Some((_, later)) = host.alarm.replace((at, timer)) {
+                self.alarms.cancel(later);
+            }
         }
     }
 
@@ -342,9 +355,11 @@ impl Owner {
     }
 
     fn replay_gathered(&mut self, desk: &mut Desk<'_>, token: Token) {
+        let high_watermark = self.partition(token).high_watermark();
         let Some(host) = self.hosts.by_partition.get_mut(&token) else { return };
         let Some(loading) = &mut host.loading else { return };
         let batches = std::mem::take(&mut loading.gathered).freeze();
+        host.coordinator.high_watermark(high_watermark);
         match host.coordinator.load(batches) {
             Ok(next) if next > loading.from => {
                 loading.from = next;

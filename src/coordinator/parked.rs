@@ -1,0 +1,55 @@
+//! Replies that wait for the high watermark or their deadline, whichever comes first.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::{Instant, Token};
+
+use crate::journal::Position;
+
+/// The position that a reply waits for, and its number in order of arrival.
+type Key = (Position, u64);
+
+#[derive(Debug)]
+pub(crate) struct Parked<R> {
+    replies: BTreeMap<Key, (Instant, Token, R)>,
+    deadlines: BTreeSet<(Instant, Key)>,
+    arrivals: u64,
+}
+
+impl<R> Parked<R> {
+    pub(crate) fn new() -> Self {
+        Self { replies: BTreeMap::new(), deadlines: BTreeSet::new(), arrivals: 0 }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.replies.len()
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+
+    pub(crate) fn push(&mut self, position: Position, deadline: Instant, ticket: Token, reply: R) {
+        self.arrivals += 1;
+        self.replies.insert((position, self.arrivals), (deadline, ticket, reply));
+        self.deadlines.insert((deadline, (position, self.arrivals)));
+    }
+
+    /// The oldest reply, if it waits for no more than `committed`.
+    pub(crate) fn pop_committed(&mut self, committed: Position) -> Option<(Token, R)> {
+        let key = self.replies.keys().next().filter(|(position, _)| *position <= committed)?;
+        self.remove(*key)
+    }
+
+    /// The reply with the earliest deadline, if that is no later than `now`.
+    pub(crate) fn pop_expired(&mut self, now: Instant) -> Option<(Token, R)> {
+        let (_, key) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
+        self.remove(*key)
+    }
+
+    fn remove(&mut self, key: Key) -> Option<(Token, R)> {
+        let (deadline, ticket, reply) = self.replies.remove(&key)?;
+        self.deadlines.remove(&(deadline, key));
+        Some((ticket, reply))
+    }
+}

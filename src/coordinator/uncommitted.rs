@@ -1,0 +1,53 @@
+//! The committed values of entries that uncommitted records have changed.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::journal::Position;
+
+/// Lets a machine serve reads from committed state while its own maps hold the latest state.
+///
+/// The machine records the previous value at every write. A read looks here first and falls back
+/// to the machine's map. Memory is proportional to the number of uncommitted records.
+#[derive(Debug)]
+pub struct Uncommitted<K, V> {
+    /// The value before each uncommitted change of a key, oldest first. `None` is no entry.
+    previous: BTreeMap<K, VecDeque<Option<V>>>,
+    changes: VecDeque<(Position, K)>,
+}
+
+impl<K, V> Default for Uncommitted<K, V> {
+    fn default() -> Self {
+        Self { previous: BTreeMap::new(), changes: VecDeque::new() }
+    }
+}
+
+impl<K: Ord + Clone, V> Uncommitted<K, V> {
+    /// The write that ends at `position` has replaced `previous`.
+    pub fn record(&mut self, position: Position, key: K, previous: Option<V>) {
+        let values = self.previous.entry(key.clone());
+        values.or_insert_with(|| VecDeque::with_capacity(1)).push_back(previous);
+        self.changes.push_back((position, key));
+    }
+
+    /// Everything up to `position` is committed.
+    pub fn commit(&mut self, position: Position) {
+        while let Some((_, key)) = self.changes.pop_front_if(|(at, _)| *at <= position) {
+            let values = self.previous.get_mut(&key).expect("every change has a previous value");
+            values.pop_front();
+            if values.is_empty() {
+                self.previous.remove(&key);
+            }
+        }
+    }
+
+    /// The committed value of `key`, whose latest value is `latest`.
+    pub fn committed<'a>(&'a self, key: &K, latest: Option<&'a V>) -> Option<&'a V> {
+        self.previous.get(key).and_then(VecDeque::front).map_or(latest, Option::as_ref)
+    }
+
+    /// The changed keys from `first` on, in order, with their committed values.
+    pub fn changed_from(&self, first: K) -> impl Iterator<Item = (&K, Option<&V>)> {
+        let changed = self.previous.range(first..);
+        changed.map(|(key, values)| (key, values.front().and_then(Option::as_ref)))
+    }
+}

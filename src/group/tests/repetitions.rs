@@ -1,0 +1,58 @@
+//! Requests that name the same thing thousands of times.
+
+use protocol::offset_fetch_request::OffsetFetchRequestTopic;
+
+use super::*;
+
+fn entry(group: &str, topics: Option<&[&[i32]]>) -> OffsetFetchRequestGroup {
+    let topic = |partitions: &&[i32]| OffsetFetchRequestTopics {
+        name: TOPIC.into(),
+        partition_indexes: partitions.to_vec(),
+        ..Default::default()
+    };
+    let topics = topics.map(|topics| topics.iter().map(topic).collect());
+    OffsetFetchRequestGroup { group_id: group.into(), topics, ..Default::default() }
+}
+
+#[test]
+fn offset_fetch_reads_a_repeated_group_or_partition_once() {
+    let entries = [
+        entry("b", None),
+        entry("a", Some(&[&[1, 0, 1]])),
+        entry("b", Some(&[&[0]])),
+        entry("a", Some(&[&[0, 2]])),
+    ];
+    let groups = entries.iter().cycle().take(4_000).cloned().collect();
+    let split = split_offset_fetch(OffsetFetchRequest { groups, ..Default::default() }, 8);
+    assert!(
+        split == [entry("b", None), entry("a", Some(&[&[1, 0], &[2]])), entry("b", Some(&[&[0]]))]
+    );
+
+    let (name, partition_indexes) = (TOPIC.into(), vec![3; 100]);
+    let topic = OffsetFetchRequestTopic { name, partition_indexes, ..Default::default() };
+    let topics = Some(vec![topic; 100]);
+    let request = OffsetFetchRequest { group_id: "a".into(), topics, ..Default::default() };
+    assert!(split_offset_fetch(request, 7) == [entry("a", Some(&[&[3]]))]);
+}
+
+#[test]
+fn a_repeated_group_reaches_its_coordinator_once() {
+    let groups: Vec<Str> = ["b", "a"].into_iter().cycle().take(4_000).map(Str::from).collect();
+    assert!(by_partition(&groups, 1)[&0] == groups[..2]);
+}
+
+#[test]
+fn list_filters_are_reduced_before_they_are_copied() {
+    let (states_filter, types_filter) = (vec![" stable".into(); 999], vec!["Classic".into(); 999]);
+    let request = ListGroupsRequest { states_filter, types_filter, ..Default::default() };
+    let reduced = reduce_list_filters(&request);
+    assert_eq!((reduced.states_filter.len(), reduced.types_filter.len()), (2, 0));
+}
+
+#[test]
+fn a_commit_whose_keys_exceed_a_batch_fails_as_a_whole() {
+    let mut world = world();
+    let reply = world.ask(9, commit(&"g".repeat(30_000), "", -1, &[(TOPIC, 0, 1); 100]));
+    assert_eq!(commit_codes(reply), [ErrorCode::UNKNOWN_SERVER_ERROR; 100]);
+    assert_eq!(world.end, 0);
+}
