@@ -122,8 +122,8 @@ impl Shard {
             FileStep::Log(partition, step) => {
                 self.with_owner(io, |owner, desk| owner.on_file(desk, partition, step, outcome));
             }
-            FileStep::Load(partition) => {
-                self.with_owner(io, |owner, desk| owner.load_read(desk, partition, outcome));
+            FileStep::Load(partition, host) => {
+                self.with_owner(io, |owner, desk| owner.load_read(desk, partition, host, outcome));
             }
             FileStep::Copy(partition, copy) => {
                 self.with_owner(io, |owner, desk| {

@@ -241,6 +241,7 @@ impl<R> Journal<R> {
     pub(crate) fn give_up(&mut self) -> Vec<(Token, R)> {
         self.open = None;
         self.sealed.clear();
+        self.outputs.retain(|output| matches!(output, Output::Reply { .. }));
         self.in_flight = None;
         self.appended.clear();
         self.committed = self.written;

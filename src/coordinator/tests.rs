@@ -292,3 +292,14 @@ fn replies_leave_while_appends_are_held_back() {
     assert!(matches!(out[..], [Output::Reply { reply: TIMED_OUT, .. }]), "{out:?}");
     assert_eq!(outputs(&mut coordinator).0.len(), 1);
 }
+
+#[test]
+fn an_unload_cancels_the_reload_after_a_failed_append() {
+    let mut coordinator = active();
+    add(&mut coordinator, "a", 1, 1);
+    outputs(&mut coordinator);
+    coordinator.appended(NOW, Err(6));
+    coordinator.unload(NOW);
+    let failed = Err(Refusal::AppendFailed(6));
+    assert_eq!(outputs(&mut coordinator), (vec![], vec![(1, failed)], false));
+}

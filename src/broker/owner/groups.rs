@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use api::{FileEffect, FileOutcome, Part};
-use base::{Instant, Map, Offset, Random, Slab, TimerId, Token};
+use base::{Duration, Instant, Map, Offset, Random, Slab, TimerId, Token};
 use bytes::{Bytes, BytesMut};
 use commitlog::{LogState, Read, ReadRequest};
 use group::{GroupCoordinator, GroupReply, GroupRequest, Output};
@@ -18,6 +18,8 @@ use crate::topics::OFFSETS_TOPIC;
 /// Bytes of the log that a coordinator reads at a time while it loads: what one turn can replay
 /// without holding others up.
 const LOAD_BYTES: u32 = 1 << 20;
+/// How often a load checks whether appends of an earlier leader epoch have been written.
+const LOAD_RETRY: Duration = Duration::from_millis(5);
 
 /// The coordinators of a shard.
 #[derive(Debug)]
@@ -67,6 +69,8 @@ struct Loading {
     /// Of the piece that is being read: what is still to come, and what is there.
     parts: VecDeque<Part>,
     gathered: BytesMut,
+    /// When it reads on, while it waits for appends in flight.
+    retry_at: Option<Instant>,
 }
 
 impl Owner {
@@ -76,7 +80,9 @@ impl Owner {
         if &*partition.name.topic != OFFSETS_TOPIC {
             return;
         }
-        let leads = partition.led_in().is_some() && partition.log.state() == LogState::Open;
+        // A log that is about to be truncated has records that must not be loaded.
+        let is_open = partition.log.state() == LogState::Open && !partition.is_cut;
+        let leads = partition.led_in().is_some() && is_open;
         let from = partition.log.log_start_offset();
         match (leads, self.hosts.by_partition.contains_key(&token)) {
             (true, false) => {
@@ -91,7 +97,9 @@ impl Owner {
                 self.load_more(desk, token);
             }
             (false, true) => self.end_host(desk, token),
-            _ => {}
+            // A change of the replica set can move the high watermark.
+            (true, true) => self.coordinator_advanced(token),
+            (false, false) => {}
         }
     }
 
@@ -100,7 +108,12 @@ impl Owner {
         if let Some(host) = self.hosts.by_partition.get_mut(&token) {
             host.coordinator.unload(desk.now);
             self.give_outputs(desk, token);
-            self.hosts.by_partition.remove(&token);
+            if let Some(Host { alarm: Some((_, timer)), .. }) =
+                self.hosts.by_partition.remove(&token)
+            {
+                self.alarms.cancel(timer);
+            }
+            self.locating_loads.retain(|(partition, _), ()| *partition != token);
         }
     }
 
@@ -183,6 +196,9 @@ impl Owner {
             host.alarm = None;
             host.coordinator.on_timer(desk.now);
             self.hosts.called.push(token);
+            if host.loading.as_mut().and_then(|loading| loading.retry_at.take()).is_some() {
+                self.load_more(desk, token);
+            }
         }
     }
 
@@ -245,7 +261,8 @@ impl Owner {
 
     fn set_coordinator_alarm(&mut self, token: Token) {
         let Some(host) = self.hosts.by_partition.get_mut(&token) else { return };
-        let Some(at) = host.coordinator.next_timer() else { return };
+        let retry_at = host.loading.as_ref().and_then(|loading| loading.retry_at);
+        let Some(at) = retry_at.or(host.coordinator.next_timer()) else { return };
         if host.alarm.is_none_or(|(set, _)| at < set) {
             let timer = self.alarms.set(at, Alarm::Coordinator(token));
             if let Some((_, later)) = host.alarm.replace((at, timer)) {
@@ -334,7 +351,9 @@ impl Owner {
                         position: slice.position,
                         length: slice.length,
                     };
-                    return desk.files.file(desk.effects, effect, FileStep::Load);
+                    let incarnation = self.hosts.by_partition[&token].incarnation;
+                    let step = |token| FileStep::Load(token, incarnation);
+                    return desk.files.file(desk.effects, effect, step);
                 }
                 None => return self.replay_gathered(desk, token),
             }
@@ -342,7 +361,17 @@ impl Owner {
     }
 
     /// A piece of the log has been read from its file.
-    pub(crate) fn load_read(&mut self, desk: &mut Desk<'_>, token: Token, outcome: FileOutcome) {
+    pub(crate) fn load_read(
+        &mut self,
+        desk: &mut Desk<'_>,
+        token: Token,
+        incarnation: Incarnation,
+        outcome: FileOutcome,
+    ) {
+        // The coordinator that began this read may have been unloaded or replaced since.
+        if self.hosts.by_partition.get(&token).is_none_or(|host| host.incarnation != incarnation) {
+            return;
+        }
         match outcome.read() {
             Ok(bytes) => {
                 if let Some(loading) = self.loading(token) {
@@ -371,7 +400,15 @@ impl Owner {
     }
 
     fn loaded(&mut self, desk: &mut Desk<'_>, token: Token) {
-        let high_watermark = self.partition(token).high_watermark();
+        let partition = self.partition(token);
+        let high_watermark = partition.high_watermark();
+        // What is still being written will be in the log, and so belongs to the state.
+        if partition.loadable_end() < partition.log.end_offset()
+            && let Some(loading) = self.loading(token)
+        {
+            loading.retry_at = Some(desk.now.mono + LOAD_RETRY);
+            return self.set_coordinator_alarm(token);
+        }
         let Some(host) = self.hosts.by_partition.get_mut(&token) else { return };
         host.loading = None;
         host.coordinator.loaded(desk.now);
@@ -408,6 +445,6 @@ impl Host {
 
 impl Loading {
     fn at(from: Offset) -> Self {
-        Self { from, parts: VecDeque::new(), gathered: BytesMut::new() }
+        Self { from, parts: VecDeque::new(), gathered: BytesMut::new(), retry_at: None }
     }
 }

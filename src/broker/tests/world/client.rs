@@ -167,6 +167,16 @@ impl World {
         }
     }
 
+    /// Changes the leader of a topic's first partition; -1 is none.
+    pub(crate) fn set_leader(&mut self, topic: &str, leader: i32) {
+        let topic_id = self.image().topic_by_name(topic).expect("it was made").id;
+        let record =
+            PartitionChangeRecord { topic_id, partition_id: 0, leader, ..Default::default() };
+        replay(&self.cluster, record);
+        // The script publishes its metadata after every such request.
+        self.call(7, &CreateTopicsRequest::default());
+    }
+
     /// What the node says when it gives up.
     pub(crate) fn gives_up(&mut self) -> String {
         let until = self.now() + Duration::from_secs(60);

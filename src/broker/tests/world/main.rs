@@ -3,6 +3,7 @@
 
 mod cleaning;
 mod client;
+mod coordinators;
 mod directories;
 mod limits;
 mod moves;

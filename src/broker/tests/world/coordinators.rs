@@ -1,0 +1,96 @@
+//! Group coordinators whose partition loses and regains its leader.
+
+use fakeworld::{Crash, Delay, FaultPlan};
+use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use protocol::{ErrorCode, OffsetCommitRequest, OffsetFetchRequest};
+
+use crate::TRIES;
+use crate::client::World;
+
+const OFFSETS: &str = "__consumer_offsets";
+const SLOW: Delay = Delay::us(100_000, 100_000);
+/// So many large commits take several reads to load.
+const GROUPS: i64 = 6;
+
+fn world(faults: FaultPlan) -> World {
+    let mut world = World::new(1, 1, faults);
+    world.create_topic("t", 1);
+    world.create_topic(OFFSETS, 1);
+    assert_eq!(committed(&mut world, 0), None);
+    world
+}
+
+/// A commit of 400 KB.
+fn commit(group: i64, committed_offset: i64) -> OffsetCommitRequest {
+    let committed_metadata = Some("m".repeat(4_000).into());
+    let partition =
+        OffsetCommitRequestPartition { committed_offset, committed_metadata, ..Default::default() };
+    let partitions = vec![partition; 100];
+    let topic = OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() };
+    let group_id = group.to_string().into();
+    OffsetCommitRequest { group_id, topics: vec![topic], ..Default::default() }
+}
+
+/// The offset of a group, once its coordinator has loaded.
+fn committed(world: &mut World, group: i64) -> Option<i64> {
+    let group_id = group.to_string().into();
+    let request = OffsetFetchRequest { group_id, topics: None, ..Default::default() };
+    for _ in 0..10 * TRIES {
+        let response = world.call(7, &request);
+        if response.error_code == ErrorCode::NONE {
+            return response.topics.first().map(|topic| topic.partitions[0].committed_offset);
+        }
+        world.pause();
+    }
+    panic!("the coordinator never loads");
+}
+
+fn lose_and_regain_leadership(world: &mut World) {
+    world.set_leader(OFFSETS, -1);
+    world.set_leader(OFFSETS, 1);
+}
+
+#[test]
+fn a_load_ignores_the_reads_of_the_load_before_it() {
+    let mut faults = FaultPlan::calm();
+    faults.disk.read = SLOW;
+    let mut world = world(faults);
+    for group in 0..GROUPS {
+        world.call(8, &commit(group, group));
+    }
+    for pauses in (0..20).step_by(3) {
+        lose_and_regain_leadership(&mut world);
+        (0..pauses).for_each(|_| world.pause());
+        lose_and_regain_leadership(&mut world);
+        for group in 0..GROUPS {
+            assert_eq!(committed(&mut world, group), Some(group), "after {pauses} pauses");
+        }
+    }
+}
+
+#[test]
+fn a_load_includes_the_write_that_the_previous_coordinator_left_in_flight() {
+    let mut faults = FaultPlan::calm();
+    (faults.disk.write, faults.disk.writes_inline_percent) = (SLOW, 0);
+    let mut world = world(faults);
+    let begun = world.begin(8, &commit(0, 7));
+    world.pause();
+    lose_and_regain_leadership(&mut world);
+    let response = world.end::<OffsetCommitRequest>(8, begun);
+    assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::NOT_COORDINATOR);
+    assert_eq!(committed(&mut world, 0), Some(7));
+    world.restart(Crash::Process);
+    assert_eq!(committed(&mut world, 0), Some(7));
+}
+
+#[test]
+fn commits_beyond_the_uncommitted_limit_wait_and_succeed() {
+    let mut faults = FaultPlan::calm();
+    (faults.disk.write, faults.disk.writes_inline_percent) = (SLOW, 0);
+    let mut world = world(faults);
+    let begun: Vec<_> = (0..12).map(|group| world.begin(8, &commit(group, 1))).collect();
+    for begun in begun {
+        let response = world.end::<OffsetCommitRequest>(8, begun);
+        assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::NONE);
+    }
+}
