@@ -117,7 +117,6 @@ simple_settings! {
     corelane_cores: CountOrAuto = "corelane.cores",
     corelane_quorum_cores: CountOrAuto = "corelane.quorum.cores",
     broker_rack: Option<String> = "broker.rack",
-    replica_selector_class: Option<String> = "replica.selector.class",
     message_max_bytes: i32 = "message.max.bytes",
     num_partitions: i32 = "num.partitions",
     replica_lag_time_max_ms: i64 = "replica.lag.time.max.ms",
@@ -209,6 +208,7 @@ const OTHER_KEYS: &[&str] = &[
     "node.id",
     "process.roles",
     "replica.alter.log.dirs.io.max.bytes.per.second",
+    "replica.selector.class",
     "security.inter.broker.protocol",
 ];
 
@@ -271,6 +271,8 @@ pub struct BrokerConfig {
     pub metadata_log_dir: String,
     /// `max.connections.per.ip.overrides`.
     pub connection_limits: Vec<ConnectionLimit>,
+    /// Whether `replica.selector.class` sends consumers to a follower in their rack (KIP-392).
+    pub selects_replicas_by_rack: bool,
     /// The settings that are one key's value each.
     pub simple: SimpleSettings,
     settings: Settings,
@@ -322,6 +324,8 @@ impl BrokerConfig {
             log_dirs,
             metadata_log_dir,
             connection_limits: parts.connection_limits,
+            selects_replicas_by_rack: settings.text("replica.selector.class")
+                == Some(RACK_AWARE_SELECTOR),
             simple: SimpleSettings::from_settings(&settings),
             topic_defaults: TopicValues::defaults(&settings),
             settings,
@@ -333,15 +337,10 @@ impl BrokerConfig {
         &self.settings
     }
 
-    /// Whether leaders send consumers to a follower in the consumer's rack (KIP-392).
-    pub fn selects_replicas_by_rack(&self) -> bool {
-        self.simple.replica_selector_class.as_deref() == Some(RACK_AWARE_SELECTOR)
-    }
-
     /// The warning for a `replica.selector.class` that is set and not implemented.
     pub fn replica_selector_warning(&self) -> Option<String> {
-        let class = self.simple.replica_selector_class.as_deref()?;
-        (!class.is_empty() && !self.selects_replicas_by_rack()).then(|| {
+        let class = self.settings.text("replica.selector.class")?;
+        (!class.is_empty() && !self.selects_replicas_by_rack).then(|| {
             format!(
                 "ignoring replica.selector.class={class}: only {RACK_AWARE_SELECTOR} is \
                  supported, so consumers will read from leaders"

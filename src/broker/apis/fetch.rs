@@ -378,7 +378,7 @@ fn follower_of(shard: &Shard, request: &FetchRequest) -> Option<Follower> {
     let id = request.replica_id.max(state.replica_id);
     let (node, broker_epoch) = (NodeId(id), state.replica_epoch);
     // It costs a round trip for each move of the high watermark, which only follower reads justify.
-    let awaits_high_watermark = shard.setup.config.selects_replicas_by_rack();
+    let awaits_high_watermark = shard.setup.config.selects_replicas_by_rack;
     (id >= 0).then_some(Follower { node, broker_epoch, is_reread: false, awaits_high_watermark })
 }
 
@@ -386,7 +386,7 @@ fn source_of(shard: &Shard, call: Token, request: &FetchRequest, version: i16) -
     let is_old = version < FOLLOWER_READS_FIRST_VERSION && request.replica_id != DEBUGGING_CONSUMER;
     if is_old || follower_of(shard, request).is_some() {
         FetchSource::Leader
-    } else if request.rack_id.is_empty() || !shard.setup.config.selects_replicas_by_rack() {
+    } else if request.rack_id.is_empty() || !shard.setup.config.selects_replicas_by_rack {
         FetchSource::AnyReplica
     } else {
         // A copy, so that a parked fetch does not keep the request's frame.

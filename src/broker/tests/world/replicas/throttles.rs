@@ -19,8 +19,8 @@ fn set_replicas(world: &Brokers, side: &str, list: &str) {
     set_topic_config(&world.cluster, &format!("{side}.replication.throttled.replicas"), list);
 }
 
-/// A cluster with a follower that has just restarted and lacks [`BATCHES`], and the id of the broker
-/// on `side`.
+/// A cluster with a follower that has just restarted and lacks [`BATCHES`], and the id of the
+/// broker on `side`.
 fn with_backlog(side: &str) -> (Brokers, i32) {
     let (mut world, leader, [follower, _]) = Brokers::running("replica.fetch.max.bytes=1\n");
     world.crash(follower);
