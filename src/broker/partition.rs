@@ -1002,4 +1002,18 @@ mod tests {
         bench.end_all();
         assert_eq!(bench.done(), [(3, 2)]);
     }
+
+    #[test]
+    fn a_duplicate_of_an_unsynced_batch_from_an_earlier_epoch_waits_for_the_sync() {
+        let mut bench = Bench::new(1);
+        assert_eq!(bench.send(0, 0), None);
+        bench.turn();
+        bench.end(&Ok(()));
+        bench.partition.refuse_from(Offset(0), ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        bench.partition.set_leader(true, LeaderEpoch(2));
+        assert_eq!(bench.send(1, 0), None);
+        assert_eq!(bench.done(), []);
+        bench.end_all();
+        assert_eq!(bench.done(), [(1, 0)]);
+    }
 }
