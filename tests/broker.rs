@@ -285,7 +285,8 @@ impl Broker {
     /// When it doesn't come up; its log is shown.
     pub fn dev() -> Broker {
         let folder = TempDir::with_prefix("blackbox-").expect("a folder for temporary files");
-        let (port, controller_port) = free_neighbours();
+        let port = free_ports(2);
+        let controller_port = port + 1;
         let data = folder.path().join("data").into_os_string();
         let arguments =
             vec!["dev".into(), "--data".into(), data, "--port".into(), port.to_string().into()];
@@ -596,6 +597,16 @@ pub fn free_port() -> u16 {
     panic!("no port from {FIRST} on is free");
 }
 
+/// The first of so many consecutive free ports, as `dev` needs them.
+pub fn free_ports(count: u16) -> u16 {
+    loop {
+        let first = free_port();
+        if (1..count).all(|index| free_port() == first + index) {
+            return first;
+        }
+    }
+}
+
 /// The cluster of every broker that is started.
 pub const CLUSTER_ID: &str = "bGFja2JveC10ZXN0cy0xMA";
 
@@ -685,14 +696,4 @@ fn server_properties(
     let placed = |value: &str| value.replace(FOLDER, &folder).replace(CONTROLLER_PORT, &controller);
     let line = |(key, value): &(&str, &str)| format!("{key}={}\n", placed(value));
     lines.iter().map(line).collect()
-}
-
-/// Two such ports of which the second follows the first: `dev` has its controller there.
-fn free_neighbours() -> (u16, u16) {
-    loop {
-        let (first, second) = (free_port(), free_port());
-        if second == first + 1 {
-            return (first, second);
-        }
-    }
 }

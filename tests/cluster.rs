@@ -1,5 +1,9 @@
 //! Several nodes that are one cluster, each in a process of its own.
 
+use std::fs;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
 use crate::broker::{Broker, CLUSTER_ID, free_port};
 use crate::process::await_that;
 
@@ -20,6 +24,23 @@ impl Cluster {
     /// When one of them doesn't come up; its log is shown.
     pub fn start(controllers: usize, brokers: usize, settings: &[(&str, &str)]) -> Cluster {
         let mut cluster = Cluster::prepare(controllers, brokers, settings);
+        cluster.start_all();
+        cluster
+    }
+
+    /// Starts nodes, numbered from 1 on, that are all both broker and controller.
+    ///
+    /// # Panics
+    /// When one of them doesn't come up; its log is shown.
+    pub fn start_combined(count: i32, settings: &[(&str, &str)]) -> Cluster {
+        let ports: Vec<_> = (1..=count).map(|id| (id, (free_port(), free_port()))).collect();
+        let voters = ports.iter().map(|(id, (_, port))| format!("{id}@127.0.0.1:{port}"));
+        let voters = voters.collect::<Vec<_>>().join(",");
+        let node = |(id, ports): (i32, (u16, u16))| {
+            let own = [("node.id", &*id.to_string()), ("controller.quorum.voters", &voters)];
+            (id, Broker::prepare_at(ports, &[&own, settings].concat()))
+        };
+        let mut cluster = Cluster { nodes: ports.into_iter().map(node).collect() };
         cluster.start_all();
         cluster
     }
@@ -76,6 +97,35 @@ impl Cluster {
         &mut node.unwrap_or_else(|| panic!("there is no node {id}")).1
     }
 
+    /// Compares a partition's log on all brokers byte by byte, wherever their segments roll.
+    /// Returns its size.
+    ///
+    /// # Panics
+    /// When a broker has no replica, or one that differs.
+    #[track_caller]
+    pub fn assert_identical_replicas(&self, topic: &str, partition: i32) -> usize {
+        let name = format!("{topic}-{partition}");
+        let brokers = self.nodes.iter().filter(|(id, _)| *id < FIRST_CONTROLLER);
+        let mut logs: Vec<_> =
+            brokers.map(|(id, node)| (id, open_log(&node.data().join(&name)))).collect();
+        let mut position = 0;
+        loop {
+            let mut chunks = logs.iter_mut().map(|(id, log)| {
+                let mut chunk = Vec::new();
+                log.take(1 << 20).read_to_end(&mut chunk).expect("reading a segment");
+                (id, chunk)
+            });
+            let (first, expected) = chunks.next().expect("a broker");
+            for (id, chunk) in chunks {
+                assert!(chunk == expected, "{name} differs on {first} and {id} after {position}");
+            }
+            if expected.is_empty() {
+                return position;
+            }
+            position += expected.len();
+        }
+    }
+
     /// The numbers of the controllers.
     pub fn controllers(&self) -> Vec<i32> {
         self.nodes.iter().map(|(id, _)| *id).filter(|id| *id >= FIRST_CONTROLLER).collect()
@@ -116,4 +166,22 @@ impl Cluster {
             !lines.is_empty() && lines.iter().all(|line| line.contains(words))
         });
     }
+}
+
+/// The segment files in a partition's directory, in offset order.
+///
+/// # Panics
+/// When the directory cannot be read.
+pub fn segments(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).expect("a partition's directory");
+    let mut files: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "log"));
+    files.sort();
+    files
+}
+
+fn open_log(directory: &Path) -> Box<dyn Read> {
+    segments(directory).iter().fold(Box::new(io::empty()), |log, segment| {
+        Box::new(log.chain(fs::File::open(segment).expect("a segment")))
+    })
 }

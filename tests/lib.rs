@@ -17,9 +17,9 @@ mod process;
 mod tools;
 pub mod wire;
 
-pub use broker::{Broker, CLUSTER_ID, Target, corelane, free_port, target};
-pub use cluster::Cluster;
-pub use process::{Finished, PAUSE, Running, TIME_MAX, allow_open_files, await_that};
+pub use broker::{Broker, CLUSTER_ID, Target, corelane, free_port, free_ports, target};
+pub use cluster::{Cluster, segments};
+pub use process::{Finished, PAUSE, Running, TIME_MAX, allow_open_files, await_that, signal};
 pub use tools::{compiled, kcat, python, quick_java};
 
 /// Whether each line of `text` fits the line of `expected` in its place; `*` stands for any

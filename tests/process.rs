@@ -108,6 +108,11 @@ impl Running {
         }
     }
 
+    /// Its standard output, up to the line that was last waited for.
+    pub fn stdout(&self) -> &str {
+        &self.stdout
+    }
+
     /// Waits for its end.
     ///
     /// # Panics
@@ -267,7 +272,10 @@ impl std::fmt::Display for Finished {
 }
 
 /// Sends a signal by its name to one process.
-pub(crate) fn signal(pid: u32, name: &str) {
+///
+/// # Panics
+/// When there is no such process.
+pub fn signal(pid: u32, name: &str) {
     let status = Command::new("kill").arg(format!("-{name}")).arg(pid.to_string()).status();
     assert!(status.is_ok_and(|status| status.success()), "kill -{name} {pid} failed");
 }
@@ -277,8 +285,13 @@ pub(crate) fn signal(pid: u32, name: &str) {
 /// # Panics
 /// When the system's limit is lower.
 pub fn allow_open_files(count: usize) {
+    // Tests share the process: a limit of just `count` would take files from another test.
+    let limits = std::fs::read_to_string("/proc/self/limits").expect("the process's limits");
+    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
+    let hard = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<usize>().ok());
+    let limit = hard.expect("a hard limit").max(count);
     let mut command = Command::new("prlimit");
-    command.arg(format!("--pid={}", std::process::id())).arg(format!("--nofile={count}:"));
+    command.arg(format!("--pid={}", std::process::id())).arg(format!("--nofile={limit}:"));
     let raised = command.status().is_ok_and(|status| status.success());
     assert!(raised, "this test needs {count} open files: see `ulimit -Hn`");
 }

@@ -46,6 +46,7 @@ pub const DESCRIBE_PRODUCERS: i16 = 61;
 pub fn connect(port: u16) -> io::Result<TcpStream> {
     let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
     stream.set_read_timeout(Some(TIME_MAX))?;
+    stream.set_write_timeout(Some(TIME_MAX))?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
@@ -262,6 +263,19 @@ pub fn produce_body(topic: &str, acks: i16, records: &[u8]) -> Vec<u8> {
     body.i16(-1).i16(acks).i32(10_000);
     body.i32(1).string(topic).i32(1).i32(0).bytes(records);
     body.0
+}
+
+/// A whole Produce request of version 8 for one partition, with Kafka's default timeout.
+pub fn produce_request(
+    correlation: i32,
+    (topic, partition): (&str, i32),
+    acks: i16,
+    records: &[u8],
+) -> Vec<u8> {
+    let mut body = Bytes::default();
+    body.i16(-1).i16(acks).i32(30_000);
+    body.i32(1).string(topic).i32(1).i32(partition).bytes(records);
+    request(PRODUCE, 8, correlation, &body.0)
 }
 
 /// The error code and base offset of an answer to [`produce_body`].

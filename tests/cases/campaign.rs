@@ -15,6 +15,7 @@ use crate::admin::Sequence;
 use crate::cleaning::{self, Workload};
 use crate::load::{EAGER, Ending, Load, Signals, recovery_points, wait_for_acknowledged};
 use crate::replication;
+use crate::soak::Soak;
 
 /// Records of one request to produce, in bytes.
 const REQUEST_BYTES: usize = 8 << 20;
@@ -368,6 +369,15 @@ fn cluster() {
         begun.elapsed().as_secs(),
         longest.as_millis(),
     ));
+}
+
+/// Three nodes with default settings serve `kafka-producer-perf-test` and 1,000 pipelining
+/// connections while they are paused and killed.
+#[test]
+fn soak() {
+    let (seed, duration) = (seed(), Duration::from_secs(sized(600, 25)));
+    say(&format!("soak, CORELANE_SEED={seed}"));
+    Soak::run(seed, duration, say);
 }
 
 /// The same requests of administrators, right ones and wrong ones, sent to both brokers.

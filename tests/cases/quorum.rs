@@ -340,8 +340,9 @@ fn said(node: &Broker, line: &str) -> String {
 /// The records of a controller's metadata log.
 fn metadata(cluster: &mut Cluster, controller: i32) -> String {
     let controller = cluster.node(controller);
-    let log = controller.path("data/__cluster_metadata-0/00000000000000000000.log");
-    let dump = format!("dump-log --cluster-metadata-decoder --files {}", log.display());
+    let logs = blackbox::segments(&controller.path("data/__cluster_metadata-0"));
+    let logs: Vec<String> = logs.iter().map(|log| log.display().to_string()).collect();
+    let dump = format!("dump-log --cluster-metadata-decoder --files {}", logs.join(","));
     said(controller, &dump)
 }
 

@@ -2,7 +2,6 @@
 //! are killed, stand still and start again: nothing that was acknowledged is lost, and soon the
 //! cluster takes records again.
 
-use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
@@ -161,15 +160,6 @@ pub(crate) fn survive(
 fn compare_logs(cluster: &mut Cluster) {
     (1..=BROKERS).for_each(|id| cluster.node(id).stop());
     for partition in 0..PARTITIONS {
-        let logs = (1..=BROKERS).map(|id| {
-            let folder = cluster.node(id).path(&format!("data/{TOPIC}-{partition}"));
-            let files = fs::read_dir(folder).expect("it has a replica").map(|it| it.expect("it"));
-            let mut files: Vec<_> = files.map(|file| file.path()).collect();
-            files.retain(|file| file.extension().is_some_and(|it| it == "log"));
-            files.sort();
-            files.iter().flat_map(|file| fs::read(file).expect("a segment")).collect::<Vec<u8>>()
-        });
-        let logs: Vec<Vec<u8>> = logs.collect();
-        assert!(logs.iter().all(|log| *log == logs[0]), "the logs of {partition} differ");
+        cluster.assert_identical_replicas(TOPIC, partition);
     }
 }

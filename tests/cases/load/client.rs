@@ -1,5 +1,6 @@
 //! What the load asks of a broker that may be gone at any moment.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::TcpStream;
 use std::thread;
@@ -31,6 +32,14 @@ pub(crate) struct Record {
     pub(crate) offset: i64,
     pub(crate) key: Option<Vec<u8>>,
     pub(crate) value: Vec<u8>,
+}
+
+/// A partition as Metadata describes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Partition {
+    pub(crate) leader: i32,
+    pub(crate) replicas: Vec<i32>,
+    pub(crate) isr: Vec<i32>,
 }
 
 impl Client {
@@ -155,8 +164,19 @@ impl Client {
         partitions: i32,
         settings: &[(&str, &str)],
     ) -> Option<i16> {
+        self.create_replicated_topic(topic, partitions, 1, settings)
+    }
+
+    /// The error. A replication factor of -1 is the cluster's default.
+    pub(crate) fn create_replicated_topic(
+        &mut self,
+        topic: &str,
+        partitions: i32,
+        replication_factor: i16,
+        settings: &[(&str, &str)],
+    ) -> Option<i16> {
         let mut body = Bytes::default();
-        body.i32(1).string(topic).i32(partitions).i16(1).i32(0);
+        body.i32(1).string(topic).i32(partitions).i16(replication_factor).i32(0);
         body.i32(i32::try_from(settings.len()).expect("few"));
         for (key, value) in settings {
             body.string(key).string(value);
@@ -182,6 +202,15 @@ impl Client {
 
     /// What the metadata say of a topic: no error, or one. It is not made by that.
     pub(crate) fn topic_error(&mut self, topic: &str) -> Option<i16> {
+        self.metadata(topic).map(|(error, _)| error)
+    }
+
+    /// The partitions of a topic, by index, once this broker knows it.
+    pub(crate) fn partitions(&mut self, topic: &str) -> Vec<Partition> {
+        self.insist("know the topic", |client| client.metadata(topic).filter(|it| it.0 == NONE)).1
+    }
+
+    fn metadata(&mut self, topic: &str) -> Option<(i16, Vec<Partition>)> {
         let mut body = Bytes::default();
         body.i32(1).string(topic).i8(0);
         let answer = self.call(wire::METADATA, 4, &body.0)?;
@@ -195,7 +224,28 @@ impl Client {
         }
         rest.string();
         rest.take(4 + 4);
-        Some(rest.i16())
+        let error = rest.i16();
+        rest.string();
+        rest.take(1);
+        let mut partitions = BTreeMap::new();
+        for _ in 0..rest.i32() {
+            let (_error, index, leader) = (rest.i16(), rest.i32(), rest.i32());
+            let mut nodes = || (0..rest.i32()).map(|_| rest.i32()).collect();
+            partitions.insert(index, Partition { leader, replicas: nodes(), isr: nodes() });
+        }
+        Some((error, partitions.into_values().collect()))
+    }
+
+    /// Every record of a partition that this broker leads, up to the high watermark.
+    pub(crate) fn read_all(&mut self, topic: &str, partition: i32) -> Vec<Record> {
+        let (mut next, end) = self.insist("lead", |client| client.bounds(topic, partition));
+        let mut records = Vec::new();
+        while next < end {
+            let more = self.fetch(topic, partition, next).expect("a response").expect("no error");
+            next = more.last().expect("records below the high watermark").offset + 1;
+            records.extend(more);
+        }
+        records
     }
 
     /// Has the coordinator of a group looked up, which makes its topic where there is none.

@@ -1,0 +1,184 @@
+//! Many connections that pipeline `acks=all` requests and record what was acknowledged.
+//!
+//! A connection has no timeout: it gives up on a broker only when leadership moves. Reconnecting
+//! would free what its requests hold, and so hide a deadlock.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Write};
+use std::net::{Ipv4Addr, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use blackbox::await_that;
+use blackbox::wire::{self, Batch, NONE};
+use faultfs::Random;
+
+/// Requests in flight on one connection. While a node is away, thousands are parked on each shard.
+const DEPTH: i32 = 20;
+/// A connection rests for a random time below this between pipelines, which bounds the load.
+const REST_MS_MAX: u64 = 2_500;
+/// How often a waiting connection checks whether leadership has moved.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, NOT_ENOUGH_REPLICAS and
+/// NOT_ENOUGH_REPLICAS_AFTER_APPEND.
+const FAILOVER_ERRORS: [i16; 5] = [3, 6, 7, 19, 20];
+
+#[derive(Debug)]
+pub(super) struct Acknowledged {
+    pub(super) partition: i32,
+    pub(super) offset: i64,
+    /// Unique among all records that were sent.
+    pub(super) value: i64,
+}
+
+pub(super) struct Pipeliners {
+    shared: Arc<Shared>,
+    threads: Vec<JoinHandle<Vec<Acknowledged>>>,
+}
+
+struct Shared {
+    topic: &'static str,
+    ports: BTreeMap<i32, u16>,
+    /// By partition; -1 for none.
+    leaders: Vec<AtomicI32>,
+    phase: AtomicU32,
+    /// By connection, the phase in which its last fully acknowledged pipeline was sent.
+    progress: Vec<AtomicU32>,
+    stopping: AtomicBool,
+}
+
+impl Pipeliners {
+    /// The connections begin to send once they are given leaders.
+    pub(super) fn start(
+        topic: &'static str,
+        partitions: i32,
+        connections: i32,
+        ports: BTreeMap<i32, u16>,
+    ) -> Pipeliners {
+        let shared = Arc::new(Shared {
+            topic,
+            ports,
+            leaders: (0..partitions).map(|_| AtomicI32::new(-1)).collect(),
+            phase: AtomicU32::new(0),
+            progress: (0..connections).map(|_| AtomicU32::new(0)).collect(),
+            stopping: AtomicBool::new(false),
+        });
+        let spawn = |id: i32| {
+            let producer = Producer {
+                shared: Arc::clone(&shared),
+                id,
+                partition: id % partitions,
+                sent: 0,
+                connection: None,
+                acknowledged: Vec::new(),
+            };
+            thread::spawn(move || producer.run())
+        };
+        Pipeliners { threads: (0..connections).map(spawn).collect(), shared }
+    }
+
+    pub(super) fn set_leaders(&self, leaders: impl Iterator<Item = i32>) {
+        self.shared.leaders.iter().zip(leaders).for_each(|(known, new)| known.store(new, SeqCst));
+    }
+
+    /// From now on, only requests that are yet to be sent count as progress.
+    pub(super) fn next_phase(&self) {
+        self.shared.phase.fetch_add(1, SeqCst);
+    }
+
+    pub(super) fn have_all_progressed(&self) -> bool {
+        assert!(!self.threads.iter().any(JoinHandle::is_finished), "a producer has panicked");
+        let phase = self.shared.phase.load(SeqCst);
+        self.shared.progress.iter().all(|progress| progress.load(SeqCst) == phase)
+    }
+
+    /// Stops sending and waits for the outstanding responses.
+    pub(super) fn finish(&mut self) -> Vec<Acknowledged> {
+        self.shared.stopping.store(true, SeqCst);
+        await_that("all requests complete", || self.threads.iter().all(JoinHandle::is_finished));
+        self.threads.drain(..).flat_map(|thread| thread.join().expect("no panic")).collect()
+    }
+}
+
+impl Drop for Pipeliners {
+    fn drop(&mut self) {
+        self.shared.stopping.store(true, SeqCst);
+    }
+}
+
+struct Producer {
+    shared: Arc<Shared>,
+    id: i32,
+    partition: i32,
+    sent: i32,
+    /// With the node that it leads to.
+    connection: Option<(i32, TcpStream)>,
+    acknowledged: Vec<Acknowledged>,
+}
+
+impl Producer {
+    fn run(mut self) -> Vec<Acknowledged> {
+        let mut random = Random::new(self.id as u64);
+        while !self.shared.stopping.load(SeqCst) {
+            let (phase, before) = (self.shared.phase.load(SeqCst), self.acknowledged.len());
+            if self.pipeline().is_ok() && self.acknowledged.len() == before + DEPTH as usize {
+                self.shared.progress[self.id as usize].store(phase, SeqCst);
+            }
+            thread::sleep(Duration::from_millis(random.below(REST_MS_MAX)));
+        }
+        self.acknowledged
+    }
+
+    /// Sends requests and reads their responses. An error closes the connection.
+    fn pipeline(&mut self) -> io::Result<()> {
+        let (topic, partition, leader) = (self.shared.topic, self.partition, self.leader());
+        let mut stream = match self.connection.take() {
+            Some((node, stream)) if node == leader => stream,
+            _ => self.connect(leader)?,
+        };
+        let numbers = self.sent..self.sent + DEPTH;
+        self.sent = numbers.end;
+        let requests = numbers.clone().map(|number| {
+            let values = vec![self.value(number).to_be_bytes().to_vec()];
+            // Without a timestamp, retention goes by the age of the file.
+            let batch = Batch { values, timestamp: -1, ..Batch::default() };
+            wire::produce_request(number, (topic, partition), -1, &batch.encode())
+        });
+        stream.write_all(&requests.collect::<Vec<_>>().concat())?;
+        for number in numbers {
+            while let Err(error) = stream.peek(&mut [0]) {
+                if error.kind() != ErrorKind::WouldBlock || self.leader() != leader {
+                    return Err(error);
+                }
+            }
+            let response = wire::read_frame(&mut stream)?;
+            let body = response.strip_prefix(&number.to_be_bytes()).expect("responses in order");
+            let value = self.value(number);
+            match wire::produce_result(body, topic) {
+                (NONE, offset) => self.acknowledged.push(Acknowledged { partition, offset, value }),
+                (error, _) => assert!(FAILOVER_ERRORS.contains(&error), "error {error}"),
+            }
+        }
+        self.connection = Some((leader, stream));
+        Ok(())
+    }
+
+    fn connect(&self, node: i32) -> io::Result<TcpStream> {
+        let port = *self.shared.ports.get(&node).ok_or(ErrorKind::NotFound)?;
+        let stream =
+            TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, port).into(), POLL_INTERVAL)?;
+        stream.set_read_timeout(Some(POLL_INTERVAL))?;
+        Ok(stream)
+    }
+
+    fn leader(&self) -> i32 {
+        self.shared.leaders[self.partition as usize].load(SeqCst)
+    }
+
+    fn value(&self, number: i32) -> i64 {
+        i64::from(self.id) << 32 | i64::from(number)
+    }
+}
