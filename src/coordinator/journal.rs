@@ -7,6 +7,7 @@ use bytes::Bytes;
 use records::{BatchBuilder, Compression, HEADER_BYTES, NewRecord};
 
 use crate::parked::Parked;
+use crate::position::Position;
 
 /// By how much a record may become longer than estimated, since the deltas of its offset and its
 /// time are not known yet.
@@ -14,11 +15,6 @@ const RECORD_SLACK_BYTES: usize = 16;
 
 /// An estimate of what a machine keeps for an uncommitted record besides its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 256;
-
-/// A point in the sequence of a coordinator's writes, known before their offsets are. It counts
-/// the bytes that records are charged against [`WriteRules::uncommitted_bytes_max`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position(u64);
 
 /// How batches are written.
 #[derive(Clone, Copy, Debug)]

@@ -11,9 +11,11 @@
 
 mod journal;
 mod parked;
+mod position;
 mod skeleton;
 mod uncommitted;
 
-pub use journal::{KeyValue, NotWritten, Output, Position, Turn, WriteRules};
+pub use journal::{KeyValue, NotWritten, Output, Turn, WriteRules};
+pub use position::Position;
 pub use skeleton::{Coordinator, LoadError, Machine, Phase, Refusal, Replayed};
 pub use uncommitted::Uncommitted;

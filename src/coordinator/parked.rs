@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::{Instant, Token};
 
-use crate::journal::Position;
+use crate::position::Position;
 
 /// The position that a reply waits for, and its number in order of arrival.
 type Key = (Position, u64);

@@ -6,7 +6,8 @@ use base::{Instant, Now, Offset, ProducerId, Token};
 use bytes::Bytes;
 use records::{Batch, BatchError, Batches, ControlKey, ControlType};
 
-use crate::journal::{Journal, Output, Position, Turn, WriteRules};
+use crate::journal::{Journal, Output, Turn, WriteRules};
+use crate::position::Position;
 
 /// Records of one compressed batch, opened while loading. Kafka has no such limit; its batches in
 /// these topics are far smaller.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::journal::Position;
+use crate::position::Position;
 
 /// Lets a machine serve reads from committed state while its own maps hold the latest state.
 ///
