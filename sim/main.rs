@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::{Parser, ValueEnum};
 use fakeworld::{CrashPoint, Moment, Planted, Rest};
 use sim::boundaries::{Course, changes, crash_at, points};
-use sim::cluster;
+use sim::cluster::{self, Focus};
 use sim::history::Counts;
 use sim::lie::Lie;
 use sim::node::RealNode;
@@ -35,6 +35,12 @@ struct Arguments {
     /// Run clusters of several nodes.
     #[arg(long, conflicts_with = "boundaries")]
     cluster: bool,
+    /// Run only the cluster seeds with this focus.
+    #[arg(long, requires = "cluster", conflicts_with = "seed")]
+    focus: Option<Focus>,
+    /// Print one line for each failing seed and continue.
+    #[arg(long, conflicts_with_all = ["boundaries", "plant"])]
+    keep_going: bool,
     /// How many lines of the trace to show of a run that failed.
     #[arg(long, value_name = "LINES", default_value_t = TAIL_LINES)]
     trace: usize,
@@ -109,10 +115,19 @@ fn main() -> ExitCode {
         None => arguments.seeds.clone(),
     };
     let mut total = Counts::default();
-    for seed in seeds.clone() {
-        let report = run_seed(seed, &arguments, 0);
+    let (mut runs, mut failures) = (0, 0);
+    // With a line kept, the hash also covers the text of every event.
+    let lines = usize::from(arguments.seed.is_some());
+    let is_selected = |seed: &u64| arguments.focus.is_none_or(|focus| focus == Focus::of(*seed));
+    for seed in seeds.clone().filter(is_selected) {
+        runs += 1;
+        let report = run_seed(seed, &arguments, lines);
         match report.outcome {
             Ok(counts) => total.add(counts),
+            Err(violation) if arguments.keep_going => {
+                failures += 1;
+                println!("seed {seed}: {violation}");
+            }
             Err(_) if plant.is_some() => {
                 show(seed, &arguments);
                 println!("the planted fault was found");
@@ -123,13 +138,17 @@ fn main() -> ExitCode {
                 return ExitCode::FAILURE;
             }
         }
-        if arguments.seed.is_some() && run_seed(seed, &arguments, 0).hash != report.hash {
+        if arguments.seed.is_some() && run_seed(seed, &arguments, lines).hash != report.hash {
             println!("seed {seed}: two runs of it differ, so something is random that must not be");
             return ExitCode::FAILURE;
         }
         if arguments.seed.is_some() {
             println!("seed {seed}: trace {:016x}, the same twice", report.hash);
         }
+    }
+    if failures > 0 {
+        println!("seeds {}..{}: {failures} of {runs} failed", seeds.start, seeds.end);
+        return ExitCode::FAILURE;
     }
     println!("seeds {}..{}: nothing found; {total}", seeds.start, seeds.end);
     if plant.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
@@ -190,6 +209,9 @@ fn show(seed: u64, arguments: &Arguments) {
     let report = run_seed(seed, arguments, arguments.trace.max(1));
     for line in &report.lines {
         println!("{line}");
+    }
+    if arguments.cluster {
+        println!("{}", cluster::describe(seed));
     }
     match report.outcome {
         Ok(_) => println!("seed {seed}: passed when it was repeated: something is random"),

@@ -29,6 +29,25 @@ pub struct RealNode {
     directories: &'static [&'static str],
     data_shards: u16,
     cores: usize,
+    limits: NodeLimits,
+}
+
+/// The limits that the server derives from its machine rather than from settings.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NodeLimits {
+    pub(crate) lane_slots: usize,
+    pub(crate) memory_bytes: usize,
+    pub(crate) dirty_bytes_max: u64,
+}
+
+impl Default for NodeLimits {
+    fn default() -> Self {
+        Self {
+            lane_slots: RealNode::LANE_SLOTS,
+            memory_bytes: 256 << 20,
+            dirty_bytes_max: 256 << 20,
+        }
+    }
 }
 
 impl RealNode {
@@ -67,7 +86,12 @@ impl RealNode {
         let settings = always.into_iter().chain(settings);
         let pairs: Pairs = settings.map(|(key, value)| (key.to_owned(), value)).collect();
         let config = BrokerConfig::from_pairs(pairs).expect("these settings are valid");
-        Self { index, config: Arc::new(config), directories, data_shards, cores }
+        let limits = NodeLimits::default();
+        Self { index, config: Arc::new(config), directories, data_shards, cores, limits }
+    }
+
+    pub(crate) fn with_limits(self, limits: NodeLimits) -> Self {
+        Self { limits, ..self }
     }
 }
 
@@ -116,14 +140,14 @@ impl Node for RealNode {
         let plan = NodePlan {
             config: Arc::clone(&self.config),
             cluster_id: CLUSTER_ID.into(),
-            dirty_bytes_max: 256 << 20,
+            dirty_bytes_max: self.limits.dirty_bytes_max,
             metadata_directory: log_directories[0].path.clone(),
             metadata_directory_id: log_directories[0].id,
             log_directories,
             listeners: setup(PORT),
             controller_listeners: setup(CONTROLLER_PORT),
             data_shards: self.data_shards,
-            memory_bytes: 256 << 20,
+            memory_bytes: self.limits.memory_bytes,
             log_levels: Arc::default(),
             seed: random.next_u64(),
         };

@@ -192,6 +192,11 @@ impl Disk {
         &bytes[start..bytes.len().min(start.saturating_add(length))]
     }
 
+    /// Whether a file still exists, under a name or held open.
+    pub(crate) fn has_file(&self, inode: Inode) -> bool {
+        matches!(self.nodes.get(&inode), Some(Node::File { .. }))
+    }
+
     /// Writes into an open file, as much as fits on the disk; `path` is for the error.
     pub(crate) fn write(
         &mut self,

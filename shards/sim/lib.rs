@@ -16,6 +16,7 @@ mod lanes;
 mod network;
 mod process;
 mod queue;
+mod sendfile;
 mod storage;
 mod trace;
 mod world;
@@ -24,7 +25,7 @@ pub use disk::Disk;
 pub use fault::{
     Crash, CrashPoint, Delay, DiskFaults, FaultPlan, Moment, NetworkFaults, Planted, Rest, Trouble,
 };
-pub use network::ClientSocket;
+pub use network::{ClientSocket, Direction, Route};
 pub use process::{Exit, Seat};
 pub use storage::Change;
 pub use trace::{TRACE_LINES_MAX, Trace};

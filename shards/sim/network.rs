@@ -12,6 +12,8 @@ use bytes::Bytes;
 
 use crate::fault::{NetworkFaults, strikes};
 use crate::queue::Queue;
+use crate::sendfile::{Mark, Pages};
+use crate::storage::Storage;
 
 /// Sockets that one shard has at most.
 const SOCKETS_PER_SHARD_MAX: usize = 1 << 20;
@@ -48,13 +50,38 @@ pub(crate) enum Told {
     Opened { socket: SocketId, listener: u16, peer: SocketAddr },
     Connected { token: Token, result: IoResult<SocketId> },
     ClientConnected,
-    Received { socket: Option<SocketId>, bytes: Bytes },
+    ClientReceived { bytes: Bytes },
+    Readable { socket: SocketId },
     Sent { socket: SocketId, bytes: u64 },
     Closed { socket: Option<SocketId>, reason: CloseReason },
 }
 
-/// Reads a range of a file at the moment when it is sent; shorter where the file is.
-pub(crate) type ReadSlice<'a> = dyn FnMut(usize, &FileSlice) -> Bytes + 'a;
+/// One direction of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Direction {
+    /// From the end that connected.
+    Requests,
+    /// From the end that accepted.
+    Responses,
+}
+
+/// One direction of the connections that one node opens to a listener of another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Route {
+    /// The node that connects.
+    pub client: usize,
+    /// The node that listens.
+    pub server: usize,
+    /// The port of its listener.
+    pub port: u16,
+    /// The direction.
+    pub direction: Direction,
+}
+
+/// The disks that file slices are sent from.
+pub(crate) trait Disks {
+    fn of(&mut self, node: usize) -> &mut Storage;
+}
 
 #[derive(Debug)]
 enum Arrival {
@@ -62,7 +89,7 @@ enum Arrival {
     Refusal { connection: u64 },
     Welcome { connection: u64 },
     HandedOver { connection: u64, to: Place, listener: u16 },
-    Bytes { connection: u64, side: usize, bytes: Bytes },
+    Bytes { connection: u64, side: usize, bytes: Bytes, pages: Option<Pages> },
     End { connection: u64, side: usize, reason: CloseReason },
     Pump { connection: u64, side: usize },
 }
@@ -109,7 +136,7 @@ struct Side {
     owner: Owner,
     address: SocketAddr,
     /// What this side sends and the kernel has not taken.
-    outgoing: VecDeque<Part>,
+    outgoing: VecDeque<(Part, Mark)>,
     when_sent: Option<Ending>,
     pump_is_due: bool,
     /// Bytes that the kernel took from this side and the other has not read.
@@ -117,6 +144,8 @@ struct Side {
     /// When the last of them arrives.
     last_arrival: Instant,
     paused: bool,
+    /// Its machine was told that there is something to read.
+    read_is_due: bool,
     /// What arrived for this side and was not read.
     arrived: VecDeque<Bytes>,
     /// That the other side is gone arrived too, behind those bytes.
@@ -134,6 +163,7 @@ impl Side {
             under_way_bytes: 0,
             last_arrival: Instant::ZERO,
             paused: false,
+            read_is_due: false,
             arrived: VecDeque::new(),
             ended: None,
         }
@@ -160,6 +190,8 @@ pub(crate) struct Network {
     /// Ports of processes that have gone, with the time until which they stay taken.
     lingering: BTreeMap<(usize, u16), Instant>,
     cut_until: BTreeMap<usize, Instant>,
+    paused_until: BTreeMap<usize, Instant>,
+    delayed_until: BTreeMap<Route, Instant>,
     told: VecDeque<(Listener, Told)>,
 }
 
@@ -176,6 +208,8 @@ impl Network {
             listening: BTreeMap::new(),
             lingering: BTreeMap::new(),
             cut_until: BTreeMap::new(),
+            paused_until: BTreeMap::new(),
+            delayed_until: BTreeMap::new(),
             told: VecDeque::new(),
         }
     }
@@ -207,7 +241,7 @@ impl Network {
     }
 
     /// Lets the next thing arrive.
-    pub(crate) fn arrive(&mut self, read: &mut ReadSlice<'_>) {
+    pub(crate) fn arrive(&mut self, disks: &mut impl Disks) {
         let Some((now, arrival)) = self.arrivals.take() else { return };
         match arrival {
             Arrival::Knock { connection, to } => self.knock(now, connection, to),
@@ -216,7 +250,10 @@ impl Network {
             Arrival::HandedOver { connection, to, listener } => {
                 self.open(now, connection, to, listener);
             }
-            Arrival::Bytes { connection, side, bytes } => {
+            Arrival::Bytes { connection, side, mut bytes, pages } => {
+                if let Some(pages) = pages {
+                    bytes = disks.of(pages.node).deliver(pages, bytes);
+                }
                 if let Some(receiver) = self.side(connection, side) {
                     receiver.arrived.push_back(bytes);
                     self.hand_up(now, connection, side);
@@ -233,7 +270,7 @@ impl Network {
                     self.hand_up(now, connection, side);
                 }
             }
-            Arrival::Pump { connection, side } => self.pump(now, connection, side, read),
+            Arrival::Pump { connection, side } => self.pump(now, connection, side, disks),
         }
     }
 
@@ -303,9 +340,45 @@ impl Network {
         self.arrivals.put(at, Arrival::HandedOver { connection, to, listener });
     }
 
-    pub(crate) fn send(&mut self, now: Instant, place: Place, socket: SocketId, parts: Vec<Part>) {
+    pub(crate) fn send(
+        &mut self,
+        now: Instant,
+        place: Place,
+        socket: SocketId,
+        parts: Vec<Part>,
+        requested: Mark,
+    ) {
         let Some((connection, side)) = self.end_of(place, socket) else { return };
-        self.queue_parts(now, connection, side, parts);
+        self.queue_parts(now, connection, side, parts, requested);
+    }
+
+    /// Takes up to `bytes_max` out of the buffer of a readable socket.
+    pub(crate) fn receive(
+        &mut self,
+        now: Instant,
+        place: Place,
+        socket: SocketId,
+        bytes_max: usize,
+    ) -> Option<Bytes> {
+        let (connection, side) = self.end_of(place, socket)?;
+        let end = self.side(connection, side)?;
+        end.read_is_due = false;
+        if end.paused {
+            return None;
+        }
+        let mut bytes = Vec::new();
+        while bytes.len() < bytes_max
+            && let Some(mut piece) = end.arrived.pop_front()
+        {
+            bytes.extend_from_slice(&piece.split_to(piece.len().min(bytes_max - bytes.len())));
+            if !piece.is_empty() {
+                end.arrived.push_front(piece);
+            }
+        }
+        self.side(connection, 1 - side)?.under_way_bytes -= bytes.len();
+        self.pump_soon(now, connection, 1 - side);
+        self.hand_up(now, connection, side);
+        (!bytes.is_empty()).then(|| bytes.into())
     }
 
     pub(crate) fn close(&mut self, now: Instant, place: Place, socket: SocketId, flush: bool) {
@@ -337,7 +410,7 @@ impl Network {
 
     pub(crate) fn client_send(&mut self, now: Instant, client: ClientSocket, bytes: Bytes) {
         if let Some(&connection) = self.clients.get(&client) {
-            self.queue_parts(now, connection, 0, vec![Part::Bytes(bytes)]);
+            self.queue_parts(now, connection, 0, vec![Part::Bytes(bytes)], Mark::default());
         }
     }
 
@@ -372,6 +445,33 @@ impl Network {
         self.cut_until.insert(node, until);
     }
 
+    /// The process of a node neither reads nor writes its sockets until then.
+    pub(crate) fn pause(&mut self, node: usize, until: Instant) {
+        let paused_until = self.paused_until.entry(node).or_default();
+        *paused_until = until.max(*paused_until);
+    }
+
+    /// When the process of a node resumes, if it is paused.
+    pub(crate) fn resumes_at(&self, now: Instant, node: usize) -> Option<Instant> {
+        self.paused_until.get(&node).copied().filter(|until| *until > now)
+    }
+
+    /// What is sent on a route from now on arrives no earlier than `until`.
+    pub(crate) fn delay_route(&mut self, route: Route, until: Instant) {
+        self.delayed_until.insert(route, until);
+    }
+
+    /// The same for one direction of one random connection between two nodes.
+    pub(crate) fn delay_connection(&mut self, until: Instant) {
+        let connections = self.connections.values_mut();
+        let internal = connections.filter(|sides| sides.iter().all(|it| it.owner.node().is_some()));
+        let mut sides: Vec<&mut Side> = internal.flatten().collect();
+        if !sides.is_empty() {
+            let side = sides.swap_remove(self.random.below(sides.len() as u64) as usize);
+            side.last_arrival = side.last_arrival.max(until);
+        }
+    }
+
     /// A machine has stopped: its sockets are closed, once what it sent has left.
     pub(crate) fn shard_is_gone(&mut self, now: Instant, place: Place) {
         self.listening.retain(|_, listening| listening.place != place);
@@ -391,6 +491,7 @@ impl Network {
             }
             at != node
         });
+        self.paused_until.remove(&node);
         self.sockets.retain(|place, _| place.node != node);
         let touched: Vec<(u64, usize)> = self
             .connections
@@ -486,25 +587,36 @@ impl Network {
         self.hand_up(now, connection, 1);
     }
 
-    fn queue_parts(&mut self, now: Instant, connection: u64, side: usize, parts: Vec<Part>) {
+    fn queue_parts(
+        &mut self,
+        now: Instant,
+        connection: u64,
+        side: usize,
+        parts: Vec<Part>,
+        requested: Mark,
+    ) {
         let Some(end) = self.side(connection, side) else { return };
         if end.owner == Owner::Gone || end.when_sent.is_some() {
             return;
         }
-        end.outgoing.extend(parts.into_iter().filter(|part| !part.is_empty()));
+        let parts = parts.into_iter().filter(|part| !part.is_empty());
+        end.outgoing.extend(parts.map(|part| (part, requested)));
         self.pump_soon(now, connection, side);
     }
 
     fn pump_soon(&mut self, now: Instant, connection: u64, side: usize) {
         let Some(end) = self.side(connection, side) else { return };
-        if !end.pump_is_due {
+        if !end.pump_is_due && !end.outgoing.is_empty() {
             end.pump_is_due = true;
             self.arrivals.put(now, Arrival::Pump { connection, side });
         }
     }
 
     /// The kernel takes one piece of what a side sends, if there is room between the two ends.
-    fn pump(&mut self, now: Instant, connection: u64, side: usize, read: &mut ReadSlice<'_>) {
+    fn pump(&mut self, now: Instant, connection: u64, side: usize, disks: &mut impl Disks) {
+        if let Some(at) = self.owner_resumes_at(now, connection, side) {
+            return self.arrivals.put(at, Arrival::Pump { connection, side });
+        }
         let window_bytes = self.faults.window_bytes;
         let Some(end) = self.side(connection, side) else { return };
         end.pump_is_due = false;
@@ -520,14 +632,16 @@ impl Network {
         let is_small = self.random.chance(SMALL_PIECES_PERCENT);
         let bytes_max = if is_small { self.faults.piece_bytes_max } else { PIECE_BYTES_MAX };
         let piece_bytes = 1 + self.random.below(bytes_max) as usize;
-        let Some(piece) = self.take_piece(connection, side, piece_bytes.min(room), read) else {
+        let piece = self.take_piece(connection, side, piece_bytes.min(room), disks);
+        let Some((bytes, pages)) = piece else {
             // The file that was to be sent is shorter than the machine said: the connection
             // cannot go on, as with a real sendfile.
             self.reset(connection);
             return;
         };
-        let length = piece.len();
+        let length = bytes.len();
         let mut at = self.arrival_time(now, connection, None);
+        at = at.max(self.route_opens_at(connection, side).unwrap_or(at));
         if strikes(self.faults.stalls_per_million, &mut self.random) {
             at = self.faults.stall.after(at, &mut self.random);
         }
@@ -537,7 +651,7 @@ impl Network {
         end.last_arrival = at;
         let owner = end.owner;
         let (all_sent, ending) = (end.outgoing.is_empty(), end.when_sent);
-        self.arrivals.put(at, Arrival::Bytes { connection, side: 1 - side, bytes: piece });
+        self.arrivals.put(at, Arrival::Bytes { connection, side: 1 - side, bytes, pages });
         if let Owner::Shard { place, socket } = owner {
             let told = Told::Sent { socket, bytes: length as u64 };
             self.told.push_back((Listener::Shard(place), told));
@@ -558,28 +672,30 @@ impl Network {
         connection: u64,
         side: usize,
         bytes_max: usize,
-        read: &mut ReadSlice<'_>,
-    ) -> Option<Bytes> {
+        disks: &mut impl Disks,
+    ) -> Option<(Bytes, Option<Pages>)> {
         let end = self.side(connection, side)?;
         let node = end.owner.node();
-        match end.outgoing.pop_front()? {
+        let (part, requested) = end.outgoing.pop_front()?;
+        match part {
             Part::Bytes(mut bytes) => {
                 let piece = bytes.split_to(bytes_max.min(bytes.len()));
                 if !bytes.is_empty() {
-                    end.outgoing.push_front(Part::Bytes(bytes));
+                    end.outgoing.push_front((Part::Bytes(bytes), requested));
                 }
-                Some(piece)
+                Some((piece, None))
             }
             Part::File(mut slice) => {
                 let length = bytes_max.min(slice.length as usize);
                 let first = FileSlice { length: length as u32, ..slice.clone() };
-                let piece = read(node?, &first);
+                let (inode, piece) = disks.of(node?).read_slice(&first)?;
+                let pages = Pages { node: node?, inode, position: slice.position, requested };
                 slice.position += length as u64;
                 slice.length -= length as u32;
                 if slice.length > 0 {
-                    end.outgoing.push_front(Part::File(slice));
+                    end.outgoing.push_front((Part::File(slice), requested));
                 }
-                if piece.len() == length { Some(piece) } else { None }
+                (piece.len() == length).then_some((piece, Some(pages)))
             }
         }
     }
@@ -599,6 +715,14 @@ impl Network {
         if end.paused {
             return;
         }
+        if let Some(socket) = socket
+            && !end.arrived.is_empty()
+        {
+            if !std::mem::replace(&mut end.read_is_due, true) {
+                self.told.push_back((listener, Told::Readable { socket }));
+            }
+            return;
+        }
         let arrived = std::mem::take(&mut end.arrived);
         let ended = end.ended.clone();
         if ended.is_some() {
@@ -607,7 +731,7 @@ impl Network {
         }
         let read: usize = arrived.iter().map(Bytes::len).sum();
         for bytes in arrived {
-            self.told.push_back((listener, Told::Received { socket, bytes }));
+            self.told.push_back((listener, Told::ClientReceived { bytes }));
         }
         if let Some(sender) = self.side(connection, 1 - side) {
             sender.under_way_bytes -= read;
@@ -719,6 +843,21 @@ impl Network {
         let sides = self.connections.get(&connection);
         let nodes = sides.into_iter().flatten().filter_map(|side| side.owner.node()).chain(to);
         nodes.filter_map(|node| self.cut_until.get(&node)).fold(at, |at, &until| at.max(until))
+    }
+
+    fn owner_resumes_at(&self, now: Instant, connection: u64, side: usize) -> Option<Instant> {
+        self.resumes_at(now, self.connections.get(&connection)?[side].owner.node()?)
+    }
+
+    fn route_opens_at(&self, connection: u64, side: usize) -> Option<Instant> {
+        let [client, server] = self.connections.get(&connection)?;
+        let route = Route {
+            client: Self::node_at(client.address.ip())?,
+            server: Self::node_at(server.address.ip())?,
+            port: server.address.port(),
+            direction: [Direction::Requests, Direction::Responses][side],
+        };
+        self.delayed_until.get(&route).copied()
     }
 
     fn side(&mut self, connection: u64, side: usize) -> Option<&mut Side> {

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use api::{Effects, Event, Lane, Machine};
+use api::{Effects, Event, Lane, Machine, SocketId};
 use base::{Instant, ShardId};
 
 use crate::fault::Crash;
@@ -38,6 +38,8 @@ pub enum Exit {
 #[derive(Debug)]
 pub(crate) enum Waiting<M> {
     Event(Event<M>),
+    /// Bytes wait in the buffer of this socket.
+    Readable(SocketId),
     /// A message of a lane, which holds its slot until it is taken.
     Message {
         from: ShardId,

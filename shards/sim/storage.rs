@@ -11,9 +11,10 @@ use api::{
 use base::{Instant, Map, Random, ShardId, Token};
 use bytes::Bytes;
 
-use crate::disk::{Disk, OpenFile, error, no_space};
+use crate::disk::{Disk, Inode, OpenFile, error, no_space};
 use crate::fault::{Crash, CrashPoint, Delay, DiskFaults, Moment, Planted, Rest, Trouble, strikes};
 use crate::queue::Queue;
+use crate::sendfile::{Pages, Truncations};
 
 /// Files whose order is remembered before those that are idle are forgotten.
 const FILES_IN_ORDER_MAX: usize = 4_096;
@@ -68,6 +69,7 @@ pub(crate) struct Storage {
     /// The crash that is to happen now, and the effect that it interrupts.
     crash_now: Option<(CrashPoint, Option<FileEffect<Token>>)>,
     pub(crate) disk: Disk,
+    pub(crate) truncations: Truncations,
     pub(crate) faults: DiskFaults,
     pub(crate) planted: Option<Planted>,
     random: Random,
@@ -87,6 +89,7 @@ impl Storage {
             watch: None,
             crash_now: None,
             disk: Disk::new(capacity_bytes),
+            truncations: Truncations::default(),
             faults,
             planted: None,
             random,
@@ -208,14 +211,22 @@ impl Storage {
     }
 
     /// The bytes of a slice; fewer if the file is shorter or gone.
-    pub(crate) fn read_slice(&mut self, slice: &FileSlice) -> Bytes {
-        match self.open(&slice.file, false, 0) {
-            Ok(file) => {
-                let bytes = self.disk.read(file.inode, slice.position, slice.length as usize);
-                Bytes::copy_from_slice(bytes)
-            }
-            Err(_) => Bytes::new(),
+    pub(crate) fn read_slice(&mut self, slice: &FileSlice) -> Option<(Inode, Bytes)> {
+        if slice.file.is_revoked() {
+            return None;
         }
+        let inode = self.open(&slice.file, false, 0).ok()?.inode;
+        let bytes = self.disk.read(inode, slice.position, slice.length as usize);
+        Some((inode, Bytes::copy_from_slice(bytes)))
+    }
+
+    /// What has become of the bytes of [`Self::read_slice`] by the time they are delivered.
+    pub(crate) fn deliver(&mut self, pages: Pages, taken: Bytes) -> Bytes {
+        if !self.disk.has_file(pages.inode) {
+            return taken;
+        }
+        let current = self.disk.read(pages.inode, pages.position, taken.len());
+        self.truncations.deliver(pages, taken, current)
     }
 
     /// The process, or the whole machine, ends now. What was under way may have been performed up
@@ -228,6 +239,7 @@ impl Storage {
         cut: Option<FileEffect<Token>>,
     ) {
         (self.watch, self.crash_now) = (None, None);
+        self.truncations.crashed();
         let under_way = self.steps.take_all(|_| true);
         if let Some(effect) = cut {
             self.perform_in_part(wall_ms, effect);
@@ -359,9 +371,10 @@ impl Storage {
                 (token, FileOutcome::Done(Ok(())))
             }
             FileEffect::Truncate { token, file, length } => {
-                let result = self
-                    .open(&file, true, wall_ms)
-                    .map(|open| self.disk.truncate(open.inode, length, wall_ms));
+                let result = self.open(&file, true, wall_ms).map(|open| {
+                    self.truncations.truncated(open.inode, length);
+                    self.disk.truncate(open.inode, length, wall_ms);
+                });
                 (token, FileOutcome::Done(result))
             }
             // It gives no promise, so that a loss of power may take what it covered.

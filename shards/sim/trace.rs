@@ -14,7 +14,8 @@ pub const TRACE_LINES_MAX: usize = 100_000;
 
 /// The running hash over everything that happened, and the last lines of it if they are asked for.
 ///
-/// Both are made of the same text, so that two runs with one hash read the same.
+/// The hash covers the time and payload of every event. It covers the text only if lines are kept,
+/// because formatting costs more than running the machines.
 #[derive(Debug)]
 pub struct Trace {
     hash: Hash,
@@ -42,15 +43,16 @@ impl Trace {
     pub(crate) fn note(&mut self, at: Instant, what: fmt::Arguments<'_>, payload: &[u8]) {
         self.count += 1;
         self.hash.word(at.as_nanos());
+        self.hash.bytes(payload);
+        if self.lines_max == 0 {
+            return;
+        }
         let mut text = std::mem::take(&mut self.text);
         text.bytes.clear();
         // An error says that the text is cut at its limit, and saves the making of the rest.
         let is_whole = text.write_fmt(what).is_ok();
         self.hash.bytes(text.bytes.as_slice());
-        self.hash.bytes(payload);
-        if self.lines_max > 0 {
-            self.keep_line(at, &text, is_whole, payload);
-        }
+        self.keep_line(at, &text, is_whole, payload);
         self.text = text;
     }
 
@@ -107,11 +109,11 @@ impl Hash {
     }
 
     fn bytes(&mut self, bytes: &[u8]) {
-        for part in bytes.chunks(8) {
-            let mut word = [0; 8];
-            word[..part.len()].copy_from_slice(part);
-            self.word(u64::from_le_bytes(word));
+        let (words, rest) = bytes.as_chunks::<8>();
+        for word in words {
+            self.word(u64::from_le_bytes(*word));
         }
+        self.word(rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)));
         self.word(bytes.len() as u64);
     }
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::disk::Disk;
 use crate::fault::{Crash, CrashPoint, FaultPlan, Planted, Rest, Trouble, strikes};
-use crate::network::{ClientSocket, Listener, Network, Place, Told};
+use crate::network::{ClientSocket, Disks, Listener, Network, Place, Route, Told};
 use crate::process::{Exit, Process, Seat, Waiting};
 use crate::queue::Queue;
 use crate::storage::{Change, Storage};
@@ -70,6 +70,14 @@ struct Node<M> {
     wall_skew_ms: i64,
 }
 
+impl<M> Disks for Vec<Node<M>> {
+    fn of(&mut self, node: usize) -> &mut Storage {
+        &mut self[node].storage
+    }
+}
+
+type Observer<M> = Box<dyn FnMut(&M)>;
+
 struct Streams {
     turn: Random,
     mesh: Random,
@@ -90,6 +98,7 @@ pub struct World<M> {
     processes: u64,
     events: VecDeque<WorldEvent>,
     trace: Trace,
+    post_observer: Option<Observer<M>>,
 }
 
 impl<M> fmt::Debug for World<M> {
@@ -118,6 +127,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
             processes: 0,
             events: VecDeque::new(),
             trace: Trace::new(options.trace_lines),
+            post_observer: None,
             options,
         }
     }
@@ -213,6 +223,45 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
     pub fn cut(&mut self, node: NodeId, how_long: Duration) {
         self.note(format_args!("n{node} is cut off for {how_long:?}"), &[]);
         self.network.cut(node, self.now + how_long);
+    }
+
+    /// Pauses the process of a node, as SIGSTOP does: it takes no turns, and its socket buffers
+    /// fill up. Its clocks keep running.
+    pub fn pause(&mut self, node: NodeId, how_long: Duration) {
+        self.note(format_args!("n{node} is paused for {how_long:?}"), &[]);
+        self.network.pause(node, self.now + how_long);
+    }
+
+    /// Holds back what is sent on a route for a while, on new connections too.
+    pub fn delay_route(&mut self, route: Route, how_long: Duration) {
+        self.note(format_args!("{route:?} is delayed for {how_long:?}"), &[]);
+        self.network.delay_route(route, self.now + how_long);
+    }
+
+    /// Holds back one direction of one random connection between two nodes for a while.
+    pub fn delay_connection(&mut self, how_long: Duration) {
+        self.note(format_args!("a connection is delayed for {how_long:?}"), &[]);
+        self.network.delay_connection(self.now + how_long);
+    }
+
+    /// The gauges of [`api::Machine::held`] that are not zero, for each machine of a node.
+    pub fn held(&self, node: NodeId) -> Vec<(ShardId, &'static str, u64)> {
+        let shards = self.nodes[node].process.iter().flat_map(|process| &process.shards);
+        let gauges = shards.zip(0..).flat_map(|(shard, id)| {
+            shard.machine.held().into_iter().map(move |(name, value)| (ShardId(id), name, value))
+        });
+        gauges.filter(|(.., value)| *value > 0).collect()
+    }
+
+    /// Shows `observer` every message that a machine posts to a latest-wins slot.
+    pub fn observe_posts(&mut self, observer: impl FnMut(&M) + 'static) {
+        self.post_observer = Some(Box::new(observer));
+    }
+
+    /// How many bytes a node has delivered from files that were truncated and refilled after the
+    /// send was requested.
+    pub fn refilled_bytes_sent(&self, node: NodeId) -> u64 {
+        self.nodes[node].storage.truncations.refilled_bytes()
     }
 
     /// Sets the wall clock of a node back or forward.
@@ -332,8 +381,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         match source {
             Source::Queue => self.advance_queue(),
             Source::Network => {
-                let nodes = &mut self.nodes;
-                self.network.arrive(&mut |node, slice| nodes[node].storage.read_slice(slice));
+                self.network.arrive(&mut self.nodes);
                 self.hear_network();
             }
             Source::Storage(node) => {
@@ -351,7 +399,10 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         match item {
             Item::Timer(timer) => self.events.push_back(WorldEvent::Timer(timer)),
             Item::Turn { node, process, core } if self.is_current(node, process) => {
-                self.turn(node, core);
+                match self.network.resumes_at(self.now, node) {
+                    Some(at) => self.queue.put(at, Item::Turn { node, process, core }),
+                    None => self.turn(node, core),
+                }
             }
             Item::Wake { node, process, shard, count } if self.is_current(node, process) => {
                 let state = self.process(node).shard(shard);
@@ -430,10 +481,16 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.perform_all(node, effects);
     }
 
-    /// Takes a message out of its slot.
+    /// Takes a message out of its slot, or bytes out of their socket.
     fn take_out(&mut self, node: NodeId, to: ShardId, waiting: Waiting<M>) -> Option<Event<M>> {
         match waiting {
             Waiting::Event(event) => Some(event),
+            Waiting::Readable(socket) => {
+                let window = self.process(node).shard(to).machine.receive_window(socket).max(1);
+                let bytes =
+                    self.network.receive(self.now, Place { node, shard: to }, socket, window)?;
+                Some(Event::Received { socket, bytes })
+            }
             Waiting::Message { from, lane, message } => {
                 self.process(node).lanes.taken((from, to), lane);
                 Some(Event::Mesh { from, message })
@@ -488,6 +545,9 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
             Effect::Socket(effect) => self.perform_socket(from, effect),
             Effect::Mesh { to, lane, message } => self.send_message(from, to, lane, message),
             Effect::Post { to, message } => {
+                if let Some(observer) = &mut self.post_observer {
+                    observer(&message);
+                }
                 let (node, number) = (from.node, self.process(from.node).number);
                 let at = self.faults.mesh_delay.after(self.now, &mut self.streams.mesh);
                 if self.process(node).lanes.post((from.shard, to), message) {
@@ -561,7 +621,10 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                 network.hand_over(now, from, socket, to, listener);
             }
             SocketEffect::Connect { token, to } => network.connect(now, from, token, &to),
-            SocketEffect::Send { socket, parts } => network.send(now, from, socket, parts),
+            SocketEffect::Send { socket, parts } => {
+                let requested = self.nodes[from.node].storage.truncations.mark();
+                network.send(now, from, socket, parts, requested);
+            }
             SocketEffect::Close { socket, flush } => network.close(now, from, socket, flush),
             SocketEffect::PauseRead { socket } => network.set_paused(now, from, socket, true),
             SocketEffect::ResumeRead { socket } => network.set_paused(now, from, socket, false),
@@ -582,8 +645,9 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                             Event::Opened { socket, listener, peer }
                         }
                         Told::Connected { token, result } => Event::Connected { token, result },
-                        Told::Received { socket: Some(socket), bytes } => {
-                            Event::Received { socket, bytes }
+                        Told::Readable { socket } => {
+                            self.deliver(to, Waiting::Readable(socket));
+                            continue;
                         }
                         Told::Sent { socket, bytes } => Event::Sent { socket, bytes },
                         Told::Closed { socket: Some(socket), reason } => {
@@ -600,7 +664,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
     fn tell_client(&mut self, client: ClientSocket, told: Told) {
         let event = match told {
             Told::ClientConnected => WorldEvent::Connected(client),
-            Told::Received { bytes, .. } => WorldEvent::Received(client, bytes),
+            Told::ClientReceived { bytes } => WorldEvent::Received(client, bytes),
             Told::Closed { reason, .. } => WorldEvent::Closed(client, reason),
             machine => panic!("{machine:?} is for machines"),
         };

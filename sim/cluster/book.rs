@@ -14,6 +14,8 @@ pub(crate) struct PartitionBook {
     placed: BTreeMap<BatchId, i64>,
     /// The offset behind the last record that was acknowledged.
     pub(crate) acknowledged_to: i64,
+    /// The highest high watermark in any Fetch response.
+    pub(crate) high_watermark: i64,
 }
 
 impl PartitionBook {
@@ -28,6 +30,11 @@ impl PartitionBook {
         ensure(first == base, || {
             format!("batch {} stands at {first} and once more at {base}", record.batch)
         })
+    }
+
+    /// Whether a batch was acknowledged or read.
+    pub(crate) fn contains(&self, batch: BatchId) -> bool {
+        self.placed.contains_key(&batch)
     }
 
     /// A batch was acknowledged.

@@ -118,7 +118,17 @@ fn log_of(world: &mut World<Message>, node: usize) -> Log {
 
 /// The files of a node's metadata log with this suffix, in the order of their offsets.
 fn files_of(world: &mut World<Message>, node: usize, suffix: &str) -> Vec<(PathBuf, Bytes)> {
-    let folder = Path::new(FIRST_DIRECTORY).join("__cluster_metadata-0");
+    partition_files(world, node, "__cluster_metadata-0", suffix)
+}
+
+/// The files with this suffix in a partition's directory, in the order of their offsets.
+pub(crate) fn partition_files(
+    world: &mut World<Message>,
+    node: usize,
+    partition: &str,
+    suffix: &str,
+) -> Vec<(PathBuf, Bytes)> {
+    let folder = Path::new(FIRST_DIRECTORY).join(partition);
     let disk = world.disk(node);
     let mut paths = disk.files();
     paths.retain(|path| {

@@ -5,22 +5,39 @@
 //! crash, lose their power and are cut off, at times all of them. Then faults end: within a while
 //! topics can be created, every partition can be written, read from its start, and has all its
 //! replicas in sync, and every broker knows of all that. What was acknowledged or read is there.
-//! At last the metadata logs of all nodes are compared.
+//! At last the logs of all nodes are compared. Each seed has a [`Focus`], which selects its faults
+//! and its bursts of pipelining clients.
 
 mod book;
+mod burst;
 mod caller;
+mod checkers;
+mod incidents;
+mod limits;
+mod load;
 mod logs;
 mod plan;
+mod requests;
 mod worker;
 
+use std::cell::RefCell;
 use std::fmt;
+use std::rc::Rc;
+use std::sync::Arc;
 
 use base::{Duration, Instant, Random};
 use fakeworld::{Crash, Exit, FaultPlan, World, WorldEvent, WorldOptions};
+use metadata::Image;
 use node::Message;
 
 use self::book::Book;
-use self::plan::{Blow, Plan};
+use self::checkers::quiet::Quiet;
+use self::checkers::resources::Resources;
+use self::checkers::{overload, replicas, sends};
+use self::incidents::{Action, Script};
+use self::load::Load;
+pub use self::plan::Focus;
+use self::plan::Plan;
 use self::worker::Worker;
 use crate::history::{Counts, Violation, ensure};
 use crate::node::RealNode;
@@ -32,11 +49,16 @@ const CONVERGES_WITHIN: Duration = Duration::from_secs(120);
 const STOPS_WITHIN: Duration = Duration::from_secs(90);
 /// The longest time between two deeds of a worker, in microseconds.
 const PACE_US_MAX: u64 = 60_000;
+/// Events after which a run counts as a busy loop: several times those of the heaviest seeds.
+const EVENTS_MAX: u64 = 20_000_000;
+/// How often slow clients act and the checkers look.
+const TICK: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy, Debug)]
 enum Timer {
     Work(usize),
-    Blow(usize),
+    Act(Action),
+    Tick,
     Start(usize),
 }
 
@@ -46,7 +68,13 @@ struct ClusterRun {
     plan: Plan,
     nodes: Vec<RealNode>,
     workers: Vec<Worker>,
+    load: Load,
     book: Book,
+    /// The newest committed metadata that any node has published.
+    image: Rc<RefCell<Arc<Image>>>,
+    quiet: Quiet,
+    /// How long each node stays down after its next crash.
+    downtimes: Vec<Duration>,
     random: Random,
     timers: Vec<Timer>,
     crashes: u64,
@@ -66,7 +94,7 @@ impl fmt::Debug for ClusterRun {
 /// Runs one seed. A panic of a machine is a violation like any other.
 pub fn run(options: Options) -> Report {
     let random = Random::new(options.seed);
-    let plan = Plan::draw(&random);
+    let plan = Plan::draw(&random, Focus::of(options.seed));
     let mut run = ClusterRun::new(plan, &random, options);
     let outcome = guarded(|| run.run());
     let trace = run.world.trace();
@@ -83,14 +111,29 @@ pub fn run(options: Options) -> Report {
     Report { outcome: outcome.map(|()| counts), hash: trace.hash(), lines }
 }
 
+/// The nodes, topics, limits and settings of a seed.
+pub fn describe(seed: u64) -> String {
+    format!("{:?}", Plan::draw(&Random::new(seed), Focus::of(seed)))
+}
+
 impl ClusterRun {
     fn new(plan: Plan, random: &Random, options: Options) -> Self {
-        let world = World::new(WorldOptions {
+        let mut world = World::new(WorldOptions {
             seed: random.fork("world").next_u64(),
             faults: plan.faults.clone(),
             planted: options.planted,
-            lane_slots: RealNode::LANE_SLOTS,
+            lane_slots: plan.limits.lane_slots,
             trace_lines: options.trace_lines,
+        });
+        let image: Rc<RefCell<Arc<Image>>> = Rc::default();
+        let newest = Rc::clone(&image);
+        world.observe_posts(move |message| {
+            if let Message::Published(published) = message
+                && published.image.provenance().last_offset
+                    > newest.borrow().provenance().last_offset
+            {
+                newest.replace(Arc::clone(&published.image));
+            }
         });
         let mut book = Book::default();
         let brokers = plan.brokers();
@@ -104,6 +147,10 @@ impl ClusterRun {
         Self {
             world,
             nodes: (0..plan.members.len()).map(|index| plan.node(index)).collect(),
+            load: Load::new(&plan, random.fork("load")),
+            image,
+            quiet: Quiet::new(plan.replica_lag_max),
+            downtimes: vec![Duration::ZERO; plan.members.len()],
             plan,
             workers,
             book,
@@ -127,19 +174,73 @@ impl ClusterRun {
         for worker in 0..self.workers.len() {
             self.set_timer_in(Duration::from_millis(1), Timer::Work(worker));
         }
-        for blow in 0..self.plan.blows.len() {
-            let at = self.plan.blows[blow].0;
-            self.set_timer_in(at.since(Instant::ZERO), Timer::Blow(blow));
+        self.set_timer_in(TICK, Timer::Tick);
+        if self.plan.focus != Focus::Faults {
+            self.become_whole()?;
         }
-        self.pump(Instant::ZERO + self.plan.length, |_| false)?;
+        self.run_incidents()?;
         self.calm_down()?;
+        self.pump(Instant::FAR_FUTURE, |run| run.load.is_idle())?;
         self.become_whole()?;
         // Once more from the start, by whoever leads now.
         self.become_whole()?;
+        self.load.check_stored(&self.book)?;
+        self.become_idle()?;
+        let image = self.image();
+        replicas::check(&mut self.world, &image, &self.book)?;
+        sends::check(&self.world, self.nodes.len())?;
         self.stop_in_order()?;
         logs::compare(&mut self.world, self.nodes.len())?;
         self.snapshots = logs::compare_snapshots(&mut self.world, self.nodes.len())?;
         Ok(())
+    }
+
+    fn image(&self) -> Arc<Image> {
+        Arc::clone(&self.image.borrow())
+    }
+
+    /// Runs the faults and bursts of the seed's focus.
+    fn run_incidents(&mut self) -> Result<(), Violation> {
+        self.book.is_calm = false;
+        let mut dice = self.random.fork("incidents");
+        for _ in 0..incidents::count(self.plan.focus, &mut dice) {
+            let before = self.image();
+            let script = Script::draw(&self.plan, &before, &self.book, &mut dice);
+            for &(after, action) in script.actions() {
+                self.set_timer_in(after, Timer::Act(action));
+            }
+            self.pump(self.world.now() + script.length(), |_| false)?;
+            if self.plan.focus == Focus::Overload {
+                self.pump(Instant::FAR_FUTURE, |run| run.load.is_idle())?;
+                overload::check_metadata(&before, &self.image())?;
+            }
+        }
+        Ok(())
+    }
+
+    fn act(&mut self, action: Action) {
+        let now = self.world.now();
+        match action {
+            Action::Crash { node, after_effects, crash, down } => {
+                self.downtimes[node] = down;
+                self.world.crash_after_effects(node, after_effects, crash);
+            }
+            Action::Cut(node, how_long) => {
+                self.load.deadlines.unreachable(node, now + how_long);
+                self.world.cut(node, how_long);
+            }
+            Action::Pause(node, how_long) => {
+                self.load.deadlines.unreachable(node, now + how_long);
+                self.world.pause(node, how_long);
+            }
+            Action::Clock(node, skew_ms) => self.world.set_wall_clock(node, skew_ms),
+            Action::DelayRoute(route, how_long) => self.world.delay_route(route, how_long),
+            Action::DelayConnection(how_long) => self.world.delay_connection(how_long),
+            Action::Burst(burst) => {
+                let image = self.image();
+                self.load.start(&mut self.world, &image, &self.book, burst);
+            }
+        }
     }
 
     fn set_timer_in(&mut self, pause: Duration, timer: Timer) {
@@ -160,6 +261,9 @@ impl ClusterRun {
         let owner = |workers: &mut [Worker], socket| {
             workers.iter().position(|worker| worker.caller.owns(socket))
         };
+        if self.load.handle(&mut self.world, &mut self.book, &event)? {
+            return Ok(());
+        }
         match event {
             WorldEvent::Connected(socket) => {
                 if let Some(worker) = owner(&mut self.workers, socket) {
@@ -170,7 +274,14 @@ impl ClusterRun {
                 if let Some(worker) = owner(&mut self.workers, socket)
                     && let Some(answer) = self.workers[worker].caller.received(&bytes)
                 {
-                    self.workers[worker].answered(&answer, &mut self.book)?;
+                    let worker = &mut self.workers[worker];
+                    if let Some(node) = worker.caller.is_with() {
+                        self.load.deadlines.serving(node, self.world.now());
+                    }
+                    worker.answered(&answer, &mut self.book)?;
+                    if worker.is_behind && self.book.is_calm {
+                        worker.go_on(&mut self.world, &mut self.book, &mut self.random);
+                    }
                 }
             }
             WorldEvent::Closed(socket, _) => {
@@ -188,24 +299,24 @@ impl ClusterRun {
     fn timer(&mut self, timer: Timer) -> Result<(), Violation> {
         match timer {
             Timer::Work(worker) => {
-                if !self.is_ending {
-                    let state = &mut self.workers[worker];
-                    state.go_on(&mut self.world, &mut self.book, &mut self.random);
-                }
-                let pace = Duration::from_micros(100 + self.random.below(PACE_US_MAX));
+                let Some(state) = self.workers.get_mut(worker) else { return Ok(()) };
+                state.go_on(&mut self.world, &mut self.book, &mut self.random);
+                // With any other focus, the bursts are the load and the workers are background.
+                let slowdown = if self.plan.focus == Focus::Faults { 1 } else { 5 };
+                let pace = Duration::from_micros(100 + self.random.below(PACE_US_MAX * slowdown));
                 self.set_timer_in(pace, Timer::Work(worker));
                 Ok(())
             }
-            Timer::Blow(blow) => {
-                let (_, node, blow) = self.plan.blows[blow];
-                match blow {
-                    Blow::Crash { after_effects, crash, .. } => {
-                        self.world.crash_after_effects(node, after_effects, crash);
-                    }
-                    Blow::Cut(how_long) => self.world.cut(node, how_long),
-                    Blow::Clock(skew_ms) => self.world.set_wall_clock(node, skew_ms),
-                }
+            Timer::Act(action) => {
+                self.act(action);
                 Ok(())
+            }
+            Timer::Tick => {
+                self.set_timer_in(TICK, Timer::Tick);
+                let events = self.world.trace().count();
+                ensure(events < EVENTS_MAX, || format!("busy loop: no end after {events} events"))?;
+                self.quiet.observe(self.world.now(), self.image())?;
+                self.load.tick(&mut self.world)
             }
             // One that was to start is not needed any more at the end.
             Timer::Start(_) if self.is_ending => Ok(()),
@@ -235,13 +346,8 @@ impl ClusterRun {
             }
             Exit::Stopped => return Ok(()),
         }
-        // How long it is down follows from what made it crash.
-        let mut blows = self.plan.blows.iter().rev();
-        let down = blows.find_map(|(at, hit, blow)| match blow {
-            Blow::Crash { down, .. } if *hit == node && *at <= self.world.now() => Some(*down),
-            _ => None,
-        });
-        self.set_timer_in(down.unwrap_or_default(), Timer::Start(node));
+        self.load.deadlines.down(node);
+        self.set_timer_in(self.downtimes[node], Timer::Start(node));
         Ok(())
     }
 
@@ -259,6 +365,7 @@ impl ClusterRun {
 
     /// Waits until every worker has achieved something from now on.
     fn become_whole(&mut self) -> Result<(), Violation> {
+        self.book.is_calm = true;
         self.workers.iter_mut().for_each(Worker::begin_anew);
         // The administrator makes one more topic.
         let plan = self.plan.topics[0];
@@ -270,6 +377,20 @@ impl ClusterRun {
         ensure(is_whole, || {
             format!("faults are over, and the cluster is not whole: {discontent:?}")
         })
+    }
+
+    /// Disconnects the last clients and waits for the cluster to come to rest.
+    fn become_idle(&mut self) -> Result<(), Violation> {
+        for mut worker in self.workers.drain(..) {
+            worker.caller.hang_up(&mut self.world);
+        }
+        let mut resources = Resources::new(&self.world, self.nodes.len());
+        while !resources.have_returned(&self.world)? {
+            self.pump(self.world.now() + TICK, |_| false)?;
+        }
+        let until = self.world.now() + CONVERGES_WITHIN;
+        self.pump(until, |run| run.quiet.is_quiet(run.world.now()))?;
+        self.quiet.check(self.world.now())
     }
 
     /// Stops the brokers, then the controllers, which brokers need to leave.

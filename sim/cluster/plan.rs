@@ -1,12 +1,50 @@
 //! What a cluster is made of and what happens to it, drawn from its seed.
 
-use base::{Duration, Instant, Random};
-use fakeworld::{Crash, FaultPlan, World};
+use base::{Duration, Random};
+use clap::ValueEnum;
+use fakeworld::{FaultPlan, World};
 use node::Message;
 
-use crate::node::RealNode;
+use crate::cluster::limits::{self, pick};
+use crate::node::{NodeLimits, RealNode};
 use crate::simulation::{CONTROLLER_PORT, PORT};
 use crate::terms::FIRST_DIRECTORY;
+
+/// What a seed concentrates on. Independent random faults almost never line up into the longer
+/// sequences, so a share of the seeds aims at each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Focus {
+    /// Random faults from the first moment, with few clients.
+    Faults,
+    /// Random faults under bursts of up to hundreds of clients.
+    FaultsUnderLoad,
+    /// Hundreds of clients and no fault but short pauses: no error is allowed.
+    Overload,
+    /// Leadership moves while replication and metadata connections are delayed.
+    Failover,
+    /// Followers stop for longer than `replica.lag.time.max.ms`.
+    StalledFollowers,
+    /// Admin requests pile up while a majority of the controllers is away.
+    QuorumLoss,
+}
+
+impl Focus {
+    /// The focus of a seed. Any ten consecutive seeds cover all of them.
+    pub fn of(seed: u64) -> Self {
+        match seed % 10 {
+            0..4 => Self::Faults,
+            4 => Self::FaultsUnderLoad,
+            5 => Self::Overload,
+            6 | 7 => Self::Failover,
+            8 => Self::StalledFollowers,
+            _ => Self::QuorumLoss,
+        }
+    }
+
+    fn has_random_faults(self) -> bool {
+        matches!(self, Self::Faults | Self::FaultsUnderLoad)
+    }
+}
 
 /// One node; its `node.id` is one more than its number in the world.
 #[derive(Clone, Copy, Debug)]
@@ -26,75 +64,64 @@ pub(crate) struct TopicPlan {
     /// Whether every batch is durable before it is acknowledged: where power may be lost, and with
     /// it what no disk has.
     pub(crate) is_synced: bool,
-}
-
-/// Something that befalls a node.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Blow {
-    /// It crashes after so many further effects, and starts again after a while.
-    Crash { after_effects: u64, crash: Crash, down: Duration },
-    /// Nothing reaches it or leaves it for a while.
-    Cut(Duration),
-    /// Its wall clock is set.
-    Clock(i64),
+    /// The size of every record, if all batches are alike. A refilled file then has its batch
+    /// boundaries where the old ones were, so that no checksum reveals a mix of the two.
+    pub(crate) record_bytes: Option<usize>,
+    pub(crate) segment_bytes: u32,
 }
 
 /// One run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
+    pub(crate) focus: Focus,
     pub(crate) members: Vec<Member>,
     pub(crate) topics: Vec<TopicPlan>,
-    pub(crate) length: Duration,
     pub(crate) faults: FaultPlan,
-    /// What befalls which node, and when.
-    pub(crate) blows: Vec<(Instant, usize, Blow)>,
+    pub(crate) loses_power: bool,
+    pub(crate) limits: NodeLimits,
+    /// `replica.lag.time.max.ms`.
+    pub(crate) replica_lag_max: Duration,
     /// Settings of every node.
     settings: Vec<(&'static str, String)>,
 }
 
 impl Plan {
-    pub(crate) fn draw(random: &Random) -> Self {
+    pub(crate) fn draw(random: &Random, focus: Focus) -> Self {
         let mut dice = random.fork("cluster");
-        let members = members(&mut dice);
+        let members = members(&mut dice, focus);
         let brokers = members.iter().filter(|member| member.is_broker).count();
-        let loses_power = dice.chance(40);
-        let topics = (0..1 + dice.below(3)).map(|_| {
-            let replicas = 1 + dice.below(brokers.min(3) as u64) as usize;
-            TopicPlan {
-                partitions: 1 + dice.below(3) as usize,
-                replicas: replicas as i16,
-                min_in_sync: replicas.min(2),
-                is_synced: loses_power,
-            }
-        });
+        let loses_power = focus.has_random_faults() && dice.chance(40);
+        let topics = (0..1 + dice.below(3)).map(|_| topic(&mut dice, focus, brokers, loses_power));
         let topics = topics.collect();
-        let length_ms = 2_000 + dice.below(20_000);
-        let blows = (0..dice.below(8)).map(|_| {
-            let at = Instant::ZERO + Duration::from_millis(dice.below(length_ms));
-            let node = dice.below(members.len() as u64) as usize;
-            (at, node, blow(&mut dice, loses_power))
-        });
-        let mut blows: Vec<_> = blows.collect();
-        blows.sort_by_key(|(at, ..)| *at);
-        let faults = match dice.chance(40) {
+        let mut faults = match dice.chance(if focus.has_random_faults() { 40 } else { 70 }) {
             true => FaultPlan::calm(),
             false => FaultPlan::rough(&mut random.fork("faults")),
         };
-        Self {
-            topics,
-            length: Duration::from_millis(length_ms),
-            faults,
-            blows,
-            settings: settings(&mut dice),
-            members,
-        }
+        faults.network.window_bytes = pick(&mut dice, &[4 << 10, 64 << 10, 512 << 10]);
+        let mut settings = limits::settings(&mut random.fork("settings"), focus == Focus::Overload);
+        let lag_ms = if focus == Focus::Overload {
+            faults.network.resets_per_million = 0;
+            30_000
+        } else {
+            settings.extend(timeouts(&mut dice, focus));
+            500 + dice.below(5_000)
+        };
+        settings.extend([
+            ("replica.lag.time.max.ms", lag_ms.to_string()),
+            ("offsets.topic.num.partitions", "1".to_owned()),
+            ("offsets.topic.replication.factor", brokers.min(3).to_string()),
+            ("min.insync.replicas", brokers.min(2).to_string()),
+        ]);
+        let limits = limits::of_node(&mut random.fork("limits"));
+        let replica_lag_max = Duration::from_millis(lag_ms);
+        Self { focus, members, topics, faults, loses_power, limits, replica_lag_max, settings }
     }
 
     /// The node with this number.
     pub(crate) fn node(&self, index: usize) -> RealNode {
         let member = self.members[index];
         let ip = |node| World::<Message>::address(node, PORT).ip();
-        let controllers = (0..self.members.len()).filter(|node| self.members[*node].is_controller);
+        let controllers = self.controllers().into_iter();
         let voters: Vec<String> = controllers
             .map(|node| format!("{}@{}:{CONTROLLER_PORT}", node + 1, ip(node)))
             .collect();
@@ -113,6 +140,12 @@ impl Plan {
         ];
         let settings = own.into_iter().chain(self.settings.iter().cloned());
         RealNode::with(index, settings, &[FIRST_DIRECTORY], (member.data_shards, member.cores))
+            .with_limits(self.limits)
+    }
+
+    /// The numbers of the controllers.
+    pub(crate) fn controllers(&self) -> Vec<usize> {
+        (0..self.members.len()).filter(|node| self.members[*node].is_controller).collect()
     }
 
     /// The numbers of the brokers.
@@ -122,48 +155,59 @@ impl Plan {
 }
 
 /// One, three or five controllers, which are brokers too or have some beside them.
-fn members(dice: &mut Random) -> Vec<Member> {
+fn members(dice: &mut Random, focus: Focus) -> Vec<Member> {
     let controllers = [1, 3, 3, 3, 5][dice.below(5) as usize];
     let are_brokers = dice.chance(50);
     let others = if are_brokers { dice.below(2) } else { 1 + dice.below(3) };
-    let mut member = |is_broker, is_controller| Member {
-        is_broker,
-        is_controller,
-        data_shards: if is_broker { 1 + dice.below(2) as u16 } else { 0 },
-        cores: 1 + dice.below(3) as usize,
+    let brokers_min: u64 = if focus == Focus::Faults { 1 } else { 3 };
+    let others = others.max(brokers_min.saturating_sub(if are_brokers { controllers } else { 0 }));
+    let shards_max = pick(dice, &[2, 2, 4, 4, 16]);
+    let mut member = |is_broker, is_controller| {
+        let data_shards = if is_broker { 1 + dice.below(shards_max) as u16 } else { 0 };
+        let cores = 1 + dice.below(u64::from(data_shards) + 1) as usize;
+        Member { is_broker, is_controller, data_shards, cores }
     };
     let mut members: Vec<Member> = (0..controllers).map(|_| member(are_brokers, true)).collect();
     members.extend((0..others).map(|_| member(true, false)));
     members
 }
 
-fn blow(dice: &mut Random, loses_power: bool) -> Blow {
-    match dice.below(10) {
-        0..2 => Blow::Cut(Duration::from_millis(10 + dice.below(6_000))),
-        2 => Blow::Clock(dice.below(1_200_000) as i64 - 600_000),
-        _ => Blow::Crash {
-            after_effects: dice.below(200),
-            crash: if loses_power && dice.chance(60) { Crash::Machine } else { Crash::Process },
-            down: Duration::from_millis(1 + dice.below(5_000)),
-        },
+fn topic(dice: &mut Random, focus: Focus, brokers: usize, loses_power: bool) -> TopicPlan {
+    let replicas = match focus {
+        Focus::Failover => 3,
+        Focus::StalledFollowers => pick(dice, &[2, 3]),
+        _ => pick(dice, &[1, 2, 3, 3]).min(brokers),
+    };
+    let record_bytes = match focus {
+        Focus::Failover => Some(pick(dice, &[2_000, 5_000, 9_000])),
+        Focus::Faults => pick(dice, &[None, None, Some(100), Some(5_000)]),
+        _ => pick(dice, &[None, Some(30), Some(100), Some(1_000)]),
+    };
+    TopicPlan {
+        partitions: 1 + dice.below(3) as usize,
+        replicas: replicas as i16,
+        min_in_sync: replicas.min(2),
+        is_synced: loses_power || dice.chance(10),
+        record_bytes,
+        segment_bytes: pick(dice, &[100_000, 1 << 30, 1 << 30]),
     }
 }
 
 /// Times short enough that much happens in a run.
-fn settings(dice: &mut Random) -> Vec<(&'static str, String)> {
+fn timeouts(dice: &mut Random, focus: Focus) -> Vec<(&'static str, String)> {
     // A Fetch waits for half a second, which is to fit into the time.
     let fetch_timeout = 1_000 + dice.below(2_000);
     let heartbeat = 50 + dice.below(400);
+    // With a long session, a stalled broker leaves the ISR without being fenced.
+    let is_long = dice.chance(if focus.has_random_faults() { 10 } else { 70 });
+    let session = heartbeat * 4 + dice.below(3_000) + if is_long { 10_000 } else { 0 };
     vec![
         ("controller.quorum.election.timeout.ms", (100 + dice.below(1_000)).to_string()),
         ("controller.quorum.fetch.timeout.ms", fetch_timeout.to_string()),
         ("controller.quorum.election.backoff.max.ms", (50 + dice.below(1_000)).to_string()),
         ("broker.heartbeat.interval.ms", heartbeat.to_string()),
-        ("broker.session.timeout.ms", (heartbeat * 4 + dice.below(3_000)).to_string()),
-        ("replica.lag.time.max.ms", (500 + dice.below(5_000)).to_string()),
-        ("metadata.log.max.record.bytes.between.snapshots", (1 + dice.below(20_000)).to_string()),
-        ("metadata.max.retention.bytes", (1 + dice.below(40_000)).to_string()),
-        ("internal.metadata.log.segment.bytes", (8_000 + dice.below(20_000)).to_string()),
-        ("offsets.topic.num.partitions", "1".to_owned()),
+        ("broker.session.timeout.ms", session.to_string()),
+        ("replica.fetch.wait.max.ms", pick(dice, &[100, 500, 500]).to_string()),
+        ("replica.fetch.backoff.ms", pick(dice, &[50, 200, 1_000]).to_string()),
     ]
 }

@@ -1,15 +1,12 @@
 //! Who uses a cluster: one who creates topics, one who writes and reads for each partition, and one
 //! who looks at the metadata for each broker.
 
-use base::Random;
+use base::{Duration, Random};
 use bytes::Bytes;
 use fakeworld::World;
 use node::Message;
-use protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use protocol::fetch_request::{FetchPartition, FetchTopic};
 use protocol::metadata_request::MetadataRequestTopic;
 use protocol::metadata_response::MetadataResponsePartition;
-use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{
     CreateTopicsRequest, ErrorCode, FetchRequest, MetadataRequest, ProduceRequest, Records,
 };
@@ -17,13 +14,14 @@ use protocol::{
 use crate::checkers::dense;
 use crate::cluster::book::Book;
 use crate::cluster::caller::Caller;
+use crate::cluster::requests::{
+    self, CREATE_VERSION, FETCH_VERSION, METADATA_VERSION, PRODUCE_VERSION,
+};
 use crate::history::{BatchId, Place, Violation, ensure};
-use crate::operations::{frame, produce, reply};
+use crate::operations::{frame, reply};
 
-const CREATE_VERSION: i16 = 5;
-const FETCH_VERSION: i16 = 12;
-const METADATA_VERSION: i16 = 12;
-const PRODUCE_VERSION: i16 = 9;
+const PRODUCE_TIMEOUT: Duration = Duration::from_secs(3);
+const FETCH_WAIT: Duration = Duration::from_millis(100);
 /// Topics that the administrator makes, at most.
 const TOPICS_MAX: usize = 12;
 
@@ -64,6 +62,8 @@ pub(crate) struct Worker {
     /// and read, or a look at metadata that lack nothing.
     pub(crate) is_content: bool,
     has_written: bool,
+    /// Whether its last Fetch made progress and left more to read.
+    pub(crate) is_behind: bool,
     /// What it was last refused with.
     pub(crate) refusal: String,
 }
@@ -71,7 +71,16 @@ pub(crate) struct Worker {
 impl Worker {
     fn new(task: Task, brokers: Vec<usize>) -> Self {
         let (caller, refusal) = (Caller::default(), String::new());
-        Self { task, caller, asked: None, brokers, is_content: false, has_written: false, refusal }
+        Self {
+            task,
+            caller,
+            asked: None,
+            brokers,
+            is_content: false,
+            has_written: false,
+            is_behind: false,
+            refusal,
+        }
     }
 
     pub(crate) fn administrator(brokers: Vec<usize>) -> Self {
@@ -149,7 +158,10 @@ impl Worker {
                 let wants_to_write = if book.is_calm { !self.has_written } else { dice.chance(60) };
                 Some(match wants_to_write {
                     true => write(book, dice, *place),
-                    false => fetch(book, *place, *position),
+                    false => {
+                        let request = requests::fetch(book, *place, *position, FETCH_WAIT);
+                        (Asked::Fetch { from: *position }, frame(1, FETCH_VERSION, &request))
+                    }
                 })
             }
         }
@@ -158,6 +170,7 @@ impl Worker {
     /// Judges an answer.
     pub(crate) fn answered(&mut self, bytes: &Bytes, book: &mut Book) -> Result<(), Violation> {
         let asked = self.asked.take().ok_or_else(|| Violation("nothing was asked".to_owned()))?;
+        self.is_behind = false;
         match asked {
             Asked::Create(topic) => self.created(bytes, book, topic),
             Asked::Leader => self.found_leader(bytes),
@@ -242,10 +255,15 @@ impl Worker {
             _ => Bytes::new(),
         };
         let found = dense::read(from, &records, false).map_err(|it| at(place, it))?;
-        *position = found.next;
+        // A reader that was rewound meanwhile stays at the start.
+        if *position == from {
+            *position = found.next;
+        }
+        self.is_behind = *position < partition.high_watermark && found.next > from;
         book.read += found.records.len() as u64;
         let known = &mut book.topics[place.0].partitions[place.1];
-        self.is_content |= self.has_written && found.next >= known.acknowledged_to;
+        self.is_content |= self.has_written && *position >= known.acknowledged_to;
+        known.high_watermark = known.high_watermark.max(partition.high_watermark);
         known.read(from, found.next, &found.records).map_err(|it| at(place, it))
     }
 
@@ -289,72 +307,12 @@ fn create(book: &mut Book, dice: &mut Random) -> Option<(Asked, Bytes)> {
         }
         None => return None,
     };
-    let plan = &book.topics[topic];
-    let configs = [
-        ("min.insync.replicas", plan.plan.min_in_sync.to_string()),
-        ("flush.messages", if plan.plan.is_synced { "1" } else { "1000000" }.to_owned()),
-    ];
-    let configs = configs.into_iter().map(|(name, value)| CreatableTopicConfig {
-        name: name.into(),
-        value: Some(value.into()),
-        ..CreatableTopicConfig::default()
-    });
-    let creatable = CreatableTopic {
-        name: plan.name.as_str().into(),
-        num_partitions: plan.partitions.len() as i32,
-        replication_factor: plan.plan.replicas,
-        configs: configs.collect(),
-        ..CreatableTopic::default()
-    };
-    let request = CreateTopicsRequest {
-        topics: vec![creatable],
-        timeout_ms: 3_000,
-        ..CreateTopicsRequest::default()
-    };
+    let request = requests::create_topic(&book.topics[topic].name, book.topics[topic].plan);
     Some((Asked::Create(topic), frame(1, CREATE_VERSION, &request)))
 }
 
-fn write(book: &mut Book, dice: &mut Random, (topic, partition): Place) -> (Asked, Bytes) {
-    let batch = book.next_batch;
-    book.next_batch += 1;
-    let count = 1 + dice.below(4) as u32;
-    let records = produce::batch(dice, PRODUCE_VERSION, batch, count, None);
-    let partition = PartitionProduceData {
-        index: partition as i32,
-        records: Some(Records::Bytes(records)),
-        ..PartitionProduceData::default()
-    };
-    let topic = TopicProduceData {
-        name: book.topics[topic].name.as_str().into(),
-        partition_data: vec![partition],
-        ..TopicProduceData::default()
-    };
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: 3_000,
-        topic_data: vec![topic],
-        ..ProduceRequest::default()
-    };
-    (Asked::Produce { batch, count }, frame(1, PRODUCE_VERSION, &request))
-}
-
-fn fetch(book: &Book, (topic, partition): Place, from: i64) -> (Asked, Bytes) {
-    let partition = FetchPartition {
-        partition: partition as i32,
-        fetch_offset: from,
-        partition_max_bytes: 1 << 20,
-        ..FetchPartition::default()
-    };
-    let topic = FetchTopic {
-        topic: book.topics[topic].name.as_str().into(),
-        partitions: vec![partition],
-        ..FetchTopic::default()
-    };
-    let request = FetchRequest {
-        max_wait_ms: 100,
-        min_bytes: 1,
-        topics: vec![topic],
-        ..FetchRequest::default()
-    };
-    (Asked::Fetch { from }, frame(1, FETCH_VERSION, &request))
+fn write(book: &mut Book, dice: &mut Random, place: Place) -> (Asked, Bytes) {
+    let (write, records) = requests::batch(book, dice, place);
+    let request = requests::produce(book, vec![(write, records)], -1, PRODUCE_TIMEOUT);
+    (Asked::Produce { batch: write.batch, count: write.count }, frame(1, PRODUCE_VERSION, &request))
 }

@@ -98,8 +98,10 @@ impl Cluster {
 
     /// The length of a node's metadata log.
     fn log_bytes(&mut self, node: usize) -> usize {
-        let path = Path::new(DIRECTORY).join("__cluster_metadata-0/00000000000000000000.log");
-        self.world.disk(node).peek(&path).map_or(0, <[u8]>::len)
+        let disk = self.world.disk(node);
+        let mut segments = disk.files();
+        segments.retain(|path| path.extension().is_some_and(|suffix| suffix == "log"));
+        segments.iter().filter_map(|path| disk.peek(path)).map(<[u8]>::len).sum()
     }
 }
 

@@ -36,9 +36,12 @@ fn clusters_become_whole_and_lose_nothing() {
 
 #[test]
 fn one_seed_is_one_run() {
+    // With a line kept, the hash also covers the text of every event.
+    let options = |seed| Options { seed, trace_lines: 1, ..Options::default() };
     for seed in 0..5 {
-        assert_eq!(run_node(seed, None), run_node(seed, None));
+        assert_eq!(run(RealNode::new, options(seed)), run(RealNode::new, options(seed)));
     }
+    assert_eq!(cluster::run(options(6)), cluster::run(options(6)));
 }
 
 #[test]

@@ -1,0 +1,8 @@
+//! What must hold in a cluster, each rule in a file of its own.
+
+pub(crate) mod deadlines;
+pub(crate) mod overload;
+pub(crate) mod quiet;
+pub(crate) mod replicas;
+pub(crate) mod resources;
+pub(crate) mod sends;

@@ -1,0 +1,39 @@
+//! Everything that was held for clients returns once they have gone. Nodes keep sending requests
+//! to each other, so each gauge has to reach zero once, not all at the same moment.
+
+use base::{Duration, Instant, ShardId};
+use fakeworld::World;
+use node::Message;
+
+use crate::history::{Violation, ensure};
+
+/// Shorter than the timeouts of forwarded requests and of closing connections.
+const RETURNS_WITHIN: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(crate) struct Resources {
+    deadline: Instant,
+    /// For each node, the gauges that have not been zero yet.
+    held: Vec<Vec<(ShardId, &'static str, u64)>>,
+}
+
+impl Resources {
+    /// Starts watching; the last client has just disconnected.
+    pub(crate) fn new(world: &World<Message>, nodes: usize) -> Self {
+        let held = (0..nodes).map(|node| world.held(node)).collect();
+        Self { deadline: world.now() + RETURNS_WITHIN, held }
+    }
+
+    pub(crate) fn have_returned(&mut self, world: &World<Message>) -> Result<bool, Violation> {
+        for (node, held) in self.held.iter_mut().enumerate() {
+            let mut current = world.held(node);
+            current
+                .retain(|(shard, name, _)| held.iter().any(|it| (it.0, it.1) == (*shard, *name)));
+            *held = current;
+            ensure(held.is_empty() || world.now() < self.deadline, || {
+                format!("resources leaked: without clients, n{node} still holds {held:?}")
+            })?;
+        }
+        Ok(self.held.iter().all(Vec::is_empty))
+    }
+}

@@ -1,0 +1,282 @@
+//! Draws the faults and bursts of each [`Focus`], aimed at the current leader and followers.
+
+use base::{Duration, PartitionIndex, Random};
+use fakeworld::{Crash, Direction, Route};
+use metadata::Image;
+
+use crate::cluster::book::Book;
+use crate::cluster::burst::{Burst, Mix};
+use crate::cluster::limits::pick;
+use crate::cluster::plan::{Focus, Plan};
+use crate::history::Place;
+use crate::simulation::{CONTROLLER_PORT, PORT};
+
+const DATA_MIXES: [Mix; 6] =
+    [Mix::Produce(-1), Mix::Produce(-1), Mix::Produce(1), Mix::Produce(0), Mix::Data, Mix::Data];
+
+/// One step of an incident.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Action {
+    /// The node crashes after so many further effects, and restarts after a while.
+    Crash {
+        node: usize,
+        after_effects: u64,
+        crash: Crash,
+        down: Duration,
+    },
+    /// Nothing reaches or leaves the node for a while.
+    Cut(usize, Duration),
+    Pause(usize, Duration),
+    /// The node's wall clock is skewed by so many milliseconds.
+    Clock(usize, i64),
+    DelayRoute(Route, Duration),
+    DelayConnection(Duration),
+    Burst(Burst),
+}
+
+/// How many incidents a run has, one after the other.
+pub(crate) fn count(focus: Focus, dice: &mut Random) -> u64 {
+    if focus == Focus::Failover { 1 + dice.below(3) } else { 1 }
+}
+
+/// The steps of one incident, each with its time from the start.
+#[derive(Debug, Default)]
+pub(crate) struct Script {
+    actions: Vec<(Duration, Action)>,
+    length: Duration,
+}
+
+impl Script {
+    pub(crate) fn draw(plan: &Plan, image: &Image, book: &Book, dice: &mut Random) -> Self {
+        let mut script = Self::default();
+        let place = any_place(plan, dice);
+        let replicas = replicas(image, book, place, dice).unwrap_or_default();
+        match (plan.focus, &replicas[..]) {
+            (Focus::Overload, _) => script.overload(plan, place, &replicas, dice),
+            (Focus::Failover, &[old, new, third]) => {
+                script.failover(plan, place, [old, new, third], dice)
+            }
+            (Focus::StalledFollowers, [leader, followers @ ..]) => {
+                script.stall(plan, place, *leader, followers, dice)
+            }
+            (Focus::QuorumLoss, [leader, ..]) => script.lose_quorum(plan, place, *leader, dice),
+            _ => script.random_faults(plan, dice),
+        }
+        script
+    }
+
+    pub(crate) fn actions(&self) -> &[(Duration, Action)] {
+        &self.actions
+    }
+
+    /// The time by which every step has begun and every pause and delay has ended.
+    pub(crate) fn length(&self) -> Duration {
+        self.length
+    }
+
+    fn add(&mut self, at_ms: u64, action: Action) {
+        let lasts = match action {
+            Action::Cut(_, lasts)
+            | Action::Pause(_, lasts)
+            | Action::DelayRoute(_, lasts)
+            | Action::DelayConnection(lasts) => lasts,
+            Action::Crash { .. } | Action::Clock(..) | Action::Burst(_) => Duration::ZERO,
+        };
+        self.length = self.length.max(ms(at_ms) + lasts);
+        self.actions.push((ms(at_ms), action));
+    }
+
+    fn random_faults(&mut self, plan: &Plan, dice: &mut Random) {
+        let length_ms = 2_000 + dice.below(16_000);
+        self.length = ms(length_ms);
+        let mut times = vec![dice.below(length_ms)];
+        for _ in 0..dice.below(12) {
+            let at = dice.below(length_ms);
+            times.push(at);
+            self.add(at, random_fault(plan, dice));
+        }
+        for index in 0..2 + dice.below(6) {
+            let is_heavy = plan.focus == Focus::FaultsUnderLoad && index < 2;
+            let clients = if is_heavy { 50 + dice.below(250) } else { 1 + dice.below(4) };
+            let burst = burst(any_mix(dice), any_place(plan, dice), clients, dice);
+            // Close to a fault, so that it meets requests in flight.
+            let at = (pick(dice, &times) + dice.below(200)).saturating_sub(50);
+            self.add(at, Action::Burst(burst));
+        }
+    }
+
+    fn overload(&mut self, plan: &Plan, place: Place, replicas: &[usize], dice: &mut Random) {
+        let produce_timeout = Duration::from_secs(30);
+        let mix = if dice.chance(40) { Mix::Produce(-1) } else { pick(dice, &DATA_MIXES) };
+        let main = burst(mix, place, 100 + dice.below(900), dice);
+        self.add(0, Action::Burst(Burst { produce_timeout, ..main }));
+        if dice.chance(70) {
+            self.add(0, Action::Pause(pick(dice, replicas), ms(dice.below(300))));
+        }
+        for _ in 0..dice.below(4) {
+            let other = burst(any_mix(dice), any_place(plan, dice), 1 + dice.below(60), dice);
+            self.add(dice.below(300), Action::Burst(Burst { produce_timeout, ..other }));
+        }
+    }
+
+    /// The old leader takes writes that the new one lacks and is deposed, while the third replica
+    /// is late to receive its records and to learn of the change.
+    fn failover(
+        &mut self,
+        plan: &Plan,
+        place: Place,
+        [old, new, third]: [usize; 3],
+        dice: &mut Random,
+    ) {
+        let fetched_at = 100 + dice.below(700);
+        let moved_at = fetched_at + dice.below(200);
+        let delivered_at = moved_at + 300 + dice.below(1_700);
+        let informed_at = delivered_at + dice.below(1_000);
+        let mut delays = vec![
+            (0, moved_at + 300, (new, old, PORT), any_direction(dice)),
+            (0, fetched_at, (third, old, PORT), Direction::Requests),
+            (fetched_at - 1, delivered_at, (third, old, PORT), Direction::Responses),
+        ];
+        delays.extend(plan.controllers().into_iter().map(|controller| {
+            (fetched_at, informed_at, (third, controller, CONTROLLER_PORT), Direction::Responses)
+        }));
+        for (from, until, (client, server, port), direction) in delays {
+            if dice.chance(90) {
+                let route = Route { client, server, port, direction };
+                self.add(from, Action::DelayRoute(route, ms(until - from)));
+            }
+        }
+        for at in [0, fetched_at / 2, moved_at + 100, moved_at + 250] {
+            let mix = Mix::Produce(pick(dice, &[-1, 1]));
+            self.add(at, Action::Burst(burst(mix, place, 2 + dice.below(5), dice)));
+        }
+        let operator = Burst {
+            node: Some(new),
+            requests: 2,
+            misbehaving_percent: 0,
+            ..burst(Mix::MoveLeader([new, old, third]), place, 1, dice)
+        };
+        self.add(moved_at, Action::Burst(operator));
+        if dice.chance(30) {
+            self.add(dice.below(informed_at), random_fault(plan, dice));
+        }
+        self.length += ms(dice.below(2_000));
+    }
+
+    fn stall(
+        &mut self,
+        plan: &Plan,
+        place: Place,
+        leader: usize,
+        followers: &[usize],
+        dice: &mut Random,
+    ) {
+        const STALLS_AT_MS: u64 = 300;
+        let length_ms = 2 * plan.replica_lag_max.as_millis() as u64 + dice.below(4_000);
+        self.add(0, Action::Burst(burst(Mix::Groups, place, 1, dice)));
+        for &client in &followers[dice.below(followers.len() as u64) as usize..] {
+            let route =
+                Route { client, server: leader, port: PORT, direction: any_direction(dice) };
+            let ways =
+                [Action::Pause(client, ms(length_ms)), Action::DelayRoute(route, ms(length_ms))];
+            self.add(STALLS_AT_MS, pick(dice, &ways));
+        }
+        for mix in [Mix::Produce(1), Mix::Produce(-1), Mix::Data, Mix::Groups] {
+            let burst = burst(mix, place, 1 + dice.below(10), dice);
+            self.add(STALLS_AT_MS + dice.below(length_ms / 2), Action::Burst(burst));
+        }
+    }
+
+    /// A broker outlives the quorum. It gets a flood of admin requests, then data requests.
+    fn lose_quorum(&mut self, plan: &Plan, place: Place, survivor: usize, dice: &mut Random) {
+        // The longer outage outlasts the timeout of forwarded requests.
+        let down = ms(pick(dice, &[14_000, 14_000, 45_000]));
+        self.length = down;
+        let mut controllers = plan.controllers();
+        let majority = controllers.len() / 2 + 1;
+        controllers.retain(|node| *node != survivor);
+        for node in controllers.into_iter().take(majority) {
+            let kill = Action::Crash { node, after_effects: 0, crash: Crash::Process, down };
+            self.add(
+                0,
+                pick(dice, &[kill, kill, Action::Pause(node, down), Action::Cut(node, down)]),
+            );
+        }
+        let (node, flooded_at) = (Some(survivor), dice.below(5_000));
+        let flood = burst(Mix::Admin, place, pick(dice, &[20, 300, 1_200, 2_500]), dice);
+        self.add(
+            flooded_at,
+            Action::Burst(Burst { node, requests: flood.requests.min(2), ..flood }),
+        );
+        for mix in [Mix::Produce(1), Mix::Data] {
+            let burst = Burst { node, ..burst(mix, place, 1 + dice.below(4), dice) };
+            self.add(flooded_at + dice.below(1_000), Action::Burst(burst));
+        }
+    }
+}
+
+fn ms(milliseconds: u64) -> Duration {
+    Duration::from_millis(milliseconds)
+}
+
+fn any_place(plan: &Plan, dice: &mut Random) -> Place {
+    let topic = dice.below(plan.topics.len() as u64) as usize;
+    (topic, dice.below(plan.topics[topic].partitions as u64) as usize)
+}
+
+fn any_mix(dice: &mut Random) -> Mix {
+    let mixes: &[Mix] = if dice.chance(70) { &DATA_MIXES } else { &[Mix::Groups, Mix::Admin] };
+    pick(dice, mixes)
+}
+
+fn any_direction(dice: &mut Random) -> Direction {
+    pick(dice, &[Direction::Requests, Direction::Responses])
+}
+
+/// The nodes of a partition: its leader, then its followers in random order.
+fn replicas(image: &Image, book: &Book, place: Place, dice: &mut Random) -> Option<Vec<usize>> {
+    let topic = image.topic_by_name(&book.topics[place.0].name)?;
+    let partition = topic.partition(PartitionIndex(place.1 as i32))?;
+    let mut replicas = partition.replicas.clone();
+    replicas.sort_by_cached_key(|node| (*node != partition.leader, dice.next_u64()));
+    Some(replicas.iter().map(|node| node.0 as usize - 1).collect())
+}
+
+fn burst(mix: Mix, place: Place, clients: u64, dice: &mut Random) -> Burst {
+    let is_deep = clients < 5 && dice.chance(10);
+    Burst {
+        mix,
+        place,
+        node: None,
+        clients,
+        requests: if is_deep { 80 } else { 2 + dice.below(7) as i32 },
+        depth: if is_deep { 80 } else { pick(dice, &[1, 5, 5, 8]) },
+        misbehaving_percent: pick(dice, &[0, 0, 20, 80]),
+        produce_timeout: ms(200 + dice.below(2_800)),
+    }
+}
+
+fn random_fault(plan: &Plan, dice: &mut Random) -> Action {
+    let [node, server] = [(); 2].map(|()| dice.below(plan.members.len() as u64) as usize);
+    let lasts = ms(10 + dice.below(6_000));
+    match dice.below(16) {
+        0 | 1 => Action::Cut(node, lasts),
+        2 | 3 => Action::Pause(node, lasts),
+        4 | 5 => Action::DelayConnection(lasts),
+        6 | 7 => {
+            let (port, direction) = (pick(dice, &[PORT, CONTROLLER_PORT]), any_direction(dice));
+            Action::DelayRoute(Route { client: node, server, port, direction }, lasts)
+        }
+        8 => Action::Clock(node, dice.below(1_200_000) as i64 - 600_000),
+        _ => Action::Crash {
+            node,
+            after_effects: dice.below(200),
+            crash: if plan.loses_power && dice.chance(60) {
+                Crash::Machine
+            } else {
+                Crash::Process
+            },
+            down: ms(1 + dice.below(5_000)),
+        },
+    }
+}

@@ -1,0 +1,161 @@
+//! Builds the requests of a cluster's clients.
+
+use base::{Duration, Offset, Random};
+use bytes::Bytes;
+use protocol::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use protocol::describe_quorum_request::{PartitionData, TopicData};
+use protocol::elect_leaders_request::TopicPartitions;
+use protocol::fetch_request::{FetchPartition, FetchTopic};
+use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use protocol::produce_request::{PartitionProduceData, TopicProduceData};
+use protocol::{
+    AlterPartitionReassignmentsRequest, CreateTopicsRequest, DescribeQuorumRequest,
+    ElectLeadersRequest, FetchRequest, ListOffsetsRequest, OffsetCommitRequest, ProduceRequest,
+    Records,
+};
+use records::{BatchBuilder, Compression, NewRecord};
+
+use crate::cluster::book::Book;
+use crate::cluster::plan::TopicPlan;
+use crate::history::{BatchId, Place, RecordId};
+use crate::operations;
+
+pub(crate) const CREATE_VERSION: i16 = 5;
+pub(crate) const FETCH_VERSION: i16 = 12;
+pub(crate) const METADATA_VERSION: i16 = 12;
+pub(crate) const PRODUCE_VERSION: i16 = 9;
+pub(crate) const GROUP: &str = "group";
+/// Batches whose ids differ by a multiple of this have the same padding ([`RecordId::value`]).
+const PADDINGS: u64 = 26;
+
+/// One batch of a Produce request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Write {
+    pub(crate) place: Place,
+    pub(crate) batch: BatchId,
+    pub(crate) count: u32,
+}
+
+/// A new batch in the shape that its topic has.
+pub(crate) fn batch(book: &mut Book, dice: &mut Random, place: Place) -> (Write, Bytes) {
+    let Some(bytes) = book.topics[place.0].plan.record_bytes else {
+        let (batch, count) = (book.next_batch, 1 + dice.below(4) as u32);
+        book.next_batch += 1;
+        let records = operations::produce::batch(dice, PRODUCE_VERSION, batch, count, None);
+        return (Write { place, batch, count }, records);
+    };
+    let batch = book.next_batch.next_multiple_of(PADDINGS);
+    book.next_batch = batch + 1;
+    let record = RecordId { batch, index: 0, count: 1 };
+    let mut builder = BatchBuilder::new(Offset(0), Compression::None);
+    builder.append(&NewRecord {
+        timestamp: 1_767_225_600_000,
+        key: Some(&record.key_bytes()),
+        value: Some(&record.value(bytes)),
+        headers: &[],
+    });
+    (Write { place, batch, count: 1 }, builder.build().bytes().clone())
+}
+
+/// Writes batches to partitions of one topic.
+pub(crate) fn produce(
+    book: &Book,
+    batches: Vec<(Write, Bytes)>,
+    acks: i16,
+    timeout: Duration,
+) -> ProduceRequest {
+    let name = book.topics[batches[0].0.place.0].name.as_str().into();
+    let partitions = batches.into_iter().map(|(write, records)| PartitionProduceData {
+        index: write.place.1 as i32,
+        records: Some(Records::Bytes(records)),
+        ..Default::default()
+    });
+    let topic =
+        TopicProduceData { name, partition_data: partitions.collect(), ..Default::default() };
+    let timeout_ms = timeout.as_millis() as i32;
+    ProduceRequest { acks, timeout_ms, topic_data: vec![topic], ..Default::default() }
+}
+
+pub(crate) fn fetch(book: &Book, place: Place, from: i64, wait: Duration) -> FetchRequest {
+    let partitions = vec![FetchPartition {
+        partition: place.1 as i32,
+        fetch_offset: from,
+        partition_max_bytes: 1 << 20,
+        ..Default::default()
+    }];
+    let topic = book.topics[place.0].name.as_str().into();
+    let topics = vec![FetchTopic { topic, partitions, ..Default::default() }];
+    FetchRequest {
+        max_wait_ms: wait.as_millis() as i32,
+        min_bytes: 1,
+        topics,
+        ..Default::default()
+    }
+}
+
+pub(crate) fn latest_offset(book: &Book, place: Place) -> ListOffsetsRequest {
+    let partition_index = place.1 as i32;
+    let partitions =
+        vec![ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() }];
+    let name = book.topics[place.0].name.as_str().into();
+    let topics = vec![ListOffsetsTopic { name, partitions, ..Default::default() }];
+    ListOffsetsRequest { replica_id: -1, topics, ..Default::default() }
+}
+
+pub(crate) fn commit(book: &Book, place: Place) -> OffsetCommitRequest {
+    let partition_index = place.1 as i32;
+    let partitions = vec![OffsetCommitRequestPartition { partition_index, ..Default::default() }];
+    let name = book.topics[place.0].name.as_str().into();
+    let topics = vec![OffsetCommitRequestTopic { name, partitions, ..Default::default() }];
+    OffsetCommitRequest { group_id: GROUP.into(), topics, ..Default::default() }
+}
+
+pub(crate) fn create_topic(name: &str, plan: TopicPlan) -> CreateTopicsRequest {
+    let configs = [
+        ("min.insync.replicas", plan.min_in_sync.to_string()),
+        ("flush.messages", if plan.is_synced { "1" } else { "1000000" }.to_owned()),
+        ("internal.segment.bytes", plan.segment_bytes.to_string()),
+    ];
+    let configs = configs.into_iter().map(|(name, value)| CreatableTopicConfig {
+        name: name.into(),
+        value: Some(value.into()),
+        ..Default::default()
+    });
+    let topic = CreatableTopic {
+        name: name.into(),
+        num_partitions: plan.partitions as i32,
+        replication_factor: plan.replicas,
+        configs: configs.collect(),
+        ..Default::default()
+    };
+    CreateTopicsRequest { topics: vec![topic], timeout_ms: 3_000, ..Default::default() }
+}
+
+pub(crate) fn describe_quorum() -> DescribeQuorumRequest {
+    let (topic_name, partitions) = ("__cluster_metadata".into(), vec![PartitionData::default()]);
+    let topics = vec![TopicData { topic_name, partitions, ..Default::default() }];
+    DescribeQuorumRequest { topics, ..Default::default() }
+}
+
+pub(crate) fn reassign(
+    book: &Book,
+    place: Place,
+    nodes: &[usize],
+) -> AlterPartitionReassignmentsRequest {
+    let partitions = vec![ReassignablePartition {
+        partition_index: place.1 as i32,
+        replicas: Some(nodes.iter().map(|node| *node as i32 + 1).collect()),
+        ..Default::default()
+    }];
+    let name = book.topics[place.0].name.as_str().into();
+    let topics = vec![ReassignableTopic { name, partitions, ..Default::default() }];
+    AlterPartitionReassignmentsRequest { topics, ..Default::default() }
+}
+
+pub(crate) fn elect_preferred(book: &Book, place: Place) -> ElectLeadersRequest {
+    let topic = book.topics[place.0].name.as_str().into();
+    let topic = TopicPartitions { topic, partitions: vec![place.1 as i32], ..Default::default() };
+    ElectLeadersRequest { topic_partitions: Some(vec![topic]), ..Default::default() }
+}
