@@ -375,7 +375,7 @@ fn cluster() {
 /// connections while they are paused and killed.
 #[test]
 fn soak() {
-    let (seed, duration) = (seed(), Duration::from_secs(sized(600, 25)));
+    let (seed, duration) = (seed(), Duration::from_secs(sized(600, 30)));
     say(&format!("soak, CORELANE_SEED={seed}"));
     Soak::run(seed, duration, say);
 }

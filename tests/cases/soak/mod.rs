@@ -45,6 +45,8 @@ pub(crate) struct Soak {
     clients: BTreeMap<i32, Client>,
     pipeliners: Pipeliners,
     perf_records: i64,
+    /// When the first record of the perf test was stored.
+    started: Instant,
     /// The highest of any incarnation of any node.
     peak_rss_bytes: u64,
 }
@@ -54,10 +56,12 @@ impl Soak {
     pub(crate) fn run(seed: u64, duration: Duration, report: fn(&str)) {
         let mut soak = Soak::start(duration);
         let perf = soak.start_perf_test();
-        soak.await_recovery();
-        let (mut random, started) = (Random::new(seed), Instant::now());
+        soak.await_perf_records(1);
+        soak.started = Instant::now();
+        soak.await_pipeliners(1);
+        let mut random = Random::new(seed);
         for (done, fault) in FAULTS.into_iter().cycle().enumerate() {
-            if done >= FAULTS_MIN && started.elapsed() > duration {
+            if done >= FAULTS_MIN && soak.started.elapsed() > duration {
                 break;
             }
             let since = Instant::now();
@@ -102,6 +106,7 @@ impl Soak {
             clients: ports.iter().map(|(node, port)| (*node, Client::new(*port))).collect(),
             pipeliners: Pipeliners::start(PIPELINED_TOPIC, PARTITIONS, CONNECTIONS, ports),
             perf_records: (PERF_RECORDS_PER_SECOND * duration.as_secs()).cast_signed(),
+            started: Instant::now(),
             peak_rss_bytes: 0,
         }
     }
@@ -111,7 +116,7 @@ impl Soak {
         Running::start(&mut self.cluster.node(1).kafka_command(&format!(
             "producer-perf-test --bootstrap-server {{}},{second},{third} --topic {PERF_TOPIC} \
              --num-records {} --record-size 1000 --throughput {PERF_RECORDS_PER_SECOND} \
-             --command-property acks=all enable.idempotence=true",
+             --command-property acks=all enable.idempotence=true batch.size=262144",
             self.perf_records
         )))
     }
@@ -152,7 +157,8 @@ impl Soak {
         broker.kill();
     }
 
-    /// Waits until every replica is in sync and every client has made progress.
+    /// Waits until every replica is in sync and every client has made progress. The perf test must
+    /// also be back on schedule: a backlog that grew with each fault would expire in its buffer.
     fn await_recovery(&mut self) {
         await_that("all replicas are in sync", || {
             self.refresh_leaders(1);
@@ -161,9 +167,17 @@ impl Soak {
                 topics.iter().flatten().all(|partition| partition.isr.len() == NODES.len())
             })
         });
-        let wanted = self.perf_records.min(self.perf_records_stored() + 1);
+        let due = (PERF_RECORDS_PER_SECOND * self.started.elapsed().as_secs()).cast_signed();
+        let wanted = due.max(self.perf_records_stored() + 1).min(self.perf_records);
         self.await_pipeliners(1);
-        await_that("the perf test makes progress", || self.perf_records_stored() >= wanted);
+        self.await_perf_records(wanted);
+    }
+
+    fn await_perf_records(&mut self, count: i64) {
+        await_that("the perf test makes progress", || {
+            self.refresh_leaders(1);
+            self.perf_records_stored() >= count
+        });
     }
 
     /// Waits until every connection has had a pipeline acknowledged that it sent after this call.
