@@ -706,10 +706,7 @@ impl Network {
         let (listener, socket) = match end.owner {
             Owner::Client(client) => (Listener::Client(client), None),
             Owner::Shard { place, socket } => (Listener::Shard(place), Some(socket)),
-            Owner::Gone => {
-                end.arrived.clear();
-                return;
-            }
+            Owner::Gone => return self.discard_unread(now, connection, side),
             _ => return,
         };
         if end.paused {
@@ -779,7 +776,7 @@ impl Network {
         let Some(end) = self.side(connection, side) else { return };
         let owner = std::mem::replace(&mut end.owner, Owner::Gone);
         end.outgoing.clear();
-        end.arrived.clear();
+        self.discard_unread(now, connection, side);
         match owner {
             Owner::Shard { place, socket } => {
                 let told = Told::Closed { socket: Some(socket), reason: CloseReason::Asked };
@@ -794,6 +791,15 @@ impl Network {
         }
         self.end_other_side(now, connection, side, CloseReason::PeerClosed);
         self.drop_if_gone(connection);
+    }
+
+    /// A closed socket answers unread responses with a reset, so that their sender does not wait
+    /// for buffer space forever.
+    fn discard_unread(&mut self, now: Instant, connection: u64, side: usize) {
+        let Some(end) = self.side(connection, side) else { return };
+        if !std::mem::take(&mut end.arrived).is_empty() && side == 0 {
+            self.end_other_side(now, connection, side, CloseReason::Failed(broken()));
+        }
     }
 
     /// Lets the other side learn, behind all bytes, that this one is gone.
