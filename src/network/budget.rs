@@ -2,9 +2,10 @@
 //!
 //! | part | share | used for |
 //! |---|---|---|
-//! | read-ahead | 1/8 | bytes received before their request is admitted |
-//! | shared | 5/8 | admitted requests and their responses, of any client class |
-//! | reserves | 1/4 | the same, split evenly over the client accounts |
+//! | read-ahead | 1/4 | bytes received before admission; half of it only for demoted frames |
+//! | shared | 1/2 | admitted requests and their responses, of any client class |
+//! | reserves | 1/8 | the same, split evenly over the light and bulk client accounts |
+//! | slow reserve | 1/8 | the same, for all slow accounts together |
 //!
 //! Cluster traffic is counted apart and never competes with clients.
 
@@ -14,34 +15,47 @@ use base::Token;
 
 use crate::class::Class;
 
-const ACCOUNTS: usize = 2 * Class::ALL.len();
-const CLIENT_ACCOUNTS: usize = ACCOUNTS - 2;
+const ACCOUNTS: usize = Tier::ALL.len() * Class::ALL.len();
+/// Light and bulk accounts of clients.
+const CLIENT_ACCOUNTS: usize = 2 * (Class::ALL.len() - 1);
 /// The limit of a cluster account, at least. Nodes keep a few requests in flight each and stay far
 /// below it; it bounds a client that poses as a node.
 const CLUSTER_BYTES_MIN: usize = 32 << 20;
-/// An empty account admits one request of this size whatever the others hold.
+/// An account within its reserve admits one request of this size whatever the others hold.
 pub(crate) const ORDINARY_REQUEST_BYTES_MAX: usize = 2 << 20;
 /// Work that a client account may start in one turn, in bytes decoded or encoded: a few
 /// milliseconds. The rest waits for the next turn, behind other classes.
 const WORK_PER_TURN_MAX: usize = 512 << 10;
 
-/// Where memory is charged. Each class has one account for bulk requests (large or pipelined) and
-/// one for the rest, so that a light client never queues behind heavy ones.
+/// Separates the requests of one class, so that quick ones never queue behind lengthy ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tier {
+    /// Small, and alone on its connection.
+    Light,
+    /// Large or pipelined.
+    Bulk,
+    /// Arrives slowly, or takes much of the budget.
+    Slow,
+}
+
+impl Tier {
+    const ALL: [Tier; 3] = [Tier::Light, Tier::Bulk, Tier::Slow];
+}
+
+/// Where memory is charged and waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Account {
     pub(crate) class: Class,
-    pub(crate) is_bulk: bool,
+    pub(crate) tier: Tier,
 }
 
 impl Account {
     fn index(self) -> usize {
-        2 * self.class as usize + usize::from(self.is_bulk)
+        Tier::ALL.len() * self.class as usize + self.tier as usize
     }
 
     fn all() -> impl Iterator<Item = Account> {
-        Class::ALL
-            .into_iter()
-            .flat_map(|class| [false, true].map(|is_bulk| Self { class, is_bulk }))
+        Class::ALL.into_iter().flat_map(|class| Tier::ALL.map(|tier| Self { class, tier }))
     }
 }
 
@@ -103,6 +117,16 @@ impl Budget {
     /// How much more may be received before admission.
     pub(crate) fn read_ahead_room(&self) -> usize {
         (self.limit / 8).saturating_sub(self.read_ahead_bytes)
+    }
+
+    /// Whether so many bytes of a partial frame can be kept without a reservation.
+    pub(crate) fn can_demote(&self, held_bytes: usize) -> bool {
+        self.read_ahead_bytes + held_bytes <= self.limit / 4
+    }
+
+    /// Whether a request of this cost would hold up a queue of ordinary ones.
+    pub(crate) fn is_oversized(&self, cost: usize) -> bool {
+        cost > ORDINARY_REQUEST_BYTES_MAX.max(self.limit / 8)
     }
 
     /// A connection's read-ahead has changed.
@@ -206,9 +230,18 @@ impl Budget {
         (has_time || account.class == Class::Cluster) && self.fits(account, need)
     }
 
+    /// Beyond their reserve, slow requests yield to bulk ones and leave them some shared memory.
+    fn has_room_for_slow(&self, class: Class, bytes: usize) -> bool {
+        let ledger = |class, tier| &self.ledgers[Account { class, tier }.index()];
+        let used: usize = Class::ALL.iter().map(|class| ledger(*class, Tier::Slow).used).sum();
+        used + bytes <= self.limit / 8
+            || (ledger(class, Tier::Bulk).queue.is_empty()
+                && self.client_bytes + bytes <= self.limit / 16 * 7)
+    }
+
     fn fits(&self, account: Account, need: Need) -> bool {
         let Ledger { used, reserved, .. } = self.ledgers[account.index()];
-        let (shared, reserves) = (self.limit / 8 * 5, self.limit / 4);
+        let (shared, reserves) = (self.limit / 2, self.limit / 8);
         let reserve = reserves / CLIENT_ACCOUNTS;
         let cluster_limit = reserves.max(CLUSTER_BYTES_MIN);
         match (account.class, need) {
@@ -219,9 +252,11 @@ impl Budget {
                 let overdraft = CLIENT_ACCOUNTS * ORDINARY_REQUEST_BYTES_MAX;
                 let may_overdraw = bytes <= ORDINARY_REQUEST_BYTES_MAX
                     || self.client_bytes <= shared + reserves.max(overdraft);
-                self.client_bytes + bytes <= shared
-                    || used + bytes <= reserve
-                    || (used == 0 && may_overdraw)
+                let has_room = match account.tier {
+                    Tier::Light | Tier::Bulk => self.client_bytes + bytes <= shared,
+                    Tier::Slow => self.has_room_for_slow(account.class, bytes),
+                };
+                has_room || used + bytes <= reserve || (used <= reserve && may_overdraw)
             }
             // Reservations do not count against the account: they end only by starting.
             (_, Need::Start) => {

@@ -24,6 +24,8 @@ pub(crate) enum Class {
     /// Between nodes: replication, raft, broker heartbeats, ISR changes, transaction markers.
     Cluster,
     /// Answered at once with a small response.
+    Handshake,
+    /// Keeps a group member's session alive, so it must not queue behind offset commits.
     Heartbeat,
     /// Waits for the disk and for followers.
     Produce,
@@ -38,8 +40,9 @@ pub(crate) enum Class {
 }
 
 impl Class {
-    pub(crate) const ALL: [Class; 7] = [
+    pub(crate) const ALL: [Class; 8] = [
         Class::Cluster,
+        Class::Handshake,
         Class::Heartbeat,
         Class::Produce,
         Class::Fetch,
@@ -70,9 +73,14 @@ pub(crate) fn classify(role: Role, prefix: &[u8]) -> (Class, usize) {
         | ControllerRegistration
         | AlterPartition
         | AssignReplicasToDirs
-        | WriteTxnMarkers => (Class::Cluster, 0),
+            if role == Role::Controller =>
+        {
+            (Class::Cluster, 0)
+        }
+        WriteTxnMarkers if role == Role::Broker => (Class::Cluster, 0),
         Fetch => (Class::Fetch, 0),
-        ApiVersions | Heartbeat => (Class::Heartbeat, 0),
+        ApiVersions => (Class::Handshake, 0),
+        Heartbeat => (Class::Heartbeat, 0),
         FindCoordinator | JoinGroup | SyncGroup | LeaveGroup | OffsetCommit | OffsetDelete
         | DeleteGroups | InitProducerId => (Class::Group, 0),
         Metadata
@@ -120,9 +128,10 @@ mod tests {
             (Role::Broker, ApiKey::Fetch, "broker-x-fetcher", Class::Fetch),
             (Role::Broker, ApiKey::Fetch, "node-1", Class::Fetch),
             (Role::Broker, ApiKey::Fetch, "", Class::Fetch),
+            (Role::Broker, ApiKey::Vote, "", Class::Controller),
             (Role::Controller, ApiKey::Fetch, "", Class::Cluster),
             (Role::Controller, ApiKey::ApiVersions, "node-1", Class::Cluster),
-            (Role::Controller, ApiKey::ApiVersions, "adminclient-1", Class::Heartbeat),
+            (Role::Controller, ApiKey::ApiVersions, "adminclient-1", Class::Handshake),
             (Role::Controller, ApiKey::BrokerHeartbeat, "", Class::Cluster),
             (Role::Controller, ApiKey::Envelope, "node-1", Class::Controller),
         ] {

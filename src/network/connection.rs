@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use api::{Effects, Part, SocketEffect, SocketId};
-use base::{Instant, Token};
+use base::{Duration, Instant, Token};
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::budget::{Account, Budget, Need, ORDINARY_REQUEST_BYTES_MAX, Ticket};
+use crate::budget::{Account, Budget, Need, ORDINARY_REQUEST_BYTES_MAX, Ticket, Tier};
 use crate::class::{Class, HEADER_PREFIX_BYTES, Role, classify};
 use crate::frames::{FrameError, Frames};
 
@@ -25,12 +25,18 @@ const READ_AHEAD_BYTES: usize = 64 << 10;
 const READ_AHEAD_BYTES_MIN: usize = 512;
 /// Bookkeeping of one request on all shards, beside its frame and its decoded elements.
 const REQUEST_OVERHEAD_BYTES: usize = 1 << 10;
+/// Admin requests are decoded later and elsewhere, so their decoded form and response are
+/// estimated from the frame, up to a limit.
+const ADMIN_EXPANSION: usize = 32;
+const ADMIN_EXPANSION_BYTES_MAX: usize = 32 << 20;
+/// A frame that takes longer to arrive moves to the slow tier if others need its reservation.
+const DEMOTE_AFTER: Duration = Duration::from_millis(100);
 /// A peer makes progress when it has moved this fraction of the memory that it holds.
 const PROGRESS_DIVISOR: usize = 64;
 /// Checks without progress after which a peer that holds needed memory has stalled.
-const STALL_CHECKS: u8 = 10;
+const STALL_CHECKS: u8 = 50;
 /// The same for a peer that holds more than [`HUGE_BYTES`].
-const HUGE_STALL_CHECKS: u8 = 3;
+const HUGE_STALL_CHECKS: u8 = 15;
 const HUGE_BYTES: usize = 16 << 20;
 
 /// The memory claim of the next request.
@@ -99,6 +105,8 @@ pub(crate) struct Connection {
     stage: Stage,
     frames: Frames,
     admission: Admission,
+    /// When the next request got its reservation.
+    reserved_at: Instant,
     read_ahead_bytes: usize,
     in_flight: VecDeque<InFlight>,
     in_flight_bytes: usize,
@@ -124,6 +132,7 @@ impl Connection {
             stage: Stage::Open,
             frames: Frames::default(),
             admission: Admission::None,
+            reserved_at: now,
             read_ahead_bytes: 0,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
@@ -156,9 +165,9 @@ impl Connection {
     }
 
     /// The budget has granted what the connection was queued for.
-    pub(crate) fn granted(&mut self) {
+    pub(crate) fn granted(&mut self, now: Instant) {
         match self.admission {
-            Admission::AwaitingMemory(claim, _) => self.reserved(claim),
+            Admission::AwaitingMemory(claim, _) => self.reserved(now, claim),
             Admission::AwaitingStart(claim, _) => self.admission = Admission::Admitted(claim),
             other => unreachable!("{other:?} is in no queue"),
         }
@@ -167,6 +176,7 @@ impl Connection {
     /// Takes the next request if it may start. The caller takes over its claim.
     pub(crate) fn poll(
         &mut self,
+        now: Instant,
         own: Token,
         (role, frame_bytes_max): (Role, i32),
         budget: &mut Budget,
@@ -175,13 +185,18 @@ impl Connection {
             if budget.read_ahead_room() > 0 { READ_AHEAD_BYTES } else { READ_AHEAD_BYTES_MIN };
         self.wants_bytes = self.frames.held_bytes() < allowance;
         let mut poll = Poll::Pending;
+        if let Admission::AwaitingMemory(mut claim, ticket) = self.admission
+            && claim.account.tier == Tier::Bulk
+            && self.is_light(claim.length)
+        {
+            budget.withdraw(claim.account, ticket);
+            claim.account.tier = Tier::Light;
+            self.claim(now, own, claim, budget);
+        }
         if matches!(self.admission, Admission::None) && self.stage != Stage::Closing {
             match self.next_claim(role, frame_bytes_max)? {
                 Some(_) if self.started_in_turn >= STARTED_PER_TURN_MAX => poll = Poll::NextTurn,
-                Some(claim) => match budget.request(claim.account, Need::Memory(claim.cost), own) {
-                    Ok(()) => self.reserved(claim),
-                    Err(ticket) => self.admission = Admission::AwaitingMemory(claim, ticket),
-                },
+                Some(claim) => self.claim(now, own, claim, budget),
                 None => {}
             }
         }
@@ -223,13 +238,53 @@ impl Connection {
         if !may_start || reads_ahead || self.is_muted || self.unsent_bytes > UNSENT_BYTES_MAX {
             return Ok(None);
         }
-        let is_bulk =
-            length > READ_AHEAD_BYTES || !self.in_flight.is_empty() || self.unsent_bytes > 0;
-        let cost = length + REQUEST_OVERHEAD_BYTES + response_bytes;
-        Ok(Some(Claim { account: Account { class, is_bulk }, cost, length }))
+        let tier = if self.is_light(length) { Tier::Light } else { Tier::Bulk };
+        let mut cost = length + REQUEST_OVERHEAD_BYTES + response_bytes;
+        if class == Class::Controller {
+            cost += (length * ADMIN_EXPANSION).min(ADMIN_EXPANSION_BYTES_MAX);
+        }
+        Ok(Some(Claim { account: Account { class, tier }, cost, length }))
     }
 
-    fn reserved(&mut self, claim: Claim) {
+    fn is_light(&self, length: usize) -> bool {
+        length <= READ_AHEAD_BYTES && self.in_flight.is_empty() && self.unsent_bytes == 0
+    }
+
+    fn claim(&mut self, now: Instant, own: Token, mut claim: Claim, budget: &mut Budget) {
+        if budget.is_oversized(claim.cost) {
+            claim.account.tier = Tier::Slow;
+        }
+        match budget.request(claim.account, Need::Memory(claim.cost), own) {
+            Ok(()) => self.reserved(now, claim),
+            Err(ticket) => self.admission = Admission::AwaitingMemory(claim, ticket),
+        }
+    }
+
+    /// Whether a frame arrives slowly into a reservation that quicker clients wait for.
+    pub(crate) fn delays_others(&self, now: Instant, budget: &Budget) -> bool {
+        matches!(self.admission, Admission::Receiving(Claim { account, .. })
+            if account.tier != Tier::Slow
+                && now.since(self.reserved_at) >= DEMOTE_AFTER
+                && budget.is_exhausted(account))
+    }
+
+    /// Gives the reservation back, keeps what has arrived, and queues in the slow tier.
+    pub(crate) fn demote(&mut self, now: Instant, own: Token, budget: &mut Budget) {
+        let Admission::Receiving(mut claim) = self.admission else { return };
+        if budget.can_demote(self.frames.held_bytes()) {
+            budget.commit(claim.account, claim.cost);
+            budget.release(claim.account, claim.cost);
+            claim.account.tier = Tier::Slow;
+            self.claim(now, own, claim, budget);
+            if matches!(self.admission, Admission::AwaitingMemory(..)) {
+                self.frames.shrink();
+            }
+            self.recount_read_ahead(budget);
+        }
+    }
+
+    fn reserved(&mut self, now: Instant, claim: Claim) {
+        self.reserved_at = now;
         if self.frames.missing_bytes(claim.length) == 0 {
             self.admission = Admission::Admitted(claim);
         } else {
@@ -292,7 +347,7 @@ impl Connection {
         }
     }
 
-    /// The kernel has taken more. Returns whether that unblocks the next request.
+    /// The kernel has taken more. Returns whether that may unblock the next request.
     pub(crate) fn sent(&mut self, now: Instant, mut bytes: usize, budget: &mut Budget) -> bool {
         let was_blocked = self.unsent_bytes > UNSENT_BYTES_MAX;
         self.last_active = now;
@@ -305,7 +360,8 @@ impl Connection {
         if let Some(first) = self.unsent.front_mut() {
             first.wire_bytes -= bytes;
         }
-        was_blocked && self.unsent_bytes <= UNSENT_BYTES_MAX
+        (was_blocked && self.unsent_bytes <= UNSENT_BYTES_MAX)
+            || matches!(self.admission, Admission::AwaitingMemory(..))
     }
 
     /// Sends the turn's responses, unpins the core's chunk, and pauses or resumes reading.
@@ -358,7 +414,7 @@ impl Connection {
         let unsent = self.unsent.iter().filter(|it| is_needed(it.account, it.memory_bytes));
         let (held, reason) = match self.admission {
             Admission::Receiving(claim) if is_needed(claim.account, claim.cost) => {
-                (claim.cost, "the client does not send the rest of its request")
+                (claim.length, "the client does not send the rest of its request")
             }
             _ => (unsent.map(|it| it.memory_bytes).sum(), "the client does not read its responses"),
         };

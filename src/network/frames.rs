@@ -101,6 +101,11 @@ impl Frames {
         self.rest.reserve((LENGTH_BYTES + length).saturating_sub(self.rest.len()));
     }
 
+    /// Undoes [`Frames::reserve`].
+    pub(crate) fn shrink(&mut self) {
+        self.rest = BytesMut::from(&self.rest[..]);
+    }
+
     /// Lets go of the core's chunk: what is still unread of it is copied. Called at the end of a
     /// turn, so that a connection that has to wait does not keep a whole chunk.
     pub fn settle(&mut self) {

@@ -19,7 +19,8 @@ pub use class::{Role, is_cluster_traffic};
 pub use complaints::Complaints;
 pub use frames::{FrameError, Frames};
 pub use peers::{
-    Answer, AnswerError, PEER_QUESTIONS_MAX, PeerEvent, PeerSettings, Peers, Question, Why,
+    ANSWER_BYTES_MAX, Answer, AnswerError, PEER_QUESTIONS_MAX, PeerEvent, PeerSettings, Peers,
+    Question, Why,
 };
 pub use served::{Bound, bound};
 pub use server::{RequestContext, Server, ServerSettings};

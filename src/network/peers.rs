@@ -18,7 +18,7 @@ pub const PEER_QUESTIONS_MAX: usize = 64;
 /// Peers at once, and connections that are being opened.
 const PEERS_MAX: usize = 4096;
 /// The longest answer that is read, in bytes: somewhat more than the largest request of a broker.
-const ANSWER_BYTES_MAX: i32 = 128 << 20;
+pub const ANSWER_BYTES_MAX: i32 = 128 << 20;
 /// What a peer is asked first, in a version that everybody has whose headers are flexible.
 const GREETING_VERSION: i16 = 3;
 /// By how much a time to rest may differ, in percent (`RECONNECT_BACKOFF_JITTER`).

@@ -32,8 +32,8 @@ const REQUEST_WORK: usize = 128;
 const ELEMENT_WORK: usize = 32;
 /// How long the peer of a closed connection may take to read the remaining responses.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often stalled peers are looked for while connections wait for memory.
-const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often slow and stalled peers are looked for while connections wait for memory.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How often idle connections are looked for within `connections.max.idle.ms`.
 const IDLE_CHECKS: u32 = 10;
 
@@ -212,10 +212,10 @@ impl<S: Default> Server<S> {
             self.touch(token);
             let Some(connection) = self.connections.get_mut(token) else { continue };
             if is_granted {
-                connection.granted();
+                connection.granted(now);
             }
             let limits = (self.settings.role, self.settings.request_bytes_max);
-            match connection.poll(token, limits, &mut self.budget) {
+            match connection.poll(now, token, limits, &mut self.budget) {
                 Ok(Poll::Pending) => {}
                 Ok(Poll::NextTurn) => self.next_turn.push(token),
                 Ok(Poll::Request(frame, claim)) => match self.start(token, frame, claim) {
@@ -414,7 +414,10 @@ impl<S: Default> Server<S> {
         while let Some(timer) = self.timers.expired(now) {
             match timer {
                 Timer::Idle => self.close_idle(now, effects),
-                Timer::StallCheck => self.close_stalled(now, effects),
+                Timer::StallCheck => {
+                    self.demote_slow(now);
+                    self.close_stalled(now, effects);
+                }
                 Timer::Flush(socket) => {
                     effects.socket(SocketEffect::Close { socket, flush: false });
                 }
@@ -461,6 +464,15 @@ impl<S: Default> Server<S> {
         });
         for token in idle.map(|(token, _)| token).collect::<Vec<Token>>() {
             self.close_connection(now, token, effects);
+        }
+    }
+
+    fn demote_slow(&mut self, now: Instant) {
+        let slow = self.connections.iter().filter(|(_, it)| it.delays_others(now, &self.budget));
+        for token in slow.map(|(token, _)| token).collect::<Vec<Token>>() {
+            let connection = self.connections.get_mut(token).expect("it was listed");
+            connection.demote(now, token, &mut self.budget);
+            self.ready.push_back(token);
         }
     }
 

@@ -240,7 +240,7 @@ fn parked_requests_block_neither_nodes_nor_other_classes_nor_light_clients() {
 fn requests_larger_than_the_budget_are_served_one_at_a_time() {
     let mut harness = Harness::new(MB);
     harness.connect(&[produce(1, 30 * MB)]);
-    harness.connect(&[frame("admin", &CreateTopicsRequest::default(), 30 * MB)]);
+    harness.connect(&[frame("client", &MetadataRequest::default(), 30 * MB)]);
     harness.answer_everything();
     assert_eq!(harness.started, 2);
     assert!(harness.peak_bytes < 31 * MB, "{}", harness.peak_bytes);
@@ -259,6 +259,34 @@ fn slow_senders_stay_connected() {
         harness.advance(Duration::from_secs(1));
     }
     assert_eq!((harness.started, harness.closed_count()), (20, 0));
+}
+
+#[test]
+fn slow_and_oversized_requests_do_not_hold_up_a_quick_producer() {
+    for (senders, bytes) in [(150, MB), (20, 40 * MB)] {
+        let mut harness = Harness::new(64 * MB);
+        harness.response_bytes = Some(1);
+        let start = produce(1, bytes).slice(..70_000);
+        for _ in 0..senders {
+            harness.connect(std::slice::from_ref(&start));
+        }
+        harness.advance(Duration::from_secs(1));
+        harness.connect(&vec![produce(1, MB); 3]);
+        harness.advance(Duration::from_millis(100));
+        assert_eq!((harness.started, harness.closed_count()), (3, 0));
+        assert!(harness.peak_bytes <= 64 * MB, "{}", harness.peak_bytes);
+    }
+}
+
+#[test]
+fn a_small_request_leaves_the_bulk_queue_once_it_is_alone() {
+    let mut harness = Harness::new(MB);
+    harness.connect(&[produce(-1, MB)]);
+    harness.settle();
+    harness.response_bytes = Some(1);
+    let socket = harness.connect(&[produce(1, 0).repeat(3).into()]);
+    harness.settle();
+    assert_eq!(harness.client(socket).output.len(), 3);
 }
 
 #[test]
@@ -413,6 +441,7 @@ fn any_budget_serves_any_traffic_and_gets_all_memory_back() {
                 .insert(harness.connect(&[stream.slice(..split), stream.slice(split..)]), count);
         }
         for _ in 0..20 {
+            harness.now = harness.now + Duration::from_millis(60);
             harness.turn();
             if let Some((token, _)) = harness.pending.remove(below(4)) {
                 harness.respond(token, b"r");
