@@ -207,19 +207,23 @@ mod tests {
 
     #[test]
     fn elements_are_limited_over_all_arrays_of_a_request() {
-        let frame = |partitions: usize| {
+        let frame = |name_bytes: usize, partitions: usize| {
+            let topic = "t".repeat(name_bytes).into();
             let partitions = vec![0; partitions];
-            let topic = fetch_request::ForgottenTopic { partitions, ..Default::default() };
+            let topic = fetch_request::ForgottenTopic { topic, partitions, ..Default::default() };
             let forgotten_topics_data = vec![topic; 2];
             let request = FetchRequest { forgotten_topics_data, ..Default::default() };
             let frame = encode_request(7, None, 12, &request).expect("carried").into_bytes();
             RequestFrame::decode(without_length(frame)).expect("a header")
         };
-        let at_limit = frame(CLIENT_ELEMENTS_MAX / 2 - 1);
+        // Each topic counts once, and its name four times.
+        let at_limit = frame(249, CLIENT_ELEMENTS_MAX / 2 - 5);
         assert!(at_limit.body::<FetchRequest>().is_ok());
         assert_eq!(at_limit.decoded_elements(), CLIENT_ELEMENTS_MAX);
-        let mut over = frame(CLIENT_ELEMENTS_MAX / 2);
+        let mut over = frame(249, CLIENT_ELEMENTS_MAX / 2 - 4);
         assert_eq!(over.body::<FetchRequest>().err(), Some(DecodeError::TooManyElements));
+        let long_name = frame(30_000, 100).body::<FetchRequest>();
+        assert_eq!(long_name.err(), Some(DecodeError::TooManyElements));
         over.trust_as_node();
         assert!(over.body::<FetchRequest>().is_ok());
     }

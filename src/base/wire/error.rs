@@ -27,7 +27,7 @@ pub enum DecodeError {
         elements: usize,
     },
     /// All arrays and tagged fields together exceed the reader's limit.
-    #[error("the request has too many array elements; split it into smaller requests")]
+    #[error("the request has too many array elements or strings; split it into smaller requests")]
     TooManyElements,
     /// A string is longer than any string may be.
     #[error("the string {field} claims {bytes} bytes")]

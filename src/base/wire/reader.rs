@@ -6,6 +6,13 @@ use super::{
 use crate::Uuid;
 use crate::varint::{self, BadVarint};
 
+/// Strings count against the element limit too: handlers copy them and responses echo them.
+const STRING_BYTES_PER_ELEMENT: usize = 64;
+/// A name is looked up, or echoed in an error message, once for each element of the array behind
+/// it. Behind one that is longer than any topic name, elements therefore count several times.
+const NAME_BYTES_MAX: usize = 255;
+const NAME_BYTES_PER_ELEMENT: usize = 16;
+
 /// Reads the fields of a message, one after the other, from a frame.
 ///
 /// After an error its position means nothing: the frame is given up.
@@ -15,6 +22,8 @@ pub struct Reader {
     position: usize,
     /// Array elements and tagged fields that may still be read.
     elements_left: usize,
+    /// How many elements each element of the next array counts as.
+    element_weight: usize,
 }
 
 macro_rules! fixed_size {
@@ -43,12 +52,12 @@ macro_rules! array_of {
 impl Reader {
     /// Reads from the start of `frame`.
     pub fn new(frame: Bytes) -> Self {
-        Self { frame, position: 0, elements_left: usize::MAX }
+        Self { frame, position: 0, elements_left: usize::MAX, element_weight: 1 }
     }
 
-    /// Limits the array elements and tagged fields that are read from here on, all taken together.
+    /// Limits the array elements, tagged fields and strings that are read from here on.
     pub fn limit_elements(&mut self, elements_max: usize) {
-        self.elements_left = elements_max;
+        (self.elements_left, self.element_weight) = (elements_max, 1);
     }
 
     /// What is left of that limit.
@@ -156,6 +165,9 @@ impl Reader {
         if length > STRING_BYTES_MAX {
             return Err(DecodeError::StringTooLong { field, bytes: length });
         }
+        self.count_elements(length.div_ceil(STRING_BYTES_PER_ELEMENT))?;
+        self.element_weight =
+            if length > NAME_BYTES_MAX { length / NAME_BYTES_PER_ELEMENT } else { 1 };
         Ok(Some(lossy(self.take(length)?)))
     }
 
@@ -190,7 +202,7 @@ impl Reader {
         if elements > self.remaining() || elements > ARRAY_ELEMENTS_MAX {
             return Err(DecodeError::ArrayTooLong { field, elements });
         }
-        self.count_elements(elements)?;
+        self.count_elements(elements * self.element_weight)?;
         Ok(Some(elements))
     }
 

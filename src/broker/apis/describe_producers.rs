@@ -1,5 +1,7 @@
 //! DescribeProducers: who writes to partitions, as their owners' logs remember it (KIP-664).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use base::{PartitionIndex, Token};
 use intercom::{ActiveProducer, FoundProducers, ProducersPartition};
 use protocol::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
@@ -17,7 +19,11 @@ pub(crate) fn start(
     frame: &RequestFrame,
 ) -> Result<(), DecodeError> {
     let request: DescribeProducersRequest = frame.body()?;
-    let topics = request.topics.into_iter().map(|topic| {
+    // A partition is described once: each repeat would list all of its producers again.
+    let mut seen: BTreeMap<Str, BTreeSet<i32>> = BTreeMap::new();
+    let topics = request.topics.into_iter().map(|mut topic| {
+        let seen = seen.entry(topic.name.clone()).or_default();
+        topic.partition_indexes.retain(|index| seen.insert(*index));
         let wrong = wrong_topic(shard, &topic.name);
         ((topic.name, wrong), topic.partition_indexes)
     });

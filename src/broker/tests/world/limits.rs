@@ -1,7 +1,8 @@
 //! What clients meet that ask for more than a node keeps.
 
+use protocol::describe_producers_request::TopicRequest;
 use protocol::join_group_request::JoinGroupRequestProtocol;
-use protocol::{ErrorCode, JoinGroupRequest};
+use protocol::{DescribeProducersRequest, ErrorCode, JoinGroupRequest};
 
 use base::{Duration, Instant};
 use fakeworld::{Crash, Delay, FaultPlan};
@@ -40,6 +41,18 @@ fn clients_that_ask_and_go_away_leave_a_node_that_serves_others() {
             produced(&mut world, "orders", partition, &["after"]);
         }
     }
+}
+
+#[test]
+fn a_repeated_partition_has_its_producers_described_once() {
+    let mut world = World::new(1, 2, FaultPlan::calm());
+    world.create_topic("orders", 2);
+    let partition_indexes = vec![1, 0, 1, 0];
+    let topic = TopicRequest { name: "orders".into(), partition_indexes, ..Default::default() };
+    let request = DescribeProducersRequest { topics: vec![topic; 3], ..Default::default() };
+    let response = world.call(0, &request);
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    assert_eq!(partitions.map(|it| it.partition_index).collect::<Vec<_>>(), [1, 0]);
 }
 
 /// A node that is started again after a crash, while its address stays taken for so long.
