@@ -77,6 +77,8 @@ pub(crate) struct Partition {
     waiting: VecDeque<Waiting>,
     /// Whether other nodes have replicas: then the high watermark is theirs too.
     is_replicated: bool,
+    /// Whether this replica is in the ISR.
+    pub(crate) is_in_sync: bool,
     /// What is known of them while this node leads the partition.
     pub(crate) followers: Option<Box<Leader>>,
     /// Appends that are as durable here as they have to be, and wait for the followers.
@@ -164,6 +166,7 @@ impl Partition {
             last_stable_offset: Offset(0),
             waiting: VecDeque::new(),
             is_replicated: false,
+            is_in_sync: false,
             followers: None,
             replicating: VecDeque::new(),
             deletes: Vec::new(),
@@ -297,6 +300,7 @@ impl Partition {
     /// This is what the metadata say of it now.
     pub(crate) fn set_state(&mut self, now: Instant, here: Here, state: &metadata::Partition) {
         let leads = state.leader == here.node;
+        self.is_in_sync = state.isr.contains(&here.node);
         self.is_replicated = state.replicas.len() > 1;
         match &mut self.followers {
             Some(leader) if leads && leader.leader_epoch() == state.leader_epoch => {

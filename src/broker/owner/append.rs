@@ -625,6 +625,7 @@ mod tests {
         bench.send_to(1, 4, batch(b"last"));
         bench.end_turn();
         assert_eq!(bench.numbered_answers(), (vec![], 4), "the disk is behind");
+        assert_eq!([true, false].map(|it| bench.owner.blocks_follower(0, it)), [false, true]);
 
         bench.holds_write_backs = false;
         let held = std::mem::take(&mut bench.held);

@@ -66,9 +66,12 @@ impl Directories {
 /// A disk that is slower than what is written to it: its dirt is bounded, and who writes more of it
 /// waits and is not read.
 impl Owner {
-    /// Whether followers have to wait for this directory. They may dirty a quarter more than
-    /// producers, so that producers cannot starve replication.
-    pub(super) fn is_behind(&self, directory: u16) -> bool {
+    /// Whether a follower has to wait for this directory. One in the ISR may dirty a quarter more
+    /// than producers, so that they cannot starve it. One that catches up must not starve them.
+    pub(super) fn blocks_follower(&self, directory: u16, is_in_sync: bool) -> bool {
+        if !is_in_sync {
+            return self.blocks_producers(directory);
+        }
         let max = self.directories.dirty_bytes_max;
         let disk = self.directories.is_any_behind.then(|| self.directories.disks.get(&directory));
         disk.flatten().is_some_and(|disk| disk.dirty_bytes >= max.saturating_add(max / 4))

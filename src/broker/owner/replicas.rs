@@ -226,7 +226,7 @@ impl Owner {
             && partition.is_follower()
             && !partition.is_held
             && partition.has_settled()
-            && !self.is_behind(partition.directory);
+            && !self.blocks_follower(partition.directory, partition.is_in_sync);
         is_ready.then(|| Position {
             leader_epoch: partition.leader_epoch(),
             offset: log.end_offset(),
