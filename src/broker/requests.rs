@@ -50,7 +50,12 @@ impl Shard {
         state.shards |= bit_of(to);
         state.deadline = state.deadline.max(Some(io.now.mono + REQUEST_TIMEOUT));
         match &body {
-            Request::Fetch(fetch) => state.fetch_partitions += fetch.partitions.len(),
+            Request::Fetch(fetch) => {
+                state.fetch_partitions += fetch.partitions.len();
+                if let Some(watch) = &fetch.watch {
+                    *self.watched_shards.entry(watch.connection).or_default() |= bit_of(to);
+                }
+            }
             Request::Group(_) => state.awaits_coordinator = true,
             _ => {}
         }
@@ -192,9 +197,11 @@ impl Shard {
     pub(crate) fn abandon_requests(&mut self, io: &mut Io<'_>, socket: SocketId) {
         for (call, state) in self.server.closed(socket) {
             self.clean_up(io, call, &state);
-            if let Some(waiting) = state.waiting {
-                waiting.abandoned(self, io, socket);
-            }
+        }
+        // A watch outlives its fetch when another shard had records first.
+        let watched = self.watched_shards.remove(&socket).unwrap_or(0);
+        for to in (0..self.setup.data_shards).map(ShardId).filter(|it| watched & bit_of(*it) != 0) {
+            self.mail.request(io.effects, to, Token::NONE, Request::Unwatch(socket));
         }
     }
 

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 
 use api::{Effects, FileEffect, Part, SocketId, Space};
 use base::{
-    Instant, Now, Offset, PartitionIndex, Random, ShardId, TimerId, Timers, Token, TopicId,
+    Instant, Map, Now, Offset, PartitionIndex, Random, ShardId, TimerId, Timers, Token, TopicId,
 };
 use config::{BrokerConfig, Layers};
 use intercom::{
@@ -105,11 +105,6 @@ pub(crate) trait Waiting: Debug {
     ) {
         let _ = (shard, io, call, from, partitions);
         unreachable!("{self:?} watches nothing");
-    }
-
-    /// The connection of the call is gone: nobody needs an answer.
-    fn abandoned(self: Box<Self>, shard: &mut Shard, io: &mut Io<'_>, connection: SocketId) {
-        let _ = (shard, io, connection);
     }
 
     /// The time that was set has come.
@@ -234,6 +229,8 @@ pub struct Shard {
     pub(crate) given_up: BTreeMap<PartitionKey, Offset>,
     /// Whether the timer of [`Timer::Deadlines`] is set.
     pub(crate) has_deadline_timer: bool,
+    /// The shards at which each connection may have left a fetch watch, as in [`Call::shards`].
+    pub(crate) watched_shards: Map<SocketId, u64>,
     pub(crate) wake_at: Instant,
 }
 
@@ -273,6 +270,7 @@ impl Shard {
             checkpoints_at: Instant::ZERO,
             files: Files::default(),
             has_deadline_timer: false,
+            watched_shards: Map::default(),
             wake_at: Instant::FAR_FUTURE,
         }
     }

@@ -178,7 +178,7 @@ impl Quorum {
             }
             BrokerState::Registering => self.refuse_broker(now, &sentence, effects),
             BrokerState::Stopping => {
-                tracing::warn!("no controller says that the broker may go: it is fenced by now");
+                tracing::warn!("controlled shutdown timed out; shutting down without approval");
                 if let Some(from) = self.broker.waits.take() {
                     self.broker_may_go(now, from, effects);
                 }

@@ -829,6 +829,32 @@ fn an_answer_waits_until_the_high_watermark_has_come_out() {
     assert!(is_answered(&effects), "{effects:?}");
 }
 
+#[test]
+fn describe_quorum_times_out_while_nothing_is_committed() {
+    let mut now = Now { mono: Instant::ZERO, wall_ms: 0 };
+    let (mut quorum, _) = leading(now);
+    quorum.stage = Stage::Leading { activated: Offset(0) };
+    let mut effects = Effects::new();
+    let body = Request::Quorum(Box::new(api(&DescribeQuorumRequest::default(), 2)));
+    let message = Message::Request { id: Token::NONE, body };
+    quorum.step(now, Event::Mesh { from: ShardId(0), message }, &mut effects);
+    effects.drain();
+    while effects.is_empty() {
+        now.mono = quorum.queue.end_of_turn(now.mono, quorum.has_pending()).expect("it waits");
+        quorum.expire_requests(now, &mut effects);
+    }
+    assert_eq!(now.mono.since(Instant::ZERO), Duration::from_secs(30));
+    let [Effect::Mesh { message: Message::Reply { body: Reply::Quorum(reply), .. }, .. }] =
+        effects.as_slice()
+    else {
+        panic!("{effects:?}")
+    };
+    let QuorumReply::Api(Ok(frame)) = &**reply else { panic!("{reply:?}") };
+    let answer = network::Answer::of_frame(protocol::ApiKey::DescribeQuorum, 2, frame);
+    let response = answer.and_then(|it| it.decode::<DescribeQuorumRequest>()).expect("it decodes");
+    assert_eq!(response.error_code, ErrorCode::REQUEST_TIMED_OUT);
+}
+
 /// What was committed before an orderly stop is not cut off like what a crash left.
 #[test]
 fn a_log_that_lost_what_was_committed_stays_as_it_is() {

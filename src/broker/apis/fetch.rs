@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::{Part, SocketId};
+use api::Part;
 use base::{Duration, Instant, LeaderEpoch, NodeId, Offset, PartitionIndex, ShardId, Token};
 use intercom::{
     ClientLocation, FetchAsk, FetchPartition, FetchSource, Fetched, Follower, PartitionKey, Reply,
@@ -153,15 +153,6 @@ impl Waiting for State {
             return self.ask(shard, io, call, |_| true);
         }
         self.decide(shard, io, call);
-    }
-
-    fn abandoned(self: Box<Self>, shard: &mut Shard, io: &mut Io<'_>, connection: SocketId) {
-        let mut owners: Vec<ShardId> = self.entries.iter().filter_map(Entry::owner).collect();
-        owners.sort_unstable();
-        owners.dedup();
-        for owner in owners {
-            shard.mail.request(io.effects, owner, Token::NONE, Request::Unwatch(connection));
-        }
     }
 }
 

@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_types, reason = "the test looks into the machines from outside")]
 
 mod fetching;
+mod parked;
 mod safety;
 mod throttles;
 
@@ -446,14 +447,15 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
     );
     let address = Fake::<Message>::address(node, PORT);
     let directory = LogDirectorySetup { path: DATA.into(), id: Uuid([9; 16]), offline: None };
+    let config = BrokerConfig::parse(text.as_bytes()).expect("valid");
     Setup {
         shard: ShardId(0),
         data_shards: 1,
         quorum: ShardId(1),
-        memory_bytes: 128 << 20,
+        memory_bytes: usize::try_from(config.simple.queued_max_request_bytes).unwrap_or(128 << 20),
         node: id,
         cluster_id: "test-cluster".into(),
-        config: Arc::new(BrokerConfig::parse(text.as_bytes()).expect("valid")),
+        config: Arc::new(config),
         log_directories: vec![directory].into(),
         dirty_bytes_max: 256 << 20,
         calls_max: Setup::CALLS_MAX,
