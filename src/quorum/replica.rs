@@ -76,6 +76,8 @@ impl Quorum {
             Output::Leading(epoch) if !self.raft.is_leader_in(epoch) => {
                 tracing::info!(%epoch, "this node is no active controller any more");
             }
+            // A vote can arrive during shutdown, when the log no longer accepts records.
+            Output::Leading(_) if matches!(self.stage, Stage::Closing | Stage::Over) => {}
             Output::Leading(epoch) => {
                 tracing::info!(%epoch, "this node is the active controller");
                 self.turn_to(self.node(), effects);

@@ -798,6 +798,16 @@ fn a_leadership_that_is_over_is_not_begun() {
     assert!(is_begun_by(1));
 }
 
+#[test]
+fn an_election_won_during_shutdown_does_not_activate_the_controller() {
+    let now = Now { mono: Instant::ZERO, wall_ms: 0 };
+    let (mut quorum, _) = leading(now);
+    quorum.stage = Stage::Closing;
+    quorum.outputs = vec![Output::Leading(LeaderEpoch(1))];
+    quorum.act(now, &mut Effects::new());
+    assert!(matches!(quorum.stage, Stage::Closing));
+}
+
 /// What raft knows to be committed may wait in it for `quorum-state`, and so do the answers.
 #[test]
 fn an_answer_waits_until_the_high_watermark_has_come_out() {
