@@ -18,6 +18,8 @@ use crate::sendfile::{Pages, Truncations};
 
 /// Files whose order is remembered before those that are idle are forgotten.
 const FILES_IN_ORDER_MAX: usize = 4_096;
+/// Repeats of one truncation at which a machine counts as stuck in a loop.
+const TRUNCATION_REPEATS_MAX: u32 = 100;
 /// How late a write is performed that was answered before, in microseconds.
 const WRITE_BEHIND: Delay = Delay::us(1_000, 40_000);
 
@@ -79,6 +81,8 @@ pub(crate) struct Storage {
     file_busy_until: Map<usize, (WeakFileRef, Instant)>,
     names_busy_until: Instant,
     syncs: u64,
+    /// How often each file was to be truncated to each length above zero.
+    truncation_counts: BTreeMap<(Arc<Path>, u64), u32>,
     troubles: BTreeMap<PathBuf, Trouble>,
     done: VecDeque<(ShardId, Token, FileOutcome)>,
 }
@@ -97,6 +101,7 @@ impl Storage {
             file_busy_until: Map::default(),
             names_busy_until: Instant::ZERO,
             syncs: 0,
+            truncation_counts: BTreeMap::new(),
             troubles: BTreeMap::new(),
             done: VecDeque::new(),
         }
@@ -240,6 +245,7 @@ impl Storage {
     ) {
         (self.watch, self.crash_now) = (None, None);
         self.truncations.crashed();
+        self.truncation_counts.clear();
         let under_way = self.steps.take_all(|_| true);
         if let Some(effect) = cut {
             self.perform_in_part(wall_ms, effect);
@@ -341,6 +347,17 @@ impl Storage {
         Ok(handle.downcast().expect("the handles of this driver are open files"))
     }
 
+    fn count_truncation(&mut self, effect: &FileEffect<Token>) {
+        if let FileEffect::Truncate { file, length: length @ 1.., .. } = effect {
+            let count = self.truncation_counts.entry((file.path(), *length)).or_default();
+            *count += 1;
+            assert!(
+                *count < TRUNCATION_REPEATS_MAX,
+                "busy loop: {effect:?} was repeated {count} times"
+            );
+        }
+    }
+
     fn perform(&mut self, wall_ms: i64, shard: ShardId, effect: FileEffect<Token>) {
         if let Some(point) = change_of(&effect).and_then(|change| self.count(change)) {
             let interrupted = match point.moment {
@@ -350,6 +367,7 @@ impl Storage {
             };
             self.crash_now = Some((point, interrupted));
         }
+        self.count_truncation(&effect);
         let (token, outcome) = match effect {
             FileEffect::Read { token, file, position, length } => {
                 (token, FileOutcome::Read(self.read(&file, position, length)))
