@@ -190,7 +190,7 @@ impl Script {
     /// A broker outlives the quorum. It gets a flood of admin requests, then data requests.
     fn lose_quorum(&mut self, plan: &Plan, place: Place, survivor: usize, dice: &mut Random) {
         // The longer outage outlasts the timeout of forwarded requests.
-        let down = ms(pick(dice, &[14_000, 14_000, 45_000]));
+        let down = ms(pick(dice, &[26_000, 26_000, 45_000]));
         self.length = down;
         let mut controllers = plan.controllers();
         let majority = controllers.len() / 2 + 1;

@@ -9,7 +9,7 @@ use sim::simulation::{Options, Report, run};
 /// Seeds of the run that everybody makes; `cargo xtask sim` runs more.
 const SEEDS: u64 = 50;
 /// The same for clusters of several nodes.
-const CLUSTER_SEEDS: u64 = 20;
+const CLUSTER_SEEDS: u64 = 10;
 
 fn run_node(seed: u64, planted: Option<Planted>) -> Report {
     run(RealNode::new, Options { seed, planted, ..Options::default() })
@@ -30,6 +30,22 @@ fn clusters_become_whole_and_lose_nothing() {
         let report = cluster::run(Options { seed, ..Options::default() });
         if let Err(violation) = report.outcome {
             panic!("{violation}\nreplay it with: cargo xtask sim --cluster --seed {seed}");
+        }
+    }
+}
+
+/// Each seed fails when its fault is put back into the code. Choose them again after changing what
+/// a seed draws.
+#[test]
+fn seeds_that_expose_known_faults_pass() {
+    for (seed, fault) in [
+        (17, "a deposed leader refills a file that it is sending"),
+        (28, "a stopped follower rejoins the ISR on its stale position"),
+        (89, "Produce waits behind admin requests while the quorum is lost"),
+        (125, "follower fetches wait behind the acks=all requests that need them"),
+    ] {
+        if let Err(violation) = cluster::run(Options { seed, ..Options::default() }).outcome {
+            panic!("cluster seed {seed}, which checks whether {fault}: {violation}");
         }
     }
 }
