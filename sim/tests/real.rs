@@ -94,8 +94,9 @@ fn lies_are_found() {
         (Lie::OldComesBack, " deleted Some("),
     ] {
         let options = |seed| Options { seed, lie: Some(lie), ..Options::default() };
-        let found = (0..SEEDS).find_map(|seed| run(RealNode::new, options(seed)).outcome.err());
-        let found = found.unwrap_or_else(|| panic!("{lie:?} is not found")).0;
-        assert!(found.contains(said), "{lie:?}: {found}");
+        // One lie can break two rules, and timing decides which a seed reports.
+        let mut found =
+            (0..SEEDS).filter_map(|seed| run(RealNode::new, options(seed)).outcome.err());
+        assert!(found.any(|it| it.0.contains(said)), "{lie:?} is never reported as '{said}'");
     }
 }
