@@ -126,13 +126,15 @@ impl Shard {
     pub(crate) fn check_deadlines(&mut self, io: &mut Io<'_>) {
         self.has_deadline_timer = false;
         let now = io.now.mono;
-        let pending: Vec<Token> = self.server.pending().map(|(call, _)| call).collect();
-        for call in pending {
+        // Decided up front: ending one request makes room for the first waiter, not for all.
+        let pending =
+            self.server.pending().map(|(call, _)| (call, self.server.blocks_others(call)));
+        for (call, blocks_others) in pending.collect::<Vec<_>>() {
             self.schedule_deadline_check(io);
             let api_key = self.head(call).api_key;
             let state = self.server.state_mut(call).expect("it is pending");
             if state.timer.is_some() {
-                if api_key == ApiKey::Fetch && self.server.blocks_others(call) {
+                if api_key == ApiKey::Fetch && blocks_others {
                     self.time_out(io, call);
                 }
             } else if state.deadline.is_some_and(|deadline| deadline <= now) {

@@ -180,7 +180,7 @@ fn a_slow_disk_makes_its_own_producers_wait() {
     world.set_trouble(slow[0], Some(Trouble::SlowSyncs(Delay::us(60_000_000, 60_000_000))));
     let started = world.now();
     let request = client::produce("orders", 0, batch(&[value.as_str()]));
-    let request = ProduceRequest { timeout_ms: 600_000, ..request };
+    let request = ProduceRequest { timeout_ms: i32::MAX, ..request };
     let begun: Vec<_> = (0..BATCHES).map(|_| world.begin::<ProduceRequest>(9, &request)).collect();
     // The other directory is as fast as ever, though it may have its partition on the same shard.
     for offset in 0..5 {
