@@ -94,9 +94,13 @@ fn lies_are_found() {
         (Lie::OldComesBack, " deleted Some("),
     ] {
         let options = |seed| Options { seed, lie: Some(lie), ..Options::default() };
-        // One lie can break two rules, and timing decides which a seed reports.
         let mut found =
             (0..SEEDS).filter_map(|seed| run(RealNode::new, options(seed)).outcome.err());
-        assert!(found.any(|it| it.0.contains(said)), "{lie:?} is never reported as '{said}'");
+        // A missing tombstone also breaks a second rule, and timing decides which a seed reports.
+        let is_second_rule =
+            |report: &str| matches!(lie, Lie::TombstoneIsGone) && report.contains(" deleted Some(");
+        let found = found.find(|it| it.0.contains(said) || !is_second_rule(&it.0));
+        let found = found.unwrap_or_else(|| panic!("{lie:?} is not found")).0;
+        assert!(found.contains(said), "{lie:?}: {found}");
     }
 }
