@@ -218,10 +218,7 @@ impl Shard {
     fn on_time(&mut self, io: &mut Io<'_>) {
         self.wake_at = Instant::FAR_FUTURE;
         self.server.on_time(io.now.mono, io.effects);
-        self.with_owner(io, |owner, desk| {
-            owner.on_time(desk);
-            owner.sweep_purgatory(desk);
-        });
+        self.with_owner(io, |owner, desk| owner.on_time(desk));
         self.fetchers.peers.on_time(io.now.mono, io.effects);
         while let Some(timer) = self.timers.expired(io.now.mono) {
             match timer {

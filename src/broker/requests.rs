@@ -127,8 +127,7 @@ impl Shard {
         self.has_deadline_timer = false;
         let now = io.now.mono;
         // Decided up front: ending one request makes room for the first waiter, not for all.
-        let pending =
-            self.server.pending().map(|(call, _)| (call, self.server.blocks_others(call)));
+        let pending = self.server.pending().map(|call| (call, self.server.blocks_others(call)));
         for (call, blocks_others) in pending.collect::<Vec<_>>() {
             self.schedule_deadline_check(io);
             let api_key = self.head(call).api_key;
@@ -181,18 +180,16 @@ impl Shard {
 
     /// Closes the connection of a call instead of answering it, and logs the reason.
     pub(crate) fn refuse(&mut self, io: &mut Io<'_>, call: Token, reason: &str) {
-        if let Some(socket) = self.socket(call) {
-            self.server.close(io.now.mono, socket, Some(reason), io.effects);
+        if let Some(state) = self.server.reject(io.now.mono, call, Some(reason), io.effects) {
+            self.clean_up(io, call, &state);
         }
-        self.answer(io, call, Vec::new());
     }
 
     /// Closes the connection of a call instead of answering it.
     pub(crate) fn close_connection_of(&mut self, io: &mut Io<'_>, call: Token) {
-        if let Some(socket) = self.socket(call) {
-            self.server.close(io.now.mono, socket, None, io.effects);
+        if let Some(state) = self.server.reject(io.now.mono, call, None, io.effects) {
+            self.clean_up(io, call, &state);
         }
-        self.answer(io, call, Vec::new());
     }
 
     /// A client's connection is gone.

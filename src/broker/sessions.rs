@@ -19,8 +19,6 @@ const EVICTION_IDLE: Duration = Duration::from_secs(120);
 const PARTITIONS_PER_SLOT: usize = 250;
 /// Partitions that a shard's cache may hold however few slots it has.
 const PARTITIONS_MIN: usize = 10_000;
-/// The longest valid topic name.
-const NAME_BYTES_MAX: usize = 249;
 
 /// How a request names a topic: by id from version 13 on, by name before.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -42,7 +40,7 @@ impl FetchKey {
     /// How many partitions it counts as: one, unless an invalid name takes the memory of more.
     fn weight(&self) -> usize {
         match &self.topic {
-            TopicKey::Name(name) => name.len().div_ceil(NAME_BYTES_MAX).max(1),
+            TopicKey::Name(name) => name.len().div_ceil(metadata::TOPIC_NAME_LENGTH_MAX).max(1),
             TopicKey::Id(_) => 1,
         }
     }

@@ -191,6 +191,12 @@ impl Budget {
         self.ledgers[account.index()].reserved -= bytes;
     }
 
+    /// Returns a reservation that will not be committed.
+    pub(crate) fn cancel_reservation(&mut self, account: Account, bytes: usize) {
+        self.commit(account, bytes);
+        self.release(account, bytes);
+    }
+
     /// Charges memory that is already allocated. An overdrawn account admits nothing more.
     pub(crate) fn charge(&mut self, account: Account, bytes: usize) {
         self.ledgers[account.index()].used += bytes;

@@ -272,8 +272,7 @@ impl Connection {
     pub(crate) fn demote(&mut self, now: Instant, own: Token, budget: &mut Budget) {
         let Admission::Receiving(mut claim) = self.admission else { return };
         if budget.can_demote(self.frames.held_bytes()) {
-            budget.commit(claim.account, claim.cost);
-            budget.release(claim.account, claim.cost);
+            budget.cancel_reservation(claim.account, claim.cost);
             claim.account.tier = Tier::Slow;
             self.claim(now, own, claim, budget);
             if matches!(self.admission, Admission::AwaitingMemory(..)) {
@@ -478,8 +477,7 @@ impl Connection {
         | Admission::AwaitingStart(claim, _)
         | Admission::Admitted(claim) = admission
         {
-            budget.commit(claim.account, claim.cost);
-            budget.release(claim.account, claim.cost);
+            budget.cancel_reservation(claim.account, claim.cost);
         }
         let input = std::mem::take(&mut self.frames);
         self.recount_read_ahead(budget);

@@ -281,8 +281,8 @@ impl<S: Default> Server<S> {
     }
 
     /// All pending requests.
-    pub fn pending(&self) -> impl Iterator<Item = (Token, &S)> {
-        self.requests.iter().filter_map(|(token, entry)| Some((token, entry.state.as_ref()?)))
+    pub fn pending(&self) -> impl Iterator<Item = Token> {
+        self.requests.iter().filter(|(_, entry)| entry.state.is_some()).map(|(token, _)| token)
     }
 
     /// Whether other connections wait for the memory that this request holds.
@@ -372,19 +372,21 @@ impl<S: Default> Server<S> {
 
 /// Closing, and time.
 impl<S: Default> Server<S> {
-    /// Closes a connection once its responses have left, and logs the reason if there is one.
-    pub fn close<M>(
+    /// Closes the connection of a request instead of answering it, once earlier responses have
+    /// left, and logs the reason if there is one. Returns the request's state if it was pending.
+    pub fn reject<M>(
         &mut self,
         now: Instant,
-        socket: SocketId,
+        request: Token,
         reason: Option<&str>,
         effects: &mut Effects<M>,
-    ) {
-        match (self.by_socket.get(&socket), reason) {
+    ) -> Option<S> {
+        match (self.by_socket.get(&self.context(request)?.socket), reason) {
             (Some(&token), Some(reason)) => self.close_for(now, token, reason, effects),
             (Some(&token), None) => self.close_connection(now, token, effects),
             (None, _) => {}
         }
+        self.respond(request, Vec::new())
     }
 
     /// Closes every connection once its responses have left.

@@ -261,14 +261,10 @@ pub(crate) fn of_voters(frame: &RequestFrame) -> Option<(RequestFrame, Option<Re
     is_read.then(|| (inner, Some(frame.clone())))
 }
 
-/// Decides about a request that no other node has passed on.
-pub(crate) fn decide(quorum: &mut Quorum, now: Now, frame: &RequestFrame) -> Decided {
-    decide_for(quorum, Context { now, user: principal::ANONYMOUS, route: Route::Direct }, frame)
-}
-
-/// Decides about a request that this node's own broker forwards, without an Envelope.
-pub(crate) fn decide_forwarded(quorum: &mut Quorum, now: Now, frame: &RequestFrame) -> Decided {
-    decide_for(quorum, Context { now, user: principal::ANONYMOUS, route: Route::Forwarded }, frame)
+/// Decides about a request that no other node has forwarded. This node's own broker forwards
+/// without an Envelope.
+pub(crate) fn decide(quorum: &mut Quorum, now: Now, route: Route, frame: &RequestFrame) -> Decided {
+    decide_for(quorum, Context { now, user: principal::ANONYMOUS, route }, frame)
 }
 
 fn decide_for(quorum: &mut Quorum, context: Context<'_>, frame: &RequestFrame) -> Decided {

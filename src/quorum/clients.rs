@@ -178,10 +178,7 @@ impl Clients {
         reason: &str,
         effects: &mut Effects<Message>,
     ) {
-        if let Some(context) = self.server.context(call) {
-            self.server.close(now.mono, context.socket, Some(reason), effects);
-        }
-        self.server.respond(call, Vec::new());
+        self.server.reject(now.mono, call, Some(reason), effects);
         self.drop_hold(call);
     }
 

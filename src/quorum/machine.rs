@@ -486,8 +486,7 @@ impl Machine for Quorum {
                 for call in self.clients.closed(socket) {
                     let gone = Asker::Client(call);
                     self.queue.cancel(gone);
-                    if self.served.iter().any(|(_, served)| served.from == gone) {
-                        self.forget_served(|from| from == gone);
+                    if self.forget_served(gone) {
                         self.clients.drop_hold(call);
                     }
                 }

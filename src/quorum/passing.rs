@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use api::Effects;
 use base::{Now, ProducerId, Token, Uuid};
 use bytes::{BufMut, Bytes, BytesMut};
-use controller::ApiError;
+use controller::{ApiError, Route};
 use intercom::{Message, PartitionKey, ProducerIdBlock, QuorumReply, QuorumRequest};
 use network::{Answer, AnswerError, Why};
 use protocol::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
@@ -55,7 +55,7 @@ impl Quorum {
         let version = *R::VERSIONS.end();
         let frame = RequestFrame::of(0, None, version, &request);
         let frame = frame.expect("the newest version carries everything");
-        let decided = apis::decide(self, now, &frame);
+        let decided = apis::decide(self, now, Route::Direct, &frame);
         let from = Asker::Own { errand, api_key: R::API_KEY, version };
         let request = Box::new(QuorumRequest::Api(frame, Ipv4Addr::LOCALHOST.into()));
         self.accept(now, Waiting { since: now.mono, from, request }, decided);

@@ -271,14 +271,15 @@ impl Quorum {
         self.reply(now, served.from, QuorumReply::Api(response), effects);
     }
 
-    /// A connection has closed: nobody waits for what was asked by it.
-    pub(crate) fn forget_served(&mut self, is_gone: impl Fn(Asker) -> bool) {
-        let gone = self.served.iter().filter(|(_, served)| is_gone(served.from));
+    /// Drops the Raft requests of a client that has disconnected. Returns whether there were any.
+    pub(crate) fn forget_served(&mut self, from: Asker) -> bool {
+        let gone = self.served.iter().filter(|(_, served)| served.from == from);
         let gone: Vec<Token> = gone.map(|(asked, _)| asked).collect();
-        for asked in gone {
+        for &asked in &gone {
             self.served.remove(asked);
             self.raft.forget(RequestId(asked.to_bits()));
         }
+        !gone.is_empty()
     }
 
     /// The log is cut off at its end.

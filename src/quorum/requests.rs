@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api::{Effect, Effects};
 use base::Now;
+use controller::Route;
 use intercom::{Message, QuorumReply, QuorumRequest};
 use protocol::RequestFrame;
 
@@ -64,10 +65,11 @@ impl Quorum {
         effects: &mut Effects<Message>,
     ) -> Decided {
         let before = Arc::clone(&self.log_levels);
-        let decided = match from {
-            Asker::Shard { .. } => apis::decide_forwarded(self, now, frame),
-            _ => apis::decide(self, now, frame),
+        let route = match from {
+            Asker::Shard { .. } => Route::Forwarded,
+            _ => Route::Direct,
         };
+        let decided = apis::decide(self, now, route, frame);
         if !Arc::ptr_eq(&before, &self.log_levels) {
             effects.push(Effect::SetLogLevels(Arc::clone(&self.log_levels)));
             self.post_image(effects);

@@ -4,7 +4,6 @@ use std::io::Write;
 
 use blackbox::{Broker, CLUSTER_ID, Cluster, Target, await_that, target, wire};
 
-const METADATA: i16 = 3;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 
 /// The error code and partition count in a Metadata v0 response, which may create the topic.
@@ -12,7 +11,7 @@ fn metadata(broker: &Broker, topic: &str) -> (i16, i32) {
     let mut body = wire::Bytes::default();
     body.i32(1).string(topic);
     let mut stream = broker.connect();
-    stream.write_all(&wire::request(METADATA, 0, 1, &body.0)).expect("the broker reads");
+    stream.write_all(&wire::request(wire::METADATA, 0, 1, &body.0)).expect("the broker reads");
     let response = wire::answer(&mut stream, 1).expect("the broker responds");
     let mut reader = wire::Rest(&response);
     for _ in 0..reader.i32() {

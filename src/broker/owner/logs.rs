@@ -220,6 +220,7 @@ impl Owner {
                 }
             }
         }
+        self.sweep_purgatory(desk);
     }
 
     /// One write a partition, and a sync where the topic demands one.

@@ -44,7 +44,7 @@ impl Owner {
     }
 
     /// Runs the sweep if it is due.
-    pub(crate) fn sweep_purgatory(&mut self, desk: &mut Desk<'_>) {
+    pub(super) fn sweep_purgatory(&mut self, desk: &mut Desk<'_>) {
         if self.purgatory.next_sweep.take_if(|at| *at <= desk.now.mono).is_none() {
             return;
         }
