@@ -155,6 +155,17 @@ simple_settings! {
     offsets_topic_replication_factor: i16 = "offsets.topic.replication.factor",
     offsets_topic_segment_bytes: i32 = "offsets.topic.segment.bytes",
     offsets_topic_compression_codec: i32 = "offsets.topic.compression.codec",
+    transaction_state_log_num_partitions: i32 = "transaction.state.log.num.partitions",
+    transaction_state_log_replication_factor: i16 = "transaction.state.log.replication.factor",
+    transaction_state_log_min_isr: i32 = "transaction.state.log.min.isr",
+    transaction_state_log_segment_bytes: i32 = "transaction.state.log.segment.bytes",
+    transaction_max_timeout_ms: i32 = "transaction.max.timeout.ms",
+    transactional_id_expiration_ms: i32 = "transactional.id.expiration.ms",
+    transaction_abort_timed_out_cleanup_interval_ms: i32 =
+        "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+    transaction_remove_expired_cleanup_interval_ms: i32 =
+        "transaction.remove.expired.transaction.cleanup.interval.ms",
+    transaction_partition_verification_enable: bool = "transaction.partition.verification.enable",
     controller_quota_window_num: i32 = "controller.quota.window.num",
     controller_quota_window_size_seconds: i32 = "controller.quota.window.size.seconds",
     controller_quorum_auto_join_enable: bool = "controller.quorum.auto.join.enable",
