@@ -66,7 +66,7 @@ impl Shard {
         self.life.found = Some(found.iter().map(LogDirectory::without_logs).collect());
         for (index, directory) in (0..).zip(found.iter()) {
             if directory.offline.is_some() {
-                self.with_owner(io, |owner, desk| owner.fail_directory(desk, index));
+                self.with_owner(io, |owner, cx| owner.fail_directory(cx, index));
             }
         }
     }

@@ -9,8 +9,8 @@ use intercom::{Message, PartitionKey};
 use network::{PeerSettings, Peers};
 use protocol::Str;
 
+use crate::handlers::{INITIAL_EPOCH, NO_SESSION, following};
 use crate::owner::Position;
-use crate::sessions::{INITIAL_EPOCH, NO_SESSION, following};
 use crate::throttle::Throttle;
 
 /// What a leader was asked.

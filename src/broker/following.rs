@@ -11,7 +11,7 @@ use base::{Duration, HostPort, Instant, LeaderEpoch, NodeId, Offset, PartitionIn
 use bytes::Bytes;
 use config::SimpleSettings;
 use intercom::PartitionKey;
-use network::{Answer, PeerEvent, Question};
+use network::{PeerEvent, PeerRequest, PeerResponse};
 use protocol::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
 use protocol::fetch_response::PartitionData;
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -43,10 +43,10 @@ impl Shard {
     pub(crate) fn take_from_leaders(&mut self, io: &mut Io<'_>) {
         while let Some(event) = self.fetchers.peers.next_event() {
             match event {
-                PeerEvent::Answered { peer, token, answer } => {
+                PeerEvent::Response { peer, token, response: answer } => {
                     self.leader_answered(io, peer, token, &answer);
                 }
-                PeerEvent::Failed { peer, token, why } => {
+                PeerEvent::Failed { peer, token, error: why } => {
                     tracing::debug!(leader = %peer, %why, "it is asked again in a moment");
                     match token {
                         Asked::Records => self.leader_rests(io, peer),
@@ -133,7 +133,7 @@ impl Shard {
             forgotten_topics_data: dropped.into_iter().map(forgotten).collect(),
             ..fetch_request(simple, replica, &changed)
         };
-        self.ask_leader(io, node, (Asked::Records, Question::new(request)));
+        self.ask_leader(io, node, (Asked::Records, PeerRequest::new(request)));
     }
 
     /// Says where a leader is, by the newest metadata.
@@ -142,17 +142,23 @@ impl Shard {
         let (listener, _) = &self.setup.config.inter_broker_listener;
         if let Some(endpoint) = broker.and_then(|broker| broker.endpoint(listener)) {
             let address = HostPort::new(Arc::clone(&endpoint.host), endpoint.port);
-            self.fetchers.peers.place(node, address, io.effects);
+            self.fetchers.peers.set_address(node, address, io.effects);
         }
     }
 
-    fn ask_leader(&mut self, io: &mut Io<'_>, node: NodeId, question: (Asked, Question)) {
+    fn ask_leader(&mut self, io: &mut Io<'_>, node: NodeId, question: (Asked, PeerRequest)) {
         let patience_ms = self.setup.config.simple.replica_socket_timeout_ms;
         let patience = Duration::from_millis(u64::try_from(patience_ms).unwrap_or(0));
-        self.fetchers.peers.ask(io.now.mono, node, question, patience, io.effects);
+        self.fetchers.peers.send(io.now.mono, node, question, patience, io.effects);
     }
 
-    fn leader_answered(&mut self, io: &mut Io<'_>, node: NodeId, asked: Asked, answer: &Answer) {
+    fn leader_answered(
+        &mut self,
+        io: &mut Io<'_>,
+        node: NodeId,
+        asked: Asked,
+        answer: &PeerResponse,
+    ) {
         match asked {
             Asked::Records => self.records_came(io, node, answer),
             Asked::End(key, position) => {
@@ -161,14 +167,14 @@ impl Shard {
                 self.ask_leader(
                     io,
                     node,
-                    (Asked::Start(key, position, end), Question::new(request)),
+                    (Asked::Start(key, position, end), PeerRequest::new(request)),
                 );
             }
             Asked::Start(key, position, end) => {
                 let Some(start) = offset_of(answer) else { return self.fetch_later(io, key) };
                 self.fetchers.put_off(key, Instant::ZERO);
-                self.with_owner(io, |owner, desk| {
-                    owner.leader_reaches(desk, key, position, (start, end));
+                self.with_owner(io, |owner, cx| {
+                    owner.leader_reaches(cx, key, position, (start, end));
                 });
             }
         }
@@ -179,7 +185,7 @@ impl Shard {
         self.fetchers.put_off(key, io.now.mono + self.backoff());
     }
 
-    fn records_came(&mut self, io: &mut Io<'_>, node: NodeId, answer: &Answer) {
+    fn records_came(&mut self, io: &mut Io<'_>, node: NodeId, answer: &PeerResponse) {
         let response = match answer.decode::<FetchRequest>() {
             Ok(response) if !response.error_code.is_error() => response,
             Ok(response) if is_of_session(response.error_code) => {
@@ -229,11 +235,15 @@ impl Shard {
             ErrorCode::NONE => {
                 let sent = from_leader(data);
                 self.fetchers.throttle.record(io.now.mono, key, sent.records.len());
-                let taken = self.with_owner(io, |owner, desk| {
-                    owner.take_from_leader(desk, key, position, &sent)
-                });
+                let taken = self
+                    .with_owner(io, |owner, cx| owner.take_from_leader(cx, key, position, &sent));
                 if let Err(why) = taken {
-                    let topic = self.topic_name(key.topic).unwrap_or_default();
+                    let topic = self
+                        .view
+                        .as_ref()
+                        .and_then(|view| view.image.topic_name(key.topic))
+                        .map(|name| protocol::Str::from(&**name))
+                        .unwrap_or_default();
                     let index = key.partition;
                     tracing::warn!(leader = %node, "{topic}-{index} is fetched again: {why}");
                     self.fetch_later(io, key);
@@ -243,7 +253,7 @@ impl Shard {
                 // It is left out until it is known where the leader's log begins and ends.
                 self.fetch_later(io, key);
                 let request = self.offsets_request(key, position, LATEST);
-                self.ask_leader(io, node, (Asked::End(key, position), Question::new(request)));
+                self.ask_leader(io, node, (Asked::End(key, position), PeerRequest::new(request)));
             }
             error => {
                 tracing::debug!(leader = %node, ?key, ?error, "a partition is fetched later");
@@ -265,7 +275,12 @@ impl Shard {
             ..ListOffsetsPartition::default()
         };
         let topic = ListOffsetsTopic {
-            name: self.topic_name(key.topic).unwrap_or_default(),
+            name: self
+                .view
+                .as_ref()
+                .and_then(|view| view.image.topic_name(key.topic))
+                .map(|name| protocol::Str::from(&**name))
+                .unwrap_or_default(),
             partitions: vec![partition],
             ..ListOffsetsTopic::default()
         };
@@ -343,7 +358,7 @@ fn from_leader(data: PartitionData) -> FromLeader {
 }
 
 /// The one offset in an answer of ListOffsets; none where there is an error.
-fn offset_of(answer: &Answer) -> Option<Offset> {
+fn offset_of(answer: &PeerResponse) -> Option<Offset> {
     let response = answer.decode::<ListOffsetsRequest>().ok()?;
     let found = response.topics.first()?.partitions.first()?;
     (!found.error_code.is_error()).then_some(Offset(found.offset))

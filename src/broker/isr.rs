@@ -16,7 +16,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 impl Shard {
     /// Looks for followers that have been behind for too long.
     pub(crate) fn look_for_lag(&mut self, io: &mut Io<'_>) {
-        self.with_owner(io, |owner, desk| owner.look_at_isrs(desk));
+        self.with_owner(io, |owner, cx| owner.look_at_isrs(cx));
         let lag_max_ms = self.setup.config.simple.replica_lag_time_max_ms;
         let interval = Duration::from_millis(u64::try_from(lag_max_ms / 2).unwrap_or(0));
         self.timers.set(io.now.mono + interval, Timer::InSync);
@@ -58,7 +58,7 @@ impl Shard {
                 }
                 let epochs = (LeaderEpoch(data.leader_epoch), data.partition_epoch);
                 let isr = metadata::nodes_of(&data.isr);
-                self.with_owner(io, |owner, desk| owner.isr_changed(desk, key, epochs, &isr));
+                self.with_owner(io, |owner, cx| owner.isr_changed(cx, key, epochs, &isr));
             }
         }
         for (key, epoch) in unanswered {
@@ -74,7 +74,7 @@ impl Shard {
     /// Proposes again what the controller may not have heard of.
     pub(crate) fn propose_unheard(&mut self, io: &mut Io<'_>) {
         let keys = std::mem::take(&mut self.unheard);
-        self.with_owner(io, |owner, desk| owner.propose_again(desk, &keys));
+        self.with_owner(io, |owner, cx| owner.propose_again(cx, &keys));
     }
 }
 

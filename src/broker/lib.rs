@@ -3,16 +3,15 @@
 //! Depends on everything that decides, below it. Deliberately absent: whatever waits, and the
 //! decisions of the controller, which the quorum shard makes.
 
-mod apis;
 mod assignments;
-mod auto_creation;
 mod check;
+mod context;
 mod directories;
 mod fetchers;
 mod files;
 mod following;
+mod handlers;
 mod isr;
-mod leader_hints;
 mod life;
 mod lifecycle;
 mod machine;
@@ -21,12 +20,9 @@ mod moves;
 mod owner;
 mod partition;
 mod producer_ids;
-mod requests;
 mod rules;
-mod sessions;
 mod setup;
 mod shard;
-mod spread;
 mod strays;
 mod throttle;
 mod topics;

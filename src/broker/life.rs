@@ -8,7 +8,7 @@ use base::{Instant, Offset, ShardId, Token, Uuid};
 use commitlog::Directory;
 use intercom::{Endpoint, LogDirectory, LogPosition};
 
-use crate::owner::Asker;
+use crate::mail::Requester;
 use crate::setup::Setup;
 
 /// Where the shard is in its life.
@@ -67,7 +67,7 @@ pub(crate) struct Keeper {
     /// Connections of each data shard.
     pub(crate) loads: Vec<u32>,
     /// Who waits until checkpoints are written, and by which round.
-    pub(crate) checkpoint_asks: Vec<(Asker, Offset, u64)>,
+    pub(crate) checkpoint_asks: Vec<(Requester, Offset, u64)>,
     /// Counts the rounds of writing checkpoints that have begun.
     pub(crate) checkpoint_round: u64,
     /// Another round is due when this one is over. Begun within it, rounds that come faster than

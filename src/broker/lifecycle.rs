@@ -246,7 +246,9 @@ impl Shard {
             }
             QuorumReply::BrokerStopping => self.close_logs(io),
             QuorumReply::DirectoriesChanged => {}
-            QuorumReply::Api(response) => self.auto_creation_completed(io, response),
+            QuorumReply::Api(response) => self.with_handlers(io, |handlers, cx, node| {
+                handlers.on_topics_created(cx, node, response)
+            }),
             QuorumReply::AlterPartition(response) => self.isrs_answered(io, &response),
             QuorumReply::AssignDirectories(is_known) => {
                 let known = self.assignments.answered(is_known);
@@ -303,7 +305,7 @@ impl Shard {
 
     /// Tells the keeper how many connections there are.
     pub(crate) fn report_load(&mut self, io: &mut Io<'_>) {
-        let connections = u32::try_from(self.server.connection_count()).unwrap_or(u32::MAX);
+        let connections = u32::try_from(self.handlers.connection_count()).unwrap_or(u32::MAX);
         if self.setup.is_keeper() {
             self.life.note_load(self.setup.shard, connections);
         } else {
@@ -346,7 +348,7 @@ impl Shard {
         }
         self.life.enter(LifeStage::ClosingLogs);
         self.fetchers.stop(io.effects);
-        self.with_owner(io, |owner, desk| owner.close_all(desk));
+        self.with_owner(io, |owner, cx| owner.close_all(cx));
     }
 
     /// Takes note of what happened to logs.
@@ -383,7 +385,7 @@ impl Shard {
     fn logs_closed(&mut self, io: &mut Io<'_>) {
         self.life.enter(LifeStage::Checkpointing);
         // Only now: what was being written when the node was asked to stop has been answered.
-        self.server.close_all(io.now.mono, io.effects);
+        self.with_handlers(io, |handlers, cx, _| handlers.close_all(cx));
         self.send_checkpoints(io);
         if !self.setup.is_keeper() {
             self.life.enter(LifeStage::Stopped);
@@ -512,9 +514,9 @@ impl Shard {
         let written: Vec<_> = written.collect();
         let (stops, again) =
             (keeper.shards_closed == self.setup.data_shards, keeper.checkpoints_again);
-        for (asker, settled, _) in written {
+        for (requester, settled, _) in written {
             let reply = Reply::Checkpointed(settled);
-            self.mail.reply(io.effects, asker.shard, asker.id, reply);
+            self.mail.reply(io.effects, requester.shard, requester.id, reply);
         }
         if stops {
             self.keeper_stopped(io);

@@ -2,33 +2,12 @@
 //! step and at the end of a turn.
 
 use api::{Effects, Event, FileOutcome, Machine, SocketId};
-use base::{Instant, Now, Random, ShardId, Token};
-use intercom::{Message, News, Reply, Request};
-use network::{Role, Server, ServerSettings};
+use base::{Instant, Now, ShardId, Token};
+use intercom::{Message, Reply, Request};
 
-use crate::apis;
 use crate::files::FileStep;
-use crate::owner::Asker;
-use crate::setup::Setup;
+use crate::mail::Requester;
 use crate::shard::{Io, Shard, Timer};
-
-impl Shard {
-    /// A shard that has done nothing yet.
-    pub fn new(setup: Setup, random: Random) -> Self {
-        let server = Server::new(ServerSettings {
-            role: Role::Broker,
-            apis: apis::handled().collect(),
-            listeners: setup.listeners.iter().map(|listener| listener.name.clone()).collect(),
-            memory_bytes: setup.memory_bytes,
-            request_bytes_max: setup.config.simple.socket_request_max_bytes,
-            idle_ms_max: setup.config.simple.connections_max_idle_ms,
-            warn: |peer, listener, suppressed, message| {
-                tracing::warn!(%peer, listener, suppressed, "{message}");
-            },
-        });
-        Self::with_server(setup, server, random)
-    }
-}
 
 impl Machine for Shard {
     type Message = Message;
@@ -41,15 +20,15 @@ impl Machine for Shard {
             Event::Listening { token, result } => self.listening(io, token, result),
             Event::Accepted { token, socket, .. } => self.accepted(io, token, socket),
             Event::Opened { socket, listener, peer } => {
-                self.server.opened(now.mono, socket, listener, peer);
+                self.handlers.opened(now.mono, socket, listener, peer);
                 self.report_load(io);
             }
             Event::Received { socket, bytes } => {
                 if !self.fetchers.received(now.mono, socket, &bytes, io.effects) {
-                    self.server.received(now.mono, socket, bytes);
+                    self.handlers.received(now.mono, socket, bytes);
                 }
             }
-            Event::Sent { socket, bytes } => self.server.sent(now.mono, socket, bytes),
+            Event::Sent { socket, bytes } => self.handlers.sent(now.mono, socket, bytes),
             Event::Closed { socket, .. } => self.closed(io, socket),
             Event::File { token, outcome } => self.on_file(io, token, outcome),
             Event::Mesh { from, message } => self.on_message(io, from, message),
@@ -66,25 +45,25 @@ impl Machine for Shard {
         let io = &mut Io { now, effects };
         // What they have sent is appended, and is to be written in this turn.
         self.take_from_leaders(io);
-        self.with_owner(io, |owner, desk| {
-            owner.end_of_turn(desk);
-            owner.tell_news(desk);
+        self.with_owner(io, |owner, cx| {
+            owner.end_of_turn(cx);
+            owner.tell_news(cx);
         });
         self.take_notices(io);
         self.assign_directories(io);
         self.ask_leaders(io);
         self.propose_isrs(io);
         self.settle(io);
-        self.server.end_of_turn(now.mono, io.effects);
+        self.with_handlers(io, |handlers, cx, _| handlers.end_of_turn(cx));
         self.set_wake_up(io);
     }
 
     fn receive_window(&self, socket: SocketId) -> usize {
-        self.server.receive_window(socket)
+        self.handlers.receive_window(socket)
     }
 
     fn held(&self) -> Vec<(&'static str, u64)> {
-        let mut held = self.server.held();
+        let mut held = self.handlers.held();
         held.push(("requests parked at partitions", self.owner.parked_requests() as u64));
         held
     }
@@ -100,16 +79,15 @@ impl Shard {
             while let Some(message) = self.mail.next_local() {
                 self.on_message(io, self.setup.shard, message);
             }
-            let Some((call, frame)) = self.server.next_request(io.now.mono, io.effects) else {
+            if !self.with_handlers(io, |handlers, cx, node| handlers.start_next(cx, node)) {
                 break;
-            };
-            self.start_request(io, call, &frame);
+            }
         }
     }
 
     fn closed(&mut self, io: &mut Io<'_>, socket: SocketId) {
         if !self.fetchers.peers.on_closed(io.now.mono, socket, io.effects) {
-            self.abandon_requests(io, socket);
+            self.with_handlers(io, |handlers, cx, _| handlers.closed(cx, socket));
             self.report_load(io);
         }
     }
@@ -120,44 +98,48 @@ impl Shard {
     fn on_file(&mut self, io: &mut Io<'_>, token: Token, outcome: FileOutcome) {
         match self.files.done(token) {
             FileStep::Log(partition, step) => {
-                self.with_owner(io, |owner, desk| owner.on_file(desk, partition, step, outcome));
+                self.with_owner(io, |owner, cx| owner.on_file(cx, partition, step, outcome));
             }
             FileStep::Load(partition, host) => {
-                self.with_owner(io, |owner, desk| owner.load_read(desk, partition, host, outcome));
+                self.with_owner(io, |owner, cx| owner.load_read(cx, partition, host, outcome));
             }
             FileStep::Copy(partition, copy) => {
-                self.with_owner(io, |owner, desk| {
-                    owner.piece_read(desk, partition, copy, outcome);
+                self.with_owner(io, |owner, cx| {
+                    owner.piece_read(cx, partition, copy, outcome);
                 });
             }
             FileStep::Cancelled(partition, copy) => {
                 let result = outcome.done();
-                self.with_owner(io, |owner, desk| {
-                    owner.copy_is_cancelled(desk, partition, copy, result);
+                self.with_owner(io, |owner, cx| {
+                    owner.copy_is_cancelled(cx, partition, copy, result);
                 });
             }
             FileStep::CopyMark(partition, copy) => {
                 let result = outcome.done();
-                self.with_owner(io, |owner, desk| {
-                    owner.copy_is_marked(desk, partition, copy, result);
+                self.with_owner(io, |owner, cx| {
+                    owner.copy_is_marked(cx, partition, copy, result);
                 });
             }
             FileStep::Unmarked => {}
             FileStep::Directory(index, step) => self.on_directory(io, index, step, outcome),
             FileStep::Space(call, index) => {
                 let space = outcome.space().ok();
-                if let Some(waiting) = self.take_waiting(call) {
-                    waiting.measured(self, io, call, index, space);
-                }
+                self.with_handlers(io, |handlers, cx, node| {
+                    handlers.on_disk_space(cx, node, call, index, space)
+                });
             }
         }
     }
 
     fn on_message(&mut self, io: &mut Io<'_>, from: ShardId, message: Message) {
         match message {
-            Message::Request { id, body } => self.on_request(io, Asker { shard: from, id }, body),
+            Message::Request { id, body } => {
+                self.on_request(io, Requester { shard: from, id }, body)
+            }
             Message::Reply { id: Token::NONE, body } => self.on_reply_to_shard(io, body),
-            Message::Reply { id, body } => self.on_reply(io, from, id, body),
+            Message::Reply { id, body } => self.with_handlers(io, |handlers, cx, node| {
+                handlers.on_reply(cx, node, from, id, body)
+            }),
             Message::Published(published) => self.published(io, published),
             Message::Found(found) => self.found_directories(io, found),
             Message::Load { connections } => self.life.note_load(from, connections),
@@ -165,34 +147,23 @@ impl Shard {
         }
     }
 
-    /// There is a newer image.
-    pub(crate) fn view_changed(&mut self, io: &mut Io<'_>) {
-        for call in std::mem::take(&mut self.awaiting_view) {
-            if let Some(waiting) = self.take_waiting(call) {
-                waiting.view_changed(self, io, call);
-            }
-        }
-    }
-
-    fn on_request(&mut self, io: &mut Io<'_>, asker: Asker, body: Request) {
+    fn on_request(&mut self, io: &mut Io<'_>, requester: Requester, body: Request) {
         match body {
-            Request::News(news) => {
-                for News { call, partitions } in news {
-                    if let Some(waiting) = self.take_waiting(call) {
-                        waiting.told(self, io, call, asker.shard, partitions);
-                    }
-                }
+            Request::PartitionUpdates(news) => {
+                self.with_handlers(io, |handlers, cx, node| {
+                    handlers.on_updates(cx, node, requester.shard, news)
+                });
             }
             Request::Unwatch(connection) => {
-                self.owner.unwatch_connection(asker.shard, connection);
+                self.owner.unwatch_connection(requester.shard, connection);
             }
             Request::Checkpoints { settled, positions, closed, unclosed } => {
                 if !closed {
                     let keeper = self.life.keeper();
                     let round = keeper.checkpoint_round + 1;
-                    keeper.checkpoint_asks.push((asker, settled, round));
+                    keeper.checkpoint_asks.push((requester, settled, round));
                 }
-                self.note_checkpoints(io, asker.shard, positions, closed, unclosed);
+                self.note_checkpoints(io, requester.shard, positions, closed, unclosed);
             }
             Request::DirectoryFailed { directory, sentence } => {
                 self.directory_failed(io, directory, sentence);
@@ -200,9 +171,9 @@ impl Shard {
             Request::CloseLogs => {
                 self.close_logs(io);
             }
-            Request::MoveReplicas(all) => self.move_replicas(io, asker, &all),
+            Request::MoveReplicas(all) => self.move_replicas(io, requester, &all),
             Request::Quorum(_) => unreachable!("a data shard is asked nothing of the quorum"),
-            body => self.with_owner(io, |owner, desk| owner.ask(desk, asker, body)),
+            body => self.with_owner(io, |owner, cx| owner.ask(cx, requester, body)),
         }
     }
 
@@ -217,12 +188,11 @@ impl Shard {
 
     fn on_time(&mut self, io: &mut Io<'_>) {
         self.wake_at = Instant::FAR_FUTURE;
-        self.server.on_time(io.now.mono, io.effects);
-        self.with_owner(io, |owner, desk| owner.on_time(desk));
+        self.with_handlers(io, |handlers, cx, node| handlers.on_time(cx, node));
+        self.with_owner(io, |owner, cx| owner.on_time(cx));
         self.fetchers.peers.on_time(io.now.mono, io.effects);
         while let Some(timer) = self.timers.expired(io.now.mono) {
             match timer {
-                Timer::Call(call) => self.time_out(io, call),
                 Timer::Checkpoint => self.checkpoints_are_due(io),
                 Timer::Cleaned => self.cleaned_checkpoints_are_due(io),
                 Timer::Retention => self.look_for_retention(io),
@@ -231,15 +201,16 @@ impl Shard {
                 Timer::Listen(index) => self.listen(io, index),
                 Timer::InSync => self.look_for_lag(io),
                 Timer::ProposeAgain => self.propose_unheard(io),
-                Timer::Deadlines => self.check_deadlines(io),
             }
         }
     }
 
     fn set_wake_up(&mut self, io: &mut Io<'_>) {
         let next = self.timers.next_at().into_iter().chain(self.owner.next_alarm());
-        let next =
-            next.chain(self.fetchers.next_timer()).chain(self.server.next_timer(io.now.mono)).min();
+        let next = next
+            .chain(self.fetchers.next_timer())
+            .chain(self.handlers.next_timer(io.now.mono))
+            .min();
         let is_busy = self.owner.has_work() || self.owner.has_touched();
         let next = if is_busy { io.now.mono } else { next.unwrap_or(Instant::FAR_FUTURE) };
         if next != self.wake_at {

@@ -6,6 +6,13 @@ use api::Effects;
 use base::{ShardId, Token};
 use intercom::{Message, Reply, Request};
 
+/// Where the reply to a request goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Requester {
+    pub(crate) shard: ShardId,
+    pub(crate) id: Token,
+}
+
 /// Sends messages. One to the shard itself takes no lane: it is handled before the step ends.
 #[derive(Debug)]
 pub(crate) struct Mail {
@@ -34,7 +41,7 @@ impl Mail {
         }
     }
 
-    /// Answers a request of `to`.
+    /// Replies to a request of `to`.
     pub(crate) fn reply(
         &mut self,
         effects: &mut Effects<Message>,

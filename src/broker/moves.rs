@@ -9,7 +9,7 @@ use config::Pairs;
 use intercom::{PartitionKey, Reply, WantedDirectory};
 use metadata::Partition;
 
-use crate::owner::Asker;
+use crate::mail::Requester;
 use crate::shard::{Io, Shard};
 
 /// How many bytes a second may be copied between directories.
@@ -20,7 +20,7 @@ impl Shard {
     pub(crate) fn move_replicas(
         &mut self,
         io: &mut Io<'_>,
-        asker: Asker,
+        requester: Requester,
         all: &Arc<[WantedDirectory]>,
     ) {
         let directories = 0..self.setup.log_directories.len();
@@ -38,11 +38,11 @@ impl Shard {
             if !self.owner.has(key) {
                 self.wanted.add(partition, *directory);
             }
-            let code = self
-                .with_owner(io, |owner, desk| owner.move_replica(desk, key, *directory, may_begin));
+            let code =
+                self.with_owner(io, |owner, cx| owner.move_replica(cx, key, *directory, may_begin));
             outcomes.push((index, code));
         }
-        self.mail.reply(io.effects, asker.shard, asker.id, Reply::MoveReplicas(outcomes));
+        self.mail.reply(io.effects, requester.shard, requester.id, Reply::MoveReplicas(outcomes));
     }
 
     /// Goes on with the move of a partition whose copy was found, now that its log is opened.
@@ -72,8 +72,8 @@ impl Shard {
             let is_assigned = partition.directory_of(self.setup.node) == Some(id);
             let index = u16::try_from(index).expect("directories are few");
             let found = (future.folder.as_str(), checkpoints);
-            self.with_owner(io, |owner, desk| {
-                owner.resume_move(desk, key, index, found, is_assigned);
+            self.with_owner(io, |owner, cx| {
+                owner.resume_move(cx, key, index, found, is_assigned);
             });
             return;
         }
@@ -86,7 +86,7 @@ impl Shard {
         assigned: Vec<(PartitionKey, Uuid)>,
     ) {
         for (key, directory) in assigned {
-            self.with_owner(io, |owner, desk| owner.assigned(desk, key, directory));
+            self.with_owner(io, |owner, cx| owner.assigned(cx, key, directory));
         }
     }
 

@@ -35,7 +35,7 @@ impl Shard {
         self.report_settled(io);
         self.assignments.view_changed();
         self.serve_when_unfenced(io);
-        self.view_changed(io);
+        self.with_handlers(io, |handlers, cx, node| handlers.on_metadata(cx, node));
     }
 
     /// Opens the log of every partition that this shard owns.
@@ -142,7 +142,7 @@ impl Shard {
             let name = opening.name.clone();
             self.wanted.forget(&name);
             self.follow_leader(key, partition);
-            self.with_owner(io, |owner, desk| owner.take_in(desk, opening));
+            self.with_owner(io, |owner, cx| owner.take_in(cx, opening));
             self.resume_move(io, key, &name, partition);
         }
     }
@@ -244,7 +244,7 @@ impl Shard {
         let name = Str::from(&*topic.name);
         let partitions = topic.partitions.keys().map(|index| (name.clone(), index.0));
         let partitions: Vec<(Str, i32)> = partitions.collect();
-        self.with_owner(io, |owner, desk| owner.forget_offsets(desk, &partitions));
+        self.with_owner(io, |owner, cx| owner.forget_offsets(cx, &partitions));
         for (index, _) in topic.partitions.iter() {
             self.delete_log(io, PartitionKey { topic: topic.id, partition: *index }, offset);
         }
@@ -256,7 +256,7 @@ impl Shard {
         }
         self.fetchers.follow(key, None);
         let random = Uuid::random(&mut self.random);
-        self.with_owner(io, |owner, desk| owner.delete(desk, key, offset, random));
+        self.with_owner(io, |owner, cx| owner.delete(cx, key, offset, random));
     }
 
     /// Up to where the folders of deleted logs have other names.
@@ -331,7 +331,7 @@ impl Shard {
             }
             if partition.has_replica(self.setup.node) {
                 self.follow_leader(key, partition);
-                self.with_owner(io, |owner, desk| owner.set_state(desk, key, partition));
+                self.with_owner(io, |owner, cx| owner.set_state(cx, key, partition));
                 self.directory_named(key, partition);
             } else {
                 self.given_up.insert(key, offset);

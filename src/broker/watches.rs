@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::SocketId;
 use base::{Instant, ShardId, Slab, TimerId, Timers, Token};
-use intercom::{FetchAsk, Watch};
+use intercom::{FetchParams, Watch};
 
 /// Watches of one shard at once. There is no more than one a connection; beyond the limit a fetch
 /// is answered when its time is over.
@@ -16,7 +16,7 @@ pub(crate) struct Waiter {
     pub(crate) home: ShardId,
     pub(crate) watch: Watch,
     /// What is read again when there is news.
-    pub(crate) ask: FetchAsk,
+    pub(crate) ask: FetchParams,
     /// Fewer bytes are not told.
     pub(crate) bytes_enough: u32,
     /// Whether a partition had news since the last reading.
@@ -49,7 +49,7 @@ impl Watches {
         &mut self,
         home: ShardId,
         watch: Watch,
-        ask: FetchAsk,
+        ask: FetchParams,
         bytes_found: u32,
     ) -> Option<Token> {
         let bytes_min = if watch.is_shared { 0 } else { watch.bytes_min };
@@ -112,7 +112,7 @@ mod tests {
         let connection = SocketId(Token::from_bits(connection));
         let until = Instant::from_nanos(until);
         let watch = Watch { call: Token::NONE, connection, bytes_min, is_shared, until };
-        let ask = FetchAsk {
+        let ask = FetchParams {
             partitions: Vec::new(),
             bytes_max: 1,
             read_committed: false,

@@ -20,10 +20,10 @@ pub use message::{
 };
 pub use metadata::Endpoint;
 pub use partition::{
-    ActiveProducer, AppendAnswer, AppendAsk, AppendPartition, Appended, ClientLocation,
-    DeletePartition, Deleted, EpochEnd, EpochEndPartition, FetchAsk, FetchPartition, FetchSource,
-    Fetched, Follower, FoundOffset, FoundProducers, LogSize, News, OffsetsPartition,
-    ProducersPartition, WantedDirectory, Watch,
+    ActiveProducer, AppendPartition, AppendRequest, AppendResult, Appended, ClientLocation,
+    DeletePartition, Deleted, EpochEnd, EpochEndPartition, FetchParams, FetchPartition,
+    FetchSource, Fetched, Follower, FoundOffset, FoundProducers, LogSize, OffsetsPartition,
+    PartitionUpdate, ProducersPartition, WantedDirectory, Watch,
 };
 pub use placement::{PartitionKey, Placement};
 pub use quorum::{ProducerIdBlock, QuorumReply, QuorumRequest};

@@ -9,9 +9,9 @@ use metadata::Image;
 use protocol::ErrorCode;
 
 use crate::partition::{
-    AppendAnswer, AppendAsk, DeletePartition, Deleted, EpochEnd, EpochEndPartition, FetchAsk,
-    Fetched, FoundOffset, FoundProducers, LogSize, News, OffsetsPartition, ProducersPartition,
-    WantedDirectory,
+    AppendRequest, AppendResult, DeletePartition, Deleted, EpochEnd, EpochEndPartition,
+    FetchParams, Fetched, FoundOffset, FoundProducers, LogSize, OffsetsPartition, PartitionUpdate,
+    ProducersPartition, WantedDirectory,
 };
 use crate::placement::{PartitionKey, Placement};
 use crate::quorum::{QuorumReply, QuorumRequest};
@@ -74,9 +74,9 @@ pub enum Request {
     /// Of the quorum shard.
     Quorum(Box<QuorumRequest>),
     /// Append to partitions.
-    Append(AppendAsk),
+    Append(AppendRequest),
     /// Read partitions.
-    Fetch(FetchAsk),
+    Fetch(FetchParams),
     /// Find offsets.
     Offsets(Vec<OffsetsPartition>),
     /// Find the ends of epochs.
@@ -95,7 +95,7 @@ pub enum Request {
     /// with REQUEST_TIMED_OUT for what is unfinished. A notification.
     Expire,
     /// To the shard that keeps the log directories: where the asker's logs stand. Answered by
-    /// [`Reply::Checkpointed`] unless the asker stops.
+    /// [`Reply::Checkpointed`] unless the requester stops.
     Checkpoints {
         /// The asker has no folders of topics that were deleted up to this offset.
         settled: Offset,
@@ -118,7 +118,7 @@ pub enum Request {
     /// the controller counts on it no more. A notification.
     CloseLogs,
     /// To a home shard: what its watches have waited for. A notification.
-    News(Vec<News>),
+    PartitionUpdates(Vec<PartitionUpdate>),
     /// To an owner: nobody waits at this connection of the asker any more. A notification.
     Unwatch(SocketId),
 }
@@ -129,7 +129,7 @@ pub enum Reply {
     /// Of the quorum shard.
     Quorum(Box<QuorumReply>),
     /// To an append.
-    Append(AppendAnswer),
+    Append(AppendResult),
     /// To a read, in its order.
     Fetch(Vec<Fetched>),
     /// To a search for offsets, in its order.

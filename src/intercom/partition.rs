@@ -13,7 +13,7 @@ use crate::PartitionKey;
 
 /// Append these batches (Produce, and what coordinators write).
 #[derive(Debug)]
-pub struct AppendAsk {
+pub struct AppendRequest {
     /// One entry a partition, in the order of the request.
     pub partitions: Vec<AppendPartition>,
 }
@@ -29,10 +29,10 @@ pub struct AppendPartition {
     pub needs_all: bool,
 }
 
-/// What came of an [`AppendAsk`], in its order. It comes when every partition's records are as
+/// What came of an [`AppendRequest`], in its order. It comes when every partition's records are as
 /// durable as the topic's flush policy demands.
 #[derive(Debug)]
-pub struct AppendAnswer {
+pub struct AppendResult {
     /// One entry a partition.
     pub partitions: Vec<Appended>,
 }
@@ -70,7 +70,7 @@ impl Appended {
 
 /// Read these partitions (Fetch).
 #[derive(Clone, Debug)]
-pub struct FetchAsk {
+pub struct FetchParams {
     /// One entry a partition, in the order in which they are to be served.
     pub partitions: Vec<FetchPartition>,
     /// How many bytes of records the whole request may still have.
@@ -118,7 +118,7 @@ pub struct Follower {
     pub awaits_high_watermark: bool,
 }
 
-/// One partition of a [`FetchAsk`].
+/// One partition of a [`FetchParams`].
 #[derive(Clone, Copy, Debug)]
 pub struct FetchPartition {
     /// Which.
@@ -137,8 +137,8 @@ pub struct FetchPartition {
     pub high_watermark: Offset,
 }
 
-/// Who waits for more than a [`FetchAsk`] found. The owner reads again when there is news, and
-/// tells what it has once when it is enough ([`News`]).
+/// Who waits for more than a [`FetchParams`] found. The owner reads again when there is news, and
+/// tells what it has once when it is enough ([`PartitionUpdate`]).
 #[derive(Clone, Copy, Debug)]
 pub struct Watch {
     /// The call that waits.
@@ -157,7 +157,7 @@ pub struct Watch {
 
 /// What a [`Watch`] has waited for.
 #[derive(Debug)]
-pub struct News {
+pub struct PartitionUpdate {
     /// The call that waits.
     pub call: Token,
     /// As in the answer to its ask: one entry a partition, in its order.

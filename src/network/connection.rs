@@ -1,15 +1,17 @@
 //! One inbound connection: admission of its next request, and the order of its responses.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
+use std::rc::Rc;
 
 use api::{Effects, Part, SocketEffect, SocketId};
 use base::{Duration, Instant, Token};
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::budget::{Account, Budget, Need, ORDINARY_REQUEST_BYTES_MAX, Ticket, Tier};
-use crate::class::{Class, HEADER_PREFIX_BYTES, Role, classify};
+use crate::class::{Class, HEADER_PREFIX_BYTES};
+use crate::context::Client;
 use crate::frames::{FrameError, Frames};
+use crate::table::ApiTable;
 
 /// Pipelined Produce requests of one connection.
 const IN_FLIGHT_MAX: usize = 64;
@@ -98,7 +100,8 @@ struct Unsent {
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) socket: SocketId,
-    pub(crate) peer: SocketAddr,
+    pub(crate) client: Rc<Client>,
+    pub(crate) received_at: Instant,
     pub(crate) listener: u16,
     /// Whether a quota keeps its next request from starting.
     pub(crate) is_muted: bool,
@@ -123,10 +126,11 @@ pub(crate) struct Connection {
 
 /// Requests.
 impl Connection {
-    pub(crate) fn new(socket: SocketId, listener: u16, peer: SocketAddr, now: Instant) -> Self {
+    pub(crate) fn new(socket: SocketId, listener: u16, client: Client, now: Instant) -> Self {
         Self {
             socket,
-            peer,
+            client: Rc::new(client),
+            received_at: now,
             listener,
             is_muted: false,
             stage: Stage::Open,
@@ -159,6 +163,7 @@ impl Connection {
     pub(crate) fn received(&mut self, now: Instant, bytes: Bytes) {
         if self.stage == Stage::Open {
             self.last_active = now;
+            self.received_at = now;
             self.progress_bytes += bytes.len();
             self.frames.push(bytes);
         }
@@ -178,7 +183,7 @@ impl Connection {
         &mut self,
         now: Instant,
         own: Token,
-        (role, frame_bytes_max): (Role, i32),
+        (apis, frame_bytes_max): (&ApiTable, i32),
         budget: &mut Budget,
     ) -> Result<Poll, FrameError> {
         let allowance =
@@ -194,7 +199,7 @@ impl Connection {
             self.claim(now, own, claim, budget);
         }
         if matches!(self.admission, Admission::None) && self.stage != Stage::Closing {
-            match self.next_claim(role, frame_bytes_max)? {
+            match self.next_claim(apis, frame_bytes_max)? {
                 Some(_) if self.started_in_turn >= STARTED_PER_TURN_MAX => poll = Poll::NextTurn,
                 Some(claim) => self.claim(now, own, claim, budget),
                 None => {}
@@ -220,9 +225,9 @@ impl Connection {
     }
 
     /// What the next request needs, once only memory keeps it from starting or from being read on.
-    fn next_claim(&mut self, role: Role, limit: i32) -> Result<Option<Claim>, FrameError> {
+    fn next_claim(&mut self, apis: &ApiTable, limit: i32) -> Result<Option<Claim>, FrameError> {
         let (length, (class, response_bytes)) = match self.frames.peek(limit, HEADER_PREFIX_BYTES) {
-            Ok(Some((length, prefix))) => (length, classify(role, prefix)),
+            Ok(Some((length, prefix))) => (length, apis.classify(prefix)),
             Err(error) if self.in_flight.is_empty() => return Err(error),
             Ok(None) | Err(_) => return Ok(None),
         };

@@ -9,10 +9,10 @@ const LENGTH_BYTES: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// A length below zero.
-    #[error("Invalid receive (size = {0})")]
+    #[error("negative frame length {0}")]
     Negative(i32),
     /// A length above `socket.request.max.bytes`.
-    #[error("Invalid receive (size = {length} larger than {limit})")]
+    #[error("a frame of {length} bytes exceeds the limit of {limit}")]
     TooLarge {
         /// The length that was claimed.
         length: i32,

@@ -1,26 +1,32 @@
-//! What a machine of this system makes of sockets: requests on connections.
+//! Requests and responses on connections.
 //!
 //! The [`Server`] runs the connections that others have opened, for brokers and controllers alike:
 //! it splits streams into requests, admits them within a memory budget and sends responses in
-//! order. [`Peers`] are the connections that a machine has opened itself, one a node.
+//! order. An [`ApiDescriptor`] tells it about each API. [`Peers`] are outbound connections.
 //!
-//! Depends on: `base`, `protocol`, `shards/api`. Deliberately absent: what a request means.
+//! Depends on: `base`, `protocol`, `shards/api`. Deliberately absent: request handlers.
 
+pub mod apis;
+mod bind;
 mod budget;
 mod class;
-mod complaints;
 mod connection;
+mod context;
+mod descriptor;
 mod frames;
+mod log_rate;
 mod peers;
-mod served;
 mod server;
+mod table;
 
-pub use class::{Role, is_cluster_traffic};
-pub use complaints::Complaints;
+pub use bind::{Bound, bound};
+pub use class::{Class, Role};
+pub use context::{Client, Principal, RequestContext};
+pub use descriptor::{ApiDescriptor, Operation, Permission, RequestError, Resource, Routing};
 pub use frames::{FrameError, Frames};
+pub use log_rate::LogRateLimiter;
 pub use peers::{
-    ANSWER_BYTES_MAX, Answer, AnswerError, PEER_QUESTIONS_MAX, PeerEvent, PeerSettings, Peers,
-    Question, Why,
+    PEER_REQUESTS_MAX, PeerError, PeerEvent, PeerRequest, PeerResponse, PeerSettings, Peers,
+    RESPONSE_BYTES_MAX, ResponseError,
 };
-pub use served::{Bound, bound};
-pub use server::{RequestContext, Server, ServerSettings};
+pub use server::{Server, ServerSettings};

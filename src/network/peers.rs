@@ -14,11 +14,11 @@ use protocol::{
 use crate::frames::Frames;
 
 /// Questions to one peer that are not answered yet. What is more fails at once.
-pub const PEER_QUESTIONS_MAX: usize = 64;
+pub const PEER_REQUESTS_MAX: usize = 64;
 /// Peers at once, and connections that are being opened.
 const PEERS_MAX: usize = 4096;
 /// The longest answer that is read, in bytes: somewhat more than the largest request of a broker.
-pub const ANSWER_BYTES_MAX: i32 = 128 << 20;
+pub const RESPONSE_BYTES_MAX: i32 = 128 << 20;
 /// What a peer is asked first, in a version that everybody has whose headers are flexible.
 const GREETING_VERSION: i16 = 3;
 /// By how much a time to rest may differ, in percent (`RECONNECT_BACKOFF_JITTER`).
@@ -29,28 +29,28 @@ const JITTER_PERCENT: u64 = 20;
 pub struct PeerSettings {
     /// How long a peer is left alone after its connection broke or could not be opened
     /// (`reconnect.backoff.ms`). It doubles with every failure in a row.
-    pub rest_min: Duration,
+    pub backoff_min: Duration,
     /// The longest such time (`reconnect.backoff.max.ms`).
-    pub rest_max: Duration,
+    pub backoff_max: Duration,
     /// How long a connection may take to open and to be greeted
     /// (`socket.connection.setup.timeout.ms`).
-    pub connect_max: Duration,
+    pub connect_timeout: Duration,
 }
 
 impl Default for PeerSettings {
     /// Those of Kafka's clients.
     fn default() -> Self {
         Self {
-            rest_min: Duration::from_millis(50),
-            rest_max: Duration::from_millis(1000),
-            connect_max: Duration::from_secs(10),
+            backoff_min: Duration::from_millis(50),
+            backoff_max: Duration::from_millis(1000),
+            connect_timeout: Duration::from_secs(10),
         }
     }
 }
 
 /// Why a question has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Why {
+pub enum PeerError {
     /// Nobody said where the peer is.
     #[error("its address is not known")]
     Unknown,
@@ -59,16 +59,16 @@ pub enum Why {
     Busy,
     /// The last connection has just failed, and it is left alone for a while.
     #[error("its last connection has failed a moment ago")]
-    Resting,
+    BackingOff,
     /// The connection could not be opened, or broke.
     #[error("there is no connection to it")]
     Disconnected,
     /// It took too long.
-    #[error("it did not answer in time")]
+    #[error("it did not respond in time")]
     TimedOut,
     /// It is no node that this one can speak to.
     #[error("it is no node of this software")]
-    Stranger,
+    Incompatible,
     /// The peer has no version of this API that this node has.
     #[error("it does not have such requests")]
     Unsupported,
@@ -79,7 +79,7 @@ pub enum Why {
 
 /// An answer whose body is still bytes.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct PeerResponse {
     /// The API that was asked.
     pub api_key: ApiKey,
     /// The version that was spoken.
@@ -89,23 +89,23 @@ pub struct Answer {
 
 /// An answer that is none.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the answer to {api_key} version {version} cannot be read: {error}")]
-pub struct AnswerError {
+#[error("the response to {api_key} version {version} cannot be read: {error}")]
+pub struct ResponseError {
     api_key: ApiKey,
     version: i16,
     error: DecodeError,
 }
 
-impl Answer {
+impl PeerResponse {
     /// The answer in a frame, whose first four bytes are its length.
     ///
     /// # Errors
     /// If it has no header.
-    pub fn of_frame(api_key: ApiKey, version: i16, frame: &Bytes) -> Result<Self, AnswerError> {
+    pub fn of_frame(api_key: ApiKey, version: i16, frame: &Bytes) -> Result<Self, ResponseError> {
         let mut body = Reader::new(frame.slice(frame.len().min(4)..));
         match ResponseHeader::decode(&mut body, api_key.response_header_version(version)) {
             Ok(_) => Ok(Self { api_key, version, body }),
-            Err(error) => Err(AnswerError { api_key, version, error }),
+            Err(error) => Err(ResponseError { api_key, version, error }),
         }
     }
 
@@ -121,10 +121,10 @@ impl Answer {
     ///
     /// # Panics
     /// If another API was asked.
-    pub fn decode<R: Request>(&self) -> Result<R::Response, AnswerError> {
-        assert_eq!(self.api_key, R::API_KEY, "the answer of another API was asked for");
+    pub fn decode<R: Request>(&self) -> Result<R::Response, ResponseError> {
+        assert_eq!(self.api_key, R::API_KEY, "the response of another API was asked for");
         let (api_key, version) = (self.api_key, self.version);
-        R::Response::decode(&mut self.body.clone(), version).map_err(|error| AnswerError {
+        R::Response::decode(&mut self.body.clone(), version).map_err(|error| ResponseError {
             api_key,
             version,
             error,
@@ -144,13 +144,13 @@ pub enum PeerEvent<P, T> {
     /// It could not be connected to, for another reason, or not in time.
     Unreachable(P),
     /// It has answered.
-    Answered {
+    Response {
         /// Who.
         peer: P,
         /// What was asked.
         token: T,
         /// What it said.
-        answer: Answer,
+        response: PeerResponse,
     },
     /// It will not answer.
     Failed {
@@ -159,15 +159,15 @@ pub enum PeerEvent<P, T> {
         /// What was asked.
         token: T,
         /// Why there is no answer.
-        why: Why,
+        error: PeerError,
     },
 }
 
 /// Something to ask, whose version is chosen once it is known which ones the peer has.
 #[derive(Debug)]
-pub struct Question(Box<dyn Write>);
+pub struct PeerRequest(Box<dyn Write>);
 
-impl Question {
+impl PeerRequest {
     /// A request in any version that can carry it.
     pub fn new<R: Request + Debug + 'static>(request: R) -> Self {
         Self(Box::new(request))
@@ -206,7 +206,7 @@ impl<R: Request + Debug> Write for R {
 struct Unsent<T> {
     token: T,
     deadline: Instant,
-    question: Question,
+    question: PeerRequest,
 }
 
 /// A question that is to be answered next, or after those before it.
@@ -299,7 +299,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
     ///
     /// # Panics
     /// If there are too many.
-    pub fn place<M>(&mut self, peer: P, address: HostPort, effects: &mut Effects<M>) {
+    pub fn set_address<M>(&mut self, peer: P, address: HostPort, effects: &mut Effects<M>) {
         match self.peers.get(&peer) {
             Some(known) if known.address == address => return,
             Some(_) => self.forget(peer, effects),
@@ -321,7 +321,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
 
     /// The peer is asked nothing more. What it was asked fails.
     pub fn forget<M>(&mut self, peer: P, effects: &mut Effects<M>) {
-        self.unlink(peer, Why::Disconnected, effects);
+        self.unlink(peer, PeerError::Disconnected, effects);
         self.peers.remove(&peer);
     }
 
@@ -332,25 +332,29 @@ impl<P: Copy + Ord, T> Peers<P, T> {
     }
 
     /// Asks. An answer or a failure is an event, within `patience`.
-    pub fn ask<M>(
+    pub fn send<M>(
         &mut self,
         now: Instant,
         peer: P,
-        (token, question): (T, Question),
+        (token, question): (T, PeerRequest),
         patience: Duration,
         effects: &mut Effects<M>,
     ) {
-        let why = match self.peers.get_mut(&peer) {
-            None => Why::Unknown,
-            Some(known) if known.unsent.len() + known.sent.len() >= PEER_QUESTIONS_MAX => Why::Busy,
-            Some(Peer { link: Link::Resting { until }, .. }) if *until > now => Why::Resting,
+        let error = match self.peers.get_mut(&peer) {
+            None => PeerError::Unknown,
+            Some(known) if known.unsent.len() + known.sent.len() >= PEER_REQUESTS_MAX => {
+                PeerError::Busy
+            }
+            Some(Peer { link: Link::Resting { until }, .. }) if *until > now => {
+                PeerError::BackingOff
+            }
             Some(known) => {
                 let deadline = now + patience;
                 known.unsent.push_back(Unsent { token, deadline, question });
                 return self.go_on(now, peer, effects);
             }
         };
-        self.events.push_back(PeerEvent::Failed { peer, token, why });
+        self.events.push_back(PeerEvent::Failed { peer, token, error });
     }
 
     /// Connects to the peer if there is no connection, even if the last one failed a moment ago:
@@ -381,18 +385,18 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             let known = self.peers.get_mut(&peer).expect("it was listed");
             match known.link {
                 Link::Connecting { deadline, .. } if deadline <= now => {
-                    self.fail(now, peer, Why::TimedOut, effects);
+                    self.fail(now, peer, PeerError::TimedOut, effects);
                     self.events.push_back(PeerEvent::Unreachable(peer));
                     continue;
                 }
                 Link::Greeting { deadline, .. } if deadline <= now => {
-                    self.fail(now, peer, Why::TimedOut, effects);
+                    self.fail(now, peer, PeerError::TimedOut, effects);
                     continue;
                 }
                 _ => {}
             }
             if known.sent.iter().any(|sent| sent.deadline <= now) {
-                self.fail(now, peer, Why::TimedOut, effects);
+                self.fail(now, peer, PeerError::TimedOut, effects);
                 continue;
             }
             let (overdue, unsent) =
@@ -402,7 +406,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             let failed = overdue.into_iter().map(|unsent| PeerEvent::Failed {
                 peer,
                 token: unsent.token,
-                why: Why::TimedOut,
+                error: PeerError::TimedOut,
             });
             self.events.extend(failed);
         }
@@ -434,7 +438,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
                     IoErrorKind::Refused => PeerEvent::Refused(peer),
                     _ => PeerEvent::Unreachable(peer),
                 };
-                self.fail(now, peer, Why::Disconnected, effects);
+                self.fail(now, peer, PeerError::Disconnected, effects);
                 self.events.push_back(event);
             }
             // Nobody waits for it any more.
@@ -456,7 +460,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
         known.frames.push(bytes);
         loop {
             let Some(known) = self.peers.get_mut(&peer) else { return true };
-            let taken = match known.frames.next(ANSWER_BYTES_MAX) {
+            let taken = match known.frames.next(RESPONSE_BYTES_MAX) {
                 Ok(None) => {
                     known.frames.settle();
                     self.go_on(now, peer, effects);
@@ -472,8 +476,9 @@ impl<P: Copy + Ord, T> Peers<P, T> {
                 if !(is_stranger && std::mem::replace(&mut known.is_stranger, true)) {
                     tracing::warn!(peer = %known.address, "closing a connection: {sentence}");
                 }
-                let why = if is_stranger { Why::Stranger } else { Why::Disconnected };
-                self.fail(now, peer, why, effects);
+                let error =
+                    if is_stranger { PeerError::Incompatible } else { PeerError::Disconnected };
+                self.fail(now, peer, error, effects);
                 return true;
             }
         }
@@ -487,7 +492,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
         effects: &mut Effects<M>,
     ) -> bool {
         let Some(peer) = self.sockets.get(&socket).copied() else { return false };
-        self.fail(now, peer, Why::Disconnected, effects);
+        self.fail(now, peer, PeerError::Disconnected, effects);
         true
     }
 
@@ -500,10 +505,10 @@ impl<P: Copy + Ord, T> Peers<P, T> {
     fn connect<M>(&mut self, now: Instant, peer: P, effects: &mut Effects<M>) {
         let known = self.peers.get_mut(&peer).expect("it was looked up");
         let Ok(token) = self.connecting.insert(peer) else {
-            known.link = Link::Resting { until: now + self.settings.rest_max };
+            known.link = Link::Resting { until: now + self.settings.backoff_max };
             return;
         };
-        known.link = Link::Connecting { token, deadline: now + self.settings.connect_max };
+        known.link = Link::Connecting { token, deadline: now + self.settings.connect_timeout };
         effects.socket(SocketEffect::Connect { token, to: known.address.clone() });
     }
 
@@ -536,8 +541,8 @@ impl<P: Copy + Ord, T> Peers<P, T> {
                 while let Some(unsent) = known.unsent.pop_front() {
                     match known.write(unsent, &self.client_id) {
                         Ok(frame) => parts.push(Part::Bytes(frame)),
-                        Err((token, why)) => {
-                            self.events.push_back(PeerEvent::Failed { peer, token, why });
+                        Err((token, error)) => {
+                            self.events.push_back(PeerEvent::Failed { peer, token, error });
                         }
                     }
                 }
@@ -560,7 +565,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             self.events.push_back(PeerEvent::Connected(peer));
             return Ok(());
         }
-        let sent = known.sent.front().ok_or("an answer came to no request")?;
+        let sent = known.sent.front().ok_or("an response came to no request")?;
         let (api_key, version) = (sent.api_key, sent.version);
         let header = ResponseHeader::decode(&mut body, api_key.response_header_version(version));
         let answered = header.map_err(|error| error.to_string())?.correlation_id;
@@ -568,23 +573,23 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             return Err(format!("request {} was answered as {answered}", sent.correlation_id));
         }
         let token = known.sent.pop_front().expect("it was looked at").token;
-        let answer = Answer { api_key, version, body };
-        self.events.push_back(PeerEvent::Answered { peer, token, answer });
+        let response = PeerResponse { api_key, version, body };
+        self.events.push_back(PeerEvent::Response { peer, token, response });
         Ok(())
     }
 
     /// The connection is gone or of no use any more: the peer is left alone for a while.
-    fn fail<M>(&mut self, now: Instant, peer: P, why: Why, effects: &mut Effects<M>) {
+    fn fail<M>(&mut self, now: Instant, peer: P, error: PeerError, effects: &mut Effects<M>) {
         let link = self.peers[&peer].link;
-        self.unlink(peer, why, effects);
+        self.unlink(peer, error, effects);
         let known = self.peers.get_mut(&peer).expect("it was looked up");
-        let doubled = self.settings.rest_min.saturating_mul(1 << known.failures.min(16));
-        let rest = doubled.min(self.settings.rest_max);
+        let doubled = self.settings.backoff_min.saturating_mul(1 << known.failures.min(16));
+        let rest = doubled.min(self.settings.backoff_max);
         known.failures = known.failures.saturating_add(1);
         let percent = 100 - JITTER_PERCENT + self.random.below(2 * JITTER_PERCENT + 1);
         let percent = u32::try_from(percent).expect("it is less than 200");
         known.link = Link::Resting { until: now + rest * percent / 100 };
-        if why == Why::Stranger {
+        if error == PeerError::Incompatible {
             self.events.push_back(PeerEvent::Unreachable(peer));
         } else if matches!(link, Link::Greeting { .. } | Link::Open { .. }) {
             self.events.push_back(PeerEvent::Lost(peer));
@@ -592,7 +597,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
     }
 
     /// Lets the connection go. What was asked by it fails.
-    fn unlink<M>(&mut self, peer: P, why: Why, effects: &mut Effects<M>) {
+    fn unlink<M>(&mut self, peer: P, error: PeerError, effects: &mut Effects<M>) {
         let Some(known) = self.peers.get_mut(&peer) else { return };
         match std::mem::replace(&mut known.link, Link::None) {
             Link::None | Link::Resting { .. } => {}
@@ -606,7 +611,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
         known.frames = Frames::default();
         let sent = std::mem::take(&mut known.sent).into_iter().map(|sent| sent.token);
         let unsent = std::mem::take(&mut known.unsent).into_iter().map(|unsent| unsent.token);
-        let failed = sent.chain(unsent).map(|token| PeerEvent::Failed { peer, token, why });
+        let failed = sent.chain(unsent).map(|token| PeerEvent::Failed { peer, token, error });
         self.events.extend(failed);
     }
 }
@@ -624,16 +629,16 @@ impl<T> Peer<T> {
     }
 
     /// The question in the highest version that both have. It is waited for from now on.
-    fn write(&mut self, unsent: Unsent<T>, client_id: &Str) -> Result<Bytes, (T, Why)> {
+    fn write(&mut self, unsent: Unsent<T>, client_id: &Str) -> Result<Bytes, (T, PeerError)> {
         let Unsent { token, deadline, question } = unsent;
         let api_key = question.0.api_key();
         let theirs = self.versions.get(&api_key.code());
         let Some(version) = theirs.and_then(|theirs| highest_common(api_key, *theirs)) else {
-            return Err((token, Why::Unsupported));
+            return Err((token, PeerError::Unsupported));
         };
         let correlation_id = self.correlate();
         let Ok(frame) = question.0.write(correlation_id, client_id, version) else {
-            return Err((token, Why::NotCarried));
+            return Err((token, PeerError::NotCarried));
         };
         self.sent.push_back(Sent { token, deadline, correlation_id, api_key, version });
         Ok(frame)
@@ -699,13 +704,13 @@ mod tests {
             let settings = PeerSettings::default();
             let mut peers = Peers::new(static_str("node-1"), settings, Random::new(1));
             let mut effects = Effects::new();
-            peers.place(PEER, HostPort::new("127.0.0.1", 9093), &mut effects);
+            peers.set_address(PEER, HostPort::new("127.0.0.1", 9093), &mut effects);
             Self { peers, effects, now: at(0) }
         }
 
         fn ask(&mut self, token: &'static str) {
-            let question = (token, Question::new(DescribeClusterRequest::default()));
-            self.peers.ask(self.now, PEER, question, PATIENCE, &mut self.effects);
+            let question = (token, PeerRequest::new(DescribeClusterRequest::default()));
+            self.peers.send(self.now, PEER, question, PATIENCE, &mut self.effects);
         }
 
         fn events(&mut self) -> Vec<String> {
@@ -716,12 +721,12 @@ mod tests {
                     PeerEvent::Lost(_) => "lost".to_owned(),
                     PeerEvent::Refused(_) => "refused".to_owned(),
                     PeerEvent::Unreachable(_) => "unreachable".to_owned(),
-                    PeerEvent::Answered { token, answer, .. } => {
-                        let read = answer.decode::<DescribeClusterRequest>();
+                    PeerEvent::Response { token, response, .. } => {
+                        let read = response.decode::<DescribeClusterRequest>();
                         let id = read.map_or("?".into(), |response| response.cluster_id);
                         format!("{token}: {id}")
                     }
-                    PeerEvent::Failed { token, why, .. } => format!("{token}: {why:?}"),
+                    PeerEvent::Failed { token, error, .. } => format!("{token}: {error:?}"),
                 });
             }
             said
@@ -815,7 +820,7 @@ mod tests {
         }
     }
 
-    fn answer(request: &RequestFrame, cluster: &'static str) -> Vec<u8> {
+    fn response(request: &RequestFrame, cluster: &'static str) -> Vec<u8> {
         let response = DescribeClusterResponse {
             cluster_id: static_str(cluster),
             ..DescribeClusterResponse::default()
@@ -831,7 +836,7 @@ mod tests {
         let requests = bench.requests();
         let [request] = &requests[..] else { panic!("one question leaves") };
         assert_eq!((request.version, request.client_id.as_deref()), (1, Some("node-1")));
-        bench.receive(&answer(request, "here"));
+        bench.receive(&response(request, "here"));
         assert_eq!(bench.events(), ["first: here"]);
         assert_eq!(bench.peers.next_timer(), None, "nothing is waited for");
     }
@@ -842,7 +847,7 @@ mod tests {
         bench.ask("second");
         let requests = bench.requests();
         let [first, second] = &requests[..] else { panic!("two questions leave") };
-        let stream = [answer(first, "a"), answer(second, "b")].concat();
+        let stream = [response(first, "a"), response(second, "b")].concat();
         for byte in &stream {
             bench.receive(std::slice::from_ref(byte));
         }
@@ -854,7 +859,7 @@ mod tests {
         let mut bench = Bench::open();
         bench.ask("second");
         let requests = bench.requests();
-        bench.receive(&answer(&requests[1], "b"));
+        bench.receive(&response(&requests[1], "b"));
         assert_eq!(bench.events(), ["first: Disconnected", "second: Disconnected", "lost"]);
         let mut left = bench.effects.drain();
         assert!(matches!(left.next(), Some(Effect::Socket(SocketEffect::Close { .. }))));
@@ -867,8 +872,8 @@ mod tests {
         bench.connect();
         bench.greet(None);
         assert_eq!(bench.events(), ["connected", "first: Unsupported"]);
-        let question = ("vote", Question::new(VoteRequest::default()));
-        bench.peers.ask(bench.now, PEER, question, PATIENCE, &mut bench.effects);
+        let question = ("vote", PeerRequest::new(VoteRequest::default()));
+        bench.peers.send(bench.now, PEER, question, PATIENCE, &mut bench.effects);
         assert_eq!(bench.events(), ["vote: Unsupported"]);
         assert!(bench.requests().is_empty());
     }
@@ -945,13 +950,13 @@ mod tests {
     #[test]
     fn questions_have_a_limit_and_a_known_peer() {
         let mut bench = Bench::new();
-        for _ in 0..PEER_QUESTIONS_MAX {
+        for _ in 0..PEER_REQUESTS_MAX {
             bench.ask("one of many");
         }
         bench.ask("one too many");
         assert_eq!(bench.events(), ["one too many: Busy"]);
-        let question = ("who", Question::new(DescribeClusterRequest::default()));
-        bench.peers.ask(bench.now, 9, question, PATIENCE, &mut bench.effects);
+        let question = ("who", PeerRequest::new(DescribeClusterRequest::default()));
+        bench.peers.send(bench.now, 9, question, PATIENCE, &mut bench.effects);
         assert_eq!(bench.events(), ["who: Unknown"]);
     }
 
@@ -960,7 +965,7 @@ mod tests {
         let mut bench = Bench::open();
         bench.requests();
         let elsewhere = HostPort::new("127.0.0.1", 9094);
-        bench.peers.place(PEER, elsewhere.clone(), &mut bench.effects);
+        bench.peers.set_address(PEER, elsewhere.clone(), &mut bench.effects);
         assert_eq!(bench.events(), ["first: Disconnected"]);
         bench.ask("second");
         let address = bench.effects.drain().find_map(|effect| match effect {

@@ -17,9 +17,11 @@ use protocol::{ApiKey, ProduceRequest, RequestFrame};
 
 use crate::budget::{Account, Budget, ORDINARY_REQUEST_BYTES_MAX};
 use crate::class::{Class, Role};
-use crate::complaints::Complaints;
 use crate::connection::{Claim, Connection, Poll, Stage};
-use crate::served::{taken_api, throttle_time};
+use crate::context::{Client, Principal, RequestContext};
+use crate::descriptor::ApiDescriptor;
+use crate::log_rate::LogRateLimiter;
+use crate::table::ApiTable;
 
 /// Size of the tables. The driver bounds connections, and the budget requests, far below it.
 const TABLE_SLOTS: usize = 1 << 30;
@@ -43,7 +45,7 @@ pub struct ServerSettings {
     /// Whose listeners it runs.
     pub role: Role,
     /// The APIs that it serves. Any other request closes its connection.
-    pub apis: Vec<ApiKey>,
+    pub apis: Vec<&'static ApiDescriptor>,
     /// Listener names, by the number that connections are handed over with.
     pub listeners: Vec<Arc<str>>,
     /// Its part of the node's memory budget.
@@ -55,23 +57,6 @@ pub struct ServerSettings {
     /// Logs a warning about a client under the logger of the machine: its address, its listener,
     /// the number of suppressed warnings, and the message.
     pub warn: fn(SocketAddr, &str, u64, &str),
-}
-
-/// Where a request came from, and what its response must repeat.
-#[derive(Clone, Copy, Debug)]
-pub struct RequestContext {
-    /// Its API.
-    pub api_key: ApiKey,
-    /// The version of the response.
-    pub version: i16,
-    /// What the client calls the request.
-    pub correlation_id: i32,
-    /// Its connection.
-    pub socket: SocketId,
-    /// The client's address.
-    pub peer: SocketAddr,
-    /// The number of its listener.
-    pub listener: u16,
 }
 
 /// A request that holds memory.
@@ -99,6 +84,7 @@ enum Timer {
 #[derive(Debug)]
 pub struct Server<S> {
     settings: ServerSettings,
+    apis: ApiTable,
     budget: Budget,
     connections: Slab<Connection>,
     by_socket: Map<SocketId, Token>,
@@ -113,7 +99,7 @@ pub struct Server<S> {
     connection_timers: Map<Token, TimerId>,
     has_idle_timer: bool,
     has_stall_timer: bool,
-    complaints: Complaints,
+    warnings: LogRateLimiter,
 }
 
 /// Socket events.
@@ -121,6 +107,7 @@ impl<S: Default> Server<S> {
     /// A server without connections.
     pub fn new(settings: ServerSettings) -> Self {
         Self {
+            apis: ApiTable::new(settings.role, &settings.apis),
             budget: Budget::new(settings.memory_bytes),
             settings,
             connections: Slab::new(TABLE_SLOTS),
@@ -133,7 +120,7 @@ impl<S: Default> Server<S> {
             connection_timers: Map::default(),
             has_idle_timer: false,
             has_stall_timer: false,
-            complaints: Complaints::default(),
+            warnings: LogRateLimiter::default(),
         }
     }
 
@@ -162,7 +149,10 @@ impl<S: Default> Server<S> {
 
     /// A connection was handed to this shard.
     pub fn opened(&mut self, now: Instant, socket: SocketId, listener: u16, peer: SocketAddr) {
-        let connection = Connection::new(socket, listener, peer, now);
+        let name = self.settings.listeners.get(usize::from(listener)).cloned().unwrap_or_default();
+        let client =
+            Client { principal: Principal::anonymous(), listener: name, address: peer, id: None };
+        let connection = Connection::new(socket, listener, client, now);
         let token = self.connections.insert(connection).expect("the driver bounds connections");
         assert!(self.by_socket.insert(socket, token).is_none(), "{socket:?} was opened twice");
     }
@@ -214,7 +204,7 @@ impl<S: Default> Server<S> {
             if is_granted {
                 connection.granted(now);
             }
-            let limits = (self.settings.role, self.settings.request_bytes_max);
+            let limits = (&self.apis, self.settings.request_bytes_max);
             match connection.poll(now, token, limits, &mut self.budget) {
                 Ok(Poll::Pending) => {}
                 Ok(Poll::NextTurn) => self.next_turn.push(token),
@@ -250,11 +240,12 @@ impl<S: Default> Server<S> {
         if account.class == Class::Cluster {
             frame.trust_as_node();
         }
-        let api_key = taken_api(&frame, self.settings.apis.iter().copied())?;
+        let api = self.apis.accept(&frame)?;
         let connection = self.connections.get_mut(token).expect("it was just polled");
-        let Connection { socket, peer, listener, .. } = *connection;
+        let Connection { socket, received_at, .. } = *connection;
+        let client = Client::with_id(&mut connection.client, frame.client_id.as_deref());
         let RequestFrame { version, correlation_id, .. } = frame;
-        let context = RequestContext { api_key, version, correlation_id, socket, peer, listener };
+        let context = RequestContext { api, version, correlation_id, socket, client, received_at };
         let state = Some(S::default());
         let entry = Entry { context, connection: token, account, charged_bytes, holds: 0, state };
         let request = self.requests.insert(entry).map_err(|_| "too many requests in flight")?;
@@ -339,7 +330,7 @@ impl<S: Default> Server<S> {
     /// Answers with a response of the controller, and mutes the connection for its throttle time.
     pub fn respond_throttled(&mut self, now: Instant, request: Token, frame: Bytes) -> Option<S> {
         let context = self.context(request)?;
-        let throttle = throttle_time(context.api_key, context.version, &frame);
+        let throttle = context.api.throttle_time(context.version, &frame);
         let token = self.requests.get(request)?.connection;
         let connection = self.connections.get_mut(token)?;
         if !throttle.is_zero() && connection.stage() == Stage::Open {
@@ -398,10 +389,9 @@ impl<S: Default> Server<S> {
     /// Logs a warning about a client, at most one a second for each listener.
     pub fn warn(&mut self, now: Instant, socket: SocketId, message: &str) {
         let connection = self.by_socket.get(&socket).and_then(|it| self.connections.get(*it));
-        let Some(&Connection { peer, listener, .. }) = connection else { return };
-        if let Some(suppressed) = self.complaints.may_say(now, listener) {
-            let name = self.settings.listeners.get(usize::from(listener)).map_or("", |it| it);
-            (self.settings.warn)(peer, name, suppressed, message);
+        let Some(Connection { client, listener, .. }) = connection else { return };
+        if let Some(suppressed) = self.warnings.allow(now, *listener) {
+            (self.settings.warn)(client.address, &client.listener, suppressed, message);
         }
     }
 

@@ -26,6 +26,7 @@ struct Facts {
     name: &'static str,
     versions: Option<(i16, i16)>,
     flexible_first: i16,
+    leading_throttle_first: i16,
     unstable: bool,
     listeners: &'static [Listener],
 }
@@ -85,6 +86,11 @@ impl ApiKey {
     /// Whether the version has tagged fields and compact lengths.
     pub fn is_flexible(self, version: i16) -> bool {
         version >= self.facts().flexible_first
+    }
+
+    /// Whether `throttle_time_ms` is the first field of the response.
+    pub fn response_starts_with_throttle_time(self, version: i16) -> bool {
+        version >= self.facts().leading_throttle_first
     }
 
     /// The version of the header before a request (`ApiKeys.requestHeaderVersion`).

@@ -320,7 +320,7 @@ fn envelope(
 fn enclosed(response: &Bytes) -> EnvelopeResponse {
     const ENVELOPE_BYTES_MAX: usize = 64;
     // The broker would drop the connection and forward the request again until its timeout.
-    if response.len() + ENVELOPE_BYTES_MAX > network::ANSWER_BYTES_MAX as usize {
+    if response.len() + ENVELOPE_BYTES_MAX > network::RESPONSE_BYTES_MAX as usize {
         return EnvelopeResponse { error_code: ErrorCode::MESSAGE_TOO_LARGE, ..Default::default() };
     }
     EnvelopeResponse { response_data: Some(response.slice(4..)), ..EnvelopeResponse::default() }

@@ -14,7 +14,7 @@ use api::Effects;
 use base::{Duration, HostPort, NodeId, Now};
 use config::BrokerConfig;
 use intercom::Message;
-use network::{PeerEvent, Question};
+use network::{PeerEvent, PeerRequest};
 use protocol::Request;
 use raft::{Peer, Raft};
 
@@ -39,7 +39,7 @@ impl Quorum {
     ) {
         let to = Peer::Node(self.other_controller().unwrap_or(NodeId::NONE));
         let wire = Wire { line: errand.line(), to };
-        let question = (Asked::Errand(errand), Question::new(request));
+        let question = (Asked::Errand(errand), PeerRequest::new(request));
         self.ask(now, wire, question, patience, effects);
     }
 
@@ -48,7 +48,7 @@ impl Quorum {
         &mut self,
         now: Now,
         wire: Wire,
-        question: (Asked, Question),
+        question: (Asked, PeerRequest),
         patience: Duration,
         effects: &mut Effects<Message>,
     ) {
@@ -56,13 +56,13 @@ impl Quorum {
             if !self.peers.is_known(wire) {
                 self.forget_strangers(effects);
             }
-            self.peers.place(wire, address, effects);
+            self.peers.set_address(wire, address, effects);
         }
         if wire.line == Line::Replicas {
             // A replica knows itself when to try again.
             self.peers.probe(now.mono, wire, effects);
         }
-        self.peers.ask(now.mono, wire, question, patience, effects);
+        self.peers.send(now.mono, wire, question, patience, effects);
     }
 
     /// Forgets who is not in the quorum any more, or was only looked at and never joined it.
@@ -82,11 +82,11 @@ impl Quorum {
     pub(crate) fn take_peer_events(&mut self, now: Now, effects: &mut Effects<Message>) {
         while let Some(event) = self.peers.next_event() {
             match event {
-                PeerEvent::Answered { peer, token, answer } => match token {
+                PeerEvent::Response { peer, token, response: answer } => match token {
                     Asked::Replica(id) => self.replica_answered(now, peer.to, id, Ok(&answer)),
                     Asked::Errand(errand) => self.errand_done(now, errand, Ok(answer), effects),
                 },
-                PeerEvent::Failed { peer, token, why } => match token {
+                PeerEvent::Failed { peer, token, error: why } => match token {
                     Asked::Replica(id) => self.replica_answered(now, peer.to, id, Err(why)),
                     Asked::Errand(errand) => self.errand_done(now, errand, Err(why), effects),
                 },

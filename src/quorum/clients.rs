@@ -38,7 +38,7 @@ impl Clients {
     ) -> Self {
         let server = Server::new(ServerSettings {
             role: Role::Controller,
-            apis,
+            apis: apis.into_iter().filter_map(network::apis::controller_api).collect(),
             listeners: listeners.iter().map(|listener| Arc::clone(&listener.name)).collect(),
             memory_bytes,
             request_bytes_max: config.socket_request_max_bytes,
@@ -146,7 +146,7 @@ impl Clients {
 
     /// From where a call came.
     pub(crate) fn address_of(&self, call: Token) -> IpAddr {
-        self.server.context(call).expect("the call has come just now").peer.ip()
+        self.server.context(call).expect("the call has come just now").client.address.ip()
     }
 
     /// Whoever sent the call has said which software it is.

@@ -4,7 +4,7 @@ use api::Effects;
 use base::{Duration, Now};
 use intercom::Message;
 use metadata::Controller;
-use network::{Answer, Why};
+use network::{PeerError, PeerResponse};
 use protocol::controller_registration_request::{Feature, Listener};
 use protocol::{ControllerRegistrationRequest, ErrorCode};
 
@@ -22,7 +22,7 @@ impl Quorum {
         &mut self,
         now: Now,
         errand: Errand,
-        answer: Result<Answer, Why>,
+        answer: Result<PeerResponse, PeerError>,
         effects: &mut Effects<Message>,
     ) {
         match errand {
@@ -53,7 +53,7 @@ impl Quorum {
     }
 
     /// The registration is over when the image shows it; until then it is asked for again.
-    fn controller_registered(&mut self, now: Now, answer: Result<Answer, Why>) {
+    fn controller_registered(&mut self, now: Now, answer: Result<PeerResponse, PeerError>) {
         self.registration = Registration { is_asked: false, again_at: now.mono + AGAIN_AFTER };
         let Ok(answer) = answer else { return };
         match answer.decode::<ControllerRegistrationRequest>() {

@@ -22,7 +22,7 @@ use api::Effects;
 use base::{Duration, Instant, Now, Uuid};
 use intercom::{Endpoint, Message, QuorumReply};
 use metadata::{Image, TopicChange};
-use network::{Answer, Why};
+use network::{PeerError, PeerResponse};
 use protocol::broker_registration_request::{Feature, Listener};
 use protocol::{BrokerHeartbeatRequest, BrokerRegistrationRequest, ErrorCode};
 
@@ -194,7 +194,7 @@ impl Quorum {
     pub(crate) fn broker_registered(
         &mut self,
         now: Now,
-        answer: Result<Answer, Why>,
+        answer: Result<PeerResponse, PeerError>,
         effects: &mut Effects<Message>,
     ) {
         self.broker.is_asked = false;
@@ -258,7 +258,7 @@ impl Quorum {
     pub(crate) fn broker_heard(
         &mut self,
         now: Now,
-        answer: Result<Answer, Why>,
+        answer: Result<PeerResponse, PeerError>,
         effects: &mut Effects<Message>,
     ) {
         self.broker.is_asked = false;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use controller::ApiError;
 use intercom::{Message, Published, QuorumReply, QuorumRequest, Reply, Request};
 use metadata::{Answerer, Batch, TopicChange, VersionedRecord};
-use network::{Answer, Why};
+use network::{PeerError, PeerResponse};
 use protocol::{ApiKey, ApiVersionsRequest, ErrorCode, RequestFrame};
 use raft::Output;
 use raft::snapshot::Snapshot;
@@ -134,9 +134,9 @@ impl Quorum {
                 self.clients.refuse(now, call, &sentence, effects);
             }
             (Asker::Own { errand, api_key, version }, QuorumReply::Api(answer)) => {
-                let answer = answer.map_err(|_| Why::Disconnected);
+                let answer = answer.map_err(|_| PeerError::Disconnected);
                 let answer = answer.map(|frame| {
-                    let answer = Answer::of_frame(api_key, version, &frame);
+                    let answer = PeerResponse::of_frame(api_key, version, &frame);
                     answer.expect("it was written just now")
                 });
                 self.errand_done(now, errand, answer, effects);

@@ -11,7 +11,7 @@ use base::{Now, ProducerId, Token, Uuid};
 use bytes::{BufMut, Bytes, BytesMut};
 use controller::{ApiError, Route};
 use intercom::{Message, PartitionKey, ProducerIdBlock, QuorumReply, QuorumRequest};
-use network::{Answer, AnswerError, Why};
+use network::{PeerError, PeerResponse, ResponseError};
 use protocol::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
 use protocol::{
     AllocateProducerIdsRequest, AlterPartitionRequest, AssignReplicasToDirsRequest,
@@ -22,7 +22,7 @@ use crate::apis;
 use crate::peers::{Errand, Line};
 use crate::principal::anonymous;
 use crate::queue::REQUEST_TIMEOUT;
-use crate::refusals::{Refuse, refusal};
+use crate::refusals::refusal;
 use crate::shard::{Asker, Quorum, Stage, Waiting};
 
 /// What becomes of a question.
@@ -107,7 +107,7 @@ impl Quorum {
         now: Now,
         line: Line,
         token: Token,
-        answer: Result<Answer, Why>,
+        answer: Result<PeerResponse, PeerError>,
         effects: &mut Effects<Message>,
     ) {
         let Some(waiting) = self.queue.complete(line, token) else { return };
@@ -153,8 +153,11 @@ fn unanswered(request: &QuorumRequest) -> QuorumReply {
             QuorumReply::AllocateProducerIds(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS))
         }
         QuorumRequest::AssignDirectories(_) => QuorumReply::AssignDirectories(false),
-        QuorumRequest::AlterPartition(request) => {
-            QuorumReply::AlterPartition(request.refused(&error))
+        QuorumRequest::AlterPartition(_) => {
+            QuorumReply::AlterPartition(protocol::AlterPartitionResponse {
+                error_code: error.code,
+                ..Default::default()
+            })
         }
         QuorumRequest::Api(frame, _) => QuorumReply::Api(refusal(frame, &error)),
         other => unreachable!("{other:?} is about the broker's life"),
@@ -162,14 +165,14 @@ fn unanswered(request: &QuorumRequest) -> QuorumReply {
 }
 
 /// What an answer means for the data shard.
-fn outcome(request: &QuorumRequest, answer: &Answer) -> Outcome {
+fn outcome(request: &QuorumRequest, answer: &PeerResponse) -> Outcome {
     read(request, answer).unwrap_or_else(|error| {
         tracing::warn!("the active controller is not understood: {error}");
         Outcome::Answered(unanswered(request))
     })
 }
 
-fn read(request: &QuorumRequest, answer: &Answer) -> Result<Outcome, AnswerError> {
+fn read(request: &QuorumRequest, answer: &PeerResponse) -> Result<Outcome, ResponseError> {
     let (code, reply) = match request {
         QuorumRequest::Api(..) => {
             let response = answer.decode::<EnvelopeRequest>()?;

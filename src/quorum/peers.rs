@@ -62,7 +62,8 @@ pub(crate) type Peers = network::Peers<Wire, Asked>;
 /// Nobody yet, for a node of this number.
 pub(crate) fn peers(node: NodeId, random: Random) -> Peers {
     // Kafka's replicas of the quorum wait half a second at most (`KafkaRaftManager`).
-    let settings = PeerSettings { rest_max: Duration::from_millis(500), ..PeerSettings::default() };
+    let settings =
+        PeerSettings { backoff_max: Duration::from_millis(500), ..PeerSettings::default() };
     Peers::new(format!("node-{node}").into(), settings, random)
 }
 

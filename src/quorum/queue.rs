@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use base::{Duration, Instant, Set, ShardId, Slab, Token};
 use intercom::QuorumRequest;
-use network::PEER_QUESTIONS_MAX;
+use network::PEER_REQUESTS_MAX;
 use protocol::ApiKey;
 
 use crate::peers::{Errand, Line};
@@ -57,7 +57,10 @@ impl Waiting {
     /// The connection that forwards it.
     fn line(&self) -> Line {
         let is_cluster = match &*self.request {
-            QuorumRequest::Api(frame, _) => frame.api_key.is_some_and(network::is_cluster_traffic),
+            QuorumRequest::Api(frame, _) => frame
+                .api_key
+                .and_then(network::apis::controller_api)
+                .is_some_and(|api| api.is_cluster_traffic()),
             QuorumRequest::AllocateProducerIds => false,
             _ => true,
         };
@@ -101,7 +104,7 @@ impl Default for RequestQueue {
         Self {
             cluster: Queue::default(),
             clients: Queue::default(),
-            forwarded: Slab::new(2 * PEER_QUESTIONS_MAX),
+            forwarded: Slab::new(2 * PEER_REQUESTS_MAX),
             cancelled: Set::default(),
             next_sweep: None,
         }
@@ -116,7 +119,7 @@ impl RequestQueue {
     /// The next request to handle. There is room to forward it.
     pub(crate) fn pop(&mut self, now: Instant) -> Option<Waiting> {
         [&mut self.cluster, &mut self.clients].into_iter().find_map(|queue| {
-            let may_go = queue.in_flight < PEER_QUESTIONS_MAX
+            let may_go = queue.in_flight < PEER_REQUESTS_MAX
                 && queue.handled_in_turn < HANDLED_PER_TURN_MAX
                 && queue.retry_at <= now;
             let request = queue.waiting.pop_front_if(|_| may_go)?;
@@ -223,7 +226,7 @@ mod tests {
     #[test]
     fn a_full_connection_stops_client_requests_but_not_isr_changes() {
         let (mut queue, forwarded) = backlog(5_000);
-        assert_eq!(forwarded.len(), PEER_QUESTIONS_MAX);
+        assert_eq!(forwarded.len(), PEER_REQUESTS_MAX);
         queue.push(request(0, QuorumRequest::AlterPartition(Default::default())));
         let change = queue.pop(START).expect("it has its own limit");
         assert_eq!(queue.forward(change).line(), Line::Requests);

@@ -9,7 +9,7 @@ use base::{LeaderEpoch, NodeId, Now, Token};
 use bytes::Bytes;
 use intercom::{Message, QuorumReply};
 use metadata::Timeline;
-use network::{Answer, Why};
+use network::{PeerError, PeerResponse};
 use protocol::{ErrorCode, RequestFrame};
 use raft::snapshot::SnapshotId;
 use raft::{FetchContent, Output, Peer, Refusal, Reply, ReplyBody, RequestId, SnapshotContent};
@@ -128,7 +128,7 @@ impl Quorum {
         now: Now,
         from: Peer,
         id: RequestId,
-        answer: Result<&Answer, Why>,
+        answer: Result<&PeerResponse, PeerError>,
     ) {
         let refused = |refusal| Reply { known: raft::Known::default(), body: Err(refusal) };
         let reply = match answer {
@@ -138,7 +138,9 @@ impl Quorum {
                     "a replica of the metadata log is not understood: {sentence}"
                 );
             }),
-            Err(Why::Unsupported | Why::NotCarried) => Ok(refused(Refusal::UnsupportedVersion)),
+            Err(PeerError::Unsupported | PeerError::NotCarried) => {
+                Ok(refused(Refusal::UnsupportedVersion))
+            }
             Err(_) => Err(()),
         };
         self.raft.on_response(now, from, id, reply.ok(), &mut self.outputs);

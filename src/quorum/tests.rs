@@ -14,7 +14,7 @@ use config::{BrokerConfig, Pairs};
 use fakeworld::{Crash, Exit, FaultPlan, Seat, Trouble, World, WorldEvent, WorldOptions};
 use intercom::{Endpoint, Message, Published, QuorumReply, QuorumRequest, Reply, Request};
 use metadata::{Record, SecurityProtocol, VersionedRecord};
-use network::Answer;
+use network::PeerResponse;
 use protocol::create_topics_request::CreatableTopic;
 use protocol::describe_quorum_request::{PartitionData, TopicData};
 use protocol::{
@@ -754,7 +754,7 @@ fn a_broker_whose_number_is_taken_asks_again_later() {
         let response = BrokerRegistrationResponse { error_code: code, ..Default::default() };
         let frame = encode_response::<BrokerRegistrationRequest>(1, 4, &response);
         let frame = frame.expect("it is carried").into_bytes();
-        let answer = Answer::of_frame(ApiKey::BrokerRegistration, 4, &frame);
+        let answer = PeerResponse::of_frame(ApiKey::BrokerRegistration, 4, &frame);
         Ok(answer.expect("it was written just now"))
     };
     quorum.broker_registered(now, refused(ErrorCode::NOT_CONTROLLER), &mut Effects::new());
@@ -860,7 +860,7 @@ fn describe_quorum_times_out_while_nothing_is_committed() {
         panic!("{effects:?}")
     };
     let QuorumReply::Api(Ok(frame)) = &**reply else { panic!("{reply:?}") };
-    let answer = network::Answer::of_frame(protocol::ApiKey::DescribeQuorum, 2, frame);
+    let answer = network::PeerResponse::of_frame(protocol::ApiKey::DescribeQuorum, 2, frame);
     let response = answer.and_then(|it| it.decode::<DescribeQuorumRequest>()).expect("it decodes");
     assert_eq!(response.error_code, ErrorCode::REQUEST_TIMED_OUT);
 }

@@ -16,10 +16,12 @@ pub fn generate_api_keys(files: &[SchemaFile]) -> String {
             format!("Some(({}, {}))", schema.versions.first, schema.versions.last)
         };
         let flexible = if schema.flexible.is_empty() { i16::MAX } else { schema.flexible.first };
+        let throttle = leading_throttle_version(files, key).unwrap_or(i16::MAX);
         let _ = writeln!(
             rows,
             "Facts {{ key: ApiKey::{name}, name: \"{name}\", versions: {versions}, \
-             flexible_first: {flexible}, unstable: {}, listeners: &[{}] }},",
+             flexible_first: {flexible}, leading_throttle_first: {throttle}, \
+             unstable: {}, listeners: &[{}] }},",
             schema.unstable,
             listeners.join(", ")
         );
@@ -69,6 +71,14 @@ pub fn generate_errors(text: &str) -> Result<String, String> {
         "#[allow(missing_docs)]\nimpl ErrorCode {{ {constants} }}\n\
          const ERRORS: &[ErrorFacts] = &[ {rows} ];"
     ))
+}
+
+/// The first version of an API's response that starts with its throttle time.
+fn leading_throttle_version(files: &[SchemaFile], key: i16) -> Option<i16> {
+    let mut schemas = files.iter().flat_map(|file| &file.schemas);
+    let response = schemas.find(|it| it.kind == Kind::Response && it.key == Some(key))?;
+    let first = response.structure.fields.first()?;
+    (crate::names::snake(&first.name) == "throttle_time_ms").then_some(first.versions.first)
 }
 
 /// The table of `docs/protocol_support.md`: every message with its versions.

@@ -3,16 +3,16 @@
 
 use base::{Offset, Token};
 use bytes::Bytes;
-use intercom::{AppendAnswer, AppendAsk, AppendPartition, Appended, Reply};
+use intercom::{AppendPartition, AppendRequest, AppendResult, Appended, Reply};
 use protocol::ErrorCode;
 
-use super::{Asker, Desk, Owner, Serving};
+use super::{Context, Owner, Requester, Serving};
 use crate::partition::{Append, Place};
 
 /// An append request that has not been answered yet.
 #[derive(Debug)]
 pub(super) struct PendingAppend {
-    pub(super) asker: Asker,
+    pub(super) requester: Requester,
     parts: Vec<PartState>,
     missing: usize,
     /// Bytes of records that the home shard still charges to its memory budget.
@@ -40,45 +40,50 @@ impl PendingAppend {
     }
 
     /// Tells the home shard, once, that the records have left memory.
-    pub(super) fn release_records(&mut self, desk: &mut Desk<'_>) {
+    pub(super) fn release_records(&mut self, cx: &mut Context<'_>) {
         let released_bytes = std::mem::take(&mut self.charged_bytes);
         if released_bytes > 0 {
-            desk.reply(self.asker, Reply::Parked { released_bytes });
+            cx.reply(self.requester, Reply::Parked { released_bytes });
         }
     }
 
     /// Replies. Unfinished partitions get REQUEST_TIMED_OUT.
-    pub(super) fn reply(self, desk: &mut Desk<'_>) {
+    pub(super) fn reply(self, cx: &mut Context<'_>) {
         let partitions = self.parts.into_iter().map(|part| match part {
             PartState::Done(appended) => appended,
             _ => Appended::refused(ErrorCode::REQUEST_TIMED_OUT, None),
         });
-        desk.reply(self.asker, Reply::Append(AppendAnswer { partitions: partitions.collect() }));
+        cx.reply(self.requester, Reply::Append(AppendResult { partitions: partitions.collect() }));
     }
 }
 
 impl Owner {
-    pub(super) fn append(&mut self, desk: &mut Desk<'_>, asker: Asker, ask: AppendAsk) {
+    pub(super) fn append(
+        &mut self,
+        cx: &mut Context<'_>,
+        requester: Requester,
+        ask: AppendRequest,
+    ) {
         let missing = ask.partitions.len();
         let charged_bytes = ask.partitions.iter().map(|part| part.records.len()).sum();
         let parts = vec![PartState::Queued; missing];
-        let pending = PendingAppend { asker, parts, missing, charged_bytes };
+        let pending = PendingAppend { requester, parts, missing, charged_bytes };
         if missing == 0 {
-            return pending.reply(desk);
+            return pending.reply(cx);
         }
         let token = self.serving.insert(Serving::Append(pending)).expect("there was room");
-        self.purgatory.schedule(desk.now.mono);
+        self.purgatory.schedule(cx.now.mono);
         for (index, part) in ask.partitions.into_iter().enumerate() {
-            self.append_part(desk, part, Place { ask: token, index });
+            self.append_part(cx, part, Place { ask: token, index });
         }
     }
 
     /// Appends to one partition; or keeps the part, until what came before it is appended, its log
     /// is open, its disk has caught up and its batch is checked.
-    fn append_part(&mut self, desk: &mut Desk<'_>, part: AppendPartition, place: Place) {
+    fn append_part(&mut self, cx: &mut Context<'_>, part: AppendPartition, place: Place) {
         let token = match self.find(part.key) {
             Ok(token) => token,
-            Err(code) => return self.appended(desk, place, Appended::refused(code, None)),
+            Err(code) => return self.appended(cx, place, Appended::refused(code, None)),
         };
         let partition = self.partition(token);
         let directory = partition.directory;
@@ -88,23 +93,23 @@ impl Owner {
             self.enqueue(token, part, place);
             self.wait_for_disk(token);
         } else {
-            self.append_now(desk, token, part, place);
+            self.append_now(cx, token, part, place);
         }
     }
 
     /// Appends to one partition, for which nothing else waits.
     fn append_now(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         token: Token,
         part: AppendPartition,
         place: Place,
     ) {
         let mut budget = *self.bytes_to_check();
-        let append = self.partition(token).append(desk.now, &part, place, &mut budget);
+        let append = self.partition(token).append(cx.now, &part, place, &mut budget);
         *self.bytes_to_check() = budget;
         match append {
-            Append::Done(answer) => self.reached_log(desk, token, place, answer),
+            Append::Done(answer) => self.reached_log(cx, token, place, answer),
             Append::Paused(check) => {
                 self.enqueue(token, part, place);
                 self.check_later(token, check);
@@ -122,14 +127,14 @@ impl Owner {
     /// The log has taken a part, or `result` is already known.
     pub(super) fn reached_log(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         token: Token,
         place: Place,
         result: Option<Box<Appended>>,
     ) {
         self.touch(token);
         if let Some(result) = result {
-            return self.appended(desk, place, *result);
+            return self.appended(cx, place, *result);
         }
         let end = self.partition(token).log.end_offset();
         if let Some(Serving::Append(pending)) = self.serving.get_mut(place.ask) {
@@ -138,14 +143,14 @@ impl Owner {
     }
 
     /// One partition of a request is done. The request may have expired meanwhile.
-    pub(super) fn appended(&mut self, desk: &mut Desk<'_>, place: Place, appended: Appended) {
+    pub(super) fn appended(&mut self, cx: &mut Context<'_>, place: Place, appended: Appended) {
         let Some(Serving::Append(pending)) = self.serving.get_mut(place.ask) else { return };
         pending.parts[place.index] = PartState::Done(appended);
         pending.missing -= 1;
         if pending.missing == 0
             && let Some(Serving::Append(pending)) = self.serving.remove(place.ask)
         {
-            pending.reply(desk);
+            pending.reply(cx);
         }
     }
 }
@@ -204,6 +209,7 @@ mod tests {
     /// An owner whose files answer when the test says so.
     struct Bench {
         owner: Owner,
+        setup: Setup,
         effects: Effects<Message>,
         mail: Mail,
         files: Files,
@@ -244,6 +250,7 @@ mod tests {
             let (topic, holds_write_backs) = ("t", false);
             Self {
                 owner,
+                setup,
                 effects,
                 mail,
                 files,
@@ -256,15 +263,17 @@ mod tests {
             }
         }
 
-        fn with<R>(&mut self, work: impl FnOnce(&mut Owner, &mut Desk<'_>) -> R) -> R {
-            let mut desk = Desk {
+        fn with<R>(&mut self, work: impl FnOnce(&mut Owner, &mut Context<'_>) -> R) -> R {
+            let mut cx = Context {
                 now: Now { mono: Instant::ZERO, wall_ms: 1_000 },
                 effects: &mut self.effects,
                 mail: &mut self.mail,
                 files: &mut self.files,
                 image: None,
+                view: None,
+                setup: &self.setup,
             };
-            work(&mut self.owner, &mut desk)
+            work(&mut self.owner, &mut cx)
         }
 
         /// Partitions that are opened from now on have these settings of their topic.
@@ -312,12 +321,12 @@ mod tests {
                 let FileStep::Log(partition, step) = self.files.done(token) else {
                     panic!("nothing but logs has files here")
                 };
-                self.with(|owner, desk| owner.on_file(desk, partition, step, outcome));
+                self.with(|owner, cx| owner.on_file(cx, partition, step, outcome));
             }
         }
 
         fn end_turn(&mut self) {
-            self.with(|owner, desk| owner.end_of_turn(desk));
+            self.with(|owner, cx| owner.end_of_turn(cx));
             self.end_files();
         }
 
@@ -354,7 +363,7 @@ mod tests {
                 state: Arc::new(led_by(1, 0)),
                 found,
             };
-            self.with(|owner, desk| owner.take_in(desk, opening));
+            self.with(|owner, cx| owner.take_in(cx, opening));
         }
 
         fn send(&mut self, records: Bytes) {
@@ -364,9 +373,9 @@ mod tests {
         /// Sends one batch to one partition; the answer has this number.
         fn send_to(&mut self, index: i32, number: u64, records: Bytes) {
             let partitions = vec![AppendPartition { key: key(index), records, needs_all: true }];
-            let asker = Asker { shard: ME, id: Token::from_bits(number) };
-            let request = Request::Append(AppendAsk { partitions });
-            self.with(|owner, desk| owner.ask(desk, asker, request));
+            let requester = Requester { shard: ME, id: Token::from_bits(number) };
+            let request = Request::Append(AppendRequest { partitions });
+            self.with(|owner, cx| owner.ask(cx, requester, request));
         }
 
         /// Searches so many times in each of so many partitions for the last record of a [`bomb`].
@@ -379,8 +388,9 @@ mod tests {
                 is_follower: false,
             };
             let parts = (0..partitions).flat_map(|index| (0..times).map(move |_| part(index)));
-            let (asker, parts) = (Asker { shard: ME, id: Token::from_bits(0) }, parts.collect());
-            self.with(|owner, desk| owner.ask(desk, asker, Request::Offsets(parts)));
+            let (requester, parts) =
+                (Requester { shard: ME, id: Token::from_bits(0) }, parts.collect());
+            self.with(|owner, cx| owner.ask(cx, requester, Request::Offsets(parts)));
             self.end_files();
         }
 
@@ -496,7 +506,7 @@ mod tests {
         assert!(received.is_unique(), "the core can receive into it again");
         assert_eq!(bench.answers(), (vec![], BATCHES));
 
-        bench.with(|owner, desk| owner.delete(desk, KEY, Offset(1), Uuid([2; 16])));
+        bench.with(|owner, cx| owner.delete(cx, KEY, Offset(1), Uuid([2; 16])));
         let (codes, _) = bench.answers();
         assert_eq!(codes, [ErrorCode::NOT_LEADER_OR_FOLLOWER; BATCHES]);
         bench.open(KEY, Found::Nothing);
@@ -599,7 +609,7 @@ mod tests {
         let mut bench = bench_with_bombs(1);
         bench.search(1, 1);
         assert!(bench.owner.has_work());
-        bench.with(|owner, desk| owner.end_of_turn(desk));
+        bench.with(|owner, cx| owner.end_of_turn(cx));
         assert!(!bench.owner.has_work(), "there is nothing to do until it is there");
         bench.end_files();
         assert!(bench.owner.has_work());
@@ -649,15 +659,15 @@ mod tests {
             bench.open(KEY, Found::Nothing);
             bench.end_files();
             let token = bench.owner.by_key[&KEY];
-            bench.with(|owner, desk| {
-                owner.append_for_coordinator(desk, token, &batch(b"committed"));
-                owner.end_of_turn(desk);
+            bench.with(|owner, cx| {
+                owner.append_for_coordinator(cx, token, &batch(b"committed"));
+                owner.end_of_turn(cx);
             });
             let writing = bench.drain_files();
             if is_led_anew {
                 for leads in [false, true] {
-                    bench.with(|owner, desk| {
-                        owner.set_state(desk, KEY, &led_by(if leads { 1 } else { 2 }, 1))
+                    bench.with(|owner, cx| {
+                        owner.set_state(cx, KEY, &led_by(if leads { 1 } else { 2 }, 1))
                     });
                 }
             }
@@ -670,12 +680,12 @@ mod tests {
     #[test]
     fn who_waits_for_a_check_is_told_when_the_log_goes() {
         let refused = [ErrorCode::NOT_LEADER_OR_FOLLOWER; 2];
-        let leave: [fn(&mut Owner, &mut Desk<'_>); 3] = [
-            |owner, desk| owner.delete(desk, KEY, Offset(1), Uuid([2; 16])),
-            |owner, desk| owner.close_all(desk),
-            |owner, desk| {
-                owner.set_state(desk, KEY, &led_by(2, 1));
-                owner.end_of_turn(desk);
+        let leave: [fn(&mut Owner, &mut Context<'_>); 3] = [
+            |owner, cx| owner.delete(cx, KEY, Offset(1), Uuid([2; 16])),
+            |owner, cx| owner.close_all(cx),
+            |owner, cx| {
+                owner.set_state(cx, KEY, &led_by(2, 1));
+                owner.end_of_turn(cx);
             },
         ];
         for leave in leave {
@@ -709,7 +719,7 @@ mod tests {
             while bench.owner.has_work() {
                 turns += 1;
                 bench.owner.apply_retention();
-                bench.with(|owner, desk| owner.on_time(desk));
+                bench.with(|owner, cx| owner.on_time(cx));
                 bench.end_turn();
             }
             assert_eq!(turns, 3, "round {round}");

@@ -5,7 +5,7 @@ use base::{Random, Token};
 use commitlog::{CleaningLimits, Log};
 use config::BrokerConfig;
 
-use super::{Desk, Owner};
+use super::{Context, Owner};
 
 /// Memory for the newest offsets that a shard's cleaner has at least, in bytes: Kafka wants as much
 /// for each of its threads.
@@ -71,7 +71,7 @@ impl Owner {
     }
 
     /// Looks at some logs.
-    pub(super) fn look_for_dirty(&mut self, desk: &mut Desk<'_>) {
+    pub(super) fn look_for_dirty(&mut self, cx: &mut Context<'_>) {
         let Some(mut search) = self.cleaning.search.take().filter(|_| self.closing.is_empty())
         else {
             return;
@@ -79,7 +79,7 @@ impl Owner {
         let end = search.next.saturating_add(LOGS_A_TURN).min(self.partitions.places());
         for place in search.next..end {
             let Some((token, _)) = self.partitions.at(place) else { continue };
-            if let Some(found) = self.dirty_ratio(desk, token)
+            if let Some(found) = self.dirty_ratio(cx, token)
                 && search.dirtiest.is_none_or(|(ratio, _)| found > ratio)
             {
                 search.dirtiest = Some((found, token));
@@ -89,27 +89,27 @@ impl Owner {
         if end < self.partitions.places() {
             self.cleaning.search = Some(search);
         } else if let Some((_, token)) = search.dirtiest {
-            self.clean(desk, token);
+            self.clean(cx, token);
         }
     }
 
     /// Which part of a log is dirty, if it is time to clean it. One that moves stays as it is.
-    fn dirty_ratio(&mut self, desk: &mut Desk<'_>, token: Token) -> Option<f64> {
+    fn dirty_ratio(&mut self, cx: &mut Context<'_>, token: Token) -> Option<f64> {
         let partition = self.partitions.get(token).filter(|partition| partition.compacts())?;
         if self.by_key.get(&partition.key) != Some(&token) || self.moves.has(token) {
             return None;
         }
         let up_to = self.partition(token).last_stable_offset();
         let mut found = None;
-        self.with_log(desk, token, |log, now, effects, _| {
+        self.with_log(cx, token, |log, now, effects, _| {
             found = log.cleanable(now, up_to, effects);
         });
         found.map(|found| found.dirty_ratio)
     }
 
     /// Begins to clean a log, if it still is to be: it was looked at some turns ago.
-    fn clean(&mut self, desk: &mut Desk<'_>, token: Token) {
-        if self.dirty_ratio(desk, token).is_none() {
+    fn clean(&mut self, cx: &mut Context<'_>, token: Token) {
+        if self.dirty_ratio(cx, token).is_none() {
             return;
         }
         let partition = self.partition(token);
@@ -117,7 +117,7 @@ impl Owner {
         let hash_seed = self.cleaning.random.next_u64();
         let limits = CleaningLimits { hash_seed, ..self.cleaning.limits };
         self.cleaning.newest = Some(token);
-        self.with_log(desk, token, |log: &mut Log, now, effects, events| {
+        self.with_log(cx, token, |log: &mut Log, now, effects, events| {
             log.clean(now, up_to, high_watermark, limits, effects, events);
         });
         self.touch(token);

@@ -8,7 +8,7 @@ use commitlog::{AppendBatch, CopyRead};
 use records::{BatchError, HEADER_BYTES, StoredBatch};
 
 use super::moves::{PIECE_BYTES, Piece, RETRY_AFTER};
-use super::{Alarm, Desk, Owner};
+use super::{Alarm, Context, Owner};
 use crate::files::FileStep;
 
 /// How many moves a turn looks at for one that has something to copy.
@@ -32,17 +32,17 @@ impl Owner {
     }
 
     /// Reads the next pieces.
-    pub(super) fn copy_on(&mut self, desk: &mut Desk<'_>) {
+    pub(super) fn copy_on(&mut self, cx: &mut Context<'_>) {
         for token in self.moves.turns.take(LOOKS_PER_TURN) {
             if self.moves.all.get(&token).is_some_and(|moved| moved.stage.copies()) {
                 self.moves.takes_turn(token);
-                self.read_piece(desk, token);
+                self.read_piece(cx, token);
             }
         }
     }
 
     /// Reads the next piece for a move, if it has one and may.
-    fn read_piece(&mut self, desk: &mut Desk<'_>, token: Token) {
+    fn read_piece(&mut self, cx: &mut Context<'_>, token: Token) {
         let moved = self.moves.all.get_mut(&token).expect("it has its turn");
         let stage = moved.stage;
         let Some(copy) = moved.copy else { return };
@@ -57,7 +57,7 @@ impl Owner {
         }
         let paid_at = if stage.is_followed() { Instant::ZERO } else { self.moves.paid_at };
         let not_before = moved.not_before.unwrap_or(Instant::ZERO).max(paid_at);
-        if desk.now.mono < not_before {
+        if cx.now.mono < not_before {
             moved.not_before = Some(not_before);
             self.alarms.set(not_before, Alarm::Move(token));
             // It has another turn by the alarm.
@@ -72,7 +72,7 @@ impl Owner {
             CopyRead::Next { file, position, length } => {
                 self.moves.busy.insert(directory, Piece { source: token, is_read: true });
                 let effect = FileEffect::Read { token, file, position, length };
-                desk.files.file(desk.effects, effect, |token| FileStep::Copy(token, copy));
+                cx.files.file(cx.effects, effect, |token| FileStep::Copy(token, copy));
             }
             CopyRead::End => {
                 self.moves.turns.remove(token);
@@ -118,7 +118,7 @@ impl Owner {
     /// A piece has been read.
     pub(crate) fn piece_read(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         token: Token,
         copy: Token,
         outcome: FileOutcome,
@@ -134,20 +134,20 @@ impl Owner {
         };
         piece.is_read = false;
         match outcome.read() {
-            Ok(bytes) => self.append_piece(desk, token, copy, &bytes),
+            Ok(bytes) => self.append_piece(cx, token, copy, &bytes),
             Err(cause) => {
                 self.moves.busy.remove(&directory);
                 if cause.kind == IoErrorKind::NotFound {
-                    return self.file_is_missing(desk, token);
+                    return self.file_is_missing(cx, token);
                 }
-                self.disk_failed(desk, token, cause.to_string());
+                self.disk_failed(cx, token, cause.to_string());
             }
         }
         self.moves.wake(token);
     }
 
     /// Appends the whole batches of a piece to the copy.
-    fn append_piece(&mut self, desk: &mut Desk<'_>, token: Token, copy: Token, bytes: &Bytes) {
+    fn append_piece(&mut self, cx: &mut Context<'_>, token: Token, copy: Token, bytes: &Bytes) {
         let directory = self.partition(copy).directory;
         let from = self.partition(copy).log.end_offset();
         let piece = match Batches::read(bytes, from) {
@@ -155,14 +155,14 @@ impl Owner {
             Err(BadPiece::Overlaps) => {
                 self.moves.busy.remove(&directory);
                 if self.moves.all.get(&token).is_some_and(|moved| moved.is_in_step) {
-                    return self.is_stuck(desk, token, "a batch begins within the one before it");
+                    return self.is_stuck(cx, token, "a batch begins within the one before it");
                 }
                 // The copy ends within a batch of the log: it is no copy of this one.
-                return self.begin_anew(desk, token);
+                return self.begin_anew(cx, token);
             }
             Err(BadPiece::Damaged(why)) => {
                 self.moves.busy.remove(&directory);
-                return self.is_stuck(desk, token, &why);
+                return self.is_stuck(cx, token, &why);
             }
         };
         if piece.batches.is_empty() {
@@ -171,7 +171,7 @@ impl Owner {
                 Ok(next_bytes) => {
                     self.moves.all.get_mut(&token).expect("it copies").bytes_min = next_bytes;
                 }
-                Err(why) => self.is_stuck(desk, token, &why),
+                Err(why) => self.is_stuck(cx, token, &why),
             };
         }
         let moved = self.moves.all.get_mut(&token).expect("it copies");
@@ -179,7 +179,7 @@ impl Owner {
         moved.is_in_step = true;
         moved.place.as_mut().expect("it copies").advance(piece.bytes);
         let mut appended = None;
-        self.with_log(desk, copy, |log, now, _, _| {
+        self.with_log(cx, copy, |log, now, _, _| {
             appended = Some(log.append_copied(now, &piece.batches));
         });
         if let Some(Err(error)) = appended {
@@ -187,10 +187,10 @@ impl Owner {
             tracing::debug!(%error, "the copy goes on in a moment");
             self.moves.busy.remove(&directory);
             let moved = self.moves.all.get_mut(&token).expect("it copies");
-            moved.not_before = Some(desk.now.mono + RETRY_AFTER);
+            moved.not_before = Some(cx.now.mono + RETRY_AFTER);
             return self.place_anew(token);
         }
-        self.pay(desk.now.mono, piece.bytes);
+        self.pay(cx.now.mono, piece.bytes);
         self.touch(copy);
     }
 
@@ -226,7 +226,7 @@ impl Owner {
     }
 
     /// A file is not there. Its segment may have been deleted meanwhile.
-    fn file_is_missing(&mut self, desk: &mut Desk<'_>, token: Token) {
+    fn file_is_missing(&mut self, cx: &mut Context<'_>, token: Token) {
         let place = self.moves.all.get(&token).expect("it copies").place;
         let log = &self.partition(token).log;
         let is_gone =
@@ -234,17 +234,17 @@ impl Owner {
         if is_gone {
             return self.place_anew(token);
         }
-        self.is_stuck(desk, token, "the file of a segment is missing");
+        self.is_stuck(cx, token, "the file of a segment is missing");
     }
 
     /// A log cannot be copied further for now. A move that holds up appends is given up.
-    fn is_stuck(&mut self, desk: &mut Desk<'_>, token: Token, why: &str) {
+    fn is_stuck(&mut self, cx: &mut Context<'_>, token: Token, why: &str) {
         let partition = &self.partition(token).name;
         tracing::error!(%partition, "the log cannot be copied to another directory: {why}");
         let moved = self.moves.all.get_mut(&token).expect("it copies");
-        moved.not_before = Some(desk.now.mono + STUCK_FOR);
+        moved.not_before = Some(cx.now.mono + STUCK_FOR);
         if moved.stage.is_followed() {
-            return self.cancel_move(desk, token);
+            return self.cancel_move(cx, token);
         }
         self.moves.wake(token);
     }
@@ -260,7 +260,7 @@ impl Owner {
     }
 
     /// More of the copy is written, or durable: appends may have waited for that.
-    pub(super) fn note_copied(&mut self, desk: &mut Desk<'_>, token: Token) {
+    pub(super) fn note_copied(&mut self, cx: &mut Context<'_>, token: Token) {
         let Some(moved) = self.moves.all.get(&token) else { return };
         let is_followed = moved.stage.is_followed();
         let Some(copy) = moved.copy else { return };
@@ -280,7 +280,7 @@ impl Owner {
             if partition.awaits_sync() && flushed < written {
                 self.sync_copy(copy);
             }
-            self.advanced(desk, token);
+            self.advanced(cx, token);
         }
         self.moves.wake(token);
     }

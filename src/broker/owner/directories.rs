@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use base::Token;
 use protocol::ErrorCode;
 
-use super::{Desk, Notice, Owner};
+use super::{Context, Notice, Owner};
 
 /// The part of `Setup::dirty_bytes_max` that a shard has at least: a few of the portions that a log
 /// brings to the disk itself.
@@ -112,7 +112,7 @@ impl Owner {
     }
 
     /// Appends what waited for a directory that has less dirt now.
-    pub(super) fn append_what_waited(&mut self, desk: &mut Desk<'_>) {
+    pub(super) fn append_what_waited(&mut self, cx: &mut Context<'_>) {
         if !self.directories.is_any_behind {
             return;
         }
@@ -127,7 +127,7 @@ impl Owner {
                 }
                 let disk = self.directories.disks.get_mut(&directory);
                 let Some(token) = disk.and_then(|disk| disk.waiting.pop_front()) else { break };
-                self.move_queue(desk, token);
+                self.move_queue(cx, token);
             }
         }
         self.directories.look_behind();
@@ -160,7 +160,7 @@ impl Owner {
     }
 
     /// Brings to the disk what has been dirty for the longest, where a directory has much dirt.
-    pub(super) fn clean_early(&mut self, desk: &mut Desk<'_>) {
+    pub(super) fn clean_early(&mut self, cx: &mut Context<'_>) {
         let clean_at = self.directories.dirty_bytes_max / 2;
         let much = |(_, disk): &(&u16, &Disk)| disk.dirty_bytes >= clean_at;
         let full: Vec<u16> = self.directories.disks.iter().filter(much).map(|it| *it.0).collect();
@@ -175,7 +175,7 @@ impl Owner {
                 if partition.log.is_writing_back() {
                     disk.cleaning.insert(token);
                 }
-                self.file_log_effects(desk, token);
+                self.file_log_effects(cx, token);
             }
         }
     }
@@ -183,33 +183,33 @@ impl Owner {
 
 impl Owner {
     /// A log directory can no longer be trusted, as this shard or another one has found.
-    pub(crate) fn fail_directory(&mut self, desk: &mut Desk<'_>, directory: u16) {
+    pub(crate) fn fail_directory(&mut self, cx: &mut Context<'_>, directory: u16) {
         if !self.directories.offline.insert(directory) {
             return;
         }
         let here = self.partitions.iter().filter(|(_, one)| one.directory == directory);
         for token in here.map(|(token, _)| token).collect::<Vec<Token>>() {
             self.partition(token).log.give_up();
-            self.log_is_offline(desk, token);
+            self.log_is_offline(cx, token);
         }
     }
 
     /// A fault of the disk under one log.
-    pub(super) fn disk_failed(&mut self, desk: &mut Desk<'_>, token: Token, sentence: String) {
+    pub(super) fn disk_failed(&mut self, cx: &mut Context<'_>, token: Token, sentence: String) {
         let partition = self.partition(token);
         let directory = partition.directory;
         tracing::error!(partition = %partition.name, "the log is offline: {sentence}");
-        self.log_is_offline(desk, token);
+        self.log_is_offline(cx, token);
         if !self.directories.offline.contains(&directory) {
-            self.fail_directory(desk, directory);
+            self.fail_directory(cx, directory);
             self.notices.push(Notice::DirectoryFailed(directory, sentence));
         }
     }
 
     /// Nothing more comes of a log: who waits for it is told.
-    pub(super) fn log_is_offline(&mut self, desk: &mut Desk<'_>, token: Token) {
+    pub(super) fn log_is_offline(&mut self, cx: &mut Context<'_>, token: Token) {
         if let Some(source) = self.moves.source_of(token) {
-            self.copy_has_failed(desk, source);
+            self.copy_has_failed(cx, source);
         } else if self.moves.is_arriving(token) {
             // The copy has everything, and is taking its place.
             return;
@@ -218,13 +218,13 @@ impl Owner {
         }
         self.opening.remove(&token);
         self.has_left(token);
-        self.end_host(desk, token);
-        self.refuse_waiting(desk, token);
+        self.end_host(cx, token);
+        self.refuse_waiting(cx, token);
         self.wake(token);
         let parked = std::mem::take(&mut self.partition(token).parked);
-        self.refuse_queue(desk, token);
-        self.ask_again(desk, parked);
-        self.end_searches(desk, token, ErrorCode::KAFKA_STORAGE_ERROR);
+        self.refuse_queue(cx, token);
+        self.ask_again(cx, parked);
+        self.end_searches(cx, token, ErrorCode::KAFKA_STORAGE_ERROR);
         self.count_dirt(token);
         let key = self.partition(token).key;
         if self.by_key.get(&key) != Some(&token) {
@@ -234,11 +234,11 @@ impl Owner {
     }
 
     /// The disk was too full for a log to be closed.
-    pub(super) fn not_closed(&mut self, desk: &mut Desk<'_>, token: Token, cause: &api::IoError) {
+    pub(super) fn not_closed(&mut self, cx: &mut Context<'_>, token: Token, cause: &api::IoError) {
         let partition = &self.partition(token).name;
         tracing::warn!(%partition, %cause, "the next start recovers the log");
         self.has_unclosed_log(token);
-        self.log_is_offline(desk, token);
+        self.log_is_offline(cx, token);
     }
 
     /// The next start has to recover the directory of the log.

@@ -5,11 +5,12 @@ use api::SocketId;
 use base::{Instant, Map, ShardId, Token};
 use commitlog::{Read, ReadError, ReadPlan, ReadRequest, Ticket};
 use intercom::{
-    ClientLocation, FetchAsk, FetchPartition, FetchSource, Fetched, News, Reply, Request, Watch,
+    ClientLocation, FetchParams, FetchPartition, FetchSource, Fetched, PartitionUpdate, Reply,
+    Request, Watch,
 };
 use protocol::ErrorCode;
 
-use super::{Asker, Desk, Owner, Serving, refuse_all};
+use super::{Context, Owner, Requester, Serving, refuse_all};
 use crate::watches::Watches;
 
 /// Why a partition has no answer yet.
@@ -25,64 +26,70 @@ struct Found {
 }
 
 impl Owner {
-    pub(super) fn fetch(&mut self, desk: &mut Desk<'_>, asker: Asker, mut ask: FetchAsk) {
+    pub(super) fn fetch(
+        &mut self,
+        cx: &mut Context<'_>,
+        requester: Requester,
+        mut ask: FetchParams,
+    ) {
         if let Some(watch) = ask.watch {
-            self.unwatch_connection(asker.shard, watch.connection);
+            self.unwatch_connection(requester.shard, watch.connection);
         }
         if let Some(follower) = &mut ask.follower
             && !std::mem::replace(&mut follower.is_reread, true)
         {
             for part in &ask.partitions {
-                self.follower_fetched(desk, *follower, part);
+                self.follower_fetched(cx, *follower, part);
             }
         }
-        match self.read(desk, &ask) {
+        match self.read(cx, &ask) {
             Ok(found) => {
-                desk.reply(asker, Reply::Fetch(found.partitions));
+                cx.reply(requester, Reply::Fetch(found.partitions));
                 let waits = |watch: &Watch| found.bytes_available < watch.bytes_min;
                 if let Some(watch) = ask.watch.filter(waits) {
-                    self.watch(asker.shard, watch, ask, found.bytes_available);
+                    self.watch(requester.shard, watch, ask, found.bytes_available);
                 }
             }
             Err(not_yet) => {
                 let request = Request::Fetch(ask);
-                self.read_later(desk, &not_yet, Serving::Again { asker, request });
+                self.read_later(cx, &not_yet, Serving::Again { requester, request });
             }
         }
     }
 
     /// Tells what those have waited for whose partitions had news in this turn. Where it is not
     /// enough yet they wait on.
-    pub(crate) fn tell_news(&mut self, desk: &mut Desk<'_>) {
-        let mut by_home: Map<ShardId, Vec<News>> = Map::default();
+    pub(crate) fn tell_news(&mut self, cx: &mut Context<'_>) {
+        let mut by_home: Map<ShardId, Vec<PartitionUpdate>> = Map::default();
         let mut watches = std::mem::take(&mut self.watches);
         for token in std::mem::take(&mut self.news) {
             let Some(waiter) = watches.look(token) else { continue };
-            match self.read(desk, &waiter.ask) {
+            match self.read(cx, &waiter.ask) {
                 Ok(found) if found.bytes_available >= waiter.bytes_enough => {
-                    let news = News { call: waiter.watch.call, partitions: found.partitions };
+                    let news =
+                        PartitionUpdate { call: waiter.watch.call, partitions: found.partitions };
                     by_home.entry(waiter.home).or_default().push(news);
                     self.unwatch(&mut watches, token);
                 }
                 Ok(_) => {}
-                Err(not_yet) => self.read_later(desk, &not_yet, Serving::News(token)),
+                Err(not_yet) => self.read_later(cx, &not_yet, Serving::News(token)),
             }
         }
         self.watches = watches;
         for (home, news) in by_home {
-            desk.mail.request(desk.effects, home, Token::NONE, Request::News(news));
+            cx.mail.request(cx.effects, home, Token::NONE, Request::PartitionUpdates(news));
         }
     }
 
     /// Reads the partitions of an ask in their order, as far as its bytes go.
-    fn read(&mut self, desk: &mut Desk<'_>, ask: &FetchAsk) -> Result<Found, NotYet> {
+    fn read(&mut self, cx: &mut Context<'_>, ask: &FetchParams) -> Result<Found, NotYet> {
         let mut budget = ask.bytes_max;
         let mut partitions = Vec::with_capacity(ask.partitions.len());
         let mut bytes_available = 0_u32;
         for part in &ask.partitions {
             // The first batch of a request is returned however large it is.
             let first = budget == ask.bytes_max;
-            let fetched = self.fetch_one(desk, ask, part, (budget, first))?;
+            let fetched = self.fetch_one(cx, ask, part, (budget, first))?;
             bytes_available = bytes_available.saturating_add(fetched.bytes_available);
             budget = budget.saturating_sub(fetched.bytes);
             partitions.push(fetched);
@@ -92,12 +99,12 @@ impl Owner {
 
     fn fetch_one(
         &mut self,
-        desk: &mut Desk<'_>,
-        ask: &FetchAsk,
+        cx: &mut Context<'_>,
+        ask: &FetchParams,
         part: &FetchPartition,
         (budget, at_least_one): (u32, bool),
     ) -> Result<Fetched, NotYet> {
-        let (token, fetched) = match self.validate_fetch(desk, ask, part) {
+        let (token, fetched) = match self.validate_fetch(cx, ask, part) {
             Ok(valid) => valid,
             Err(code) => return Ok(Fetched::refused(code)),
         };
@@ -109,9 +116,9 @@ impl Owner {
         let request = |up_to| ReadRequest { offset, up_to, bytes_max, at_least_one };
         let Some(follower) = ask.follower else {
             let request = request(partition.readable_end(ask.read_committed));
-            return self.read_records(desk, token, request, ask.read_committed, fetched);
+            return self.read_records(cx, token, request, ask.read_committed, fetched);
         };
-        let (now, replica) = (desk.now.mono, (part.key, follower.node));
+        let (now, replica) = (cx.now.mono, (part.key, follower.node));
         let end = partition.log.written_end_offset();
         let leader = partition.followers.as_deref().expect("the fetch was validated");
         let is_in_sync = leader.may_be_in_sync(follower.node);
@@ -121,7 +128,7 @@ impl Owner {
             is_in_sync || self.leader_throttle.admits_read(now, replica, offset) || is_joining;
         // An empty read still reports an offset that is out of range.
         let up_to = if is_admitted { end } else { offset };
-        let mut fetched = self.read_records(desk, token, request(up_to), false, fetched)?;
+        let mut fetched = self.read_records(cx, token, request(up_to), false, fetched)?;
         if !is_in_sync {
             self.leader_throttle.record_read(now, replica, offset, fetched.bytes);
         }
@@ -135,8 +142,8 @@ impl Owner {
     /// Checks that this replica may serve the partition, and returns a result without records.
     fn validate_fetch(
         &mut self,
-        desk: &Desk<'_>,
-        ask: &FetchAsk,
+        cx: &Context<'_>,
+        ask: &FetchParams,
         part: &FetchPartition,
     ) -> Result<(Token, Fetched), ErrorCode> {
         let token = match ask.source {
@@ -154,7 +161,7 @@ impl Owner {
         }
         partition.check_replicated(part.offset)?;
         let (offset, log_start_offset) = (part.offset, partition.log.log_start_offset());
-        let preferred_replica = match (&ask.source, desk.image, &partition.followers) {
+        let preferred_replica = match (&ask.source, cx.image, &partition.followers) {
             (FetchSource::Nearest(client), Some(image), Some(leader))
                 if offset >= log_start_offset =>
             {
@@ -177,7 +184,7 @@ impl Owner {
     /// Adds the records to `fetched`.
     fn read_records(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         token: Token,
         request: ReadRequest,
         read_committed: bool,
@@ -185,7 +192,7 @@ impl Owner {
     ) -> Result<Fetched, NotYet> {
         let partition = self.partitions.get_mut(token).expect("the fetch was validated");
         let read = partition.log.read(request, &mut self.log_effects);
-        self.file_log_effects(desk, token);
+        self.file_log_effects(cx, token);
         match read {
             Ok(Read::Plan(plan)) => {
                 fetched.bytes_available = bytes_available(&plan, request.bytes_max);
@@ -210,14 +217,14 @@ impl Owner {
     }
 
     /// The whole ask is read again once the position is found: what it read so far costs nothing.
-    fn read_later(&mut self, desk: &mut Desk<'_>, not_yet: &NotYet, serving: Serving) {
+    fn read_later(&mut self, cx: &mut Context<'_>, not_yet: &NotYet, serving: Serving) {
         match self.serving.insert(serving) {
             Ok(serving) => {
                 let key = (not_yet.partition, not_yet.ticket);
                 self.locating.entry(key).or_default().push(serving);
             }
-            Err(Serving::Again { asker, request }) => {
-                desk.reply(asker, refuse_all(&request, ErrorCode::NOT_LEADER_OR_FOLLOWER));
+            Err(Serving::Again { requester, request }) => {
+                cx.reply(requester, refuse_all(&request, ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }
             // Whoever watches is answered when its time is over.
             Err(_) => {}
@@ -225,10 +232,10 @@ impl Owner {
     }
 
     /// Positions have been found: those who waited for this one, or for a free search, read again.
-    pub(super) fn located(&mut self, desk: &mut Desk<'_>, partition: Token, ticket: Ticket) {
+    pub(super) fn located(&mut self, cx: &mut Context<'_>, partition: Token, ticket: Ticket) {
         for key in [(partition, Some(ticket)), (partition, None)] {
             if let Some(waiting) = self.locating.remove(&key) {
-                self.ask_again(desk, waiting);
+                self.ask_again(cx, waiting);
             }
         }
     }
@@ -261,7 +268,7 @@ impl Owner {
         self.watches = watches;
     }
 
-    fn watch(&mut self, home: ShardId, watch: Watch, ask: FetchAsk, bytes_found: u32) {
+    fn watch(&mut self, home: ShardId, watch: Watch, ask: FetchParams, bytes_found: u32) {
         let keys = ask.partitions.iter().filter_map(|part| self.by_key.get(&part.key).copied());
         let partitions: Vec<Token> = keys.collect();
         if let Some(token) = self.watches.set(home, watch, ask, bytes_found) {

@@ -10,7 +10,7 @@ use group::{GroupCoordinator, GroupReply, GroupRequest, Output};
 use intercom::{GroupAsk, Reply};
 use protocol::ErrorCode;
 
-use super::{Alarm, Asker, Desk, Gathering, Owner, Serving};
+use super::{Alarm, Context, Gathering, Owner, Requester, Serving};
 use crate::files::FileStep;
 use crate::partition::{Incarnation, Place, Waiter};
 use crate::topics::OFFSETS_TOPIC;
@@ -75,7 +75,7 @@ struct Loading {
 
 impl Owner {
     /// Starts or ends the coordinator of a partition, as its leadership demands.
-    pub(super) fn host_if_led(&mut self, desk: &mut Desk<'_>, token: Token) {
+    pub(super) fn host_if_led(&mut self, cx: &mut Context<'_>, token: Token) {
         let partition = self.partition(token);
         if &*partition.name.topic != OFFSETS_TOPIC {
             return;
@@ -94,9 +94,9 @@ impl Owner {
                 let incarnation = self.hosts.latest;
                 let host = Host { incarnation, coordinator, loading, alarm: None };
                 self.hosts.by_partition.insert(token, host);
-                self.load_more(desk, token);
+                self.load_more(cx, token);
             }
-            (false, true) => self.end_host(desk, token),
+            (false, true) => self.end_host(cx, token),
             // A change of the replica set can move the high watermark.
             (true, true) => self.coordinator_advanced(token),
             (false, false) => {}
@@ -104,10 +104,10 @@ impl Owner {
     }
 
     /// The partition is led elsewhere, or goes.
-    pub(super) fn end_host(&mut self, desk: &mut Desk<'_>, token: Token) {
+    pub(super) fn end_host(&mut self, cx: &mut Context<'_>, token: Token) {
         if let Some(host) = self.hosts.by_partition.get_mut(&token) {
-            host.coordinator.unload(desk.now);
-            self.give_outputs(desk, token);
+            host.coordinator.unload(cx.now);
+            self.give_outputs(cx, token);
             if let Some(Host { alarm: Some((_, timer)), .. }) =
                 self.hosts.by_partition.remove(&token)
             {
@@ -118,37 +118,42 @@ impl Owner {
     }
 
     /// Handles what is asked of groups.
-    pub(super) fn ask_groups(&mut self, desk: &mut Desk<'_>, asker: Asker, asks: Vec<GroupAsk>) {
+    pub(super) fn ask_groups(
+        &mut self,
+        cx: &mut Context<'_>,
+        requester: Requester,
+        asks: Vec<GroupAsk>,
+    ) {
         if asks.iter().any(|ask| may_wait(&ask.call.request)) {
             // The request becomes group state. It waits for other members' requests, which need
             // the same memory budget.
-            desk.reply(asker, Reply::Parked { released_bytes: usize::MAX });
+            cx.reply(requester, Reply::Parked { released_bytes: usize::MAX });
         }
-        let serving = Serving::Group(Gathering::new(asker, asks.len()));
+        let serving = Serving::Group(Gathering::new(requester, asks.len()));
         let token = self.serving.insert(serving).expect("there was room");
         for (index, GroupAsk { key, call }) in asks.into_iter().enumerate() {
             let place = Place { ask: token, index };
             let partition = self.find(key).ok();
             let host = partition.and_then(|token| self.hosts.by_partition.get_mut(&token));
-            let (Some(partition), Some(host), Some(image)) = (partition, host, desk.image) else {
+            let (Some(partition), Some(host), Some(image)) = (partition, host, cx.image) else {
                 let refused = call.refuse(ErrorCode::NOT_COORDINATOR);
-                self.group_answered(desk, place, refused);
+                self.group_answered(cx, place, refused);
                 continue;
             };
             let ticket = self.hosts.tickets.insert(place).expect("there was room");
-            host.coordinator.handle(desk.now, image, call, ticket);
+            host.coordinator.handle(cx.now, image, call, ticket);
             self.hosts.called.push(partition);
         }
     }
 
     /// Gives out what the coordinators of this turn have decided.
-    pub(super) fn end_group_turn(&mut self, desk: &mut Desk<'_>) {
+    pub(super) fn end_group_turn(&mut self, cx: &mut Context<'_>) {
         let mut held = Vec::new();
         while let Some(token) = self.hosts.called.pop() {
             if self.is_log_held(token) && !held.contains(&token) {
                 held.push(token);
             }
-            self.give_outputs(desk, token);
+            self.give_outputs(cx, token);
         }
         self.hosts.called = held;
     }
@@ -156,7 +161,7 @@ impl Owner {
     /// A coordinator's records are written, or could not be.
     pub(super) fn coordinator_appended(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         token: Token,
         incarnation: Incarnation,
         outcome: Result<Offset, ErrorCode>,
@@ -165,7 +170,7 @@ impl Owner {
         let host = self.hosts.by_partition.get_mut(&token);
         let host = host.filter(|host| host.incarnation == incarnation);
         if let Some(host) = host.filter(|host| host.loading.is_none()) {
-            host.coordinator.appended(desk.now, outcome);
+            host.coordinator.appended(cx.now, outcome);
             self.hosts.called.push(token);
         }
     }
@@ -180,24 +185,24 @@ impl Owner {
     }
 
     /// A partition has another log: its coordinator goes on.
-    pub(super) fn call_host(&mut self, desk: &mut Desk<'_>, token: Token) {
+    pub(super) fn call_host(&mut self, cx: &mut Context<'_>, token: Token) {
         if !self.hosts.by_partition.contains_key(&token) {
             return;
         }
         self.hosts.called.push(token);
         if self.locating_loads.remove(&(token, None)).is_some() {
-            self.load_more(desk, token);
+            self.load_more(cx, token);
         }
     }
 
     /// The alarm of a coordinator.
-    pub(super) fn coordinator_alarm(&mut self, desk: &mut Desk<'_>, token: Token) {
+    pub(super) fn coordinator_alarm(&mut self, cx: &mut Context<'_>, token: Token) {
         if let Some(host) = self.hosts.by_partition.get_mut(&token) {
             host.alarm = None;
-            host.coordinator.on_timer(desk.now);
+            host.coordinator.on_timer(cx.now);
             self.hosts.called.push(token);
             if host.loading.as_mut().and_then(|loading| loading.retry_at.take()).is_some() {
-                self.load_more(desk, token);
+                self.load_more(cx, token);
             }
         }
     }
@@ -205,11 +210,11 @@ impl Owner {
     /// Partitions were deleted: what groups committed for them goes.
     pub(crate) fn forget_offsets(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         partitions: &[(protocol::Str, i32)],
     ) {
         for (token, host) in &mut self.hosts.by_partition {
-            host.coordinator.partitions_deleted(desk.now, partitions);
+            host.coordinator.partitions_deleted(cx.now, partitions);
             self.hosts.called.push(*token);
         }
     }
@@ -219,12 +224,12 @@ impl Owner {
         self.partitions.get(token).is_some_and(|partition| partition.is_held)
     }
 
-    fn give_outputs(&mut self, desk: &mut Desk<'_>, token: Token) {
+    fn give_outputs(&mut self, cx: &mut Context<'_>, token: Token) {
         let is_held = self.is_log_held(token);
         let Some(host) = self.hosts.by_partition.get_mut(&token) else { return };
         let mut outputs = Vec::new();
-        if let Some(image) = desk.image {
-            host.coordinator.resume(desk.now, image);
+        if let Some(image) = cx.image {
+            host.coordinator.resume(cx.now, image);
         }
         if is_held {
             host.coordinator.take_replies(&mut outputs);
@@ -233,12 +238,12 @@ impl Owner {
         }
         for output in outputs {
             match output {
-                Output::Append { batch } => self.append_for_coordinator(desk, token, &batch),
+                Output::Append { batch } => self.append_for_coordinator(cx, token, &batch),
                 Output::Reply { ticket, reply } => {
                     let place = self.hosts.tickets.remove(ticket);
-                    self.group_answered(desk, place.expect("one answer a ticket"), reply);
+                    self.group_answered(cx, place.expect("one answer a ticket"), reply);
                 }
-                Output::Reload => self.reload(desk, token),
+                Output::Reload => self.reload(cx, token),
             }
         }
         self.set_coordinator_alarm(token);
@@ -246,16 +251,16 @@ impl Owner {
 
     pub(super) fn append_for_coordinator(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         token: Token,
         batch: &Bytes,
     ) {
         let Some(host) = self.hosts.by_partition.get(&token) else { return };
         let incarnation = host.incarnation;
         let waiter = Waiter::Coordinator(incarnation);
-        match self.partition(token).append_own(desk.now, batch, waiter) {
+        match self.partition(token).append_own(cx.now, batch, waiter) {
             Ok(()) => self.touch(token),
-            Err(code) => self.coordinator_appended(desk, token, incarnation, Err(code)),
+            Err(code) => self.coordinator_appended(cx, token, incarnation, Err(code)),
         }
     }
 
@@ -271,30 +276,30 @@ impl Owner {
         }
     }
 
-    fn group_answered(&mut self, desk: &mut Desk<'_>, place: Place, reply: GroupReply) {
+    fn group_answered(&mut self, cx: &mut Context<'_>, place: Place, reply: GroupReply) {
         let Some(Serving::Group(gathering)) = self.serving.get_mut(place.ask) else {
             unreachable!("a request of groups was answered before all of it was done");
         };
         if gathering.set(place.index, reply)
             && let Some(Serving::Group(gathering)) = self.serving.remove(place.ask)
         {
-            desk.reply(gathering.asker, Reply::Group(gathering.into_outcomes()));
+            cx.reply(gathering.requester, Reply::Group(gathering.into_outcomes()));
         }
     }
 }
 
 /// Loading.
 impl Owner {
-    fn reload(&mut self, desk: &mut Desk<'_>, token: Token) {
+    fn reload(&mut self, cx: &mut Context<'_>, token: Token) {
         let from = self.partition(token).log.log_start_offset();
         if let Some(host) = self.hosts.by_partition.get_mut(&token) {
             host.loading = Some(Loading::at(from));
-            self.load_more(desk, token);
+            self.load_more(cx, token);
         }
     }
 
     /// Asks for the next piece of the log, or ends the loading.
-    fn load_more(&mut self, desk: &mut Desk<'_>, token: Token) {
+    fn load_more(&mut self, cx: &mut Context<'_>, token: Token) {
         let Some(from) = self.hosts.by_partition.get(&token).and_then(Host::loads_from) else {
             return;
         };
@@ -306,13 +311,13 @@ impl Owner {
             at_least_one: true,
         };
         let read = partition.log.read(request, &mut self.log_effects);
-        self.file_log_effects(desk, token);
+        self.file_log_effects(cx, token);
         match read {
-            Ok(Read::Plan(plan)) if plan.bytes == 0 => self.loaded(desk, token),
+            Ok(Read::Plan(plan)) if plan.bytes == 0 => self.loaded(cx, token),
             Ok(Read::Plan(plan)) => {
                 if let Some(loading) = self.loading(token) {
                     loading.parts = plan.parts.into();
-                    self.load_parts(desk, token);
+                    self.load_parts(cx, token);
                 }
             }
             Ok(Read::Locating(ticket)) => {
@@ -321,14 +326,14 @@ impl Owner {
             Ok(Read::Busy) => {
                 self.locating_loads.entry((token, None)).or_default();
             }
-            Err(error) => self.load_failed(desk, token, &format!("{error:?}")),
+            Err(error) => self.load_failed(cx, token, &format!("{error:?}")),
         }
     }
 
     /// A position has been found that a load may wait for.
     pub(super) fn load_located(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         token: Token,
         ticket: commitlog::Ticket,
     ) {
@@ -336,11 +341,11 @@ impl Owner {
             .iter()
             .any(|ticket| self.locating_loads.remove(&(token, *ticket)).is_some());
         if waited {
-            self.load_more(desk, token);
+            self.load_more(cx, token);
         }
     }
 
-    fn load_parts(&mut self, desk: &mut Desk<'_>, token: Token) {
+    fn load_parts(&mut self, cx: &mut Context<'_>, token: Token) {
         while let Some(loading) = self.loading(token) {
             match loading.parts.pop_front() {
                 Some(Part::Bytes(bytes)) => loading.gathered.extend_from_slice(&bytes),
@@ -353,9 +358,9 @@ impl Owner {
                     };
                     let incarnation = self.hosts.by_partition[&token].incarnation;
                     let step = |token| FileStep::Load(token, incarnation);
-                    return desk.files.file(desk.effects, effect, step);
+                    return cx.files.file(cx.effects, effect, step);
                 }
-                None => return self.replay_gathered(desk, token),
+                None => return self.replay_gathered(cx, token),
             }
         }
     }
@@ -363,7 +368,7 @@ impl Owner {
     /// A piece of the log has been read from its file.
     pub(crate) fn load_read(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         token: Token,
         incarnation: Incarnation,
         outcome: FileOutcome,
@@ -376,14 +381,14 @@ impl Owner {
             Ok(bytes) => {
                 if let Some(loading) = self.loading(token) {
                     loading.gathered.extend_from_slice(&bytes);
-                    self.load_parts(desk, token);
+                    self.load_parts(cx, token);
                 }
             }
-            Err(error) => self.load_failed(desk, token, &error.to_string()),
+            Err(error) => self.load_failed(cx, token, &error.to_string()),
         }
     }
 
-    fn replay_gathered(&mut self, desk: &mut Desk<'_>, token: Token) {
+    fn replay_gathered(&mut self, cx: &mut Context<'_>, token: Token) {
         let high_watermark = self.partition(token).high_watermark();
         let Some(host) = self.hosts.by_partition.get_mut(&token) else { return };
         let Some(loading) = &mut host.loading else { return };
@@ -392,26 +397,26 @@ impl Owner {
         match host.coordinator.load(batches) {
             Ok(next) if next > loading.from => {
                 loading.from = next;
-                self.load_more(desk, token);
+                self.load_more(cx, token);
             }
-            Ok(_) => self.loaded(desk, token),
-            Err(error) => self.load_failed(desk, token, &error.to_string()),
+            Ok(_) => self.loaded(cx, token),
+            Err(error) => self.load_failed(cx, token, &error.to_string()),
         }
     }
 
-    fn loaded(&mut self, desk: &mut Desk<'_>, token: Token) {
+    fn loaded(&mut self, cx: &mut Context<'_>, token: Token) {
         let partition = self.partition(token);
         let high_watermark = partition.high_watermark();
         // What is still being written will be in the log, and so belongs to the state.
         if partition.loadable_end() < partition.log.end_offset()
             && let Some(loading) = self.loading(token)
         {
-            loading.retry_at = Some(desk.now.mono + LOAD_RETRY);
+            loading.retry_at = Some(cx.now.mono + LOAD_RETRY);
             return self.set_coordinator_alarm(token);
         }
         let Some(host) = self.hosts.by_partition.get_mut(&token) else { return };
         host.loading = None;
-        host.coordinator.loaded(desk.now);
+        host.coordinator.loaded(cx.now);
         host.coordinator.high_watermark(high_watermark);
         let unserved = host.coordinator.unserved();
         self.hosts.called.push(token);
@@ -421,10 +426,10 @@ impl Owner {
         }
     }
 
-    fn load_failed(&mut self, desk: &mut Desk<'_>, token: Token, why: &str) {
+    fn load_failed(&mut self, cx: &mut Context<'_>, token: Token, why: &str) {
         let name = &self.partition(token).name;
         tracing::error!(partition = %name, "its groups cannot be loaded: {why}");
-        self.end_host(desk, token);
+        self.end_host(cx, token);
     }
 
     fn loading(&mut self, token: Token) -> Option<&mut Loading> {

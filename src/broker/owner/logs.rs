@@ -10,7 +10,7 @@ use commitlog::{Case, Cases, Checkpoints, Log, LogEvent, LogParams, LogState, Lo
 use intercom::{LogPosition, PartitionKey};
 use protocol::ErrorCode;
 
-use super::{Alarm, Desk, Notice, Owner};
+use super::{Alarm, Context, Notice, Owner};
 use crate::files::FileStep;
 use crate::partition::{Partition, Waiter};
 use crate::rules::TopicRules;
@@ -44,7 +44,7 @@ pub(crate) enum Found {
 
 impl Owner {
     /// Takes a partition in and opens or makes its log.
-    pub(crate) fn take_in(&mut self, desk: &mut Desk<'_>, opening: Opening) {
+    pub(crate) fn take_in(&mut self, cx: &mut Context<'_>, opening: Opening) {
         let params = LogParams {
             directory: opening.path,
             partition: opening.name.clone(),
@@ -65,13 +65,13 @@ impl Owner {
         let mut partition =
             Partition::new(opening.key, opening.name, opening.directory, log, opening.rules)
                 .known(known);
-        partition.set_state(desk.now.mono, self.here, &opening.state);
+        partition.set_state(cx.now.mono, self.here, &opening.state);
         let token = self.partitions.insert(partition).expect("the image's partitions are bounded");
         self.by_key.insert(opening.key, token);
         if is_opening {
             self.opening.insert(token);
         }
-        self.file_log_effects(desk, token);
+        self.file_log_effects(cx, token);
     }
 
     /// Whether the partition is here.
@@ -104,7 +104,7 @@ impl Owner {
     /// told.
     pub(crate) fn delete(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         key: PartitionKey,
         offset: Offset,
         random: Uuid,
@@ -114,21 +114,21 @@ impl Owner {
             self.leaving.insert(token, offset);
         }
         self.opening.remove(&token);
-        self.delete_copy(desk, token, offset);
-        self.end_host(desk, token);
-        self.refuse_waiting(desk, token);
+        self.delete_copy(cx, token, offset);
+        self.end_host(cx, token);
+        self.refuse_waiting(cx, token);
         self.wake(token);
-        self.with_log(desk, token, |log, _, effects, _| log.remove(random, effects));
+        self.with_log(cx, token, |log, _, effects, _| log.remove(random, effects));
         let parked = std::mem::take(&mut self.partition(token).parked);
-        self.refuse_queue(desk, token);
-        self.ask_again(desk, parked);
-        self.end_searches(desk, token, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        self.refuse_queue(cx, token);
+        self.ask_again(cx, parked);
+        self.end_searches(cx, token, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     }
 
     /// Begins to close every log in order; [`Notice::AllClosed`] comes at the end. A deleted one
     /// whose folder still has its name is waited for too: the next start would find a stray.
-    pub(crate) fn close_all(&mut self, desk: &mut Desk<'_>) {
-        let (later, copies) = self.stop_moving(desk);
+    pub(crate) fn close_all(&mut self, cx: &mut Context<'_>) {
+        let (later, copies) = self.stop_moving(cx);
         let open = |token: &Token| {
             let partition = self.partitions.get(*token);
             partition.is_some_and(|partition| partition.log.state() == LogState::Open)
@@ -145,19 +145,19 @@ impl Owner {
         }
         for token in open.into_iter().chain(copies) {
             if !later.contains(&token) {
-                self.close_one(desk, token);
+                self.close_one(cx, token);
             }
         }
     }
 
     /// Begins to close a log.
-    pub(super) fn close_one(&mut self, desk: &mut Desk<'_>, token: Token) {
-        self.end_host(desk, token);
-        self.with_log(desk, token, |log, now, effects, events| {
+    pub(super) fn close_one(&mut self, cx: &mut Context<'_>, token: Token) {
+        self.end_host(cx, token);
+        self.with_log(cx, token, |log, now, effects, events| {
             log.flush_turn(now, effects);
             log.close(now, effects, events);
         });
-        self.refuse_queue(desk, token);
+        self.refuse_queue(cx, token);
     }
 
     /// Whether a partition here begins after a start with the high watermark of the checkpoint.
@@ -177,7 +177,7 @@ impl Owner {
     /// Something of a log's files is done.
     pub(crate) fn on_file(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         token: Token,
         step: LogStep,
         outcome: FileOutcome,
@@ -185,7 +185,7 @@ impl Owner {
         if self.partitions.get(token).is_none() {
             return;
         }
-        self.with_log(desk, token, |log, now, effects, events| {
+        self.with_log(cx, token, |log, now, effects, events| {
             log.on_file(now, step, outcome, effects, events);
         });
         self.search_later(token);
@@ -194,61 +194,61 @@ impl Owner {
     }
 
     /// Does what has come due.
-    pub(crate) fn on_time(&mut self, desk: &mut Desk<'_>) {
-        self.end_watches(desk.now.mono);
-        self.look_for_dirty(desk);
-        self.go_round(desk);
-        while let Some(alarm) = self.alarms.expired(desk.now.mono) {
+    pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {
+        self.end_watches(cx.now.mono);
+        self.look_for_dirty(cx);
+        self.go_round(cx);
+        while let Some(alarm) = self.alarms.expired(cx.now.mono) {
             match alarm {
                 Alarm::Log(token) => {
                     self.log_alarms.remove(&token);
                     if self.partitions.get(token).is_some() {
-                        self.with_log(desk, token, |log, now, effects, events| {
+                        self.with_log(cx, token, |log, now, effects, events| {
                             log.on_timer(now, effects, events);
                         });
                         self.touch(token);
                     }
                 }
-                Alarm::Coordinator(token) => self.coordinator_alarm(desk, token),
+                Alarm::Coordinator(token) => self.coordinator_alarm(cx, token),
                 Alarm::Move(token) => self.move_alarm(token),
                 Alarm::Flush(token) => {
                     let Some(partition) = self.partitions.get_mut(token) else { continue };
                     partition.flushed_by_time();
-                    self.with_log(desk, token, |log, _, effects, _| {
+                    self.with_log(cx, token, |log, _, effects, _| {
                         log.request_sync(effects);
                     });
                 }
             }
         }
-        self.sweep_purgatory(desk);
+        self.sweep_purgatory(cx);
     }
 
     /// One write a partition, and a sync where the topic demands one.
-    pub(crate) fn end_of_turn(&mut self, desk: &mut Desk<'_>) {
-        self.go_on_moving(desk);
-        self.end_group_turn(desk);
-        self.append_what_waited(desk);
-        self.go_on_working(desk);
+    pub(crate) fn end_of_turn(&mut self, cx: &mut Context<'_>) {
+        self.go_on_moving(cx);
+        self.end_group_turn(cx);
+        self.append_what_waited(cx);
+        self.go_on_working(cx);
         // The list keeps its room from turn to turn; nothing that is done here touches a log.
         let mut touched = std::mem::take(&mut self.touched);
         for token in touched.drain(..) {
             let Some(partition) = self.partitions.get_mut(token) else { continue };
             if partition.log.needs_flush() {
-                partition.log.flush_turn(desk.now, &mut self.log_effects);
+                partition.log.flush_turn(cx.now, &mut self.log_effects);
             }
             let copy_is_due = std::mem::take(&mut partition.wants_copy_synced);
             if partition.wants_sync() || copy_is_due {
                 partition.log.request_sync(&mut self.log_effects);
             } else if let Some(flush_ms) = partition.starts_flush_timer() {
-                self.alarms.set(desk.now.mono + flush_ms, Alarm::Flush(token));
+                self.alarms.set(cx.now.mono + flush_ms, Alarm::Flush(token));
             }
             self.set_log_alarm(token);
             self.count_dirt(token);
-            self.file_log_effects(desk, token);
+            self.file_log_effects(cx, token);
         }
         debug_assert!(self.touched.is_empty(), "what is touched now would wait for the next turn");
         self.touched = touched;
-        self.clean_early(desk);
+        self.clean_early(cx);
     }
 
     /// Whether a log was touched behind the end of this turn, and is to be written in the next one.
@@ -264,51 +264,51 @@ impl Owner {
     }
 
     /// Passes on what a log wants done, under tokens of the shard.
-    pub(super) fn file_log_effects(&mut self, desk: &mut Desk<'_>, token: Token) {
+    pub(super) fn file_log_effects(&mut self, cx: &mut Context<'_>, token: Token) {
         for effect in self.log_effects.drain(..) {
-            desk.files.file(desk.effects, effect, |step| FileStep::Log(token, step));
+            cx.files.file(cx.effects, effect, |step| FileStep::Log(token, step));
         }
     }
 
     /// Lets a log do something, passes on its effects and heeds what it says.
     pub(super) fn with_log(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         token: Token,
         work: impl FnOnce(&mut Log, Now, &mut Vec<FileEffect<LogStep>>, &mut Vec<LogEvent>),
     ) {
         let partition = self.partitions.get_mut(token).expect("a log is used while it is there");
         let mut events = std::mem::take(&mut self.log_events);
-        work(&mut partition.log, desk.now, &mut self.log_effects, &mut events);
-        self.file_log_effects(desk, token);
+        work(&mut partition.log, cx.now, &mut self.log_effects, &mut events);
+        self.file_log_effects(cx, token);
         for event in events.drain(..) {
-            self.on_log_event(desk, token, event);
+            self.on_log_event(cx, token, event);
         }
         self.log_events = events;
     }
 
     /// The log does not search any more: whoever waits for it asks anew, or is refused.
-    pub(super) fn end_searches(&mut self, desk: &mut Desk<'_>, token: Token, code: ErrorCode) {
+    pub(super) fn end_searches(&mut self, cx: &mut Context<'_>, token: Token, code: ErrorCode) {
         let tickets = self.searches.keys().filter(|(partition, _)| *partition == token);
         for (_, ticket) in tickets.copied().collect::<Vec<_>>() {
-            self.search_failed(desk, token, ticket, code);
+            self.search_failed(cx, token, ticket, code);
         }
         let waiting = self.locating.keys().filter(|(partition, _)| *partition == token);
         for key in waiting.copied().collect::<Vec<_>>() {
             let asks = self.locating.remove(&key).unwrap_or_default();
-            self.ask_again(desk, asks);
+            self.ask_again(cx, asks);
         }
     }
 
     /// The disk had no room for an append.
-    fn was_refused(&mut self, desk: &Desk<'_>, token: Token, cause: &IoError) {
+    fn was_refused(&mut self, cx: &Context<'_>, token: Token, cause: &IoError) {
         let partition = self.partition(token);
         let (name, directory) = (partition.name.clone(), partition.directory);
         if partition.is_follower() {
             let notice = Notice::Refused(partition.key);
             self.notices.push(notice);
         }
-        if let Some(suppressed) = self.refusals.may_say(desk.now.mono, directory) {
+        if let Some(suppressed) = self.refusals.allow(cx.now.mono, directory) {
             tracing::warn!(
                 partition = %name, %cause, suppressed,
                 "an append is refused until there is space again"
@@ -316,36 +316,36 @@ impl Owner {
         }
     }
 
-    fn on_log_event(&mut self, desk: &mut Desk<'_>, token: Token, event: LogEvent) {
+    fn on_log_event(&mut self, cx: &mut Context<'_>, token: Token, event: LogEvent) {
         if let Some(source) = self.moves.source_of(token) {
-            return self.on_copy_event(desk, token, source, event);
+            return self.on_copy_event(cx, token, source, event);
         }
         self.moves.wake(token);
         match event {
-            LogEvent::Opened { cases, .. } => self.opened(desk, token, cases),
-            LogEvent::Written { .. } | LogEvent::Synced { .. } => self.written(desk, token),
+            LogEvent::Opened { cases, .. } => self.opened(cx, token, cases),
+            LogEvent::Written { .. } | LogEvent::Synced { .. } => self.written(cx, token),
             LogEvent::Refused { from, cause, .. } => {
-                self.was_refused(desk, token, &cause);
-                self.refuse_from(desk, token, from, ErrorCode::KAFKA_STORAGE_ERROR);
+                self.was_refused(cx, token, &cause);
+                self.refuse_from(cx, token, from, ErrorCode::KAFKA_STORAGE_ERROR);
             }
             LogEvent::Located { ticket } => {
-                self.located(desk, token, ticket);
-                self.load_located(desk, token, ticket);
+                self.located(cx, token, ticket);
+                self.load_located(cx, token, ticket);
             }
             LogEvent::TimestampFound { ticket, found } => {
-                self.timestamp_found(desk, token, ticket, found);
+                self.timestamp_found(cx, token, ticket, found);
             }
             LogEvent::SearchFailed { ticket, is_corrupt } => {
                 let code = match is_corrupt {
                     true => ErrorCode::CORRUPT_MESSAGE,
                     false => ErrorCode::LEADER_NOT_AVAILABLE,
                 };
-                self.search_failed(desk, token, ticket, code);
+                self.search_failed(cx, token, ticket, code);
             }
-            LogEvent::Truncated { .. } => self.is_cut(desk, token),
+            LogEvent::Truncated { .. } => self.is_cut(cx, token),
             LogEvent::StartMoved { .. } => {}
             LogEvent::Renamed => self.has_left(token),
-            LogEvent::Moved => self.source_has_name(desk, token),
+            LogEvent::Moved => self.source_has_name(cx, token),
             LogEvent::Cleaned { moved } => {
                 if moved {
                     self.notices.push(Notice::Cleaned);
@@ -353,19 +353,19 @@ impl Owner {
                 }
             }
             LogEvent::Closed { .. } => {
-                self.refuse_waiting(desk, token);
+                self.refuse_waiting(cx, token);
                 self.end_closing(token);
             }
             LogEvent::Removed => {
                 self.partitions.remove(token);
             }
-            LogEvent::NoSpace { cause } => self.no_space_to_open(desk, token, &cause),
-            LogEvent::NotClosed { cause } => self.not_closed(desk, token, &cause),
-            LogEvent::Failed { cause } => self.disk_failed(desk, token, cause.to_string()),
+            LogEvent::NoSpace { cause } => self.no_space_to_open(cx, token, &cause),
+            LogEvent::NotClosed { cause } => self.not_closed(cx, token, &cause),
+            LogEvent::Failed { cause } => self.disk_failed(cx, token, cause.to_string()),
             LogEvent::Stray => {
                 let key = self.partition(token).key;
                 self.by_key.remove(&key);
-                self.log_is_offline(desk, token);
+                self.log_is_offline(cx, token);
                 self.notices.push(Notice::Stray(key));
             }
             LogEvent::Unreadable { sentence } => {
@@ -373,7 +373,7 @@ impl Owner {
                 tracing::error!(%partition, "the log is offline: {sentence}");
                 // Whoever mends it wants it recovered: the directory does not count as clean.
                 self.has_unclosed_log(token);
-                self.log_is_offline(desk, token);
+                self.log_is_offline(cx, token);
             }
         }
     }
@@ -385,7 +385,7 @@ impl Owner {
         self.end_closing(token);
     }
 
-    fn opened(&mut self, desk: &mut Desk<'_>, token: Token, cases: Cases) {
+    fn opened(&mut self, cx: &mut Context<'_>, token: Token, cases: Cases) {
         self.opening.remove(&token);
         self.recovered += u32::from(cases.contains(Case::Unflushed));
         if self.opening.is_empty() && self.recovered > 0 {
@@ -408,33 +408,33 @@ impl Owner {
         }
         warn_of_unserved(self.partition(token));
         if let Some(epoch) = led_in {
-            self.with_log(desk, token, |log, now, effects, _| {
+            self.with_log(cx, token, |log, now, effects, _| {
                 log.assign_leader_epoch(now, epoch, effects);
             });
         }
         self.notices.push(Notice::Opened(key, directory));
-        self.advanced(desk, token);
-        self.host_if_led(desk, token);
-        self.move_queue(desk, token);
-        self.ask_again(desk, parked);
+        self.advanced(cx, token);
+        self.host_if_led(cx, token);
+        self.move_queue(cx, token);
+        self.ask_again(cx, parked);
     }
 
-    fn written(&mut self, desk: &mut Desk<'_>, token: Token) {
-        self.advanced(desk, token);
-        self.follow_leader_start(desk, token);
+    fn written(&mut self, cx: &mut Context<'_>, token: Token) {
+        self.advanced(cx, token);
+        self.follow_leader_start(cx, token);
         // Followers read what is not committed yet, and a follower may write what already is.
         if self.partition(token).is_replicated() {
             self.wake(token);
         }
     }
 
-    pub(super) fn advanced(&mut self, desk: &mut Desk<'_>, token: Token) {
-        let progress = self.partition(token).progress(desk.now.mono, desk.image);
+    pub(super) fn advanced(&mut self, cx: &mut Context<'_>, token: Token) {
+        let progress = self.partition(token).progress(cx.now.mono, cx.image);
         for (waiter, appended) in progress.done {
             match waiter {
-                Waiter::Ask(place) => self.appended(desk, place, appended),
+                Waiter::Ask(place) => self.appended(cx, place, appended),
                 Waiter::Coordinator(host) => {
-                    self.coordinator_appended(desk, token, host, Ok(progress.last_offset));
+                    self.coordinator_appended(cx, token, host, Ok(progress.last_offset));
                 }
             }
         }
@@ -445,31 +445,31 @@ impl Owner {
     }
 
     /// A log cannot be opened until there is space: who waits for it is told so.
-    fn no_space_to_open(&mut self, desk: &mut Desk<'_>, token: Token, cause: &IoError) {
+    fn no_space_to_open(&mut self, cx: &mut Context<'_>, token: Token, cause: &IoError) {
         let partition = self.partition(token);
         tracing::warn!(partition = %partition.name, %cause, "the log is opened in a moment");
         let parked = std::mem::take(&mut partition.parked);
-        self.refuse_queue(desk, token);
-        self.ask_again(desk, parked);
+        self.refuse_queue(cx, token);
+        self.ask_again(cx, parked);
     }
 
-    pub(super) fn refuse_waiting(&mut self, desk: &mut Desk<'_>, token: Token) {
-        self.refuse_from(desk, token, Offset(0), ErrorCode::KAFKA_STORAGE_ERROR);
-        self.refuse_deletes(desk, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    pub(super) fn refuse_waiting(&mut self, cx: &mut Context<'_>, token: Token) {
+        self.refuse_from(cx, token, Offset(0), ErrorCode::KAFKA_STORAGE_ERROR);
+        self.refuse_deletes(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
 
     pub(super) fn refuse_from(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         token: Token,
         from: Offset,
         error: ErrorCode,
     ) {
         for (waiter, appended) in self.partition(token).refuse_from(from, error) {
             match waiter {
-                Waiter::Ask(place) => self.appended(desk, place, appended),
+                Waiter::Ask(place) => self.appended(cx, place, appended),
                 Waiter::Coordinator(host) => {
-                    self.coordinator_appended(desk, token, host, Err(appended.error));
+                    self.coordinator_appended(cx, token, host, Err(appended.error));
                 }
             }
         }

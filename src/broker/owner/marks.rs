@@ -12,23 +12,23 @@ use base::Token;
 use commitlog::COPY_MARK;
 
 use super::moves::{Mark, RETRY_AFTER, Stage};
-use super::{Alarm, Desk, Owner};
+use super::{Alarm, Context, Owner};
 use crate::files::FileStep;
 
 impl Owner {
     /// Begins to put the mark into the folder of a partition's copy.
-    pub(super) fn mark_copy(&mut self, desk: &mut Desk<'_>, source: Token) {
+    pub(super) fn mark_copy(&mut self, cx: &mut Context<'_>, source: Token) {
         let Some(copy) = self.moves.all.get(&source).and_then(|moved| moved.copy) else { return };
         let path = self.copy_folder(copy).join(COPY_MARK);
         self.moves.set_stage(source, Stage::Marking(Mark::Making));
         let effect = FileEffect::Truncate { token: source, file: FileRef::new(path), length: 0 };
-        desk.files.file(desk.effects, effect, |source| FileStep::CopyMark(source, copy));
+        cx.files.file(cx.effects, effect, |source| FileStep::CopyMark(source, copy));
     }
 
     /// The file of the mark is made, or its name is durable.
     pub(crate) fn copy_is_marked(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         source: Token,
         copy: Token,
         result: IoResult<()>,
@@ -42,15 +42,15 @@ impl Owner {
                 let partition = &self.partition(source).name;
                 tracing::warn!(%partition, %cause, "the partition moves in a moment");
                 self.moves.set_stage(source, Stage::Marking(Mark::Waiting));
-                self.moves.delay(source, desk.now.mono + RETRY_AFTER);
-                self.alarms.set(desk.now.mono + RETRY_AFTER, Alarm::Move(source));
+                self.moves.delay(source, cx.now.mono + RETRY_AFTER);
+                self.alarms.set(cx.now.mono + RETRY_AFTER, Alarm::Move(source));
             }
-            (Err(cause), _) => self.disk_failed(desk, copy, cause.to_string()),
+            (Err(cause), _) => self.disk_failed(cx, copy, cause.to_string()),
             (Ok(()), Mark::Making) => {
                 let directory = self.copy_folder(copy);
                 self.moves.set_stage(source, Stage::Marking(Mark::Syncing));
                 let effect = FileEffect::SyncDirectory { token: source, directory };
-                desk.files.file(desk.effects, effect, |source| FileStep::CopyMark(source, copy));
+                cx.files.file(cx.effects, effect, |source| FileStep::CopyMark(source, copy));
             }
             (Ok(()), Mark::Syncing | Mark::Waiting) => {
                 self.moves.set_stage(source, Stage::Settling);
@@ -61,10 +61,10 @@ impl Owner {
 
     /// The copy is in the place of its log. If the mark outlives this process, it goes when the log
     /// is opened.
-    pub(super) fn unmark_copy(&mut self, desk: &mut Desk<'_>, token: Token) {
+    pub(super) fn unmark_copy(&mut self, cx: &mut Context<'_>, token: Token) {
         let path = self.partition(token).log.path().join(COPY_MARK);
         let effect = FileEffect::Remove { token: (), path, files: Vec::new() };
-        desk.files.file(desk.effects, effect, |()| FileStep::Unmarked);
+        cx.files.file(cx.effects, effect, |()| FileStep::Unmarked);
     }
 
     fn copy_folder(&mut self, copy: Token) -> PathBuf {

@@ -27,28 +27,27 @@ pub(crate) use replicas::{FromLeader, Position};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use api::{Effects, FileEffect};
+use api::FileEffect;
 use append::PendingAppend;
-use base::{Duration, Instant, Map, Now, Offset, Random, ShardId, Slab, Timers, Token};
+use base::{Duration, Instant, Map, Offset, Random, Slab, Timers, Token};
 use cleaning::Cleaning;
 use commitlog::{LogEvent, LogState, LogStep, Ticket};
 use directories::Directories;
 use group::{GroupConfig, GroupReply};
 use groups::Hosts;
 use intercom::{
-    Appended, Deleted, FoundOffset, GroupAsk, LogSize, Message, OffsetsPartition, PartitionKey,
-    Reply, Request,
+    Appended, Deleted, FoundOffset, GroupAsk, LogSize, OffsetsPartition, PartitionKey, Reply,
+    Request,
 };
-use metadata::Image;
 use moves::Moves;
-use network::Complaints;
+use network::LogRateLimiter;
 use protocol::ErrorCode;
 use purgatory::Purgatory;
 use replica::Change;
 use rounds::Rounds;
 
-use crate::files::Files;
-use crate::mail::Mail;
+use crate::context::Context;
+use crate::mail::Requester;
 use crate::partition::{Here, Partition, Place};
 use crate::setup::Setup;
 use crate::throttle::Throttle;
@@ -66,13 +65,6 @@ const SERVING_MAX: usize = 1 << 24;
 /// connection and is outside the memory budget. More are told to retry.
 const TICKETS_PER_CALL_MAX: usize = 8;
 
-/// Whom an answer goes to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Asker {
-    pub(crate) shard: ShardId,
-    pub(crate) id: Token,
-}
-
 /// An ask that could not be answered at once.
 #[derive(Debug)]
 enum Serving {
@@ -82,7 +74,7 @@ enum Serving {
     Group(Gathering<GroupReply>),
     /// It is asked anew when what it waits for is there.
     Again {
-        asker: Asker,
+        requester: Requester,
         request: Request,
     },
     /// This watch has news, which is read when what it waits for is there.
@@ -92,14 +84,14 @@ enum Serving {
 /// The outcomes of an ask about several things, as they come.
 #[derive(Debug)]
 struct Gathering<T> {
-    asker: Asker,
+    requester: Requester,
     outcomes: Vec<Option<T>>,
     missing: usize,
 }
 
 impl<T> Gathering<T> {
-    fn new(asker: Asker, count: usize) -> Self {
-        Self { asker, outcomes: (0..count).map(|_| None).collect(), missing: count }
+    fn new(requester: Requester, count: usize) -> Self {
+        Self { requester, outcomes: (0..count).map(|_| None).collect(), missing: count }
     }
 
     /// Notes one. True when it was the last one that was missing.
@@ -151,22 +143,6 @@ pub(crate) enum Notice {
     DirectoryFailed(u16, String),
 }
 
-/// What an owner works with while it handles one event.
-pub(crate) struct Desk<'a> {
-    pub(crate) now: Now,
-    pub(crate) effects: &'a mut Effects<Message>,
-    pub(crate) mail: &'a mut Mail,
-    pub(crate) files: &'a mut Files,
-    /// The newest metadata.
-    pub(crate) image: Option<&'a Image>,
-}
-
-impl Desk<'_> {
-    fn reply(&mut self, asker: Asker, body: Reply) {
-        self.mail.reply(self.effects, asker.shard, asker.id, body);
-    }
-}
-
 /// The partitions of a shard.
 #[derive(Debug)]
 pub(crate) struct Owner {
@@ -177,7 +153,7 @@ pub(crate) struct Owner {
     partitions: Slab<Partition>,
     by_key: Map<PartitionKey, Token>,
     /// What was said of appends that a full disk refused, by directory.
-    refusals: Complaints,
+    refusals: LogRateLimiter,
     /// Partitions whose log is still opening.
     opening: BTreeSet<Token>,
     /// How many of those that opened were recovered, until that is said.
@@ -232,7 +208,7 @@ impl Owner {
             group_config,
             partitions: Slab::new(PARTITIONS_MAX + COPIES_MAX),
             by_key: Map::default(),
-            refusals: Complaints::default(),
+            refusals: LogRateLimiter::default(),
             opening: BTreeSet::new(),
             recovered: 0,
             leaving: Map::default(),
@@ -262,30 +238,30 @@ impl Owner {
 
 impl Owner {
     /// Handles a request of a home shard.
-    pub(crate) fn ask(&mut self, desk: &mut Desk<'_>, asker: Asker, request: Request) {
+    pub(crate) fn ask(&mut self, cx: &mut Context<'_>, requester: Requester, request: Request) {
         if !self.opening.is_empty()
             && let Some(token) = self.first_opening(&request)
         {
-            return self.park(desk, token, asker, request);
+            return self.park(cx, token, requester, request);
         }
         if !self.has_room_for(&request) {
-            return desk.reply(asker, refuse_all(&request, ErrorCode::NOT_LEADER_OR_FOLLOWER));
+            return cx.reply(requester, refuse_all(&request, ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }
         match request {
-            Request::Append(ask) => self.append(desk, asker, ask),
-            Request::Fetch(ask) => self.fetch(desk, asker, ask),
-            Request::Offsets(list) => self.offsets(desk, asker, &list),
-            Request::EpochEnds(list) => self.epoch_ends(desk, asker, &list),
-            Request::Producers(list) => self.producers(desk, asker, &list),
-            Request::DeleteRecords(list) => self.delete_records(desk, asker, &list),
-            Request::Group(asks) => self.ask_groups(desk, asker, asks),
-            Request::Expire => self.purgatory.expire(desk.now.mono, asker),
+            Request::Append(ask) => self.append(cx, requester, ask),
+            Request::Fetch(ask) => self.fetch(cx, requester, ask),
+            Request::Offsets(list) => self.offsets(cx, requester, &list),
+            Request::EpochEnds(list) => self.epoch_ends(cx, requester, &list),
+            Request::Producers(list) => self.producers(cx, requester, &list),
+            Request::DeleteRecords(list) => self.delete_records(cx, requester, &list),
+            Request::Group(asks) => self.ask_groups(cx, requester, asks),
+            Request::Expire => self.purgatory.expire(cx.now.mono, requester),
             Request::LogSizes => {
                 let sizes = self.log_sizes();
-                desk.reply(asker, Reply::LogSizes(sizes));
+                cx.reply(requester, Reply::LogSizes(sizes));
             }
             Request::Quorum(_)
-            | Request::News(_)
+            | Request::PartitionUpdates(_)
             | Request::Unwatch(_)
             | Request::DirectoryFailed { .. }
             | Request::CloseLogs
@@ -353,7 +329,7 @@ impl Owner {
             Request::Group(list) => Box::new(list.iter().map(|part| part.key)),
             Request::LogSizes
             | Request::Quorum(_)
-            | Request::News(_)
+            | Request::PartitionUpdates(_)
             | Request::Unwatch(_)
             | Request::Expire
             | Request::DirectoryFailed { .. }
@@ -366,21 +342,21 @@ impl Owner {
     }
 
     /// Keeps an ask until the partition is open.
-    fn park(&mut self, desk: &mut Desk<'_>, token: Token, asker: Asker, request: Request) {
-        match self.serving.insert(Serving::Again { asker, request }) {
+    fn park(&mut self, cx: &mut Context<'_>, token: Token, requester: Requester, request: Request) {
+        match self.serving.insert(Serving::Again { requester, request }) {
             Ok(serving) => self.partition(token).parked.push(serving),
-            Err(Serving::Again { asker, request }) => {
-                desk.reply(asker, refuse_all(&request, ErrorCode::NOT_LEADER_OR_FOLLOWER));
+            Err(Serving::Again { requester, request }) => {
+                cx.reply(requester, refuse_all(&request, ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }
             Err(_) => unreachable!("a slab gives back what it was given"),
         }
     }
 
     /// Asks anew what waited.
-    fn ask_again(&mut self, desk: &mut Desk<'_>, parked: Vec<Token>) {
+    fn ask_again(&mut self, cx: &mut Context<'_>, parked: Vec<Token>) {
         for token in parked {
             match self.serving.remove(token) {
-                Some(Serving::Again { asker, request }) => self.ask(desk, asker, request),
+                Some(Serving::Again { requester, request }) => self.ask(cx, requester, request),
                 Some(Serving::News(watch)) => {
                     if self.watches.has_news(watch) {
                         self.news.push(watch);
@@ -427,12 +403,12 @@ impl Owner {
 
 /// The answer to an ask none of whose partitions can be asked.
 fn refuse_all(request: &Request, error: ErrorCode) -> Reply {
-    use intercom::{AppendAnswer, EpochEnd, Fetched, FoundProducers};
+    use intercom::{AppendResult, EpochEnd, Fetched, FoundProducers};
     match request {
         Request::Append(ask) => {
             let refused = || Appended::refused(error, None);
             let partitions = ask.partitions.iter().map(|_| refused()).collect();
-            Reply::Append(AppendAnswer { partitions })
+            Reply::Append(AppendResult { partitions })
         }
         Request::Fetch(ask) => {
             let partitions = ask.partitions.iter().map(|_| Fetched::refused(error)).collect();
@@ -456,7 +432,7 @@ fn refuse_all(request: &Request, error: ErrorCode) -> Reply {
         }
         Request::LogSizes
         | Request::Quorum(_)
-        | Request::News(_)
+        | Request::PartitionUpdates(_)
         | Request::Unwatch(_)
         | Request::Expire
         | Request::DirectoryFailed { .. }

@@ -39,7 +39,7 @@ use intercom::PartitionKey;
 use protocol::ErrorCode;
 
 use super::turns::Turns;
-use super::{Alarm, COPIES_MAX, Desk, Notice, Owner};
+use super::{Alarm, COPIES_MAX, Context, Notice, Owner};
 use crate::files::FileStep;
 use crate::partition::Partition;
 use crate::setup::LogDirectorySetup;
@@ -254,7 +254,7 @@ impl Owner {
     /// a copy may lie there.
     pub(crate) fn move_replica(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         key: PartitionKey,
         directory: u16,
         may_begin: bool,
@@ -273,14 +273,14 @@ impl Owner {
             return match (here, may_begin) {
                 (true, _) => ErrorCode::NONE,
                 (false, false) => ErrorCode::KAFKA_STORAGE_ERROR,
-                (false, true) => self.begin_move(desk, token, directory),
+                (false, true) => self.begin_move(cx, token, directory),
             };
         };
         if moved.stage.renames() || moved.stage == Stage::Cancelling {
             moved.next = Some(directory);
         } else if moved.to != directory {
             moved.next = Some(directory).filter(|_| !here && may_begin);
-            self.cancel_move(desk, token);
+            self.cancel_move(cx, token);
             if !here && !may_begin {
                 return ErrorCode::KAFKA_STORAGE_ERROR;
             }
@@ -289,7 +289,7 @@ impl Owner {
     }
 
     /// Makes the copy of a partition.
-    fn begin_move(&mut self, desk: &mut Desk<'_>, token: Token, directory: u16) -> ErrorCode {
+    fn begin_move(&mut self, cx: &mut Context<'_>, token: Token, directory: u16) -> ErrorCode {
         let partition = self.partition(token);
         if partition.log.state() != LogState::Open {
             return ErrorCode::REPLICA_NOT_AVAILABLE;
@@ -307,7 +307,7 @@ impl Owner {
         tracing::info!(partition = %name, %folder, "the partition moves to another directory");
         let params = self.copy_params(token, directory, &folder);
         let log = Log::create_at(params, start, &mut self.log_effects);
-        self.add_copy(desk, token, directory, log, None);
+        self.add_copy(cx, token, directory, log, None);
         ErrorCode::NONE
     }
 
@@ -315,7 +315,7 @@ impl Owner {
     /// metadata name the directory of the copy.
     pub(crate) fn resume_move(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         key: PartitionKey,
         directory: u16,
         (folder, found): (&str, Checkpoints),
@@ -341,7 +341,7 @@ impl Owner {
         params.config.compact = false;
         let found = Checkpoints { first_dirty: None, ..found };
         let log = Log::open(params, found, &mut self.log_effects);
-        self.add_copy(desk, token, directory, log, Some(found));
+        self.add_copy(cx, token, directory, log, Some(found));
     }
 
     /// Whether there may be one copy more.
@@ -363,7 +363,7 @@ impl Owner {
 
     fn add_copy(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         token: Token,
         directory: u16,
         log: Log,
@@ -389,29 +389,29 @@ impl Owner {
         };
         self.moves.all.insert(token, moved);
         self.moves.by_copy.insert(copy, token);
-        self.file_log_effects(desk, copy);
+        self.file_log_effects(cx, copy);
         self.moves.wake(token);
     }
 
     /// Gives a move up: the copy goes.
-    pub(super) fn cancel_move(&mut self, desk: &mut Desk<'_>, token: Token) {
+    pub(super) fn cancel_move(&mut self, cx: &mut Context<'_>, token: Token) {
         let partition = &self.partition(token).name;
         tracing::info!(%partition, "the partition does not move there");
-        self.release(desk, token);
-        self.revert_assignment(desk, token);
+        self.release(cx, token);
+        self.revert_assignment(cx, token);
         let unique = Uuid::random(&mut self.moves.random);
         let moved = self.moves.all.get_mut(&token).expect("it is cancelled once");
         (moved.stage, moved.place) = (Stage::Cancelling, None);
         let copy = moved.copy.expect("what is cancelled has a copy");
         self.moves.turns.remove(token);
         self.moves.busy.retain(|_, piece| piece.source != token);
-        self.with_log(desk, copy, |log, _, effects, _| log.remove(unique, effects));
+        self.with_log(cx, copy, |log, _, effects, _| log.remove(unique, effects));
         self.count_dirt(copy);
     }
 
     /// The metadata may name the directory of the copy: nothing is acknowledged before they name
     /// that of the log.
-    fn revert_assignment(&mut self, desk: &mut Desk<'_>, token: Token) {
+    fn revert_assignment(&mut self, cx: &mut Context<'_>, token: Token) {
         let Some(moved) = self.moves.all.get_mut(&token) else { return };
         if std::mem::take(&mut moved.is_assigned) {
             self.moves.reverting.insert(token);
@@ -422,23 +422,23 @@ impl Owner {
         } else if !self.moves.reverting.contains(&token) {
             self.partition(token).follow(None);
             // What only the copy lacked is acknowledged.
-            self.advanced(desk, token);
+            self.advanced(cx, token);
         }
     }
 
     /// The metadata name this directory, by its id, as that of a partition.
-    pub(crate) fn assigned(&mut self, desk: &mut Desk<'_>, key: PartitionKey, id: Uuid) {
+    pub(crate) fn assigned(&mut self, cx: &mut Context<'_>, key: PartitionKey, id: Uuid) {
         let Some(&token) = self.by_key.get(&key) else { return };
         let directory = self.partition(token).directory;
         let own = self.moves.directories[usize::from(directory)].id;
         if own == id && self.moves.reverting.remove(&token) {
             self.partition(token).follow(None);
-            self.advanced(desk, token);
+            self.advanced(cx, token);
         }
         let assigning = self.moves.all.get(&token).filter(|it| it.stage == Stage::Assigning);
         let Some(to) = assigning.map(|moved| moved.to) else { return };
         if self.moves.directories[usize::from(to)].id == id {
-            self.mark_copy(desk, token);
+            self.mark_copy(cx, token);
         }
     }
 }
@@ -446,15 +446,15 @@ impl Owner {
 /// The way from stage to stage.
 impl Owner {
     /// Goes on with the moves that something happened to.
-    pub(super) fn go_on_moving(&mut self, desk: &mut Desk<'_>) {
+    pub(super) fn go_on_moving(&mut self, cx: &mut Context<'_>) {
         if self.moves.all.is_empty() {
             return;
         }
         loop {
             for token in std::mem::take(&mut self.moves.woken) {
-                while self.go_on_with(desk, token) {}
+                while self.go_on_with(cx, token) {}
             }
-            self.copy_on(desk);
+            self.copy_on(cx);
             if self.moves.woken.is_empty() {
                 return;
             }
@@ -462,7 +462,7 @@ impl Owner {
     }
 
     /// Goes on with a move, if it can; whether it can further.
-    fn go_on_with(&mut self, desk: &mut Desk<'_>, token: Token) -> bool {
+    fn go_on_with(&mut self, cx: &mut Context<'_>, token: Token) -> bool {
         let Some(moved) = self.moves.all.get(&token) else { return false };
         if self.moves.is_stopping && !moved.stage.renames() {
             return false;
@@ -470,27 +470,27 @@ impl Owner {
         let stage = moved.stage;
         let Some(copy) = moved.copy else { return false };
         if stage == Stage::Marking(Mark::Waiting) && moved.not_before.is_none() {
-            self.mark_copy(desk, token);
+            self.mark_copy(cx, token);
             return false;
         }
         if stage.copies() {
             if moved.place.is_none() {
-                return self.look_for_place(desk, token, copy);
+                return self.look_for_place(cx, token, copy);
             }
             self.line_up(token);
         }
         let next = match stage {
-            Stage::Opening => self.both_open(desk, token, copy),
+            Stage::Opening => self.both_open(cx, token, copy),
             Stage::Copying => self.nearly_copied(token, copy),
             Stage::Syncing(until) => {
-                self.is_durable(copy, until).then(|| self.begin_to_follow(desk, token))
+                self.is_durable(copy, until).then(|| self.begin_to_follow(cx, token))
             }
             Stage::Following(until) => {
                 let has_all = self.has_all_below(copy, until) || self.has_all_there_is(token, copy);
                 has_all.then(|| self.begin_to_assign(token, copy))
             }
-            Stage::Settling => self.settled(desk, token, copy),
-            Stage::Leaving => self.leaves_later(desk, token),
+            Stage::Settling => self.settled(cx, token, copy),
+            Stage::Leaving => self.leaves_later(cx, token),
             Stage::Cutting
             | Stage::Assigning
             | Stage::Marking(_)
@@ -507,14 +507,14 @@ impl Owner {
     }
 
     /// Begins to copy once both logs are open.
-    fn both_open(&mut self, desk: &mut Desk<'_>, token: Token, copy: Token) -> Option<Stage> {
+    fn both_open(&mut self, cx: &mut Context<'_>, token: Token, copy: Token) -> Option<Stage> {
         let is_open =
             |owner: &mut Self, token| owner.partition(token).log.state() == LogState::Open;
         if !is_open(self, token) || !is_open(self, copy) {
             return None;
         }
         // Segments that a place is in must not be replaced.
-        self.with_log(desk, token, |log, _, effects, _| log.stop_cleaning(effects));
+        self.with_log(cx, token, |log, _, effects, _| log.stop_cleaning(effects));
         if self.partition(token).log.is_cleaning() {
             return None;
         }
@@ -536,25 +536,25 @@ impl Owner {
             return Some(Stage::Copying);
         }
         if cut <= first || !is_of_use {
-            self.begin_anew(desk, token);
+            self.begin_anew(cx, token);
             return None;
         }
         self.moves.all.get_mut(&token).expect("it is opened").stage = Stage::Cutting;
-        self.with_log(desk, copy, |log, now, effects, events| {
+        self.with_log(cx, copy, |log, now, effects, events| {
             log.truncate_to(now, cut, effects, events);
         });
         None
     }
 
     /// Nothing of the copy is of use: another one is made.
-    pub(super) fn begin_anew(&mut self, desk: &mut Desk<'_>, token: Token) {
+    pub(super) fn begin_anew(&mut self, cx: &mut Context<'_>, token: Token) {
         let moved = self.moves.all.get_mut(&token).expect("it moves");
         moved.next = Some(moved.to);
-        self.cancel_move(desk, token);
+        self.cancel_move(cx, token);
     }
 
     /// Looks up where the copy goes on. Whether it is known.
-    fn look_for_place(&mut self, desk: &mut Desk<'_>, token: Token, copy: Token) -> bool {
+    fn look_for_place(&mut self, cx: &mut Context<'_>, token: Token, copy: Token) -> bool {
         let end = self.partition(copy).log.end_offset();
         let partition = self.partitions.get_mut(token).expect("it moves");
         let (begin, first) = partition.log.copy_begins();
@@ -562,7 +562,7 @@ impl Owner {
             true => Ok(Some(begin)),
             false => partition.log.copy_place(end, &mut self.log_effects),
         };
-        self.file_log_effects(desk, token);
+        self.file_log_effects(cx, token);
         match place {
             Ok(Some(place)) => {
                 let moved = self.moves.all.get_mut(&token).expect("it moves");
@@ -573,7 +573,7 @@ impl Owner {
             }
             Ok(None) => false,
             Err(_) => {
-                self.begin_anew(desk, token);
+                self.begin_anew(cx, token);
                 false
             }
         }
@@ -590,7 +590,7 @@ impl Owner {
     }
 
     /// Whether everything is copied and written; then the copy begins and ends where its log does.
-    fn all_copied(&mut self, desk: &mut Desk<'_>, token: Token, copy: Token) -> bool {
+    fn all_copied(&mut self, cx: &mut Context<'_>, token: Token, copy: Token) -> bool {
         if !self.is_at_end(token) {
             return false;
         }
@@ -602,7 +602,7 @@ impl Owner {
         if !is_written || (lacks_end && !copied.is_settled()) {
             return false;
         }
-        self.with_log(desk, copy, |log, now, effects, _| {
+        self.with_log(cx, copy, |log, now, effects, _| {
             log.skip_to(now, end, effects);
             if log.log_start_offset() < start {
                 let moved = log.delete_records(now, start, effects);
@@ -633,10 +633,10 @@ impl Owner {
         self.is_at_end(token) && self.has_all_below(copy, end)
     }
 
-    fn begin_to_follow(&mut self, desk: &mut Desk<'_>, token: Token) -> Stage {
+    fn begin_to_follow(&mut self, cx: &mut Context<'_>, token: Token) -> Stage {
         let until = self.partition(token).high_watermark();
         self.moves.all.get_mut(&token).expect("it moves").stage = Stage::Following(until);
-        self.note_copied(desk, token);
+        self.note_copied(cx, token);
         Stage::Following(until)
     }
 
@@ -650,8 +650,8 @@ impl Owner {
     }
 
     /// Holds what is asked, and gives the log's name away once nothing is under way.
-    fn settled(&mut self, desk: &mut Desk<'_>, token: Token, copy: Token) -> Option<Stage> {
-        let (now, is_held) = (desk.now.mono, self.partition(token).is_held);
+    fn settled(&mut self, cx: &mut Context<'_>, token: Token, copy: Token) -> Option<Stage> {
+        let (now, is_held) = (cx.now.mono, self.partition(token).is_held);
         let moved = self.moves.all.get_mut(&token).expect("it settles");
         let is_turn = moved.turns_at <= now;
         if is_held && is_turn {
@@ -659,7 +659,7 @@ impl Owner {
             self.alarms.set(now + SERVE_MIN, Alarm::Move(token));
             let partition = &self.partition(token).name;
             tracing::warn!(%partition, "the partition moves later: its logs do not come to rest");
-            self.release(desk, token);
+            self.release(cx, token);
             return None;
         }
         if !is_held {
@@ -672,7 +672,7 @@ impl Owner {
             self.alarms.set(now + HOLD_MAX, Alarm::Move(token));
             self.hold(token);
         }
-        if !self.all_copied(desk, token, copy) {
+        if !self.all_copied(cx, token, copy) {
             return None;
         }
         let end = self.partition(token).log.end_offset();
@@ -690,20 +690,20 @@ impl Owner {
         let unique = Uuid::random(&mut self.moves.random);
         let folder = deleted_folder(&self.partition(token).name, unique);
         // Its turn comes once the log has that name.
-        self.with_log(desk, copy, |log, _, _, _| log.keep_still());
-        self.with_log(desk, token, |log, _, effects, _| log.rename(&folder, effects));
+        self.with_log(cx, copy, |log, _, _, _| log.keep_still());
+        self.with_log(cx, token, |log, _, effects, _| log.rename(&folder, effects));
         Some(Stage::Leaving)
     }
 
     /// Lets a log keep its name whose disk has no space for another one.
-    fn leaves_later(&mut self, desk: &mut Desk<'_>, token: Token) -> Option<Stage> {
-        let is_late = self.moves.all.get(&token).expect("it leaves").turns_at <= desk.now.mono;
+    fn leaves_later(&mut self, cx: &mut Context<'_>, token: Token) -> Option<Stage> {
+        let is_late = self.moves.all.get(&token).expect("it leaves").turns_at <= cx.now.mono;
         let stays = is_late && self.partition(token).log.stop_renaming();
         if !stays {
             return None;
         }
         if let Some(copy) = self.moves.all.get(&token).and_then(|moved| moved.copy) {
-            self.with_log(desk, copy, |log, _, _, _| log.live_on());
+            self.with_log(cx, copy, |log, _, _, _| log.live_on());
         }
         Some(Stage::Settling)
     }
@@ -721,7 +721,7 @@ impl Owner {
     }
 
     /// Nothing has to wait any more.
-    fn release(&mut self, desk: &mut Desk<'_>, token: Token) {
+    fn release(&mut self, cx: &mut Context<'_>, token: Token) {
         let partition = self.partition(token);
         if !std::mem::take(&mut partition.is_held) {
             return;
@@ -732,15 +732,15 @@ impl Owner {
         if let Some(epoch) = led_in.filter(|_| self.partition(token).log.state() == LogState::Open)
         {
             // It may have come meanwhile.
-            self.with_log(desk, token, |log, now, effects, _| {
+            self.with_log(cx, token, |log, now, effects, _| {
                 log.assign_leader_epoch(now, epoch, effects);
             });
         }
         let searching = self.locating.remove(&(token, None)).unwrap_or_default();
-        self.ask_again(desk, searching);
-        self.call_host(desk, token);
-        self.move_queue(desk, token);
-        self.ask_again(desk, parked);
+        self.ask_again(cx, searching);
+        self.call_host(cx, token);
+        self.move_queue(cx, token);
+        self.ask_again(cx, parked);
         self.wake(token);
         self.notices.push(Notice::Left);
     }
@@ -751,21 +751,21 @@ impl Owner {
     /// A copy has said something.
     pub(super) fn on_copy_event(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         copy: Token,
         source: Token,
         event: LogEvent,
     ) {
         match event {
             LogEvent::Opened { .. } => self.partition(copy).opened(),
-            LogEvent::Written { .. } | LogEvent::Synced { .. } => self.note_copied(desk, source),
+            LogEvent::Written { .. } | LogEvent::Synced { .. } => self.note_copied(cx, source),
             LogEvent::Truncated { .. } => {
                 let moved = self.moves.all.get_mut(&source).expect("its copy speaks");
                 moved.stage = Stage::Copying;
             }
-            LogEvent::Moved => self.copy_has_name(desk, copy, source),
-            LogEvent::Renamed => self.copy_is_deleted(desk, copy, source),
-            LogEvent::Refused { cause, .. } => self.copy_refused(desk, source, &cause),
+            LogEvent::Moved => self.copy_has_name(cx, copy, source),
+            LogEvent::Renamed => self.copy_is_deleted(cx, copy, source),
+            LogEvent::Refused { cause, .. } => self.copy_refused(cx, source, &cause),
             LogEvent::NoSpace { cause } => {
                 let partition = &self.partition(copy).name;
                 tracing::warn!(%partition, %cause, "the copy is made in a moment");
@@ -777,12 +777,12 @@ impl Owner {
                 self.has_unclosed_log(copy);
                 self.end_closing(copy);
             }
-            LogEvent::Failed { cause } => self.disk_failed(desk, copy, cause.to_string()),
+            LogEvent::Failed { cause } => self.disk_failed(cx, copy, cause.to_string()),
             LogEvent::Unreadable { sentence } => {
                 let partition = &self.partition(copy).name;
                 tracing::error!(%partition, "the copy cannot be used: {sentence}");
                 self.has_unclosed_log(copy);
-                self.copy_has_failed(desk, source);
+                self.copy_has_failed(cx, source);
                 self.partitions.remove(copy);
             }
             LogEvent::Removed => {
@@ -800,7 +800,7 @@ impl Owner {
     }
 
     /// The current log has the name of a deleted one, or its own again.
-    pub(super) fn source_has_name(&mut self, desk: &mut Desk<'_>, source: Token) {
+    pub(super) fn source_has_name(&mut self, cx: &mut Context<'_>, source: Token) {
         let Some(moved) = self.moves.all.get_mut(&source) else { return };
         let copy = moved.copy;
         let is_returning = moved.stage == Stage::Returning;
@@ -808,22 +808,22 @@ impl Owner {
         let name = partition.name.to_string();
         if is_returning && partition.log.folder() == name.as_str() {
             partition.log.live_on();
-            self.revert_assignment(desk, source);
+            self.revert_assignment(cx, source);
             self.moves.take(source);
             self.touch(source);
-            self.release(desk, source);
-            return self.close_if_stopping(desk, source);
+            self.release(cx, source);
+            return self.close_if_stopping(cx, source);
         }
         if is_returning {
-            return self.with_log(desk, source, |log, _, effects, _| log.rename(&name, effects));
+            return self.with_log(cx, source, |log, _, effects, _| log.rename(&name, effects));
         }
         let copy = copy.expect("where the copy is lost, the log returns");
         self.moves.all.get_mut(&source).expect("it is leaving").stage = Stage::Arriving;
-        self.with_log(desk, copy, |log, _, effects, _| log.rename(&name, effects));
+        self.with_log(cx, copy, |log, _, effects, _| log.rename(&name, effects));
     }
 
     /// The copy has the name of its log, and takes its place.
-    fn copy_has_name(&mut self, desk: &mut Desk<'_>, copy: Token, source: Token) {
+    fn copy_has_name(&mut self, cx: &mut Context<'_>, copy: Token, source: Token) {
         let moved = self.moves.take(source).expect("its copy speaks");
         for token in [source, copy] {
             self.uncount_dirt(token);
@@ -833,29 +833,29 @@ impl Owner {
         let partition = self.partitions.get_mut(source).expect("it moves");
         partition.replace_log(&mut old);
         let (to, name) = (partition.directory, partition.name.clone());
-        partition.log.succeed(desk.now, &mut old.log, &mut self.log_effects);
-        old.log.remove_renamed(desk.now);
-        self.file_log_effects(desk, source);
-        self.unmark_copy(desk, source);
+        partition.log.succeed(cx.now, &mut old.log, &mut self.log_effects);
+        old.log.remove_renamed(cx.now);
+        self.file_log_effects(cx, source);
+        self.unmark_copy(cx, source);
         let old = self.partitions.insert(old).expect("there was room for it");
         self.set_log_alarm(old);
         self.set_log_alarm(source);
         let directory = self.moves.directories[usize::from(to)].path.display();
         tracing::info!(partition = %name, %directory, "the partition has moved");
         self.notices.push(Notice::Moved);
-        self.release(desk, source);
+        self.release(cx, source);
         self.touch(source);
-        self.move_further(desk, source, moved.next);
-        self.close_if_stopping(desk, source);
+        self.move_further(cx, source, moved.next);
+        self.close_if_stopping(cx, source);
     }
 
     /// Moves a partition to where it was wanted while the last move could not be ended.
-    fn move_further(&mut self, desk: &mut Desk<'_>, token: Token, next: Option<u16>) {
+    fn move_further(&mut self, cx: &mut Context<'_>, token: Token, next: Option<u16>) {
         let here = self.partition(token).directory;
         let Some(next) = next.filter(|next| *next != here && !self.moves.is_stopping) else {
             return;
         };
-        let code = self.begin_move(desk, token, next);
+        let code = self.begin_move(cx, token, next);
         if code != ErrorCode::NONE {
             let partition = &self.partition(token).name;
             tracing::warn!(%partition, %code, "the partition does not move any further");
@@ -863,17 +863,17 @@ impl Owner {
     }
 
     /// The folder of a copy that nobody wants has the name of a deleted one: now durably.
-    fn copy_is_deleted(&mut self, desk: &mut Desk<'_>, copy: Token, source: Token) {
+    fn copy_is_deleted(&mut self, cx: &mut Context<'_>, copy: Token, source: Token) {
         let directory = usize::from(self.partition(copy).directory);
         let directory: PathBuf = self.moves.directories[directory].path.clone();
         let effect = FileEffect::SyncDirectory { token: source, directory };
-        desk.files.file(desk.effects, effect, |source| FileStep::Cancelled(source, copy));
+        cx.files.file(cx.effects, effect, |source| FileStep::Cancelled(source, copy));
     }
 
     /// The same is durable.
     pub(crate) fn copy_is_cancelled(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         source: Token,
         copy: Token,
         result: api::IoResult<()>,
@@ -888,28 +888,28 @@ impl Owner {
         if let Err(cause) = result
             && let Some(copy) = current
         {
-            return self.disk_failed(desk, copy, cause.to_string());
+            return self.disk_failed(cx, copy, cause.to_string());
         }
         let moved = self.moves.take(source).expect("it is cancelled");
-        self.move_further(desk, source, moved.next);
+        self.move_further(cx, source, moved.next);
     }
 
     /// The disk is too full for the copy. One that holds up appends is given up.
-    fn copy_refused(&mut self, desk: &mut Desk<'_>, source: Token, cause: &api::IoError) {
+    fn copy_refused(&mut self, cx: &mut Context<'_>, source: Token, cause: &api::IoError) {
         let name = self.partition(source).name.clone();
         let moved = self.moves.all.get_mut(&source).expect("its copy speaks");
-        moved.not_before = Some(desk.now.mono + RETRY_AFTER);
+        moved.not_before = Some(cx.now.mono + RETRY_AFTER);
         moved.place = None;
         let is_followed = moved.stage.is_followed();
         self.moves.busy.retain(|_, piece| piece.source != source);
         tracing::warn!(partition = %name, %cause, "the copy does not fit its disk");
         if is_followed {
-            self.cancel_move(desk, source);
+            self.cancel_move(cx, source);
         }
     }
 
     /// The directory of the copy has failed, or the copy cannot be used.
-    pub(super) fn copy_has_failed(&mut self, desk: &mut Desk<'_>, source: Token) {
+    pub(super) fn copy_has_failed(&mut self, cx: &mut Context<'_>, source: Token) {
         let stage = self.moves.all.get(&source).expect("it moves").stage;
         if self.partition(source).log.state() == LogState::Failed {
             // Both directories have failed. The log may have lost its name before: the metadata go
@@ -917,12 +917,12 @@ impl Owner {
             self.moves.take(source);
             self.moves.reverting.remove(&source);
             self.partition(source).is_held = false;
-            return self.log_is_offline(desk, source);
+            return self.log_is_offline(cx, source);
         }
         if !stage.renames() {
-            self.revert_assignment(desk, source);
+            self.revert_assignment(cx, source);
             self.moves.take(source);
-            return self.release(desk, source);
+            return self.release(cx, source);
         }
         // The log gets its name back; nothing was appended meanwhile. Until it has it, the metadata
         // name the copy: whoever starts then must not make an empty log.
@@ -930,7 +930,7 @@ impl Owner {
         self.moves.all.get_mut(&source).expect("it moves").stage = Stage::Returning;
         if stage == Stage::Arriving {
             let name = self.partition(source).name.to_string();
-            self.with_log(desk, source, |log, _, effects, _| log.rename(&name, effects));
+            self.with_log(cx, source, |log, _, effects, _| log.rename(&name, effects));
         }
     }
 
@@ -950,7 +950,7 @@ impl Owner {
     }
 
     /// The topic is deleted: the copy goes as well.
-    pub(super) fn delete_copy(&mut self, desk: &mut Desk<'_>, source: Token, offset: Offset) {
+    pub(super) fn delete_copy(&mut self, cx: &mut Context<'_>, source: Token, offset: Offset) {
         self.moves.reverting.remove(&source);
         self.partition(source).is_held = false;
         let copy = self.moves.all.get(&source).and_then(|moved| moved.copy);
@@ -962,12 +962,12 @@ impl Owner {
         }
         self.leaving.insert(copy, offset);
         let unique = Uuid::random(&mut self.moves.random);
-        self.with_log(desk, copy, |log, _, effects, _| log.remove(unique, effects));
+        self.with_log(cx, copy, |log, _, effects, _| log.remove(unique, effects));
     }
 
     /// The shard stops. Folders that are getting their names get them; returns the partitions that
     /// are closed behind that, and the copies to close.
-    pub(super) fn stop_moving(&mut self, desk: &mut Desk<'_>) -> (Vec<Token>, Vec<Token>) {
+    pub(super) fn stop_moving(&mut self, cx: &mut Context<'_>) -> (Vec<Token>, Vec<Token>) {
         self.moves.is_stopping = true;
         let (mut later, mut copies) = (Vec::new(), Vec::new());
         for token in self.moves.all.keys().copied().collect::<Vec<Token>>() {
@@ -978,7 +978,7 @@ impl Owner {
                 continue;
             }
             if stage.holds() {
-                self.release(desk, token);
+                self.release(cx, token);
             }
             let Some(copy) = copy else { continue };
             match self.partition(copy).log.state() {
@@ -990,9 +990,9 @@ impl Owner {
         (later, copies)
     }
 
-    fn close_if_stopping(&mut self, desk: &mut Desk<'_>, token: Token) {
+    fn close_if_stopping(&mut self, cx: &mut Context<'_>, token: Token) {
         if self.moves.is_stopping && self.closing.contains(&token) {
-            self.close_one(desk, token);
+            self.close_one(cx, token);
         }
     }
 }

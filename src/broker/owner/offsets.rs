@@ -7,7 +7,7 @@ use intercom::{
 };
 use protocol::ErrorCode;
 
-use super::{Asker, Desk, Gathering, Owner, Serving};
+use super::{Context, Gathering, Owner, Requester, Serving};
 use crate::partition::Place;
 
 /// The values of a timestamp that stand for something else (`ListOffsetsRequest`, KIP-734,
@@ -28,24 +28,29 @@ enum Lookup {
 }
 
 impl Owner {
-    pub(super) fn offsets(&mut self, desk: &mut Desk<'_>, asker: Asker, list: &[OffsetsPartition]) {
-        let serving = Serving::Offsets(Gathering::new(asker, list.len()));
+    pub(super) fn offsets(
+        &mut self,
+        cx: &mut Context<'_>,
+        requester: Requester,
+        list: &[OffsetsPartition],
+    ) {
+        let serving = Serving::Offsets(Gathering::new(requester, list.len()));
         let token = self.serving.insert(serving).expect("there was room");
         for (index, part) in list.iter().enumerate() {
             let place = Place { ask: token, index };
-            match self.look_up(desk, part) {
-                Ok(Lookup::Found(found)) => self.offset_found(desk, place, found),
+            match self.look_up(cx, part) {
+                Ok(Lookup::Found(found)) => self.offset_found(cx, place, found),
                 Ok(Lookup::Searching(partition, ticket)) => {
                     self.searches.insert((partition, ticket), (place, *part));
                 }
-                Err(code) => self.offset_found(desk, place, FoundOffset::refused(code)),
+                Err(code) => self.offset_found(cx, place, FoundOffset::refused(code)),
             }
         }
     }
 
     fn look_up(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         part: &OffsetsPartition,
     ) -> Result<Lookup, ErrorCode> {
         let token = self.find(part.key)?;
@@ -79,7 +84,7 @@ impl Owner {
             timestamp if timestamp < 0 => return Err(ErrorCode::UNSUPPORTED_VERSION),
             timestamp => log.find_timestamp(timestamp, &mut self.log_effects),
         };
-        self.file_log_effects(desk, token);
+        self.file_log_effects(cx, token);
         let ticket = ticket.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
         Ok(Lookup::Searching(token, ticket))
     }
@@ -87,7 +92,7 @@ impl Owner {
     /// A search by timestamp has ended. What those who asked may not read yet is not shown.
     pub(super) fn timestamp_found(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         partition: Token,
         ticket: Ticket,
         found: Option<commitlog::FoundTimestamp>,
@@ -101,7 +106,7 @@ impl Owner {
         let visible = found.filter(|found| found.offset < end);
         if visible.is_none() && !part.is_follower && partition.is_behind_its_epoch() {
             let refused = FoundOffset::refused(ErrorCode::OFFSET_NOT_AVAILABLE);
-            return self.offset_found(desk, place, refused);
+            return self.offset_found(cx, place, refused);
         }
         let answer = visible.map_or(
             FoundOffset { error: ErrorCode::NONE, ..FoundOffset::refused(ErrorCode::NONE) },
@@ -112,37 +117,37 @@ impl Owner {
                 leader_epoch: found.leader_epoch,
             },
         );
-        self.offset_found(desk, place, answer);
+        self.offset_found(cx, place, answer);
     }
 
     /// A search by timestamp has ended without an answer.
     pub(super) fn search_failed(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         partition: Token,
         ticket: Ticket,
         error: ErrorCode,
     ) {
         if let Some((place, _)) = self.searches.remove(&(partition, ticket)) {
-            self.offset_found(desk, place, FoundOffset::refused(error));
+            self.offset_found(cx, place, FoundOffset::refused(error));
         }
     }
 
-    fn offset_found(&mut self, desk: &mut Desk<'_>, place: Place, found: FoundOffset) {
+    fn offset_found(&mut self, cx: &mut Context<'_>, place: Place, found: FoundOffset) {
         let Some(Serving::Offsets(gathering)) = self.serving.get_mut(place.ask) else {
             unreachable!("a search was answered before all of it was done");
         };
         if gathering.set(place.index, found)
             && let Some(Serving::Offsets(gathering)) = self.serving.remove(place.ask)
         {
-            desk.reply(gathering.asker, Reply::Offsets(gathering.into_outcomes()));
+            cx.reply(gathering.requester, Reply::Offsets(gathering.into_outcomes()));
         }
     }
 
     pub(super) fn epoch_ends(
         &mut self,
-        desk: &mut Desk<'_>,
-        asker: Asker,
+        cx: &mut Context<'_>,
+        requester: Requester,
         list: &[EpochEndPartition],
     ) {
         let end = |part: &EpochEndPartition| -> Result<EpochEnd, ErrorCode> {
@@ -153,33 +158,33 @@ impl Owner {
             Ok(EpochEnd { error: ErrorCode::NONE, epoch, end_offset })
         };
         let ends = list.iter().map(|part| end(part).unwrap_or_else(EpochEnd::refused)).collect();
-        desk.reply(asker, Reply::EpochEnds(ends));
+        cx.reply(requester, Reply::EpochEnds(ends));
     }
 
     /// Moves log start offsets. It is done when every replica that is alive has followed.
     pub(super) fn delete_records(
         &mut self,
-        desk: &mut Desk<'_>,
-        asker: Asker,
+        cx: &mut Context<'_>,
+        requester: Requester,
         list: &[DeletePartition],
     ) {
-        let serving = Serving::Deletes(Gathering::new(asker, list.len()));
+        let serving = Serving::Deletes(Gathering::new(requester, list.len()));
         let token = self.serving.insert(serving).expect("there was room");
         for (index, part) in list.iter().enumerate() {
             let place = Place { ask: token, index };
-            match self.delete_one(desk, part) {
+            match self.delete_one(cx, part) {
                 Ok((partition, before)) => {
                     self.partition(partition).deletes.push((before, place));
-                    self.starts_moved(desk, partition);
+                    self.starts_moved(cx, partition);
                 }
-                Err(code) => self.records_deleted(desk, place, Deleted::refused(code)),
+                Err(code) => self.records_deleted(cx, place, Deleted::refused(code)),
             }
         }
     }
 
     /// The log of the partition begins later, or that of a follower: who waited for that is told.
-    pub(super) fn starts_moved(&mut self, desk: &mut Desk<'_>, token: Token) {
-        let image = desk.image;
+    pub(super) fn starts_moved(&mut self, cx: &mut Context<'_>, token: Token) {
+        let image = cx.image;
         let partition = self.partition(token);
         if partition.deletes.is_empty() {
             return;
@@ -196,32 +201,32 @@ impl Owner {
         partition.deletes = waiting;
         for (_, place) in done {
             let deleted = Deleted { error: ErrorCode::NONE, low_watermark: low };
-            self.records_deleted(desk, place, deleted);
+            self.records_deleted(cx, place, deleted);
         }
     }
 
     /// Nobody here finds out any more whether the replicas have followed.
-    pub(super) fn refuse_deletes(&mut self, desk: &mut Desk<'_>, token: Token, code: ErrorCode) {
+    pub(super) fn refuse_deletes(&mut self, cx: &mut Context<'_>, token: Token, code: ErrorCode) {
         for (_, place) in std::mem::take(&mut self.partition(token).deletes) {
-            self.records_deleted(desk, place, Deleted::refused(code));
+            self.records_deleted(cx, place, Deleted::refused(code));
         }
     }
 
-    fn records_deleted(&mut self, desk: &mut Desk<'_>, place: Place, deleted: Deleted) {
+    fn records_deleted(&mut self, cx: &mut Context<'_>, place: Place, deleted: Deleted) {
         let Some(Serving::Deletes(gathering)) = self.serving.get_mut(place.ask) else {
             unreachable!("a deletion was answered before all of it was done");
         };
         if gathering.set(place.index, deleted)
             && let Some(Serving::Deletes(gathering)) = self.serving.remove(place.ask)
         {
-            desk.reply(gathering.asker, Reply::DeleteRecords(gathering.into_outcomes()));
+            cx.reply(gathering.requester, Reply::DeleteRecords(gathering.into_outcomes()));
         }
     }
 
     /// Moves the start of a partition's log, and says up to where.
     fn delete_one(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         part: &DeletePartition,
     ) -> Result<(Token, Offset), ErrorCode> {
         let token = self.find(part.key)?;
@@ -234,8 +239,8 @@ impl Owner {
         if before.0 < 0 || before > high_watermark {
             return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
         }
-        let moved = partition.log.delete_records(desk.now, before, &mut self.log_effects);
-        self.file_log_effects(desk, token);
+        let moved = partition.log.delete_records(cx.now, before, &mut self.log_effects);
+        self.file_log_effects(cx, token);
         moved.map_err(|_| ErrorCode::OFFSET_OUT_OF_RANGE)?;
         Ok((token, before))
     }

@@ -4,13 +4,13 @@ use commitlog::ProducerState;
 use intercom::{ActiveProducer, FoundProducers, ProducersPartition, Reply};
 use protocol::ErrorCode;
 
-use super::{Asker, Desk, Owner};
+use super::{Context, Owner, Requester};
 
 impl Owner {
     pub(super) fn producers(
         &mut self,
-        desk: &mut Desk<'_>,
-        asker: Asker,
+        cx: &mut Context<'_>,
+        requester: Requester,
         list: &[ProducersPartition],
     ) {
         let found = |part: &ProducersPartition| -> Result<FoundProducers, ErrorCode> {
@@ -21,7 +21,7 @@ impl Owner {
         };
         let found = list.iter().map(|part| found(part).unwrap_or_else(FoundProducers::refused));
         let found = found.collect();
-        desk.reply(asker, Reply::Producers(found));
+        cx.reply(requester, Reply::Producers(found));
     }
 }
 

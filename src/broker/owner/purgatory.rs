@@ -6,7 +6,7 @@ use base::{Duration, Instant, Set, Token};
 use intercom::{Deleted, FoundOffset, Reply};
 use protocol::ErrorCode;
 
-use super::{Asker, Desk, Gathering, Owner, Serving, refuse_all};
+use super::{Context, Gathering, Owner, Requester, Serving, refuse_all};
 
 /// Time between two sweeps while appends are pending.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
@@ -16,7 +16,7 @@ const TIMED_OUT: ErrorCode = ErrorCode::REQUEST_TIMED_OUT;
 #[derive(Debug, Default)]
 pub(super) struct Purgatory {
     /// Requests whose home shards have stopped waiting.
-    expired: Set<Asker>,
+    expired: Set<Requester>,
     next_sweep: Option<Instant>,
 }
 
@@ -27,7 +27,7 @@ impl Purgatory {
     }
 
     /// The next sweep answers this request, if it is still pending.
-    pub(super) fn expire(&mut self, now: Instant, request: Asker) {
+    pub(super) fn expire(&mut self, now: Instant, request: Requester) {
         self.expired.insert(request);
         self.schedule(now);
     }
@@ -44,8 +44,8 @@ impl Owner {
     }
 
     /// Runs the sweep if it is due.
-    pub(super) fn sweep_purgatory(&mut self, desk: &mut Desk<'_>) {
-        if self.purgatory.next_sweep.take_if(|at| *at <= desk.now.mono).is_none() {
+    pub(super) fn sweep_purgatory(&mut self, cx: &mut Context<'_>) {
+        if self.purgatory.next_sweep.take_if(|at| *at <= cx.now.mono).is_none() {
             return;
         }
         let expired = std::mem::take(&mut self.purgatory.expired);
@@ -59,21 +59,21 @@ impl Owner {
                     });
                     if !is_written {
                         // Accepted records are never dropped, so they stay charged until written.
-                        self.purgatory.expired.extend(expired.get(&pending.asker));
-                        self.purgatory.schedule(desk.now.mono);
+                        self.purgatory.expired.extend(expired.get(&pending.requester));
+                        self.purgatory.schedule(cx.now.mono);
                         continue;
                     }
-                    pending.release_records(desk);
-                    pending.asker
+                    pending.release_records(cx);
+                    pending.requester
                 }
-                Serving::Offsets(Gathering { asker, .. })
-                | Serving::Deletes(Gathering { asker, .. })
-                | Serving::Again { asker, .. } => *asker,
+                Serving::Offsets(Gathering { requester, .. })
+                | Serving::Deletes(Gathering { requester, .. })
+                | Serving::Again { requester, .. } => *requester,
                 // Coordinators and fetch watches have their own deadlines.
                 Serving::Group(_) | Serving::News(_) => continue,
             };
             if expired.contains(&request) {
-                self.time_out(desk, token);
+                self.time_out(cx, token);
             }
         }
         if self.serving.len() < before {
@@ -81,22 +81,22 @@ impl Owner {
         }
     }
 
-    fn time_out(&mut self, desk: &mut Desk<'_>, token: Token) {
+    fn time_out(&mut self, cx: &mut Context<'_>, token: Token) {
         match self.serving.remove(token).expect("it is pending") {
-            Serving::Append(pending) => pending.reply(desk),
-            Serving::Offsets(Gathering { asker, outcomes, .. }) => {
-                desk.reply(
-                    asker,
+            Serving::Append(pending) => pending.reply(cx),
+            Serving::Offsets(Gathering { requester, outcomes, .. }) => {
+                cx.reply(
+                    requester,
                     Reply::Offsets(filled(outcomes, FoundOffset::refused(TIMED_OUT))),
                 );
             }
-            Serving::Deletes(Gathering { asker, outcomes, .. }) => {
+            Serving::Deletes(Gathering { requester, outcomes, .. }) => {
                 let outcomes = filled(outcomes, Deleted::refused(TIMED_OUT));
-                desk.reply(asker, Reply::DeleteRecords(outcomes));
+                cx.reply(requester, Reply::DeleteRecords(outcomes));
             }
             // The log is not readable yet. Consumers do not retry a fetch on REQUEST_TIMED_OUT.
-            Serving::Again { asker, request } => {
-                desk.reply(asker, refuse_all(&request, ErrorCode::NOT_LEADER_OR_FOLLOWER));
+            Serving::Again { requester, request } => {
+                cx.reply(requester, refuse_all(&request, ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }
             other => unreachable!("{other:?} does not expire here"),
         }

@@ -14,7 +14,7 @@ use records::{BatchHeader, StoredBatch};
 use replica::{Change, EpochEnd, Fetched, Refusal, Restart};
 
 use super::copying::{BadPiece, Batches};
-use super::{Desk, Owner};
+use super::{Context, Owner};
 use crate::partition::Partition;
 use crate::throttle::Quota;
 
@@ -53,7 +53,7 @@ impl Owner {
     /// The metadata say something new of a partition: who leads it, or who is in sync.
     pub(crate) fn set_state(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         key: PartitionKey,
         state: &metadata::Partition,
     ) {
@@ -61,31 +61,31 @@ impl Owner {
         let here = self.here;
         let partition = self.partition(token);
         let epoch_before = partition.leader_epoch();
-        partition.set_state(desk.now.mono, here, state);
+        partition.set_state(cx.now.mono, here, state);
         let (led_in, is_follower) = (partition.led_in(), partition.is_follower());
         let is_usable = !partition.is_opening() && partition.unavailable().is_none();
         match led_in {
             Some(epoch) if is_usable => {
-                self.with_log(desk, token, |log, now, effects, _| {
+                self.with_log(cx, token, |log, now, effects, _| {
                     log.assign_leader_epoch(now, epoch, effects);
                 });
-                self.advanced(desk, token);
-                self.propose_isr(desk, token);
+                self.advanced(cx, token);
+                self.propose_isr(cx, token);
             }
             Some(_) => {}
             None => {
-                self.refuse_queue(desk, token);
+                self.refuse_queue(cx, token);
                 if is_follower {
                     let code = ErrorCode::NOT_LEADER_OR_FOLLOWER;
-                    self.refuse_from(desk, token, Offset(0), code);
-                    self.refuse_deletes(desk, token, code);
+                    self.refuse_from(cx, token, Offset(0), code);
+                    self.refuse_deletes(cx, token, code);
                 }
             }
         }
         if state.leader_epoch != epoch_before {
             self.wake(token);
         }
-        self.host_if_led(desk, token);
+        self.host_if_led(cx, token);
     }
 }
 
@@ -99,12 +99,12 @@ impl Owner {
     /// A follower fetches, and has everything below: what waited for it may be done.
     pub(super) fn follower_fetched(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         follower: Follower,
         part: &FetchPartition,
     ) {
         let Ok(token) = self.find(part.key) else { return };
-        let now = desk.now.mono;
+        let now = cx.now.mono;
         let partition = self.partition(token);
         let (start, end) = (partition.log.log_start_offset(), partition.log.written_end_offset());
         let is_here = (start..=end).contains(&part.offset);
@@ -117,15 +117,15 @@ impl Owner {
         let FetchPartition { offset, log_start, .. } = *part;
         let fetched = Fetched { node, broker_epoch, offset, log_start };
         if leader.fetched(now, fetched, end).is_ok() {
-            self.expand_isr(desk, token, node);
-            self.propose_isr(desk, token);
-            self.advanced(desk, token);
-            self.starts_moved(desk, token);
+            self.expand_isr(cx, token, node);
+            self.propose_isr(cx, token);
+            self.advanced(cx, token);
+            self.starts_moved(cx, token);
         }
     }
 
     /// Looks for followers that have been behind for too long, in every partition.
-    pub(crate) fn look_at_isrs(&mut self, desk: &mut Desk<'_>) {
+    pub(crate) fn look_at_isrs(&mut self, cx: &mut Context<'_>) {
         let led = self.by_key.values().copied();
         let led: Vec<Token> = led
             .filter(|token| {
@@ -133,34 +133,34 @@ impl Owner {
             })
             .collect();
         for token in led {
-            self.propose_isr(desk, token);
-            self.advanced(desk, token);
-            self.starts_moved(desk, token);
+            self.propose_isr(cx, token);
+            self.advanced(cx, token);
+            self.starts_moved(cx, token);
         }
     }
 
     /// Proposes again what the controller may not know, for these partitions.
-    pub(crate) fn propose_again(&mut self, desk: &Desk<'_>, keys: &[PartitionKey]) {
+    pub(crate) fn propose_again(&mut self, cx: &Context<'_>, keys: &[PartitionKey]) {
         for key in keys {
             if let Some(&token) = self.by_key.get(key) {
-                self.propose_isr(desk, token);
+                self.propose_isr(cx, token);
             }
         }
     }
 
     /// Removes lagging followers from the ISR, or repeats a change whose outcome is unknown.
-    fn propose_isr(&mut self, desk: &Desk<'_>, token: Token) {
+    fn propose_isr(&mut self, cx: &Context<'_>, token: Token) {
         let partition = self.partition(token);
         let end = partition.log.written_end_offset();
         let Some(leader) = partition.followers.as_deref_mut() else { return };
-        if let Some(change) = leader.propose(desk.now.mono, end) {
+        if let Some(change) = leader.propose(cx.now.mono, end) {
             self.submit_isr_change(token, change);
         }
     }
 
     /// Adds a follower whose Fetch has just arrived to the ISR, if it has caught up.
-    fn expand_isr(&mut self, desk: &Desk<'_>, token: Token, node: NodeId) {
-        let (now, image) = (desk.now.mono, desk.image);
+    fn expand_isr(&mut self, cx: &Context<'_>, token: Token, node: NodeId) {
+        let (now, image) = (cx.now.mono, cx.image);
         let partition = self.partition(token);
         let high_watermark = partition.high_watermark();
         let Some(leader) = partition.followers.as_deref_mut() else { return };
@@ -193,7 +193,7 @@ impl Owner {
     /// The controller has changed the in-sync replicas of a partition.
     pub(crate) fn isr_changed(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         key: PartitionKey,
         (leader_epoch, partition_epoch): (LeaderEpoch, i32),
         isr: &[NodeId],
@@ -201,7 +201,7 @@ impl Owner {
         let Some(&token) = self.by_key.get(&key) else { return };
         if let Some(leader) = self.partition(token).followers.as_deref_mut() {
             leader.changed(leader_epoch, partition_epoch, isr);
-            self.advanced(desk, token);
+            self.advanced(cx, token);
         }
     }
 
@@ -260,7 +260,7 @@ impl Owner {
     /// it cannot be taken now.
     pub(crate) fn take_from_leader(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         key: PartitionKey,
         asked: Position,
         sent: &FromLeader,
@@ -274,18 +274,18 @@ impl Owner {
             let (own_epoch, own_end) = log.end_offset_for_epoch(epoch);
             let own = EpochEnd { epoch: own_epoch, end: own_end };
             let cut = replica::cut_by_epochs(EpochEnd { epoch, end }, own, log.end_offset());
-            self.cut_to(desk, token, Restart::Cut(cut));
+            self.cut_to(cx, token, Restart::Cut(cut));
             return Ok(());
         }
         self.partition(token).leader_start = sent.log_start;
-        match self.append_from_leader(desk.now, token, &sent.records) {
+        match self.append_from_leader(cx.now, token, &sent.records) {
             Ok(()) => {}
-            Err(BadPiece::Overlaps) => return self.begin_within_batch(desk, token, &sent.records),
+            Err(BadPiece::Overlaps) => return self.begin_within_batch(cx, token, &sent.records),
             Err(BadPiece::Damaged(why)) => return Err(why),
         }
         self.partition(token).follow_leader(sent.high_watermark);
         self.wake(token);
-        self.follow_leader_start(desk, token);
+        self.follow_leader_start(cx, token);
         Ok(())
     }
 
@@ -319,7 +319,7 @@ impl Owner {
     /// (`Partition.appendRecordsToFollowerOrFutureReplica`).
     fn begin_within_batch(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         token: Token,
         records: &Bytes,
     ) -> Result<(), String> {
@@ -331,17 +331,17 @@ impl Owner {
             return Err("a batch begins below the end of the log".to_owned());
         };
         partition.begins_with = Some((partition.leader_epoch(), records.clone()));
-        self.cut_to(desk, token, Restart::Anew(first.header().base_offset));
+        self.cut_to(cx, token, Restart::Anew(first.header().base_offset));
         Ok(())
     }
 
     /// As a follower: deletes what the leader has deleted, as soon as the log is written so far.
-    pub(super) fn follow_leader_start(&mut self, desk: &mut Desk<'_>, token: Token) {
+    pub(super) fn follow_leader_start(&mut self, cx: &mut Context<'_>, token: Token) {
         let partition = self.partition(token);
         let (start, end) = (partition.log.log_start_offset(), partition.log.written_end_offset());
         let leader_start = partition.leader_start;
         if partition.is_follower() && leader_start > start && leader_start <= end {
-            self.with_log(desk, token, |log, now, effects, _| {
+            self.with_log(cx, token, |log, now, effects, _| {
                 log.delete_records(now, leader_start, effects).expect("the log reaches so far");
             });
         }
@@ -350,30 +350,30 @@ impl Owner {
     /// The leader does not have the offset of a follower: its log reaches from `start` to `end`.
     pub(crate) fn leader_reaches(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         key: PartitionKey,
         asked: Position,
         (start, end): (Offset, Offset),
     ) {
         if self.is_still_at(key, asked) {
-            self.cut_to(desk, self.by_key[&key], replica::restart_after(start, end, asked.offset));
+            self.cut_to(cx, self.by_key[&key], replica::restart_after(start, end, asked.offset));
         }
     }
 
-    fn cut_to(&mut self, desk: &mut Desk<'_>, token: Token, restart: Restart) {
+    fn cut_to(&mut self, cx: &mut Context<'_>, token: Token, restart: Restart) {
         if restart == Restart::GoOn {
             return;
         }
         // A copy in another directory would keep what goes.
         if self.moves.all.contains_key(&token) {
-            self.begin_anew(desk, token);
+            self.begin_anew(cx, token);
         }
         let partition = self.partition(token);
         let (name, end) = (&partition.name, partition.log.end_offset());
         tracing::info!(partition = %name, %end, ?restart, "the log follows that of its leader");
         partition.is_cut = true;
         self.opening.insert(token);
-        self.with_log(desk, token, |log, now, effects, events| match restart {
+        self.with_log(cx, token, |log, now, effects, events| match restart {
             Restart::Cut(offset) => log.truncate_to(now, offset, effects, events),
             Restart::Anew(offset) => log.begin_anew(now, offset, effects, events),
             Restart::GoOn => {}
@@ -381,7 +381,7 @@ impl Owner {
     }
 
     /// The end of a log is cut off. Its partition may have got this node for its leader meanwhile.
-    pub(super) fn is_cut(&mut self, desk: &mut Desk<'_>, token: Token) {
+    pub(super) fn is_cut(&mut self, cx: &mut Context<'_>, token: Token) {
         if !std::mem::take(&mut self.partition(token).is_cut) {
             return;
         }
@@ -392,22 +392,22 @@ impl Owner {
         let begins_with = partition.begins_with.take();
         let epoch = partition.is_follower().then(|| partition.leader_epoch());
         if let Some((_, records)) = begins_with.filter(|(known, _)| Some(*known) == epoch)
-            && self.append_from_leader(desk.now, token, &records).is_err()
+            && self.append_from_leader(cx.now, token, &records).is_err()
         {
             tracing::warn!(partition = %self.partition(token).name, "it is fetched again");
         }
         let partition = self.partition(token);
         if let Some(epoch) = partition.led_in() {
-            self.with_log(desk, token, |log, now, effects, _| {
+            self.with_log(cx, token, |log, now, effects, _| {
                 log.assign_leader_epoch(now, epoch, effects);
             });
-            self.advanced(desk, token);
+            self.advanced(cx, token);
         }
-        self.host_if_led(desk, token);
-        self.move_queue(desk, token);
-        self.ask_again(desk, parked);
+        self.host_if_led(cx, token);
+        self.move_queue(cx, token);
+        self.ask_again(cx, parked);
         // A truncation drops the log's searches, and may have removed what consumers wait behind.
-        self.end_searches(desk, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        self.end_searches(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         self.wake(token);
     }
 }

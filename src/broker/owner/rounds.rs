@@ -2,7 +2,7 @@
 
 use base::Token;
 
-use super::{Desk, Owner};
+use super::{Context, Owner};
 
 /// Logs that one turn looks at.
 pub(super) const LOGS_A_TURN: usize = 128;
@@ -34,16 +34,16 @@ impl Owner {
     }
 
     /// Looks at some logs.
-    pub(super) fn go_round(&mut self, desk: &mut Desk<'_>) {
+    pub(super) fn go_round(&mut self, cx: &mut Context<'_>) {
         let retention = self.rounds.retention.take();
         self.rounds.retention = self.go_on_round(retention, |owner, token| {
             let up_to = owner.partition(token).high_watermark();
-            owner.with_log(desk, token, |log, now, effects, events| {
+            owner.with_log(cx, token, |log, now, effects, events| {
                 log.apply_retention(now, up_to, effects, events);
             });
             owner.touch(token);
         });
-        let now = desk.now;
+        let now = cx.now;
         let producers = self.rounds.producers.take();
         self.rounds.producers = self.go_on_round(producers, |owner, token| {
             owner.partition(token).log.expire_producers(now);

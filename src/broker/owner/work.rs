@@ -8,7 +8,7 @@ use base::Token;
 use intercom::Appended;
 use protocol::ErrorCode;
 
-use super::{Desk, Owner};
+use super::{Context, Owner};
 use crate::check::Check;
 use crate::partition::Append;
 
@@ -107,10 +107,10 @@ impl Owner {
     }
 
     /// Appends what waits in the queue of a partition whose log is open, as far as that goes now.
-    pub(super) fn move_queue(&mut self, desk: &mut Desk<'_>, token: Token) {
+    pub(super) fn move_queue(&mut self, cx: &mut Context<'_>, token: Token) {
         let may_check = self.line.has_room();
         let mut budget = if may_check { self.line.bytes_left } else { 0 };
-        let progress = self.append_queue(desk, token, &mut budget, false);
+        let progress = self.append_queue(cx, token, &mut budget, false);
         if may_check {
             self.line.bytes_left = budget;
         }
@@ -122,7 +122,7 @@ impl Owner {
     }
 
     /// Refuses what waits in the queue of a partition: its log is gone, or is led by another node.
-    pub(super) fn refuse_queue(&mut self, desk: &mut Desk<'_>, token: Token) {
+    pub(super) fn refuse_queue(&mut self, cx: &mut Context<'_>, token: Token) {
         let partition = self.partition(token);
         partition.check = None;
         let queue = std::mem::take(&mut partition.queue);
@@ -134,24 +134,24 @@ impl Owner {
         self.forget_to_wait(directory, token);
         let code = self.find(key).err().unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         for (_, place) in queue {
-            self.appended(desk, place, Appended::refused(code, None));
+            self.appended(cx, place, Appended::refused(code, None));
         }
     }
 
     /// Goes on with what is under way, each for its slice of the turn.
-    pub(super) fn go_on_working(&mut self, desk: &mut Desk<'_>) {
+    pub(super) fn go_on_working(&mut self, cx: &mut Context<'_>) {
         self.line.bytes_left = BYTES_PER_TURN;
-        self.go_on_in_line(desk, CHECKS_MAX, |line| &mut line.checks, Self::append_queue);
-        self.go_on_in_line(desk, SEARCHES_MAX, |line| &mut line.searches, Self::search);
+        self.go_on_in_line(cx, CHECKS_MAX, |line| &mut line.checks, Self::append_queue);
+        self.go_on_in_line(cx, SEARCHES_MAX, |line| &mut line.searches, Self::search);
     }
 
     /// Goes on with the first ones in a line, of which so many can be under way.
     fn go_on_in_line(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         under_way_max: usize,
         line: impl Fn(&mut Line) -> &mut VecDeque<Token>,
-        go_on: impl Fn(&mut Self, &mut Desk<'_>, Token, &mut usize, bool) -> Progress,
+        go_on: impl Fn(&mut Self, &mut Context<'_>, Token, &mut usize, bool) -> Progress,
     ) {
         let mut budget = under_way_max * BYTES_PER_SLICE;
         let mut paused = 0;
@@ -162,7 +162,7 @@ impl Owner {
             let shares = line(&mut self.line).len() > under_way_max;
             let mut slice = budget.min(BYTES_PER_SLICE);
             budget -= slice;
-            let progress = go_on(self, desk, token, &mut slice, shares);
+            let progress = go_on(self, cx, token, &mut slice, shares);
             budget += slice;
             if progress == Progress::Paused {
                 paused += 1;
@@ -180,7 +180,7 @@ impl Owner {
     /// Appends what waits in a queue, for so many bytes of checks.
     fn append_queue(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         token: Token,
         budget: &mut usize,
         shares: bool,
@@ -201,7 +201,7 @@ impl Owner {
                 }
             }
             let partition = self.partition(token);
-            match partition.append_first(desk.now, budget) {
+            match partition.append_first(cx.now, budget) {
                 Append::Paused(check) => {
                     partition.check = Some(check);
                     return Progress::Paused;
@@ -209,7 +209,7 @@ impl Owner {
                 Append::Done(answer) => {
                     let (_, place) = partition.queue.pop_front().expect("it was appended");
                     self.count_dirt(token);
-                    self.reached_log(desk, token, place, answer);
+                    self.reached_log(cx, token, place, answer);
                 }
             }
         }
@@ -218,7 +218,7 @@ impl Owner {
     /// Goes on with the searches of a log, for so many bytes.
     fn search(
         &mut self,
-        desk: &mut Desk<'_>,
+        cx: &mut Context<'_>,
         token: Token,
         budget: &mut usize,
         shares: bool,
@@ -226,7 +226,7 @@ impl Owner {
         if self.partitions.get(token).is_none() {
             return Progress::Empty;
         }
-        self.with_log(desk, token, |log, _, effects, events| {
+        self.with_log(cx, token, |log, _, effects, events| {
             log.search_on(budget, shares, effects, events);
         });
         let Some(partition) = self.partitions.get_mut(token) else { return Progress::Empty };

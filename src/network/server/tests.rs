@@ -10,8 +10,13 @@ use protocol::{
 use super::*;
 
 const MB: usize = 1 << 20;
-const APIS: [ApiKey; 5] =
-    [ApiKey::Produce, ApiKey::Fetch, ApiKey::Metadata, ApiKey::ApiVersions, ApiKey::CreateTopics];
+const APIS: [&ApiDescriptor; 5] = [
+    &crate::descriptor!(ProduceRequest, Partitions, Produce, [], |_, _| Default::default()),
+    &crate::descriptor!(FetchRequest, Partitions, Fetch, []).used_by_nodes(),
+    &crate::descriptor!(MetadataRequest, Local, Query, []),
+    &crate::apis::API_VERSIONS,
+    &crate::apis::CREATE_TOPICS,
+];
 
 /// A request followed by padding, which decoding ignores.
 fn frame<R: protocol::Request>(client_id: &str, request: &R, padding: usize) -> Bytes {
@@ -457,4 +462,30 @@ fn any_budget_serves_any_traffic_and_gets_all_memory_back() {
         }
         harness.assert_nothing_held();
     }
+}
+
+#[test]
+fn the_context_names_the_client_of_each_request() {
+    let settings = Harness::new(16 << 20).server.settings;
+    let listeners = vec!["INTERNAL".into(), "EXTERNAL".into()];
+    let mut server = Server::<()>::new(ServerSettings { listeners, ..settings });
+    let (socket, address) =
+        (SocketId(Token::from_bits(1)), "127.0.0.9:4000".parse().expect("is valid"));
+    server.opened(Instant::ZERO, socket, 1, address);
+    let long = "x".repeat(300);
+    let mut now = Instant::ZERO;
+    let clients = ["a", "a", "b", &long, "b"].map(|id| {
+        now = now + Duration::from_secs(1);
+        server.received(now, socket, frame(id, &ProduceRequest::default(), 0));
+        let later = now + Duration::from_millis(5);
+        let (request, _) = server.next_request(later, &mut Effects::<()>::new()).expect("starts");
+        let RequestContext { client, received_at, .. } =
+            server.context(request).expect("is pending");
+        assert_eq!((client.id.as_deref(), *received_at), (Some(id), now));
+        assert_eq!((&*client.listener, client.address), ("EXTERNAL", address));
+        assert_eq!(client.principal.name, "ANONYMOUS");
+        client.clone()
+    });
+    assert!(std::rc::Rc::ptr_eq(&clients[0], &clients[1]), "an unchanged id is not copied");
+    assert!(std::rc::Rc::ptr_eq(&clients[2], &clients[4]), "a long id is not kept");
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use base::NodeId;
 use bytes::Bytes;
 use controller::ApiError;
-use network::{Answer, Question};
+use network::{PeerRequest, PeerResponse};
 use protocol::{
     AddRaftVoterRequest, ApiKey, ApiVersionsRequest, BeginQuorumEpochRequest, EncodeError,
     EndQuorumEpochRequest, ErrorCode, FetchRequest, FetchSnapshotRequest, RemoveRaftVoterRequest,
@@ -96,37 +96,37 @@ fn write<R: Request>(frame: &RequestFrame, response: &Response<R>) -> Result<Byt
 }
 
 /// A request of the replica, as a node is asked it.
-pub(crate) fn question(request: &raft::Request) -> Question {
+pub(crate) fn question(request: &raft::Request) -> PeerRequest {
     use raft::RequestBody::{
         AddVoter, ApiVersions, BeginQuorumEpoch, EndQuorumEpoch, Fetch, FetchSnapshot, RemoveVoter,
         UpdateVoter, Vote,
     };
     let cluster_id = request.cluster_id.as_deref();
     match &request.body {
-        Vote(vote) => Question::new(election::vote(cluster_id, vote)),
+        Vote(vote) => PeerRequest::new(election::vote(cluster_id, vote)),
         BeginQuorumEpoch { epoch, leader, endpoints, voter } => {
-            Question::new(election::begin(cluster_id, *epoch, *leader, endpoints, *voter))
+            PeerRequest::new(election::begin(cluster_id, *epoch, *leader, endpoints, *voter))
         }
         EndQuorumEpoch { epoch, leader, endpoints, successors } => {
-            Question::new(election::end(cluster_id, *epoch, *leader, endpoints, successors))
+            PeerRequest::new(election::end(cluster_id, *epoch, *leader, endpoints, successors))
         }
-        Fetch(fetch) => Question::new(log::fetch(cluster_id, fetch)),
+        Fetch(fetch) => PeerRequest::new(log::fetch(cluster_id, fetch)),
         FetchSnapshot { epoch, replica, id, position, bytes_max } => {
             let part = (*id, *position, *bytes_max);
-            Question::new(log::fetch_snapshot(cluster_id, *epoch, *replica, part))
+            PeerRequest::new(log::fetch_snapshot(cluster_id, *epoch, *replica, part))
         }
         AddVoter { voter, endpoints, ack_when_committed } => {
-            Question::new(voters::add(cluster_id, *voter, endpoints, *ack_when_committed))
+            PeerRequest::new(voters::add(cluster_id, *voter, endpoints, *ack_when_committed))
         }
-        RemoveVoter { voter } => Question::new(voters::remove(cluster_id, *voter)),
-        UpdateVoter { epoch, voter } => Question::new(voters::update(cluster_id, *epoch, voter)),
-        ApiVersions => Question::new(voters::api_versions()),
+        RemoveVoter { voter } => PeerRequest::new(voters::remove(cluster_id, *voter)),
+        UpdateVoter { epoch, voter } => PeerRequest::new(voters::update(cluster_id, *epoch, voter)),
+        ApiVersions => PeerRequest::new(voters::api_versions()),
     }
 }
 
 /// What a node has answered to a [`question`]. Endpoints come without the names of their listeners:
 /// they are those of `listener`. An error is a sentence on why the answer is none.
-pub(crate) fn reply(answer: &Answer, listener: &Arc<str>) -> Result<Reply, String> {
+pub(crate) fn reply(answer: &PeerResponse, listener: &Arc<str>) -> Result<Reply, String> {
     match answer.api_key {
         ApiKey::Vote => take::<VoteRequest>(answer, |it| election::vote_reply(&it, listener)),
         ApiKey::BeginQuorumEpoch => {
@@ -154,7 +154,7 @@ pub(crate) fn reply(answer: &Answer, listener: &Arc<str>) -> Result<Reply, Strin
 }
 
 fn take<R: Request>(
-    answer: &Answer,
+    answer: &PeerResponse,
     reply: impl FnOnce(R::Response) -> Reply,
 ) -> Result<Reply, String> {
     answer.decode::<R>().map(reply).map_err(|error| error.to_string())

@@ -115,7 +115,7 @@ fn back(frame: &RequestFrame, reply: &Result<Reply, ErrorCode>) -> Reply {
     let mut body = Reader::new(bytes.slice(4..));
     let header = ResponseHeader::decode(&mut body, key.response_header_version(version));
     assert_eq!(header.expect("it has a header").correlation_id, 3);
-    super::reply(&Answer::new(key, version, body), &LISTENER.into()).expect("it can be read")
+    super::reply(&PeerResponse::new(key, version, body), &LISTENER.into()).expect("it can be read")
 }
 
 #[test]

@@ -80,6 +80,6 @@ fn an_address_that_stays_taken_ends_the_start() {
     let mut world = started_again(Delay::us(60_000_000, 60_000_000));
     let begun: Instant = world.now();
     let sentence = world.gives_up();
-    assert!(sentence.contains("failed to bind"), "{sentence}");
+    assert!(sentence.contains("cannot listen on"), "{sentence}");
     assert!(world.now().since(begun) < Duration::from_secs(5), "{:?}", world.now());
 }

@@ -232,7 +232,11 @@ fn a_fetch_that_waits_for_many_bytes_is_told_once() {
         let response = world.end::<FetchRequest>(12, waiting);
         assert_eq!(client::values(&response.responses[0].partitions[0]).len(), 3);
     }
-    assert_eq!((world.sent("Fetch"), world.sent("News")), (2, 1), "one ask, its answer, one news");
+    assert_eq!(
+        (world.sent("Fetch"), world.sent("PartitionUpdate")),
+        (2, 1),
+        "one ask, its answer, one news"
+    );
 }
 
 #[test]
@@ -285,7 +289,7 @@ fn nobody_watches_for_a_client_that_is_gone() {
         world.abandon(waiting);
         produced(&mut world, "orders", partition, &["x"]);
     }
-    assert_eq!((world.sent("Unwatch"), world.sent("News")), (1, 0));
+    assert_eq!((world.sent("Unwatch"), world.sent("PartitionUpdate")), (1, 0));
 }
 
 #[test]

@@ -1,0 +1,84 @@
+//! What every component of a data shard gets while it handles one event.
+
+use api::Effects;
+use base::{Now, PartitionIndex, ShardId, Token, TopicId};
+use intercom::{Message, PartitionKey, Published, QuorumRequest, Reply, Request};
+use metadata::Image;
+use protocol::ErrorCode;
+
+use crate::files::Files;
+use crate::mail::{Mail, Requester};
+use crate::setup::Setup;
+
+/// The time, the shard's outputs, and read-only facts about the node. It gives no access to any
+/// component's state.
+pub(crate) struct Context<'a> {
+    pub(crate) now: Now,
+    pub(crate) effects: &'a mut Effects<Message>,
+    pub(crate) mail: &'a mut Mail,
+    pub(crate) files: &'a mut Files,
+    pub(crate) setup: &'a Setup,
+    /// The latest metadata and placement; `None` until the metadata log is loaded.
+    pub(crate) view: Option<&'a Published>,
+    /// The image of `view`.
+    pub(crate) image: Option<&'a Image>,
+}
+
+impl Context<'_> {
+    /// The same context with a shorter lifetime.
+    pub(crate) fn reborrow(&mut self) -> Context<'_> {
+        Context { effects: self.effects, mail: self.mail, files: self.files, ..*self }
+    }
+
+    /// Sends a request to a shard, which may be this one.
+    pub(crate) fn request(&mut self, to: ShardId, id: Token, body: Request) {
+        self.mail.request(self.effects, to, id, body);
+    }
+
+    /// Sends the quorum shard a request that belongs to no client request.
+    pub(crate) fn request_quorum(&mut self, request: QuorumRequest) {
+        self.request(self.setup.quorum, Token::NONE, Request::Quorum(Box::new(request)));
+    }
+
+    pub(crate) fn reply(&mut self, requester: Requester, body: Reply) {
+        self.mail.reply(self.effects, requester.shard, requester.id, body);
+    }
+
+    /// The key and the owning shard of a local replica.
+    pub(crate) fn locate(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+    ) -> Result<(PartitionKey, ShardId), ErrorCode> {
+        let topic = self.image.and_then(|image| image.topic_id(topic));
+        self.locate_by_id(topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?, partition)
+    }
+
+    /// [`Context::locate`] by topic id.
+    pub(crate) fn locate_by_id(
+        &self,
+        topic: TopicId,
+        partition: PartitionIndex,
+    ) -> Result<(PartitionKey, ShardId), ErrorCode> {
+        let view = self.view.ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+        let found = view.image.topic(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+        let found = found.partition(partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+        // The owner checks leadership, so that an offline replica reports a storage error.
+        if !found.has_replica(self.setup.node) {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        let key = PartitionKey { topic, partition };
+        let owner = view.placement.owner(key).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        Ok((key, owner))
+    }
+
+    pub(crate) fn topic_name(&self, id: TopicId) -> Option<&str> {
+        self.image?.topic_name(id).map(|name| &**name)
+    }
+
+    /// The number of partitions of a topic; 0 if it does not exist.
+    pub(crate) fn partition_count(&self, topic: &str) -> i32 {
+        let topic = self.image.and_then(|image| image.topic_by_name(topic));
+        topic.map_or(0, |topic| i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX))
+    }
+}

@@ -1,0 +1,178 @@
+//! AlterConfigs and IncrementalAlterConfigs. The broker validates broker resources against its
+//! static configuration. Its quorum shard applies log levels, and the controller the rest.
+
+use std::fmt::Debug;
+
+use ::metadata::{Image, ResourceType};
+use base::ShardId;
+use config::Operation;
+use controller::ApiError;
+use intercom::Reply;
+use protocol::{
+    AlterConfigsRequest, DecodeError, ErrorCode, IncrementalAlterConfigsRequest, RequestFrame,
+    alter_configs_request, alter_configs_response, incremental_alter_configs_request,
+    incremental_alter_configs_response,
+};
+
+use super::{Api, forwarded};
+use crate::handlers::exchange::{Continuation, Exchange};
+
+pub(super) const API: Api =
+    Api { descriptor: network::apis::ALTER_CONFIGS, handle: handle::<AlterConfigsRequest> };
+pub(super) const INCREMENTAL: Api = Api {
+    descriptor: network::apis::INCREMENTAL_ALTER_CONFIGS,
+    handle: handle::<IncrementalAlterConfigsRequest>,
+};
+
+/// A request that alters the configuration of resources.
+trait AlterRequest: protocol::Request<Response: Default> + Debug + 'static {
+    /// The result of one resource.
+    type Result: Debug;
+
+    /// Rejects invalid resources and separates loggers from those to forward.
+    fn split(self, exchange: &Exchange<'_>) -> PendingAlter<Self>;
+
+    /// The results, in request order.
+    fn results(response: &mut Self::Response) -> &mut Vec<Self::Result>;
+}
+
+macro_rules! alters {
+    ($request:ident, $module:ident, $is_null:expr, $alter:path) => {
+        impl AlterRequest for $request {
+            type Result = $module::AlterConfigsResourceResponse;
+
+            fn split(self, exchange: &Exchange<'_>) -> PendingAlter<Self> {
+                let mut results = Vec::new();
+                let named = self.resources.iter();
+                let named = named.map(|one| (one.resource_type, one.resource_name.clone()));
+                let repeated = controller::repeated(named);
+                let empty = || Self { validate_only: self.validate_only, ..Self::default() };
+                let (mut loggers, mut others) = ((Vec::new(), empty()), (Vec::new(), empty()));
+                for (index, resource) in self.resources.into_iter().enumerate() {
+                    let code = resource.resource_type;
+                    // The controller reports a malformed resource, which takes precedence.
+                    let keys = resource.configs.iter();
+                    let keys = keys.map(|config| (&*config.name, $is_null(config)));
+                    let is_well_formed = controller::check_config_keys(keys).is_ok()
+                        && !repeated.contains(&(code, resource.resource_name.clone()));
+                    let name = &*resource.resource_name;
+                    let alter = |image: &Image| {
+                        $alter(Some(exchange.node.config), image, name, &resource.configs).map(drop)
+                    };
+                    let refusal =
+                        is_well_formed.then(|| validate(exchange, code, name, alter)).flatten();
+                    let Some(error) = refusal else {
+                        let is_logger = code == ResourceType::BrokerLogger.code();
+                        let (indexes, part) = if is_logger { &mut loggers } else { &mut others };
+                        indexes.push(index);
+                        part.resources.push(resource);
+                        continue;
+                    };
+                    let result = $module::AlterConfigsResourceResponse {
+                        error_code: error.code,
+                        error_message: error.message.map(Into::into),
+                        resource_type: code,
+                        resource_name: resource.resource_name,
+                        ..Default::default()
+                    };
+                    results.push((index, result));
+                }
+                let mut parts = vec![others, loggers];
+                parts.retain(|(indexes, _)| !indexes.is_empty());
+                PendingAlter { results, parts }
+            }
+
+            fn results(response: &mut Self::Response) -> &mut Vec<Self::Result> {
+                &mut response.responses
+            }
+        }
+    };
+}
+
+alters!(
+    AlterConfigsRequest,
+    alter_configs_response,
+    |config: &alter_configs_request::AlterableConfig| config.value.is_none(),
+    controller::replace_broker
+);
+alters!(
+    IncrementalAlterConfigsRequest,
+    incremental_alter_configs_response,
+    |config: &incremental_alter_configs_request::AlterableConfig| {
+        let operation = Operation::from_protocol_number(config.config_operation);
+        operation != Some(Operation::Delete) && config.value.is_none()
+    },
+    controller::alter_broker
+);
+
+/// The error of a broker resource that names another broker or that `alter` rejects.
+fn validate(
+    exchange: &Exchange<'_>,
+    code: i8,
+    name: &str,
+    alter: impl FnOnce(&Image) -> Result<(), ApiError>,
+) -> Option<ApiError> {
+    if ResourceType::of_code(code) != Some(ResourceType::Broker) {
+        return None;
+    }
+    let own = exchange.cx.setup.node;
+    match name.parse::<i32>() {
+        Ok(other) if other != own.0 => {
+            let message = format!("this is broker {own}, not broker {other}");
+            Some(ApiError::new(ErrorCode::INVALID_REQUEST, message))
+        }
+        // The controller rejects the name.
+        Err(_) if !name.is_empty() => None,
+        _ => alter(&exchange.cx.view?.image).err(),
+    }
+}
+
+fn handle<R: AlterRequest>(
+    exchange: &mut Exchange<'_>,
+    frame: &RequestFrame,
+) -> Result<(), DecodeError> {
+    let pending = frame.body::<R>()?.split(exchange);
+    if pending.results.is_empty() && pending.parts.len() <= 1 {
+        return forwarded::handle(exchange, frame);
+    }
+    Box::new(pending).advance(exchange);
+    Ok(())
+}
+
+/// A request that was split into parts.
+#[derive(Debug)]
+struct PendingAlter<R: AlterRequest> {
+    /// Results so far, with their indexes in the request.
+    results: Vec<(usize, R::Result)>,
+    /// The remaining parts with their indexes. The last is sent first.
+    parts: Vec<(Vec<usize>, R)>,
+}
+
+impl<R: AlterRequest> PendingAlter<R> {
+    /// Sends the next part, or responds.
+    fn advance(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
+        let Some((_, part)) = self.parts.last() else {
+            self.results.sort_by_key(|(index, _)| *index);
+            let mut response = R::Response::default();
+            R::results(&mut response).extend(self.results.into_iter().map(|(_, result)| result));
+            return exchange.respond::<R>(&response);
+        };
+        let context = exchange.request();
+        let part = RequestFrame::of(context.correlation_id, None, context.version, part);
+        exchange.wait(self);
+        forwarded::send(exchange, part.expect("it came in this version"));
+    }
+}
+
+impl<R: AlterRequest> Continuation for PendingAlter<R> {
+    fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {
+        match forwarded::response::<R>(reply, exchange.request().version) {
+            Ok(mut response) => {
+                let (indexes, _) = self.parts.pop().expect("it was sent");
+                self.results.extend(indexes.into_iter().zip(R::results(&mut response).drain(..)));
+                self.advance(exchange);
+            }
+            Err(message) => exchange.close(Some(&message)),
+        }
+    }
+}

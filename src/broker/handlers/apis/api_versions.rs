@@ -1,0 +1,24 @@
+//! ApiVersions: the broker's APIs and the cluster's features.
+
+use metadata::Answerer;
+use protocol::{ApiVersionsRequest, DecodeError, RequestFrame};
+
+use super::Api;
+use crate::handlers::exchange::Exchange;
+
+pub(super) const API: Api = Api { descriptor: network::apis::API_VERSIONS, handle };
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let view = exchange.cx.view;
+    let answerer = Answerer {
+        cluster_id: &exchange.cx.setup.cluster_id,
+        node: exchange.cx.setup.node,
+        image: view.map(|view| &*view.image),
+        kraft_version: view.map_or(0, |view| view.kraft_version),
+    };
+    let keys = super::descriptors().into_iter().map(|api| api.key);
+    let (version, response) = metadata::api_versions(frame, answerer, keys)?;
+    exchange.set_response_version(version);
+    exchange.respond::<ApiVersionsRequest>(&response);
+    Ok(())
+}

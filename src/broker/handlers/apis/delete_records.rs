@@ -1,0 +1,71 @@
+//! DeleteRecords: each partition's owner moves its log start offset.
+
+use base::{Offset, PartitionIndex};
+use intercom::{DeletePartition, Deleted};
+use network::{RequestError, descriptor};
+use protocol::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
+use protocol::{DecodeError, DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, RequestFrame};
+
+use super::Api;
+use crate::handlers::exchange::Exchange;
+use crate::handlers::fan_out::fan_out_topics;
+use crate::topics::is_internal;
+
+pub(super) const API: Api = Api {
+    descriptor: descriptor!(
+        DeleteRecordsRequest, Partitions, Controller, [Delete on Topic], error_response
+    ),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: DeleteRecordsRequest = frame.body()?;
+    exchange.set_timeout(request.timeout_ms, true);
+    let topics = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
+    fan_out_topics(
+        exchange,
+        topics,
+        |exchange, topic, partition| {
+            let route = match is_internal(topic) {
+                // Only coordinators delete records of internal topics.
+                true => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
+                false => exchange.cx.locate(topic, PartitionIndex(partition.partition_index)),
+            };
+            let before = Offset(partition.offset);
+            let part = route.map(|(key, owner)| (owner, DeletePartition { key, before }));
+            (partition.partition_index, part.map_err(Deleted::refused))
+        },
+        |exchange, outcomes| {
+            let topics = outcomes.into_topics(row, |name, partitions| DeleteRecordsTopicResult {
+                name,
+                partitions,
+                ..Default::default()
+            });
+            let response = DeleteRecordsResponse { topics, ..Default::default() };
+            exchange.respond::<DeleteRecordsRequest>(&response);
+        },
+    );
+    Ok(())
+}
+
+fn row(partition_index: i32, deleted: Deleted) -> DeleteRecordsPartitionResult {
+    DeleteRecordsPartitionResult {
+        partition_index,
+        error_code: deleted.error,
+        low_watermark: deleted.low_watermark.0,
+        ..Default::default()
+    }
+}
+
+fn error_response(request: DeleteRecordsRequest, error: &RequestError) -> DeleteRecordsResponse {
+    let topics = request.topics.into_iter().map(|topic| {
+        let rows =
+            topic.partitions.iter().map(|it| row(it.partition_index, Deleted::refused(error.code)));
+        DeleteRecordsTopicResult {
+            name: topic.name,
+            partitions: rows.collect(),
+            ..Default::default()
+        }
+    });
+    DeleteRecordsResponse { topics: topics.collect(), ..Default::default() }
+}

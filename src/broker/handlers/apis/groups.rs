@@ -1,0 +1,225 @@
+//! The classic group and offset APIs. Each group goes to the coordinator of its partition of the
+//! offsets topic.
+#![allow(clippy::result_large_err, reason = "an error is the whole response, moved once")]
+
+use base::PartitionIndex;
+use group::{GroupCall, GroupReply, GroupRequest};
+use intercom::GroupAsk;
+use network::{RequestError, descriptor};
+use protocol::{
+    DecodeError, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
+    DescribeGroupsResponse, ErrorCode, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
+    ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest, OffsetDeleteRequest,
+    OffsetFetchRequest, RequestFrame, Str, SyncGroupRequest,
+};
+
+use super::Api;
+use crate::handlers::exchange::Exchange;
+use crate::handlers::fan_out::{Route, fan_out};
+use crate::topics::OFFSETS_TOPIC;
+
+/// Unwraps replies of one variant.
+macro_rules! replies_as {
+    ($variant:ident, $replies:expr) => {
+        $replies.map(|reply| match reply {
+            GroupReply::$variant(reply) => reply,
+            other => unreachable!("{} got {other:?}", stringify!($variant)),
+        })
+    };
+}
+
+/// Declares an API whose request is a [`GroupRequest`] variant. Without a handler, the request goes
+/// to the coordinator of its `group_id`.
+macro_rules! group_api {
+    ($request:ty, $variant:ident, $class:ident, $permissions:tt) => {
+        group_api!($request, $variant, $class, $permissions, |exchange, frame| {
+            let request: $request = frame.body()?;
+            let group = request.group_id.clone();
+            let part = route_group(exchange, frame, &group, GroupRequest::$variant(request));
+            send_to_coordinators::<$request>(exchange, vec![part], |_, replies| {
+                replies_as!($variant, replies).next().expect("each part has a reply")
+            });
+            Ok(())
+        })
+    };
+    ($request:ty, $variant:ident, $class:ident, $permissions:tt, $handle:expr) => {
+        Api {
+            descriptor: descriptor!($request, Coordinator, $class, $permissions, |it, error| {
+                let replies = std::iter::once(error_reply(GroupRequest::$variant(it), error));
+                replies_as!($variant, replies).next().expect("each part has a reply")
+            }),
+            handle: $handle,
+        }
+    };
+}
+
+pub(super) const JOIN: Api = group_api!(JoinGroupRequest, Join, Group, [Read on Group]);
+pub(super) const SYNC: Api = group_api!(SyncGroupRequest, Sync, Group, [Read on Group]);
+pub(super) const HEARTBEAT: Api =
+    group_api!(HeartbeatRequest, Heartbeat, Heartbeat, [Read on Group]);
+pub(super) const LEAVE: Api = group_api!(LeaveGroupRequest, Leave, Group, [Read on Group]);
+pub(super) const COMMIT: Api =
+    group_api!(OffsetCommitRequest, Commit, Group, [Read on Group, Read on Topic]);
+pub(super) const DELETE_OFFSETS: Api =
+    group_api!(OffsetDeleteRequest, DeleteOffsets, Group, [Delete on Group, Read on Topic]);
+pub(super) const DELETE: Api =
+    group_api!(DeleteGroupsRequest, Delete, Group, [Delete on Group], delete);
+pub(super) const LIST: Api =
+    large(group_api!(ListGroupsRequest, List, Query, [Describe on Group], list));
+pub(super) const DESCRIBE: Api =
+    large(group_api!(DescribeGroupsRequest, Describe, Query, [Describe on Group], describe));
+pub(super) const FETCH_OFFSETS: Api = large(Api {
+    descriptor: descriptor!(
+        OffsetFetchRequest, Coordinator, Query,
+        [Describe on Group, Describe on Topic], fetch_offsets_error
+    ),
+    handle: fetch_offsets,
+});
+
+const fn large(api: Api) -> Api {
+    Api { descriptor: api.descriptor.with_large_response(), ..api }
+}
+
+fn error_reply(request: GroupRequest, error: &RequestError) -> GroupReply {
+    let (client_id, client_host) = Default::default();
+    GroupCall { client_id, client_host, version: error.version, request }.refuse(error.code)
+}
+
+fn fetch_offsets_error(
+    request: OffsetFetchRequest,
+    error: &RequestError,
+) -> protocol::OffsetFetchResponse {
+    let groups = group::split_offset_fetch(request, error.version).into_iter();
+    let replies = groups
+        .map(|group| error_reply(GroupRequest::Fetch { group, require_stable: false }, error));
+    group::join_offset_fetch(error.version, replies_as!(Fetch, replies).collect())
+}
+
+/// OffsetFetch, of one group or several.
+fn fetch_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: OffsetFetchRequest = frame.body()?;
+    let require_stable = request.require_stable;
+    let groups = group::split_offset_fetch(request, frame.version).into_iter();
+    let parts = groups.map(|group| {
+        let name = group.group_id.clone();
+        let request = GroupRequest::Fetch { group, require_stable };
+        route_group(exchange, frame, &name, request)
+    });
+    let parts = parts.collect();
+    send_to_coordinators::<OffsetFetchRequest>(exchange, parts, |version, replies| {
+        group::join_offset_fetch(version, replies_as!(Fetch, replies).collect())
+    });
+    Ok(())
+}
+
+/// ListGroups: all groups of all coordinators of this broker.
+fn list(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request = group::reduce_list_filters(&frame.body()?);
+    let parts = (0..exchange.cx.partition_count(OFFSETS_TOPIC)).map(|partition| {
+        let request = GroupRequest::List(request.clone());
+        route(exchange, frame, PartitionIndex(partition), request)
+    });
+    // A partition that another broker leads is that broker's to list.
+    let parts = parts.filter(Result::is_ok).collect();
+    send_to_coordinators::<ListGroupsRequest>(exchange, parts, |_, replies| {
+        let mut response = ListGroupsResponse::default();
+        for list in replies_as!(List, replies) {
+            if response.error_code == ErrorCode::NONE {
+                response.error_code = list.error_code;
+            }
+            response.groups.extend(list.groups);
+        }
+        response
+    });
+    Ok(())
+}
+
+fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: DescribeGroupsRequest = frame.body()?;
+    let include_authorized_operations = request.include_authorized_operations;
+    let parts = route_groups(exchange, frame, &request.groups, |groups| {
+        GroupRequest::Describe(DescribeGroupsRequest {
+            groups,
+            include_authorized_operations,
+            ..Default::default()
+        })
+    });
+    send_to_coordinators::<DescribeGroupsRequest>(exchange, parts, |_, replies| {
+        let groups = replies_as!(Describe, replies).flat_map(|described| described.groups);
+        DescribeGroupsResponse { groups: groups.collect(), ..Default::default() }
+    });
+    Ok(())
+}
+
+fn delete(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: DeleteGroupsRequest = frame.body()?;
+    let parts = route_groups(exchange, frame, &request.groups_names, |groups_names| {
+        GroupRequest::Delete(DeleteGroupsRequest { groups_names, ..Default::default() })
+    });
+    send_to_coordinators::<DeleteGroupsRequest>(exchange, parts, |_, replies| {
+        let results = replies_as!(Delete, replies).flat_map(|deleted| deleted.results);
+        DeleteGroupsResponse { results: results.collect(), ..Default::default() }
+    });
+    Ok(())
+}
+
+/// Sends the parts, and responds with `response(version, replies)`.
+fn send_to_coordinators<R: protocol::Request>(
+    exchange: &mut Exchange<'_>,
+    parts: Vec<Route<GroupAsk>>,
+    response: impl FnOnce(i16, &mut dyn Iterator<Item = GroupReply>) -> R::Response + 'static,
+) {
+    let parts = parts.into_iter().map(|part| ((), part));
+    fan_out(exchange, parts, |exchange, outcomes| {
+        let version = exchange.request().version;
+        let response = response(version, &mut outcomes.map(|((), reply)| reply));
+        exchange.respond::<R>(&response);
+    });
+}
+
+/// One part for each coordinator of `groups`.
+fn route_groups(
+    exchange: &Exchange<'_>,
+    frame: &RequestFrame,
+    groups: &[Str],
+    request: impl Fn(Vec<Str>) -> GroupRequest,
+) -> Vec<Route<GroupAsk>> {
+    // Without the topic every group is refused: one partition is as good as another.
+    let partitions = exchange.cx.partition_count(OFFSETS_TOPIC).max(1);
+    let by_coordinator = group::by_partition(groups, partitions).into_iter();
+    let parts = by_coordinator.map(|(partition, groups)| {
+        route(exchange, frame, PartitionIndex(partition), request(groups))
+    });
+    parts.collect()
+}
+
+fn route_group(
+    exchange: &Exchange<'_>,
+    frame: &RequestFrame,
+    group: &str,
+    request: GroupRequest,
+) -> Route<GroupAsk> {
+    let partitions = exchange.cx.partition_count(OFFSETS_TOPIC).max(1);
+    let partition = PartitionIndex(group::coordinator_partition(group, partitions));
+    route(exchange, frame, partition, request)
+}
+
+fn route(
+    exchange: &Exchange<'_>,
+    frame: &RequestFrame,
+    partition: PartitionIndex,
+    request: GroupRequest,
+) -> Route<GroupAsk> {
+    let group_call = group_call(exchange, frame, request);
+    match exchange.cx.locate(OFFSETS_TOPIC, partition) {
+        Ok((key, owner)) => Ok((owner, GroupAsk { key, call: group_call })),
+        Err(_) => Err(group_call.refuse(ErrorCode::NOT_COORDINATOR)),
+    }
+}
+
+/// The request with the client details that a coordinator stores.
+fn group_call(exchange: &Exchange<'_>, frame: &RequestFrame, request: GroupRequest) -> GroupCall {
+    let client_id = exchange.request().client.id.clone().unwrap_or_default();
+    let client_host = format!("/{}", exchange.request().client.address.ip()).into();
+    GroupCall { client_id, client_host, version: frame.version, request }
+}

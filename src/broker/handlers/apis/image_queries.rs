@@ -1,0 +1,52 @@
+//! APIs that only read the metadata image.
+
+use metadata::Image;
+use network::{RequestError, descriptor};
+use protocol::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
+use protocol::{
+    DecodeError, DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest as ScramRequest,
+    DescribeUserScramCredentialsResponse as ScramResponse, ListConfigResourcesRequest, Request,
+    RequestFrame,
+};
+
+use super::Api;
+use crate::handlers::exchange::Exchange;
+
+pub(super) const CLIENT_QUOTAS: Api = Api {
+    descriptor: descriptor!(
+        DescribeClientQuotasRequest, Local, Controller, [DescribeConfigs on Cluster]
+    ),
+    handle: |exchange, frame| query(exchange, frame, Image::describe_client_quotas),
+};
+
+pub(super) const SCRAM_CREDENTIALS: Api = Api {
+    descriptor: descriptor!(ScramRequest, Local, Controller, [Describe on Cluster], scram_error),
+    handle: |exchange, frame| query(exchange, frame, Image::describe_scram_credentials),
+};
+
+pub(super) const CONFIG_RESOURCES: Api = Api {
+    descriptor: descriptor!(
+        ListConfigResourcesRequest, Local, Controller, [DescribeConfigs on Cluster]
+    ),
+    handle: |exchange, frame| {
+        query(exchange, frame, |image, request| image.list_config_resources(request, frame.version))
+    },
+};
+
+fn query<R: Request>(
+    exchange: &mut Exchange<'_>,
+    frame: &RequestFrame,
+    response: impl FnOnce(&Image, &R) -> R::Response,
+) -> Result<(), DecodeError> {
+    let image = exchange.cx.image.expect("there is an image before there are connections");
+    exchange.respond::<R>(&response(image, &frame.body()?));
+    Ok(())
+}
+
+fn scram_error(request: ScramRequest, error: &RequestError) -> ScramResponse {
+    let error_code = error.code;
+    let results = request.users.into_iter().flatten().map(|user| {
+        DescribeUserScramCredentialsResult { user: user.name, error_code, ..Default::default() }
+    });
+    ScramResponse { error_code, results: results.collect(), ..Default::default() }
+}

@@ -1,0 +1,90 @@
+//! The API table of broker listeners. Admission, dispatch and ApiVersions all derive from it.
+
+mod alter_configs;
+mod alter_replica_log_dirs;
+mod api_versions;
+mod delete_records;
+mod describe_cluster;
+mod describe_configs;
+mod describe_log_dirs;
+mod describe_producers;
+mod describe_topic_partitions;
+mod fetch;
+mod find_coordinator;
+mod forwarded;
+mod groups;
+mod image_queries;
+mod init_producer_id;
+mod list_offsets;
+mod metadata;
+mod offset_for_leader_epoch;
+mod produce;
+mod unsecured;
+
+use network::ApiDescriptor;
+use protocol::{ApiKey, DecodeError, RequestFrame};
+
+use super::exchange::Exchange;
+
+/// Starts a request. A decoding error closes the connection.
+type Handler = fn(&mut Exchange<'_>, &RequestFrame) -> Result<(), DecodeError>;
+
+struct Api {
+    descriptor: ApiDescriptor,
+    handle: Handler,
+}
+
+/// The APIs with a handler, the most frequent first. Controller APIs without one are forwarded.
+static APIS: &[Api] = &[
+    produce::API,
+    fetch::API,
+    alter_configs::API,
+    alter_configs::INCREMENTAL,
+    alter_replica_log_dirs::API,
+    api_versions::API,
+    delete_records::API,
+    describe_cluster::API,
+    describe_configs::API,
+    describe_log_dirs::API,
+    describe_producers::API,
+    describe_topic_partitions::API,
+    find_coordinator::API,
+    groups::JOIN,
+    groups::SYNC,
+    groups::HEARTBEAT,
+    groups::LEAVE,
+    groups::COMMIT,
+    groups::DELETE_OFFSETS,
+    groups::DELETE,
+    groups::LIST,
+    groups::DESCRIBE,
+    groups::FETCH_OFFSETS,
+    image_queries::CLIENT_QUOTAS,
+    image_queries::SCRAM_CREDENTIALS,
+    image_queries::CONFIG_RESOURCES,
+    init_producer_id::API,
+    list_offsets::API,
+    metadata::API,
+    offset_for_leader_epoch::API,
+    unsecured::DESCRIBE_ACLS,
+    unsecured::CREATE_ACLS,
+    unsecured::DELETE_ACLS,
+    unsecured::CREATE_TOKEN,
+    unsecured::RENEW_TOKEN,
+    unsecured::EXPIRE_TOKEN,
+    unsecured::DESCRIBE_TOKEN,
+];
+
+/// The handler of an API that [`descriptors`] lists.
+pub(super) fn handler(key: ApiKey) -> Handler {
+    APIS.iter().find(|api| api.descriptor.key == key).map_or(forwarded::handle, |api| api.handle)
+}
+
+/// Every API that a broker serves, ordered by key.
+pub(super) fn descriptors() -> Vec<&'static ApiDescriptor> {
+    let forwarded = network::apis::CONTROLLER.iter().copied().filter(|api| api.is_forwarded());
+    let mut all: Vec<_> = APIS.iter().map(|api| &api.descriptor).chain(forwarded).collect();
+    all.sort_by_key(|api| api.key);
+    all.dedup_by_key(|api| api.key);
+    all
+}

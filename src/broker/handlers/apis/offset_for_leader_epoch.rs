@@ -1,0 +1,72 @@
+//! OffsetForLeaderEpoch: where an epoch ends in a partition's log (KIP-320).
+
+use base::{LeaderEpoch, PartitionIndex};
+use intercom::{EpochEnd, EpochEndPartition};
+use network::{RequestError, descriptor};
+use protocol::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
+use protocol::{
+    DecodeError, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, RequestFrame,
+};
+
+use super::Api;
+use crate::handlers::exchange::Exchange;
+use crate::handlers::fan_out::fan_out_topics;
+
+pub(super) const API: Api = Api {
+    descriptor: descriptor!(
+        OffsetForLeaderEpochRequest, Partitions, Query, [Describe on Topic], error_response
+    )
+    .used_by_nodes(),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: OffsetForLeaderEpochRequest = frame.body()?;
+    let topics = request.topics.into_iter().map(|topic| (topic.topic, topic.partitions));
+    fan_out_topics(
+        exchange,
+        topics,
+        |exchange, topic, requested| {
+            let route = exchange.cx.locate(topic, PartitionIndex(requested.partition));
+            let current_epoch = LeaderEpoch(requested.current_leader_epoch);
+            let epoch = LeaderEpoch(requested.leader_epoch);
+            let part =
+                route.map(|(key, owner)| (owner, EpochEndPartition { key, current_epoch, epoch }));
+            (requested.partition, part.map_err(EpochEnd::refused))
+        },
+        |exchange, outcomes| {
+            let topics = outcomes.into_topics(row, |topic, partitions| {
+                OffsetForLeaderTopicResult { topic, partitions, ..Default::default() }
+            });
+            let response = OffsetForLeaderEpochResponse { topics, ..Default::default() };
+            exchange.respond::<OffsetForLeaderEpochRequest>(&response);
+        },
+    );
+    Ok(())
+}
+
+fn row(partition: i32, end: EpochEnd) -> EpochEndOffset {
+    EpochEndOffset {
+        partition,
+        error_code: end.error,
+        leader_epoch: end.epoch.0,
+        end_offset: end.end_offset.0,
+        ..Default::default()
+    }
+}
+
+fn error_response(
+    request: OffsetForLeaderEpochRequest,
+    error: &RequestError,
+) -> OffsetForLeaderEpochResponse {
+    let topics = request.topics.into_iter().map(|topic| {
+        let rows =
+            topic.partitions.iter().map(|it| row(it.partition, EpochEnd::refused(error.code)));
+        OffsetForLeaderTopicResult {
+            topic: topic.topic,
+            partitions: rows.collect(),
+            ..Default::default()
+        }
+    });
+    OffsetForLeaderEpochResponse { topics: topics.collect(), ..Default::default() }
+}

@@ -1,0 +1,184 @@
+//! Produce: each partition's batch goes to its owner. The response waits for all of them.
+
+use base::{PartitionIndex, TopicId};
+use intercom::{AppendPartition, Appended};
+use network::{RequestError, descriptor};
+use protocol::produce_response::{
+    BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
+};
+use protocol::{
+    DecodeError, ErrorCode, ProduceRequest, ProduceResponse, Records, RequestFrame, Str,
+};
+use records::{Batch, BatchHeader, Codec};
+
+use super::Api;
+use crate::handlers::exchange::Exchange;
+use crate::handlers::fan_out::{TopicOutcomes, fan_out_topics};
+use crate::handlers::leader_hints;
+use crate::topics::is_internal;
+
+/// A client with this id may write to internal topics (`AdminUtils.ADMIN_CLIENT_ID`).
+const ADMIN_CLIENT_ID: &str = "__admin_client";
+/// `acks` of a producer that waits for every in-sync replica.
+const ALL_IN_SYNC: i16 = -1;
+/// The first version that may carry Zstandard (KIP-110).
+const ZSTD_FIRST_VERSION: i16 = 7;
+/// The first version that names topics by id (KIP-516).
+const TOPIC_ID_FIRST_VERSION: i16 = 13;
+
+pub(super) const API: Api = Api {
+    descriptor: descriptor!(
+        ProduceRequest, Partitions, Produce,
+        [Write on Topic, Write on TransactionalId], error_response
+    ),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: ProduceRequest = frame.body()?;
+    let (version, acks) = (frame.version, request.acks);
+    let refused = refusal_of_request(&request);
+    exchange.set_timeout(request.timeout_ms, acks == ALL_IN_SYNC);
+    let may_write_internal = frame.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
+    let topics = request.topic_data.into_iter();
+    // A slice of the frame would keep the records in memory while the request is parked.
+    let topics =
+        topics.map(|topic| ((Str::from(&*topic.name), topic.topic_id), topic.partition_data));
+    fan_out_topics(
+        exchange,
+        topics,
+        |exchange, (name, topic_id), data| {
+            let index = PartitionIndex(data.index);
+            let place = match &refused {
+                Some(refused) => Err(refused.clone()),
+                None if version >= TOPIC_ID_FIRST_VERSION => {
+                    exchange.cx.locate_by_id(*topic_id, index).map_err(refusal)
+                }
+                None => exchange.cx.locate(name, index).map_err(refusal),
+            };
+            let part = place.and_then(|(key, owner)| {
+                if !may_write_internal
+                    && let Some(name) =
+                        exchange.cx.topic_name(key.topic).filter(|it| is_internal(it))
+                {
+                    let message = format!("only the broker writes to the internal topic {name}");
+                    return Err(Appended::refused(
+                        ErrorCode::INVALID_TOPIC_EXCEPTION,
+                        Some(message),
+                    ));
+                }
+                let records = records_of(data.records, version)?;
+                Ok((owner, AppendPartition { key, records, needs_all: acks == ALL_IN_SYNC }))
+            });
+            (data.index, part)
+        },
+        move |exchange, outcomes| finish(exchange, acks, outcomes),
+    );
+    Ok(())
+}
+
+/// All owners have replied.
+fn finish(
+    exchange: &mut Exchange<'_>,
+    acks: i16,
+    outcomes: TopicOutcomes<(Str, TopicId), Appended>,
+) {
+    let mut failed = false;
+    let responses = outcomes.into_topics(
+        |index, appended| {
+            // Records that timed out waiting for the disk are still written.
+            failed |= appended.error.is_error() && appended.error != ErrorCode::REQUEST_TIMED_OUT;
+            row(index, appended)
+        },
+        |(name, topic_id), partition_responses| TopicProduceResponse {
+            name,
+            topic_id,
+            partition_responses,
+            ..Default::default()
+        },
+    );
+    if acks != 0 {
+        let mut response = ProduceResponse { responses, ..Default::default() };
+        if failed {
+            leader_hints::add_to_produce(exchange, &mut response);
+        }
+        return exchange.respond::<ProduceRequest>(&response);
+    }
+    if failed {
+        // With `acks=0`, only a closed connection makes the client refresh its metadata.
+        return exchange.close(None);
+    }
+    exchange.complete_without_response();
+}
+
+fn row(index: i32, appended: Appended) -> PartitionProduceResponse {
+    let errors = appended.record_errors.into_iter();
+    let record_errors = errors.map(|(batch_index, message)| BatchIndexAndErrorMessage {
+        batch_index,
+        batch_index_error_message: Some(message.into()),
+        ..Default::default()
+    });
+    PartitionProduceResponse {
+        index,
+        error_code: appended.error,
+        base_offset: appended.base_offset.0,
+        log_append_time_ms: appended.log_append_time_ms,
+        log_start_offset: appended.log_start_offset.0,
+        record_errors: record_errors.collect(),
+        error_message: appended.message.map(Into::into),
+        ..Default::default()
+    }
+}
+
+fn refusal(code: ErrorCode) -> Appended {
+    Appended::refused(code, None)
+}
+
+/// Why the request as a whole is refused, if it is.
+fn refusal_of_request(request: &ProduceRequest) -> Option<Appended> {
+    if !(-1..=1).contains(&request.acks) {
+        return Some(Appended::refused(ErrorCode::INVALID_REQUIRED_ACKS, None));
+    }
+    // No transaction can have been begun: there is no transaction coordinator yet. The code is one
+    // that a client does not try again; Kafka gives it to batches of a transaction without an id.
+    let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+    let mut records = partitions.filter_map(|partition| partition.records.as_ref());
+    let transactional = request.transactional_id.is_some() || records.any(is_transactional);
+    transactional.then(|| {
+        let message = "Transactions are not available on this broker.".to_owned();
+        Appended::refused(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, Some(message))
+    })
+}
+
+fn is_transactional(records: &Records) -> bool {
+    let Records::Bytes(bytes) = records else { return false };
+    bytes.first_chunk().is_some_and(|header| BatchHeader::read(header).is_transactional())
+}
+
+fn records_of(records: Option<Records>, version: i16) -> Result<bytes::Bytes, Appended> {
+    let Some(Records::Bytes(bytes)) = records else {
+        let message = "the request has no records for this partition".to_owned();
+        return Err(Appended::refused(ErrorCode::INVALID_RECORD, Some(message)));
+    };
+    if version < ZSTD_FIRST_VERSION
+        && let Ok(Some(batch)) = Batch::read(&bytes)
+        && batch.header().codec() == Ok(Codec::Zstd)
+    {
+        return Err(Appended::refused(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, None));
+    }
+    Ok(bytes)
+}
+
+fn error_response(request: ProduceRequest, error: &RequestError) -> ProduceResponse {
+    let failed = Appended::refused(error.code, error.message.as_deref().map(str::to_owned));
+    let responses = request.topic_data.into_iter().map(|topic| {
+        let rows = topic.partition_data.iter().map(|it| row(it.index, failed.clone()));
+        TopicProduceResponse {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            partition_responses: rows.collect(),
+            ..Default::default()
+        }
+    });
+    ProduceResponse { responses: responses.collect(), ..Default::default() }
+}

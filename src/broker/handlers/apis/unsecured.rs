@@ -1,0 +1,33 @@
+//! ACL and delegation token requests, which a node without security rejects itself.
+
+use controller::Unsecured;
+use network::{ApiDescriptor, apis, descriptor};
+use protocol::{
+    CreateAclsRequest, CreateDelegationTokenRequest, DeleteAclsRequest, DescribeAclsRequest,
+    DescribeDelegationTokenRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest,
+};
+
+use super::Api;
+
+pub(super) const DESCRIBE_ACLS: Api = rejected::<DescribeAclsRequest>(apis::DESCRIBE_ACLS);
+pub(super) const CREATE_ACLS: Api = rejected::<CreateAclsRequest>(apis::CREATE_ACLS);
+pub(super) const DELETE_ACLS: Api = rejected::<DeleteAclsRequest>(apis::DELETE_ACLS);
+pub(super) const CREATE_TOKEN: Api =
+    rejected::<CreateDelegationTokenRequest>(apis::CREATE_DELEGATION_TOKEN);
+pub(super) const RENEW_TOKEN: Api =
+    rejected::<RenewDelegationTokenRequest>(apis::RENEW_DELEGATION_TOKEN);
+pub(super) const EXPIRE_TOKEN: Api =
+    rejected::<ExpireDelegationTokenRequest>(apis::EXPIRE_DELEGATION_TOKEN);
+pub(super) const DESCRIBE_TOKEN: Api = rejected::<DescribeDelegationTokenRequest>(
+    descriptor!(DescribeDelegationTokenRequest, Local, Controller, [Describe on DelegationToken]),
+);
+
+const fn rejected<R: Unsecured>(descriptor: ApiDescriptor) -> Api {
+    Api {
+        descriptor,
+        handle: |exchange, frame| {
+            exchange.respond::<R>(&frame.body::<R>()?.answer(frame.version)?);
+            Ok(())
+        },
+    }
+}

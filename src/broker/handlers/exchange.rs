@@ -1,0 +1,256 @@
+//! A handler's interface to one request.
+
+use std::fmt::Debug;
+
+use api::{FileEffect, Part, Space};
+use base::{Duration, Instant, ShardId, Token};
+use bytes::Bytes;
+use config::{BrokerConfig, Layers};
+use intercom::{Fetched, LogDirectory, QuorumReply, QuorumRequest, Reply, Request};
+use network::RequestContext;
+use protocol::{ErrorCode, RequestFrame};
+
+use super::fetch_sessions::Sessions;
+use super::pending::PendingRequests;
+use super::topic_creator::TopicCreator;
+use crate::context::Context;
+use crate::files::FileStep;
+use crate::producer_ids::ProducerIds;
+
+/// What handlers read of the node's state besides the metadata.
+#[derive(Clone, Copy)]
+pub(crate) struct NodeState<'a> {
+    /// The static configuration with its dynamic overrides.
+    pub(crate) config: &'a Layers,
+    /// The log directories; empty until they are loaded.
+    pub(crate) directories: &'a [LogDirectory],
+    pub(crate) is_stopping: bool,
+}
+
+/// State that handlers keep between requests.
+#[derive(Debug)]
+pub(super) struct Caches {
+    pub(super) sessions: Sessions,
+    pub(super) producer_ids: ProducerIds,
+    pub(super) topic_creator: TopicCreator,
+}
+
+/// The rest of a handler that waits. Each event consumes it; to wait again, it passes itself to
+/// [`Exchange::wait`]. It implements the events that it has asked for.
+pub(super) trait Continuation: Debug {
+    /// A shard has replied to [`Exchange::send`].
+    fn on_reply(self: Box<Self>, _: &mut Exchange<'_>, _: ShardId, _: Reply) {
+        unreachable!("{self:?} sent no request");
+    }
+
+    /// The partitions of a delayed fetch have changed.
+    fn on_update(self: Box<Self>, _: &mut Exchange<'_>, _: ShardId, _: Vec<Fetched>) {
+        unreachable!("{self:?} is not a fetch");
+    }
+
+    /// The time of [`Exchange::set_timer`] or [`Exchange::set_timeout`] has come.
+    fn on_timeout(self: Box<Self>, _: &mut Exchange<'_>) {
+        unreachable!("{self:?} set no timer");
+    }
+
+    /// The image that [`Exchange::await_metadata`] waits for has arrived.
+    fn on_metadata(self: Box<Self>, _: &mut Exchange<'_>) {
+        unreachable!("{self:?} does not wait for metadata");
+    }
+
+    /// The result of [`Exchange::measure_disk_space`].
+    fn on_disk_space(self: Box<Self>, _: &mut Exchange<'_>, _directory: u16, _: Option<Space>) {
+        unreachable!("{self:?} measured no directory");
+    }
+}
+
+#[derive(Debug)]
+struct AwaitingQuorum(fn(&mut Exchange<'_>, QuorumReply));
+
+impl Continuation for AwaitingQuorum {
+    fn on_reply(self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {
+        let Reply::Quorum(reply) = reply else { unreachable!("unexpected {reply:?}") };
+        (self.0)(exchange, *reply);
+    }
+}
+
+/// One pending request. Its handler ends by responding, closing the connection, or waiting.
+pub(super) struct Exchange<'a> {
+    pub(super) cx: Context<'a>,
+    pub(super) node: NodeState<'a>,
+    pub(super) caches: &'a mut Caches,
+    requests: &'a mut PendingRequests<Box<dyn Continuation>>,
+    id: Token,
+}
+
+/// Inputs.
+impl<'a> Exchange<'a> {
+    pub(super) fn new(
+        cx: Context<'a>,
+        node: NodeState<'a>,
+        caches: &'a mut Caches,
+        requests: &'a mut PendingRequests<Box<dyn Continuation>>,
+        id: Token,
+    ) -> Self {
+        Self { cx, node, caches, requests, id }
+    }
+
+    pub(super) fn id(&self) -> Token {
+        self.id
+    }
+
+    /// # Panics
+    /// After the response.
+    pub(super) fn request(&self) -> &RequestContext {
+        self.requests.server().context(self.id).expect("the request is pending")
+    }
+
+    pub(super) fn listener(&self) -> &str {
+        &self.request().client.listener
+    }
+
+    pub(super) fn config(&self) -> &'a BrokerConfig {
+        self.node.config.current()
+    }
+
+    pub(super) fn is_offline(&self, directory: usize) -> bool {
+        self.node.directories.get(directory).is_none_or(|it| it.offline.is_some())
+    }
+
+    pub(super) fn is_cordoned(&self, directory: usize) -> bool {
+        let path = self.cx.setup.log_directories[directory].path.to_str();
+        path.is_some_and(|path| self.config().is_cordoned(path))
+    }
+}
+
+/// Waiting.
+impl Exchange<'_> {
+    pub(super) fn wait(&mut self, continuation: Box<dyn Continuation>) {
+        self.requests.wait(self.id, continuation);
+    }
+
+    /// Sends a part of the request to a shard.
+    pub(super) fn send(&mut self, to: ShardId, body: Request) {
+        self.requests.send(&mut self.cx, self.id, to, body);
+    }
+
+    /// Sends a request to the quorum shard and waits for the reply.
+    pub(super) fn send_to_quorum(
+        &mut self,
+        request: QuorumRequest,
+        on_reply: fn(&mut Exchange<'_>, QuorumReply),
+    ) {
+        self.wait(Box::new(AwaitingQuorum(on_reply)));
+        self.send(self.cx.setup.quorum, Request::Quorum(Box::new(request)));
+    }
+
+    /// Replaces the request's timer.
+    pub(super) fn set_timer(&mut self, at: Instant) {
+        self.requests.set_timer(self.id, at);
+    }
+
+    /// Applies a request's `timeout_ms`. It bounds the wait for followers exactly. A request that
+    /// waits only for this node's disk gets at least the default deadline.
+    pub(super) fn set_timeout(&mut self, timeout_ms: i32, awaits_followers: bool) {
+        let at = self.cx.now.mono + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
+        if awaits_followers && self.cx.image.is_some_and(|image| image.brokers().len() > 1) {
+            self.set_timer(at);
+        } else {
+            self.requests.set_deadline(self.id, at);
+        }
+    }
+
+    /// Tells the shards that have parts of the request to reply now. False the second time.
+    pub(super) fn expire(&mut self) -> bool {
+        self.requests.expire(&mut self.cx, self.id)
+    }
+
+    pub(super) fn await_metadata(&mut self) {
+        self.requests.await_metadata(self.id);
+    }
+
+    pub(super) fn measure_disk_space(&mut self, directory: u16) {
+        let path = self.cx.setup.log_directories[usize::from(directory)].path.clone();
+        let effect = FileEffect::Space { token: self.id, path };
+        self.cx.files.file(self.cx.effects, effect, |id| FileStep::Space(id, directory));
+    }
+
+    /// Creates topics in the background. They count against the quota of `client_id`.
+    pub(super) fn auto_create<'t>(
+        &mut self,
+        client_id: Option<&str>,
+        topics: impl IntoIterator<Item = &'t str>,
+    ) {
+        let (address, config) = (self.request().client.address.ip(), self.config());
+        self.caches.topic_creator.enqueue(self.cx.now.mono, client_id, address, topics);
+        if !self.node.is_stopping {
+            self.caches.topic_creator.send_next(&mut self.cx, config);
+        }
+    }
+}
+
+/// Responding.
+impl Exchange<'_> {
+    pub(super) fn respond<R: protocol::Request>(&mut self, response: &R::Response) {
+        self.respond_with_gaps::<R>(response, Vec::new());
+    }
+
+    /// Responds, with `gaps[n]` in place of the response's `Records::Elsewhere` slot `n`.
+    pub(super) fn respond_with_gaps<R: protocol::Request>(
+        &mut self,
+        response: &R::Response,
+        mut gaps: Vec<Vec<Part>>,
+    ) {
+        let RequestContext { correlation_id, version, .. } = *self.request();
+        let encoded = match protocol::encode_response::<R>(correlation_id, version, response) {
+            Ok(encoded) => encoded,
+            Err(error) => {
+                tracing::error!(api = %R::API_KEY, version, %error, "cannot encode the response");
+                return self.close(None);
+            }
+        };
+        let mut parts = Vec::with_capacity(encoded.parts.len());
+        for part in encoded.parts {
+            match part {
+                protocol::Part::Bytes(bytes) => parts.push(Part::Bytes(bytes)),
+                protocol::Part::Gap { slot, .. } => {
+                    parts.append(gaps.get_mut(slot as usize).expect("the handler made this gap"));
+                }
+            }
+        }
+        self.requests.respond(&mut self.cx, self.id, parts);
+    }
+
+    /// Fails the whole request with its API's error response.
+    pub(super) fn fail(&mut self, frame: &RequestFrame, code: ErrorCode, message: Option<&str>) {
+        self.respond_encoded(self.request().api.error_response(frame, code, message));
+    }
+
+    /// Sends a length-prefixed response and applies its throttle time, or closes the connection.
+    pub(super) fn respond_encoded(&mut self, response: Result<Bytes, String>) {
+        match response {
+            Ok(frame) => self.requests.respond_throttled(&mut self.cx, self.id, frame),
+            Err(reason) => self.close(Some(&reason)),
+        }
+    }
+
+    /// Completes a request whose client expects no response.
+    pub(super) fn complete_without_response(&mut self) {
+        self.requests.respond(&mut self.cx, self.id, Vec::new());
+    }
+
+    /// Closes the connection instead of responding, and logs the reason if there is one.
+    pub(super) fn close(&mut self, reason: Option<&str>) {
+        self.requests.close(&mut self.cx, self.id, reason);
+    }
+
+    pub(super) fn set_response_version(&mut self, version: i16) {
+        self.requests.server_mut().set_response_version(self.id, version);
+    }
+
+    /// Logs a rate-limited warning about the client.
+    pub(super) fn warn(&mut self, message: &str) {
+        let socket = self.request().socket;
+        self.requests.server_mut().warn(self.cx.now.mono, socket, message);
+    }
+}

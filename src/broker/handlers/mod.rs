@@ -1,0 +1,209 @@
+//! The home side of a data shard: client connections and the handlers of their requests.
+//!
+//! A handler reads metadata and sends messages. It cannot reach a partition or a coordinator, even
+//! on its own shard.
+
+mod apis;
+mod creation_queue;
+mod exchange;
+mod fan_out;
+mod fetch_sessions;
+mod leader_hints;
+mod pending;
+mod topic_creator;
+
+pub(crate) use exchange::NodeState;
+pub(crate) use fetch_sessions::{INITIAL_EPOCH, NO_SESSION, following};
+
+use std::net::SocketAddr;
+
+use api::{SocketId, Space};
+use base::{Instant, Random, ShardId, Token};
+use bytes::Bytes;
+use exchange::{Caches, Continuation, Exchange};
+use fetch_sessions::Sessions;
+use intercom::{PartitionUpdate, Reply};
+use network::{Role, ServerSettings};
+use pending::PendingRequests;
+
+use crate::context::Context;
+use crate::setup::Setup;
+
+/// Starts a handler for each admitted request and resumes it when what it waits for arrives.
+#[derive(Debug)]
+pub(crate) struct Handlers {
+    requests: PendingRequests<Box<dyn Continuation>>,
+    caches: Caches,
+}
+
+/// Connections.
+impl Handlers {
+    pub(crate) fn new(setup: &Setup, random: &Random) -> Self {
+        let requests = PendingRequests::new(ServerSettings {
+            role: Role::Broker,
+            apis: apis::descriptors(),
+            listeners: setup.listeners.iter().map(|listener| listener.name.clone()).collect(),
+            memory_bytes: setup.memory_bytes,
+            request_bytes_max: setup.config.simple.socket_request_max_bytes,
+            idle_ms_max: setup.config.simple.connections_max_idle_ms,
+            warn: |peer, listener, suppressed, message| {
+                tracing::warn!(%peer, listener, suppressed, "{message}");
+            },
+        });
+        let node_slots = setup.config.simple.max_incremental_fetch_session_cache_slots;
+        let slots = usize::try_from(node_slots).unwrap_or(0).div_ceil(setup.data_shards.into());
+        let caches = Caches {
+            sessions: Sessions::new(slots, random.fork("sessions")),
+            producer_ids: Default::default(),
+            topic_creator: Default::default(),
+        };
+        Self { requests, caches }
+    }
+
+    pub(crate) fn opened(
+        &mut self,
+        now: Instant,
+        socket: SocketId,
+        listener: u16,
+        peer: SocketAddr,
+    ) {
+        self.requests.server_mut().opened(now, socket, listener, peer);
+    }
+
+    pub(crate) fn received(&mut self, now: Instant, socket: SocketId, bytes: Bytes) {
+        self.requests.server_mut().received(now, socket, bytes);
+    }
+
+    pub(crate) fn sent(&mut self, now: Instant, socket: SocketId, bytes: u64) {
+        self.requests.server_mut().sent(now, socket, bytes);
+    }
+
+    pub(crate) fn closed(&mut self, cx: &mut Context<'_>, socket: SocketId) {
+        self.requests.disconnected(cx, socket);
+    }
+
+    /// Closes every connection once its responses are sent.
+    pub(crate) fn close_all(&mut self, cx: &mut Context<'_>) {
+        self.requests.server_mut().close_all(cx.now.mono, cx.effects);
+    }
+
+    /// Sends the responses of this turn.
+    pub(crate) fn end_of_turn(&mut self, cx: &mut Context<'_>) {
+        self.requests.server_mut().end_of_turn(cx.now.mono, cx.effects);
+    }
+
+    pub(crate) fn connection_count(&self) -> usize {
+        self.requests.server().connection_count()
+    }
+
+    pub(crate) fn receive_window(&self, socket: SocketId) -> usize {
+        self.requests.server().receive_window(socket)
+    }
+
+    pub(crate) fn held(&self) -> Vec<(&'static str, u64)> {
+        self.requests.server().held()
+    }
+}
+
+/// Requests.
+impl Handlers {
+    /// Runs the handler of the next admitted request. Returns false if there is none.
+    pub(crate) fn start_next(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) -> bool {
+        let next = self.requests.server_mut().next_request(cx.now.mono, cx.effects);
+        let Some((id, frame)) = next else { return false };
+        let exchange = &mut self.exchange(cx, node, id);
+        let key = exchange.request().api.key;
+        if let Err(error) = apis::handler(key)(exchange, &frame) {
+            exchange.close(Some(&format!("{key} version {}: {error}", frame.version)));
+        }
+        self.requests.charge_decoded(id, frame.decoded_elements());
+        true
+    }
+
+    /// A shard has replied to its part of request `id`.
+    pub(crate) fn on_reply(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeState<'_>,
+        from: ShardId,
+        id: Token,
+        reply: Reply,
+    ) {
+        if let Some(continuation) = self.requests.on_reply(id, &reply) {
+            continuation.on_reply(&mut self.exchange(cx, node, id), from, reply);
+        }
+    }
+
+    /// Partitions that delayed fetches wait for have changed.
+    pub(crate) fn on_updates(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeState<'_>,
+        from: ShardId,
+        updates: Vec<PartitionUpdate>,
+    ) {
+        for PartitionUpdate { call: id, partitions } in updates {
+            if let Some(continuation) = self.requests.take_continuation(id) {
+                continuation.on_update(&mut self.exchange(cx, node, id), from, partitions);
+            }
+        }
+    }
+
+    /// A log directory's file system was measured for request `id`.
+    pub(crate) fn on_disk_space(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeState<'_>,
+        id: Token,
+        directory: u16,
+        space: Option<Space>,
+    ) {
+        if let Some(continuation) = self.requests.take_continuation(id) {
+            continuation.on_disk_space(&mut self.exchange(cx, node, id), directory, space);
+        }
+    }
+
+    /// There is a newer metadata image.
+    pub(crate) fn on_metadata(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) {
+        for id in self.requests.take_awaiting_metadata() {
+            if let Some(continuation) = self.requests.take_continuation(id) {
+                continuation.on_metadata(&mut self.exchange(cx, node, id));
+            }
+        }
+    }
+
+    /// The controller has responded to an automatic topic creation, or failed to.
+    pub(crate) fn on_topics_created(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeState<'_>,
+        response: Result<Bytes, String>,
+    ) {
+        self.caches.topic_creator.on_response(response);
+        // No image will wake the requests that wait for a topic that was refused.
+        self.on_metadata(cx, node);
+        if !node.is_stopping {
+            self.caches.topic_creator.send_next(cx, node.config.current());
+        }
+    }
+
+    pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {
+        self.requests.next_timer(now)
+    }
+
+    pub(crate) fn on_time(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) {
+        self.requests.server_mut().on_time(cx.now.mono, cx.effects);
+        while let Some((id, continuation)) = self.requests.next_timed_out(cx) {
+            continuation.on_timeout(&mut self.exchange(cx, node, id));
+        }
+    }
+
+    fn exchange<'a>(
+        &'a mut self,
+        cx: &'a mut Context<'_>,
+        node: NodeState<'a>,
+        id: Token,
+    ) -> Exchange<'a> {
+        Exchange::new(cx.reborrow(), node, &mut self.caches, &mut self.requests, id)
+    }
+}

@@ -1,0 +1,148 @@
+//! The CreateTopics requests of automatic topic creation. They belong to the shard and not to the
+//! client request that triggered them.
+
+use std::net::IpAddr;
+
+use base::Instant;
+use bytes::Bytes;
+use config::BrokerConfig;
+use intercom::QuorumRequest;
+use network::PeerResponse;
+use protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use protocol::{ApiKey, CreateTopicsRequest, ErrorCode, Message as _, RequestFrame, Str};
+
+use super::creation_queue::{Batch, CreationQueue, Requester};
+use crate::context::Context;
+use crate::topics::OFFSETS_TOPIC;
+
+/// `timeout_ms` of the requests.
+const TIMEOUT_MS: i32 = 30_000;
+/// The version of the requests.
+const VERSION: i16 = *CreateTopicsRequest::VERSIONS.end();
+
+/// Creates topics in the background, with one request in flight.
+#[derive(Debug, Default)]
+pub(super) struct TopicCreator {
+    queue: CreationQueue,
+}
+
+impl TopicCreator {
+    /// The topics count against the quota of `client_id`.
+    pub(super) fn enqueue<'a>(
+        &mut self,
+        now: Instant,
+        client_id: Option<&str>,
+        address: IpAddr,
+        topics: impl IntoIterator<Item = &'a str>,
+    ) {
+        let client_id = client_id.map(str::to_owned);
+        let requester = Requester { client_id, address };
+        for topic in topics {
+            self.queue.enqueue(now, &requester, topic);
+        }
+    }
+
+    /// Handles the controller's response, or the reason why there is none.
+    pub(super) fn on_response(&mut self, response: Result<Bytes, String>) {
+        let existing = response.and_then(|frame| existing_topics(&frame)).unwrap_or_else(|error| {
+            tracing::warn!("automatic topic creation failed: {error}");
+            Vec::new()
+        });
+        self.queue.complete(|topic| existing.iter().any(|name| **name == *topic));
+    }
+
+    /// Whether the last request failed to create `topic`.
+    pub(super) fn has_failed(&self, topic: &str) -> bool {
+        self.queue.has_failed(topic)
+    }
+
+    /// Sends the next batch unless one is in flight.
+    pub(super) fn send_next(&mut self, cx: &mut Context<'_>, config: &BrokerConfig) {
+        let Some(batch) = self.queue.next_batch(cx.now.mono) else { return };
+        let Batch { requester: Requester { client_id, address }, topics, .. } = batch;
+        let topics = topics.iter().map(|name| new_topic(config, name)).collect();
+        let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
+        let frame = RequestFrame::of(0, client_id.map(Str::from), VERSION, &request);
+        let frame = frame.expect("the newest version carries everything");
+        cx.request_quorum(QuorumRequest::Api(frame, address));
+    }
+}
+
+/// The topics that exist according to a response. Logs the first failure.
+fn existing_topics(frame: &Bytes) -> Result<Vec<Str>, String> {
+    let response = PeerResponse::of_frame(ApiKey::CreateTopics, VERSION, frame)
+        .and_then(|response| response.decode::<CreateTopicsRequest>())
+        .map_err(|error| error.to_string())?;
+    let exists = [ErrorCode::NONE, ErrorCode::TOPIC_ALREADY_EXISTS];
+    let (existing, failed): (Vec<_>, Vec<_>) =
+        response.topics.into_iter().partition(|topic| exists.contains(&topic.error_code));
+    if let Some(first) = failed.first() {
+        tracing::warn!(
+            topic = %first.name,
+            error = %first.error_code,
+            failed_topics = failed.len(),
+            "automatic topic creation failed: {}",
+            first.error_message.as_deref().unwrap_or_default()
+        );
+    }
+    Ok(existing.into_iter().map(|topic| topic.name).collect())
+}
+
+/// A default applies if this broker sets it explicitly; -1 selects the controller's default.
+fn new_topic(config: &BrokerConfig, name: &str) -> CreatableTopic {
+    if name == OFFSETS_TOPIC {
+        return offsets_topic(config);
+    }
+    let is_set = |key: &str| config.settings().originals().contains_key(key);
+    let replicas = i16::try_from(config.simple.default_replication_factor).unwrap_or(i16::MAX);
+    CreatableTopic {
+        name: name.into(),
+        num_partitions: if is_set("num.partitions") { config.simple.num_partitions } else { -1 },
+        replication_factor: if is_set("default.replication.factor") { replicas } else { -1 },
+        ..Default::default()
+    }
+}
+
+fn offsets_topic(config: &BrokerConfig) -> CreatableTopic {
+    let segment_bytes = config.simple.offsets_topic_segment_bytes.to_string();
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("compression.type", "producer"),
+        ("segment.bytes", segment_bytes.as_str()),
+    ];
+    let entry = |(name, value): (&str, &str)| CreatableTopicConfig {
+        name: name.into(),
+        value: Some(value.into()),
+        ..Default::default()
+    };
+    CreatableTopic {
+        name: OFFSETS_TOPIC.into(),
+        num_partitions: config.simple.offsets_topic_num_partitions,
+        replication_factor: config.simple.offsets_topic_replication_factor,
+        configs: configs.into_iter().map(entry).collect(),
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_explicit_broker_defaults_override_the_controller() {
+        for (settings, expected) in [
+            ("", (-1, -1)),
+            ("num.partitions=1", (1, -1)),
+            ("default.replication.factor=3", (-1, 3)),
+            ("num.partitions=5\ndefault.replication.factor=1", (5, 1)),
+        ] {
+            let file = format!(
+                "process.roles=broker\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
+                 controller.quorum.voters=9@127.0.0.1:9093\n{settings}"
+            );
+            let config = BrokerConfig::parse(file.as_bytes()).expect("is valid");
+            let topic = new_topic(&config, "orders");
+            assert_eq!((topic.num_partitions, topic.replication_factor), expected, "{settings}");
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Who sent a request, how and when.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use api::SocketId;
+use base::Instant;
+use protocol::{Str, static_str};
+
+use crate::descriptor::ApiDescriptor;
+
+/// A connection keeps a client id up to this length between requests. A longer one would be
+/// memory outside the budget.
+const CACHED_CLIENT_ID_BYTES_MAX: usize = 255;
+
+/// What a handler knows about a request besides its body.
+#[derive(Clone, Debug)]
+pub struct RequestContext {
+    /// Its API.
+    pub api: &'static ApiDescriptor,
+    /// The version of the response.
+    pub version: i16,
+    /// Repeated in the response.
+    pub correlation_id: i32,
+    /// Its connection.
+    pub socket: SocketId,
+    /// Its sender.
+    pub client: Rc<Client>,
+    /// The connection's last read before the request was admitted.
+    pub received_at: Instant,
+}
+
+/// The peer of a connection.
+#[derive(Clone, Debug)]
+pub struct Client {
+    /// Its authenticated identity.
+    pub principal: Principal,
+    /// The name of the listener that it connected to.
+    pub listener: Arc<str>,
+    /// Its address.
+    pub address: SocketAddr,
+    /// The client id of the request header.
+    pub id: Option<Str>,
+}
+
+/// A `User` principal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Principal {
+    /// The user's name.
+    pub name: Str,
+}
+
+impl Principal {
+    /// The principal of a connection without authentication.
+    pub fn anonymous() -> Self {
+        Self { name: static_str("ANONYMOUS") }
+    }
+}
+
+impl Client {
+    /// The connection's client under the id of its next request. Allocates only if that changes.
+    pub(crate) fn with_id(cached: &mut Rc<Self>, id: Option<&str>) -> Rc<Self> {
+        if cached.id.as_deref() == id {
+            return Rc::clone(cached);
+        }
+        // A copy: a slice of the frame would keep its records in memory.
+        let client = Rc::new(Self { id: id.map(Str::from), ..Self::clone(cached) });
+        if id.is_none_or(|id| id.len() <= CACHED_CLIENT_ID_BYTES_MAX) {
+            *cached = Rc::clone(&client);
+        }
+        client
+    }
+}
