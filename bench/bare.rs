@@ -29,7 +29,7 @@ use protocol::{
     api_versions_response, create_topics_response, delete_topics_response, fetch_response,
     list_offsets_response, metadata_response, produce_response,
 };
-use ring::{OpenCount, OpenFile, Socket};
+use uring::{OpenCount, OpenFile, Socket};
 
 use crate::beside::{OLD_BYTES, OLD_TOPIC};
 use crate::cursor::{self, Cursor};

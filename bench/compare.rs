@@ -62,7 +62,7 @@ struct Comparison<'a> {
 /// A sentence: a scenario is unknown, or a server does not come up.
 pub fn run(options: &Options, say: &mut (dyn FnMut(&str) + Send)) -> Result<Report, String> {
     let scenarios = chosen(&options.scenarios)?;
-    ring::raise_open_files_limit().map_err(|error| format!("raising a limit: {error}"))?;
+    uring::raise_open_files_limit().map_err(|error| format!("raising a limit: {error}"))?;
     let place = Place { folder: options.folder.clone(), pinned: false };
     let size = if options.quick { Size::QUICK } else { Size::FULL };
     let (servers, kafka_peak) = (Vec::new(), None);

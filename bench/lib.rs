@@ -1,7 +1,7 @@
 //! Measuring: a load generator, the bare ceiling, and the comparison of Corelane with both the
 //! ceiling and Apache Kafka.
 //!
-//! Depends on: `protocol` and `records` for the frames, `ring` for a client that costs little and
+//! Depends on: `protocol` and `records` for the frames, `uring` for a client that costs little and
 //! for the calls that a ceiling needs, `xtask` for Apache Kafka's jars. Deliberately absent: any
 //! crate of the broker, since what is measured is the program as people run it, in a process of
 //! its own.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
-use ring::{Completion, Operation, Ring, Socket, Wait};
+use uring::{Completion, Operation, Ring, Socket, Wait};
 
 use crate::latency::Latencies;
 use crate::schedule::Schedule;

@@ -113,7 +113,7 @@ fn unit(root: &Path) -> Result<(), String> {
 /// Leaves out the crates whose tests need Java, Python, FUSE or root, and the simulator's seeds.
 fn quick_unit(root: &Path) -> Result<(), String> {
     let mut arguments = vec!["test", "--workspace"];
-    for package in ["blackbox", "crossproof", "faultfs", "ring", "runtime", "sim"] {
+    for package in ["blackbox", "crossproof", "faultfs", "uring", "runtime", "sim"] {
         arguments.extend(["--exclude", package]);
     }
     cargo(root, &arguments)

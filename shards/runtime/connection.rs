@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use api::Token;
-use ring::{OperationId, Socket};
+use uring::{OperationId, Socket};
 
 use crate::sending::SendQueue;
 use crate::transport::Transport;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::Token;
 use api::{Effect, Effects, Event, FileEffect, Instant, Lane, Machine, Now, ShardId, SocketEffect};
 use base::{Duration, LogLevels};
-use ring::{Completion, Operation, Ring, Wait};
+use uring::{Completion, Operation, Ring, Wait};
 
 use crate::clock::Clock;
 use crate::counters::Counters;

@@ -13,7 +13,7 @@ use api::{DirectoryEntry, Event, FileEffect, FileOutcome, FileRef, IoError, IoEr
 use api::{IoResult, Token, WeakFileRef};
 use base::{Duration, Instant, Map, Slab};
 use bytes::BytesMut;
-use ring::{Completion, OpenCount, OpenFile, Operation, Ring, io_error};
+use uring::{Completion, OpenCount, OpenFile, Operation, Ring, io_error};
 
 use crate::counters::Counters;
 use crate::purpose::{Next, Purpose, Seat};
@@ -410,13 +410,13 @@ impl Files {
                 self.remove_on(seat, token, Removal::of(path), tools);
             }
             FileEffect::MakeDirectory { token, path } => {
-                let result = ring::make_directory(&path)
+                let result = uring::make_directory(&path)
                     .map_err(|error| io_error("make directory", path.display(), &error));
                 tools.done(seat, token, result);
             }
             FileEffect::List { token, directory } => {
                 let result: IoResult<Vec<DirectoryEntry>> = self
-                    .with_room(|| ring::list(&directory))
+                    .with_room(|| uring::list(&directory))
                     .map_err(|error| io_error("list", directory.display(), &error));
                 if is_starved(&result) {
                     return self.starve(seat, FileEffect::List { token, directory }, tools);
@@ -424,7 +424,7 @@ impl Files {
                 tools.answer(seat, token, FileOutcome::Listed(result));
             }
             FileEffect::Space { token, path } => {
-                let result = ring::space(&path)
+                let result = uring::space(&path)
                     .map_err(|error| io_error("ask for the size of", path.display(), &error));
                 tools.answer(seat, token, FileOutcome::Space(result));
             }
@@ -586,7 +586,7 @@ impl Files {
         result: io::Result<u32>,
         tools: &mut Tools<'_, M>,
     ) {
-        match removal.heed(result, |path| self.with_room(|| ring::list_names(path))) {
+        match removal.heed(result, |path| self.with_room(|| uring::list_names(path))) {
             Ok(()) => self.remove_on(seat, token, removal, tools),
             result if is_starved(&result) => {
                 let effect = FileEffect::Remove { token, path: removal.path, files: Vec::new() };

@@ -5,7 +5,7 @@
 //! effects that this crate performs, each in the way that was measured to be the cheapest: what
 //! the page cache has is read, appended and sent inline, the disk is waited for in the ring.
 //!
-//! Depends on: `api`, `base`, `ring` (the kernel), `mesh` (between cores). Deliberately absent:
+//! Depends on: `api`, `base`, `uring` (the kernel), `mesh` (between cores). Deliberately absent:
 //! any decision, anything of Kafka, and `unsafe`.
 
 mod clock;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use api::{Event, Lane, ShardId};
 use mesh::{Full, LaneReceiver, LaneSender, SlotReceiver, SlotSender, lane, slot};
-use ring::Socket;
+use uring::Socket;
 
 use crate::purpose::Seat;
 use crate::settings::Settings;

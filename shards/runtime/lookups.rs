@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use api::Token;
 use base::HostPort;
-use ring::Bell;
+use uring::Bell;
 
 use crate::purpose::Seat;
 

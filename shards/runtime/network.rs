@@ -10,8 +10,8 @@ use api::{CloseReason, Event, Instant, IoError, IoErrorKind, Part, SocketEffect}
 use api::{SocketId, Token};
 use base::{Duration, Slab};
 use bytes::{Bytes, BytesMut};
-use ring::io_error;
-use ring::{Bell, ChunkPool, Completion, Listener, Operation, OperationId, Ring, Socket};
+use uring::io_error;
+use uring::{Bell, ChunkPool, Completion, Listener, Operation, OperationId, Ring, Socket};
 
 use crate::connection::{Connection, Sending, Stage};
 use crate::counters::Counters;

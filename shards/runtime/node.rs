@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use api::{Machine, ShardId};
-use ring::{Ring, Signals, Waited};
+use uring::{Ring, Signals, Waited};
 
 use crate::core::Core;
 use crate::counters::CountersSnapshot;
@@ -127,8 +127,8 @@ pub fn cores() -> Vec<usize> {
 
 fn start<M: Send + 'static>(spec: NodeSpec<M>) -> Result<Node, RunError> {
     // What cannot be raised is advised about below.
-    let _ = ring::raise_open_files_limit();
-    let probe = ring::probe()?;
+    let _ = uring::raise_open_files_limit();
+    let probe = uring::probe()?;
     for sentence in &probe.advice {
         tracing::warn!("{sentence}");
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use api::{Advice, FileRef, Instant};
 use bytes::{Buf, Bytes, BytesMut};
-use ring::{OpenFile, Operation, Residency, Socket};
+use uring::{OpenFile, Operation, Residency, Socket};
 
 use crate::counters::Counters;
 use crate::files::Files;
@@ -353,7 +353,7 @@ fn shrunk() -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use ring::OpenCount;
+    use uring::OpenCount;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use mesh::SleepFlag;
-use ring::{Bell, OpenCount, RingHandle};
+use uring::{Bell, OpenCount, RingHandle};
 
 use crate::clock::Clock;
 use crate::counters::{Counters, CountersSnapshot};
@@ -14,7 +14,7 @@ use crate::counters::{Counters, CountersSnapshot};
 pub enum RunError {
     /// The kernel or a limit does not allow it; the sentences say how to.
     #[error("{0}")]
-    Missing(#[from] ring::Missing),
+    Missing(#[from] uring::Missing),
     /// A machine said that the node must not go on.
     #[error("{sentence}")]
     Failed {

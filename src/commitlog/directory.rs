@@ -537,7 +537,7 @@ mod tests {
     use base::{PartitionIndex, Uuid};
 
     use super::*;
-    use crate::testing::{Disk, io_error};
+    use crate::tests::harness::{Disk, io_error};
 
     struct Bench {
         disk: Disk,

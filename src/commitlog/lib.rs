@@ -21,16 +21,12 @@ mod index;
 mod log;
 mod marks;
 mod names;
-#[cfg(test)]
-mod old_messages;
 mod opening;
 mod producers;
 mod scan;
 mod segment;
 mod step;
 mod tail;
-#[cfg(test)]
-mod testing;
 #[cfg(test)]
 mod tests;
 mod text;

@@ -2,13 +2,16 @@
 //! Kafka 4.4.0 wrote (`testdata/kafka`: a topic with `segment.index.bytes=64` and
 //! `index.interval.bytes=2048`, 60 records in each codec, closed in order).
 
+pub(crate) mod harness;
+mod old_messages;
+
 use api::{FileEffect, FileSlice, IoErrorKind, Part};
 use base::{Duration, Instant, LeaderEpoch, Now, Offset, Uuid};
 use bytes::Bytes;
 use proptest::prelude::*;
 use records::{Batch, BatchBuilder, Batches, Compression, NewRecord};
 
-use crate::testing::{self, Bench, Disk, appended, batch, clean};
+use self::harness::{Bench, Disk, appended, batch, clean};
 use crate::{
     AppendError, Cases, Checkpoints, CopyPlace, CopyRead, Durability, FoundTimestamp, Log,
     LogConfig, LogEvent, LogState, Read, ReadError, ReadRequest,
@@ -21,7 +24,7 @@ fn fixture_config() -> LogConfig {
 }
 
 fn fixture() -> Disk {
-    testing::kafka_log("small-0")
+    harness::kafka_log("small-0")
 }
 
 fn fixture_batches() -> Vec<Batch> {
@@ -325,7 +328,7 @@ fn a_full_disk_takes_the_batches_back() {
     }
     bench.disk.failing = Some(("write", IoErrorKind::NoSpace));
     bench.run();
-    let cause = testing::io_error(IoErrorKind::NoSpace);
+    let cause = harness::io_error(IoErrorKind::NoSpace);
     assert_eq!(bench.events, [LogEvent::Refused { from: Offset(10), cause }]);
     assert_eq!(bench.log.end_offset(), Offset(10));
     bench.disk.failing = None;
@@ -536,7 +539,7 @@ fn a_failed_sync_ends_the_log() {
     bench.disk.failing = Some(("sync", IoErrorKind::Other));
     bench.run();
     assert_eq!(bench.log.state(), LogState::Failed);
-    let cause = testing::io_error(IoErrorKind::Other);
+    let cause = harness::io_error(IoErrorKind::Other);
     assert_eq!(bench.events.last(), Some(&LogEvent::Failed { cause }));
     assert_eq!(bench.append(1, 10, 0), Err(AppendError::NotOpen));
     let read = bench.log.read(read_at(0, 100), &mut bench.out);
@@ -967,12 +970,12 @@ fn a_busy_log_is_deleted_once_its_effects_are_over() {
     // One that was not open yet goes when it is, and one that failed goes at once.
     let mut bench = Bench::create(fixture_config());
     let mut out = Vec::new();
-    bench.log = crate::Log::open(testing::params(fixture_config()), clean(), &mut bench.out);
+    bench.log = crate::Log::open(harness::params(fixture_config()), clean(), &mut bench.out);
     bench.log.remove(Uuid([1; 16]), &mut bench.out);
     bench.run();
     assert_eq!(bench.events.last(), Some(&LogEvent::Renamed));
-    let mut log = crate::Log::open(testing::params(fixture_config()), clean(), &mut out);
-    let failed = api::FileOutcome::Listed(Err(testing::io_error(IoErrorKind::Other)));
+    let mut log = crate::Log::open(harness::params(fixture_config()), clean(), &mut out);
+    let failed = api::FileOutcome::Listed(Err(harness::io_error(IoErrorKind::Other)));
     log.on_file(
         bench.now,
         crate::step::LogStep(crate::step::Step::Open),
@@ -1265,7 +1268,7 @@ fn a_copy_that_takes_the_place_of_its_log_has_what_that_had() {
     let mut out = Vec::new();
     // A topic whose segments may be no larger than a batch by now.
     let config = LogConfig { segment_bytes: 100, ..config };
-    let log = Log::create_at(testing::params(config), start, &mut out);
+    let log = Log::create_at(harness::params(config), start, &mut out);
     let mut copy = Bench::of(log, out);
     assert_eq!(copy.log.end_offset(), start);
     assert!(copy_rest(&old, &mut place, &mut copy) > 1);
@@ -1411,7 +1414,7 @@ fn segments_behind_the_end_go_durably_one_by_one_before_anything_else() {
     let log = Bench::path(&format!("{cut:020}.log"));
     disk.files.get_mut(&log).expect("there")[200] ^= 1;
     let mut out = Vec::new();
-    let params = testing::params(fixture_config());
+    let params = harness::params(fixture_config());
     let found = Checkpoints { recovery_point: Offset(cut), ..Checkpoints::default() };
     let log = Log::open(params, found, &mut out);
     let now = Now { mono: Instant::from_nanos(1), wall_ms: 1_000_000 };

@@ -47,4 +47,6 @@ pub use topic::{Compression, TimestampType, TopicConfig, TopicValues};
 pub use value::Value;
 
 #[cfg(test)]
-mod against_kafka;
+mod tests {
+    mod against_kafka;
+}

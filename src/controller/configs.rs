@@ -499,7 +499,7 @@ mod tests {
     use protocol::incremental_alter_configs_request::AlterConfigsResource;
 
     use super::*;
-    use crate::testing::{after, image_with_brokers, params};
+    use crate::tests::harness::{after, image_with_brokers, params};
 
     #[test]
     fn a_direct_request_can_uncordon_but_not_cordon() {

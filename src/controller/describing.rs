@@ -223,7 +223,7 @@ mod tests {
     use protocol::{ConfigRecord, TopicRecord};
 
     use super::*;
-    use crate::testing::params;
+    use crate::tests::harness::params;
 
     fn image_with_topics(count: u128) -> Image {
         let mut image = Image::default();

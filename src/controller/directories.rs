@@ -85,7 +85,7 @@ mod tests {
 
     use super::*;
     use crate::outcome::versioned;
-    use crate::testing::{after, directory, image_with_brokers, params};
+    use crate::tests::harness::{after, directory, image_with_brokers, params};
 
     const NODE: NodeId = NodeId(1);
     const EPOCH: i64 = 101;

@@ -36,8 +36,6 @@ mod topics;
 mod unsecured;
 
 #[cfg(test)]
-mod testing;
-#[cfg(test)]
 mod tests;
 
 pub use activation::{Activation, activation_records};

@@ -187,7 +187,7 @@ mod tests {
         DeleteTopicsRequest, Request,
     };
 
-    use crate::testing::{after, image_with_brokers, params};
+    use crate::tests::harness::{after, image_with_brokers, params};
 
     /// A cluster with these quotas: what of them is of a user, of a client id, and the rate.
     fn image_with(quotas: &[(Option<&str>, Option<&str>, f64)]) -> Image {

@@ -345,7 +345,7 @@ mod tests {
 
     use super::*;
     use crate::outcome::v0;
-    use crate::testing::{after, directory, image_with_brokers, params};
+    use crate::tests::harness::{after, directory, image_with_brokers, params};
 
     fn nodes(ids: &[i32]) -> Vec<NodeId> {
         ids.iter().copied().map(NodeId).collect()

@@ -189,7 +189,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::testing::image_with_brokers;
+    use crate::tests::harness::image_with_brokers;
 
     proptest! {
         #[test]

@@ -277,7 +277,7 @@ fn is_ipv4(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{after, image_with_brokers};
+    use crate::tests::harness::{after, image_with_brokers};
     use protocol::alter_client_quotas_request::EntityData as AskedEntity;
 
     fn entry(entity: &[(&str, Option<&str>)], operations: &[(&str, Option<f64>)]) -> Asked {

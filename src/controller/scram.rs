@@ -225,7 +225,7 @@ fn credential(asked: &ScramCredentialUpsertion) -> Result<UserScramCredentialRec
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{after, image_with_brokers};
+    use crate::tests::harness::{after, image_with_brokers};
 
     const SALT: [u8; 4] = [1, 2, 3, 4];
 

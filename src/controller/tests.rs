@@ -1,5 +1,7 @@
 //! Requests, what they are answered, and the records that they lead to.
 
+pub(crate) mod harness;
+
 use std::sync::Arc;
 
 use base::{Duration, Instant, NodeId, PartitionIndex, Random, Uuid};
@@ -24,7 +26,7 @@ use protocol::{
 };
 
 use crate::outcome::{v0, versioned};
-use crate::testing::{after, directory, image_with_brokers, params};
+use crate::tests::harness::{after, directory, image_with_brokers, params};
 use crate::*;
 
 fn one_broker() -> Image {

@@ -25,8 +25,6 @@ pub mod snapshot;
 mod voters;
 
 #[cfg(test)]
-mod cluster;
-#[cfg(test)]
 mod tests;
 
 pub use control::{ControlError, ControlRecord, control_records};

@@ -1,5 +1,7 @@
 //! The quorum's formats against files of Apache Kafka 4.4.0, and its only voter's way to lead.
 
+mod cluster;
+
 use base::{Instant, LeaderEpoch, NodeId, Now, Offset, Random, Uuid};
 use bytes::Bytes;
 use records::{Batch, BatchBuilder, Batches, Compression, NewRecord};

@@ -19,8 +19,6 @@ pub mod files;
 mod header;
 mod lz4;
 mod old;
-#[cfg(test)]
-mod proof;
 mod reader;
 mod rebuild;
 mod record;
@@ -56,3 +54,8 @@ pub use record::{Headers, Record, RecordHeader};
 pub use retain::{Keyed, RETAINED_BYTES_MAX, RecordKeys, RetainedRecords, without_records};
 pub use search::{RecordSearch, Searched};
 pub use stored::{Batches, StoredBatch};
+
+#[cfg(test)]
+mod tests {
+    mod proof;
+}

@@ -399,7 +399,7 @@ mod tests {
             leader,
             leader_epoch,
             partition_epoch,
-            ..crate::cluster::partition([1, 2, 3])
+            ..crate::tests::cluster::partition([1, 2, 3])
         }
     }
 

@@ -8,8 +8,6 @@
 //! Depends on: `base` and `metadata`. Deliberately absent: the log, the wire, and whoever waits for
 //! the high watermark.
 
-#[cfg(test)]
-mod cluster;
 mod follower;
 mod leader;
 mod selector;
@@ -17,3 +15,8 @@ mod selector;
 pub use follower::{EpochEnd, Restart, cut_by_epochs, restart_after};
 pub use leader::{Change, Fetched, Leader, NoReplica, Refusal, may_join};
 pub use selector::preferred_read_replica;
+
+#[cfg(test)]
+mod tests {
+    pub(crate) mod cluster;
+}

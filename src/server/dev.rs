@@ -9,7 +9,7 @@ use std::path::Path;
 
 use base::{Random, Uuid};
 use config::{BrokerConfig, Pairs};
-use ring::FileLock;
+use uring::FileLock;
 
 use self::manifest::Manifest;
 use crate::cli::DevOptions;

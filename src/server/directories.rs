@@ -8,7 +8,7 @@ use base::Uuid;
 use commitlog::MetaProperties;
 use config::BrokerConfig;
 use node::DIRECTORY_LOST;
-use ring::FileLock;
+use uring::FileLock;
 
 /// The file that says to which cluster and node a directory belongs.
 pub(crate) const META_PROPERTIES: &str = "meta.properties";

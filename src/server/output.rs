@@ -4,12 +4,12 @@ use std::io::{IsTerminal, Write};
 use std::sync::OnceLock;
 
 use base::{LogLevel, LogLevels};
-use ring::Signals;
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Registry, fmt, reload};
+use uring::Signals;
 
 /// The variable that chooses the log lines, such as `info` or `broker=debug`.
 const LOG_VARIABLE: &str = "CORELANE_LOG";

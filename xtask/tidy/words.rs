@@ -11,7 +11,7 @@ use crate::tree::Tree;
 const WORDS: &str = "xtask/words.txt";
 
 /// The two crates that may hold `unsafe`.
-const FOLDERS_UNSAFE: &[&str] = &["shards/ring/", "shards/mesh/"];
+const FOLDERS_UNSAFE: &[&str] = &["shards/uring/", "shards/mesh/"];
 
 /// These name the words in order to refuse them, or were written by others.
 const FILES_SKIPPED: &[&str] = &["xtask/words.txt", "xtask/testdata/", "Cargo.lock", "LICENSE"];
@@ -96,7 +96,7 @@ fn check_unsafe(path: &str, text: &str, findings: &mut Vec<Finding>) {
             match token {
                 TokenTree::Group(group) => waiting.push(group.stream()),
                 TokenTree::Ident(word) if word == "unsafe" => {
-                    let sentence = "`unsafe` lives in shards/ring and shards/mesh only".to_owned();
+                    let sentence = "`unsafe` lives in shards/uring and shards/mesh only".to_owned();
                     findings.push(Finding::new(path, word.span().start().line, sentence));
                 }
                 _ => {}

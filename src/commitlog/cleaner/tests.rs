@@ -13,7 +13,7 @@ use records::{
     offsets,
 };
 
-use crate::testing::{Bench, Disk, FOLDER, appended, clean, params};
+use crate::tests::harness::{Bench, Disk, FOLDER, appended, clean, params};
 use crate::{Checkpoints, CleaningLimits, Log, LogConfig, LogEvent, LogState, Read, ReadRequest};
 
 const LIMITS: CleaningLimits = CleaningLimits {

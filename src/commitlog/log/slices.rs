@@ -71,7 +71,7 @@ mod tests {
     use bytes::Bytes;
     use proptest::prelude::*;
 
-    use crate::testing::Bench;
+    use crate::tests::harness::Bench;
     use crate::{LogConfig, ReadRequest};
 
     /// A slice from `offset` to the end of its segment, with its present content.

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::*;
-use crate::testing::{Bench, Disk, FOLDER, clean, kafka_log};
+use crate::tests::harness::{Bench, Disk, FOLDER, clean, kafka_log};
 use crate::{LogConfig, LogEvent};
 
 const END: i64 = 134;

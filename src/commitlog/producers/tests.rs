@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use records::{Batch, BatchBuilder, BatchHeader, Batches, Compression, NewRecord};
 
 use super::*;
-use crate::testing::{Bench, Disk, FOLDER, appended, clean, kafka_log};
+use crate::tests::harness::{Bench, Disk, FOLDER, appended, clean, kafka_log};
 use crate::{Checkpoints, LogConfig};
 
 const SNAPSHOTS: [i64; 7] = [21, 42, 63, 84, 105, 128, 134];

@@ -8,7 +8,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
-use ring::{Bell, Signals};
+use uring::{Bell, Signals};
 
 use super::plan::Member;
 use crate::output;
@@ -86,7 +86,7 @@ impl<'a> Supervisor<'a> {
         let mut command = Command::new(&self.program);
         command.arg("start").arg(member.config_file());
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        let child = ring::spawn_dependent(&mut command)?;
+        let child = uring::spawn_dependent(&mut command)?;
         output::say(&format!("  node {id}: {address}, pid {}, log {}", child.id(), path.display()));
         self.running.push((member, child));
         Ok(())
@@ -101,7 +101,7 @@ impl<'a> Supervisor<'a> {
         output::say("Shutting down. Another Ctrl-C kills the nodes.");
         let mut failures = Vec::new();
         for (member, child) in &mut self.running {
-            if let Err(error) = ring::terminate(child) {
+            if let Err(error) = uring::terminate(child) {
                 failures.push(format!("cannot signal node {}: {error}", member.id));
             }
         }

@@ -4,7 +4,8 @@ use std::io;
 use std::os::unix::process::{CommandExt, parent_id};
 use std::process::{Child, Command};
 
-use crate::error::checked;
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
 /// Starts a process that the kernel kills when the calling thread ends, even by SIGKILL.
 ///
@@ -13,11 +14,9 @@ use crate::error::checked;
 pub fn spawn_dependent(command: &mut Command) -> io::Result<Child> {
     let parent = std::process::id();
     let die_with_parent = move || {
-        // SAFETY: this option takes a signal number and touches no memory.
-        let code = unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong) };
-        checked(code as isize)?;
+        set_parent_process_death_signal(Some(Signal::KILL))?;
         // A parent that died before the call sends no signal.
-        if parent_id() == parent { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::ESRCH)) }
+        if parent_id() == parent { Ok(()) } else { Err(Errno::SRCH.into()) }
     };
     // SAFETY: the closure makes two system calls, and neither allocates nor takes a lock.
     unsafe { command.pre_exec(die_with_parent) }.spawn()
@@ -31,9 +30,9 @@ pub fn terminate(child: &mut Child) -> io::Result<()> {
     if child.try_wait()?.is_some() {
         return Ok(());
     }
-    for signal in [libc::SIGTERM, libc::SIGCONT] {
-        // SAFETY: the call touches no memory. The child is not reaped, so the pid is still its own.
-        checked(unsafe { libc::kill(child.id().cast_signed(), signal) } as isize)?;
+    for signal in [Signal::TERM, Signal::CONT] {
+        // The child is not reaped yet, so its pid cannot have been reused.
+        kill_process(Pid::from_child(child), signal)?;
     }
     Ok(())
 }

@@ -4,12 +4,12 @@ use base::Offset;
 use bytes::Bytes;
 use records::{BatchBuilder, Batches, Compression, NO_TIMESTAMP, NewRecord, StoredBatch};
 
-use crate::testing::{Bench, Disk, appended, clean};
+use crate::tests::harness::{Bench, Disk, appended, clean};
 use crate::{Checkpoints, CleaningLimits, LogConfig, LogEvent, LogState, ReadRequest};
 
 /// Three records of each kind that there was, which Apache Kafka's own classes wrote; those of
 /// magic 1 begin at 12, and the last three have the time of their broker.
-const OLD: &[u8] = include_bytes!("../records/fixtures/old.batch");
+const OLD: &[u8] = include_bytes!("../../records/fixtures/old.batch");
 const OLD_END: i64 = 27;
 const SEGMENT: &str = "00000000000000000000.log";
 const BASE_TIME: i64 = 1_700_000_000_000;

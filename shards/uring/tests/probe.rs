@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use ring::{probe, raise_open_files_limit};
+use uring::{probe, raise_open_files_limit};
 
 #[test]
 fn here_everything_is_there() {

@@ -66,7 +66,7 @@ fn answer(result: Result<(), AlterError>) -> String {
 
 #[test]
 fn files_are_refused_with_the_words_of_kafka() {
-    check(include_str!("testdata/server_cases.txt"), |case| {
+    check(include_str!("../testdata/server_cases.txt"), |case| {
         match BrokerConfig::from_pairs(case.server.clone()) {
             Ok(_) => "ok".to_owned(),
             Err(error) => error.to_string(),
@@ -76,7 +76,7 @@ fn files_are_refused_with_the_words_of_kafka() {
 
 #[test]
 fn topics_are_altered_as_by_kafka() {
-    check(include_str!("testdata/topic_cases.txt"), |case| {
+    check(include_str!("../testdata/topic_cases.txt"), |case| {
         let config = BrokerConfig::from_pairs(case.server.clone()).expect("the file is right");
         let remote = config.settings().boolean("remote.log.storage.system.enable");
         let result = topic::check(config.topic_defaults(), &case.old, &case.altered, remote);
@@ -94,8 +94,8 @@ fn check_brokers(file: &str, scope: Scope) {
 
 #[test]
 fn brokers_are_altered_as_by_kafka() {
-    check_brokers(include_str!("testdata/broker_cases.txt"), Scope::ThisBroker);
-    check_brokers(include_str!("testdata/default_cases.txt"), Scope::AllBrokers);
+    check_brokers(include_str!("../testdata/broker_cases.txt"), Scope::ThisBroker);
+    check_brokers(include_str!("../testdata/default_cases.txt"), Scope::AllBrokers);
 }
 
 fn source_name(source: Source) -> &'static str {
@@ -196,12 +196,12 @@ impl Node {
 
 fn described_by_kafka(file: &str) -> &'static str {
     match file {
-        "describe_topic_static.txt" => include_str!("testdata/describe_topic_static.txt"),
-        "describe_broker_static.txt" => include_str!("testdata/describe_broker_static.txt"),
-        "describe_default_static.txt" => include_str!("testdata/describe_default_static.txt"),
-        "describe_topic_dynamic.txt" => include_str!("testdata/describe_topic_dynamic.txt"),
-        "describe_broker_dynamic.txt" => include_str!("testdata/describe_broker_dynamic.txt"),
-        "describe_default_dynamic.txt" => include_str!("testdata/describe_default_dynamic.txt"),
+        "describe_topic_static.txt" => include_str!("../testdata/describe_topic_static.txt"),
+        "describe_broker_static.txt" => include_str!("../testdata/describe_broker_static.txt"),
+        "describe_default_static.txt" => include_str!("../testdata/describe_default_static.txt"),
+        "describe_topic_dynamic.txt" => include_str!("../testdata/describe_topic_dynamic.txt"),
+        "describe_broker_dynamic.txt" => include_str!("../testdata/describe_broker_dynamic.txt"),
+        "describe_default_dynamic.txt" => include_str!("../testdata/describe_default_dynamic.txt"),
         other => panic!("{other} is no file of descriptions"),
     }
 }
@@ -210,13 +210,13 @@ fn described_by_kafka(file: &str) -> &'static str {
 /// (which topics exist, names of resources) is left out.
 #[test]
 fn a_running_node_answers_as_kafka_does() {
-    let file = include_bytes!("testdata/describe_server.properties");
+    let file = include_bytes!("../testdata/describe_server.properties");
     let mut layers = Layers::new(BrokerConfig::parse(file).expect("Kafka started with it"));
     // Kafka's format command puts this into the metadata with the feature of eligible leaders.
     layers.alter(pairs("min.insync.replicas=1"), Pairs::new());
     let mut node = Node { layers, topic: Pairs::new() };
     let mut differ = String::new();
-    let mut lines = include_str!("testdata/describe_commands.txt").lines();
+    let mut lines = include_str!("../testdata/describe_commands.txt").lines();
     while let Some(line) = lines.next() {
         let words: Vec<&str> = line.splitn(5, ' ').collect();
         let is_asked = match (words[0], words[1]) {

@@ -37,10 +37,13 @@ pub(crate) fn checked(result: isize) -> io::Result<usize> {
     usize::try_from(result).map_err(|_| io::Error::last_os_error())
 }
 
-/// Calls again while a signal interrupts.
-pub(crate) fn retry<R>(mut call: impl FnMut() -> io::Result<R>) -> io::Result<R> {
+/// Repeats a system call while it fails with `EINTR`.
+pub(crate) fn retry<R, E>(mut call: impl FnMut() -> Result<R, E>) -> io::Result<R>
+where
+    io::Error: From<E>,
+{
     loop {
-        match call() {
+        match call().map_err(io::Error::from) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             result => return result,
         }

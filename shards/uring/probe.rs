@@ -2,11 +2,10 @@
 
 use std::fmt;
 use std::io;
-use std::mem;
 
 use io_uring::{Probe as Supported, opcode};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::error::checked;
 use crate::ring::build;
 
 /// Below this many open files a node with a few hundred connections and partitions gets stuck.
@@ -61,7 +60,7 @@ pub fn probe() -> Result<Probe, Missing> {
     if !missing.is_empty() {
         return Err(Missing(missing));
     }
-    let open_files_max = open_files_limit().map_or(1_024, |limit| limit.rlim_cur);
+    let open_files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let mut advice = Vec::new();
     if open_files_max < OPEN_FILES_ADVISED {
         advice.push(format!(
@@ -84,22 +83,11 @@ pub fn probe() -> Result<Probe, Missing> {
 /// # Errors
 /// The kernel refuses.
 pub fn raise_open_files_limit() -> io::Result<()> {
-    let mut limit = open_files_limit()?;
-    if limit.rlim_cur < limit.rlim_max {
-        limit.rlim_cur = limit.rlim_max;
-        // SAFETY: the structure outlives the call.
-        checked(unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &limit) } as isize)?;
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    if current != maximum {
+        setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;
     }
     Ok(())
-}
-
-fn open_files_limit() -> io::Result<libc::rlimit> {
-    // SAFETY: all zeros is a value of this structure of numbers, and it outlives the call.
-    unsafe {
-        let mut limit: libc::rlimit = mem::zeroed();
-        checked(libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) as isize)?;
-        Ok(limit)
-    }
 }
 
 fn needed_opcodes() -> [(u8, &'static str); 11] {

@@ -1,11 +1,10 @@
 //! Directories, locks and the size of a file system: short calls that are made inline.
 
-use std::ffi::{CString, OsString};
+use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::mem;
 use std::os::fd::AsRawFd;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
@@ -65,15 +64,11 @@ pub fn make_directory(path: &Path) -> io::Result<()> {
 /// # Errors
 /// There is no such path.
 pub fn space(path: &Path) -> io::Result<Space> {
-    let path = CString::new(path.as_os_str().as_bytes())?;
-    // SAFETY: all zeros is a value of this structure of numbers.
-    let mut answer: libc::statvfs = unsafe { mem::zeroed() };
-    // SAFETY: the path ends with a zero, and both outlive the call.
-    checked(unsafe { libc::statvfs(path.as_ptr(), &mut answer) } as isize)?;
-    let block_bytes = answer.f_frsize;
+    let stats = rustix::fs::statvfs(path)?;
+    let block_bytes = stats.f_frsize;
     Ok(Space {
-        total_bytes: answer.f_blocks.saturating_mul(block_bytes),
-        usable_bytes: answer.f_bavail.saturating_mul(block_bytes),
+        total_bytes: stats.f_blocks.saturating_mul(block_bytes),
+        usable_bytes: stats.f_bavail.saturating_mul(block_bytes),
     })
 }
 

@@ -21,7 +21,7 @@ const RULES: ProduceRules = ProduceRules {
 
 macro_rules! fixture {
     ($name:literal) => {
-        ($name, include_bytes!(concat!("fixtures/", $name, ".batch")).as_slice())
+        ($name, include_bytes!(concat!("../fixtures/", $name, ".batch")).as_slice())
     };
 }
 
@@ -521,7 +521,7 @@ fn every_bad_batch_gets_its_answer() {
 fn a_stamped_header_is_the_one_that_kafka_makes() {
     let accepted = answers();
     let mut compared = 0;
-    for line in include_str!("fixtures/stamped.txt").lines() {
+    for line in include_str!("../fixtures/stamped.txt").lines() {
         let (name, expected) = line.split_once(' ').unwrap();
         let (_, bytes, _) = accepted.iter().find(|(of, ..)| of == name).unwrap();
         let batch = single_batch(&Bytes::copy_from_slice(bytes), true).unwrap();

@@ -1,20 +1,22 @@
 //! Open files: the calls that are made inline because they do not wait for the disk.
 
 use std::fs::{File, OpenOptions};
-use std::io;
-use std::mem::MaybeUninit;
+use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
+use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 
 use crate::error::{checked, retry};
 
 /// How many pieces of memory one write takes (`IOV_MAX` of Linux). Their vectors take 16 KB of the
 /// stack.
 const WRITE_PIECES_MAX: usize = 1024;
+/// Writes of up to this many parts use a short array, to avoid initialising those 16 KB.
+const WRITE_PIECES_FEW: usize = 32;
 /// The number of the system call `cachestat`, the same on every architecture.
 const SYS_CACHESTAT: libc::c_long = 451;
 /// A page of the page cache, in bytes.
@@ -70,9 +72,7 @@ impl OpenFile {
     /// 14 ms.
     pub fn read_nothing_ahead(&self) {
         // Without the advice everything works as well.
-        // SAFETY: the call takes numbers and touches no memory.
-        let _ =
-            unsafe { libc::posix_fadvise(self.file.as_raw_fd(), 0, 0, libc::POSIX_FADV_RANDOM) };
+        let _ = fadvise(&self.file, 0, None, Advice::Random);
     }
 
     /// Whether it can be written.
@@ -145,24 +145,36 @@ impl OpenFile {
     /// What the file system refused; any part may have been written.
     pub fn write(&self, parts: &[Bytes], position: u64) -> io::Result<u64> {
         self.check_writable()?;
-        let mut written = 0_u64;
-        let total: u64 = parts.iter().map(|part| part.len() as u64).sum();
-        let mut vectors = [const { MaybeUninit::uninit() }; WRITE_PIECES_MAX];
-        while written < total {
-            let (filled, bytes) = fill_vectors(&mut vectors, parts, written);
-            let offset = file_offset(position + written)?;
-            let (first, count) = (vectors.as_ptr().cast(), filled as libc::c_int);
-            let taken = retry(|| {
-                // SAFETY: the first `count` vectors were filled; each names memory that `parts`
-                // holds, and the kernel only reads.
-                checked(unsafe { libc::pwritev(self.file.as_raw_fd(), first, count, offset) })
-            })?;
-            if taken == 0 && bytes > 0 {
-                return Err(io::ErrorKind::WriteZero.into());
-            }
-            written += taken as u64;
+        if parts.len() <= WRITE_PIECES_FEW {
+            self.write_vectored::<WRITE_PIECES_FEW>(parts, position)
+        } else {
+            self.write_vectored::<WRITE_PIECES_MAX>(parts, position)
         }
-        Ok(total)
+    }
+
+    /// Writes all `parts`, at most `N` per system call.
+    fn write_vectored<const N: usize>(&self, parts: &[Bytes], position: u64) -> io::Result<u64> {
+        let mut vectors = [IoSlice::new(&[]); N];
+        let mut written = 0;
+        for parts in parts.chunks(N) {
+            for (vector, part) in vectors.iter_mut().zip(parts) {
+                *vector = IoSlice::new(part);
+            }
+            let mut rest = &mut vectors[..parts.len()];
+            // Skips leading empty parts.
+            IoSlice::advance_slices(&mut rest, 0);
+            while !rest.is_empty() {
+                let offset = position + written;
+                file_offset(offset)?;
+                let taken = retry(|| rustix::io::pwritev(&self.file, rest, offset))?;
+                if taken == 0 {
+                    return Err(io::ErrorKind::WriteZero.into());
+                }
+                IoSlice::advance_slices(&mut rest, taken);
+                written += taken as u64;
+            }
+        }
+        Ok(written)
     }
 
     /// Takes disk space for a range and leaves the length as it is.
@@ -171,16 +183,8 @@ impl OpenFile {
     /// The disk is full, among others. A file system that cannot do it is none.
     pub fn allocate(&self, position: u64, length: u64) -> io::Result<()> {
         self.check_writable()?;
-        let (offset, bytes) = (file_offset(position)?, file_offset(length)?);
-        let result = retry(|| {
-            // SAFETY: the call takes numbers and touches no memory.
-            let result = unsafe {
-                let keep_size = libc::FALLOC_FL_KEEP_SIZE;
-                libc::fallocate(self.file.as_raw_fd(), keep_size, offset, bytes)
-            };
-            checked(result as isize)
-        });
-        match result {
+        file_offset(position.max(length))?;
+        match retry(|| fallocate(&self.file, FallocateFlags::KEEP_SIZE, position, length)) {
             Err(error) if error.raw_os_error() != Some(libc::EOPNOTSUPP) => Err(error),
             _ => Ok(()),
         }
@@ -264,31 +268,6 @@ fn is_read_only(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EACCES | libc::EROFS | libc::EPERM))
 }
 
-/// Fills `vectors` with what follows behind the first `skip` bytes of `parts`, as far as there is
-/// room. Returns how many were filled, and of how many bytes.
-fn fill_vectors(
-    vectors: &mut [MaybeUninit<libc::iovec>],
-    parts: &[Bytes],
-    mut skip: u64,
-) -> (usize, u64) {
-    let (mut filled, mut bytes) = (0, 0);
-    for part in parts {
-        let length = part.len() as u64;
-        if skip >= length {
-            skip -= length;
-            continue;
-        }
-        let Some(vector) = vectors.get_mut(filled) else { break };
-        let rest = &part[skip as usize..];
-        skip = 0;
-        let iov_base = rest.as_ptr().cast_mut().cast();
-        vector.write(libc::iovec { iov_base, iov_len: rest.len() });
-        filled += 1;
-        bytes += rest.len() as u64;
-    }
-    (filled, bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -341,10 +320,7 @@ mod tests {
         file.write(&[Bytes::from(vec![1; 1 << 20])], 0).expect("writes");
         assert_eq!(file.residency(0, 1 << 20), Residency::Resident);
         file.file.sync_all().expect("synced");
-        // SAFETY: the call takes numbers and touches no memory.
-        let result =
-            unsafe { libc::posix_fadvise(file.file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
-        assert_eq!(result, 0);
+        fadvise(&file.file, 0, None, Advice::DontNeed).expect("evicts");
         assert_eq!(file.residency(5_000, 1 << 19), Residency::Cold);
         // The kernel drops what it can: single pages may stay. And it starts to read what it lacks:
         // a fast disk may have finished that before the kernel checks again.
@@ -368,10 +344,7 @@ mod tests {
         let file = open(&directory.path().join("f"), true).expect("opens");
         file.write(&[Bytes::from(vec![1; 2 * HALF as usize])], 0).expect("writes");
         file.file.sync_all().expect("synced");
-        // SAFETY: the call takes numbers and touches no memory.
-        let result =
-            unsafe { libc::posix_fadvise(file.file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
-        assert_eq!(result, 0);
+        fadvise(&file.file, 0, None, Advice::DontNeed).expect("evicts");
         file.read_nothing_ahead();
         // An older kernel cannot tell; of the rest, single pages may have stayed.
         let Ok(before) = file.cached_pages(HALF, HALF) else { return };

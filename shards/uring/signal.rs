@@ -2,7 +2,9 @@
 
 use std::io;
 use std::mem;
-use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{FromRawFd, OwnedFd};
+
+use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::bell::Bell;
 use crate::error::{checked, retry};
@@ -60,22 +62,14 @@ impl Signals {
     /// # Errors
     /// None that is known; the kernel is out of memory.
     pub fn wait(&self, bell: &Bell) -> io::Result<Waited> {
-        let watch = |fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
-        let mut watched = [watch(self.descriptor.as_raw_fd()), watch(bell.as_fd().as_raw_fd())];
-        retry(|| {
-            // SAFETY: the array has two entries and outlives the call.
-            checked(unsafe { libc::poll(watched.as_mut_ptr(), 2, -1) } as isize)
-        })?;
-        if watched[0].revents == 0 {
+        let mut watched =
+            [PollFd::new(&self.descriptor, PollFlags::IN), PollFd::new(bell, PollFlags::IN)];
+        retry(|| poll(&mut watched, None))?;
+        if watched[0].revents().is_empty() {
             return Ok(Waited::Bell);
         }
-        let mut told = [0_u8; mem::size_of::<libc::signalfd_siginfo>()];
-        retry(|| {
-            // SAFETY: the kernel writes one record at most into the array that is as long.
-            checked(unsafe {
-                libc::read(self.descriptor.as_raw_fd(), told.as_mut_ptr().cast(), told.len())
-            })
-        })?;
+        let mut info = [0_u8; mem::size_of::<libc::signalfd_siginfo>()];
+        retry(|| rustix::io::read(&self.descriptor, &mut info))?;
         Ok(Waited::Signal)
     }
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use base::Random;
 use bytes::{Bytes, BytesMut};
-use ring::{
+use uring::{
     Bell, Completion, Listener, OpenCount, OpenFile, Operation, OperationId, Ring, Socket, Wait,
 };
 

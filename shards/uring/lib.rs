@@ -6,7 +6,7 @@
 //! space is allocated, reading what the page cache has. None of these calls blocks for long: the
 //! sockets are non-blocking, and reads refuse to wait for the disk.
 //!
-//! Depends on: `api` for the vocabulary of errors and directories, `base`, `io-uring`, `libc`.
+//! Depends on: `api` for error and directory types, `base`, `io-uring`, `rustix`, `libc`.
 //! Deliberately absent: machines, events, any decision. This crate and `mesh` are the only ones
 //! that may say `unsafe`.
 
