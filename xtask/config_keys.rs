@@ -25,7 +25,7 @@ const START_MAX: Duration = Duration::from_secs(60);
 /// Writes all tables and answers under `root`.
 ///
 /// # Errors
-/// A sentence when Java or the jars cannot be had, or Kafka does not start.
+/// When Java or the jars cannot be had, or Kafka does not start.
 pub fn run(root: &Path) -> Result<(), String> {
     let keys = root.join("src/config/keys");
     let cases = root.join("src/config/testdata");
@@ -47,8 +47,8 @@ fn java(root: &Path, class: &str, arguments: &[&Path]) -> Result<(), String> {
 fn succeed(command: &mut Command, name: &str) -> Result<(), String> {
     match command.stdout(Stdio::null()).status() {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(format!("{name} ended with {status}")),
-        Err(error) => Err(format!("{name} does not start: {error}")),
+        Ok(status) => Err(format!("{name} failed with {status}")),
+        Err(error) => Err(format!("cannot start {name}: {error}")),
     }
 }
 
@@ -61,11 +61,11 @@ fn describe(root: &Path, cases: &Path) -> Result<(), String> {
     succeed(&mut format, "kafka-storage")?;
     let mut start = kafka::tool("server-start")?;
     let node = start.arg(&file).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    let node = Node(node.map_err(|error| format!("Kafka does not start: {error}"))?);
+    let node = Node(node.map_err(|error| format!("cannot start Kafka: {error}"))?);
     let since = Instant::now();
     while TcpStream::connect(SERVER).is_err() {
         if since.elapsed() > START_MAX {
-            return Err(format!("Kafka does not listen on {SERVER}"));
+            return Err(format!("Kafka is not listening on {SERVER}"));
         }
         thread::sleep(Duration::from_millis(100));
     }

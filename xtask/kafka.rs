@@ -76,7 +76,7 @@ rootLogger.appenderRef.console.ref = console
 /// Runs a tool in the foreground and gives its exit code.
 ///
 /// # Errors
-/// A sentence when the tool is unknown, or Java, Maven or the jars cannot be had.
+/// When the tool is unknown, or Java, Maven or the jars cannot be had.
 pub fn run(name: &str, arguments: &[String]) -> Result<u8, String> {
     let mut command = tool(name)?;
     let status = command.args(arguments).status();
@@ -95,7 +95,7 @@ pub fn print_tools() {
 /// The command that starts a tool; its arguments are to be added.
 ///
 /// # Errors
-/// A sentence when the tool is unknown, or Java, Maven or the jars cannot be had.
+/// When the tool is unknown, or Java, Maven or the jars cannot be had.
 pub fn tool(name: &str) -> Result<Command, String> {
     let (short, class) = find(name)?;
     let defaults: &[&str] = match short {
@@ -119,7 +119,7 @@ pub fn tool_with(name: &str, options: &[&str]) -> Result<Command, String> {
 /// The command that starts a class with Kafka's jars, and with one more folder of classes.
 ///
 /// # Errors
-/// A sentence when Java, Maven or the jars cannot be had.
+/// When Java, Maven or the jars cannot be had.
 pub fn java(options: &[&str], classes: Option<&Path>, class: &str) -> Result<Command, String> {
     prerequisites::require(Prerequisite::Java)?;
     let mut class_path = class_path()?;
@@ -137,7 +137,7 @@ pub fn java(options: &[&str], classes: Option<&Path>, class: &str) -> Result<Com
 /// Fetches the jars if they aren't there yet, and gives their class path.
 ///
 /// # Errors
-/// A sentence when Maven is missing or fails.
+/// When Maven is missing or fails.
 pub fn class_path() -> Result<OsString, String> {
     Ok(jar_folder()?.join("*").into_os_string())
 }
@@ -145,7 +145,7 @@ pub fn class_path() -> Result<OsString, String> {
 /// Fetches the jars if they aren't there yet, and gives the folder that they are in.
 ///
 /// # Errors
-/// A sentence when Maven is missing or fails.
+/// When Maven is missing or fails.
 pub fn jar_folder() -> Result<PathBuf, String> {
     let libraries = folder().join("libs");
     if !libraries.is_dir() {
@@ -170,9 +170,9 @@ fn find(name: &str) -> Result<(&'static str, &'static str), String> {
 
 /// Lets Maven copy Kafka and all that it needs. One process fetches, the others wait for it.
 fn fetch(folder: &Path, libraries: &Path) -> Result<(), String> {
-    let io = |what: &'static str| move |error| format!("{what} below target/kafka: {error}");
-    fs::create_dir_all(folder).map_err(io("making folders"))?;
-    let lock = fs::File::create(folder.join("lock")).map_err(io("making a lock"))?;
+    let io = |what: &'static str| move |error| format!("{what} in target/kafka: {error}");
+    fs::create_dir_all(folder).map_err(io("creating directories"))?;
+    let lock = fs::File::create(folder.join("lock")).map_err(io("creating the lock file"))?;
     lock.lock().map_err(io("taking the lock"))?;
     if libraries.is_dir() {
         return Ok(());
@@ -195,7 +195,7 @@ fn fetch(folder: &Path, libraries: &Path) -> Result<(), String> {
         let words = String::from_utf8_lossy(&output.stdout);
         return Err(format!("Maven could not fetch Apache Kafka {VERSION}:\n{words}"));
     }
-    fs::rename(&partial, libraries).map_err(io("renaming the folder"))
+    fs::rename(&partial, libraries).map_err(io("renaming the directory"))
 }
 
 fn pom() -> String {
@@ -221,7 +221,7 @@ fn exit_code(status: ExitStatus) -> u8 {
 /// Where a Java class of our own is compiled to, against Kafka's jars: used by proofs and tests.
 ///
 /// # Errors
-/// A sentence when Java or the jars cannot be had, or the source doesn't compile.
+/// When Java or the jars cannot be had, or the source doesn't compile.
 pub fn compile_java(source: &Path) -> Result<PathBuf, String> {
     prerequisites::require(Prerequisite::Java)?;
     let name = source.file_stem().and_then(|name| name.to_str()).unwrap_or("java");
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn an_unknown_tool_is_named() {
-        let sentence = tool("kafka-nothing.sh").expect_err("there is no such tool");
-        assert!(sentence.contains("`kafka-nothing.sh`"), "{sentence}");
+        let message = tool("kafka-nothing.sh").expect_err("there is no such tool");
+        assert!(message.contains("`kafka-nothing.sh`"), "{message}");
     }
 }

@@ -8,7 +8,7 @@ use clap::{Parser, Subcommand};
 use xtask::{config_keys, kafka, schemas, sim, test, tidy, workspace_root};
 
 #[derive(Parser)]
-#[command(name = "cargo xtask", about = "Corelane's own commands")]
+#[command(name = "cargo xtask", about = "Corelane's development tasks")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -16,30 +16,30 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Check the shape of the tree: edges between crates, cycles, sizes, words.
+    /// Check crate dependencies, module cycles, size limits and banned words.
     Tidy,
-    /// Run everything that must be green: checks, unit tests, black-box tests.
+    /// Run the lints, unit tests and black-box tests.
     Test(test::Options),
-    /// Run what takes long, in full: `campaign` for all of it, `campaign recovery` for one.
+    /// Run the long-running tests: `campaign` for all, `campaign recovery` for one.
     Campaign {
         /// Which one: `fuzz`, `boundaries`, or one of `tests/cases/campaign.rs`.
         name: Option<String>,
     },
-    /// Take the facts of Kafka's message schemas from the jars into our own text.
+    /// Regenerate the message schemas from Kafka's jars.
     Schemas,
-    /// Take the facts of Kafka's configuration keys from its classes, and its answers to cases.
+    /// Regenerate the configuration key tables and test cases from Kafka's classes.
     ConfigKeys,
-    /// Measure, in a release build: `bench compare`, `bench load`; `bench --help` says more.
+    /// Run benchmarks in a release build; see `bench --help`.
     #[command(disable_help_flag = true)]
     Bench {
-        /// What the benchmark program is given.
+        /// Arguments for the benchmark.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         line: Vec<String>,
     },
-    /// Run whole nodes in a fake world: `sim --seeds 0..1000`; `sim --help` says more.
+    /// Run the deterministic simulator: `sim --seeds 0..1000`; see `sim --help`.
     #[command(disable_help_flag = true)]
     Sim {
-        /// What the simulator is given.
+        /// Arguments for the simulator.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         line: Vec<String>,
     },
@@ -47,7 +47,7 @@ enum Command {
     #[command(disable_help_flag = true)]
     Kafka {
         /// Name of the tool (`topics`, `kafka-topics` or `kafka-topics.sh`; without it, a list of
-        /// all), then what the tool is given.
+        /// all), then its arguments.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         line: Vec<String>,
     },
@@ -63,17 +63,17 @@ fn main() -> ExitCode {
         Command::Bench { line } => run_bench(&line),
         Command::Sim { line } => match sim::run(&line) {
             Ok(code) => return code.into(),
-            Err(sentence) => Err(sentence),
+            Err(message) => Err(message),
         },
         Command::Kafka { line } => match run_tool(&line) {
             Ok(code) => return code,
-            Err(sentence) => Err(sentence),
+            Err(message) => Err(message),
         },
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(sentence) => {
-            eprintln!("xtask: {sentence}");
+        Err(message) => {
+            eprintln!("xtask: {message}");
             ExitCode::FAILURE
         }
     }
@@ -113,7 +113,7 @@ fn run_bench(line: &[String]) -> Result<(), String> {
     let status = command.current_dir(workspace_root()).status();
     match status.map_err(|error| format!("starting cargo: {error}"))?.success() {
         true => Ok(()),
-        false => Err("the benchmark program has failed".to_owned()),
+        false => Err("the benchmark failed".to_owned()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 const JAVA_MAJOR_MIN: u32 = 17;
 
@@ -35,13 +36,15 @@ pub const ALL: &[Prerequisite] = &[
 /// The kernel's end of a file system in a process.
 const FUSE_DEVICE: &str = "/dev/fuse";
 
-/// Says in one sentence what is missing and how to install it.
+/// Says in one message what is missing and how to install it.
 ///
 /// # Errors
-/// That sentence.
+/// That message.
 pub fn require(prerequisite: Prerequisite) -> Result<(), String> {
+    // The check starts two JVMs, and every Java command needs it.
+    static HAS_JAVA: LazyLock<bool> = LazyLock::new(has_java);
     let found = match prerequisite {
-        Prerequisite::Java => has_java(),
+        Prerequisite::Java => *HAS_JAVA,
         Prerequisite::Maven => succeeds("mvn", &["--version"]),
         Prerequisite::Python => succeeds("python3", &["-c", "import venv, ensurepip"]),
         Prerequisite::Kcat => succeeds("kcat", &["-V"]),
@@ -54,10 +57,10 @@ pub fn require(prerequisite: Prerequisite) -> Result<(), String> {
     if found { Ok(()) } else { Err(how_to_install(prerequisite)) }
 }
 
-/// Checks everything and gives one sentence a line for what is missing.
+/// Checks everything and gives one message a line for what is missing.
 ///
 /// # Errors
-/// Those sentences.
+/// Those messages.
 pub fn require_all() -> Result<(), String> {
     let missing: Vec<String> =
         ALL.iter().filter_map(|prerequisite| require(*prerequisite).err()).collect();
@@ -95,13 +98,13 @@ fn how_to_install(prerequisite: Prerequisite) -> String {
         Prerequisite::Kcat => ("kcat", "kcat", "kcat", "kcat"),
         Prerequisite::Fuse => {
             return format!(
-                "{FUSE_DEVICE} is missing or may not be opened; load it with `modprobe fuse`, \
+                "{FUSE_DEVICE} is missing or inaccessible; load it with `modprobe fuse`, \
                  permit it with `chmod 666 {FUSE_DEVICE}`, or start the container with `--device \
                  {FUSE_DEVICE}`"
             );
         }
         Prerequisite::Namespaces => {
-            return "nobody may mount a disk for himself (`unshare --map-root-user --mount`); \
+            return "mount namespaces are unavailable (`unshare --map-root-user --mount`); \
                     install it with `apt-get install util-linux mount` (Debian, Ubuntu), permit \
                     it with `sysctl kernel.unprivileged_userns_clone=1 \
                     kernel.apparmor_restrict_unprivileged_userns=0`, or start the container with \

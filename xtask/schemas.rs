@@ -144,9 +144,9 @@ fn read_jar(root: &Path, jars: &Path, name: &str) -> Result<Vec<Value>, String> 
     let mut unpack = Command::new("jar");
     unpack.current_dir(&target).arg("xf").arg(jar);
     let status =
-        unpack.status().map_err(|error| format!("jar (of a JDK) does not run: {error}"))?;
+        unpack.status().map_err(|error| format!("cannot run the JDK's jar tool: {error}"))?;
     if !status.success() {
-        return Err(format!("jar xf {name} ended with {status}"));
+        return Err(format!("jar xf {name} failed with {status}"));
     }
     let mut schemas = Vec::new();
     for folder in ["common/message", "common/metadata", "message"] {
@@ -171,7 +171,7 @@ fn without_comments(text: &str) -> String {
 fn error_table(root: &Path) -> Result<String, String> {
     let classes = kafka::compile_java(&root.join("xtask/java/ErrorTable.java"))?;
     let mut java = kafka::java(&[], Some(&classes), "ErrorTable")?;
-    let output = java.output().map_err(|error| format!("java does not run: {error}"))?;
+    let output = java.output().map_err(|error| format!("cannot run java: {error}"))?;
     if !output.status.success() {
         return Err(String::from_utf8_lossy(&output.stderr).into_owned());
     }
@@ -278,7 +278,7 @@ fn upper_first(name: &str) -> String {
 }
 
 fn text_of(value: &Value) -> Result<&str, String> {
-    value.as_str().ok_or_else(|| format!("{value} is not a text"))
+    value.as_str().ok_or_else(|| format!("{value} is not a string"))
 }
 
 #[cfg(test)]

@@ -16,6 +16,6 @@ pub fn run(arguments: &[String]) -> Result<u8, String> {
     command.args(["run", "--quiet", "--profile", "sim", "--package", "sim", "--"]);
     command.args(arguments).current_dir(workspace_root());
     let status = command.status().map_err(|error| format!("starting cargo: {error}"))?;
-    let code = status.code().ok_or_else(|| format!("the simulator ended by itself: {status}"))?;
+    let code = status.code().ok_or_else(|| format!("the simulator was killed: {status}"))?;
     Ok(u8::try_from(code).unwrap_or(u8::MAX))
 }

@@ -58,7 +58,7 @@ const STEPS: &[Step] = &[
 /// Runs the steps in order and stops at the first that fails.
 ///
 /// # Errors
-/// A sentence that names the step and how to run it alone.
+/// A message that names the step and how to run it alone.
 pub fn run(options: &Options) -> Result<(), String> {
     let (steps, flag) = if options.quick { (QUICK_STEPS, " --quick") } else { (STEPS, "") };
     if options.list {
@@ -85,10 +85,10 @@ pub fn run(options: &Options) -> Result<(), String> {
         let seconds = step_started.elapsed().as_secs_f64();
         match outcome {
             Ok(()) => println!("== {} passed in {seconds:.1} s", step.name),
-            Err(sentence) => {
+            Err(message) => {
                 let name = step.name;
                 return Err(format!(
-                    "step {name} failed after {seconds:.1} s: {sentence}\n\
+                    "step {name} failed after {seconds:.1} s: {message}\n\
                      run it alone with `cargo xtask test{flag} --only {name}`"
                 ));
             }

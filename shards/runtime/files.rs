@@ -230,8 +230,8 @@ impl Files {
         if self.say_starved_at <= now {
             self.say_starved_at = now + DESCRIPTOR_LINE_EVERY;
             tracing::warn!(
-                "the process has as many open files as it may: what needs another one waits. \
-                 Allow more with `ulimit -n` or LimitNOFILE"
+                "open file limit reached, delaying file operations; raise it with `ulimit -n` or \
+                 LimitNOFILE"
             );
         }
         self.wants_descriptors = true;
@@ -425,7 +425,7 @@ impl Files {
             }
             FileEffect::Space { token, path } => {
                 let result = uring::space(&path)
-                    .map_err(|error| io_error("ask for the size of", path.display(), &error));
+                    .map_err(|error| io_error("get the disk usage of", path.display(), &error));
                 tools.answer(seat, token, FileOutcome::Space(result));
             }
             other => unreachable!("{other:?} is about a file that is open"),
@@ -572,7 +572,7 @@ impl Files {
 
     fn insert(&mut self, waiting: Waiting) -> Token {
         let Ok(name) = self.operations.insert(waiting) else {
-            panic!("{OPERATIONS_MAX} file operations wait: a machine does not limit its own");
+            panic!("{OPERATIONS_MAX} file operations are queued: a machine exceeded its limit");
         };
         name
     }
@@ -846,7 +846,7 @@ fn rename(from: &Path, to: &Path, files: &[FileRef]) -> io::Result<()> {
     for file in files {
         let path = file.path();
         let Ok(below) = path.strip_prefix(from) else {
-            debug_assert!(false, "{path:?} does not lie at or below {from:?}");
+            debug_assert!(false, "{path:?} is not under {from:?}");
             continue;
         };
         // Joining an empty path would add a slash.

@@ -57,7 +57,7 @@ impl Lookups {
         };
         let started = match has_room {
             true => std::thread::Builder::new().name("lookup".to_owned()).spawn(search).map(drop),
-            false => Err(io::Error::other("too many names are being looked up")),
+            false => Err(io::Error::other("too many pending DNS lookups")),
         };
         if let Err(error) = started {
             let _ = self.sender.send((number, Err(error)));

@@ -206,7 +206,7 @@ impl Network {
                 listening.paused_until = Some(tools.now + ACCEPT_PAUSE);
                 self.counters.accept_paused.add(1);
                 if !std::mem::replace(&mut listening.pause_is_told, true) {
-                    tracing::warn!("accepting connections pauses: {error}{}", advice(error));
+                    tracing::warn!(%error, "accept failed, pausing the listener{}", advice(error));
                 }
             }
         }
@@ -234,7 +234,7 @@ impl Network {
             Err(connection) => {
                 let limit = self.settings.connections_max;
                 let peer = connection.peer;
-                tracing::warn!("connection with {peer} dropped: there are {limit} already");
+                tracing::warn!(%peer, limit, "connection limit reached, closing connection");
                 None
             }
         }
@@ -283,7 +283,7 @@ impl Network {
             match found {
                 Ok(addresses) => self.connect(seat, token, addresses, tools),
                 Err(error) => {
-                    let result = Err(io_error("find the host of", to, &error));
+                    let result = Err(io_error("resolve", to, &error));
                     tools.next.push((seat, Event::Connected { token, result }));
                 }
             }
@@ -314,7 +314,7 @@ impl Network {
                 kind: IoErrorKind::TooManyFiles,
                 action: "connect to",
                 subject: address.to_string(),
-                cause: "there are too many connections".to_owned(),
+                cause: "too many connections".to_owned(),
             })?;
             Ok((id, socket))
         });
@@ -668,7 +668,7 @@ impl Network {
 
 fn advice(error: &io::Error) -> &'static str {
     match io_error("accept", "", error).kind {
-        IoErrorKind::TooManyFiles => "; allow more open files with `ulimit -n` or LimitNOFILE",
+        IoErrorKind::TooManyFiles => "; raise the open file limit with `ulimit -n` or LimitNOFILE",
         _ => "",
     }
 }

@@ -60,7 +60,7 @@ pub fn run<M: Send + 'static>(spec: NodeSpec<M>) -> Result<(), RunError> {
         match signals.wait(node.shared.over()).map_err(failed)? {
             Waited::Bell => break,
             Waited::Signal => {
-                tracing::info!("asked to stop by a signal");
+                tracing::info!("received shutdown signal");
                 node.stop();
             }
         }
@@ -184,7 +184,7 @@ fn thread_main<M: Send + 'static>(
     if let Some(core) = spec.core
         && !core_affinity::set_for_current(core_affinity::CoreId { id: core })
     {
-        tracing::warn!("thread {} cannot be pinned to CPU {core}; it runs anywhere", spec.name);
+        tracing::warn!(thread = %spec.name, cpu = core, "failed to set CPU affinity");
     }
     let ring = Ring::new().map_err(|error| RunError::Ring { cause: error.to_string() })?;
     shared.set_ring(links.thread(), ring.handle());

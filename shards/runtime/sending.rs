@@ -348,7 +348,7 @@ fn read_ahead(file: &Arc<OpenFile>, position: u64, asked_until: &mut u64) -> Opt
 }
 
 fn shrunk() -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, "the file has fewer bytes than were to be sent")
+    io::Error::new(io::ErrorKind::UnexpectedEof, "unexpected end of file")
 }
 
 #[cfg(test)]

@@ -204,7 +204,7 @@ impl Shared {
     pub(crate) fn fail(&self, error: RunError) {
         // A later failure follows from the first, which whoever waits for the node gets.
         if let Err(error) = self.failure.set(error) {
-            tracing::debug!("and then: {error}");
+            tracing::debug!(%error, "additional error during shutdown");
         }
         self.ring_all();
     }

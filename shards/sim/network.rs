@@ -293,7 +293,7 @@ impl Network {
             port if taken(port) => {
                 return Err(IoError {
                     kind: IoErrorKind::AddressInUse,
-                    action: "listen at",
+                    action: "listen on",
                     subject: address.to_string(),
                     cause: "Address already in use".to_owned(),
                 });

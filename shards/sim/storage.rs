@@ -437,7 +437,7 @@ impl Storage {
                 (token, FileOutcome::Listed(result))
             }
             FileEffect::Space { token, path } => {
-                let checked = self.check("ask for the size of", &path);
+                let checked = self.check("get the disk usage of", &path);
                 (token, FileOutcome::Space(checked.map(|()| self.disk.space())))
             }
             other => panic!("{other:?} is an effect on a file, not on names"),

@@ -23,7 +23,7 @@ impl Bell {
     /// Wakes whoever watches it. A bell that has rung 2⁶⁴ times would ring no more.
     pub fn ring(&self) {
         let result = retry(|| rustix::io::write(&self.0, &1_u64.to_ne_bytes()));
-        debug_assert!(result.is_ok(), "an eventfd takes a one: {result:?}");
+        debug_assert!(result.is_ok(), "eventfd write failed: {result:?}");
     }
 }
 

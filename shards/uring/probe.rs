@@ -64,14 +64,14 @@ pub fn probe() -> Result<Probe, Missing> {
     let mut advice = Vec::new();
     if open_files_max < OPEN_FILES_ADVISED {
         advice.push(format!(
-            "The process may open only {open_files_max} files, connections included; allow more \
+            "The process may open only {open_files_max} files, sockets included; raise the limit \
              with `ulimit -n 100000` or LimitNOFILE=100000 in the systemd unit."
         ));
     }
     if !ring.params().is_feature_no_iowait() {
         advice.push(format!(
-            "Kernel {kernel} counts a core that waits for work as waiting for the disk (iowait); \
-             Linux 6.15 or later does not. Only the display of load is affected."
+            "Kernel {kernel} reports idle cores as iowait; \
+             Linux 6.15 or later does not. Only CPU statistics are affected."
         ));
     }
     Ok(Probe { kernel, open_files_max, advice })
@@ -109,27 +109,27 @@ fn needed_opcodes() -> [(u8, &'static str); 11] {
 fn refusal(error: &io::Error, kernel: &str) -> String {
     match error.raw_os_error() {
         Some(libc::ENOSYS) => format!(
-            "io_uring is not there: kernel {kernel} is built without it (CONFIG_IO_URING), is \
+            "io_uring is unavailable: kernel {kernel} is built without it (CONFIG_IO_URING), is \
              older than Linux 6.1, or a sandbox hides it; in a container {CONTAINER_HINT}."
         ),
         Some(libc::EPERM | libc::EACCES) => match disabled_setting().as_deref() {
             Some(setting @ ("1" | "2")) => format!(
-                "io_uring is switched off on this host (kernel.io_uring_disabled = {setting}): \
-                 switch it on with `sysctl -w kernel.io_uring_disabled=0`."
+                "io_uring is disabled on this host (kernel.io_uring_disabled = {setting}): \
+                 enable it with `sysctl -w kernel.io_uring_disabled=0`."
             ),
-            _ => format!("io_uring is not permitted to this process: {CONTAINER_HINT}."),
+            _ => format!("io_uring is not permitted for this process: {CONTAINER_HINT}."),
         },
         Some(libc::EINVAL) => format!(
             "Kernel {kernel} is too old: io_uring with SINGLE_ISSUER and DEFER_TASKRUN needs Linux \
              6.1 or later."
         ),
         Some(libc::ENOMEM) => format!(
-            "There is no memory for io_uring ({error}): raise the limit of locked memory with \
+            "Not enough memory for io_uring ({error}): raise the locked memory limit with \
              `ulimit -l unlimited` or LimitMEMLOCK=infinity in the systemd unit, or the memory of \
              the container."
         ),
         Some(libc::EMFILE | libc::ENFILE) => format!(
-            "There is no file descriptor left for io_uring ({error}): allow more with `ulimit -n \
+            "No file descriptor is left for io_uring ({error}): raise the limit with `ulimit -n \
              100000` or LimitNOFILE=100000 in the systemd unit."
         ),
         _ => format!("io_uring cannot be set up on kernel {kernel}: {error}."),

@@ -105,7 +105,7 @@ impl<U: Copy> Ring<U> {
     pub fn start(&mut self, operation: Operation, user: U) -> OperationId {
         let in_flight = InFlight { operation, user };
         let Ok(token) = self.in_flight.insert(in_flight) else {
-            panic!("{OPERATIONS_MAX} operations are under way on one ring");
+            panic!("{OPERATIONS_MAX} operations are in flight on one ring");
         };
         let in_flight = self.in_flight.get_mut(token).expect("it was inserted just now");
         let entry = in_flight.operation.entry().user_data(token.to_bits());
@@ -217,7 +217,7 @@ impl<U: Copy> Ring<U> {
             Err(error) => {
                 let passing = [libc::EINTR, libc::EBUSY, libc::EAGAIN];
                 let passes = error.raw_os_error().is_some_and(|code| passing.contains(&code));
-                assert!(passes, "the ring takes no more operations: {error}");
+                assert!(passes, "io_uring submission failed: {error}");
                 // Completions that nobody takes can be what stands in the way.
                 self.early.extend(self.kernel.completion());
             }

@@ -27,11 +27,14 @@ pub(super) fn check(tree: &Tree, findings: &mut Vec<Finding>) {
     let rules = parse(tree.text(WORDS).unwrap_or_default(), findings);
     let is_read = |path: &str| !FILES_SKIPPED.iter().any(|skipped| path.starts_with(skipped));
     for (path, text) in tree.iter().filter(|(path, _)| is_read(path)) {
-        for (index, line) in text.lines().enumerate() {
-            check_line(&rules, path, index + 1, line, findings);
+        // One search of the whole file is much cheaper than one per line.
+        if text.contains("://") || rules.refused.iter().any(|word| text.contains(word)) {
+            for (index, line) in text.lines().enumerate() {
+                check_line(&rules, path, index + 1, line, findings);
+            }
         }
         let may_be_unsafe = FOLDERS_UNSAFE.iter().any(|folder| path.starts_with(folder));
-        if path.ends_with(".rs") && !may_be_unsafe {
+        if path.ends_with(".rs") && !may_be_unsafe && text.contains("unsafe") {
             check_unsafe(path, text, findings);
         }
     }
