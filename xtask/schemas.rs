@@ -176,7 +176,7 @@ fn error_table(root: &Path) -> Result<String, String> {
         return Err(String::from_utf8_lossy(&output.stderr).into_owned());
     }
     let table = String::from_utf8(output.stdout).map_err(|error| error.to_string())?;
-    Ok(format!("{HEAD}# code|name|whether a client may retry|message that clients see\n{table}"))
+    Ok(format!("{HEAD}# code|name|whether a client may retry\n{table}"))
 }
 
 /// `ListOffsetsRequest` and `ListOffsetsResponse` stand in `list_offsets`.

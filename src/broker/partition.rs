@@ -841,9 +841,9 @@ fn refusal(name: &TopicPartition, error: &BatchError) -> Appended {
     };
     let name = name.to_string();
     let index = |index: u32| i32::try_from(index).unwrap_or(i32::MAX);
-    let sentences = errors.first.iter().map(|it| (index(it.index), it.why.sentence(&name)));
+    let sentences = errors.first.iter().map(|it| (index(it.index), it.why.message(&name)));
     let record_errors = sentences.collect();
-    Appended { record_errors, ..Appended::refused(code, Some(errors.sentence(&name))) }
+    Appended { record_errors, ..Appended::refused(code, Some(errors.message(&name))) }
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ impl ErrorCode {
         self.facts().map_or("UNKNOWN", |facts| facts.name)
     }
 
-    /// What Kafka writes into `ErrorMessage` fields when there is nothing more to say; empty for
+    /// The name spelled out, as a default for `ErrorMessage` fields. Empty for
     /// [`ErrorCode::NONE`] and codes that 4.4.0 does not have.
     pub fn message(self) -> &'static str {
         self.facts().map_or("", |facts| facts.message)
@@ -71,7 +71,9 @@ mod tests {
         assert_eq!(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0, 3);
         assert!(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.is_retriable());
         assert!(!ErrorCode::UNSUPPORTED_VERSION.is_retriable());
-        assert_eq!(ErrorCode(35).message(), "The version of API is not supported.");
+        assert_eq!(ErrorCode(35).message(), "Unsupported version.");
+        assert_eq!(ErrorCode::INVALID_TOPIC_EXCEPTION.message(), "Invalid topic.");
+        assert_eq!(ErrorCode::NONE.message(), "");
         assert_eq!(format!("{:?}", ErrorCode(9_999)), "UNKNOWN(9999)");
         assert!(!ErrorCode::default().is_error());
     }

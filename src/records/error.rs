@@ -24,7 +24,7 @@ pub const RECORD_ERRORS_MAX: usize = 100;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The length field is below what any format needs. `CORRUPT_MESSAGE`.
-    #[error("record size {length} is less than the minimum record overhead ({min})")]
+    #[error("batch length {length} is below the minimum of {min} bytes")]
     LengthTooSmall {
         /// What the length field says.
         length: i32,
@@ -32,10 +32,10 @@ pub enum BatchError {
         min: i32,
     },
     /// No format has this version. `CORRUPT_MESSAGE`.
-    #[error("invalid magic found in record: {0}")]
+    #[error("unknown magic byte {0}")]
     UnknownMagic(i8),
     /// The checksum does not fit the bytes. `CORRUPT_MESSAGE`.
-    #[error("record is corrupt (stored crc = {stored}, computed crc = {computed})")]
+    #[error("CRC mismatch: the batch header has {stored}, the data gives {computed}")]
     Crc {
         /// The header's checksum.
         stored: u32,
@@ -43,30 +43,28 @@ pub enum BatchError {
         computed: u32,
     },
     /// There is no whole batch in the bytes. `INVALID_RECORD`.
-    #[error("there is no whole record batch")]
+    #[error("no complete record batch")]
     NoBatch,
     /// A format version that Kafka 4 no longer takes. `INVALID_RECORD`.
-    #[error("only record batches with magic version 2 are allowed, not {0}")]
+    #[error("message format v{0} is not accepted; use v2")]
     OldMagic(i8),
     /// A message of magic 0 or 1 in a log that makes no sense. No client is told of it.
-    #[error("a message of an old format {0}")]
+    #[error("a legacy (v0 or v1) message {0}")]
     OldMessage(&'static str),
     /// More than one batch for a partition. `INVALID_RECORD`.
-    #[error("only exactly one record batch per partition is allowed")]
+    #[error("the request has several batches for one partition")]
     SeveralBatches,
     /// A produced batch begins at 0: the broker gives the offset. `INVALID_RECORD`.
-    #[error("the baseOffset of the record batch should be 0, but it is {0}")]
+    #[error("a produced batch must start at offset 0, not {0}")]
     BaseOffset(i64),
     /// The last offset lies before the first. `INVALID_RECORD`.
-    #[error("batch has an invalid last offset delta {0}")]
+    #[error("last offset delta {0} is invalid")]
     OffsetRange(i32),
     /// A batch of no or a negative number of records. `INVALID_RECORD`.
-    #[error("invalid reported count for record batch: {0}")]
+    #[error("record count {0} is not positive")]
     Count(i32),
     /// Count and offsets contradict each other. `INVALID_RECORD`.
-    #[error(
-        "inconsistent batch offset range [0, {last_offset_delta}] and count of records {count}"
-    )]
+    #[error("record count {count} disagrees with last offset delta {last_offset_delta}")]
     CountMismatch {
         /// The header's count.
         count: i32,
@@ -74,12 +72,10 @@ pub enum BatchError {
         last_offset_delta: i32,
     },
     /// Clients write no control records. `INVALID_RECORD`.
-    #[error("clients are not allowed to write control records")]
+    #[error("only brokers may write control batches")]
     Control,
     /// An idempotent producer numbers its records. `INVALID_RECORD`.
-    #[error(
-        "invalid sequence number {base_sequence} in record batch with producerId {producer_id}"
-    )]
+    #[error("producer {producer_id} sent the negative base sequence {base_sequence}")]
     Sequence {
         /// Whose batch.
         producer_id: i64,
@@ -95,14 +91,14 @@ pub enum BatchError {
         fault: RecordFault,
     },
     /// Bytes follow the last record. `INVALID_RECORD`.
-    #[error("incorrect declared batch size, records still remaining")]
+    #[error("trailing bytes after the last record")]
     BytesAfterRecords,
     /// Records that are whole, but not accepted. `INVALID_TIMESTAMP` when one of them was rejected
     /// for its timestamp, `INVALID_RECORD` else.
-    #[error("{} records are not accepted", .0.total)]
+    #[error("{} records failed validation", .0.total)]
     Rejected(RecordErrors),
     /// Larger than `max.message.bytes`. `MESSAGE_TOO_LARGE`.
-    #[error("the record batch size is {bytes} bytes which exceeds the maximum of {max}")]
+    #[error("a batch of {bytes} bytes is over the limit of {max}")]
     TooLarge {
         /// Size of the batch.
         bytes: usize,
@@ -111,16 +107,16 @@ pub enum BatchError {
     },
     /// Its records take more than [`crate::PLAIN_BYTES_MAX`] without compression.
     /// `MESSAGE_TOO_LARGE`, upon which Kafka's producer sends them in smaller batches.
-    #[error("the records take more than {} bytes without compression", crate::PLAIN_BYTES_MAX)]
+    #[error("the batch decompresses to more than {} bytes", crate::PLAIN_BYTES_MAX)]
     TooLargePlain,
     /// Zstandard in a Produce request below version 7. `UNSUPPORTED_COMPRESSION_TYPE`.
-    #[error("zstd is not allowed in this version of the request")]
+    #[error("zstd requires Produce version 7 or later")]
     ZstdNotAllowed,
     /// A codec number that nobody has given out. `UNKNOWN_SERVER_ERROR`, as Kafka answers.
-    #[error("unknown compression type id: {0}")]
+    #[error("compression codec {0} is undefined")]
     UnknownCodec(u8),
     /// The compressed stream is broken. `UNKNOWN_SERVER_ERROR`, as Kafka answers.
-    #[error("failed to decompress record stream: {0}")]
+    #[error("corrupt compressed data: {0}")]
     Compression(String),
 }
 
@@ -159,13 +155,13 @@ pub enum RecordFault {
     #[error("the record reaches past the end of the batch")]
     Truncated,
     /// A number of variable length does not end.
-    #[error("found invalid record structure")]
+    #[error("malformed varint")]
     Varint,
     /// The size is negative.
-    #[error("invalid record size: {0} is negative")]
+    #[error("negative length {0}")]
     NegativeSize(i32),
     /// The size is above `max.decompressed.message.bytes` (or another limit of the reader).
-    #[error("invalid record size: {bytes} exceeds the configured maximum record size of {max}")]
+    #[error("{bytes} bytes is over the limit of {max} per record")]
     TooLarge {
         /// Size of the record's body.
         bytes: i32,
@@ -173,13 +169,13 @@ pub enum RecordFault {
         max: usize,
     },
     /// The fields take more or fewer bytes than the size says.
-    #[error("invalid record size: {0} bytes were expected in the record")]
+    #[error("the fields do not add up to the declared length of {0} bytes")]
     SizeMismatch(i32),
     /// A negative number of headers, or more than could follow.
-    #[error("found invalid number of record headers {0}")]
+    #[error("impossible header count {0}")]
     HeaderCount(i32),
     /// A header without a key.
-    #[error("invalid negative header key size {0}")]
+    #[error("a header key has length {0}")]
     HeaderKeySize(i32),
 }
 
@@ -203,20 +199,11 @@ impl RecordErrors {
         }
     }
 
-    /// The `error_message` of a response about `partition`, in Kafka's words.
-    pub fn sentence(&self, partition: &str) -> String {
-        if self.any_timestamp {
-            return "One or more records have been rejected due to invalid timestamp".to_owned();
-        }
-        let shown = self.first.iter().take(3).map(|RecordError { index, why }| {
-            format!("RecordError(batchIndex={index}, message='{}')", why.sentence(partition))
-        });
-        format!(
-            "One or more records have been rejected due to {} record errors in total, and only \
-             showing the first three errors at most: [{}]",
-            self.total,
-            shown.collect::<Vec<_>>().join(", ")
-        )
+    /// The `error_message` of a response about `partition`. It lists up to three records.
+    pub fn message(&self, partition: &str) -> String {
+        let shown = self.first.iter().take(3).map(|it| format!("record {}: {}", it.index, it.why));
+        let shown = shown.collect::<Vec<_>>().join("; ");
+        format!("{} record(s) for {partition} failed validation ({shown})", self.total)
     }
 }
 
@@ -233,12 +220,11 @@ pub struct RecordError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RejectedRecord {
     /// A compacted topic finds a record by its key.
-    #[error("Compacted topic cannot accept message without key")]
+    #[error("a compacted topic requires a key")]
     NoKey,
     /// Too far from the broker's time (`message.timestamp.before.max.ms`, `.after.max.ms`).
     #[error(
-        "Timestamp {timestamp} of message with offset {offset} is out of range. The timestamp \
-         should be within [{from}, {to}]"
+        "timestamp {timestamp} at offset {offset} is outside the accepted range {from} to {to}"
     )]
     Timestamp {
         /// The record's.
@@ -251,19 +237,13 @@ pub enum RejectedRecord {
         to: i64,
     },
     /// Only a broker marks a batch as LogAppendTime.
-    #[error(
-        "Invalid timestamp type in message. Producer should not set timestamp type to \
-         LogAppendTime."
-    )]
+    #[error("only brokers may mark a batch as LogAppendTime")]
     LogAppendTime,
 }
 
 impl RejectedRecord {
-    /// The message of a response about `partition`, in Kafka's words.
-    pub fn sentence(&self, partition: &str) -> String {
-        match self {
-            Self::NoKey => format!("{self} in topic partition {partition}"),
-            Self::Timestamp { .. } | Self::LogAppendTime => self.to_string(),
-        }
+    /// The message of this record's entry in a response about `partition`.
+    pub fn message(&self, partition: &str) -> String {
+        format!("{self} (partition {partition})")
     }
 }

@@ -188,7 +188,7 @@ fn xxhash(bytes: &[u8]) -> u32 {
 }
 
 fn ended() -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, "lz4 stream ended prematurely")
+    io::Error::new(io::ErrorKind::UnexpectedEof, "truncated lz4 stream")
 }
 
 fn corrupt(what: &'static str) -> io::Error {

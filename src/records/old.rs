@@ -132,7 +132,7 @@ impl Message {
         for Self { header, key, value } in &messages {
             let offset = header.base_offset;
             if base.0 < 0 || offset < builder.next_offset() || offset > last {
-                return Err(BatchError::OldMessage("has offsets that cannot be"));
+                return Err(BatchError::OldMessage("has invalid offsets"));
             }
             let (key, value) = (key.as_deref(), value.as_deref());
             let timestamp = header.max_timestamp;
@@ -154,7 +154,7 @@ impl Message {
             stream.take(OLD_PLAIN_BYTES_MAX + 1).read_to_end(&mut plain)
         };
         if stream.and_then(read).map_err(broken_stream)? as u64 > OLD_PLAIN_BYTES_MAX {
-            return Err(BatchError::OldMessage("holds too much"));
+            return Err(BatchError::OldMessage("decompresses to more than the limit"));
         }
         let mut rest = Bytes::from(plain);
         let mut messages = Vec::new();
@@ -162,7 +162,7 @@ impl Message {
             let message = rest.split_to(size);
             let header = BatchHeader::stored(&message).filter(BatchHeader::is_old);
             let header = header.filter(|header| !header.is_compressed());
-            let header = header.ok_or(BatchError::OldMessage("holds what is no message"))?;
+            let header = header.ok_or(BatchError::OldMessage("wraps an invalid message"))?;
             messages.push(Self::read(&message, header)?);
         }
         // In magic 1 they count from 0, and the wrapper has the offset of the last one.
@@ -181,7 +181,7 @@ impl Message {
 
 /// A length of 4 bytes, −1 for none, and as many bytes.
 fn field(rest: &mut Bytes) -> Result<Option<Bytes>, BatchError> {
-    let cut = BatchError::OldMessage("ends within a field");
+    let cut = BatchError::OldMessage("is truncated");
     let length = *rest.first_chunk().ok_or(cut.clone())?;
     let _ = rest.split_to(size_of::<i32>());
     match usize::try_from(i32::from_be_bytes(length)) {

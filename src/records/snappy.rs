@@ -153,7 +153,7 @@ impl Read for Decoder {
 }
 
 fn ended() -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, "snappy stream ended prematurely")
+    io::Error::new(io::ErrorKind::UnexpectedEof, "truncated snappy stream")
 }
 
 fn corrupt(what: &'static str) -> io::Error {

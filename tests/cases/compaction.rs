@@ -39,10 +39,11 @@ fn the_newest_record_of_each_key_stays() {
     broker.start_again();
     broker.kafka(&consume).ok().prints(newest);
     // A batch without a key has no place in it.
-    broker.kafka_reads("console-producer --topic compacted", "keyless\n").says(
-        "InvalidRecordException: Compacted topic cannot accept message without key in topic \
-         partition compacted-0",
-    );
+    broker
+        .kafka_reads("console-producer --topic compacted", "keyless\n")
+        .says("InvalidRecordException")
+        .says(" key ")
+        .says("partition compacted-0");
     broker.stop();
     let log = broker.data().join("compacted-0/00000000000000000000.log");
     let dump = format!("dump-log --deep-iteration --print-data-log --files {}", log.display());

@@ -45,16 +45,14 @@ pub fn generate_api_keys(files: &[SchemaFile]) -> String {
     )
 }
 
-/// The Rust of the constants of `ErrorCode` and their table, from `code|NAME|retriable|message`.
+/// The Rust of the constants of `ErrorCode` and their table, from `code|NAME|retriable`.
 pub fn generate_errors(text: &str) -> Result<String, String> {
     let (mut constants, mut rows) = (String::new(), String::new());
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let mut columns = line.splitn(4, '|');
-        let (Some(code), Some(name), Some(retriable), Some(message)) =
-            (columns.next(), columns.next(), columns.next(), columns.next())
-        else {
-            return Err(format!("'{line}' does not have four columns"));
+        let [code, name, retriable] = line.split('|').collect::<Vec<_>>()[..] else {
+            return Err(format!("'{line}' does not have three columns"));
         };
+        let message = default_message(name);
         let retriable = match retriable {
             "retriable" => true,
             "fatal" => false,
@@ -79,6 +77,15 @@ fn leading_throttle_version(files: &[SchemaFile], key: i16) -> Option<i16> {
     let response = schemas.find(|it| it.kind == Kind::Response && it.key == Some(key))?;
     let first = response.structure.fields.first()?;
     (crate::names::snake(&first.name) == "throttle_time_ms").then_some(first.versions.first)
+}
+
+/// Spells out the name of an error: `UNKNOWN_TOPIC_ID` becomes "Unknown topic id."
+fn default_message(name: &str) -> String {
+    let words = name.trim_end_matches("_EXCEPTION").replace('_', " ");
+    match words.split_at_checked(1) {
+        Some((first, rest)) if name != "NONE" => format!("{first}{}.", rest.to_lowercase()),
+        _ => String::new(),
+    }
 }
 
 /// The table of `docs/protocol_support.md`: every message with its versions.

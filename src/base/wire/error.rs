@@ -51,7 +51,7 @@ pub enum DecodeError {
         used: usize,
     },
     /// A known tagged field stands in a version that does not have it.
-    #[error("the tag {tag} is not valid for version {version}")]
+    #[error("version {version} has no tag {tag}")]
     TagNotInVersion {
         /// The tag.
         tag: u32,
