@@ -5,6 +5,7 @@
 //! The cases in `src/config/testdata` are written by hand, their answers by this command: wrong
 //! files and changes are put to Kafka's classes, descriptions to a node that is started for it.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -34,8 +35,34 @@ pub fn run(root: &Path) -> Result<(), String> {
     for kind in ["server", "topic", "broker", "default"] {
         let file = cases.join(format!("{kind}_cases.txt"));
         java(root, "ConfigCases", &[Path::new(kind), &file])?;
+        strip_messages(&file, &keys)?;
     }
-    describe(root, &cases)
+    describe(root, &cases)?;
+    strip_messages(&cases.join("describe_commands.txt"), &keys)
+}
+
+/// Reduces each `> CODE message` line of `file` to the code and the config keys in the message.
+fn strip_messages(file: &Path, keys: &Path) -> Result<(), String> {
+    let read = |path: &Path| {
+        fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
+    };
+    let mut tables = String::new();
+    for table in ["broker.txt", "broker-dynamic.txt", "topic.txt"] {
+        tables += &read(&keys.join(table))?;
+    }
+    let is_key = |word: &&str| tables.contains(&format!("\n{word}\t"));
+    let strip = |line: &str| {
+        let Some((code, message)) = line.strip_prefix("> ").and_then(|rest| rest.split_once(' '))
+        else {
+            return format!("{line}\n");
+        };
+        let words = message.split(|c: char| !c.is_alphanumeric() && c != '.');
+        let named: BTreeSet<&str> =
+            words.map(|word| word.trim_end_matches('.')).filter(is_key).collect();
+        named.iter().fold(format!("> {code}"), |line, key| line + " " + key) + "\n"
+    };
+    let text: String = read(file)?.lines().map(strip).collect();
+    fs::write(file, text).map_err(|error| format!("{}: {error}", file.display()))
 }
 
 fn java(root: &Path, class: &str, arguments: &[&Path]) -> Result<(), String> {

@@ -34,13 +34,13 @@ const _: () = assert!(size_of::<AbortedTransaction>() == 32, "memory is counted 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadIndex {
     /// It ends within an entry.
-    #[error("it ends within an entry")]
+    #[error("the last entry is truncated")]
     Torn,
     /// An entry of another version.
-    #[error("version {0} is not known")]
+    #[error("unsupported version {0}")]
     Version(i16),
     /// A marker that does not belong to the segment, or stands out of order.
-    #[error("the marker at {0} is out of place")]
+    #[error("the marker at {0} is out of order")]
     OutOfPlace(Offset),
 }
 

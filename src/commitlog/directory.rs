@@ -386,7 +386,7 @@ impl Directory {
                 }
                 FolderName::Stray => {
                     let folder = self.path.join(&entry.name);
-                    tracing::warn!(folder = %folder.display(), "a stray log is left as it is");
+                    tracing::warn!(directory = %folder.display(), "ignoring stray log");
                 }
                 FolderName::Other => {}
             }
@@ -404,7 +404,7 @@ impl Directory {
     /// for so long.
     fn remove_going(&mut self, out: &mut Out) {
         for path in self.going.drain(..) {
-            tracing::info!(path = %path.display(), "what is left of a deleted log is removed");
+            tracing::info!(path = %path.display(), "removing the remains of a deleted log");
             let token = DirectoryStep(Step::RemoveDeleted);
             out.push(FileEffect::Remove { token, path, files: Vec::new() });
         }
@@ -450,7 +450,7 @@ impl Directory {
             // As Kafka does: without recovery points all is checked, without starts the first
             // segments tell.
             let file = self.path.join(kind.file_name());
-            tracing::warn!(file = %file.display(), %bad, "an unreadable checkpoint is ignored");
+            tracing::warn!(file = %file.display(), error = %bad, "ignoring unreadable checkpoint");
             Vec::new()
         });
         let map = match kind {
@@ -475,7 +475,7 @@ impl Directory {
             Ok(true) => events.push(DirectoryEvent::CheckpointWritten(kind)),
             Err(cause) if cause.kind == IoErrorKind::NoSpace => {
                 // The old checkpoint is still there, and the next one comes soon.
-                tracing::warn!(%cause, "a checkpoint did not fit the disk");
+                tracing::warn!(%cause, "cannot write checkpoint: disk full");
             }
             Err(cause) => return Err(cause),
         }
@@ -510,7 +510,7 @@ impl Directory {
             Ok(false) => return Ok(()),
             Ok(true) => {}
             Err(cause) if cause.kind == IoErrorKind::NoSpace => {
-                tracing::warn!(%cause, "the mark of a clean shutdown did not fit the disk");
+                tracing::warn!(%cause, "cannot write the clean shutdown marker: disk full");
             }
             Err(cause) => return Err(cause),
         }

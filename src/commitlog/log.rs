@@ -487,7 +487,7 @@ impl Log {
             return false;
         }
         if cause.kind == IoErrorKind::NoSpace {
-            tracing::warn!(partition = %self.partition, %cause, "tried again in a moment");
+            tracing::warn!(partition = %self.partition, %cause, "log I/O failed; retrying");
             self.retry_at = Some(now.mono + RETRY_AFTER);
             return true;
         }

@@ -350,9 +350,9 @@ impl Opening {
         // Of a log that is being moved there are two.
         let folder = self.params.directory.display();
         if case.is_quiet() {
-            tracing::debug!(%partition, case = name, %folder, "{detail}");
+            tracing::debug!(%partition, case = name, directory = %folder, "{detail}");
         } else {
-            tracing::warn!(%partition, case = name, %folder, "{detail}");
+            tracing::warn!(%partition, case = name, directory = %folder, "{detail}");
         }
         self.cases.insert(case);
     }
@@ -401,7 +401,10 @@ impl Opening {
                 let bytes = found_bytes(outcome)?;
                 let expiration_ms = self.params.config.producer_id_expiration_ms;
                 if let Err(bad) = self.rebuild.load(now, expiration_ms, offset, &bytes) {
-                    self.note(Case::SnapshotUnreadable, format_args!("that at {offset}: {bad}"));
+                    self.note(
+                        Case::SnapshotUnreadable,
+                        format_args!("unreadable producer snapshot at offset {offset}: {bad}"),
+                    );
                     return self.load_snapshot(now, up_to, replays, out);
                 }
                 if replays {
@@ -427,7 +430,7 @@ impl Opening {
                 });
                 if let Err(invalid) = walked {
                     let (partition, log) = (&self.params.partition, replay.log.path());
-                    tracing::warn!(%partition, ?invalid, log = %log.display(), "no batch");
+                    tracing::warn!(%partition, ?invalid, log = %log.display(), "invalid batch");
                     return self.replay_from(now, replay.place + 1, out);
                 }
                 return self.replay_on(now, replay, bytes.is_empty(), out);
@@ -490,7 +493,7 @@ impl Opening {
         let is_clean = self.found.clean_shutdown;
         let skips = is_clean && !self.is_again() && self.rebuild.found.is_empty();
         if skips && !self.waiting.is_empty() {
-            self.note(Case::ProducersUnknown, format_args!("there is no snapshot of them"));
+            self.note(Case::ProducersUnknown, format_args!("no producer snapshot"));
         }
         self.rebuild.begin(self.found.log_start_offset.max(first), skips);
         let up_to = if is_clean { None } else { self.recovers_from().or(Some(first)) };
@@ -583,7 +586,7 @@ impl Opening {
                 !self.found.clean_shutdown && recovers_from.is_none_or(|from| files.base >= from);
             if unchecked || files.index_bytes.is_none() {
                 let case = if unchecked { Case::Unflushed } else { Case::IndexMissing };
-                self.note(case, format_args!("the segment {} is recovered", files.base));
+                self.note(case, format_args!("recovering segment {}", files.base));
                 let walk = self.recovering(files);
                 return self.walk_on(now, walk, out);
             }
@@ -620,7 +623,7 @@ impl Opening {
         let known = self.rebuild.end;
         self.note(
             Case::SnapshotMissing,
-            format_args!("producers are known up to {known}, the log ends at {end}"),
+            format_args!("replaying offsets {known}..{end} for producer state"),
         );
         self.rebuild.restart(start.max(self.segments[0].base));
         self.load_snapshot(now, up_to, true, out)
@@ -667,7 +670,10 @@ impl Opening {
             Ok(entries) => entries.into_iter().for_each(|it| self.rebuild.aborted.insert(it)),
             Err(bad) => {
                 let segment = files.base;
-                self.note(Case::AbortedUnreadable, format_args!("of the segment {segment}: {bad}"));
+                self.note(
+                    Case::AbortedUnreadable,
+                    format_args!("unreadable transaction index of segment {segment}: {bad}"),
+                );
                 let walk = self.recovering(files);
                 return self.walk_on(now, walk, out);
             }
@@ -721,7 +727,7 @@ impl Opening {
         if walk.invalid.is_some() && !walk.recovers {
             // What should be in order is not: check it from its start.
             let segment = walk.files.base;
-            self.note(Case::EndUnreadable, format_args!("the segment {segment} is recovered"));
+            self.note(Case::EndUnreadable, format_args!("recovering segment {segment}"));
             let walk = self.recovering(walk.files);
             return self.walk_on(now, walk, out);
         }
@@ -735,7 +741,7 @@ impl Opening {
         let goes_on = self.waiting.front().is_some_and(|next| next.base <= reaches);
         if end < self.found.required_end && (walk.invalid.is_some() || !goes_on) {
             return Ok(Progress::Unreadable(format!(
-                "{} cannot be read at offset {end}, though it was whole up to {}",
+                "{} cannot be read at offset {end}, but was intact up to {}",
                 walk.log.path().display(),
                 self.found.required_end
             )));
@@ -743,11 +749,11 @@ impl Opening {
         if let Some(invalid) = walk.invalid {
             let lost = walk.files.log_bytes - walk.valid_bytes;
             let case = if invalid == Invalid::Torn { Case::Torn } else { Case::Corrupt };
-            self.note(case, format_args!("the log ends at {end}, {lost} bytes go"));
+            self.note(case, format_args!("truncating to offset {end}, discarding {lost} bytes"));
         } else if walk.recovers && self.waiting.front().is_some_and(|next| self.lacks(end, next)) {
             // The end of the segment was lost with the power, whole batches of it, while what was
             // written to the next one later was not.
-            self.note(Case::BatchesMissing, format_args!("the log ends at {end}"));
+            self.note(Case::BatchesMissing, format_args!("truncating to offset {end}"));
         } else {
             let next = self.waiting.front().map_or(end, |next| next.base);
             if walk.recovers && next > end && !self.is_compacted() {
@@ -840,7 +846,7 @@ impl Opening {
         let mut to = from.clone().into_os_string();
         to.push(format!(".{}{}", now.wall_ms, names::STRAY));
         let (partition, kept) = (&self.params.partition, to.display());
-        tracing::warn!(%partition, %kept, "records behind the gap are kept, and not read");
+        tracing::warn!(%partition, %kept, "moved the segments after the gap out of the log");
         out.push(FileEffect::Rename { token: STEP, from, to: to.into(), files: Vec::new() });
         let others = segment.files(&self.params.directory, true).split_off(1);
         let outstanding = 1 + u32::try_from(others.len()).expect("a segment has few files");

@@ -116,13 +116,15 @@ impl MetaProperties {
             |key: &str| value(key).ok_or_else(|| BadFile::new(format!("'{key}' is missing")));
         let (_, version) = required("version")?;
         if version != "1" {
-            return Err(BadFile::new(format!("version {version} is not known, only 1 is")));
+            return Err(BadFile::new(format!("unsupported version {version}, expected 1")));
         }
         let (_, cluster_id) = required("cluster.id")?;
         let (_, node) = required("node.id")?;
-        let node_id = number(node).ok_or_else(|| BadFile::new("'node.id' is no number"))?;
+        let node_id = number(node).ok_or_else(|| BadFile::new("'node.id' is not a number"))?;
         let directory_id = match value("directory.id") {
-            Some((_, id)) => Some(id.parse().map_err(|_| BadFile::new("'directory.id' is no id"))?),
+            Some((_, id)) => {
+                Some(id.parse().map_err(|_| BadFile::new("'directory.id' is not a UUID"))?)
+            }
             None => None,
         };
         Ok(Self { cluster_id: cluster_id.to_owned(), node_id: NodeId(node_id), directory_id })
@@ -153,7 +155,7 @@ fn parse_checkpoint<T>(text: &str, entry: impl Fn(&str) -> Option<T>) -> Result<
     let mut lines = text.lines();
     let Some(version) = lines.next() else { return Ok(Vec::new()) };
     if number::<u32>(version) != Some(CHECKPOINT_VERSION) {
-        return Err(BadFile::new(format!("version '{version}' is not known, only 0 is")));
+        return Err(BadFile::new(format!("unsupported version '{version}', expected 0")));
     }
     let count = count_of(&mut lines)?;
     let mut entries = Vec::new();
@@ -162,7 +164,7 @@ fn parse_checkpoint<T>(text: &str, entry: impl Fn(&str) -> Option<T>) -> Result<
     }
     if entries.len() != count {
         let found = entries.len();
-        return Err(BadFile::new(format!("it holds {found} entries where it says {count}")));
+        return Err(BadFile::new(format!("it declares {count} entries and has {found}")));
     }
     Ok(entries)
 }

@@ -114,9 +114,9 @@ pub fn alter_broker(
         };
         let name = change.name;
         let refuse = match key::BROKER.get(name) {
-            None => format!("Unknown config name: {name}"),
+            None => format!("'{name}' is not a broker config"),
             Some(key) if key.kind != Type::List => {
-                format!("Config value {verb} is not allowed for config key: {name}")
+                format!("cannot {verb}: {name} is not a list")
             }
             Some(_) => continue,
         };
@@ -161,14 +161,11 @@ pub(crate) fn apply(
                 new.remove(change.name);
                 continue;
             }
-            Operation::Append => "APPEND",
-            Operation::Subtract => "SUBTRACT",
+            Operation::Append => "append",
+            Operation::Subtract => "subtract",
         };
         let key = key_of(change.name).filter(|key| key.kind == Type::List).ok_or_else(|| {
-            AlterError::InvalidConfig(format!(
-                "Can't {verb} to key {} because its type is not LIST.",
-                change.name
-            ))
+            AlterError::InvalidConfig(format!("cannot {verb}: {} is not a list", change.name))
         })?;
         let current = match (old.get(change.name), key.default) {
             (Some(current), _) => current.as_str(),
@@ -214,12 +211,11 @@ fn check_broker(layers: Option<&Layers>, scope: Scope, new: &Pairs) -> Result<()
 
 /// Whether each value can be altered in a scope, and is valid.
 fn check_values(scope: Scope, new: &Pairs) -> Result<(), String> {
-    refuse(new, layers::is_static, "Cannot update these configs dynamically")?;
+    refuse(new, layers::is_static, "changing these configs requires a restart")?;
     refuse(
         new,
         layers::needs_listener,
-        "These security configs can be dynamically updated only per-listener using the listener \
-         prefix",
+        "these configs need a listener.name.NAME. prefix to change at runtime",
     )?;
     for (name, text) in new {
         layers::check_value(name, text)?;
@@ -230,7 +226,7 @@ fn check_values(scope: Scope, new: &Pairs) -> Result<(), String> {
     refuse(
         new,
         layers::is_per_broker,
-        "Cannot update these configs at default cluster level, broker id must be specified",
+        "these configs are per broker and have no cluster-wide default",
     )
 }
 
@@ -261,7 +257,7 @@ fn refuse(pairs: &Pairs, is_refused: fn(&str) -> bool, why: &str) -> Result<(), 
 /// What may not change so far in one step on a running broker.
 fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String> {
     /// Kafka lets these at most double or halve.
-    const POOLS: [&str; 9] = [
+    const POOLS: [&str; 10] = [
         "num.io.threads",
         "num.network.threads",
         "num.replica.fetchers",
@@ -271,42 +267,25 @@ fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String
         "remote.log.manager.copier.thread.pool.size",
         "remote.log.manager.expiration.thread.pool.size",
         "remote.log.manager.follower.thread.pool.size",
+        "log.cleaner.threads",
     ];
     for name in POOLS {
         let was = old.settings().integer(name);
         let becomes = new.settings().integer(name);
-        let bound = if becomes > was * 2 {
-            "not be greater than double"
-        } else if becomes < was / 2 {
-            "be at least half"
-        } else {
-            continue;
-        };
-        return Err(wrapped(&format!(
-            "Dynamic thread count update validation failed for {name}={becomes}, value should \
-             {bound} the current value {was}"
-        )));
-    }
-    let was = old.settings().integer("log.cleaner.threads");
-    let becomes = new.settings().integer("log.cleaner.threads");
-    if becomes > was * 2 {
-        return Err(wrapped(&format!(
-            "Log cleaner threads cannot be increased to more than double the current value {was}"
-        )));
-    }
-    if becomes < was / 2 {
-        return Err(wrapped(&format!(
-            "Log cleaner threads cannot be reduced to less than half the current value {was}"
-        )));
+        if !(was / 2..=was * 2).contains(&becomes) {
+            return Err(format!(
+                "{name} can at most double or halve in one step, not go from {was} to {becomes}"
+            ));
+        }
     }
     check_reporters(old, new)?;
     for listener in &new.listeners {
         let before = old.listeners.iter().find(|one| one.name == listener.name);
         if before.is_some_and(|before| before.protocol != listener.protocol) {
-            return Err(wrapped(&format!(
-                "Security protocol cannot be updated for existing listener ListenerName({})",
+            return Err(format!(
+                "listener {} cannot change its security protocol at runtime",
                 listener.name
-            )));
+            ));
         }
     }
     Ok(())
@@ -319,30 +298,10 @@ fn check_reporters(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String>
     let of = |config: &BrokerConfig| config.settings().list(REPORTERS).map(<[String]>::to_vec);
     let before = of(old).unwrap_or_default();
     let mut names = of(new).unwrap_or_default().into_iter();
-    if names.all(|name| name == KNOWN || before.contains(&name)) {
-        return Ok(());
+    match names.find(|name| name != KNOWN && !before.contains(name)) {
+        Some(class) => Err(value::invalid(REPORTERS, class, value::NO_PLUGINS)),
+        None => Ok(()),
     }
-    // The whole update is named, with what gets another value from a layer below.
-    let had = old.settings().originals();
-    let changed = new.settings().originals().iter();
-    let changed = changed.filter(|(name, value)| had.get(*name) != Some(*value));
-    let changed: Vec<&str> = changed.map(|(name, _)| name.as_str()).collect();
-    Err(wrapped(&format!(
-        "Validation of dynamic config update of Set({}) failed with class class \
-         kafka.server.DynamicMetricsReporters",
-        changed.join(", ")
-    )))
-}
-
-/// Kafka wraps the exception of a component into one of its own.
-fn wrapped(message: &str) -> String {
-    value::invalid(
-        "Invalid dynamic configuration",
-        format_args!("org.apache.kafka.common.config.ConfigException: {message}"),
-        "",
-    )
-    .trim_end_matches(": ")
-    .to_owned()
 }
 
 #[cfg(test)]
@@ -370,14 +329,14 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_reporter_names_the_whole_update() {
+    fn an_unknown_reporter_is_rejected() {
         let mut layers = layers();
         let [cluster, old] = ["9", "10"].map(|threads| pairs(&[("num.io.threads", threads)]));
         assert!(layers.alter(cluster, old.clone()).is_empty());
         let new = pairs(&[("metric.reporters", "a")]);
         let refused = replace_broker(Some(&layers), Scope::ThisBroker, &old, &new);
         let refused = refused.expect_err("there is no such class").to_string();
-        assert!(refused.contains("of Set(metric.reporters, num.io.threads) failed"), "{refused}");
+        assert_eq!(refused, "invalid metric.reporters 'a': Java plugins cannot be loaded");
     }
 
     /// A directory was emptied and left the file; the metadata still say that it is cordoned.
@@ -425,8 +384,8 @@ mod tests {
         ]);
         let left_out = layers.alter(cluster, own);
         assert_eq!(left_out.len(), 2, "{left_out:?}");
-        assert!(left_out[0].starts_with("log.cleaner.dedupe.buffer.size=2097152 does not go"));
-        assert!(left_out[1].starts_with("log.flush.interval.ms=-5 does not go"));
+        assert!(left_out[0].starts_with("log.cleaner.dedupe.buffer.size=2097152 conflicts"));
+        assert!(left_out[1].starts_with("log.flush.interval.ms=-5 conflicts"));
         let topic = layers.current().topic_config(&Pairs::new()).expect("defaults are valid");
         assert_eq!((topic.retention_ms, layers.current().simple.message_max_bytes), (-1, 88));
         assert_eq!(layers.current().settings().integer("log.cleaner.threads"), 4);

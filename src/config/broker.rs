@@ -11,7 +11,7 @@ use crate::settings::Settings;
 use crate::topic::{TopicConfig, TopicValues};
 use crate::value::Value;
 
-/// A file of settings that cannot be used. The text is Kafka's.
+/// An invalid configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ConfigError(pub String);
@@ -203,7 +203,6 @@ const OTHER_KEYS: &[&str] = &[
     "advertised.listeners",
     "broker.id",
     "controller.listener.names",
-    "controller.quorum.append.linger.ms",
     "controller.quorum.bootstrap.servers",
     "controller.quorum.voters",
     "cordoned.log.dirs",
@@ -235,14 +234,26 @@ const OF_THE_FILE: &[&str] = &[
     "log.cleaner.io.max.bytes.per.second",
 ];
 
+/// Topic defaults that have no effect.
+const IGNORED_TOPIC_DEFAULTS: &[&str] = &[
+    "compression.lz4.level",
+    "log.local.retention.bytes",
+    "log.local.retention.ms",
+    "log.preallocate",
+    "log.remote.copy.lag.bytes",
+    "log.remote.copy.lag.ms",
+];
+
 /// The only value of `replica.selector.class` that is implemented.
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
-/// Whether this build of Corelane heeds a broker's key.
+/// Whether a broker config has an effect.
 pub fn is_used(name: &str) -> bool {
     let is_default_of_topics =
         || key::TOPIC.keys().iter().any(|key| key.synonyms.iter().any(|one| one.0 == name));
-    SIMPLE_KEYS.contains(&name) || OTHER_KEYS.contains(&name) || is_default_of_topics()
+    SIMPLE_KEYS.contains(&name)
+        || OTHER_KEYS.contains(&name)
+        || (is_default_of_topics() && !IGNORED_TOPIC_DEFAULTS.contains(&name))
 }
 
 /// Whether altering a broker's key changes nothing; one that no Kafka knows is not ours to judge.
@@ -452,7 +463,7 @@ mod tests {
         assert_eq!(config.simple.corelane_quorum_cores, CountOrAuto::Auto);
         assert_eq!(config.simple.broker_rack.as_deref(), Some("r1"));
         let topic = config.topic_config(&Pairs::new()).expect("defaults are valid");
-        assert_eq!((topic.retention_ms, topic.local_retention_ms), (120_000, 120_000));
+        assert_eq!(topic.retention_ms, 120_000);
         assert_eq!((topic.segment_bytes, topic.segment_ms), (1 << 30, 604_800_000));
         assert_eq!((topic.compact, topic.delete), (false, true));
     }
@@ -483,19 +494,14 @@ mod tests {
         for (more, message) in [
             (
                 "log.cleaner.min.compaction.lag.ms=10\nlog.cleaner.max.compaction.lag.ms=5\n",
-                "conflict topic config setting min.compaction.lag.ms (10) > \
-                 max.compaction.lag.ms (5)",
+                "min.compaction.lag.ms (10) exceeds max.compaction.lag.ms (5)",
             ),
-            (
-                "log.flush.interval.ms=-5\n",
-                "Invalid value -5 for configuration flush.ms: Value must be at least 0",
-            ),
+            ("log.flush.interval.ms=-5\n", "invalid flush.ms '-5': the minimum is 0"),
             (
                 "corelane.cores=0\n",
-                "Invalid value 0 for configuration corelane.cores: Value must be a number of at \
-                 least 1, or auto",
+                "invalid corelane.cores '0': expected a positive number or auto",
             ),
-            ("log.dirs=\\u00", "Malformed \\uxxxx encoding."),
+            ("log.dirs=\\u00", "\\u must be followed by four hexadecimal digits"),
         ] {
             let error = parse(more).expect_err("it is wrong");
             assert_eq!(error.to_string(), message);

@@ -1,4 +1,4 @@
-//! The rules that span several keys of a node, in the order and with the words of Kafka
+//! The rules that span several keys of a node, in the order in which Kafka checks them
 //! (`KafkaConfig.validateValues`, `GroupCoordinatorConfig`, `ShareGroupConfig`).
 
 use base::{HostPort, NodeId};
@@ -65,10 +65,11 @@ pub(crate) fn check(settings: &Settings) -> Result<Parts, String> {
         settings.list("controller.quorum.bootstrap.servers").unwrap_or(&[]),
     )?;
     if voters.is_empty() && bootstrap_servers.is_empty() {
-        return Err("If using process.roles, either controller.quorum.bootstrap.servers must \
-                    contain the set of bootstrap controllers or controller.quorum.voters must \
-                    contain a parseable set of controllers."
-            .to_owned());
+        return Err(
+            "every node needs controller.quorum.bootstrap.servers or controller.quorum.voters, \
+             whatever its process.roles"
+                .to_owned(),
+        );
     }
     if roles.controller {
         check_controller(settings, node_id, roles, &voters, &listeners)?;
@@ -81,8 +82,7 @@ pub(crate) fn check(settings: &Settings) -> Result<Parts, String> {
     let mut advertised = listeners.advertised.iter().chain(&listeners.advertised_controllers);
     require(
         !advertised.any(|listener| listener.host == "0.0.0.0"),
-        "advertised.listeners cannot use the nonroutable meta-address 0.0.0.0. Use a routable IP \
-         address.",
+        "clients cannot connect to 0.0.0.0: give a reachable host in advertised.listeners",
     )?;
     check_sasl(settings, &inter_broker_listener)?;
     let connection_limits = check_connections(settings)?;
@@ -103,17 +103,14 @@ pub(crate) fn log_dirs(settings: &Settings) -> &[String] {
     settings.list("log.dirs").or(settings.list("log.dir")).unwrap_or(&[])
 }
 
-/// Kafka marks most of these errors so, for they come from Scala's `require`.
 fn require(holds: bool, message: &str) -> Result<(), String> {
-    if holds { Ok(()) } else { Err(format!("requirement failed: {message}")) }
+    if holds { Ok(()) } else { Err(message.to_owned()) }
 }
 
 fn check_node_id(settings: &Settings) -> Result<NodeId, String> {
     let id = settings.integer("node.id");
     if id != settings.integer("broker.id") {
-        return Err("`node.id` and `broker.id` must be set to the same value. `broker.id` is \
-                    deprecated, please use `node.id` instead."
-            .to_owned());
+        return Err("node.id differs from its alias broker.id: remove broker.id".to_owned());
     }
     Ok(NodeId(i32::try_from(id).expect("its type is INT")))
 }
@@ -127,14 +124,13 @@ fn process_roles(settings: &Settings) -> ProcessRoles {
 /// Whether these directories can be cordoned by a node that has `dirs`.
 pub(crate) fn check_cordoned(dirs: &[String], cordoned: &[String]) -> Result<(), String> {
     if cordoned.iter().any(|dir| dir == "*") {
-        let message = "When cordoned.log.dirs is set to *, it must not contain other values";
+        let message = "cordoned.log.dirs takes either * or a list of directories";
         return require(cordoned.len() == 1, message);
     }
     let missing: Vec<&str> =
         cordoned.iter().filter(|dir| !dirs.contains(dir)).map(String::as_str).collect();
     let message = format!(
-        "All entries in cordoned.log.dirs must be present in log.dirs or log.dir. Missing entries \
-         : {}",
+        "cordoned.log.dirs names directories outside log.dirs (or log.dir): {}",
         missing.join(",")
     );
     require(missing.is_empty(), &message)
@@ -150,26 +146,17 @@ fn check_logs(settings: &Settings) -> Result<(), String> {
             other => panic!("{name} is {other:?}, and no integer"),
         }
     };
-    require(topic_value("segment.ms") >= 1, "log.roll.ms must be greater than or equal to 1")?;
-    require(
-        topic_value("segment.jitter.ms") >= 0,
-        "log.roll.jitter.ms must be greater than or equal to 0",
-    )?;
-    require(
-        topic_value("retention.ms") != 0,
-        "log.retention.ms must be unlimited (-1) or, greater than or equal to 1",
-    )?;
-    require(
-        !dirs.is_empty(),
-        "At least one log directory must be defined via log.dirs or log.dir.",
-    )?;
+    require(topic_value("segment.ms") >= 1, "log.roll.ms must be positive")?;
+    require(topic_value("segment.jitter.ms") >= 0, "log.roll.jitter.ms cannot be negative")?;
+    require(topic_value("retention.ms") != 0, "log.retention.ms cannot be 0; use -1 for no limit")?;
+    require(!dirs.is_empty(), "no log directory: set log.dirs or log.dir")?;
     let per_cleaner = settings
         .integer("log.cleaner.dedupe.buffer.size")
         .checked_div(settings.integer("log.cleaner.threads"))
-        .ok_or("/ by zero")?;
+        .ok_or("log.cleaner.threads cannot be 0")?;
     require(
         per_cleaner > 1024 * 1024,
-        "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.",
+        "log.cleaner.dedupe.buffer.size divided by log.cleaner.threads must exceed 1 MiB",
     )
 }
 
@@ -177,13 +164,12 @@ fn check_replication(settings: &Settings) -> Result<(), String> {
     let wait_max_ms = settings.integer("replica.fetch.wait.max.ms");
     require(
         wait_max_ms <= settings.integer("replica.socket.timeout.ms"),
-        "replica.socket.timeout.ms should always be at least replica.fetch.wait.max.ms to prevent \
-         unnecessary socket timeouts",
+        "replica.fetch.wait.max.ms exceeds replica.socket.timeout.ms: idle fetches would time out",
     )?;
     require(
         wait_max_ms <= settings.integer("replica.lag.time.max.ms"),
-        "replica.fetch.wait.max.ms should always be less than or equal to replica.lag.time.max.ms \
-         to prevent frequent changes in ISR",
+        "replica.fetch.wait.max.ms exceeds replica.lag.time.max.ms: idle followers would drop out \
+         of the ISR",
     )
 }
 
@@ -258,15 +244,15 @@ fn inter_broker_listener(
         return Ok((name.to_owned(), protocol));
     };
     if settings.originals().contains_key("security.inter.broker.protocol") {
-        return Err("Only one of inter.broker.listener.name and security.inter.broker.protocol \
-                    should be set."
-            .to_owned());
+        return Err(
+            "inter.broker.listener.name conflicts with security.inter.broker.protocol: remove one"
+                .to_owned(),
+        );
     }
     let name = name.to_uppercase();
     let protocol = protocols.get(&name).ok_or_else(|| {
         format!(
-            "Listener with name {name} defined in inter.broker.listener.name not found in \
-             listener.security.protocol.map."
+            "listener.security.protocol.map has no entry for {name} (inter.broker.listener.name)"
         )
     })?;
     Ok((name, protocol))
@@ -278,8 +264,8 @@ fn check_early_start(settings: &Settings, listeners: &Listeners) -> Result<(), S
             || listeners.all.iter().any(|listener| listener.name == name.to_uppercase());
         if !known {
             return Err(format!(
-                "early.start.listeners contains listener {name}, but this is not contained in \
-                 listeners or controller.listener.names"
+                "early.start.listeners names {name}, which is in neither listeners nor \
+                 controller.listener.names"
             ));
         }
     }
@@ -290,7 +276,7 @@ fn voter_ids(voters: &[Voter]) -> String {
     let mut ids: Vec<i32> = voters.iter().map(|voter| voter.id.0).collect();
     ids.sort_unstable();
     let ids: Vec<String> = ids.iter().map(i32::to_string).collect();
-    format!("Set({})", ids.join(", "))
+    ids.join(", ")
 }
 
 fn check_controller(
@@ -303,37 +289,35 @@ fn check_controller(
     if !roles.broker {
         require(
             listeners.advertised_controllers.len() == listeners.all.len(),
-            "The listeners config must only contain KRaft controller listeners from \
-             controller.listener.names when process.roles=controller",
+            "with process.roles=controller, controller.listener.names must name every entry of \
+             listeners",
         )?;
         let inter_broker = settings.text("inter.broker.listener.name");
         require(
             !inter_broker.is_some_and(|name| {
                 listeners.controller_names.iter().any(|controller| controller == name)
             }),
-            "controller.listener.names must not contain an explicitly set \
-             inter.broker.listener.name configuration value when process.roles=controller'",
+            "with process.roles=controller, inter.broker.listener.name cannot be one of \
+             controller.listener.names",
         )?;
     }
     require(
         voters.is_empty() || voters.iter().any(|voter| voter.id == node_id),
         &format!(
-            "If process.roles contains the 'controller' role, the node id {node_id} must be \
-             included in the set of voters controller.quorum.voters={}",
+            "node {node_id} is a controller (process.roles) but is missing from \
+             controller.quorum.voters ({})",
             voter_ids(voters)
         ),
     )?;
     require(
         !listeners.advertised_controllers.is_empty(),
-        "controller.listener.names must contain at least one value appearing in the 'listeners' \
-         configuration when running the KRaft controller role",
+        "this controller has none of controller.listener.names in its listeners",
     )?;
     let is_listened_to =
         |name: &String| listeners.all.iter().any(|listener| listener.name == *name);
     require(
         listeners.controller_names.iter().all(is_listened_to),
-        "controller.listener.names must only contain values appearing in the 'listeners' \
-         configuration when running the KRaft controller role",
+        "a controller needs all of controller.listener.names in its listeners",
     )
 }
 
@@ -346,37 +330,32 @@ fn check_broker_only(
     require(
         !voters.iter().any(|voter| voter.id == node_id),
         &format!(
-            "If process.roles contains just the 'broker' role, the node id {node_id} must not be \
-             included in the set of voters controller.quorum.voters={}",
+            "node {node_id} is only a broker (process.roles) but is listed in \
+             controller.quorum.voters ({})",
             voter_ids(voters)
         ),
     )?;
     let names = &listeners.controller_names;
     require(
         !names.is_empty(),
-        "controller.listener.names must contain at least one value when running KRaft with just \
-         the broker role",
+        "a broker needs controller.listener.names to reach the controllers",
     )?;
     require(
         !listeners.all.iter().any(|listener| names.contains(&listener.name)),
-        "controller.listener.names must not contain a value appearing in the 'listeners' \
-         configuration when running KRaft with just the broker role",
+        "a broker-only node cannot have any of controller.listener.names in its listeners",
     )?;
     for name in names {
         let name = name.to_uppercase();
         if listeners.protocols.get(&name).is_none() {
             return Err(format!(
-                "Controller listener with name {name} defined in controller.listener.names not \
-                 found in listener.security.protocol.map  (an explicit security mapping for each \
-                 controller listener is required if listener.security.protocol.map is non-empty, \
-                 or if there are security protocols other than PLAINTEXT in use)"
+                "listener.security.protocol.map has no entry for {name} \
+                 (controller.listener.names)"
             ));
         }
     }
     require(
         !settings.boolean("controller.quorum.auto.join.enable"),
-        "controller.quorum.auto.join.enable is only supported when process.roles contains the \
-         'controller' role.",
+        "controller.quorum.auto.join.enable requires controller in process.roles",
     )
 }
 
@@ -387,14 +366,13 @@ fn check_broker_listeners(listeners: &Listeners, inter_broker: &str) -> Result<(
     };
     require(
         !listeners.advertised.is_empty(),
-        "There must be at least one broker advertised listener. Perhaps all listeners appear in \
-         controller.listener.names?",
+        "the broker advertises no listeners outside controller.listener.names",
     )?;
     require(
         listeners.advertised.iter().any(|listener| listener.name == inter_broker),
         &format!(
-            "inter.broker.listener.name must be a listener name defined in advertised.listeners. \
-             The valid options based on currently configured listeners are {}",
+            "the inter-broker listener {inter_broker} (inter.broker.listener.name) is not among \
+             the listeners in advertised.listeners ({})",
             names(&listeners.advertised)
         ),
     )?;
@@ -403,8 +381,7 @@ fn check_broker_listeners(listeners: &Listeners, inter_broker: &str) -> Result<(
     require(
         listeners.advertised.iter().all(is_listened_to),
         &format!(
-            "advertised.listeners listener names must be equal to or a subset of the ones defined \
-             in listeners. Found {}. The valid options based on the current configuration are {}",
+            "advertised.listeners ({}) has a name that is missing from listeners ({})",
             names(&listeners.advertised),
             names(&listeners.all)
         ),
@@ -430,8 +407,8 @@ fn check_sasl(
     };
     require(
         enabled,
-        "sasl.mechanism.inter.broker.protocol must be included in sasl.enabled.mechanisms when \
-         SASL is used for inter-broker communication",
+        "the inter-broker listener uses SASL, but sasl.enabled.mechanisms lacks \
+         sasl.mechanism.inter.broker.protocol",
     )
 }
 
@@ -439,13 +416,12 @@ fn check_connections(settings: &Settings) -> Result<Vec<ConnectionLimit>, String
     let queued_max_bytes = settings.integer("queued.max.request.bytes");
     require(
         queued_max_bytes <= 0 || queued_max_bytes >= settings.integer("socket.request.max.bytes"),
-        "queued.max.request.bytes must be larger or equal to socket.request.max.bytes",
+        "queued.max.request.bytes is too small for one request of socket.request.max.bytes",
     )?;
     let limits = connection_limits(settings)?;
     require(
         settings.integer("max.connections.per.ip") != 0 || !limits.is_empty(),
-        "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides \
-         property is set.",
+        "max.connections.per.ip=0 without max.connections.per.ip.overrides admits no client",
     )?;
     let is_part_of_host =
         |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'%' | b'.' | b'_' | b':');
@@ -456,18 +432,15 @@ fn check_connections(settings: &Settings) -> Result<Vec<ConnectionLimit>, String
         .collect();
     if !wrong.is_empty() {
         let wrong = wrong.join(",");
-        return Err(format!(
-            "max.connections.per.ip.overrides contains invalid addresses : {wrong}"
-        ));
+        return Err(format!("malformed hosts in max.connections.per.ip.overrides: {wrong}"));
     }
     let delay_ms = settings.integer("connection.failed.authentication.delay.ms");
     let idle_ms = settings.integer("connections.max.idle.ms");
     require(
         idle_ms < 0 || delay_ms < idle_ms,
         &format!(
-            "connection.failed.authentication.delay.ms={delay_ms} should always be less than \
-             connections.max.idle.ms={idle_ms} to prevent failed authentication responses from \
-             timing out"
+            "connection.failed.authentication.delay.ms ({delay_ms}) must be below \
+             connections.max.idle.ms ({idle_ms})"
         ),
     )?;
     Ok(limits)
@@ -478,7 +451,7 @@ fn connection_limits(settings: &Settings) -> Result<Vec<ConnectionLimit>, String
     let overrides = listener::parse_map(KEY, settings.text(KEY).unwrap_or(""))?;
     let limits = overrides.into_iter().map(|(host, number)| {
         let connections_max =
-            number.parse().map_err(|_| format!("For input string: \"{number}\""))?;
+            number.parse().map_err(|_| format!("{KEY}: '{number}' is not a number"))?;
         Ok(ConnectionLimit { host: host.to_owned(), connections_max })
     });
     limits.collect()

@@ -1,4 +1,4 @@
-//! A sentence on each key, made of the facts that the tables hold.
+//! A description of each key, made of the facts that the tables hold.
 
 use crate::key::{BROKER, CLIENT_METRICS, Default, GROUP, Key, Rule, TOPIC};
 
@@ -7,10 +7,10 @@ use crate::key::{BROKER, CLIENT_METRICS, Default, GROUP, Key, Rule, TOPIC};
 /// known.
 pub fn documentation(name: &str) -> Option<String> {
     let tables = [&TOPIC, &BROKER, &GROUP, &CLIENT_METRICS];
-    tables.into_iter().find_map(|table| table.get(name)).map(sentence)
+    tables.into_iter().find_map(|table| table.get(name)).map(describe)
 }
 
-fn sentence(key: &Key) -> String {
+fn describe(key: &Key) -> String {
     let mut parts = vec![format!("{} of type {}", key.name, key.kind.name())];
     parts.extend(allowed(&key.rule));
     parts.push(match key.default {

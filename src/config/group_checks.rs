@@ -74,29 +74,29 @@ pub(crate) fn check(settings: &Settings) -> Result<(), String> {
     {
         let codec = settings.integer(name);
         if !(0..=CODEC_MAX).contains(&codec) {
-            return Err(format!("Unknown compression type id: {codec}"));
+            return Err(invalid(name, codec, &format!("expected 0 to {CODEC_MAX}")));
         }
     }
     for (key, known) in ASSIGNORS {
         let mut names = settings.list(key).unwrap_or(&[]).iter();
         if let Some(name) = names.find(|name| !known.contains(&name.as_str())) {
-            return Err(invalid(key, name, "Class cannot be found"));
+            return Err(invalid(key, name, &format!("expected one of {}", known.join(", "))));
         }
     }
     for &(left, order, right) in ORDERS {
         let of = |name: &str| settings.integer(&format!("group.{name}"));
         let (holds, words) = match order {
-            AtLeast => (of(left) >= of(right), "greater than or equal to"),
-            AtMost => (of(left) <= of(right), "less than or equal to"),
-            Below => (of(left) < of(right), "less than"),
+            AtLeast => (of(left) >= of(right), "cannot be below"),
+            AtMost => (of(left) <= of(right), "cannot exceed"),
+            Below => (of(left) < of(right), "must be below"),
         };
         if !holds {
-            return Err(format!("group.{left} must be {words} group.{right}"));
+            return Err(format!("group.{left} {words} group.{right}"));
         }
     }
     let protocols = settings.list("group.coordinator.rebalance.protocols").unwrap_or(&[]);
     if !protocols.iter().any(|protocol| protocol == "classic") {
-        return Err("Disabling the 'classic' protocol is not supported.".to_owned());
+        return Err("group.coordinator.rebalance.protocols must include classic".to_owned());
     }
     Ok(())
 }

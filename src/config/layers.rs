@@ -47,7 +47,7 @@ impl Layers {
     }
 
     /// Takes what the metadata hold for all brokers and for this one. A value that is not valid, or
-    /// not together with the others, is left out, and a sentence about it is returned. It alone is:
+    /// not together with the others, is left out, and a message about it is returned. It alone is:
     /// the file may have changed since it was accepted, and without the rest records that are to be
     /// kept for longer than the file says would be deleted.
     pub fn alter(&mut self, cluster: Pairs, broker: Pairs) -> Vec<String> {
@@ -81,7 +81,8 @@ impl Layers {
                         false
                     }
                     Err(error) => {
-                        errors.push(format!("{name}={value} does not go with the rest: {error}"));
+                        errors
+                            .push(format!("{name}={value} conflicts with other configs: {error}"));
                         true
                     }
                 }
@@ -134,7 +135,7 @@ fn without_invalid(pairs: Pairs, for_one_broker: bool, left_out: &mut Vec<String
     let mut kept = Pairs::new();
     for (name, value) in pairs {
         let error = if is_static(&name) {
-            Some(format!("{name} cannot be updated dynamically"))
+            Some(format!("changing {name} requires a restart"))
         } else if needs_listener(&name) {
             Some(format!("{name} can be updated only for one listener"))
         } else if !for_one_broker && is_per_broker(&name) {
@@ -185,7 +186,7 @@ pub(crate) fn check_value(name: &str, text: &str) -> Result<(), String> {
     // In a file what stands twice counts once.
     let elements = text.split(',').map(str::trim);
     if key.kind == Type::List && !all_differ(elements) {
-        return Err(format!("Configuration '{base}' values must not be duplicated."));
+        return Err(format!("{base} has duplicate entries"));
     }
     value::read(key, Some(text)).map(|_| ())
 }

@@ -73,9 +73,8 @@ impl ProtocolMap {
         const KEY: &str = "listener.security.protocol.map";
         let mut map = Self::default();
         for (name, protocol) in parse_map(KEY, text)? {
-            let protocol = SecurityProtocol::from_name(protocol).ok_or_else(|| {
-                format!("Invalid security protocol `{protocol}` defined in {KEY}")
-            })?;
+            let protocol = SecurityProtocol::from_name(protocol)
+                .ok_or_else(|| format!("{KEY}: '{protocol}' is not a security protocol"))?;
             map.insert(name, protocol);
         }
         Ok(map)
@@ -102,13 +101,9 @@ pub(crate) fn parse_map<'a>(key: &str, text: &'a str) -> Result<Vec<(&'a str, &'
     text.split(',')
         .map(|entry| {
             let entry = entry.trim();
-            let (name, value) = entry.rsplit_once(':').ok_or_else(|| {
-                // The text of the exception of Java's substring.
-                let length = entry.chars().count();
-                format!(
-                    "Error parsing configuration property '{key}': begin 0, end -1, length {length}"
-                )
-            })?;
+            let (name, value) = entry
+                .rsplit_once(':')
+                .ok_or_else(|| format!("{key}: '{entry}' is not NAME:VALUE"))?;
             Ok((name.trim(), value.trim()))
         })
         .collect()
@@ -118,7 +113,7 @@ pub(crate) fn parse_map<'a>(key: &str, text: &'a str) -> Result<Vec<(&'a str, &'
 pub(crate) fn parse_name(text: &str) -> Result<String, String> {
     match text.find(':') {
         Some(end) if end > 0 => Ok(text[..end].to_uppercase()),
-        _ => Err(format!("Unable to parse a listener name from {text}")),
+        _ => Err(format!("listener '{text}' is not NAME://HOST:PORT")),
     }
 }
 
@@ -133,12 +128,12 @@ pub(crate) fn parse_listeners(
     let listeners: Result<Vec<Listener>, String> =
         entries.iter().map(|entry| parse_listener(entry, protocols)).collect();
     listeners
-        .and_then(|listeners| check_differ(listeners, &shown, ports_differ))
-        .map_err(|why| format!("Error creating broker listeners from '{shown}': {why}"))
+        .and_then(|listeners| check_differ(listeners, ports_differ))
+        .map_err(|why| format!("invalid listeners {shown}: {why}"))
 }
 
 fn parse_listener(entry: &str, protocols: &ProtocolMap) -> Result<Listener, String> {
-    let refuse = || format!("Unable to parse {entry} to a broker endpoint");
+    let refuse = || format!("'{entry}' is not NAME://HOST:PORT");
     let (name, address) = entry.rsplit_once("://").ok_or_else(refuse)?;
     let (host, port) = address.rsplit_once(':').ok_or_else(refuse)?;
     let host = host.strip_prefix('[').unwrap_or(host);
@@ -153,22 +148,18 @@ fn parse_listener(entry: &str, protocols: &ProtocolMap) -> Result<Listener, Stri
     let name = name.to_uppercase();
     let protocol = protocols
         .get(&name)
-        .ok_or_else(|| format!("No security protocol defined for listener {name}"))?;
-    // Kafka lets a port out of range pass here, and fails with these words when it binds it.
-    let port = port.parse().map_err(|_| format!("port out of range:{port}"))?;
+        .ok_or_else(|| format!("listener.security.protocol.map has no entry for {name}"))?;
+    // Kafka accepts such a port here and fails when it binds.
+    let port = port.parse().map_err(|_| format!("port {port} is outside 0 to 65535"))?;
     Ok(Listener { name, protocol, host: host.to_owned(), port })
 }
 
-fn check_differ(
-    listeners: Vec<Listener>,
-    shown: &str,
-    ports_differ: bool,
-) -> Result<Vec<Listener>, String> {
+fn check_differ(listeners: Vec<Listener>, ports_differ: bool) -> Result<Vec<Listener>, String> {
     let is_repeated =
         |index: usize, same: &dyn Fn(&Listener) -> bool| listeners[..index].iter().any(same);
     for (index, listener) in listeners.iter().enumerate() {
         if is_repeated(index, &|other| other.name == listener.name) {
-            return Err(format!("Each listener must have a different name, listeners: {shown}"));
+            return Err(format!("the name {} is used twice", listener.name));
         }
     }
     if !ports_differ {
@@ -177,32 +168,22 @@ fn check_differ(
     for (index, listener) in listeners.iter().enumerate() {
         let first = !is_repeated(index, &|other| other.port == listener.port);
         if listener.port != 0 && first {
-            check_one_port(&listeners, listener.port, shown)?;
+            check_one_port(&listeners, listener.port)?;
         }
     }
     Ok(listeners)
 }
 
 /// Two may share a port if one has an IPv4 address and the other an IPv6 address.
-fn check_one_port(listeners: &[Listener], port: u16, shown: &str) -> Result<(), String> {
+fn check_one_port(listeners: &[Listener], port: u16) -> Result<(), String> {
     let same: Vec<&Listener> = listeners.iter().filter(|other| other.port == port).collect();
     let addresses: Vec<IpAddr> = same.iter().filter_map(|one| one.host.parse().ok()).collect();
     let without_address = same.len() - addresses.len();
     if same.len() < 2 {
         return Ok(());
     }
-    if without_address > 1 {
-        return Err(format!("Each listener must have a different port, listeners: {shown}"));
-    }
     match addresses[..] {
         [one, other] if one.is_ipv4() != other.is_ipv4() && without_address == 0 => Ok(()),
-        [_, _] => Err(format!(
-            "If you have two listeners on the same port then one needs to be IPv4 and the other \
-             IPv6, listeners: {shown}, port: {port}"
-        )),
-        _ => Err(format!(
-            "Each listener must have a different port unless exactly one listener has an IPv4 \
-             address and the other IPv6 address, listeners: {shown}, port: {port}"
-        )),
+        _ => Err(format!("port {port} is shared, which takes one IPv4 and one IPv6 address")),
     }
 }

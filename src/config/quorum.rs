@@ -14,21 +14,16 @@ pub struct Voter {
 
 /// Reads entries `id@host:port`. Of two with one id the last counts, as in Kafka.
 pub(crate) fn parse_voters(entries: &[String]) -> Result<Vec<Voter>, String> {
-    const FORM: &str = "Each entry should be in the form `{id}@{host}:{port}`.";
     const KEY: &str = "controller.quorum.voters";
     let mut voters: Vec<Voter> = Vec::with_capacity(entries.len());
     for entry in entries {
+        let malformed = || format!("{KEY}: '{entry}' is not ID@HOST:PORT");
         let mut parts = entry.split('@');
         let (Some(id), Some(address), None) = (parts.next(), parts.next(), parts.next()) else {
-            return Err(format!("Invalid configuration value for {KEY}. {FORM}"));
+            return Err(malformed());
         };
-        let id: i32 =
-            id.parse().map_err(|_| format!("Failed to parse voter ID as an integer from {id}"))?;
-        let (host, port) = split_address(address).ok_or_else(|| {
-            format!(
-                "Failed to parse host name from entry {entry} for the configuration {KEY}. {FORM}"
-            )
-        })?;
+        let id: i32 = id.parse().map_err(|_| format!("{KEY}: '{id}' is not a node id"))?;
+        let (host, port) = split_address(address).ok_or_else(malformed)?;
         let endpoint = HostPort::new(host, parse_port(port)?);
         voters.retain(|voter| voter.id != NodeId(id));
         voters.push(Voter { id: NodeId(id), endpoint });
@@ -40,11 +35,7 @@ pub(crate) fn parse_voters(entries: &[String]) -> Result<Vec<Voter>, String> {
 pub(crate) fn parse_bootstrap_servers(entries: &[String]) -> Result<Vec<HostPort>, String> {
     let parse = |entry: &String| {
         let (host, port) = split_address(entry).ok_or_else(|| {
-            format!(
-                "Failed to parse host name from {entry} for the configuration \
-                 controller.quorum.bootstrap.servers. Each entry should be in the form \
-                 \"{{host}}:{{port}}\""
-            )
+            format!("controller.quorum.bootstrap.servers: '{entry}' is not HOST:PORT")
         })?;
         Ok(HostPort::new(host, parse_port(port)?))
     };
@@ -69,5 +60,5 @@ fn split_address(address: &str) -> Option<(&str, &str)> {
 }
 
 fn parse_port(port: &str) -> Result<u16, String> {
-    port.parse().map_err(|_| format!("port out of range:{port}"))
+    port.parse().map_err(|_| format!("port {port} is outside 0 to 65535"))
 }

@@ -69,15 +69,13 @@ pub fn replace_client_metrics(name: &str, old: &Pairs, new: &Pairs) -> Result<Al
 /// Checks the whole configuration of a group.
 fn check_group(config: &BrokerConfig, new: &Pairs) -> Result<(), AlterError> {
     if let Some(name) = new.keys().find(|name| key::GROUP.get(name).is_none()) {
-        return Err(invalid(format!("Unknown group config name: {name}")));
+        return Err(invalid(format!("'{name}' is not a group config")));
     }
     if let Some(tags) = new.get("streams.rack.aware.assignment.tags") {
         let mut seen = BTreeSet::new();
         let mut tags = tags.trim().split(',').map(str::trim);
         if !tags.all(|tag| seen.insert(tag)) {
-            return Err(invalid(
-                "streams.rack.aware.assignment.tags must not contain duplicate tag keys.",
-            ));
+            return Err(invalid("streams.rack.aware.assignment.tags has duplicate entries"));
         }
     }
     let values = Values::read(&key::GROUP, new)?;
@@ -86,8 +84,7 @@ fn check_group(config: &BrokerConfig, new: &Pairs) -> Result<(), AlterError> {
         let known = config.settings().list("group.streams.assignors").unwrap_or_default();
         if !known.iter().any(|one| one == assignor) {
             return Err(invalid(format!(
-                "streams.assignor.name '{assignor}' is not a registered task assignor. Registered \
-                 assignors are: [{}].",
+                "invalid streams.assignor.name '{assignor}': expected one of {}",
                 known.join(", ")
             )));
         }
@@ -96,9 +93,9 @@ fn check_group(config: &BrokerConfig, new: &Pairs) -> Result<(), AlterError> {
         check_session(&values, config.settings(), kind)?;
     }
     match values.text("errors.deadletterqueue.topic.name") {
-        Some(topic) if topic.starts_with("__") => Err(invalid(
-            "errors.deadletterqueue.topic.name: DLQ topic name must not start with '__'",
-        )),
+        Some(topic) if topic.starts_with("__") => {
+            Err(invalid("errors.deadletterqueue.topic.name cannot begin with '__'"))
+        }
         _ => Ok(()),
     }
 }
@@ -115,13 +112,13 @@ fn check_ranges(values: &Values, broker: &Settings) -> Result<(), AlterError> {
             if (min..=max).contains(&value) {
                 return Ok(());
             }
-            Err(invalid(format!("{name} must be in the range {min} to {max} inclusive.")))
+            Err(invalid(format!("invalid {name} '{value}': expected {min} to {max}")))
         }
         None => Ok(()),
     };
     let at_most = |name: &str, bound: &str| match (values.integer(name), broker.integer(bound)) {
         (Some(value), max) if value > max => {
-            Err(invalid(format!("{name} must be less than or equal to {max}")))
+            Err(invalid(format!("invalid {name} '{value}': the maximum is {max}")))
         }
         _ => Ok(()),
     };
@@ -131,7 +128,7 @@ fn check_ranges(values: &Values, broker: &Settings) -> Result<(), AlterError> {
     let name = "streams.task.offset.interval.ms";
     let min = broker.integer("group.streams.min.task.offset.interval.ms");
     if values.integer(name).is_some_and(|value| value < min) {
-        return Err(invalid(format!("{name} must be greater than or equal to {min}")));
+        return Err(invalid(format!("{name} is below the minimum of {min}")));
     }
     at_most("streams.num.warmup.replicas", "group.streams.max.warmup.replicas")
 }
@@ -148,7 +145,7 @@ fn check_session(values: &Values, broker: &Settings, kind: &str) -> Result<(), A
         values.integer(name).unwrap_or_else(|| broker.integer(&format!("group.{name}")))
     };
     if of(session) <= of(heartbeat) {
-        return Err(invalid(format!("{session} must be greater than {heartbeat}")));
+        return Err(invalid(format!("{session} must exceed {heartbeat}")));
     }
     Ok(())
 }
@@ -157,17 +154,17 @@ fn check_session(values: &Values, broker: &Settings, kind: &str) -> Result<(), A
 fn check_client_metrics(name: &str, new: &Pairs) -> Result<(), AlterError> {
     let wrong = |message: String| Err(AlterError::InvalidRequest(message));
     if name.is_empty() {
-        return wrong("Subscription name can't be empty".to_owned());
+        return wrong("a subscription needs a name".to_owned());
     }
     if let Some(name) = new.keys().find(|name| key::CLIENT_METRICS.get(name).is_none()) {
-        return wrong(format!("Unknown client metrics configuration: {name}"));
+        return wrong(format!("'{name}' is not a client metrics config"));
     }
     let values = Values::read(&key::CLIENT_METRICS, new)?;
     if let Some(interval) = values.integer("interval.ms")
         && !PUSH_INTERVAL_MS.contains(&interval)
     {
         return wrong(format!(
-            "Invalid value {interval} for interval.ms, interval must be between {} and {} (1 hour)",
+            "invalid interval.ms '{interval}': expected {} to {}",
             PUSH_INTERVAL_MS.start(),
             PUSH_INTERVAL_MS.end()
         ));
@@ -178,7 +175,7 @@ fn check_client_metrics(name: &str, new: &Pairs) -> Result<(), AlterError> {
             MATCHERS.contains(&name.trim()) && regex::Regex::new(regex.trim()).is_ok()
         });
         if !is_legal {
-            return Err(invalid(format!("Illegal client matching pattern: {pattern}")));
+            return Err(invalid(format!("invalid match '{pattern}': expected SELECTOR=REGEX")));
         }
     }
     Ok(())

@@ -15,7 +15,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Checks the value of every key. The error is Kafka's message on the first that is wrong.
+    /// Checks the value of every key. The error names the first invalid one.
     pub fn read(pairs: Pairs) -> Result<Settings, String> {
         let originals = with_both_ids(pairs);
         let read =

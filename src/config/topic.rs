@@ -51,7 +51,7 @@ impl TopicValues {
         TopicValues(key::TOPIC.keys().iter().map(value_of).collect())
     }
 
-    /// Puts `overrides` over the broker's defaults. The error is Kafka's message.
+    /// Puts `overrides` over the broker's defaults.
     pub(crate) fn with(&self, overrides: &Pairs) -> Result<Self, String> {
         let of_both = key::TOPIC.keys().iter().zip(&self.0);
         let values = of_both.map(|(key, default)| match overrides.get(key.name) {
@@ -101,8 +101,7 @@ impl TopicValues {
         let max = self.integer("max.compaction.lag.ms");
         if min > max {
             return Err(format!(
-                "conflict topic config setting min.compaction.lag.ms ({min}) > \
-                 max.compaction.lag.ms ({max})"
+                "min.compaction.lag.ms ({min}) exceeds max.compaction.lag.ms ({max})"
             ));
         }
         Ok(())
@@ -120,8 +119,6 @@ pub struct TopicConfig {
     pub compression: Compression,
     /// `compression.gzip.level`: 1 to 9, or −1 for the codec's own.
     pub gzip_level: i32,
-    /// `compression.lz4.level`: 1 to 17.
-    pub lz4_level: i32,
     /// `compression.zstd.level`: −131072 to 22.
     pub zstd_level: i32,
     /// `delete.retention.ms`.
@@ -152,8 +149,6 @@ pub struct TopicConfig {
     pub min_compaction_lag_ms: i64,
     /// `min.insync.replicas`.
     pub min_insync_replicas: i32,
-    /// `preallocate`.
-    pub preallocate: bool,
     /// `retention.bytes`: negative for no limit.
     pub retention_bytes: i64,
     /// `retention.ms`: −1 for no limit.
@@ -166,40 +161,17 @@ pub struct TopicConfig {
     pub segment_jitter_ms: i64,
     /// `segment.ms`.
     pub segment_ms: i64,
-    /// `unclean.leader.election.enable`.
-    pub unclean_leader_election: bool,
-    /// `remote.storage.enable`.
-    pub remote_storage: bool,
-    /// `remote.log.copy.disable`.
-    pub remote_copy_disabled: bool,
-    /// `remote.log.delete.on.disable`.
-    pub remote_delete_on_disable: bool,
-    /// `remote.copy.lag.ms`: −1 for as long as `local_retention_ms`.
-    pub remote_copy_lag_ms: i64,
-    /// `remote.copy.lag.bytes`: −1 for as much as `local_retention_bytes`.
-    pub remote_copy_lag_bytes: i64,
-    /// `local.retention.ms`, or `retention.ms` where it is −2.
-    pub local_retention_ms: i64,
-    /// `local.retention.bytes`, or `retention.bytes` where it is −2.
-    pub local_retention_bytes: i64,
-    /// `errors.deadletterqueue.group.enable`.
-    pub dead_letter_queue: bool,
 }
 
 impl TopicConfig {
     pub(crate) fn from_values(values: &TopicValues) -> Self {
         let policies = values.list("cleanup.policy");
         let has_policy = |name: &str| policies.iter().any(|policy| policy == name);
-        let or_whole = |local: &str, whole: &str| match values.integer(local) {
-            -2 => values.integer(whole),
-            own => own,
-        };
         TopicConfig {
             compact: has_policy("compact"),
             delete: has_policy("delete"),
             compression: compression(values),
             gzip_level: values.int("compression.gzip.level"),
-            lz4_level: values.int("compression.lz4.level"),
             zstd_level: values.int("compression.zstd.level"),
             delete_retention_ms: values.integer("delete.retention.ms"),
             file_delete_delay_ms: values.integer("file.delete.delay.ms"),
@@ -215,7 +187,6 @@ impl TopicConfig {
             min_cleanable_dirty_ratio: ratio(values),
             min_compaction_lag_ms: values.integer("min.compaction.lag.ms"),
             min_insync_replicas: values.int("min.insync.replicas"),
-            preallocate: values.boolean("preallocate"),
             retention_bytes: values.integer("retention.bytes"),
             retention_ms: values.integer("retention.ms"),
             segment_bytes: match values.value("internal.segment.bytes") {
@@ -225,15 +196,6 @@ impl TopicConfig {
             segment_index_bytes: values.int("segment.index.bytes"),
             segment_jitter_ms: values.integer("segment.jitter.ms"),
             segment_ms: values.integer("segment.ms"),
-            unclean_leader_election: values.boolean("unclean.leader.election.enable"),
-            remote_storage: values.boolean("remote.storage.enable"),
-            remote_copy_disabled: values.boolean("remote.log.copy.disable"),
-            remote_delete_on_disable: values.boolean("remote.log.delete.on.disable"),
-            remote_copy_lag_ms: values.integer("remote.copy.lag.ms"),
-            remote_copy_lag_bytes: values.integer("remote.copy.lag.bytes"),
-            local_retention_ms: or_whole("local.retention.ms", "retention.ms"),
-            local_retention_bytes: or_whole("local.retention.bytes", "retention.bytes"),
-            dead_letter_queue: values.boolean("errors.deadletterqueue.group.enable"),
         }
     }
 }
@@ -268,7 +230,7 @@ fn ratio(values: &TopicValues) -> f64 {
 }
 
 /// Whether a topic whose overrides were `old` may have `new` (`LogConfig.validate`). The error is
-/// Kafka's message, to be sent with INVALID_CONFIG.
+/// the message to send with INVALID_CONFIG.
 pub(crate) fn check(
     defaults: &TopicValues,
     old: &Pairs,
@@ -276,15 +238,15 @@ pub(crate) fn check(
     remote_system_enabled: bool,
 ) -> Result<(), String> {
     if let Some(name) = new.keys().find(|name| key::TOPIC.get(name).is_none()) {
-        return Err(format!("Unknown topic config name: {name}"));
+        return Err(format!("'{name}' is not a topic config"));
     }
     let values = defaults.with(new)?;
     values.check_compaction_lag()?;
     if values.boolean("remote.storage.enable") {
         if !remote_system_enabled {
-            return Err("Tiered Storage functionality is disabled in the broker. Topic cannot be \
-                        configured with remote log storage."
-                .to_owned());
+            return Err(
+                "remote.storage.enable needs tiered storage, which this broker lacks".to_owned()
+            );
         }
         return check_remote(&values);
     }
@@ -292,11 +254,8 @@ pub(crate) fn check(
         old.get("remote.storage.enable").is_some_and(|text| text.eq_ignore_ascii_case("true"));
     if was_remote && !values.boolean("remote.log.delete.on.disable") {
         return Err(
-            "It is invalid to disable remote storage without deleting remote data. If you \
-                    want to keep the remote data and turn to read only, please set \
-                    `remote.storage.enable=true,remote.log.copy.disable=true`. If you want to \
-                    disable remote storage and delete all remote data, please set \
-                    `remote.storage.enable=false,remote.log.delete.on.disable=true`."
+            "turning off remote.storage.enable requires remote.log.delete.on.disable=true; to \
+             keep the remote segments, set remote.log.copy.disable=true instead"
                 .to_owned(),
         );
     }
@@ -306,9 +265,7 @@ pub(crate) fn check(
 /// The rules of a topic whose old segments go to a remote store (KIP-405).
 fn check_remote(values: &TopicValues) -> Result<(), String> {
     if values.list("cleanup.policy").iter().any(|policy| policy != "delete") {
-        return Err("Remote log storage only supports topics with cleanup.policy=delete or \
-                    cleanup.policy being an empty list."
-            .to_owned());
+        return Err("remote.storage.enable conflicts with cleanup.policy=compact".to_owned());
     }
     check_local_retention(values, "local.retention.bytes", "retention.bytes")?;
     check_local_retention(values, "local.retention.ms", "retention.ms")?;
@@ -321,11 +278,7 @@ fn check_remote(values: &TopicValues) -> Result<(), String> {
         [("local.retention.bytes", "retention.bytes"), ("local.retention.ms", "retention.ms")]
     {
         if values.integer(local) != -2 && values.integer(local) != values.integer(whole) {
-            return Err(format!(
-                "When `remote.log.copy.disable` is set to true, the `{local}` and `{whole}` must \
-                 be set to the identical value because there will be no more logs copied to the \
-                 remote storage."
-            ));
+            return Err(format!("remote.log.copy.disable=true requires {local} to equal {whole}"));
         }
     }
     Ok(())
@@ -339,11 +292,11 @@ fn check_local_retention(values: &TopicValues, local: &str, whole: &str) -> Resu
         return Ok(());
     }
     if kept_here == -1 {
-        let why = format!("Value must not be -1 as {whole} value is set as {kept}.");
+        let why = format!("cannot be unlimited while {whole} is {kept}");
         return Err(invalid(local, kept_here, &why));
     }
     if kept_here > kept {
-        let why = format!("Value must not be more than {whole} property value: {kept}");
+        let why = format!("exceeds {whole} ({kept})");
         return Err(invalid(local, kept_here, &why));
     }
     Ok(())
@@ -357,7 +310,7 @@ fn check_copy_lag(values: &TopicValues, lag: &str, local: &str, whole: &str) -> 
     };
     let waits = values.integer(lag);
     if waits > 0 && kept_here >= 0 && waits > kept_here {
-        let why = format!("Value must not exceed {local} (effective value: {kept_here})");
+        let why = format!("exceeds the effective {local} ({kept_here})");
         return Err(invalid(lag, waits, &why));
     }
     Ok(())

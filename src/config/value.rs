@@ -7,6 +7,9 @@ use base::java_double;
 use crate::key::{Bound, Default, Key, Rule, Type};
 use crate::quorum;
 
+/// Why a class name is rejected.
+pub(crate) const NO_PLUGINS: &str = "Java plugins cannot be loaded";
+
 /// A value of a key.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
@@ -49,7 +52,6 @@ impl fmt::Display for Value {
 }
 
 /// Parses and checks the value that a key has when `text` stands for it (`None`: when unset).
-/// The error is Kafka's message.
 pub(crate) fn read(key: &Key, text: Option<&str>) -> Result<Value, String> {
     let value = match (text, key.default) {
         (Some(text), _) => parse(key.name, key.kind, text)?,
@@ -57,9 +59,7 @@ pub(crate) fn read(key: &Key, text: Option<&str>) -> Result<Value, String> {
         (None, Default::Null) => Value::Null,
         (None, Default::Required) => {
             let name = key.name;
-            return Err(format!(
-                "Missing required configuration \"{name}\" which has no default value."
-            ));
+            return Err(format!("{name} is required"));
         }
     };
     let value = match (key.rule, value) {
@@ -70,9 +70,9 @@ pub(crate) fn read(key: &Key, text: Option<&str>) -> Result<Value, String> {
     Ok(value)
 }
 
-/// Kafka's `ConfigException` on a value.
+/// The error message for an invalid value.
 pub(crate) fn invalid(name: &str, value: impl fmt::Display, why: &str) -> String {
-    format!("Invalid value {value} for configuration {name}: {why}")
+    format!("invalid {name} '{value}': {why}")
 }
 
 /// Gives text its type (`ConfigDef.parseType`).
@@ -80,21 +80,21 @@ pub(crate) fn parse(name: &str, kind: Type, text: &str) -> Result<Value, String>
     let trimmed = java_trim(text);
     let number = |range: std::ops::RangeInclusive<i64>| match trimmed.parse::<i64>() {
         Ok(number) if range.contains(&number) => Ok(Value::Integer(number)),
-        _ => Err(invalid(name, text, &format!("Not a number of type {}", kind.name()))),
+        _ => Err(invalid(name, text, &format!("expected an integer ({})", kind.name()))),
     };
     match kind {
         Type::Boolean if trimmed.eq_ignore_ascii_case("true") => Ok(Value::Boolean(true)),
         Type::Boolean if trimmed.eq_ignore_ascii_case("false") => Ok(Value::Boolean(false)),
-        Type::Boolean => Err(invalid(name, text, "Expected value to be either true or false")),
+        Type::Boolean => Err(invalid(name, text, "expected true or false")),
         Type::Short => number(i64::from(i16::MIN)..=i64::from(i16::MAX)),
         Type::Int => number(i64::from(i32::MIN)..=i64::from(i32::MAX)),
         Type::Long => number(i64::MIN..=i64::MAX),
         Type::Double => parse_java_double(trimmed)
             .map(Value::Double)
-            .ok_or_else(|| invalid(name, text, "Not a number of type DOUBLE")),
+            .ok_or_else(|| invalid(name, text, "expected a number")),
         Type::String | Type::Password => Ok(Value::Text(trimmed.to_owned())),
         Type::Class if is_known_class(trimmed) => Ok(Value::Text(trimmed.to_owned())),
-        Type::Class => Err(invalid(name, text, &format!("Class {text} could not be found."))),
+        Type::Class => Err(invalid(name, text, NO_PLUGINS)),
         Type::List if trimmed.is_empty() => Ok(Value::List(Vec::new())),
         Type::List => {
             let elements = trimmed.split(',').enumerate();
@@ -155,23 +155,21 @@ pub(crate) fn check(name: &str, rule: Rule, value: &Value) -> Result<(), String>
             Value::Text(text) if words.iter().any(|word| word.eq_ignore_ascii_case(text)) => Ok(()),
             other => {
                 let words = words.join(", ");
-                let why = format!("String must be one of (case insensitive): {words}");
+                let why = format!("expected one of {words}, in any case");
                 Err(invalid(name, other, &why))
             }
         },
         Rule::NonEmpty => match value {
-            Value::Text(text) if text.is_empty() => {
-                Err(invalid(name, value, "String must be non-empty"))
-            }
+            Value::Text(text) if text.is_empty() => Err(invalid(name, value, "cannot be empty")),
             _ => Ok(()),
         },
         Rule::NonNull => match value {
-            Value::Null => Err(invalid(name, "null", "entry must be non null")),
+            Value::Null => Err(invalid(name, "null", "a value is required")),
             _ => Ok(()),
         },
         Rule::GzipLevel => match value {
             Value::Integer(-1 | 1..=9) => Ok(()),
-            other => Err(invalid(name, other, "Value must be between 1 and 9 or equal to -1")),
+            other => Err(invalid(name, other, "expected 1 to 9, or -1 for the default")),
         },
         Rule::ThrottledReplicas => check_throttled_replicas(name, value),
         Rule::QuorumVoters => quorum::parse_voters(list(value)).map(|_| ()),
@@ -180,7 +178,7 @@ pub(crate) fn check(name: &str, rule: Rule, value: &Value) -> Result<(), String>
         Rule::CountOrAuto => match value {
             Value::Text(text) if text == "auto" => Ok(()),
             Value::Text(text) if text.parse::<u16>().is_ok_and(|count| count > 0) => Ok(()),
-            other => Err(invalid(name, other, "Value must be a number of at least 1, or auto")),
+            other => Err(invalid(name, other, "expected a positive number or auto")),
         },
     }
 }
@@ -193,7 +191,7 @@ fn list(value: &Value) -> &[String] {
 }
 
 fn not_one_of(name: &str, value: impl fmt::Display, words: &[&str]) -> String {
-    invalid(name, value, &format!("String must be one of: {}", words.join(", ")))
+    invalid(name, value, &format!("expected one of {}", words.join(", ")))
 }
 
 fn check_range(
@@ -206,13 +204,13 @@ fn check_range(
         // A double holds these as exactly as Kafka, which compares doubles too.
         Value::Integer(number) => *number as f64,
         Value::Double(number) => *number,
-        other => return Err(invalid(name, other, "Value must be non-null")),
+        other => return Err(invalid(name, other, "a value is required")),
     };
     if let Some(min) = min.filter(|min| number < min.value) {
-        return Err(invalid(name, value, &format!("Value must be at least {}", min.text)));
+        return Err(invalid(name, value, &format!("the minimum is {}", min.text)));
     }
     if let Some(max) = max.filter(|max| number > max.value) {
-        return Err(invalid(name, value, &format!("Value must be no more than {}", max.text)));
+        return Err(invalid(name, value, &format!("the maximum is {}", max.text)));
     }
     Ok(())
 }
@@ -227,21 +225,18 @@ fn check_list(
     let Value::List(values) = value else {
         return match may_be_null {
             true => Ok(()),
-            false => Err(format!("Configuration '{name}' values must not be null.")),
+            false => Err(format!("{name} is required")),
         };
     };
     if values.is_empty() && !may_be_empty {
-        let valid = match words {
-            [] => "any non-empty value".to_owned(),
-            words => format!("[{}]", words.join(", ")),
-        };
-        return Err(format!(
-            "Configuration '{name}' must not be empty. Valid values include: {valid}"
-        ));
+        return Err(match words {
+            [] => format!("{name} needs an entry"),
+            words => format!("{name} needs one or more of {}", words.join(", ")),
+        });
     }
     for one in values {
         if one.is_empty() {
-            return Err(format!("Configuration '{name}' values must not be empty."));
+            return Err(format!("{name} has an empty entry"));
         }
         if !words.is_empty() && !words.contains(&one.as_str()) {
             return Err(not_one_of(name, one, words));
@@ -259,11 +254,7 @@ fn check_throttled_replicas(name: &str, value: &Value) -> Result<(), String> {
     if matches!(values, [star] if star == "*") || values.iter().all(is_replica) {
         return Ok(());
     }
-    let why = format!(
-        "{name} must be the literal '*' or a list of replicas in the following format: \
-         [partitionId]:[brokerId],[partitionId]:[brokerId],..."
-    );
-    Err(invalid(name, value, &why))
+    Err(invalid(name, value, "expected * or a list of PARTITION:BROKER"))
 }
 
 fn check_share_auto_offset_reset(name: &str, value: &Value) -> Result<(), String> {
@@ -272,11 +263,7 @@ fn check_share_auto_offset_reset(name: &str, value: &Value) -> Result<(), String
     if known || text.strip_prefix("by_duration:").is_some_and(is_iso_duration) {
         return Ok(());
     }
-    let why = format!(
-        "Invalid value `{text}` for configuration {name}. The value must be either 'earliest', \
-         'latest' or of the format 'by_duration:<PnDTnHnMn.nS>'."
-    );
-    Err(invalid(name, text, &why))
+    Err(invalid(name, text, "expected earliest, latest, or by_duration: and an ISO 8601 duration"))
 }
 
 /// Whether it is a duration that is not negative, of days, hours, minutes and seconds, in this

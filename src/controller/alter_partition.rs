@@ -69,10 +69,12 @@ fn alter(
     let recovery = recovery.ok_or(ErrorCode::INVALID_REQUEST)?;
     if let Err(code) = check(image, asker, partition, asked, &wanted, recovery) {
         tracing::info!(
-            "broker {asker} may not change the in-sync replicas of {}-{index} from {:?} to \
-             {wanted:?}: {code:?}",
-            topic.name,
-            partition.isr,
+            partition = %format_args!("{}-{index}", topic.name),
+            broker = %asker,
+            from = ?partition.isr,
+            to = ?wanted,
+            error = %code,
+            "rejected ISR change"
         );
         return Err(code);
     }

@@ -19,31 +19,30 @@ pub(crate) fn check_manual(
     replication_factor: Option<usize>,
 ) -> Result<(), ApiError> {
     let refuse = |message: String| {
-        let message = format!("The manual partition assignment includes {message}");
+        let message = format!("Invalid assignment: {message}");
         Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message))
     };
     if replicas.is_empty() {
-        return refuse("an empty replica list.".to_owned());
+        return refuse("a partition has no replicas.".to_owned());
     }
     let mut sorted = replicas.to_vec();
     sorted.sort_unstable();
     let mut previous = None;
     for id in sorted {
         let Some(broker) = image.broker(id) else {
-            return refuse(format!("broker {id}, but no such broker is registered."));
+            return refuse(format!("broker {id} is unknown."));
         };
         if !crate::placement::can_take_partitions(broker) {
-            return refuse(format!("broker {id}, but all its log directories are cordoned."));
+            return refuse(format!("broker {id} has only cordoned log directories."));
         }
         if previous == Some(id) {
-            return refuse(format!("the broker {id} more than once."));
+            return refuse(format!("broker {id} is listed twice."));
         }
         previous = Some(id);
     }
     match replication_factor {
         Some(before) if before != replicas.len() => refuse(format!(
-            "a partition with {} replica(s), but this is not consistent with previous partitions, \
-             which have {before} replica(s).",
+            "one partition has {} replica(s) and the others have {before}.",
             replicas.len()
         )),
         _ => Ok(()),
@@ -92,7 +91,7 @@ pub(crate) fn place_partitions(
 /// Why new partitions have no place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PlacementError {
-    /// In Kafka's words.
+    /// INVALID_REPLICATION_FACTOR, with the reason.
     Impossible(String),
     /// The brokers that are not fenced are all on their way down.
     NobodyActive,
@@ -103,13 +102,11 @@ impl PlacementError {
     pub(crate) fn of_replication(&self, replication_factor: i16) -> ApiError {
         let reason = match self {
             PlacementError::Impossible(reason) => reason,
-            PlacementError::NobodyActive => {
-                "All brokers are currently fenced or in controlled shutdown."
-            }
+            PlacementError::NobodyActive => "no broker is active.",
         };
         ApiError::new(
             ErrorCode::INVALID_REPLICATION_FACTOR,
-            format!("Unable to replicate the partition {replication_factor} time(s): {reason}"),
+            format!("Cannot place {replication_factor} replica(s): {reason}"),
         )
     }
 }

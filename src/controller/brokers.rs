@@ -74,7 +74,7 @@ pub fn register_broker(
     }
     let epoch = record.broker_epoch;
     let (partitions, incarnation) = (records.len(), request.incarnation_id);
-    tracing::info!(epoch, %incarnation, partitions, "registering broker {id}");
+    tracing::info!(epoch, %incarnation, partitions, broker = %id, "registering broker");
     records.push(versioned(record, version.register_broker_record()));
     Ok(Proposal::new(records, epoch))
 }
@@ -87,19 +87,18 @@ fn check_registration(
 ) -> Result<(), ApiError> {
     if *params.cluster_id != *request.cluster_id {
         let message = format!(
-            "Expected cluster ID {}, but got cluster ID {}",
+            "This is cluster {}; the broker belongs to {}.",
             params.cluster_id, request.cluster_id
         );
         return Err(ApiError::new(ErrorCode::INCONSISTENT_CLUSTER_ID, message));
     }
     if is_taken {
-        let message = "Another broker is registered with that broker id. If the broker was \
-                       recently restarted this should self-resolve once the heartbeat manager \
-                       expires the broker's session.";
+        let message = "A live session holds this broker id. After a restart it expires within \
+                       broker.session.timeout.ms.";
         return Err(ApiError::new(ErrorCode::DUPLICATE_BROKER_REGISTRATION, message));
     }
     if request.is_migrating_zk_broker {
-        let message = "Controller does not support registering ZK brokers.";
+        let message = "Migration from ZooKeeper is unsupported.";
         return Err(ApiError::new(ErrorCode::BROKER_ID_NOT_REGISTERED, message));
     }
     if !image.metadata_version().has_directories() {
@@ -107,22 +106,19 @@ fn check_registration(
     }
     let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_REGISTRATION, message));
     if request.log_dirs.is_empty() {
-        return refuse("No directories specified in request".to_owned());
+        return refuse("The registration lists no log directory.".to_owned());
     }
     let reserved = [DIRECTORY_UNASSIGNED, DIRECTORY_MIGRATING, DIRECTORY_LOST];
     if request.log_dirs.iter().any(|directory| reserved.contains(directory)) {
-        return refuse("Reserved directory ID in request".to_owned());
+        return refuse("A log directory has a reserved id.".to_owned());
     }
     let distinct: BTreeSet<_> = request.log_dirs.iter().collect();
     if distinct.len() != request.log_dirs.len() {
-        return refuse("Duplicate directory ID in request".to_owned());
+        return refuse("Two log directories have the same id.".to_owned());
     }
     for broker in image.brokers().values().filter(|broker| broker.id.0 != request.broker_id) {
         if let Some(taken) = broker.directories.iter().find(|taken| distinct.contains(taken)) {
-            return refuse(format!(
-                "Broker {} is already registered with directory {taken}",
-                broker.id
-            ));
+            return refuse(format!("Log directory {taken} belongs to broker {}.", broker.id));
         }
     }
     Ok(())
@@ -135,7 +131,7 @@ fn supported_features(
 ) -> Result<Vec<BrokerFeature>, ApiError> {
     let of = |name: &str| request.features.iter().find(|feature| &*feature.name == name);
     if of(METADATA_VERSION).is_none() {
-        let message = "Request features do not contain 'metadata.version'";
+        let message = "The registration omits metadata.version.";
         return Err(ApiError::new(ErrorCode::INVALID_REGISTRATION, message));
     }
     for (name, level) in image.features() {
@@ -143,10 +139,8 @@ fn supported_features(
             (feature.min_supported_version, feature.max_supported_version)
         });
         if !(min..=max).contains(level) {
-            let message = format!(
-                "Unable to register because the broker does not support finalized version {level} \
-                 of {name}. The broker wants a version between {min} and {max}, inclusive."
-            );
+            let message =
+                format!("The cluster uses {name} {level}; the broker supports {min} to {max}.");
             return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message));
         }
     }
@@ -195,8 +189,8 @@ impl fmt::Display for State {
         formatter.write_str(match self {
             State::Fenced => "fenced",
             State::Unfenced => "unfenced",
-            State::GoingDown => "in controlled shutdown",
-            State::MayGo => "fenced and may go down",
+            State::GoingDown => "controlled-shutdown",
+            State::MayGo => "shutdown-approved",
         })
     }
 }
@@ -243,7 +237,7 @@ pub fn heartbeat(
         tracing::info!(
             epoch = broker.epoch,
             partitions = records.len().saturating_sub(1),
-            "broker {id}, which was {current}, is {next}"
+            broker = %id, from = %current, to = %next, "broker state changed"
         );
     }
     lose_directories(params, image, broker, &lost, &mut records);
@@ -283,7 +277,7 @@ pub fn fence_stale_broker(
         let mut records = Vec::new();
         write_transition(params, image, broker, State::Fenced, &mut records);
         let partitions = records.len() - 1;
-        tracing::warn!(epoch, partitions, "fencing broker {id}, whose session has timed out");
+        tracing::warn!(epoch, partitions, broker = %id, "fencing broker: session timed out");
         return Some(records);
     }
     None
@@ -310,7 +304,7 @@ fn lose_directories(
         return;
     }
     for directory in lost {
-        tracing::warn!("broker {} has lost its log directory {directory}", broker.id);
+        tracing::warn!(broker = %broker.id, %directory, "log directory reported offline");
         partition_changes(params, image, Move::LosesDirectory(broker.id, *directory), records);
     }
     let mut change = change_of(broker);
@@ -363,7 +357,7 @@ pub fn unregister_broker(
 ) -> Proposal<UnregisterBrokerResponse> {
     let id = NodeId(request.broker_id);
     let Some(broker) = image.broker(id) else {
-        let message = format!("Broker ID {id} is not currently registered");
+        let message = format!("Broker {id} has no registration.");
         return Proposal::nothing(UnregisterBrokerResponse {
             error_code: ErrorCode::BROKER_ID_NOT_REGISTERED,
             error_message: Some(message.into()),
@@ -372,7 +366,12 @@ pub fn unregister_broker(
     };
     let mut records = Vec::new();
     partition_changes(params, image, Move::Leaves(id), &mut records);
-    tracing::info!(epoch = broker.epoch, partitions = records.len(), "unregistering broker {id}");
+    tracing::info!(
+        epoch = broker.epoch,
+        partitions = records.len(),
+        broker = %id,
+        "unregistering broker"
+    );
     records.push(v0(UnregisterBrokerRecord {
         broker_id: id.0,
         broker_epoch: broker.epoch,
@@ -385,9 +384,9 @@ pub fn unregister_broker(
 pub(crate) fn check_epoch(image: &Image, id: NodeId, epoch: i64) -> Result<&Broker, ApiError> {
     let stale = |message: String| Err(ApiError::new(ErrorCode::STALE_BROKER_EPOCH, message));
     match image.broker(id) {
-        None => stale(format!("No broker registration found for broker id {id}")),
+        None => stale(format!("Broker {id} has no registration.")),
         Some(broker) if broker.epoch != epoch => {
-            stale(format!("Expected broker epoch {}, but got broker epoch {epoch}", broker.epoch))
+            stale(format!("The broker is registered with epoch {}, not {epoch}.", broker.epoch))
         }
         Some(broker) => Ok(broker),
     }

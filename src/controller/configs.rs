@@ -146,7 +146,7 @@ pub fn alter_broker(
     configs: &[AlteredConfig],
 ) -> Result<Altered, ApiError> {
     let changes = changes_of(configs).map_err(|unknown| {
-        let message = format!("Unknown operations type {unknown}");
+        let message = format!("Config operation {unknown} is undefined.");
         ApiError::new(ErrorCode::INVALID_REQUEST, message)
     })?;
     let (scope, old) = altered_before(image, name);
@@ -227,7 +227,7 @@ fn decide<'a, C: Copy>(
     let (mut records, mut results) = (Vec::new(), Vec::new());
     for (code, name, configs) in resources {
         let result = if times_named.get(&(code, &**name)).is_some_and(|times| *times > 1) {
-            let message = "Each resource must appear at most once.";
+            let message = "The request lists this resource twice.";
             Err(ApiError::new(ErrorCode::INVALID_REQUEST, message).into())
         } else {
             change(code, name, configs).map(|more| records.extend(more))
@@ -266,20 +266,20 @@ fn propose<R>(validate_only: bool, records: Vec<VersionedRecord>, response: R) -
 /// it lacks a value.
 ///
 /// # Errors
-/// Kafka's sentence, which comes before any on whom the request is for.
+/// The error. As in Kafka, it takes precedence over a wrong node id.
 pub fn check_config_keys<'a>(
     keys: impl Iterator<Item = (&'a str, bool)> + Clone,
 ) -> Result<(), ApiError> {
     let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     let mut seen = BTreeSet::new();
     if !keys.clone().all(|(name, _)| seen.insert(name)) {
-        return refuse("Error due to duplicate config keys".to_owned());
+        return refuse("The request lists a config twice.".to_owned());
     }
     let nulls: Vec<&str> = keys.filter(|(_, is_null)| *is_null).map(|(name, _)| name).collect();
     if nulls.is_empty() {
         return Ok(());
     }
-    refuse(format!("Null value not supported for : {}", nulls.join(", ")))
+    refuse(format!("These configs need a value: {}", nulls.join(", ")))
 }
 
 /// What is altered.
@@ -307,7 +307,7 @@ impl Target {
             (ResourceType::Broker, _) => {
                 let id = NodeId(node_id(name)?);
                 if image.broker(id).is_none() && image.controllers().get(&id).is_none() {
-                    let message = format!("No node with id {id} found.");
+                    let message = format!("Node {id} has no registration.");
                     return Err(ApiError::new(ErrorCode::BROKER_ID_NOT_REGISTERED, message));
                 }
                 Kind::Broker
@@ -330,7 +330,7 @@ fn replace(
 ) -> Result<Vec<VersionedRecord>, Refusal> {
     let name = &*target.resource.name;
     let no_default = |what: &str| {
-        let message = format!("Default {what} resources are not allowed.");
+        let message = format!("A {what} name is required.");
         let error = ApiError::new(ErrorCode::INVALID_REQUEST, message);
         Err(Refusal::ByController(error))
     };
@@ -353,12 +353,12 @@ fn replace(
 }
 
 fn unknown_type(code: i8) -> ApiError {
-    ApiError::new(ErrorCode::INVALID_REQUEST, format!("Unknown resource type {code}"))
+    ApiError::new(ErrorCode::INVALID_REQUEST, format!("Resource type {code} is undefined."))
 }
 
 fn node_id(name: &str) -> Result<i32, ApiError> {
     name.parse().map_err(|_| {
-        let message = format!("Node id must be an integer, but it is: {name}");
+        let message = format!("'{name}' is not a node id.");
         ApiError::new(ErrorCode::INVALID_REQUEST, message)
     })
 }
@@ -368,7 +368,7 @@ fn check_node(params: &Params, name: &str) -> Result<(), ApiError> {
     if node_id(name)? == params.node.0 {
         return Ok(());
     }
-    let message = format!("Unexpected node id. Expected {}, but received {name}", params.node);
+    let message = format!("Node {} received a request for node {name}.", params.node);
     Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
 }
 
@@ -411,7 +411,7 @@ fn records_of(
 /// A topic whose configuration is altered must exist.
 fn check_topic(image: &Image, name: &str) -> Result<(), ApiError> {
     if image.topic_id(name).is_none() {
-        let message = format!("The topic '{name}' does not exist.");
+        let message = format!("There is no topic '{name}'.");
         return Err(ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message));
     }
     Ok(())
@@ -428,9 +428,9 @@ fn check_min_isr(
         return Ok(());
     }
     let message = if !resource.name.is_empty() {
-        "Broker-level min.insync.replicas cannot be altered while ELR is enabled."
+        "With ELR, set min.insync.replicas for the cluster or a topic, not for one broker."
     } else if value.is_none() {
-        "Cluster-level min.insync.replicas cannot be removed while ELR is enabled."
+        "ELR requires a cluster-wide min.insync.replicas."
     } else {
         return Ok(());
     };
@@ -443,8 +443,7 @@ fn check_cordon(image: &Image, resource: &Resource, key: &str) -> Result<(), Api
     if !is_cordon || image.metadata_version().has_cordoned_directories() {
         return Ok(());
     }
-    let message = "The cordoned.log.dirs configuration value cannot be set because it requires \
-                   metadata.version >= 4.3-IV0";
+    let message = "cordoned.log.dirs needs metadata.version 4.3-IV0 or later.";
     Err(ApiError::new(ErrorCode::INVALID_CONFIG, message))
 }
 
@@ -473,8 +472,7 @@ fn check_cordon_route(
 pub(crate) fn check_sizes<'a>(values: impl Iterator<Item = &'a String>) -> Result<(), ApiError> {
     for value in values {
         if value.encode_utf16().count() > VALUE_LENGTH_MAX || value.len() > VALUE_LENGTH_MAX {
-            let message = "The configuration value cannot be added because it exceeds the maximum \
-                           value size of 32767 bytes.";
+            let message = "A config value is limited to 32767 bytes.";
             return Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
         }
     }

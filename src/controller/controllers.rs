@@ -19,7 +19,7 @@ pub fn register_controller(
     request: &ControllerRegistrationRequest,
 ) -> Proposal<ControllerRegistrationResponse> {
     if !image.metadata_version().has_controller_registration() {
-        let message = "The current MetadataVersion is too old to support controller registrations.";
+        let message = "Registering a controller needs a newer metadata.version.";
         return Proposal::nothing(ControllerRegistrationResponse {
             error_code: ErrorCode::UNSUPPORTED_VERSION,
             error_message: Some(message.into()),
@@ -64,19 +64,18 @@ pub fn unregister_controller(
         })
     };
     if id == params.node {
-        let message = "Controller cannot unregister itself while it is active.";
+        let message = "The active controller cannot be unregistered.";
         return refuse(ErrorCode::INVALID_REQUEST, message.to_owned());
     }
     if !image.metadata_version().has_controller_unregistration() {
-        let message =
-            "The current MetadataVersion is too old to support controller unregistration.";
+        let message = "Unregistering a controller needs a newer metadata.version.";
         return refuse(ErrorCode::UNSUPPORTED_VERSION, message.to_owned());
     }
     if !image.controllers().contains_key(&id) {
-        let message = format!("Controller ID {id} is not currently registered.");
+        let message = format!("Controller {id} has no registration.");
         return refuse(ErrorCode::CONTROLLER_ID_NOT_REGISTERED, message);
     }
-    tracing::info!("unregistering controller {id}");
+    tracing::info!(controller = %id, "unregistering controller");
     let record =
         UnregisterControllerRecord { controller_id: id.0, ..UnregisterControllerRecord::default() };
     Proposal::new(vec![v0(record)], UnregisterControllerResponse::default())

@@ -87,7 +87,7 @@ fn describe(own: &OwnConfig<'_>, image: &Image, resource: &DescribeConfigsResour
 
 fn describe_client_metrics(layers: &Layers, image: &Image, name: &str) -> Described {
     if name.is_empty() {
-        let message = "Client metrics subscription name must not be empty".to_owned();
+        let message = "A subscription name is required.".to_owned();
         return Err((ErrorCode::INVALID_REQUEST, message));
     }
     let overrides = pairs_of(image, &Resource::new(ResourceType::ClientMetrics, name));
@@ -97,7 +97,7 @@ fn describe_client_metrics(layers: &Layers, image: &Image, name: &str) -> Descri
 
 fn describe_group(layers: &Layers, image: &Image, name: &str) -> Described {
     if name.is_empty() {
-        return Err((ErrorCode::INVALID_REQUEST, "Group name must not be empty".to_owned()));
+        return Err((ErrorCode::INVALID_REQUEST, "A group name is required.".to_owned()));
     }
     let overrides = pairs_of(image, &Resource::new(ResourceType::Group, name));
     let entries = config::describe_group(layers, &overrides);
@@ -109,7 +109,7 @@ fn describe_topic(layers: &Layers, image: &Image, name: &str) -> Described {
         return Err((ErrorCode::INVALID_TOPIC_EXCEPTION, message));
     }
     if image.topic_id(name).is_none() {
-        // Kafka has no sentence for it here.
+        // Kafka has no message for it here.
         return Err((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, String::new()));
     }
     let overrides = pairs_of(image, &Resource::topic(name));
@@ -127,9 +127,7 @@ fn describe_broker(node: NodeId, layers: &Layers, name: &str) -> Described {
             Ok(config::describe_broker(layers).into_iter().map(entry).collect())
         }
         Ok(_) => {
-            let message = format!(
-                "Unexpected broker id, expected {node} or empty string, but received {name}"
-            );
+            let message = format!("Node {node} received a request for node {name}.");
             Err((ErrorCode::INVALID_REQUEST, message))
         }
         Err(_) => Err(not_a_number(name)),
@@ -138,17 +136,17 @@ fn describe_broker(node: NodeId, layers: &Layers, name: &str) -> Described {
 
 /// What is said of a broker whose name is no number.
 fn not_a_number(name: &str) -> (ErrorCode, String) {
-    (ErrorCode::INVALID_REQUEST, format!("Broker id must be an integer, but it is: {name}"))
+    (ErrorCode::INVALID_REQUEST, format!("'{name}' is not a node id."))
 }
 
 /// Every logger of `node` with the level that counts.
 fn describe_loggers(node: NodeId, levels: &LogLevels, name: &str) -> Described {
     let refuse = |message: String| Err((ErrorCode::INVALID_REQUEST, message));
     if name.is_empty() {
-        return refuse("Broker id must not be empty".to_owned());
+        return refuse("A node id is required.".to_owned());
     }
     if name.parse::<i32>().map_err(|_| not_a_number(name))? != node.0 {
-        return refuse(format!("Unexpected broker id, expected {node} but received {name}"));
+        return refuse(format!("Node {node} received a request for node {name}."));
     }
     let entry = |(logger, level): (&str, LogLevel)| DescribeConfigsResourceResult {
         name: logger.into(),

@@ -21,7 +21,7 @@ pub fn assign_replicas(
     request: &AssignReplicasToDirsRequest,
 ) -> Result<Proposal<AssignReplicasToDirsResponse>, ApiError> {
     if !image.metadata_version().has_directories() {
-        let message = "Directory assignment is not supported yet.";
+        let message = "Assigning replicas to directories needs a newer metadata.version.";
         return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message));
     }
     let broker = check_epoch(image, NodeId(request.broker_id), request.broker_epoch)?;

@@ -42,7 +42,7 @@ pub fn elect_leaders(
         0 => Election::Preferred,
         1 => Election::Unclean,
         unknown => {
-            let message = format!("Unknown election type {unknown}");
+            let message = format!("Election type {unknown} is undefined.");
             let error = ApiError::new(ErrorCode::INVALID_REQUEST, message);
             return Proposal::nothing(refused(request, error));
         }
@@ -146,11 +146,11 @@ fn elect(
 ) -> Result<(), ApiError> {
     let unknown = |message: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message);
     let topic =
-        image.topic_by_name(name).ok_or_else(|| unknown(format!("No such topic as {name}")))?;
+        image.topic_by_name(name).ok_or_else(|| unknown(format!("There is no topic '{name}'.")))?;
     let index = PartitionIndex(index);
     let partition = topic
         .partition(index)
-        .ok_or_else(|| unknown(format!("No such partition as {name}-{index}")))?;
+        .ok_or_else(|| unknown(format!("There is no partition {name}-{index}.")))?;
     let (is_good, failure) = match election {
         Election::Preferred => (
             partition.replicas.first() == Some(&partition.leader),

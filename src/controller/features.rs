@@ -75,7 +75,7 @@ pub fn update_features(
     }
     let results = request.feature_updates.iter().map(|update| UpdatableFeatureResult {
         feature: update.feature.clone(),
-        // What Kafka has in the place of a sentence.
+        // What Kafka has in the place of a message.
         error_message: Some("NONE".into()),
         ..UpdatableFeatureResult::default()
     });
@@ -92,10 +92,7 @@ pub fn update_features(
 }
 
 fn failed(error: ApiError) -> UpdateFeaturesResponse {
-    let message = format!(
-        "The update failed for all features since the following feature had an error: {}",
-        error.message.unwrap_or_default()
-    );
+    let message = format!("No feature was updated. {}", error.message.unwrap_or_default());
     UpdateFeaturesResponse {
         error_code: error.code,
         error_message: Some(message.into()),
@@ -112,7 +109,7 @@ fn update_one(
 ) -> Result<Option<VersionedRecord>, ApiError> {
     let (name, level) = (&*update.feature, update.max_version_level);
     let refuse = |message: String| {
-        let message = format!("Invalid update version {level} for feature {name}. {message}");
+        let message = format!("Cannot set {name} to {level}: {message}");
         Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message))
     };
     let direction = match (update.allow_downgrade, update.upgrade_type) {
@@ -120,7 +117,7 @@ fn update_one(
         (_, 1) => Direction::Upgrade,
         (_, 3) => Direction::UnsafeDowngrade,
         _ => {
-            return refuse("The controller does not support the given upgrade type.".to_owned());
+            return refuse("the upgrade type is undefined.".to_owned());
         }
     };
     let current = match name {
@@ -129,20 +126,16 @@ fn update_one(
         _ => image.feature_level(name),
     };
     if level < 0 {
-        return refuse("A feature version cannot be less than 0.".to_owned());
+        return refuse("the level is negative.".to_owned());
     }
     if let Some(reason) = not_supported(params, image, name, level) {
         return refuse(reason);
     }
     if level < current && direction == Direction::Upgrade {
-        return refuse(
-            "Can't downgrade the version of this feature without setting the upgrade type to \
-             either safe or unsafe downgrade."
-                .to_owned(),
-        );
+        return refuse("that is a downgrade, and an upgrade was requested.".to_owned());
     }
     if level > current && direction != Direction::Upgrade {
-        return refuse("Can't downgrade to a newer version.".to_owned());
+        return refuse("that is an upgrade, and a downgrade was requested.".to_owned());
     }
     if name == METADATA_VERSION {
         return update_metadata_version(image, level, direction).map(Some);
@@ -151,15 +144,13 @@ fn update_one(
         // The record brings the new version to the brokers, with the next image.
         let news = || Some(v0(NoOpRecord::default()));
         return match level {
-            level if level < current => {
-                refuse("Can't downgrade the version of this feature.".to_owned())
-            }
+            level if level < current => refuse("it can only be upgraded.".to_owned()),
             level if level > current => (quorum.raise)(level, true).map(|()| news()),
             _ => Ok(news().filter(|_| direction == Direction::Upgrade)),
         };
     }
     let Some(feature) = Feature::named(name) else {
-        return refuse(format!("Feature {name} not found."));
+        return refuse(format!("there is no feature {name}."));
     };
     let version = proposed.get(METADATA_VERSION).copied().unwrap_or_default();
     if let Some(reason) = feature.lacks(level, version) {
@@ -172,26 +163,26 @@ fn update_one(
 fn not_supported(params: &Params, image: &Image, name: &str, level: i16) -> Option<String> {
     let check = |who: String, range: Option<VersionRange>| match range {
         None | Some(VersionRange { min: 0, max: 0 }) => {
-            (level != 0).then(|| format!("{who} does not support this feature."))
+            (level != 0).then(|| format!("{who} lacks the feature."))
         }
         Some(range) if level != 0 && !(range.min..=range.max).contains(&level) => {
             let VersionRange { min, max } = range;
-            Some(format!("{who} only supports versions {min}-{max}"))
+            Some(format!("{who} supports levels {min} to {max}."))
         }
         Some(_) => None,
     };
     let supported = metadata::supported_features();
     let own = supported.iter().find(|(feature, _)| *feature == name).map(|(_, range)| *range);
-    let local = check(format!("Local controller {}", params.node), own);
+    let local = check(format!("controller {}", params.node), own);
     local.or_else(|| {
         let mut brokers = image.brokers().values();
         let of_broker = brokers.find_map(|broker| {
-            check(format!("Broker {}", broker.id), broker.features.get(name).copied())
+            check(format!("broker {}", broker.id), broker.features.get(name).copied())
         });
         let others = image.controllers().values().filter(|other| other.id != params.node);
         let of_controllers = || {
             others.clone().find_map(|other| {
-                check(format!("Controller {}", other.id), other.features.get(name).copied())
+                check(format!("controller {}", other.id), other.features.get(name).copied())
             })
         };
         of_broker.or_else(of_controllers)
@@ -207,19 +198,16 @@ fn update_metadata_version(
     let current = image.metadata_version();
     let Some(new) = MetadataVersion::of_level(level) else {
         let VersionRange { min, max } = MetadataVersion::range();
-        return refuse(format!(
-            "Invalid metadata.version {level}. Valid versions are from {min} to {max}."
-        ));
+        return refuse(format!("metadata.version {level} is outside {min} to {max}."));
     };
     if new < current && new.changes_metadata(current) {
         let reason = if direction == Direction::UnsafeDowngrade {
-            "Unsafe metadata downgrade is not supported in this version."
+            "unsafe downgrades are not implemented."
         } else {
-            "Refusing to perform the requested downgrade because it might delete metadata \
-             information."
+            "metadata could be lost."
         };
         return refuse(format!(
-            "Unsupported metadata.version downgrade from {} to {}. {reason}",
+            "Cannot lower metadata.version from {} to {}: {reason}",
             current.level(),
             new.level()
         ));

@@ -74,16 +74,11 @@ pub(crate) fn partition_changes(
         }
     }
     if leaderless > 0 {
-        let more = leaderless - named.len();
-        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        let sentence = format!(
-            "{leaderless} partitions have no leader until a replica that was in sync is back: \
-             {}{more}",
-            named.join(", ")
-        );
+        let first = named.join(",");
+        let message = "partitions are offline until an in-sync replica returns";
         match broker_move {
-            Move::GoesDown(_) => tracing::info!("{sentence}"),
-            _ => tracing::warn!("{sentence}"),
+            Move::GoesDown(_) => tracing::info!(count = leaderless, %first, "{message}"),
+            _ => tracing::warn!(count = leaderless, %first, "{message}"),
         }
     }
 }

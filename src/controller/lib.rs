@@ -3,7 +3,7 @@
 //! Every function here is a `handle`: it takes the image of everything that was decided before, and
 //! a request, and returns a [`Proposal`]: the records to write and what to answer once they are
 //! committed. It changes nothing. What the records do is [`metadata::Image::replay`], the same on
-//! every node. One file a concern, its rules and the sentences of its errors as Kafka has them.
+//! every node. Each concern has one file, with Kafka's rules and error codes.
 //!
 //! Depends on: `base`, `config` (what a configuration may be), `metadata`, `protocol`. Deliberately
 //! absent: the log, its offsets and its leader (`raft`), waiting for a commit (`quorum`), and who

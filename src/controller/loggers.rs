@@ -24,8 +24,8 @@ pub(crate) fn alter(
     for (logger, level) in changes {
         levels.set(logger, level);
         match level {
-            Some(level) => tracing::warn!("the log level of {logger} is {} now", level.name()),
-            None => tracing::warn!("{logger} has no log level of its own any more"),
+            Some(level) => tracing::warn!(logger, level = level.name(), "log level changed"),
+            None => tracing::warn!(logger, "log level reset"),
         }
     }
     Ok(())
@@ -36,23 +36,23 @@ fn change(levels: &LogLevels, config: &AlterableConfig) -> Result<Option<LogLeve
     let logger = &*config.name;
     let refuse = |code: ErrorCode, message: String| Err(ApiError::new(code, message));
     let not_allowed = |what: String| {
-        let message = format!("{what} is not allowed for the BROKER_LOGGER resource");
+        let message = format!("Loggers support SET and DELETE, not {what}.");
         refuse(ErrorCode::INVALID_REQUEST, message)
     };
     let operation = match Operation::from_protocol_number(config.config_operation) {
         Some(operation @ (Operation::Set | Operation::Delete)) => operation,
-        Some(Operation::Append) => return not_allowed("APPEND operation".to_owned()),
-        Some(Operation::Subtract) => return not_allowed("SUBTRACT operation".to_owned()),
+        Some(Operation::Append) => return not_allowed("APPEND".to_owned()),
+        Some(Operation::Subtract) => return not_allowed("SUBTRACT".to_owned()),
         None => {
-            return not_allowed(format!("Unknown operation type {}", config.config_operation));
+            return not_allowed(format!("operation {}", config.config_operation));
         }
     };
     if !levels.contains(logger) {
-        return refuse(ErrorCode::INVALID_CONFIG, format!("Logger {logger} does not exist!"));
+        return refuse(ErrorCode::INVALID_CONFIG, format!("There is no logger '{logger}'."));
     }
     if operation == Operation::Delete {
         if logger == LogLevels::ROOT {
-            let message = "Removing the log level of the root logger is not allowed".to_owned();
+            let message = "The root logger always needs a level.".to_owned();
             return refuse(ErrorCode::INVALID_REQUEST, message);
         }
         return Ok(None);
@@ -63,8 +63,7 @@ fn change(levels: &LogLevels, config: &AlterableConfig) -> Result<Option<LogLeve
         return Ok(Some(level));
     }
     let message = format!(
-        "Cannot set the log level of {logger} to {wanted} as it is not a supported log level. \
-         Valid log levels are DEBUG, ERROR, FATAL, INFO, TRACE, WARN"
+        "Invalid level '{wanted}' for {logger}: expected TRACE, DEBUG, INFO, WARN, ERROR or FATAL."
     );
     refuse(ErrorCode::INVALID_CONFIG, message)
 }

@@ -311,7 +311,7 @@ mod tests {
         let told: Vec<_> = made.response.topics.iter().map(|topic| topic.error_code).collect();
         assert_eq!(told, [ErrorCode::NONE, ErrorCode::THROTTLING_QUOTA_EXCEEDED]);
         let message = made.response.topics[1].error_message.as_deref();
-        assert_eq!(message, Some("The throttling quota has been exceeded."));
+        assert_eq!(message, Some("Throttling quota exceeded."));
         assert_eq!(made.response.throttle_time_ms, 1_000);
 
         let image = after(&image, &made.records);

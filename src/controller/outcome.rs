@@ -35,28 +35,28 @@ impl<R> Proposal<R> {
 pub struct ApiError {
     /// The code.
     pub code: ErrorCode,
-    /// A sentence, where there is more to say than the code does.
+    /// A message, where there is more to say than the code does.
     pub message: Option<String>,
 }
 
 impl ApiError {
-    /// An error with a sentence of its own.
+    /// An error with a message of its own.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: Some(message.into()) }
     }
 
-    /// An error whose code says it all, with the sentence that Kafka has for the code.
+    /// An error with the default message of its code.
     pub fn plain(code: ErrorCode) -> Self {
         Self { code, message: Some(code.message().to_owned()) }
     }
 
-    /// An error without a sentence (one of Kafka's exceptions that carried none).
+    /// An error without a message (one of Kafka's exceptions that carried none).
     pub fn silent(code: ErrorCode) -> Self {
         Self { code, message: None }
     }
 }
 
-/// The code and the sentence of a result, as responses have them.
+/// The code and the message of a result, as responses have them.
 pub(crate) fn code_and_message(result: Result<(), ApiError>) -> (ErrorCode, Option<Str>) {
     match result {
         Ok(()) => (ErrorCode::NONE, None),
@@ -66,7 +66,7 @@ pub(crate) fn code_and_message(result: Result<(), ApiError>) -> (ErrorCode, Opti
 
 /// The answer where a request would lead to more records than one batch may have.
 pub(crate) fn too_many_records() -> ApiError {
-    let message = "Unable to perform excessively large batch operation.";
+    let message = "The request needs too many metadata records; split it.";
     ApiError::new(ErrorCode::POLICY_VIOLATION, message)
 }
 

@@ -21,7 +21,8 @@ pub fn create_partitions(
     request: &CreatePartitionsRequest,
 ) -> Proposal<CreatePartitionsResponse> {
     let duplicates = repeated(request.topics.iter().map(|topic| &topic.name));
-    let duplicate_error = || ApiError::new(ErrorCode::INVALID_REQUEST, "Duplicate topic name.");
+    let duplicate_error =
+        || ApiError::new(ErrorCode::INVALID_REQUEST, "The request lists this topic twice.");
     let mut results: Vec<_> =
         duplicates.iter().map(|name| ((*name).clone(), Err(duplicate_error()))).collect();
     let wanted = request.topics.iter().filter(|topic| !duplicates.contains(&&topic.name));
@@ -68,7 +69,7 @@ fn check_partition_count<'a>(
     };
     let total = topics.filter_map(additional).fold(0_usize, usize::saturating_add);
     if total > PARTITIONS_PER_REQUEST_MAX {
-        let message = "Excessively large number of additional partitions per request.";
+        let message = "The request adds too many partitions; split it.";
         return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, message));
     }
     Ok(())
@@ -87,11 +88,11 @@ fn create(
     };
     let existing = i32::try_from(topic.partitions.len()).expect("a partition's index is an i32");
     if request.count == existing {
-        return refuse(format!("Topic already has {existing} partition(s)."));
+        return refuse(format!("The partition count is already {existing}."));
     }
     if request.count < existing {
         return refuse(format!(
-            "The topic {} currently has {existing} partition(s); {} would not be an increase.",
+            "Topic {} cannot shrink from {existing} to {} partition(s).",
             request.name, request.count
         ));
     }
@@ -101,8 +102,7 @@ fn create(
         && assignments.len() != additional
     {
         let message = format!(
-            "Attempted to add {additional} additional partition(s), but only {} assignment(s) were \
-             specified.",
+            "{additional} new partition(s) need as many assignments, not {}.",
             assignments.len()
         );
         return Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));

@@ -92,25 +92,19 @@ impl<'a> Placer<'a> {
     /// The replicas of the next partition.
     ///
     /// # Errors
-    /// Why there can be none, in Kafka's words; the code is INVALID_REPLICATION_FACTOR.
+    /// Why there can be none; the code is INVALID_REPLICATION_FACTOR.
     pub(crate) fn place(&mut self, replication_factor: i16) -> Result<Vec<NodeId>, String> {
         let Some(replicas) = usize::try_from(replication_factor).ok().filter(|count| *count > 0)
         else {
-            return Err(format!(
-                "Invalid replication factor {replication_factor}: the replication factor must be \
-                 positive."
-            ));
+            return Err(format!("a replication factor of {replication_factor} is below 1."));
         };
         if self.unfenced_brokers == 0 {
-            return Err("All brokers are currently fenced, or have all their log directories \
-                        cordoned."
-                .to_owned());
+            return Err("no unfenced broker has an uncordoned log directory.".to_owned());
         }
         if replicas > self.brokers {
             return Err(format!(
-                "The target replication factor of {replicas} cannot be reached because only {} \
-                 broker(s) are registered or some brokers have all their log directories \
-                 cordoned.",
+                "replication factor {replicas} exceeds the {} broker(s) with an uncordoned log \
+                 directory.",
                 self.brokers
             ));
         }
@@ -242,22 +236,17 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused_in_the_words_of_kafka() {
+    fn impossible_placements_are_rejected() {
         let one = image_with_brokers(&[(1, None, false)]);
         let fenced = image_with_brokers(&[(1, None, true)]);
         let cases = [
-            (&one, 0, "Invalid replication factor 0: the replication factor must be positive."),
+            (&one, 0, "a replication factor of 0 is below 1."),
             (
                 &one,
                 2,
-                "The target replication factor of 2 cannot be reached because only 1 broker(s) \
-                 are registered or some brokers have all their log directories cordoned.",
+                "replication factor 2 exceeds the 1 broker(s) with an uncordoned log directory.",
             ),
-            (
-                &fenced,
-                1,
-                "All brokers are currently fenced, or have all their log directories cordoned.",
-            ),
+            (&fenced, 1, "no unfenced broker has an uncordoned log directory."),
         ];
         for (image, replication_factor, message) in cases {
             let mut random = Random::new(1);

@@ -24,8 +24,7 @@ pub fn allocate_producer_ids(
     crate::brokers::check_epoch(image, NodeId(broker_id), broker_epoch)?;
     let first = image.next_producer_id();
     let Some(next) = first.0.checked_add(i64::from(PRODUCER_IDS_PER_BLOCK)) else {
-        let message = "Exhausted all producerIds as the next block's end producerId has exceeded \
-                       the int64 type limit";
+        let message = "No producer ids are left.";
         return Err(ApiError::new(ErrorCode::UNKNOWN_SERVER_ERROR, message));
     };
     let record = ProducerIdsRecord {

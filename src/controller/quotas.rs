@@ -57,7 +57,7 @@ pub fn alter_client_quotas(
         let entity = Entity::of(asked);
         let named_before = places.get(&entity).copied();
         let result = if named_before.is_some() || names_key_twice(&asked.ops) {
-            refuse(format!("Ignoring duplicate entity {entity}"))
+            refuse(format!("The request repeats {entity} or one of its quotas."))
         } else {
             alter(image, &entity, &asked.ops).map(|more| records.extend(more))
         };
@@ -81,9 +81,7 @@ pub fn alter_client_quotas(
         return Proposal::nothing(response);
     }
     if records.iter().any(sets_what_is_not_enforced) {
-        tracing::warn!(
-            "client quotas other than {MUTATION_RATE} are kept and listed, but not enforced yet"
-        );
+        tracing::warn!("client quotas other than {MUTATION_RATE} are stored but not enforced");
     }
     Proposal::new(records, response)
 }
@@ -113,25 +111,23 @@ impl Entity {
     /// The quotas that it can have.
     fn limits(&self) -> Result<&'static [(&'static str, Limit)], ApiError> {
         if self.0.is_empty() {
-            return refuse("Invalid empty client quota entity".to_owned());
+            return refuse("A quota needs an entity.".to_owned());
         }
         for (entity_type, name) in &self.0 {
             if !ENTITY_TYPES.contains(&&**entity_type) {
-                return refuse(format!("Unhandled client quota entity type: {entity_type}"));
+                return refuse(format!("'{entity_type}' is not a quota entity type."));
             }
             if name.as_deref() == Some("") {
-                return refuse(format!("Empty {entity_type} not supported"));
+                return refuse(format!("The {entity_type} name is empty."));
             }
         }
         match self.name_of(IP) {
             None => Ok(OF_CLIENTS),
-            Some(_) if self.0.len() > 1 => refuse(
-                "Invalid quota entity combination, IP entity shouldnot be combined with User or \
-                 ClientId"
-                    .to_owned(),
-            ),
+            Some(_) if self.0.len() > 1 => {
+                refuse("An ip quota cannot also name a user or client-id.".to_owned())
+            }
             Some(Some(name)) if !is_address(name) => {
-                refuse(format!("{name} is not a valid IP or resolvable host."))
+                refuse(format!("'{name}' is not an IP address."))
             }
             Some(_) => Ok(OF_ADDRESSES),
         }
@@ -157,14 +153,13 @@ impl Entity {
     }
 }
 
-/// As Kafka prints it (`ClientQuotaEntity.toString`).
 impl fmt::Display for Entity {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts = self.0.iter().map(|(entity_type, name)| {
-            format!("{entity_type}={}", name.as_deref().unwrap_or("null"))
+            format!("{entity_type}={}", name.as_deref().unwrap_or("<default>"))
         });
         let parts: Vec<String> = parts.collect();
-        write!(formatter, "ClientQuotaEntity(entries={{{}}})", parts.join(", "))
+        write!(formatter, "({})", parts.join(", "))
     }
 }
 
@@ -208,22 +203,21 @@ fn recorded((entity_type, entity_name): &(Str, Option<Str>)) -> RecordedEntity {
 
 fn check(limits: &[(&str, Limit)], key: &str, value: f64) -> Result<(), ApiError> {
     let Some((_, limit)) = limits.iter().find(|(name, _)| *name == key) else {
-        return refuse(format!("Invalid configuration key {key}"));
+        return refuse(format!("This entity has no quota '{key}'."));
     };
     if !value.is_finite() {
-        return refuse(format!("Quota {key} must be a finite number"));
+        return refuse(format!("{key} must be finite."));
     }
     if value <= 0.0 {
-        return refuse(format!("Quota {key} must be greater than 0"));
+        return refuse(format!("{key} must be positive."));
     }
-    let too_large =
-        |what: &str| refuse(format!("Proposed value for {key} is too large for {what}."));
+    let too_large = |what: &str| refuse(format!("{key} overflows {what}."));
     match limit {
         Limit::Double => Ok(()),
         Limit::Int if value > f64::from(i32::MAX) => too_large("an INT"),
         Limit::Long if value > LONG_END => too_large("a LONG"),
         Limit::Int | Limit::Long if value % 1.0 > FRACTION_MAX => {
-            refuse(format!("{key} cannot be a fractional value."))
+            refuse(format!("{key} takes whole numbers."))
         }
         Limit::Int | Limit::Long => Ok(()),
     }
@@ -313,44 +307,33 @@ mod tests {
             (&[("ip", any)], "connection_creation_rate", 2_147_483_647.0, ""),
             (&[("ip", Some("10.1"))], "connection_creation_rate", 1.0, ""),
             (&[("user", any), ("user", alice)], bytes, 1.0, ""),
-            (&[], bytes, 1.0, "Invalid empty client quota entity"),
-            (&[("other", alice)], bytes, 1.0, "Unhandled client quota entity type: other"),
-            (&[("user", Some(""))], bytes, 1.0, "Empty user not supported"),
+            (&[], bytes, 1.0, "A quota needs an entity."),
+            (&[("other", alice)], bytes, 1.0, "'other' is not a quota entity type."),
+            (&[("user", Some(""))], bytes, 1.0, "The user name is empty."),
             (
                 &[("user", alice), ("ip", any)],
                 bytes,
                 1.0,
-                "Invalid quota entity combination, IP entity shouldnot be combined with User or \
-                 ClientId",
+                "An ip quota cannot also name a user or client-id.",
             ),
             (
                 &[("ip", Some("300.1.1.1"))],
                 "connection_creation_rate",
                 1.0,
-                "300.1.1.1 is not a valid IP or resolvable host.",
+                "'300.1.1.1' is not an IP address.",
             ),
-            (&[("ip", any)], bytes, 1.0, "Invalid configuration key producer_byte_rate"),
-            (&[("user", alice)], "", 1.0, "Invalid configuration key "),
-            (&[("user", alice)], bytes, 0.0, "Quota producer_byte_rate must be greater than 0"),
-            (
-                &[("user", alice)],
-                bytes,
-                f64::NAN,
-                "Quota producer_byte_rate must be a finite number",
-            ),
-            (
-                &[("user", alice)],
-                bytes,
-                1e300,
-                "Proposed value for producer_byte_rate is too large for a LONG.",
-            ),
+            (&[("ip", any)], bytes, 1.0, "This entity has no quota 'producer_byte_rate'."),
+            (&[("user", alice)], "", 1.0, "This entity has no quota ''."),
+            (&[("user", alice)], bytes, 0.0, "producer_byte_rate must be positive."),
+            (&[("user", alice)], bytes, f64::NAN, "producer_byte_rate must be finite."),
+            (&[("user", alice)], bytes, 1e300, "producer_byte_rate overflows a LONG."),
             (
                 &[("ip", any)],
                 "connection_creation_rate",
                 2_147_483_648.0,
-                "Proposed value for connection_creation_rate is too large for an INT.",
+                "connection_creation_rate overflows an INT.",
             ),
-            (&[("user", alice)], bytes, 50.25, "producer_byte_rate cannot be a fractional value."),
+            (&[("user", alice)], bytes, 50.25, "producer_byte_rate takes whole numbers."),
         ];
         let image = image_with_brokers(&[]);
         for (entity, key, value, message) in cases {
@@ -387,9 +370,7 @@ mod tests {
         let [answer] = &proposal.response.entries[..] else { panic!("one answer") };
         assert_eq!(
             answer.error_message.as_deref(),
-            Some(
-                "Ignoring duplicate entity ClientQuotaEntity(entries={client-id=null, user=alice})"
-            )
+            Some("The request repeats (client-id=<default>, user=alice) or one of its quotas.")
         );
         // What the first mention asks for is done all the same.
         assert_eq!(proposal.records.len(), 1);

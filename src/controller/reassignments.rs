@@ -93,7 +93,7 @@ pub fn list_partition_reassignments(
             })
             .collect(),
     };
-    // The sentence is none where there is no error, as in Kafka.
+    // The message is none where there is no error, as in Kafka.
     ListPartitionReassignmentsResponse {
         error_message: None,
         topics,
@@ -111,12 +111,11 @@ fn alter(
 ) -> Result<(), ApiError> {
     let unknown = |what: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, what);
     let index = PartitionIndex(asked.partition_index);
-    let topic = image
-        .topic_by_name(name)
-        .ok_or_else(|| unknown(format!("Unable to find a topic named {name}.")))?;
+    let topic =
+        image.topic_by_name(name).ok_or_else(|| unknown(format!("There is no topic '{name}'.")))?;
     let partition = topic
         .partition(index)
-        .ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
+        .ok_or_else(|| unknown(format!("There is no partition {name}-{index}.")))?;
     if records.len() >= RECORDS_PER_REQUEST_MAX {
         return Err(ApiError::silent(ErrorCode::UNKNOWN_SERVER_ERROR));
     }
@@ -130,7 +129,7 @@ fn alter(
     let current = partition.replicas.len() - partition.removing_replicas.len();
     if !may_resize && replicas.len() != current {
         let message =
-            format!("The replication factor is changed from {current} to {}", replicas.len());
+            format!("The request forbids going from {current} to {} replica(s).", replicas.len());
         return Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message));
     }
     let mut change = PartitionChange::new(params, image, topic, index, partition);
@@ -161,13 +160,12 @@ fn cancel<'a>(
     change.isr.retain(stays);
     if change.isr.is_empty() {
         let Some(first) = change.assignment.replicas.first() else {
-            let message = "Invalid replica assignment: addingReplicas contains all replicas.";
+            let message = "Cancelling would leave the partition without replicas.";
             return refuse(message.to_owned());
         };
         if change.election != Election::Unclean {
             return refuse(format!(
-                "Unable to revert partition assignment for {}:{index} because it would require an \
-                 unclean leader election.",
+                "Cannot cancel the reassignment of {}-{index}: no original replica is in sync.",
                 topic.name
             ));
         }

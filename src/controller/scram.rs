@@ -131,7 +131,7 @@ pub fn alter_scram_credentials(
         let (_, before) = &mut outcomes[*place];
         // The first error counts.
         if !matches!(before, Outcome::Refused(_)) {
-            let message = "A user credential cannot be altered twice in the same request";
+            let message = "The request lists this user twice.";
             *before = Outcome::Refused(ApiError::new(ErrorCode::DUPLICATE_RESOURCE, message));
         }
     }
@@ -171,11 +171,11 @@ fn answer(user: &Str, result: Result<(), ApiError>) -> AlterUserScramCredentials
 fn check(image: &Image, user: &Str, asked: &Outcome<'_>) -> Result<(), ApiError> {
     let refuse = |code: ErrorCode, message: &str| Err(ApiError::new(code, message));
     if !image.metadata_version().has_scram() {
-        let message = "The current metadata.version does not support SCRAM";
+        let message = "SCRAM needs metadata.version 3.5-IV2 or later.";
         return refuse(ErrorCode::UNSUPPORTED_VERSION, message);
     }
     if user.is_empty() {
-        return refuse(ErrorCode::UNACCEPTABLE_CREDENTIAL, "Username must not be empty");
+        return refuse(ErrorCode::UNACCEPTABLE_CREDENTIAL, "A user name is required.");
     }
     let mechanism = match asked {
         Outcome::Deletion(asked) => asked.mechanism,
@@ -183,21 +183,21 @@ fn check(image: &Image, user: &Str, asked: &Outcome<'_>) -> Result<(), ApiError>
         Outcome::Refused(_) => return Ok(()),
     };
     if ScramMechanism::of_code(mechanism).is_none() {
-        return refuse(ErrorCode::UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism");
+        return refuse(ErrorCode::UNSUPPORTED_SASL_MECHANISM, "The mechanism is undefined.");
     }
     match asked {
         Outcome::Upsertion(asked) if asked.iterations < SCRAM_ITERATIONS_MIN => {
-            refuse(ErrorCode::UNACCEPTABLE_CREDENTIAL, "Too few iterations")
+            refuse(ErrorCode::UNACCEPTABLE_CREDENTIAL, "The iteration count is below the minimum.")
         }
         Outcome::Upsertion(asked) if asked.iterations > SCRAM_ITERATIONS_MAX => {
-            refuse(ErrorCode::UNACCEPTABLE_CREDENTIAL, "Too many iterations")
+            refuse(ErrorCode::UNACCEPTABLE_CREDENTIAL, "The iteration count is above the maximum.")
         }
         Outcome::Deletion(_)
             if !image
                 .credentials()
                 .contains_key(&ScramUser { mechanism, name: (&**user).into() }) =>
         {
-            let message = "Attempt to delete a user credential that does not exist";
+            let message = "The user has no such credential.";
             refuse(ErrorCode::RESOURCE_NOT_FOUND, message)
         }
         _ => Ok(()),
@@ -251,8 +251,8 @@ mod tests {
 
     #[rustfmt::skip] // A table.
     const CASES: [Case; 11] = {
-        let twice = "A user credential cannot be altered twice in the same request";
-        let absent = "Attempt to delete a user credential that does not exist";
+        let twice = "The request lists this user twice.";
+        let absent = "The user has no such credential.";
         let (none, bad) = (ErrorCode::NONE, ErrorCode::UNACCEPTABLE_CREDENTIAL);
         let (duplicate, not_found) = (ErrorCode::DUPLICATE_RESOURCE, ErrorCode::RESOURCE_NOT_FOUND);
         let unsupported = ErrorCode::UNSUPPORTED_SASL_MECHANISM;
@@ -260,10 +260,10 @@ mod tests {
             (None, &[("new", 1, 4_096)], none, ""),
             (None, &[("new", 2, 16_384)], none, ""),
             (Some(("known", 1)), &[], none, ""),
-            (None, &[("new", 1, 4_095)], bad, "Too few iterations"),
-            (None, &[("new", 1, 16_385)], bad, "Too many iterations"),
-            (None, &[("", 1, 4_096)], bad, "Username must not be empty"),
-            (None, &[("new", 3, 4_096)], unsupported, "Unknown SCRAM mechanism"),
+            (None, &[("new", 1, 4_095)], bad, "The iteration count is below the minimum."),
+            (None, &[("new", 1, 16_385)], bad, "The iteration count is above the maximum."),
+            (None, &[("", 1, 4_096)], bad, "A user name is required."),
+            (None, &[("new", 3, 4_096)], unsupported, "The mechanism is undefined."),
             (Some(("known", 2)), &[], not_found, absent),
             (Some(("known", 1)), &[("known", 2, 4_096)], duplicate, twice),
             (None, &[("new", 1, 4_096), ("new", 2, 4_096)], duplicate, twice),

@@ -124,93 +124,96 @@ fn one_topic_is_one_run_of_records() {
 }
 
 #[test]
-fn create_topics_is_refused_in_the_words_of_kafka() {
+fn create_topics_is_rejected_with_kafkas_codes() {
     let image = with_topics(&one_broker(), vec![topic("there", 1, 1), topic("a.b", 1, 1)]);
     let cases: Vec<(CreatableTopic, ErrorCode, &str)> = vec![
-        (topic("there", 1, 1), ErrorCode::TOPIC_ALREADY_EXISTS, "Topic 'there' already exists."),
+        (
+            topic("there", 1, 1),
+            ErrorCode::TOPIC_ALREADY_EXISTS,
+            "A topic named 'there' already exists.",
+        ),
         (
             topic("a_b", 1, 1),
             ErrorCode::INVALID_TOPIC_EXCEPTION,
-            "Topic 'a_b' collides with existing topic: a.b",
+            "'a_b' differs from topic 'a.b' only in '.' and '_'.",
         ),
         (
             topic("", 1, 1),
             ErrorCode::INVALID_TOPIC_EXCEPTION,
-            "Topic name is invalid: the empty string is not allowed",
+            "Cannot use this topic name: it is empty",
         ),
         (
             topic("t", 0, 1),
             ErrorCode::INVALID_PARTITIONS,
-            "Number of partitions was set to an invalid non-positive value.",
+            "Give a positive partition count, or -1 for the default.",
         ),
         (
             topic("t", 1, 0),
             ErrorCode::INVALID_REPLICATION_FACTOR,
-            "Replication factor must be larger than 0, or -1 to use the default value.",
+            "Give a positive replication factor, or -1 for the default.",
         ),
         (
             topic("t", 1, 2),
             ErrorCode::INVALID_REPLICATION_FACTOR,
-            "Unable to replicate the partition 2 time(s): The target replication factor of 2 \
-             cannot be reached because only 1 broker(s) are registered or some brokers have all \
-             their log directories cordoned.",
+            "Cannot place 2 replica(s): replication factor 2 exceeds the 1 broker(s) with an \
+             uncordoned log directory.",
         ),
         (
             with_config(topic("t", 1, 1), "retention.ms", None),
             ErrorCode::INVALID_CONFIG,
-            "Null value not supported for topic configs: retention.ms",
+            "These configs need a value: retention.ms",
         ),
         (
             with_config(topic("t", 1, 1), "nope", Some("1")),
             ErrorCode::INVALID_CONFIG,
-            "Unknown topic config name: nope",
+            "'nope' is not a topic config",
         ),
         (
             with_config(topic("t", 1, 1), "retention.ms", Some("x")),
             ErrorCode::INVALID_CONFIG,
-            "Invalid value x for configuration retention.ms: Not a number of type LONG",
+            "invalid retention.ms 'x': expected an integer (LONG)",
         ),
     ];
     check_refused(&image, cases);
 }
 
 #[test]
-fn assignments_are_refused_in_the_words_of_kafka() {
+fn assignments_are_rejected_with_kafkas_codes() {
     let cases: Vec<(CreatableTopic, ErrorCode, &str)> = vec![
         (
             assigned("t", &[(0, &[1]), (0, &[1])]),
             ErrorCode::INVALID_REPLICA_ASSIGNMENT,
-            "Found multiple manual partition assignments for partition 0",
+            "Partition 0 is assigned twice.",
         ),
         (
             assigned("t", &[(1, &[1])]),
             ErrorCode::INVALID_REPLICA_ASSIGNMENT,
-            "partitions should be a consecutive 0-based integer sequence",
+            "Assigned partitions must be numbered from 0 without gaps.",
         ),
         (
             assigned("t", &[(0, &[])]),
             ErrorCode::INVALID_REPLICA_ASSIGNMENT,
-            "The manual partition assignment includes an empty replica list.",
+            "Invalid assignment: a partition has no replicas.",
         ),
         (
             assigned("t", &[(0, &[2])]),
             ErrorCode::INVALID_REPLICA_ASSIGNMENT,
-            "The manual partition assignment includes broker 2, but no such broker is registered.",
+            "Invalid assignment: broker 2 is unknown.",
         ),
         (
             assigned("t", &[(0, &[1, 1])]),
             ErrorCode::INVALID_REPLICA_ASSIGNMENT,
-            "The manual partition assignment includes the broker 1 more than once.",
+            "Invalid assignment: broker 1 is listed twice.",
         ),
         (
             topic("t", 10_001, 1),
             ErrorCode::POLICY_VIOLATION,
-            "Excessively large number of partitions per request.",
+            "The request creates too many partitions; split it.",
         ),
         (
             topic(METADATA_TOPIC, 1, 1),
             ErrorCode::INVALID_REQUEST,
-            "Creation of internal topic __cluster_metadata is prohibited.",
+            "The name __cluster_metadata is reserved.",
         ),
     ];
     check_refused(&one_broker(), cases);
@@ -244,9 +247,9 @@ fn one_topic_of_many_fails_alone() {
             (
                 "b",
                 ErrorCode::INVALID_PARTITIONS,
-                Some("Number of partitions was set to an invalid non-positive value.")
+                Some("Give a positive partition count, or -1 for the default.")
             ),
-            ("twice", ErrorCode::INVALID_REQUEST, Some("Duplicate topic name.")),
+            ("twice", ErrorCode::INVALID_REQUEST, Some("The request lists this topic twice.")),
         ]
     );
     assert_eq!(names(&proposal.records), [("topic", 0), ("partition", 2), ("partition", 2)]);
@@ -293,33 +296,27 @@ fn partitions_are_added_or_refused() {
         (
             ask("t", 3, None),
             ErrorCode::INVALID_PARTITIONS,
-            Some("Topic already has 3 partition(s)."),
+            Some("The partition count is already 3."),
         ),
         (
             ask("t", 2, None),
             ErrorCode::INVALID_PARTITIONS,
-            Some("The topic t currently has 3 partition(s); 2 would not be an increase."),
+            Some("Topic t cannot shrink from 3 to 2 partition(s)."),
         ),
         (
             ask("t", 5, Some(&[&[1]])),
             ErrorCode::INVALID_REPLICA_ASSIGNMENT,
-            Some(
-                "Attempted to add 2 additional partition(s), but only 1 assignment(s) were \
-                 specified.",
-            ),
+            Some("2 new partition(s) need as many assignments, not 1."),
         ),
         (
             ask("t", 4, Some(&[&[1, 2]])),
             ErrorCode::INVALID_REPLICA_ASSIGNMENT,
-            Some(
-                "The manual partition assignment includes broker 2, but no such broker is \
-                 registered.",
-            ),
+            Some("Invalid assignment: broker 2 is unknown."),
         ),
         (
             ask("t", 20_000, None),
             ErrorCode::POLICY_VIOLATION,
-            Some("Excessively large number of additional partitions per request."),
+            Some("The request adds too many partitions; split it."),
         ),
     ];
     for (proposal, code, message) in cases {
@@ -353,8 +350,8 @@ fn topics_are_deleted_by_name_or_id() {
         (results, proposal.records.len())
     };
     let told = |code, message: &str| vec![(code, Some(message.to_owned()))];
-    let unknown = "This server does not host this topic-partition.";
-    let unknown_id = "This server does not host this topic ID.";
+    let unknown = "Unknown topic or partition.";
+    let unknown_id = "Unknown topic id.";
     let cases = [
         (vec![state(Some("a"), Uuid::ZERO)], vec![(ErrorCode::NONE, None)], 1),
         (vec![state(None, id("b"))], vec![(ErrorCode::NONE, None)], 1),
@@ -366,25 +363,22 @@ fn topics_are_deleted_by_name_or_id() {
         (vec![state(None, Uuid([9; 16]))], told(ErrorCode::UNKNOWN_TOPIC_ID, unknown_id), 0),
         (
             vec![state(None, Uuid::ZERO)],
-            told(ErrorCode::INVALID_REQUEST, "Neither topic name nor id were specified."),
+            told(ErrorCode::INVALID_REQUEST, "A topic name or id is required."),
             0,
         ),
         (
             vec![state(Some("a"), id("a"))],
-            told(ErrorCode::INVALID_REQUEST, "You may not specify both topic name and topic id."),
+            told(ErrorCode::INVALID_REQUEST, "Give a topic name or an id, not both."),
             0,
         ),
         (
             vec![state(Some("a"), Uuid::ZERO), state(Some("a"), Uuid::ZERO)],
-            told(ErrorCode::INVALID_REQUEST, "Duplicate topic name."),
+            told(ErrorCode::INVALID_REQUEST, "The request lists this topic twice."),
             0,
         ),
         (
             vec![state(None, id("a")), state(Some("a"), Uuid::ZERO)],
-            told(
-                ErrorCode::INVALID_REQUEST,
-                "The provided topic name maps to an ID that was already supplied.",
-            ),
+            told(ErrorCode::INVALID_REQUEST, "The request lists this topic by both name and id."),
             0,
         ),
     ];
@@ -443,29 +437,29 @@ fn configurations_are_altered_or_refused() {
         ),
         (
             alter(&image, 2, "x", &[set("retention.ms", "5")]),
-            refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "The topic 'x' does not exist."),
+            refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "There is no topic 'x'."),
         ),
         (
             alter(&image, 2, "t", &[("retention.ms", 2, Some("5"))]),
-            refused(invalid, "Can't APPEND to key retention.ms because its type is not LIST."),
+            refused(invalid, "cannot append: retention.ms is not a list"),
         ),
         (alter(&image, 4, "", &[set("log.retention.ms", "5")]), written(&[("config", 0)])),
         (
             alter(&image, 4, "1", &[set("min.insync.replicas", "2")]),
             refused(
                 invalid,
-                "Broker-level min.insync.replicas cannot be altered while ELR is enabled.",
+                "With ELR, set min.insync.replicas for the cluster or a topic, not for one broker.",
             ),
         ),
         (
             alter(&image, 4, "2", &[set("log.retention.ms", "5")]),
-            refused(ErrorCode::BROKER_ID_NOT_REGISTERED, "No node with id 2 found."),
+            refused(ErrorCode::BROKER_ID_NOT_REGISTERED, "Node 2 has no registration."),
         ),
         (
             alter(&image, 4, "one", &[set("log.retention.ms", "5")]),
-            refused(wrong, "Node id must be an integer, but it is: one"),
+            refused(wrong, "'one' is not a node id."),
         ),
-        (alter(&image, 99, "t", &[]), refused(wrong, "Unknown resource type 99")),
+        (alter(&image, 99, "t", &[]), refused(wrong, "Resource type 99 is undefined.")),
     ];
     for (answer, expected) in cases {
         assert_eq!(answer, expected);
@@ -481,15 +475,15 @@ fn what_is_wrong_with_a_request_counts_before_what_it_names() {
     let cases = [
         (
             alter(&image, 99, "t", &[set("a", "1"), set("a", "2")]),
-            refused(wrong, "Error due to duplicate config keys"),
+            refused(wrong, "The request lists a config twice."),
         ),
         (
             alter(&image, 2, "t", &[("a", 0, None), ("b", 1, None), ("c", 2, None)]),
-            refused(wrong, "Null value not supported for : a, c"),
+            refused(wrong, "These configs need a value: a, c"),
         ),
         (
             alter(&image, 4, "1", &[("log.retention.ms", 9, Some("5"))]),
-            refused(wrong, "Unknown operations type 9"),
+            refused(wrong, "Config operation 9 is undefined."),
         ),
         (
             alter(&image, 2, "t", &[("retention.ms", 9, Some("5"))]),
@@ -497,19 +491,19 @@ fn what_is_wrong_with_a_request_counts_before_what_it_names() {
         ),
         (
             alter(&image, 2, "", &[set("retention.ms", "5")]),
-            refused(wrong, "Default topic resources are not allowed."),
+            refused(wrong, "A topic name is required."),
         ),
         (
             alter(&image, 8, "2", &[set("root", "INFO")]),
-            refused(wrong, "Unexpected node id. Expected 1, but received 2"),
+            refused(wrong, "Node 1 received a request for node 2."),
         ),
         (
             alter(&image, 8, "1", &[set("no.such.logger", "INFO")]),
-            refused(invalid, "Logger no.such.logger does not exist!"),
+            refused(invalid, "There is no logger 'no.such.logger'."),
         ),
         (
             alter(&image, 4, "1", &[set("ssl.cipher.suites", "a, a")]),
-            refused(wrong, "Configuration 'ssl.cipher.suites' values must not be duplicated."),
+            refused(wrong, "ssl.cipher.suites has duplicate entries"),
         ),
     ];
     for (answer, expected) in cases {
@@ -561,8 +555,7 @@ fn features_move_by_the_rules() {
         (message.map(|message| message.to_string()), names(&proposal.records))
     };
     let refused = |message: &str| {
-        let prefix =
-            "The update failed for all features since the following feature had an error: ";
+        let prefix = "No feature was updated. ";
         (Some(format!("{prefix}{message}")), vec![])
     };
     let cases = [
@@ -570,42 +563,22 @@ fn features_move_by_the_rules() {
         (
             update("group.version", 0, 1),
             refused(
-                "Invalid update version 0 for feature group.version. Can't downgrade the version \
-                 of this feature without setting the upgrade type to either safe or unsafe \
-                 downgrade.",
+                "Cannot set group.version to 0: that is a downgrade, and an upgrade was requested.",
             ),
         ),
         (
             update("group.version", 9, 1),
-            refused(
-                "Invalid update version 9 for feature group.version. Local controller 1 only \
-                 supports versions 0-1",
-            ),
+            refused("Cannot set group.version to 9: controller 1 supports levels 0 to 1."),
         ),
-        (
-            update("nope", 1, 1),
-            refused(
-                "Invalid update version 1 for feature nope. Local controller 1 does not support \
-                 this feature.",
-            ),
-        ),
-        (
-            update("nope", 0, 2),
-            refused("Invalid update version 0 for feature nope. Feature nope not found."),
-        ),
+        (update("nope", 1, 1), refused("Cannot set nope to 1: controller 1 lacks the feature.")),
+        (update("nope", 0, 2), refused("Cannot set nope to 0: there is no feature nope.")),
         (
             update("metadata.version", 22, 2),
-            refused(
-                "Unsupported metadata.version downgrade from 33 to 22. Refusing to perform the \
-                 requested downgrade because it might delete metadata information.",
-            ),
+            refused("Cannot lower metadata.version from 33 to 22: metadata could be lost."),
         ),
         (
             update("kraft.version", 0, 2),
-            refused(
-                "Invalid update version 0 for feature kraft.version. Can't downgrade the version \
-                 of this feature.",
-            ),
+            refused("Cannot set kraft.version to 0: it can only be upgraded."),
         ),
     ];
     for (answer, expected) in cases {
@@ -732,7 +705,7 @@ fn an_empty_log_leads_nobody_who_has_one() {
 }
 
 #[test]
-fn registrations_are_refused_in_the_words_of_kafka() {
+fn registrations_are_rejected_with_kafkas_codes() {
     let image = image_with_brokers(&[(1, None, false), (2, None, false)]);
     let change = |change: &dyn Fn(&mut BrokerRegistrationRequest)| {
         let mut request = registration(9, -1);
@@ -744,34 +717,32 @@ fn registrations_are_refused_in_the_words_of_kafka() {
             change(&|request| request.cluster_id = "other".into()),
             false,
             ErrorCode::INCONSISTENT_CLUSTER_ID,
-            "Expected cluster ID 4L6g3nShT-eMCtK--X86sw, but got cluster ID other",
+            "This is cluster 4L6g3nShT-eMCtK--X86sw; the broker belongs to other.",
         ),
         (
             change(&|_| ()),
             true,
             ErrorCode::DUPLICATE_BROKER_REGISTRATION,
-            "Another broker is registered with that broker id. If the broker was recently \
-             restarted this should self-resolve once the heartbeat manager expires the broker's \
-             session.",
+            "A live session holds this broker id. After a restart it expires within \
+             broker.session.timeout.ms.",
         ),
         (
             change(&|request| request.log_dirs.clear()),
             false,
             ErrorCode::INVALID_REGISTRATION,
-            "No directories specified in request",
+            "The registration lists no log directory.",
         ),
         (
             change(&|request| request.log_dirs = vec![directory(2)]),
             false,
             ErrorCode::INVALID_REGISTRATION,
-            "Broker 2 is already registered with directory NDQ0NDQ0NDQ0NDQ0NDQ0NA",
+            "Log directory NDQ0NDQ0NDQ0NDQ0NDQ0NA belongs to broker 2.",
         ),
         (
             change(&|request| request.features.retain(|one| &*one.name != "group.version")),
             false,
             ErrorCode::UNSUPPORTED_VERSION,
-            "Unable to register because the broker does not support finalized version 1 of \
-             group.version. The broker wants a version between 0 and 0, inclusive.",
+            "The cluster uses group.version 1; the broker supports 0 to 0.",
         ),
     ];
     for (request, has_session, code, message) in cases {
@@ -861,7 +832,7 @@ fn on_two_of_three() -> Image {
 }
 
 #[test]
-fn reassignments_are_refused_in_the_words_of_kafka() {
+fn reassignments_are_rejected_with_kafkas_codes() {
     let image = on_two_of_three();
     let ask = |name: &str, index, replicas: Option<&[i32]>| reassign(&image, name, index, replicas);
     let refused = |answer: (ErrorCode, Option<String>, Vec<VersionedRecord>)| {
@@ -872,19 +843,16 @@ fn reassignments_are_refused_in_the_words_of_kafka() {
     let cases = [
         (ask("t", 0, None), (ErrorCode::NO_REASSIGNMENT_IN_PROGRESS, None)),
         (ask("t", 0, Some(&[1, 2])), (ErrorCode::NONE, None)),
-        (
-            ask("x", 0, None),
-            said(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "Unable to find a topic named x."),
-        ),
+        (ask("x", 0, None), said(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "There is no topic 'x'.")),
         (
             ask("t", 9, None),
-            said(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "Unable to find partition t:9."),
+            said(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "There is no partition t-9."),
         ),
         (
             ask("t", 0, Some(&[1])),
             said(
                 ErrorCode::INVALID_REPLICATION_FACTOR,
-                "The replication factor is changed from 2 to 1",
+                "The request forbids going from 2 to 1 replica(s).",
             ),
         ),
     ];
@@ -1113,37 +1081,31 @@ fn groups_and_client_metrics_are_configured_by_the_rules_of_kafka() {
     let cases = [
         (32, "g", "consumer.session.timeout.ms", "46000", None),
         (32, "g", "consumer.session.timeout.ms", "1",
-            Some((invalid, "consumer.session.timeout.ms must be in the range 45000 to 60000 \
-                inclusive."))),
+            Some((invalid, "invalid consumer.session.timeout.ms '1': expected 45000 to 60000"))),
         (32, "g", "consumer.session.timeout.ms", "x",
-            Some((invalid, "Invalid value x for configuration consumer.session.timeout.ms: \
-                Not a number of type INT"))),
-        (32, "g", "nope", "1", Some((invalid, "Unknown group config name: nope"))),
-        (32, "", "nope", "1", Some((wrong, "Default group resources are not allowed."))),
+            Some((invalid, "invalid consumer.session.timeout.ms 'x': expected an integer (INT)"))),
+        (32, "g", "nope", "1", Some((invalid, "'nope' is not a group config"))),
+        (32, "", "nope", "1", Some((wrong, "A group name is required."))),
         (32, "g", "streams.num.standby.replicas", "9",
-            Some((invalid, "streams.num.standby.replicas must be less than or equal to 2"))),
+            Some((invalid, "invalid streams.num.standby.replicas '9': the maximum is 2"))),
         (32, "g", "streams.rack.aware.assignment.tags", "a,a",
-            Some((invalid, "streams.rack.aware.assignment.tags must not contain duplicate \
-                tag keys."))),
+            Some((invalid, "streams.rack.aware.assignment.tags has duplicate entries"))),
         (32, "g", "streams.assignor.name", "x",
-            Some((invalid, "streams.assignor.name 'x' is not a registered task assignor. \
-                Registered assignors are: [sticky]."))),
+            Some((invalid, "invalid streams.assignor.name 'x': expected one of sticky"))),
         (32, "g", "errors.deadletterqueue.topic.name", "__x",
-            Some((invalid, "errors.deadletterqueue.topic.name: DLQ topic name must not \
-                start with '__'"))),
+            Some((invalid, "errors.deadletterqueue.topic.name cannot begin with '__'"))),
         (32, "g", "streams.task.offset.interval.ms", "1",
-            Some((invalid, "streams.task.offset.interval.ms must be greater than or equal \
-                to 15000"))),
+            Some((invalid, "streams.task.offset.interval.ms is below the minimum of 15000"))),
         (16, "c", "interval.ms", "1000", None),
         (16, "c", "interval.ms", "99",
-            Some((wrong, "Invalid value 99 for interval.ms, interval must be between 100 \
-                and 3600000 (1 hour)"))),
-        (16, "c", "nope", "1", Some((wrong, "Unknown client metrics configuration: nope"))),
-        (16, "", "interval.ms", "1000", Some((wrong, "Subscription name can't be empty"))),
+            Some((wrong, "invalid interval.ms '99': expected 100 to 3600000"))),
+        (16, "c", "nope", "1", Some((wrong, "'nope' is not a client metrics config"))),
+        (16, "", "interval.ms", "1000", Some((wrong, "a subscription needs a name"))),
         (16, "c", "match", "client_id=x", None),
-        (16, "c", "match", "foo=x", Some((invalid, "Illegal client matching pattern: foo=x"))),
-        (16, "c", "match", "client_id=[", Some((invalid, "Illegal client matching pattern: \
-            client_id=["))),
+        (16, "c", "match", "foo=x",
+            Some((invalid, "invalid match 'foo=x': expected SELECTOR=REGEX"))),
+        (16, "c", "match", "client_id=[",
+            Some((invalid, "invalid match 'client_id=[': expected SELECTOR=REGEX"))),
     ];
     for (code, resource, name, value, refused) in cases {
         let answer = alter(&image, code, resource, &[(name, 0, Some(value))]);
@@ -1154,6 +1116,6 @@ fn groups_and_client_metrics_are_configured_by_the_rules_of_kafka() {
         assert_eq!(answer, expected, "{name}={value}");
     }
     let (code, message, _) = alter(&image, 16, "c", &[("metrics", 2, Some("a.b"))]);
-    let expected = "Can't APPEND to key metrics because its type is not LIST.";
+    let expected = "cannot append: metrics is not a list";
     assert_eq!((code, message.as_deref()), (invalid, Some(expected)));
 }

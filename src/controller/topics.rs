@@ -45,11 +45,12 @@ pub fn create_topics(
         results = wanted.iter().map(|topic| refused(&topic.name, error.clone())).collect();
     }
     for name in duplicates {
-        let error = ApiError::new(ErrorCode::INVALID_REQUEST, "Duplicate topic name.");
+        let error =
+            ApiError::new(ErrorCode::INVALID_REQUEST, "The request lists this topic twice.");
         results.push(refused(name, error));
     }
     if request.topics.iter().filter(|topic| &*topic.name == METADATA_TOPIC).count() == 1 {
-        let message = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
+        let message = format!("The name {METADATA_TOPIC} is reserved.");
         let error = ApiError::new(ErrorCode::INVALID_REQUEST, message);
         results.push(refused(&METADATA_TOPIC.into(), error));
     }
@@ -73,7 +74,7 @@ fn check_partition_count(params: &Params, topics: &[&CreatableTopic]) -> Result<
     };
     let total = topics.iter().map(|topic| count(&topic)).fold(0_usize, usize::saturating_add);
     if total > PARTITIONS_PER_REQUEST_MAX {
-        let message = "Excessively large number of partitions per request.";
+        let message = "The request creates too many partitions; split it.";
         return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, message));
     }
     Ok(())
@@ -112,11 +113,11 @@ fn check_new(params: &Params, image: &Image, topic: &CreatableTopic) -> Result<P
     let name = &*topic.name;
     // Of several errors Kafka keeps the one that it finds last.
     if image.topic_id(name).is_some() {
-        let message = format!("Topic '{name}' already exists.");
+        let message = format!("A topic named '{name}' already exists.");
         return Err(ApiError::new(ErrorCode::TOPIC_ALREADY_EXISTS, message));
     }
     if let Some(existing) = image.colliding_topic(name) {
-        let message = format!("Topic '{name}' collides with existing topic: {existing}");
+        let message = format!("'{name}' differs from topic '{existing}' only in '.' and '_'.");
         return Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message));
     }
     if let Some(message) = topic_name_error(name) {
@@ -129,7 +130,7 @@ fn check_new(params: &Params, image: &Image, topic: &CreatableTopic) -> Result<P
         .map(|config| &*config.name)
         .collect();
     if !nulls.is_empty() {
-        let message = format!("Null value not supported for topic configs: {}", nulls.join(","));
+        let message = format!("These configs need a value: {}", nulls.join(","));
         return Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
     }
     let set = topic.configs.iter().filter_map(|config| {
@@ -154,11 +155,11 @@ fn new_partitions(
         return assigned_partitions(image, topic);
     }
     if topic.replication_factor < -1 || topic.replication_factor == 0 {
-        let message = "Replication factor must be larger than 0, or -1 to use the default value.";
+        let message = "Give a positive replication factor, or -1 for the default.";
         return Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message));
     }
     if topic.num_partitions < -1 || topic.num_partitions == 0 {
-        let message = "Number of partitions was set to an invalid non-positive value.";
+        let message = "Give a positive partition count, or -1 for the default.";
         return Err(ApiError::new(ErrorCode::INVALID_PARTITIONS, message));
     }
     let settings = &params.config.simple;
@@ -177,8 +178,7 @@ fn new_partitions(
 
 fn assigned_partitions(image: &Image, topic: &CreatableTopic) -> Result<Vec<Partition>, ApiError> {
     let other = |field: &str| {
-        let message =
-            format!("A manual partition assignment was specified, but {field} was not set to -1.");
+        let message = format!("With explicit assignments, {field} must be -1.");
         Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
     };
     if topic.replication_factor != -1 {
@@ -194,9 +194,7 @@ fn assigned_partitions(image: &Image, topic: &CreatableTopic) -> Result<Vec<Part
     for assignment in &topic.assignments {
         let index = assignment.partition_index;
         if partitions.contains_key(&index) {
-            return refuse(format!(
-                "Found multiple manual partition assignments for partition {index}"
-            ));
+            return refuse(format!("Partition {index} is assigned twice."));
         }
         let replicas: Vec<NodeId> = nodes_of(&assignment.broker_ids);
         check_manual(image, &replicas, replication_factor)?;
@@ -207,17 +205,14 @@ fn assigned_partitions(image: &Image, topic: &CreatableTopic) -> Result<Vec<Part
         partitions.insert(index, partition);
     }
     if !partitions.keys().zip(0..).all(|(index, expected)| *index == expected) {
-        return refuse("partitions should be a consecutive 0-based integer sequence".to_owned());
+        return refuse("Assigned partitions must be numbered from 0 without gaps.".to_owned());
     }
     Ok(partitions.into_values().collect())
 }
 
 /// The message about a manual assignment that names only brokers which cannot lead.
 pub(crate) fn nobody_active(index: i32) -> String {
-    format!(
-        "All brokers specified in the manual partition assignment for partition {index} are \
-         fenced or in controlled shutdown."
-    )
+    format!("Partition {index} is assigned to no active broker.")
 }
 
 /// One topic is one run of records: the topic, its configuration, its partitions.
@@ -299,7 +294,7 @@ pub fn delete_topics(
     let mut results = asked.refused;
     if !params.config.simple.delete_topic_enable {
         let error = if version < 3 {
-            ApiError::new(ErrorCode::INVALID_REQUEST, "Topic deletion is disabled.")
+            ApiError::new(ErrorCode::INVALID_REQUEST, "delete.topic.enable is false.")
         } else {
             ApiError::silent(ErrorCode::TOPIC_DELETION_DISABLED)
         };
@@ -331,7 +326,7 @@ pub fn delete_topics(
         };
         if asked.repeated_ids.contains(&topic.id) || doomed.contains_key(&topic.id) {
             doomed.remove(&topic.id);
-            let message = "The provided topic name maps to an ID that was already supplied.";
+            let message = "The request lists this topic by both name and id.";
             let error = ApiError::new(ErrorCode::INVALID_REQUEST, message);
             results.push(deleted(Some(&name), topic.id, Err(error)));
         } else {
@@ -378,7 +373,7 @@ impl Asked {
         for topic in &request.topics {
             match (&topic.name, topic.topic_id) {
                 (None, Uuid::ZERO) => {
-                    let message = "Neither topic name nor id were specified.";
+                    let message = "A topic name or id is required.";
                     refused.push(refuse(None, Uuid::ZERO, message));
                 }
                 (None, id) => {
@@ -388,18 +383,18 @@ impl Asked {
                 }
                 (Some(name), Uuid::ZERO) => add_name(name),
                 (Some(name), id) => {
-                    let message = "You may not specify both topic name and topic id.";
+                    let message = "Give a topic name or an id, not both.";
                     refused.push(refuse(Some(name), id, message));
                 }
             }
         }
         for name in repeated_names {
             names.remove(&name);
-            refused.push(refuse(Some(&name), Uuid::ZERO, "Duplicate topic name."));
+            refused.push(refuse(Some(&name), Uuid::ZERO, "The request lists this topic twice."));
         }
         for id in &repeated_ids {
             ids.remove(id);
-            refused.push(refuse(None, *id, "Duplicate topic id."));
+            refused.push(refuse(None, *id, "The request lists this topic id twice."));
         }
         Self { names, ids, repeated_ids, refused }
     }

@@ -41,7 +41,7 @@ impl Unsecured for DescribeAclsRequest {
         check(self.resource_type_filter, pattern, self.operation, self.permission_type)?;
         Ok(DescribeAclsResponse {
             error_code: ErrorCode::SECURITY_DISABLED,
-            error_message: Some("No Authorizer is configured on the broker".into()),
+            error_message: Some("Corelane has no authorizer.".into()),
             ..DescribeAclsResponse::default()
         })
     }
@@ -88,7 +88,7 @@ impl Unsecured for DeleteAclsRequest {
 }
 
 fn no_authorizer() -> Str {
-    "No Authorizer is configured.".into()
+    "Corelane has no authorizer.".into()
 }
 
 /// An element that is unknown makes a request none, for Kafka too: the connection is closed.

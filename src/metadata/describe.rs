@@ -106,10 +106,7 @@ impl Image {
         if times > 1 {
             return refuse(
                 ErrorCode::DUPLICATE_RESOURCE,
-                format!(
-                    "Cannot describe SCRAM credentials for the same user twice in a single \
-                     request: {user}"
-                ),
+                format!("The request lists user '{user}' twice."),
             );
         }
         let own = self.credentials().iter().filter(|(one, _)| one.name == *user);
@@ -123,7 +120,7 @@ impl Image {
         if infos.is_empty() {
             return refuse(
                 ErrorCode::RESOURCE_NOT_FOUND,
-                format!("Attempt to describe a user credential that does not exist: {user}"),
+                format!("User '{user}' has no SCRAM credential."),
             );
         }
         DescribeUserScramCredentialsResult {
@@ -196,41 +193,32 @@ fn check_components(components: &[ComponentData]) -> Result<(), (ErrorCode, Stri
     for (index, component) in components.iter().enumerate() {
         let entity_type = &*component.entity_type;
         if entity_type.is_empty() {
-            return refuse("Invalid empty entity type.");
+            return refuse("A filter component needs an entity type.");
         }
         if components.iter().take(index).any(|other| *other.entity_type == *entity_type) {
-            return refuse(&format!(
-                "Entity type {entity_type} cannot appear more than once in the filter."
-            ));
+            return refuse(&format!("The filter lists {entity_type} twice."));
         }
         if !matches!(entity_type, "ip" | "user" | "client-id") {
-            let message = format!("Unsupported entity type {entity_type}");
+            let message = format!("'{entity_type}' is not a quota entity type.");
             return Err((ErrorCode::UNSUPPORTED_VERSION, message));
         }
         match (component.match_type, component.r#match.is_some()) {
             (MATCH_EXACT, true) | (MATCH_DEFAULT | MATCH_SPECIFIED, false) => {}
             (MATCH_EXACT, false) => {
-                return refuse("Request specified MATCH_TYPE_EXACT, but set match string to null.");
+                return refuse("An exact match needs a name.");
             }
             (MATCH_DEFAULT, true) => {
-                return refuse(
-                    "Request specified MATCH_TYPE_DEFAULT, but also specified a match string.",
-                );
+                return refuse("A match on the default entity takes no name.");
             }
             (MATCH_SPECIFIED, true) => {
-                return refuse(
-                    "Request specified MATCH_TYPE_SPECIFIED, but also specified a match string.",
-                );
+                return refuse("A match on all named entities takes no name.");
             }
-            (other, _) => return refuse(&format!("Unknown match type {other}")),
+            (other, _) => return refuse(&format!("Match type {other} is undefined.")),
         }
     }
     let has_ip = components.iter().any(|component| &*component.entity_type == "ip");
     if has_ip && components.len() > 1 {
-        return refuse(
-            "Invalid entity filter component combination. IP filter component should not be used \
-             with user or clientId filter component.",
-        );
+        return refuse("An ip filter cannot also name a user or client-id.");
     }
     Ok(())
 }

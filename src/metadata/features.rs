@@ -214,7 +214,7 @@ impl Feature {
     }
 
     /// Why a cluster whose metadata.version has the level `version` cannot have a `level` of this
-    /// feature, in the words of Kafka (`Feature.validateVersion`).
+    /// feature (`Feature.validateVersion`).
     pub fn lacks(&self, level: i16, version: i16) -> Option<String> {
         let position = usize::try_from(level).ok()?.checked_sub(1)?;
         let (needed, minimum) = (*self.needs.get(position)?, MetadataVersion::MINIMUM);
@@ -225,7 +225,7 @@ impl Feature {
         } else {
             return None;
         };
-        Some(format!("{} could not be set to {level} because it depends on {what}", self.name))
+        Some(format!("{}={level} requires {what}", self.name))
     }
 }
 

@@ -20,7 +20,7 @@ use crate::{Resource, ResourceType, Topic};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     /// A topic that is there already.
-    #[error("a TopicRecord names the topic {name} with the id {topic}, one of which exists")]
+    #[error("a TopicRecord reuses the topic name {name} or the id {topic}")]
     DuplicateTopic {
         /// The name.
         name: Arc<str>,
@@ -28,7 +28,7 @@ pub enum ReplayError {
         topic: TopicId,
     },
     /// A partition of a topic that is not there.
-    #[error("a {record} names the topic {topic}, which does not exist")]
+    #[error("a {record} refers to the unknown topic {topic}")]
     UnknownTopic {
         /// The record's name.
         record: &'static str,
@@ -67,7 +67,7 @@ pub enum ReplayError {
     },
     /// A metadata.version that this software does not know.
     #[error(
-        "the metadata.version is {level}, but only {min} to {max} are known here: the log was \
+        "metadata.version {level} is outside the supported range {min} to {max}: the log was \
          written by newer software",
         min = MetadataVersion::MINIMUM.level(), max = MetadataVersion::LATEST.level()
     )]

@@ -329,10 +329,7 @@ fn what_does_not_fit_is_named() {
         })
     };
     let cases = [
-        (
-            partition(9, 0),
-            "a PartitionRecord names the topic CQkJCQkJCQkJCQkJCQkJCQ, which does not exist",
-        ),
+        (partition(9, 0), "a PartitionRecord refers to the unknown topic CQkJCQkJCQkJCQkJCQkJCQ"),
         (
             fenced(2, 5),
             "a BrokerRegistrationChangeRecord names the broker 2, which is not registered",
@@ -343,7 +340,7 @@ fn what_does_not_fit_is_named() {
         ),
         (
             level(METADATA_VERSION, 34),
-            "the metadata.version is 34, but only 7 to 33 are known here: the log was written by \
+            "metadata.version 34 is outside the supported range 7 to 33: the log was written by \
              newer software",
         ),
         (config(99, "x", "y", None), "a ConfigRecord names the resource type 99, which is unknown"),

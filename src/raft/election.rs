@@ -32,7 +32,7 @@ pub struct ElectionState {
 
 /// A `quorum-state` that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it is no quorum state: {0}")]
+#[error("invalid quorum state: {0}")]
 pub struct BadElectionState(String);
 
 impl ElectionState {
@@ -70,13 +70,13 @@ impl ElectionState {
     pub fn of_text(text: &[u8]) -> Result<Self, BadElectionState> {
         let bad = |message: String| BadElectionState(message);
         if text.len() > TEXT_BYTES_MAX {
-            return Err(bad(format!("{} bytes are too many", text.len())));
+            return Err(bad(format!("the file is too large ({} bytes)", text.len())));
         }
         let state: Value = serde_json::from_slice(text).map_err(|error| bad(error.to_string()))?;
         let number = |name: &str| {
             let found = state.get(name).and_then(Value::as_i64);
             let narrow = found.and_then(|number| i32::try_from(number).ok());
-            narrow.ok_or_else(|| bad(format!("{name} is missing or no number")))
+            narrow.ok_or_else(|| bad(format!("{name} is missing or not a number")))
         };
         match number("data_version")? {
             0 | 1 => {}
@@ -87,7 +87,7 @@ impl ElectionState {
             None => Uuid::ZERO,
             Some(id) => id
                 .and_then(|id| id.parse().ok())
-                .ok_or_else(|| bad("votedDirectoryId is no id".to_owned()))?,
+                .ok_or_else(|| bad("votedDirectoryId is not a UUID".to_owned()))?,
         };
         let voted = (voted_id != NodeId::NONE).then_some(ReplicaKey { id: voted_id, directory });
         Ok(Self {

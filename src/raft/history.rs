@@ -48,7 +48,7 @@ impl VoterHistory {
             ControlRecord::KraftVersion(version) => kraft_version = *version,
             ControlRecord::Voters(set) => {
                 let nodes = set.iter().map(|voter| voter.key.id.0).collect::<Vec<_>>();
-                tracing::info!(%offset, ?nodes, "the voters of the quorum");
+                tracing::info!(%offset, ?nodes, "voter set changed");
                 voters = Some((offset, set.clone()));
             }
             _ => return,

@@ -13,7 +13,7 @@ use crate::snapshot::SnapshotId;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// Something lies between it and the batch before, or both have an offset.
-    #[error("a batch with the offsets from {base} to {next} does not go on from {end}")]
+    #[error("batch {base}..{next} does not start at log end offset {end}")]
     Gap {
         /// The offset of its first record.
         base: Offset,

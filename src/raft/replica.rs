@@ -110,8 +110,8 @@ pub enum RaftError {
     NoVoters,
     /// The log is ahead of what this voter remembers of elections.
     #[error(
-        "the log has records of epoch {log}, but quorum-state knows only epoch {state}: \
-         quorum-state was lost or is of another log"
+        "the log has records of epoch {log}, but quorum-state is at epoch {state}: quorum-state \
+         was lost or belongs to another log"
     )]
     ElectionLost {
         /// The epoch of the last record.

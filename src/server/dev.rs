@@ -122,7 +122,7 @@ fn common_settings() -> Pairs {
 fn configuration(options: &DevOptions) -> Result<BrokerConfig, String> {
     let controller = match options.port {
         0 => 0,
-        port => port.checked_add(1).ok_or("--port: 65535 leaves no next port")?,
+        port => port.checked_add(1).ok_or("--port: 65535 leaves no port for the controller")?,
     };
     let (port, data) = (options.port, options.data.display());
     let mut pairs = common_settings();
@@ -140,8 +140,8 @@ fn refuse_foreign_data(data: &Path) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{} is not empty and has no meta.properties, so that it cannot be told whose data it is. \
-         Put meta.properties back, or give an empty directory with --data",
+        "{} is not empty and has no meta.properties. Restore that file, or give an empty \
+         directory with --data",
         data.display()
     ))
 }

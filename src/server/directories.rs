@@ -39,8 +39,8 @@ enum Refusal {
 
 impl From<Refusal> for String {
     fn from(refusal: Refusal) -> Self {
-        let (Refusal::Broken(sentence) | Refusal::Wrong(sentence)) = refusal;
-        sentence
+        let (Refusal::Broken(message) | Refusal::Wrong(message)) = refusal;
+        message
     }
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Directories {
 /// unless it is the one of the metadata log.
 ///
 /// # Errors
-/// A sentence on what is wrong and what to do; nothing has been changed.
+/// A message on what is wrong and what to do; nothing has been changed.
 pub(crate) fn open(config: &BrokerConfig) -> Result<Directories, String> {
     refuse_same(&paths(config))?;
     let (mut logs, mut locks, mut cluster_id) = (Vec::new(), Vec::new(), None);
@@ -67,8 +67,8 @@ pub(crate) fn open(config: &BrokerConfig) -> Result<Directories, String> {
         let opened = lock(&path).and_then(|lock| Ok((lock, read(&path)?)));
         let (lock, found) = match opened {
             Ok(opened) => opened,
-            Err(Refusal::Broken(sentence)) if path != Path::new(&config.metadata_log_dir) => {
-                let (id, offline) = (DIRECTORY_LOST, Some(sentence));
+            Err(Refusal::Broken(message)) if path != Path::new(&config.metadata_log_dir) => {
+                let (id, offline) = (DIRECTORY_LOST, Some(message));
                 logs.push(DataDirectory { path, id, offline });
                 continue;
             }
@@ -107,9 +107,8 @@ fn refuse_same(paths: &[PathBuf]) -> Result<(), String> {
         };
         if let Some((_, other)) = known.iter().find(|(other, _)| *other == id) {
             return Err(format!(
-                "Duplicate directory ID {id} found. It was the ID of {}, but also of {}: they are \
-                 one directory, or copies. Name each once in log.dirs, and metadata.log.dir in the \
-                 same words",
+                "directory.id {id} is shared by {} and {}: they are the same directory or copies. \
+                 List each once in log.dirs, and spell metadata.log.dir identically",
                 other.display(),
                 path.display()
             ));
@@ -142,8 +141,8 @@ fn try_to_read(path: &Path) -> Result<Option<MetaProperties>, Refusal> {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => {
-            let sentence = format!("cannot read {}: {error}", file.display());
-            return Err(Refusal::Broken(sentence));
+            let message = format!("cannot read {}: {error}", file.display());
+            return Err(Refusal::Broken(message));
         }
     };
     let found = MetaProperties::parse(&text);
@@ -157,8 +156,7 @@ fn read(path: &Path) -> Result<MetaProperties, Refusal> {
 
 fn not_formatted(path: &Path) -> Refusal {
     Refusal::Wrong(format!(
-        "No `meta.properties` found in {} (have you run `corelane format` to format the \
-         directory?)",
+        "{} has no meta.properties: run `corelane format` first",
         path.display()
     ))
 }
@@ -171,18 +169,17 @@ fn check(
 ) -> Result<(), String> {
     if found.node_id != config.node_id {
         return Err(format!(
-            "Stored node id {} doesn't match previous node id {} in {}. If you moved your data, \
-             make sure your configured node id matches. If you intend to create a new node, you \
-             should remove all data in your data directories",
-            found.node_id,
+            "node.id is {}, but node {} wrote {}. Correct node.id, or give a new node empty \
+             directories",
             config.node_id,
+            found.node_id,
             path.join(META_PROPERTIES).display()
         ));
     }
     match cluster_id {
         Some(cluster_id) if cluster_id != found.cluster_id => Err(format!(
-            "Invalid cluster.id in {}. Expected {cluster_id}, but read {}. All directories of a \
-             node belong to one cluster",
+            "{} should have cluster.id {cluster_id} but has {}. All directories of a node belong \
+             to one cluster",
             path.join(META_PROPERTIES).display(),
             found.cluster_id
         )),
@@ -204,8 +201,7 @@ fn lock(path: &Path) -> Result<FileLock, Refusal> {
     match lock {
         Ok(Some(lock)) => Ok(lock),
         Ok(None) => Err(Refusal::Wrong(format!(
-            "Failed to acquire lock on file .lock in {}. A Kafka instance in another process or \
-             thread is using this directory",
+            "{} is in use: another process holds its .lock",
             path.display()
         ))),
         Err(error) if error.kind() == ErrorKind::NotFound => Err(not_formatted(path)),
@@ -256,7 +252,7 @@ mod tests {
         assert_eq!((opened.logs.len(), opened.cluster_id.as_str()), (2, "c"));
         assert_eq!(opened.metadata.path, one.path());
         let again = open(&config).expect_err("it is locked");
-        assert!(again.contains("Failed to acquire lock"), "{again}");
+        assert!(again.contains("another process holds its .lock"), "{again}");
         drop(opened);
         open(&config).expect("the lock has gone");
     }
@@ -285,7 +281,7 @@ mod tests {
             [one.path().join("../").join(one.path().file_name().expect("it has one")), link, slash]
         {
             let error = open(&config(&[one.path(), &other])).expect_err("it is the same");
-            let both = format!("{}, but also of {}:", one.path().display(), other.display());
+            let both = format!("{} and {}:", one.path().display(), other.display());
             assert!(error.contains(&both), "{error}");
         }
         open(&config(&[one.path(), one.path()])).expect("by one name it is named once");
@@ -296,11 +292,11 @@ mod tests {
         let (one, two) = (tempfile::tempdir().expect("dir"), tempfile::tempdir().expect("dir"));
         let config = config(&[one.path(), two.path()]);
         let error = || open(&config).expect_err("refused");
-        assert!(error().contains("have you run `corelane format`"), "{}", error());
+        assert!(error().contains("run `corelane format` first"), "{}", error());
         format(one.path(), 1, "c");
         format(two.path(), 1, "other");
-        assert!(error().contains("Expected c, but read other"), "{}", error());
+        assert!(error().contains("cluster.id c but has other"), "{}", error());
         format(two.path(), 2, "c");
-        assert!(error().contains("Stored node id 2"), "{}", error());
+        assert!(error().contains("node.id is 1, but node 2 wrote"), "{}", error());
     }
 }

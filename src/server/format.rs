@@ -63,7 +63,7 @@ pub(crate) struct Wanted<'a> {
 /// Formats the directories of a configuration; returns what is to be said.
 ///
 /// # Errors
-/// A sentence. What was written before a fault of the disk stays: a directory counts as formatted
+/// A message. What was written before a fault of the disk stays: a directory counts as formatted
 /// only once it has its `meta.properties`, which are written last.
 pub(crate) fn apply(config: &BrokerConfig, wanted: Wanted<'_>) -> Result<Vec<String>, String> {
     let mut formatted = Vec::new();

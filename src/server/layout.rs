@@ -19,7 +19,7 @@ pub(crate) struct Layout {
 /// `corelane.quorum.cores`).
 ///
 /// # Errors
-/// A sentence, if the settings ask for cores that are not there.
+/// A message, if the settings ask for cores that are not there.
 pub(crate) fn layout(
     cores: &[usize],
     settings: &SimpleSettings,

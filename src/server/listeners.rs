@@ -14,7 +14,7 @@ pub(crate) struct Listeners {
 /// Finds the addresses of all listeners.
 ///
 /// # Errors
-/// A sentence, for a protocol that is not spoken yet or a host that is not found.
+/// A message, for a protocol that is not spoken yet or a host that is not found.
 pub(crate) fn listeners(config: &BrokerConfig) -> Result<Listeners, String> {
     check_outbound_links(config)?;
     let is_controllers =
@@ -52,7 +52,7 @@ fn check_outbound_links(config: &BrokerConfig) -> Result<(), String> {
 fn setup(config: &BrokerConfig, listener: &Listener) -> Result<ListenerSetup, String> {
     if listener.protocol != SecurityProtocol::Plaintext {
         return Err(format!(
-            "listener {}: {} is not available yet, only PLAINTEXT is: see \
+            "listener {}: {} is not supported, only PLAINTEXT is: see \
              listener.security.protocol.map",
             listener.name,
             listener.protocol.name()
@@ -85,7 +85,7 @@ fn resolve(listener: &Listener) -> Result<SocketAddr, String> {
     match found {
         Ok(Some(address)) => Ok(address),
         Ok(None) => Err(format!("listener {}: {host} has no address", listener.name)),
-        Err(error) => Err(format!("listener {}: cannot find {host}: {error}", listener.name)),
+        Err(error) => Err(format!("listener {}: cannot resolve {host}: {error}", listener.name)),
     }
 }
 

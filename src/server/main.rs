@@ -30,8 +30,8 @@ fn main() -> ExitCode {
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(sentence) => {
-            output::error(&sentence);
+        Err(message) => {
+            output::error(&message);
             ExitCode::FAILURE
         }
     }

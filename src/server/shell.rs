@@ -37,7 +37,7 @@ pub(crate) fn run(options: &ShellOptions) -> Result<(), String> {
     }
     match shell.run_one(&options.command, &mut out) {
         Ok(Ok(())) => written(out.flush()),
-        Ok(Err(Usage(sentence))) => Err(sentence),
+        Ok(Err(Usage(message))) => Err(message),
         Err(error) => written(Err(error)),
     }
 }
@@ -59,7 +59,7 @@ fn converse(
             return written(if is_person { writeln!(out) } else { Ok(()) });
         };
         let ran = match words::split(&line) {
-            Err(sentence) => writeln!(out, "{sentence}").map(|()| false),
+            Err(message) => writeln!(out, "{message}").map(|()| false),
             Ok(words) => shell.run(&words, out),
         };
         match ran.and_then(|is_over| out.flush().map(|()| is_over)) {

@@ -117,17 +117,17 @@ fn threads(plan: &NodePlan, layout: &Layout) -> Result<Vec<ThreadSpec<node::Mess
     Ok(threads)
 }
 
-/// Names in one line each what a configuration sets in vain.
+/// Logs the configs that are set but have no effect.
 fn warn_of_settings(config: &BrokerConfig) {
     let (unused, unknown) = (config.unused_keys(), config.unknown_keys());
     if !unused.is_empty() {
-        tracing::warn!("settings of Apache Kafka that are not used yet: {}", unused.join(", "));
+        tracing::warn!(keys = ?unused, "ignoring configs that Corelane does not implement");
     }
     if let Some(warning) = config.replica_selector_warning() {
         tracing::warn!("{warning}");
     }
     if !unknown.is_empty() {
-        tracing::warn!("settings that are not known: {}", unknown.join(", "));
+        tracing::warn!(keys = ?unknown, "ignoring unknown configs");
     }
 }
 

@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 use blackbox::{Broker, CLUSTER_ID, Running, TIME_MAX, Target, quick_java, wire};
 use serde_json::Value;
 
+use crate::rejection::Rejection;
+
 /// Nothing is written to the metadata log for the sake of it, or because a busy machine has let a
 /// broker wait.
 const QUIET: [(&str, &str); 2] =
@@ -45,16 +47,17 @@ impl Sequence {
         let (kafka, corelane) = (self.run(Target::Kafka), self.run(Target::Corelane));
         assert_eq!(kafka.said.len(), corelane.said.len(), "{self:?}");
         assert!(kafka.said.len() > usize::try_from(self.requests).expect("few"), "{self:?}");
-        let same = |what, of_kafka: &[String], own: &[String]| {
-            let pairs = of_kafka.iter().zip(own);
-            let differs = pairs.enumerate().find(|(_, (of_kafka, own))| of_kafka != own);
-            if let Some((number, (of_kafka, own))) = differs {
-                panic!("{what} {number} of {self:?}\nKafka:    {of_kafka}\nCorelane: {own}");
-            }
-            assert_eq!(of_kafka.len(), own.len(), "{what}, {self:?}");
-        };
-        same("answer", &kafka.said, &corelane.said);
-        same("record", &kafka.records, &corelane.records);
+        // After a tab, a line lists the keys of the request that the error messages name.
+        for (of_kafka, own) in kafka.said.iter().zip(&corelane.said) {
+            let (mut expected, mut found) = (of_kafka.split('\t'), own.split('\t'));
+            let agrees = expected.next() == found.next()
+                && expected.all(|key| found.clone().any(|named| named == key));
+            assert!(agrees, "{self:?}\nKafka:    {of_kafka}\nCorelane: {own}");
+        }
+        for (number, (of_kafka, own)) in kafka.records.iter().zip(&corelane.records).enumerate() {
+            assert_eq!(of_kafka, own, "record {number} of {self:?}");
+        }
+        assert_eq!(kafka.records.len(), corelane.records.len(), "{self:?}");
         // What is listed at the end was the same. Kafka is not asked again: after a start it was
         // seen to list one credential of a user who has two.
         let listed = self.list_again(corelane.broker);
@@ -173,7 +176,7 @@ fn quotas_are_kept() {
     broker
         .kafka(&set("--entity-type clients --entity-name app", "producer_byte_rate=-1"))
         .fails()
-        .says("Quota producer_byte_rate must be greater than 0");
+        .rejected(&["InvalidRequestException", "producer_byte_rate"], "must be positive");
 }
 
 /// Partitions are made at the rate that a client has, through a broker and by the controller alike.
@@ -209,7 +212,7 @@ fn partitions_are_made_at_the_rate_of_a_quota() {
     broker
         .kafka(&format!("{delete} --command-config {}", settings.display()))
         .fails()
-        .says("The throttling quota has been exceeded.");
+        .says("ThrottlingQuotaExceededException");
     // Others have no quota.
     broker.kafka(delete).ok();
 }
@@ -281,20 +284,19 @@ fn credentials_are_kept() {
     broker
         .kafka(&format!("{alter} --delete-config SCRAM-SHA-256"))
         .fails()
-        .says("Attempt to delete a user credential that does not exist");
+        .says("ResourceNotFoundException");
 }
 
 #[test]
 fn access_rules_and_tokens_need_security() {
     let broker = Broker::shared();
-    let none = "SecurityDisabledException: No Authorizer is configured";
+    let none = "SecurityDisabledException";
     broker.kafka("acls --list").fails().says(none);
     broker
         .kafka("acls --add --allow-principal User:a --operation Read --topic t")
         .fails()
         .says(none);
-    let refused = "Delegation Token requests are not allowed on PLAINTEXT/1-way SSL channels and \
-                   on delegation token authenticated channels.";
+    let refused = "UnsupportedByAuthenticationException";
     let settings = broker.path("client.properties");
     std::fs::write(&settings, "").expect("an empty file");
     let settings = settings.display();

@@ -2,6 +2,8 @@
 
 use blackbox::{Broker, Cluster, Target, target};
 
+use crate::rejection::Rejection;
+
 #[test]
 fn settings_of_a_topic_change() {
     let broker = Broker::shared();
@@ -27,11 +29,11 @@ fn settings_of_a_topic_change() {
     broker
         .kafka(&format!("{alter} --add-config retention.ms=abc"))
         .fails()
-        .says("Invalid value abc for configuration retention.ms: Not a number of type LONG");
+        .rejected(&["InvalidConfigurationException", "retention.ms", "abc"], "expected an integer");
     broker
         .kafka(&format!("{alter} --add-config nonsense=abc"))
         .fails()
-        .says("Unknown topic config name: nonsense");
+        .rejected(&["InvalidConfigurationException", "nonsense"], "is not a topic config");
 }
 
 #[test]
@@ -83,7 +85,7 @@ fn settings_of_a_broker_change() {
     broker
         .kafka(&format!("{of_one} --alter --add-config log.dirs=/tmp/other"))
         .fails()
-        .says("Cannot update these configs dynamically: [log.dirs]");
+        .rejected(&["InvalidRequestException", "[log.dirs]"], "requires a restart");
     // A name that nobody knows may be a plugin's: it is kept, and its value shown to nobody.
     broker.kafka(&format!("{of_one} --alter --add-config nonsense=1")).ok();
     broker.kafka(&format!("{of_one} --describe")).ok().prints(
@@ -117,11 +119,10 @@ fn log_levels_change_while_a_node_runs() {
     shows(of_broker, "ERROR", "ERROR");
     alter(of_broker, "--delete-config root")
         .fails()
-        .says("Removing the log level of the root logger is not allowed");
-    alter(&of_controller, "--add-config root=LOUD").fails().says(
-        "Cannot set the log level of root to LOUD as it is not a supported log level. Valid log \
-         levels are DEBUG, ERROR, FATAL, INFO, TRACE, WARN",
-    );
+        .rejected(&["InvalidRequestException", "root logger"], "always needs a level");
+    alter(&of_controller, "--add-config root=LOUD")
+        .fails()
+        .rejected(&["InvalidConfigurationException", "LOUD"], "Invalid level 'LOUD' for root");
     let before = broker.log_text().len();
     broker.stop();
     let said = broker.log_text().split_off(before);
@@ -144,9 +145,10 @@ fn a_broker_is_altered_by_its_own_file() {
             ))
         };
         alter("num.io.threads=30").ok();
-        alter("log.cleaner.dedupe.buffer.size=2097152")
-            .fails()
-            .says("must be at least 1MB per cleaner thread");
+        alter("log.cleaner.dedupe.buffer.size=2097152").fails().rejected(
+            &["InvalidRequestException", "log.cleaner.dedupe.buffer.size"],
+            "must exceed 1 MiB",
+        );
     }
     // Controllers have settings as well.
     node.kafka(

@@ -6,6 +6,8 @@ use std::io::Write;
 use blackbox::wire::{self, api_versions, assert_closed, frame, produce_body, request};
 use blackbox::{Broker, Cluster, Running, await_that, fits, quick_java};
 
+use crate::rejection::Rejection;
+
 const PRODUCE: i16 = 0;
 const METADATA: i16 = 3;
 
@@ -49,7 +51,7 @@ fn tools_ask_the_controller_itself() {
     broker
         .kafka("metadata-quorum --bootstrap-controller {} describe --status")
         .fails()
-        .says("The request was sent to an endpoint of type BROKER");
+        .says("MismatchedEndpointTypeException");
 }
 
 #[test]
@@ -101,12 +103,10 @@ fn a_broker_has_nothing_to_say_of_another() {
     cluster.node(1).kafka("topics --create --topic orders").ok();
     let mut command = quick_java("OtherBroker");
     command.arg(cluster.node(1).address()).args(["2", "orders"]);
-    Running::start(&mut command).finish().ok().prints(
-        "2 42 Unexpected broker id, expected 1, but received 2\n\
-         orders 0 *\n\
-         2 42 Unexpected broker id, expected 1, but received 2\n\
-         2 42 Unexpected broker id, expected 1 or empty string, but received 2",
-    );
+    Running::start(&mut command)
+        .finish()
+        .ok()
+        .prints("2 42 [1, 2]\norders 0 []\n2 42 [1, 2]\n2 42 [1, 2]");
     await_that("the broker hears of it", || {
         let described = cluster.node(1).kafka("configs --describe --entity-type topics");
         described.stdout.contains("retention.ms=3600000")
@@ -147,10 +147,10 @@ fn a_controller_is_retired() {
         let tool = "cluster unregister-controller --bootstrap-server {}";
         cluster.node(1).kafka(&format!("{tool} --id {id}"))
     };
-    let refused = unregister(&mut cluster, leader);
-    assert!(refused.to_string().contains("cannot unregister itself"), "{refused}");
+    unregister(&mut cluster, leader)
+        .rejected(&["InvalidRequestException"], "active controller cannot be unregistered");
     unregister(&mut cluster, retired).ok().says(&format!("{retired}"));
-    let again = unregister(&mut cluster, retired);
-    assert!(again.to_string().contains("is not currently registered"), "{again}");
+    unregister(&mut cluster, retired)
+        .rejected(&["ControllerIdNotRegisteredException"], "has no registration");
     cluster.node(1).kafka("topics --create --topic orders").ok();
 }

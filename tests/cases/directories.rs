@@ -125,9 +125,7 @@ fn nothing_new_comes_into_a_directory_that_is_cordoned() {
     await_that("the controller to know", || {
         topics += 1;
         let said = create(&format!("last-{topics}")).stdout;
-        said.contains(
-            "All brokers are currently fenced, or have all their log directories cordoned",
-        )
+        said.contains("fenced") && said.contains("cordoned")
     });
     broker.kafka(&format!("{configs} --delete-config cordoned.log.dirs")).ok();
     await_that("it to be lifted", || create("next").status.success());

@@ -102,7 +102,7 @@ fn a_newer_metadata_version_is_refused_and_nothing_is_changed() {
     let mut bytes = fs::read(&log).expect("Kafka wrote it");
     raise_metadata_version(&mut bytes);
     fs::write(&log, bytes).expect("writing");
-    exchange.is_refused("the metadata.version is 34, but only 7 to 33 are known here");
+    exchange.is_refused("metadata.version 34 is outside the supported range 7 to 33");
 }
 
 #[test]

@@ -61,7 +61,7 @@ fn folders_of_two_clusters_do_not_mix() {
     let second = Broker::prepare(&[]);
     second.format(&format!("--cluster-id {OTHER_ID}")).ok();
     let both = format!("{},{}", first.data().display(), second.data().display());
-    Broker::fails_to_start(&first, &[("log.dirs", &both)]).says("Invalid cluster.id in");
+    Broker::fails_to_start(&first, &[("log.dirs", &both)]).says("cluster.id").says(OTHER_ID);
 }
 
 #[test]

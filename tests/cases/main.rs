@@ -32,6 +32,7 @@ mod perf;
 mod python;
 mod quorum;
 mod rebuild;
+mod rejection;
 mod replication;
 mod separate_roles;
 mod soak;

@@ -6,6 +6,8 @@ use std::os::unix::fs::symlink;
 
 use blackbox::{Broker, Target, target, wire};
 
+use crate::rejection::Rejection;
+
 #[test]
 fn a_folder_in_use_is_left_alone() {
     // A combined node of Kafka takes the lock only after its controller has written there: what
@@ -42,7 +44,7 @@ fn a_folder_of_another_node_is_refused() {
     broker.stop();
     let voters = format!("2@127.0.0.1:{}", blackbox::free_port());
     Broker::fails_to_start(&broker, &[("node.id", "2"), ("controller.quorum.voters", &voters)])
-        .says("Stored node id 1 doesn't match previous node id 2");
+        .rejected(&["meta.properties"], "node.id is 2, but node 1 wrote");
     broker.start_again();
 }
 
@@ -56,7 +58,7 @@ fn a_folder_of_another_cluster_is_refused() {
     assert_ne!(text, other);
     fs::write(&path, other).expect("writing");
     Broker::fails_to_start(&broker, &[("log.dirs", "{folder}/data,{folder}/more")])
-        .says("Invalid cluster.id in")
+        .rejected(&["cluster.id"], "belong to one cluster")
         .says("b3RoZXItY2x1c3Rlci0xMA");
     fs::write(&path, text).expect("writing");
     broker.start_again();
@@ -70,8 +72,7 @@ fn a_folder_by_two_names_is_refused() {
     for other in ["data/", "data/../data", "link"] {
         let both = format!("{{folder}}/data,{{folder}}/{other}");
         Broker::fails_to_start(&broker, &[("log.dirs", &both)])
-            .says("Duplicate directory ID")
-            .says(&format!("It was the ID of {}, but also of ", broker.data().display()))
+            .rejected(&[], &format!("is shared by {} and ", broker.data().display()))
             .says(&broker.path(other).display().to_string());
     }
     // The same words twice count once.
@@ -112,29 +113,18 @@ fn a_folder_that_cannot_be_made_is_named() {
 }
 
 #[test]
-fn settings_that_are_wrong_get_kafkas_words() {
+fn an_invalid_config_is_named_with_its_value() {
     let mut broker = Broker::start(&[]);
     broker.stop();
-    let check = |key: &str, value: &str, words: &str| {
-        Broker::fails_to_start(&broker, &[(key, value)]).says(words);
+    let check = |key: &str, value: &str, reason: &str| {
+        let message = format!("invalid {key} '{value}': {reason}");
+        Broker::fails_to_start(&broker, &[(key, value)]).rejected(&[key, value], &message);
     };
-    check(
-        "num.partitions",
-        "abc",
-        "Invalid value abc for configuration num.partitions: Not a number of type INT",
-    );
-    check(
-        "num.partitions",
-        "0",
-        "Invalid value 0 for configuration num.partitions: Value must be at least 1",
-    );
-    check(
-        "process.roles",
-        "nonsense",
-        "configuration process.roles: String must be one of: broker, controller",
-    );
-    check("compression.type", "rar", "Invalid value rar for configuration compression.type");
-    check("listeners", "nonsense", "nonsense");
+    check("num.partitions", "abc", "expected an integer (INT)");
+    check("num.partitions", "0", "the minimum is 1");
+    check("process.roles", "nonsense", "expected one of broker, controller");
+    check("compression.type", "rar", "expected one of");
+    Broker::fails_to_start(&broker, &[("listeners", "nonsense")]).says("nonsense");
 }
 
 #[test]

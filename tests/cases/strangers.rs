@@ -26,7 +26,7 @@ fn a_broker_of_another_cluster_stays_outside() {
     let mut cluster = Cluster::start(1, 0, &[]);
     let said = stays_outside(&mut cluster, OTHER_ID, 1);
     if target() == Target::Corelane {
-        assert!(said.contains("it belongs to another cluster"), "{said}");
+        assert!(said.contains("belongs to another cluster"), "{said}");
     } else {
         assert!(said.contains("INCONSISTENT_CLUSTER_ID"), "{said}");
     }
@@ -36,11 +36,7 @@ fn a_broker_of_another_cluster_stays_outside() {
 fn a_number_is_given_to_one_broker() {
     let mut cluster = Cluster::start(1, 1, &[]);
     let said = stays_outside(&mut cluster, CLUSTER_ID, 1);
-    if target() == Target::Corelane {
-        assert!(said.contains("This broker ID is already in use."), "{said}");
-    } else {
-        assert!(said.contains("DUPLICATE_BROKER_REGISTRATION"), "{said}");
-    }
+    assert!(said.contains("DUPLICATE_BROKER_REGISTRATION"), "{said}");
     cluster.node(1).kafka("topics --create --topic orders").ok();
 }
 

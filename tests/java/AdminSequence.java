@@ -19,7 +19,7 @@ import org.apache.kafka.storage.internals.log.LogConfig;
  * Sends the sequence of admin requests that a seed chooses, right ones and wrong ones, and prints
  * a line for each: the API with its version, the request and the answer, as JSON. What two brokers
  * can do differently stands there in one form: ids of topics, and the order of what Kafka keeps in
- * hash tables.
+ * hash tables. Error messages are masked; the keys that they name follow, each after a tab.
  *
  * <p>Arguments: the address of a broker, the seed, how many requests. With a fourth one nothing is
  * changed: what the broker holds at the end is listed.
@@ -683,7 +683,8 @@ public class AdminSequence {
         String line = key.name + " " + version + " " + json(request, key.latestVersion()) + " -> ";
         try {
             ApiMessage response = ask(key, version, request);
-            line += sorted(json(response, version));
+            JsonNode body = json(response, version);
+            line += sorted(body) + namedKeys(line, body);
         } catch (Exception error) {
             socket = null;
             line += error.getClass().getSimpleName();
@@ -692,17 +693,21 @@ public class AdminSequence {
         System.out.println(ofEither(line));
     }
 
-    /** What two brokers tell in words of their own, or in the order of a hash table. */
+    /** Topic ids are random. */
     static String ofEither(String line) {
-        line = line.replaceAll("\"topicId\":\"(?!A{22})[^\"]*\"", "\"topicId\":\"*\"");
-        // The first error of several features is that of any of them.
-        if (line.startsWith("UpdateFeatures") && line.split("\"feature\":").length > 2) {
-            line = line.replaceAll("had an error: [^\"]*", "had an error: *");
-        }
-        String some = "(dynamically|specified): \\[[^\\]]*\\]|Set\\([^)]*\\)";
-        return Pattern.compile(some).matcher(line).replaceAll(list ->
-            Matcher.quoteReplacement(Arrays.toString(
-                new TreeSet<>(List.of(list.group().split("[\\[\\](), ]+"))).toArray())));
+        return line.replaceAll("\"topicId\":\"(?!A{22})[^\"]*\"", "\"topicId\":\"*\"");
+    }
+
+    /** The config, quota and feature names of a request that the error messages mention. */
+    static String namedKeys(String request, JsonNode response) {
+        // Kafka reports any one of several invalid features.
+        if (request.split("\"feature\":").length > 2) return "";
+        // A set in a message lists the whole update, not the culprit.
+        String messages = String.join(" ", response.findValuesAsText("errorMessage"))
+            .replaceAll("Set\\([^)]*\\)", "");
+        return Pattern.compile("[a-z]+([._][a-z0-9]+)+").matcher(messages).results()
+            .map(MatchResult::group).filter(key -> request.contains('"' + key + '"'))
+            .distinct().sorted().reduce("", (keys, key) -> keys + "\t" + key);
     }
 
     ApiMessage ask(ApiKeys key, short version, ApiMessage request) throws IOException {
@@ -759,7 +764,8 @@ public class AdminSequence {
             TreeMap<String, JsonNode> fields = new TreeMap<>();
             object.fields().forEachRemaining(field -> fields.put(field.getKey(), field.getValue()));
             fields.forEach((name, value) -> {
-                boolean isOwnWords = name.equals("documentation") && !value.isNull();
+                boolean isOwnWords = name.equals("documentation") && !value.isNull()
+                    || name.equals("errorMessage") && !value.asText("").isEmpty();
                 copy.set(name, isOwnWords ? new TextNode("*") : sorted(value));
             });
             return copy;

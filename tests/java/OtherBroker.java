@@ -49,7 +49,10 @@ public class OtherBroker {
         return resource;
     }
 
+    /** Prints the node ids in the message instead of its wording. */
     static void print(String name, short code, String message) {
-        System.out.println(name + " " + code + " " + message);
+        List<String> ids = java.util.Arrays.stream(String.valueOf(message).split("\\D+"))
+            .filter(id -> !id.isEmpty()).sorted().toList();
+        System.out.println(name + " " + code + " " + ids);
     }
 }

@@ -18,6 +18,7 @@ import org.apache.kafka.common.protocol.Errors;
  * cases, whose blocks are parted by blank lines: lines "+ key=value" and "- key" change the file
  * that each case starts from (the first block), "= key=value" is what is to be altered, "old
  * key=value" what stood there before, and the last line, "> answer", is written by this program.
+ * A line "! message" is Corelane's error message and is kept as it is.
  * Usage: java -cp 'KAFKA/libs/*' ConfigCases.java (server|topic|broker|default) FILE
  */
 public class ConfigCases {
@@ -32,7 +33,7 @@ public class ConfigCases {
                 answer = one.run(args[0]);
             } catch (Throwable error) {
                 answer = args[0].equals("server")
-                    ? String.valueOf(error.getMessage()) : named(error, args[0]);
+                    ? "REJECTED " + error.getMessage() : named(error, args[0]);
             }
             answer = answer.replace("\n", "\\n");
             out.append("\n").append(one.text).append("> ").append(answer).append("\n");
@@ -67,7 +68,7 @@ public class ConfigCases {
                 else if (line.startsWith("old ")) {
                     one.load(new StringReader(line.substring(4)));
                     one.forEach((key, value) -> old.put((String) key, (String) value));
-                } else throw new IllegalArgumentException(line);
+                } else if (!line.startsWith("! ")) throw new IllegalArgumentException(line);
             }
         }
 

@@ -34,7 +34,7 @@ public class ConfigDescribe {
             for (String line : Files.readAllLines(Path.of(args[1]))) {
                 if (line.startsWith("> ")) continue;
                 out.append(line).append("\n");
-                if (line.isBlank() || line.startsWith("#")) continue;
+                if (line.isBlank() || line.startsWith("#") || line.startsWith("! ")) continue;
                 String[] words = line.split(" ", 5);
                 switch (words[0]) {
                     case "topic":

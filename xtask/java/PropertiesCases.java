@@ -52,7 +52,7 @@ public class PropertiesCases {
         try {
             properties.load(new ByteArrayInputStream(file));
         } catch (Exception error) {
-            return "error " + error.getMessage();
+            return "error";
         }
         StringBuilder out = new StringBuilder();
         new TreeMap<>(properties).forEach((key, value) ->

@@ -13,9 +13,9 @@ use super::{Budget, KeyHash, KeyHasher};
 pub(crate) enum Damage {
     #[error(transparent)]
     Batch(#[from] BatchError),
-    #[error("a batch goes from {first} to {last}, and should lie from {from} to below {end}")]
+    #[error("batch offsets {first}..={last} are outside {from}..{end}")]
     BatchOffsets { first: Offset, last: Offset, from: Offset, end: Offset },
-    #[error("a record has the offset {offset}, and should lie from {from} to {last}")]
+    #[error("record offset {offset} is outside {from}..={last}")]
     RecordOffset { offset: Offset, from: Offset, last: Offset },
     #[error("the .txnindex contradicts the marker of producer {producer_id} at {offset}")]
     Marker { producer_id: ProducerId, offset: Offset },

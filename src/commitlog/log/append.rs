@@ -59,7 +59,7 @@ pub enum AppendError {
     #[error("the log is not open")]
     NotOpen,
     /// A failed write is being taken back, or too much waits to be written: in a later turn.
-    #[error("the log waits for its disk")]
+    #[error("the log is waiting for disk I/O")]
     Busy,
     /// A batch is larger than a segment can be (RECORD_LIST_TOO_LARGE).
     #[error("a batch of {bytes} bytes is larger than a segment of {segment_bytes}")]

@@ -242,7 +242,7 @@ impl Log {
             bytes_written: 0,
         }));
         let partition = &self.partition;
-        tracing::info!(%partition, %first_dirty, %limit, "cleaning the log");
+        tracing::info!(%partition, %first_dirty, %limit, "compaction started");
         self.clean_on(now, out, events);
     }
 
@@ -341,7 +341,7 @@ impl Log {
             }
             Err(cause) if may_lack && cause.kind == IoErrorKind::NotFound => {}
             Err(cause) if cause.kind == IoErrorKind::NoSpace && !round.stage.is_swap() => {
-                tracing::warn!(partition = %self.partition, %cause, "the log is cleaned later");
+                tracing::warn!(partition = %self.partition, %cause, "compaction postponed");
                 round.is_over = true;
             }
             Err(cause) if round.stage.is_renaming() => {
@@ -487,9 +487,9 @@ impl Log {
         let moved = latest.is_some_and(|latest| latest >= round.first_dirty);
         if let Some(latest) = latest.filter(|_| moved) {
             self.cleaner.first_dirty = Some(latest.plus(1).min(round.limit));
-            tracing::info!(%partition, %latest, keys, read, written, "the log is clean");
+            tracing::info!(%partition, %latest, keys, read, written, "compaction finished");
         } else {
-            tracing::info!(%partition, keys, read, written, "the log was not cleaned to an end");
+            tracing::info!(%partition, keys, read, written, "compaction aborted");
         }
         events.push(LogEvent::Cleaned { moved });
     }
@@ -572,14 +572,19 @@ impl Log {
         let left = self.segments[self.place_of(segment)].bytes - place.position;
         let is_torn = size > left || (!has_moved && place.length <= before);
         if is_torn {
-            self.leave(round, segment, "a batch is not whole");
+            self.leave(round, segment, "truncated batch");
         }
     }
 
     /// A segment is not what the cleaner understands: it stays as it is from now on, with all
     /// behind it.
     fn leave(&mut self, round: &mut Round, segment: Offset, why: &str) {
-        tracing::warn!(partition = %self.partition, %segment, why, "not cleaned from here on");
+        tracing::warn!(
+            partition = %self.partition,
+            %segment,
+            reason = why,
+            "segment is uncleanable"
+        );
         self.cleaner.barrier = Some(segment);
         round.work = None;
         match &mut round.stage {
@@ -664,7 +669,7 @@ impl Log {
         if !group.output.push(&left, self.config.index_interval_bytes) {
             // Its clients compress better than this broker does.
             let segment = group.place.segment;
-            self.leave(round, segment, "what is left of it does not fit a segment");
+            self.leave(round, segment, "the compacted data exceeds the segment size limit");
         }
         Ok(true)
     }
@@ -734,7 +739,14 @@ impl Log {
         let old: Vec<Segment> = self.segments.splice(first..=last, [segment]).collect();
         let before: u64 = old.iter().map(|segment| u64::from(segment.bytes)).sum();
         let partition = &self.partition;
-        tracing::debug!(%partition, %base, segments = old.len(), before, bytes, "cleaned");
+        tracing::debug!(
+            %partition,
+            %base,
+            segments = old.len(),
+            before,
+            bytes,
+            "compacted segments"
+        );
         self.overtake_flows(base, group.last);
         self.forget_places();
         self.tail.forget_below(next);

@@ -14,7 +14,7 @@ use crate::step::{LogEvent, LogStep, Step};
 
 /// An offset that the log does not hold (OFFSET_OUT_OF_RANGE).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{offset} is not within {log_start_offset} and {end_offset}")]
+#[error("offset {offset} is outside {log_start_offset}..={end_offset}")]
 pub struct OffsetOutOfRange {
     /// The offset.
     pub offset: Offset,
@@ -297,7 +297,11 @@ impl Log {
         let removing = self.removing.as_mut().expect("the log is being deleted");
         match result {
             Err(cause) if cause.kind == IoErrorKind::NoSpace => {
-                tracing::warn!(partition = %self.partition, %cause, "deleted in a moment");
+                tracing::warn!(
+                    partition = %self.partition,
+                    %cause,
+                    "log deletion failed; retrying"
+                );
                 let again_at = now.mono + RETRY_AFTER;
                 if removing.stage == RemovingStage::Renaming {
                     removing.stage = RemovingStage::Waiting;
@@ -378,7 +382,11 @@ impl Log {
                     out.push(FileEffect::Remove { token, path, files: vec![file] });
                     return;
                 }
-                tracing::warn!(partition = %self.partition, %cause, "deleted in a moment");
+                tracing::warn!(
+                    partition = %self.partition,
+                    %cause,
+                    "segment deletion failed; retrying"
+                );
                 if let Some(Dropping::Renaming { refused, .. }) = &mut self.dropping {
                     refused.push((ending, path));
                 }
@@ -394,7 +402,11 @@ impl Log {
     pub(super) fn on_deleted(&mut self, result: IoResult<()>, events: &mut Vec<LogEvent>) {
         match result {
             Err(cause) if cause.kind == IoErrorKind::NoSpace => {
-                tracing::warn!(partition = %self.partition, %cause, "a deleted file stays");
+                tracing::warn!(
+                    partition = %self.partition,
+                    %cause,
+                    "cannot remove a deleted segment's file"
+                );
             }
             Err(cause) if cause.kind != IoErrorKind::NotFound => self.fail(cause, events),
             _ => {}
@@ -481,7 +493,7 @@ impl Log {
         let cutting = self.cutting.as_mut().expect("it is being cut");
         let offset = cutting.offset;
         let from = if cutting.is_whole { Offset(0) } else { offset };
-        tracing::info!(partition = %self.partition, %offset, keep, "the end of the log is cut off");
+        tracing::info!(partition = %self.partition, %offset, keep, "truncating log");
         (cutting.dropped, cutting.position) = (dropped, position);
         if keep == 0 {
             self.log_start_offset = offset;
@@ -619,7 +631,7 @@ impl Log {
         }
         self.stop_cleaning(out);
         let segment = self.segments.remove(0);
-        tracing::info!(partition = %self.partition, base = %segment.base, "deleting a segment");
+        tracing::info!(partition = %self.partition, base = %segment.base, "deleting segment");
         let step = |ending| LogStep(Step::SetAside(segment.base, ending));
         let files = segment.set_aside(&self.directory, step, out);
         let outstanding = u32::try_from(files.len()).expect("a segment has few files");

@@ -274,7 +274,7 @@ impl Log {
         let Some(renaming) = &mut self.renaming else { return };
         match result {
             Err(cause) if cause.kind == IoErrorKind::NoSpace && !renaming.is_renamed => {
-                tracing::warn!(partition = %self.partition, %cause, "renamed in a moment");
+                tracing::warn!(partition = %self.partition, %cause, "log rename failed; retrying");
                 renaming.waits = true;
                 self.retry_at = Some(now.mono + RETRY_AFTER);
             }

@@ -9,7 +9,7 @@ pub enum ReadError {
     #[error("the log is not open")]
     NotOpen,
     /// The log does not hold the offset (OFFSET_OUT_OF_RANGE).
-    #[error("the offset is not within {log_start_offset} and {end_offset}")]
+    #[error("the offset is outside {log_start_offset}..={end_offset}")]
     OutOfRange {
         /// The first offset that it holds.
         log_start_offset: Offset,
@@ -17,7 +17,7 @@ pub enum ReadError {
         end_offset: Offset,
     },
     /// The file holds something there that is no batch (CORRUPT_MESSAGE).
-    #[error("the segment is corrupt there")]
+    #[error("the segment is corrupt at this offset")]
     Corrupt,
 }
 

@@ -628,7 +628,11 @@ impl Log {
                 Next::Time(Some(FoundTimestamp { timestamp, offset, leader_epoch }))
             }
             Err(error) => {
-                tracing::warn!(partition = %self.partition, %error, "a batch cannot be searched");
+                tracing::warn!(
+                    partition = %self.partition,
+                    %error,
+                    "cannot search an unreadable batch"
+                );
                 Next::Failed
             }
         }

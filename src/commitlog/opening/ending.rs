@@ -19,7 +19,10 @@ impl Opening {
         let mut outstanding = 0;
         if !self.segments.is_empty() && self.last.end < start {
             let end = self.last.end;
-            self.note(Case::EndsBeforeStart, format_args!("it ends at {end}, begins at {start}"));
+            self.note(
+                Case::EndsBeforeStart,
+                format_args!("log end offset {end} is below log start offset {start}"),
+            );
             for segment in std::mem::take(&mut self.segments) {
                 outstanding += self.set_segment_aside(&segment, out);
             }
@@ -33,7 +36,9 @@ impl Opening {
                 && !matches!(self.begins, Begins::Create(_))
                 && !self.has(Case::EndsBeforeStart)
             {
-                let detail = format_args!("one is made at {start}; the log reached {known} once");
+                let detail = format_args!(
+                    "creating a segment at offset {start}; the log had reached {known}"
+                );
                 self.note(Case::SegmentMissing, detail);
             }
             let mut segment = Segment::empty(&self.params.directory, start, now.wall_ms);
@@ -53,7 +58,7 @@ impl Opening {
         self.found.log_start_offset = log_start;
         let end = self.last.end;
         if self.epochs.truncate_from_end(end.plus(1)) {
-            let detail = format_args!("leader epochs that begin above {end} are forgotten");
+            let detail = format_args!("dropping leader epochs that start above offset {end}");
             self.note(Case::EpochsAboveEnd, detail);
             self.epochs_changed = true;
         }
@@ -93,7 +98,10 @@ impl Opening {
         let bases = self.segments.iter().map(|segment| segment.base).collect();
         let (bad, needless) = self.rebuild.needless(self.last.end, &bases);
         if let Some(first) = needless.first() {
-            self.note(Case::SnapshotNeedless, format_args!("that at {first}, and others"));
+            self.note(
+                Case::SnapshotNeedless,
+                format_args!("removing obsolete producer snapshots, first at offset {first}"),
+            );
         }
         let gone = [bad, needless].concat();
         for offset in &gone {
@@ -111,7 +119,7 @@ impl Opening {
         let is_ahead = !self.found.clean_shutdown && end > self.found.recovery_point;
         let mut outstanding = 0;
         if is_ahead {
-            self.note(Case::EndUnflushed, format_args!("what lies below {end} is synced"));
+            self.note(Case::EndUnflushed, format_args!("flushing up to offset {end}"));
             self.found.recovery_point = end;
             let file = self.segments.last().expect("there is one by now").log.clone();
             out.push(FileEffect::Sync { token: STEP, file });

@@ -50,10 +50,10 @@ impl Opening {
         }
         if !self.is_again() {
             if let Some(first) = leftovers.first() {
-                self.note(Case::Leftover, format_args!("{first} and such are removed"));
+                self.note(Case::Leftover, format_args!("removing temporary files, first {first}"));
             }
             for name in &alone {
-                let detail = format_args!("{name} is removed: its segment is not there");
+                let detail = format_args!("removing orphaned index {name}");
                 self.note(Case::IndexAlone, detail);
             }
             leftovers.append(&mut alone);
@@ -62,7 +62,7 @@ impl Opening {
         let too_long = segments.values().find(|files| files.log_bytes > i32::MAX as u64);
         if let Some(files) = too_long {
             let name = names::segment_file(&self.params.directory, files.base, names::LOG);
-            return Some(format!("{} is longer than a segment can be", name.display()));
+            return Some(format!("{} exceeds the segment size limit", name.display()));
         }
         self.waiting = segments.into_values().collect();
         None
@@ -100,7 +100,7 @@ impl Opening {
             self.set_aside_stray(self.params.topic_id, out);
         } else {
             if !matches!(self.begins, Begins::Create(_)) {
-                self.note(Case::MetadataMissing, format_args!("it is written again"));
+                self.note(Case::MetadataMissing, format_args!("recreating partition.metadata"));
             }
             self.write_metadata(out);
         }
@@ -114,7 +114,7 @@ impl Opening {
         let to = from.with_file_name(names::stray_folder(&self.params.partition, unique));
         let partition = &self.params.partition;
         let folder = to.display();
-        tracing::warn!(%partition, topic_id = %unique, %folder, "a stray log is set aside");
+        tracing::warn!(%partition, topic_id = %unique, directory = %folder, "renaming stray log");
         out.push(FileEffect::Rename { token: STEP, from, to, files: Vec::new() });
         self.stage = Stage::SettingAside;
     }

@@ -61,7 +61,7 @@ pub(super) enum SwapProgress {
 impl fmt::Display for Swap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (kept, dropped) = (self.renamed.len(), self.gone.len());
-        write!(f, "{kept} of its files get their names, {dropped} are removed")
+        write!(f, "recovering compaction: renaming {kept} files, removing {dropped}")
     }
 }
 
@@ -235,6 +235,6 @@ impl Swap {
 
     fn damaged(&self, base: Offset) -> String {
         let path = self.swap_file(base, names::LOG);
-        format!("{} was left by a compaction, and is damaged", path.display())
+        format!("compaction output {} is corrupt", path.display())
     }
 }

@@ -1,5 +1,8 @@
 //! The same questions put to this crate as to Apache Kafka 4.4.0, whose answers stand in
 //! `testdata/` (written by `cargo xtask config-keys`).
+//!
+//! A `>` line is Kafka's outcome: `ok`, or the error code and the keys that its message names.
+//! A `!` line is Corelane's message, which pins the rule that rejects the case.
 
 use crate::alter::{self, AlterError, Change, Operation, Scope};
 use crate::broker::BrokerConfig;
@@ -19,6 +22,7 @@ struct Case<'a> {
     altered: Pairs,
     old: Pairs,
     answer: &'a str,
+    message: &'a str,
 }
 
 fn cases(file: &str) -> impl Iterator<Item = Case<'_>> {
@@ -26,7 +30,7 @@ fn cases(file: &str) -> impl Iterator<Item = Case<'_>> {
     let base = pairs(blocks.next().expect("the first block is the base"));
     blocks.map(move |text| {
         let (mut server, mut altered, mut old) = (base.clone(), Pairs::new(), Pairs::new());
-        let mut answer = None;
+        let (mut answer, mut message) = (None, "");
         for line in text.lines() {
             if let Some(name) = line.strip_prefix("- ") {
                 server.remove(name);
@@ -38,10 +42,28 @@ fn cases(file: &str) -> impl Iterator<Item = Case<'_>> {
                 old.extend(pairs(pair));
             } else if let Some(text) = line.strip_prefix("> ") {
                 answer = Some(text);
+            } else if let Some(text) = line.strip_prefix("! ") {
+                message = text;
             }
         }
-        Case { text, server, altered, old, answer: answer.expect("each block has an answer") }
+        Case {
+            text,
+            server,
+            altered,
+            old,
+            message,
+            answer: answer.expect("each block has an answer"),
+        }
     })
+}
+
+/// Whether `ours`, a code and a message, has Kafka's code, names Kafka's keys and is `message`.
+fn agrees(ours: &str, kafka: &str, message: &str) -> bool {
+    let (code, text) = ours.split_once(' ').unwrap_or((ours, ""));
+    let is_named =
+        |key| text.split(|c: char| !c.is_alphanumeric() && c != '.').any(|word| word == key);
+    let mut facts = kafka.split(' ');
+    facts.next() == Some(code) && facts.all(is_named) && text == message
 }
 
 /// Runs every case, and shows all that differ at once.
@@ -49,7 +71,7 @@ fn check(file: &str, ours: impl Fn(&Case<'_>) -> String) {
     let mut differ = String::new();
     for case in cases(file) {
         let ours = ours(&case);
-        if ours != case.answer {
+        if !agrees(&ours, case.answer, case.message) {
             differ.push_str(&format!("{}\nours: {ours}\n\n", case.text));
         }
     }
@@ -65,11 +87,11 @@ fn answer(result: Result<(), AlterError>) -> String {
 }
 
 #[test]
-fn files_are_refused_with_the_words_of_kafka() {
+fn files_are_rejected_as_by_kafka() {
     check(include_str!("../testdata/server_cases.txt"), |case| {
         match BrokerConfig::from_pairs(case.server.clone()) {
             Ok(_) => "ok".to_owned(),
-            Err(error) => error.to_string(),
+            Err(error) => format!("REJECTED {error}"),
         }
     });
 }
@@ -95,6 +117,10 @@ fn check_brokers(file: &str, scope: Scope) {
 #[test]
 fn brokers_are_altered_as_by_kafka() {
     check_brokers(include_str!("../testdata/broker_cases.txt"), Scope::ThisBroker);
+}
+
+#[test]
+fn cluster_defaults_are_altered_as_by_kafka() {
     check_brokers(include_str!("../testdata/default_cases.txt"), Scope::AllBrokers);
 }
 
@@ -216,7 +242,7 @@ fn a_running_node_answers_as_kafka_does() {
     layers.alter(pairs("min.insync.replicas=1"), Pairs::new());
     let mut node = Node { layers, topic: Pairs::new() };
     let mut differ = String::new();
-    let mut lines = include_str!("../testdata/describe_commands.txt").lines();
+    let mut lines = include_str!("../testdata/describe_commands.txt").lines().peekable();
     while let Some(line) = lines.next() {
         let words: Vec<&str> = line.splitn(5, ' ').collect();
         let is_asked = match (words[0], words[1]) {
@@ -229,8 +255,13 @@ fn a_running_node_answers_as_kafka_does() {
         } else if words[0] != "topic" && words[0] != "describe" {
             let theirs = lines.next().and_then(|line| line.strip_prefix("> "));
             let theirs = theirs.expect("an answer follows each change");
-            let ours = if is_asked { node.alter(&words) } else { theirs.to_owned() };
-            if ours != theirs {
+            let message =
+                lines.next_if(|line| line.starts_with("! ")).map_or("", |line| &line[2..]);
+            if !is_asked {
+                continue;
+            }
+            let ours = node.alter(&words);
+            if !agrees(&ours, theirs, message) {
                 differ.push_str(&format!("{line}\n> {theirs}\nours: {ours}\n"));
             }
         }

@@ -100,9 +100,9 @@ fn date_and_time(milliseconds: i64) -> String {
 
 fn of_broker(broker: &Broker) -> String {
     format!(
-        "BrokerRegistration(id={}, epoch={}, incarnationId={}, listeners={}, supportedFeatures={}, \
-         rack={}, fenced={}, inControlledShutdown={}, isMigratingZkBroker={}, directories={}, \
-         cordonedDirectories={})",
+        "BrokerRegistration(id={}, epoch={}, incarnationId={}, listeners={}, \
+         supportedFeatures={}, rack={}, fenced={}, inControlledShutdown={}, \
+         isMigratingZkBroker={}, directories={}, cordonedDirectories={})",
         broker.id,
         broker.epoch,
         broker.incarnation,

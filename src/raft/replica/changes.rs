@@ -91,7 +91,7 @@ impl Raft {
             return self.end_change(Err(Refusal::InvalidRequest));
         }
         if !self.is_caught_up(now, voter.key) {
-            tracing::info!(voter = ?voter.key, "a voter is not added: it lags behind");
+            tracing::info!(voter = ?voter.key, "cannot add voter: it has not caught up");
             return self.end_change(Err(Refusal::RequestTimedOut));
         }
         let voters = self.voters().with(voter);
@@ -344,7 +344,7 @@ impl Raft {
         }
         let is_committed = self.voters.voters_offset().is_some_and(|at| at < high_watermark);
         if is_committed && !self.is_voter() {
-            tracing::info!("this leader has committed that it votes no more");
+            tracing::info!("the leader's removal from the voter set is committed");
             let Role::Leader(leader) = &self.role else { return };
             let successors = leader.successors(self.own.key);
             self.become_resigned(now, successors);

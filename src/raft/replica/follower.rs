@@ -260,12 +260,14 @@ impl Raft {
         let floor = self.high_watermark.unwrap_or(self.log.start().offset);
         if offset < floor.max(self.log.start().offset) {
             tracing::error!(
-                "the leader's log ends at {diverging:?}, but everything below {floor} is \
-                 committed: committed records were lost"
+                ?diverging,
+                committed = %floor,
+                "the leader's log diverges below the committed offset: committed records were \
+                     lost"
             );
             return false;
         }
-        tracing::info!("the log is cut off at {offset}: the leader's has {diverging:?}");
+        tracing::info!(%offset, ?diverging, "truncating to the leader's metadata log");
         #[cfg(test)]
         let offset = match self.faults.loses_truncations {
             true => diverging.offset.min(self.log.end().offset),
@@ -308,10 +310,10 @@ impl Raft {
         let is_committed_here = self.high_watermark.is_some_and(|offset| id.end_offset < offset);
         let Role::Follower(role) = &mut self.role else { return true };
         if id.epoch.0 < 0 || id.end_offset.0 <= 0 || !is_later || is_committed_here {
-            tracing::error!(?id, end = ?self.log.end(), "the leader sends back to a snapshot");
+            tracing::error!(?id, end = ?self.log.end(), "the leader offered a stale snapshot");
             return false;
         }
-        tracing::info!(snapshot = id.file_name(), "the log begins later: its snapshot is fetched");
+        tracing::info!(snapshot = id.file_name(), "fetching snapshot from the leader");
         role.fetching = Some((id, 0));
         true
     }
@@ -337,7 +339,7 @@ impl Raft {
             && size <= SNAPSHOT_BYTES_MAX
             && (!bytes.is_empty() || end == size);
         if !fits {
-            tracing::error!(?id, position, size, "a part of a snapshot does not fit");
+            tracing::error!(?id, position, size, "unexpected snapshot chunk");
             role.fetching = None;
             return false;
         }
@@ -382,6 +384,6 @@ impl Raft {
 }
 
 fn refused(why: &dyn std::fmt::Display) -> bool {
-    tracing::error!("a batch of the leader is not appended: {why}");
+    tracing::error!(reason = %why, "rejected a batch from the leader");
     false
 }

@@ -190,7 +190,7 @@ impl Raft {
     pub(super) fn act_leader(&mut self, now: Now) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         if leader.has_other_voters() && is_due(leader.check_quorum_at, now) {
-            tracing::warn!("no majority of the voters has fetched for long enough");
+            tracing::warn!("resigning: no fetch from a majority of voters within the timeout");
             let successors = leader.successors(self.own.key);
             self.become_resigned(now, successors);
             return true;

@@ -147,7 +147,7 @@ impl Raft {
                 self.election() != before
             }
             Err(refusal) => {
-                tracing::warn!(?from, ?refusal, "a request of the quorum was refused");
+                tracing::warn!(peer = ?from, error = ?refusal, "raft request rejected");
                 self.was_refused(now, from, refusal)
             }
         }
@@ -157,13 +157,13 @@ impl Raft {
     pub(super) fn tell_of_contradiction(&self, epoch: LeaderEpoch, leader: NodeId) {
         if leader == self.own.key.id {
             tracing::error!(
-                "the quorum says that this node leads epoch {epoch}, of which it knows nothing: \
-                 its directory was replaced. It takes part again when a majority of the other \
-                 voters has elected another leader"
+                %epoch,
+                "this node is named leader of an epoch it has no state for: its directory was \
+                     replaced. It rejoins when the other voters elect a new leader"
             );
         } else {
             let known = self.leader().map_or(NodeId::NONE, |known| known.id);
-            tracing::error!("epoch {epoch} has two leaders: {known} and {leader}");
+            tracing::error!(%epoch, %known, reported = %leader, "two leaders in one epoch");
         }
     }
 
@@ -171,12 +171,13 @@ impl Raft {
         if refusal == Refusal::InconsistentClusterId {
             let own = &self.cluster_id;
             tracing::warn!(
-                "{from:?} of the quorum refuses to answer: it belongs to another cluster than this \
-                 node, whose cluster.id is {own}. Compare meta.properties on both, and format the \
-                 one that is wrong anew or take it out of the other's settings"
+                peer = ?from,
+                own_cluster_id = %own,
+                "raft peer belongs to another cluster. Compare meta.properties on both nodes, \
+                     then reformat the wrong one or correct the quorum settings"
             );
         } else {
-            tracing::info!("{from:?} of the quorum is not ready to answer, and is asked again");
+            tracing::info!(peer = ?from, "raft peer is not ready; retrying");
         }
     }
 

@@ -68,11 +68,7 @@ impl Raft {
         } else {
             self.role = Role::Unattached(Unattached { leader: None, voted, election_at });
         }
-        tracing::info!(
-            epoch = self.epoch.0,
-            role = self.role.name(),
-            "the quorum's replica starts"
-        );
+        tracing::info!(epoch = self.epoch.0, role = self.role.name(), "starting raft replica");
     }
 
     pub(super) fn peer_is_known(&self, leader: &LeaderAt) -> bool {
@@ -199,10 +195,11 @@ impl Raft {
     /// are forgotten.
     fn set_role(&mut self, epoch: LeaderEpoch, role: Role) {
         tracing::info!(
-            "the quorum's replica is {} in epoch {epoch}, from {} in epoch {}",
-            role.name(),
-            self.role.name(),
-            self.epoch
+            from = self.role.name(),
+            from_epoch = %self.epoch,
+            to = role.name(),
+            %epoch,
+            "raft state changed"
         );
         let before = std::mem::replace(&mut self.role, role);
         self.epoch = epoch;

@@ -50,7 +50,7 @@ impl Raft {
         if granted && !vote.pre_vote {
             self.vote_for(vote.candidate);
         }
-        tracing::debug!(?vote, granted, "a vote was asked for");
+        tracing::debug!(?vote, granted, "handled vote request");
         self.reply(id, Ok(ReplyBody::Vote { granted }));
     }
 

@@ -6,14 +6,14 @@ use metadata::tree::{Directory, Found, Node, has_pattern};
 
 /// What each command is for; the last three only where commands are read.
 const COMMANDS: [(&str, &str); 8] = [
-    ("cat", "Show the contents of metadata files."),
-    ("find", "Search for nodes in the directory hierarchy."),
-    ("ls", "List metadata nodes."),
-    ("tree", "Show the contents of metadata nodes in a tree structure."),
-    ("cd", "Set the current working directory."),
-    ("exit", "Exit the metadata shell."),
-    ("help", "Display this help message."),
-    ("pwd", "Print the current working directory."),
+    ("cat", "Print files."),
+    ("find", "Print all paths below a directory."),
+    ("ls", "List a directory."),
+    ("tree", "Print a subtree with its contents."),
+    ("cd", "Change directory."),
+    ("exit", "Quit."),
+    ("help", "List the commands."),
+    ("pwd", "Print the current path."),
 ];
 /// How many of [`COMMANDS`] can stand on the command line.
 const ALONE: usize = 4;
@@ -90,7 +90,7 @@ impl<'a> Shell<'a> {
         match Command::parse(words, &COMMANDS) {
             Ok(Command::Exit) => return Ok(true),
             Ok(command) => self.perform(&command, out)?,
-            Err(Usage(sentence)) => writeln!(out, "{sentence}")?,
+            Err(Usage(message)) => writeln!(out, "{message}")?,
         }
         Ok(false)
     }

@@ -38,7 +38,7 @@ enum Failure {
     Gone(String),
     /// What is in a file cannot follow what was read before.
     Unusable(String),
-    /// A sentence.
+    /// A message.
     Other(String),
 }
 
@@ -46,15 +46,14 @@ enum Failure {
 /// does.
 ///
 /// # Errors
-/// A sentence on what is wrong and what to do.
+/// A message on what is wrong and what to do.
 pub(super) fn read_file(path: &Path) -> Result<Loaded, String> {
     let mut log = OfflineLog::default();
     let rest = read_batches(&mut log, path).map_err(|failure| match failure {
-        Failure::Unusable(sentence) => format!(
-            "{sentence}. A segment that does not begin with the first record needs what stands \
-             before it: give the directory with --directory"
-        ),
-        Failure::Gone(sentence) | Failure::Other(sentence) => sentence,
+        Failure::Unusable(message) => {
+            format!("{message}. This segment depends on earlier records: use --directory")
+        }
+        Failure::Gone(message) | Failure::Other(message) => message,
     })?;
     Ok(Loaded { image: Arc::clone(log.image()), notes: rest.into_iter().collect() })
 }
@@ -62,7 +61,7 @@ pub(super) fn read_file(path: &Path) -> Result<Loaded, String> {
 /// Reads the newest snapshot of a data directory and the log behind it.
 ///
 /// # Errors
-/// A sentence on what is wrong and what to do.
+/// A message on what is wrong and what to do.
 pub(super) fn read_directory(directory: &Path) -> Result<Loaded, String> {
     let folder = folder_of(directory);
     let mut looks = 0;
@@ -71,9 +70,9 @@ pub(super) fn read_directory(directory: &Path) -> Result<Loaded, String> {
         match read_folder(&folder) {
             Ok(loaded) => return Ok(loaded),
             Err(Failure::Gone(_)) if looks < LOOKS_MAX => {}
-            Err(
-                Failure::Gone(sentence) | Failure::Unusable(sentence) | Failure::Other(sentence),
-            ) => return Err(sentence),
+            Err(Failure::Gone(message) | Failure::Unusable(message) | Failure::Other(message)) => {
+                return Err(message);
+            }
         }
     }
 }
@@ -163,9 +162,9 @@ fn read_from(
         let rest = read_batches(&mut log, path)?;
         let is_last = index + 1 == segments.len();
         match rest {
-            Some(sentence) if !is_last => {
+            Some(message) if !is_last => {
                 return Err(Failure::Other(format!(
-                    "{sentence}, and others follow. Show what is before it with --snapshot"
+                    "{message}, and later segments exist. Show an earlier file with --snapshot"
                 )));
             }
             rest => notes.extend(rest),
@@ -194,7 +193,7 @@ fn read_batches(log: &mut OfflineLog, path: &Path) -> Result<Option<String>, Fai
     }
     Ok((!rest.is_empty()).then(|| {
         format!(
-            "{} ends with something that is no whole batch; what is shown ends at offset {}",
+            "{} ends with an incomplete batch; the metadata shown ends at offset {}",
             path.display(),
             log.end_offset()
         )
@@ -202,10 +201,10 @@ fn read_batches(log: &mut OfflineLog, path: &Path) -> Result<Option<String>, Fai
 }
 
 fn failure_of(path: &Path, error: &io::Error) -> Failure {
-    let sentence = format!("cannot read {}: {error}", path.display());
+    let message = format!("cannot read {}: {error}", path.display());
     match error.kind() {
-        ErrorKind::NotFound => Failure::Gone(sentence),
-        _ => Failure::Other(sentence),
+        ErrorKind::NotFound => Failure::Gone(message),
+        _ => Failure::Other(message),
     }
 }
 
@@ -276,12 +275,12 @@ mod tests {
 
         let hole = batches()[42];
         let hole = directory(&[(0, &LOG[..at]), (hole.1, &LOG[hole.0..])]);
-        let sentence = read_directory(hole.path()).expect_err("a part is missing");
-        assert!(sentence.contains("some of its files are missing"), "{sentence}");
+        let message = read_directory(hole.path()).expect_err("a part is missing");
+        assert!(message.contains("some of its files are missing"), "{message}");
 
         let cut = directory(&[(0, &LOG[..at - 1]), (offset, &LOG[at..])]);
-        let sentence = read_directory(cut.path()).expect_err("an older segment is torn");
-        assert!(sentence.contains("and others follow"), "{sentence}");
+        let message = read_directory(cut.path()).expect_err("an older segment is torn");
+        assert!(message.contains("and later segments exist"), "{message}");
     }
 
     #[test]
@@ -291,7 +290,7 @@ mod tests {
             let torn = directory(&[(0, &LOG[..LOG.len() - cut])]);
             let loaded = read_directory(torn.path()).expect("what is whole is shown");
             assert!(last_offset(&loaded) < LAST);
-            assert!(loaded.notes[0].contains("no whole batch"), "{:?}", loaded.notes);
+            assert!(loaded.notes[0].contains("incomplete batch"), "{:?}", loaded.notes);
         }
         let mut bytes = LOG.to_vec();
         bytes[at + 70] ^= 1;
@@ -309,20 +308,20 @@ mod tests {
         let (at, offset) = batches()[40];
         let directory = directory(&[(offset, &LOG[at..])]);
         let file = directory.path().join(METADATA_FOLDER).join(format!("{offset:020}.log"));
-        let sentence = read_file(&file).expect_err("it changes what is not there");
-        assert!(sentence.contains("give the directory with --directory"), "{sentence}");
+        let message = read_file(&file).expect_err("it changes what is not there");
+        assert!(message.contains("use --directory"), "{message}");
     }
 
     #[test]
     fn other_places_are_told() {
         let empty = tempfile::tempdir().expect("a folder");
-        let sentence = read_directory(empty.path()).expect_err("nothing is there");
-        assert!(sentence.contains("holds no metadata: give a data directory"), "{sentence}");
+        let message = read_directory(empty.path()).expect_err("nothing is there");
+        assert!(message.contains("holds no metadata: give a data directory"), "{message}");
         for path in [empty.path().join("nothing"), empty.path().to_owned()] {
-            let sentence = read_file(&path).expect_err("no file");
-            assert!(sentence.starts_with("cannot read "), "{sentence}");
+            let message = read_file(&path).expect_err("no file");
+            assert!(message.starts_with("cannot read "), "{message}");
         }
-        let sentence = read_directory(&empty.path().join("nothing")).expect_err("no folder");
-        assert!(sentence.starts_with("cannot list "), "{sentence}");
+        let message = read_directory(&empty.path().join("nothing")).expect_err("no folder");
+        assert!(message.starts_with("cannot list "), "{message}");
     }
 }

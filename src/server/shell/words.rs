@@ -4,7 +4,7 @@
 /// `\` outside of quotes takes the meaning from the character behind it.
 ///
 /// # Errors
-/// A sentence, if a quote is not closed.
+/// A message, if a quote is not closed.
 pub(super) fn split(line: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
