@@ -1,11 +1,11 @@
 //! Typed configuration of a node and its topics from Kafka's own `server.properties`, what can be
 //! altered while it runs, and what is told of it: every key of Apache Kafka 4.4.0 is known, with
-//! its type, default, rules and messages.
+//! its type, default and rules.
 //!
 //! Depends on: `base`. Deliberately absent: files and their paths (callers hand in the bytes), the
 //! wire types of the requests that describe and alter, which topics and brokers exist, the
 //! documentation that Kafka has of its keys, and Java classes: a key that names one beside Kafka's
-//! own is refused with Kafka's words for a class that is not there.
+//! own is rejected.
 //!
 //! The tables of keys (`keys/*.txt`) are facts taken from Kafka's classes by
 //! `cargo xtask config-keys`, and become static arrays when the crate is built.
@@ -49,4 +49,5 @@ pub use value::Value;
 #[cfg(test)]
 mod tests {
     mod against_kafka;
+    mod reference;
 }

@@ -1,0 +1,191 @@
+//! Generates `docs/configuration.md` from the key tables and from what the other crates read.
+//!
+//! A key is honoured if production code outside this crate names it or reads its typed field.
+//! Every other key needs a reason in `ignored_keys.txt`.
+#![allow(clippy::disallowed_methods, reason = "the test reads the source tree")]
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use regex::Regex;
+
+use crate::broker::is_altered_in_vain;
+use crate::key::{BROKER, BROKER_DYNAMIC, CORELANE, Default, Key, TOPIC, Table, Update};
+
+const BROKER_TABLES: [&Table; 3] = [&BROKER, &BROKER_DYNAMIC, &CORELANE];
+const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p config reference";
+
+/// Fields and methods that are computed from keys instead of being declared with one.
+const DERIVED: &[(&str, &[&str])] = &[
+    ("node_id", &["node.id", "broker.id"]),
+    ("roles", &["process.roles"]),
+    ("listeners", &["listeners", "listener.security.protocol.map"]),
+    ("advertised_listeners", &["advertised.listeners"]),
+    ("controller_listener", &["controller.listener.names"]),
+    ("inter_broker_listener", &["inter.broker.listener.name", "security.inter.broker.protocol"]),
+    ("quorum_voters", &["controller.quorum.voters"]),
+    ("quorum_bootstrap_servers", &["controller.quorum.bootstrap.servers"]),
+    ("log_dirs", &["log.dirs", "log.dir"]),
+    ("metadata_log_dir", &["metadata.log.dir"]),
+    ("is_cordoned", &["cordoned.log.dirs"]),
+    ("selects_replicas_by_rack", &["replica.selector.class"]),
+    ("segment_bytes", &["internal.segment.bytes"]),
+];
+
+const INTRODUCTION: &str = "\
+# Configuration reference
+
+Corelane knows every broker and topic config of Apache Kafka 4.4.0, with Kafka's type, default and
+validation. Each is [honoured](#honoured), [irrelevant](#irrelevant) to this design, or
+[unsupported](#unsupported). A node logs a warning for broker configs of the last two kinds.
+Such topic configs are stored without a warning.
+
+Honoured configs mean what they mean in Kafka, apart from the listed [differences](differences.md).
+[Running a node](running.md#configuration) explains `corelane.*`. Group and client metrics configs
+are validated and stored, but have no effect.
+";
+
+#[test]
+fn the_reference_is_up_to_date() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let page = page(&honoured_keys());
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        fs::write(&path, &page).expect("the page is writable");
+    }
+    let stored = fs::read_to_string(&path).expect("the page exists");
+    assert!(stored == page, "docs/configuration.md is stale: run `{UPDATE}`");
+}
+
+/// A line of `ignored_keys.txt`.
+struct Reason {
+    status: &'static str,
+    patterns: &'static str,
+    text: &'static str,
+}
+
+impl Reason {
+    fn all() -> impl Iterator<Item = Reason> {
+        let lines = include_str!("ignored_keys.txt").lines().filter(|line| !line.starts_with('#'));
+        lines.map(|line| match line.split(" | ").collect::<Vec<_>>()[..] {
+            [status, patterns, text] => Reason { status, patterns, text },
+            _ => panic!("expected three columns: {line}"),
+        })
+    }
+
+    fn covers(&self, name: &str) -> bool {
+        self.patterns.split(' ').any(|pattern| match pattern.strip_suffix('*') {
+            Some(prefix) => name.starts_with(prefix),
+            None => name == pattern,
+        })
+    }
+}
+
+fn honoured_keys() -> BTreeSet<&'static str> {
+    let mut words = BTreeSet::new();
+    collect_words(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut words);
+    let mut fields: Vec<(&str, &str)> = Vec::new();
+    for (source, declaration) in [
+        (include_str!("../broker.rs"), r#"(?<field>\w+): \S+ =\s+"(?<key>[^"]+)","#),
+        (include_str!("../topic.rs"), r"/// `(?<key>[^`]+)`.*\s+pub (?<field>\w+):"),
+    ] {
+        for found in Regex::new(declaration).expect("a valid pattern").captures_iter(source) {
+            let part = |name| found.name(name).expect("the group is mandatory").as_str();
+            fields.push((part("field"), part("key")));
+        }
+    }
+    fields.extend(DERIVED.iter().flat_map(|(field, keys)| keys.iter().map(|key| (*field, *key))));
+    fields.retain(|(field, _)| words.contains(&format!(".{field}")));
+    let mut honoured = all_names();
+    honoured.retain(|name| words.contains(&format!("\"{name}\"")));
+    honoured.extend(fields.iter().map(|(_, key)| key));
+    for key in TOPIC.keys() {
+        if honoured.contains(key.name) {
+            honoured.extend(key.synonyms.iter().map(|(name, _)| name));
+        }
+    }
+    for reason in Reason::all().filter(|reason| reason.status == "refused") {
+        honoured.retain(|name| !reason.covers(name));
+    }
+    honoured
+}
+
+/// Collects `.field` accesses and `"key"` literals from production code. `corelane dev` is skipped
+/// because it only sets configs.
+fn collect_words(directory: &Path, words: &mut BTreeSet<String>) {
+    let word = Regex::new(r#"//.*|"[a-z0-9.]+"|\.[a-z0-9_]+"#).expect("a valid pattern");
+    let mut paths = vec![directory.to_owned()];
+    while let Some(path) = paths.pop() {
+        let stem = path.file_stem().unwrap_or_default();
+        if stem == "tests" || stem == "dev" || path.ends_with("../config") {
+            continue;
+        }
+        if path.is_dir() {
+            let entries = fs::read_dir(&path).expect("the directory is readable");
+            paths.extend(entries.map(|entry| entry.expect("a directory entry").path()));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            let source = fs::read_to_string(&path).expect("the file is readable");
+            let code = source.split("mod tests {").next().unwrap_or_default();
+            words.extend(word.find_iter(code).map(|found| found.as_str().to_owned()));
+        }
+    }
+}
+
+fn page(honoured: &BTreeSet<&'static str>) -> String {
+    let mut page = format!(
+        "{INTRODUCTION}\nGenerated by `{UPDATE}`.\n\n## Honoured\n\n### Broker configs\n\n\
+         *Dynamic* is the widest scope at which `kafka-configs.sh` can change the value.\n\n\
+         | Config | Type | Default | Dynamic |\n|---|---|---|---|\n"
+    );
+    for key in sorted(&BROKER_TABLES).into_iter().filter(|key| honoured.contains(key.name)) {
+        let scope = match key.update {
+            Update::ReadOnly => "",
+            _ if is_altered_in_vain(key.name) => "stored but ignored",
+            Update::PerBroker => "broker",
+            Update::ClusterWide => "cluster",
+        };
+        page += &row(key, scope);
+    }
+    page +=
+        "\n### Topic configs\n\n| Config | Type | Default | Inherits from |\n|---|---|---|---|\n";
+    for key in sorted(&[&TOPIC]).into_iter().filter(|key| honoured.contains(key.name)) {
+        page += &row(key, &code_list(key.synonyms.iter().map(|(name, _)| *name)));
+    }
+    let mut ignored = &all_names() - honoured;
+    let (mut irrelevant, mut unsupported) = (String::new(), String::new());
+    for reason in Reason::all() {
+        let keys = code_list(ignored.iter().copied().filter(|name| reason.covers(name)));
+        assert!(!keys.is_empty(), "obsolete line in ignored_keys.txt: {}", reason.patterns);
+        ignored.retain(|name| !reason.covers(name));
+        let table = if reason.status == "irrelevant" { &mut irrelevant } else { &mut unsupported };
+        *table += &format!("| {} | {keys} |\n", reason.text);
+    }
+    assert!(ignored.is_empty(), "not read, and not in ignored_keys.txt: {ignored:?}");
+    let header = "| Reason | Configs |\n|---|---|\n";
+    format!(
+        "{page}\n## Irrelevant\n\n{header}{irrelevant}\n## Unsupported\n\n{header}{unsupported}"
+    )
+}
+
+fn row(key: &Key, last: &str) -> String {
+    let default = match key.default {
+        Default::Required => "required".to_owned(),
+        Default::Null | Default::Text("") => String::new(),
+        Default::Text(text) => format!("`{text}`"),
+    };
+    format!("| `{}` | {} | {default} | {last} |\n", key.name, key.kind.name().to_lowercase())
+}
+
+fn code_list<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    names.map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
+}
+
+fn all_names() -> BTreeSet<&'static str> {
+    sorted(&BROKER_TABLES).into_iter().chain(TOPIC.keys()).map(|key| key.name).collect()
+}
+
+fn sorted(tables: &[&Table]) -> Vec<&'static Key> {
+    let mut keys: Vec<&Key> = tables.iter().flat_map(|table| table.keys()).collect();
+    keys.sort_by_key(|key| key.name);
+    keys
+}
