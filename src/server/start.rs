@@ -35,6 +35,8 @@ pub(crate) fn configuration(file: &Path, settings: &[String]) -> Result<BrokerCo
 /// The configuration of these settings, for a node on this machine.
 pub(crate) fn checked(pairs: Pairs) -> Result<BrokerConfig, ConfigError> {
     let mut config = BrokerConfig::from_pairs(pairs)?;
+    // A value can be valid for the broker's key and invalid as the topic default that it sets.
+    config.topic_config(&Pairs::new())?;
     config.name_machine(machine_name);
     Ok(config)
 }

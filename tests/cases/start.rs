@@ -124,6 +124,8 @@ fn an_invalid_config_is_named_with_its_value() {
     check("num.partitions", "0", "the minimum is 1");
     check("process.roles", "nonsense", "expected one of broker, controller");
     check("compression.type", "rar", "expected one of");
+    Broker::fails_to_start(&broker, &[("log.flush.interval.ms", "-5")])
+        .rejected(&["flush.ms", "-5"], "the minimum is 0");
     Broker::fails_to_start(&broker, &[("listeners", "nonsense")]).says("nonsense");
 }
 
