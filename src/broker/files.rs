@@ -3,9 +3,7 @@
 use api::{Effects, FileEffect};
 use base::{Slab, Token};
 use commitlog::{DirectoryStep, LogStep};
-use intercom::Message;
-
-use crate::partition::Incarnation;
+use intercom::{Message, PartitionKey};
 
 /// File effects of one shard under way at once: a few for each partition that opens or closes.
 const FILE_STEPS_MAX: usize = 1 << 23;
@@ -17,8 +15,8 @@ pub(crate) enum FileStep {
     Log(Token, LogStep),
     /// Of a log directory's checkpoints, by the directory's index.
     Directory(u16, DirectoryStep),
-    /// Of a coordinator that loads, by its partition and its incarnation.
-    Load(Token, Incarnation),
+    /// Of a coordinator that loads, by its partition and its tag.
+    Load(PartitionKey, u64),
     /// A piece of a log that moves to another directory, by its partition and the copy.
     Copy(Token, Token),
     /// A copy that nobody wants is deleted, durably; by the partition and the copy.

@@ -6,6 +6,7 @@
 mod assignments;
 mod check;
 mod context;
+mod coordinators;
 mod directories;
 mod fetchers;
 mod files;

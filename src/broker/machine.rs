@@ -5,6 +5,7 @@ use api::{Effects, Event, FileOutcome, Machine, SocketId};
 use base::{Instant, Now, ShardId, Token};
 use intercom::{Message, Reply, Request};
 
+use crate::coordinators::Coordinators;
 use crate::files::FileStep;
 use crate::mail::Requester;
 use crate::shard::{Io, Shard, Timer};
@@ -45,6 +46,7 @@ impl Machine for Shard {
         let io = &mut Io { now, effects };
         // What they have sent is appended, and is to be written in this turn.
         self.take_from_leaders(io);
+        self.with_coordinators(io, Coordinators::end_of_turn);
         self.with_owner(io, |owner, cx| {
             owner.end_of_turn(cx);
             owner.tell_news(cx);
@@ -55,6 +57,7 @@ impl Machine for Shard {
         self.propose_isrs(io);
         self.settle(io);
         self.with_handlers(io, |handlers, cx, _| handlers.end_of_turn(cx));
+        self.with_coordinators(io, Coordinators::poll);
         self.set_wake_up(io);
     }
 
@@ -65,6 +68,10 @@ impl Machine for Shard {
     fn held(&self) -> Vec<(&'static str, u64)> {
         let mut held = self.handlers.held();
         held.push(("requests parked at partitions", self.owner.parked_requests() as u64));
+        held.push((
+            "requests pending at coordinators",
+            self.coordinators.pending_requests() as u64,
+        ));
         held
     }
 }
@@ -100,8 +107,10 @@ impl Shard {
             FileStep::Log(partition, step) => {
                 self.with_owner(io, |owner, cx| owner.on_file(cx, partition, step, outcome));
             }
-            FileStep::Load(partition, host) => {
-                self.with_owner(io, |owner, cx| owner.load_read(cx, partition, host, outcome));
+            FileStep::Load(key, tag) => {
+                self.with_coordinators(io, |it, cx, owner| {
+                    it.on_file_read(cx, owner, key, tag, outcome)
+                });
             }
             FileStep::Copy(partition, copy) => {
                 self.with_owner(io, |owner, cx| {
@@ -173,6 +182,9 @@ impl Shard {
             }
             Request::MoveReplicas(all) => self.move_replicas(io, requester, &all),
             Request::Quorum(_) => unreachable!("a data shard is asked nothing of the quorum"),
+            Request::Group(parts) => self.with_coordinators(io, |it, cx, owner| {
+                it.handle_groups(cx, owner, requester, parts)
+            }),
             body => self.with_owner(io, |owner, cx| owner.ask(cx, requester, body)),
         }
     }
@@ -190,6 +202,7 @@ impl Shard {
         self.wake_at = Instant::FAR_FUTURE;
         self.with_handlers(io, |handlers, cx, node| handlers.on_time(cx, node));
         self.with_owner(io, |owner, cx| owner.on_time(cx));
+        self.with_coordinators(io, Coordinators::on_time);
         self.fetchers.peers.on_time(io.now.mono, io.effects);
         while let Some(timer) = self.timers.expired(io.now.mono) {
             match timer {
@@ -207,6 +220,7 @@ impl Shard {
 
     fn set_wake_up(&mut self, io: &mut Io<'_>) {
         let next = self.timers.next_at().into_iter().chain(self.owner.next_alarm());
+        let next = next.chain(self.coordinators.next_timer(io.now.mono));
         let next = next
             .chain(self.fetchers.next_timer())
             .chain(self.handlers.next_timer(io.now.mono))

@@ -23,13 +23,8 @@ pub(crate) enum Waiter {
     /// An ask of a home shard.
     Ask(Place),
     /// The coordinator that is hosted on the partition, if it is still this one.
-    Coordinator(Incarnation),
+    Coordinator(u64),
 }
-
-/// Numbers the coordinators that a shard hosts, one after the other: a later one of the same
-/// partition takes for its own nothing that an earlier one has appended.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Incarnation(pub(crate) u64);
 
 /// An append that was accepted and waits to be as durable as its topic demands.
 #[derive(Debug)]

@@ -3,8 +3,6 @@
 use base::Duration;
 use commitlog::LogConfig;
 use config::{BrokerConfig, TopicConfig};
-use coordinator::WriteRules;
-use group::GroupConfig;
 use records::{Batch, Codec, Compression, ProduceRules, TimestampType};
 
 /// The rules of one topic.
@@ -112,27 +110,4 @@ fn unsigned(value: i32) -> u32 {
 
 fn milliseconds(value: i64) -> Duration {
     Duration::from_millis(u64::try_from(value).unwrap_or(0))
-}
-
-/// What the broker's settings demand of classic groups.
-pub(crate) fn group_config(config: &BrokerConfig) -> GroupConfig {
-    let simple = &config.simple;
-    let codec = u8::try_from(simple.offsets_topic_compression_codec).ok().and_then(Codec::from_id);
-    GroupConfig {
-        session_timeout_ms_min: simple.group_min_session_timeout_ms,
-        session_timeout_ms_max: simple.group_max_session_timeout_ms,
-        initial_rebalance_delay_ms: simple.group_initial_rebalance_delay_ms,
-        group_size_max: usize::try_from(simple.group_max_size).unwrap_or(usize::MAX),
-        offset_metadata_units_max: usize::try_from(simple.offset_metadata_max_bytes).unwrap_or(0),
-        offsets_retention_ms: i64::from(simple.offsets_retention_minutes) * 60_000,
-        retention_check_interval_ms: simple.offsets_retention_check_interval_ms,
-        write: WriteRules {
-            compression: codec.unwrap_or(Codec::None).into(),
-            batch_bytes_max: usize::try_from(simple.message_max_bytes).unwrap_or(0),
-            commit_timeout: Duration::from_millis(
-                u64::try_from(simple.offsets_commit_timeout_ms).unwrap_or(0),
-            ),
-            ..WriteRules::default()
-        },
-    }
 }

@@ -14,13 +14,13 @@ use intercom::{Message, PartitionKey, Published};
 
 use crate::assignments::Assignments;
 use crate::context::Context;
+use crate::coordinators::Coordinators;
 use crate::fetchers::Fetchers;
 use crate::files::Files;
 use crate::handlers::{Handlers, NodeState};
 use crate::life::Life;
 use crate::mail::Mail;
 use crate::owner::Owner;
-use crate::rules::group_config;
 use crate::setup::Setup;
 use crate::wanted::WantedDirectories;
 
@@ -89,6 +89,7 @@ pub struct Shard {
     pub(crate) view: Option<Published>,
     pub(crate) handlers: Handlers,
     pub(crate) owner: Owner,
+    pub(crate) coordinators: Coordinators,
     pub(crate) fetchers: Fetchers,
     /// Partitions whose in-sync replicas the controller was asked to change, with their epochs.
     pub(crate) proposed: BTreeMap<PartitionKey, i32>,
@@ -120,7 +121,8 @@ pub struct Shard {
 impl Shard {
     /// A shard that has done nothing yet.
     pub fn new(setup: Setup, random: Random) -> Self {
-        let owner = Owner::new(&setup, group_config(&setup.config), random.fork("groups"));
+        let coordinators = Coordinators::new(&setup, random.fork("groups"));
+        let owner = Owner::new(&setup, random.fork("groups"));
         let fetchers = Fetchers::new(setup.node, random.fork("fetchers"));
         let handlers = Handlers::new(&setup, &random);
         Self {
@@ -137,6 +139,7 @@ impl Shard {
             view: None,
             handlers,
             owner,
+            coordinators,
             fetchers,
             proposed: BTreeMap::new(),
             unheard: Vec::new(),
@@ -158,6 +161,14 @@ impl Shard {
         io: &mut Io<'_>,
         work: impl FnOnce(&mut Owner, &mut Context<'_>) -> R,
     ) -> R {
+        self.with_coordinators(io, |_, cx, owner| work(owner, cx))
+    }
+
+    pub(crate) fn with_coordinators<R>(
+        &mut self,
+        io: &mut Io<'_>,
+        work: impl FnOnce(&mut Coordinators, &mut Context<'_>, &mut Owner) -> R,
+    ) -> R {
         let mut cx = Context {
             now: io.now,
             effects: &mut *io.effects,
@@ -167,7 +178,7 @@ impl Shard {
             view: self.view.as_ref(),
             image: self.view.as_ref().map(|view| &*view.image),
         };
-        work(&mut self.owner, &mut cx)
+        work(&mut self.coordinators, &mut cx, &mut self.owner)
     }
 
     pub(crate) fn with_handlers<R>(

@@ -10,8 +10,6 @@ use config::{Pairs, TopicConfig};
 use intercom::{FoundFuture, Message, PartitionKey, Published};
 use metadata::{Change, Image, Partition, Resource, ResourceType, Topic, TopicChange};
 
-use protocol::Str;
-
 use crate::owner::{Found, Opening};
 use crate::rules::TopicRules;
 use crate::shard::{Io, Shard};
@@ -19,6 +17,7 @@ use crate::shard::{Io, Shard};
 impl Shard {
     /// The quorum shard has newer metadata.
     pub(crate) fn published(&mut self, io: &mut Io<'_>, published: Published) {
+        self.coordinators.update_metadata(io.now, &published.image);
         let old = self.view.replace(published).map(|view| view.image);
         match old {
             // Too late: what nobody has opened is left as it is.
@@ -241,10 +240,6 @@ impl Shard {
     }
 
     fn delete_topic(&mut self, io: &mut Io<'_>, topic: &Topic, offset: Offset) {
-        let name = Str::from(&*topic.name);
-        let partitions = topic.partitions.keys().map(|index| (name.clone(), index.0));
-        let partitions: Vec<(Str, i32)> = partitions.collect();
-        self.with_owner(io, |owner, cx| owner.forget_offsets(cx, &partitions));
         for (index, _) in topic.partitions.iter() {
             self.delete_log(io, PartitionKey { topic: topic.id, partition: *index }, offset);
         }

@@ -1,21 +1,30 @@
-//! The skeleton of a machine whose state is the records of one partition: groups, transactions,
-//! share groups.
+//! The runtime for a state machine whose state is the records of one partition, such as the group
+//! and transaction coordinators (Kafka's `CoordinatorRuntime`).
 //!
-//! [`Coordinator`] loads the partition's batches into a [`Machine`], hands it calls, collects what
-//! it writes into batches, and keeps back each reply until the records that it rests on are below
-//! the high watermark (Kafka's `CoordinatorRuntime`). Whoever hosts it reads and appends.
-//! Every such wait has a deadline. Reads do not wait: [`Uncommitted`] gives them committed state.
+//! [`Coordinator`] replays the partition into a [`StateMachine`], passes it requests and batches
+//! its writes. It defers responses and actions until the records they depend on are below the high
+//! watermark, and rolls back writes that the log rejects. Reads do not wait: [`Uncommitted`] gives
+//! them committed state.
 //!
-//! Depends on `base` and `records`. Deliberately absent: the wire and its error codes, what a
-//! record means, and all I/O.
+//! Depends on `base` and `records`. Deliberately absent: wire types, the meaning of records, and
+//! all I/O. The broker's coordinator host reads and appends.
 
-mod journal;
-mod parked;
+mod deferred;
+mod outbox;
 mod position;
-mod skeleton;
+mod replay;
+mod runtime;
+mod state_machine;
 mod uncommitted;
+mod writer;
 
-pub use journal::{KeyValue, NotWritten, Output, Turn, WriteRules};
+pub use outbox::Output;
 pub use position::Position;
-pub use skeleton::{Coordinator, LoadError, Machine, Phase, Refusal, Replayed};
+pub use replay::LoadError;
+pub use runtime::{Coordinator, Phase};
+pub use state_machine::{CoordinatorError, Marker, Replayed, StateMachine, Turn};
 pub use uncommitted::Uncommitted;
+pub use writer::{Append, BatchTooLarge, KeyValue, TransactionalProducer, WriteConfig};
+
+#[cfg(test)]
+mod tests;

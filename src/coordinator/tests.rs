@@ -1,22 +1,34 @@
-//! A machine that counts: each call adds a number to a name and answers with the sum.
+//! Runs a state machine in which each request adds to a named sum and returns the result.
 
-use super::*;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use records::{BatchBuilder, Compression, NewRecord};
+use base::{Instant, LeaderEpoch, Now, Offset, ProducerEpoch, ProducerId, Token};
+use bytes::Bytes;
+use records::{BatchBuilder, Batches, Compression, ControlKey, ControlType, NewRecord};
 
-use crate::journal::KeyValue;
+use crate::*;
+
+/// The name whose writes are transactional.
+const IN_TRANSACTION: &str = "transactional";
+const PRODUCER: TransactionalProducer =
+    TransactionalProducer { id: ProducerId(7), epoch: ProducerEpoch(1), guard: None };
 
 #[derive(Debug, Default)]
 struct Sums {
     sums: BTreeMap<Vec<u8>, u8>,
+    uncommitted: Uncommitted<Vec<u8>, u8>,
     ended: Vec<(i64, bool)>,
+    updates: Vec<(u8, u8)>,
+    writes_on_rollback: bool,
 }
 
-impl Machine for Sums {
-    type Call = (&'static str, u8);
-    type Reply = Result<u8, Refusal>;
-    type Context = ();
+impl StateMachine for Sums {
+    type Request = (&'static str, u8);
+    type Response = Result<u8, CoordinatorError>;
+    type Action = (u8, LeaderEpoch);
+    type Event = u8;
+    type Metadata = u8;
 
     fn replay(&mut self, record: &Replayed<'_>) -> Result<(), String> {
         let [value] = record.value.ok_or("a tombstone")? else { return Err("too long".into()) };
@@ -24,115 +36,136 @@ impl Machine for Sums {
         Ok(())
     }
 
-    fn end_transaction(&mut self, producer: ProducerId, committed: bool) {
-        self.ended.push((producer.0, committed));
+    fn replay_marker(&mut self, marker: Marker, _: bool) {
+        self.ended.push((marker.producer_id.0, marker.is_commit));
     }
 
-    fn loaded(&mut self, _: &mut Turn<'_, Self::Reply>) {}
+    fn on_marker(&mut self, _: &mut Turn<'_, Self>, marker: Marker) {
+        self.replay_marker(marker, false);
+    }
 
-    fn committed(&mut self, _: Position) {}
+    fn on_loaded(&mut self, _: &mut Turn<'_, Self>) {}
 
-    fn may_write((_, by): &Self::Call) -> bool {
+    fn on_commit(&mut self, _: &mut Turn<'_, Self>, position: Position) {
+        self.uncommitted.commit(position);
+    }
+
+    fn rollback(&mut self, turn: &mut Turn<'_, Self>, position: Position) {
+        while let Some((name, previous)) = self.uncommitted.undo_after(position) {
+            self.sums.insert(name, previous.unwrap_or_default());
+        }
+        if self.writes_on_rollback {
+            turn.write(&[KeyValue { key: Bytes::new(), value: None }]).unwrap();
+        }
+    }
+
+    fn may_write((_, by): &Self::Request) -> bool {
         *by > 0
     }
 
-    fn handle(
-        &mut self,
-        turn: &mut Turn<'_, Self::Reply>,
-        (): &(),
-        (name, by): Self::Call,
-        ticket: Token,
-    ) {
+    fn handle(&mut self, turn: &mut Turn<'_, Self>, (name, by): Self::Request, ticket: Token) {
         let sum = self.sums.get(name.as_bytes()).copied().unwrap_or_default() + by;
         if by > 0 {
-            let key = Bytes::from_static(name.as_bytes());
-            let value = Some(Bytes::copy_from_slice(&[sum]));
-            if turn.write(&[KeyValue { key, value }]).is_err() {
-                return turn.reply_at_once(ticket, Err(Refusal::AppendFailed(10)));
+            let records = [KeyValue { key: name.into(), value: Some(vec![sum].into()) }];
+            let written = match name {
+                IN_TRANSACTION => turn.write_transactional(PRODUCER, &records),
+                _ => turn.write(&records),
+            };
+            if written.is_err() {
+                return turn.respond_now(ticket, Err(CoordinatorError::AppendFailed(10)));
             }
-            self.sums.insert(name.into(), sum);
+            let previous = self.sums.insert(name.into(), sum);
+            self.uncommitted.record(turn.position(), name.into(), previous);
         }
-        turn.reply(ticket, Ok(sum));
+        turn.respond(ticket, Ok(sum));
+    }
+
+    fn on_event(&mut self, turn: &mut Turn<'_, Self>, event: u8) {
+        turn.after_commit((event, turn.epoch));
+    }
+
+    fn on_metadata_update(&mut self, turn: &mut Turn<'_, Self>, previous: &u8) {
+        self.updates.push((*previous, *turn.metadata));
     }
 
     fn next_timer(&self) -> Option<Instant> {
         None
     }
 
-    fn on_timer(&mut self, _: &mut Turn<'_, Self::Reply>) {}
+    fn on_timer(&mut self, _: &mut Turn<'_, Self>) {}
 
-    fn forget(&mut self, _: &mut Turn<'_, Self::Reply>) {
-        self.sums.clear();
+    fn on_unload(&mut self, _: &mut Turn<'_, Self>) {}
+
+    fn error_response(_: &Self::Request, error: CoordinatorError) -> Self::Response {
+        Err(error)
     }
 
-    fn refuse(_: &Self::Call, refusal: Refusal) -> Self::Reply {
-        Err(refusal)
-    }
-
-    fn retract(_: Self::Reply, refusal: Refusal) -> Self::Reply {
-        Err(refusal)
+    fn fail_response(_: Self::Response, error: CoordinatorError) -> Self::Response {
+        Err(error)
     }
 }
 
 const NOW: Now = Now { mono: Instant::ZERO, wall_ms: 1_000 };
 
 fn coordinator() -> Coordinator<Sums> {
-    let rules = WriteRules { batch_bytes_max: 200, ..WriteRules::default() };
-    Coordinator::new(Sums::default(), rules)
+    let config = WriteConfig { batch_bytes_max: 200, ..WriteConfig::default() };
+    Coordinator::new(Sums::default(), config, LeaderEpoch(0), Arc::new(0))
 }
 
 fn active() -> Coordinator<Sums> {
     let mut coordinator = coordinator();
-    coordinator.loaded(NOW);
+    coordinator.finish_loading(NOW);
     coordinator
 }
 
 fn add(coordinator: &mut Coordinator<Sums>, name: &'static str, by: u8, ticket: u64) {
-    coordinator.handle(NOW, &(), (name, by), Token::from_bits(ticket));
+    coordinator.handle(NOW, (name, by), Token::from_bits(ticket));
 }
 
-/// The outputs of the turn: what is appended, and the replies by ticket.
-type Outputs = (Vec<Bytes>, Vec<(u64, Result<u8, Refusal>)>, bool);
+/// The batches, responses by ticket, and actions of one turn.
+type Outputs = (Vec<Bytes>, Vec<(u64, Result<u8, CoordinatorError>)>, Vec<(u8, LeaderEpoch)>);
 
 fn outputs(coordinator: &mut Coordinator<Sums>) -> Outputs {
-    let (mut out, mut all) = (Vec::new(), Outputs::default());
-    coordinator.end_of_turn(&mut out);
-    for output in out {
+    let mut all = Outputs::default();
+    coordinator.flush(NOW, |append| {
+        all.0.push(append.batch.clone());
+        Ok(())
+    });
+    while let Some(output) = coordinator.next_output() {
         match output {
-            Output::Append { batch } => all.0.push(batch),
-            Output::Reply { ticket, reply } => all.1.push((ticket.to_bits(), reply)),
-            Output::Reload => all.2 = true,
+            Output::Response { ticket, response } => all.1.push((ticket.to_bits(), response)),
+            Output::Action(action) => all.2.push(action),
         }
     }
     all
 }
 
 #[test]
-fn a_reply_waits_until_its_records_are_committed() {
+fn a_response_waits_until_its_records_are_committed() {
     let mut coordinator = active();
     add(&mut coordinator, "a", 2, 1);
     add(&mut coordinator, "a", 3, 2);
-    let (appends, replies, _) = outputs(&mut coordinator);
-    assert_eq!((appends.len(), replies.len()), (1, 0), "one append for the turn");
+    let (appends, responses, _) = outputs(&mut coordinator);
+    assert_eq!((appends.len(), responses.len()), (1, 0), "one append for the turn");
     add(&mut coordinator, "a", 0, 3);
     add(&mut coordinator, "b", 1, 4);
-    assert_eq!(outputs(&mut coordinator), (vec![], vec![], false), "one in flight");
-    coordinator.high_watermark(Offset(2));
+    assert_eq!(outputs(&mut coordinator), (vec![], vec![], vec![]), "one in flight");
+    coordinator.on_high_watermark(NOW, Offset(2));
     assert_eq!(outputs(&mut coordinator).1, vec![], "committed, but not known to be ours");
-    coordinator.appended(NOW, Ok(Offset(1)));
-    let (appends, replies, _) = outputs(&mut coordinator);
-    assert_eq!(replies, vec![(1, Ok(2)), (2, Ok(5)), (3, Ok(5))], "the read waited too");
+    coordinator.on_appended(NOW, Ok(Offset(1)));
+    let (appends, responses, _) = outputs(&mut coordinator);
+    assert_eq!(responses, vec![(1, Ok(2)), (2, Ok(5)), (3, Ok(5))], "the read waited too");
     assert_eq!(appends.len(), 1);
-    coordinator.appended(NOW, Ok(Offset(2)));
+    coordinator.on_appended(NOW, Ok(Offset(2)));
     assert_eq!(outputs(&mut coordinator).1, vec![]);
-    coordinator.high_watermark(Offset(3));
+    coordinator.on_high_watermark(NOW, Offset(3));
     assert_eq!(outputs(&mut coordinator).1, vec![(4, Ok(1))]);
     add(&mut coordinator, "a", 0, 5);
-    assert_eq!(outputs(&mut coordinator).1, vec![(5, Ok(5))], "nothing is on its way");
+    assert_eq!(outputs(&mut coordinator).1, vec![(5, Ok(5))], "nothing is uncommitted");
 }
 
 #[test]
-fn what_does_not_fit_goes_into_the_next_batch_and_what_never_fits_is_refused() {
+fn writes_overflow_into_the_next_batch_and_an_oversized_write_fails() {
     let mut coordinator = active();
     for ticket in 0..4 {
         add(&mut coordinator, "0123456789012345678901234567890123456789", 1, ticket);
@@ -141,49 +174,68 @@ fn what_does_not_fit_goes_into_the_next_batch_and_what_never_fits_is_refused() {
     let mut last = -1;
     loop {
         let (appends, _, _) = outputs(&mut coordinator);
-        let Some(batch) = appends.first() else { break };
-        assert!(batch.len() <= 200, "{} bytes", batch.len());
-        last +=
-            i64::from(Batches::new(batch.clone()).next().unwrap().unwrap().header().record_count);
-        coordinator.appended(NOW, Ok(Offset(last)));
-        batches += 1;
+        if appends.is_empty() {
+            break;
+        }
+        for batch in appends {
+            assert!(batch.len() <= 200, "{} bytes", batch.len());
+            last += i64::from(
+                Batches::new(batch.clone()).next().unwrap().unwrap().header().record_count,
+            );
+            coordinator.on_appended(NOW, Ok(Offset(last)));
+            batches += 1;
+        }
     }
     assert!(batches > 1);
     assert_eq!(last, 3);
     let long = "x".repeat(200).leak();
     add(&mut coordinator, long, 1, 9);
-    assert_eq!(outputs(&mut coordinator).1, vec![(9, Err(Refusal::AppendFailed(10)))]);
+    assert_eq!(outputs(&mut coordinator).1, vec![(9, Err(CoordinatorError::AppendFailed(10)))]);
 }
 
 #[test]
-fn a_failed_append_forgets_everything_and_asks_for_the_log() {
+fn a_failed_append_rolls_back_only_the_writes_that_are_not_in_the_log() {
     let mut coordinator = active();
+    add(&mut coordinator, "a", 10, 0);
+    outputs(&mut coordinator);
+    coordinator.on_appended(NOW, Ok(Offset(0)));
     add(&mut coordinator, "a", 1, 1);
     outputs(&mut coordinator);
     add(&mut coordinator, "a", 1, 2);
-    coordinator.appended(NOW, Err(56));
-    let failed = Err(Refusal::AppendFailed(56));
-    assert_eq!(outputs(&mut coordinator), (vec![], vec![(1, failed), (2, failed)], true));
-    assert!(coordinator.machine().sums.is_empty());
-    add(&mut coordinator, "a", 1, 3);
-    assert_eq!(outputs(&mut coordinator).1, vec![(3, Err(Refusal::Loading))]);
-    coordinator.loaded(NOW);
-    add(&mut coordinator, "a", 1, 4);
-    assert_eq!(outputs(&mut coordinator).0.len(), 1);
-    coordinator.unload(NOW);
-    coordinator.appended(NOW, Err(6));
-    coordinator.appended(NOW, Ok(Offset(9)));
-    add(&mut coordinator, "a", 1, 5);
-    let not = Err(Refusal::NotCoordinator);
-    assert_eq!(outputs(&mut coordinator), (vec![], vec![(4, not), (5, not)], false));
+    coordinator.on_event(NOW, 1);
+    coordinator.on_appended(NOW, Err(56));
+    let failed = Err(CoordinatorError::AppendFailed(56));
+    assert_eq!(outputs(&mut coordinator), (vec![], vec![(1, failed), (2, failed)], vec![]));
+    for name in ["b", "c"] {
+        add(&mut coordinator, name, 1, 3);
+    }
+    add(&mut coordinator, "a", 0, 3);
+    outputs(&mut coordinator);
+    coordinator.on_appended(NOW, Ok(Offset(2)));
+    coordinator.on_high_watermark(NOW, Offset(3));
+    let responses = vec![(0, Ok(10)), (3, Ok(1)), (3, Ok(1)), (3, Ok(10))];
+    assert_eq!(outputs(&mut coordinator), (vec![], responses, vec![]));
 }
 
 #[test]
-fn what_was_written_is_loaded_again_batch_by_batch() {
+fn append_results_after_an_unload_are_ignored() {
+    let mut coordinator = active();
+    add(&mut coordinator, "a", 1, 4);
+    assert_eq!(outputs(&mut coordinator).0.len(), 1);
+    coordinator.unload(NOW);
+    coordinator.on_appended(NOW, Err(6));
+    coordinator.on_appended(NOW, Ok(Offset(9)));
+    add(&mut coordinator, "a", 1, 5);
+    let not = Err(CoordinatorError::NotCoordinator);
+    assert_eq!(outputs(&mut coordinator), (vec![], vec![(4, not), (5, not)], vec![]));
+}
+
+#[test]
+fn a_load_skips_partial_and_repeated_batches_and_fails_on_corruption() {
     let mut coordinator = active();
     add(&mut coordinator, "a", 2, 1);
     let mut log = outputs(&mut coordinator).0.remove(0).to_vec();
-    coordinator.appended(NOW, Ok(Offset(0)));
+    coordinator.on_appended(NOW, Ok(Offset(0)));
     let mut second = BatchBuilder::new(Offset(1), Compression::None);
     second.append(&NewRecord { key: Some(b"b"), value: Some(&[7]), ..Default::default() });
     let second = second.build();
@@ -192,7 +244,7 @@ fn what_was_written_is_loaded_again_batch_by_batch() {
     let mut loading = self::coordinator();
     let torn = Bytes::copy_from_slice(&log[..log.len() - 1]);
     assert_eq!(loading.load(torn).unwrap(), Offset(1));
-    assert_eq!(loading.load(log.into()).unwrap(), Offset(2), "the first is passed over");
+    assert_eq!(loading.load(log.into()).unwrap(), Offset(2), "the first is skipped");
     assert_eq!(loading.machine().sums, BTreeMap::from([(b"a".to_vec(), 2), (b"b".to_vec(), 7)]));
     assert_eq!(loading.phase(), Phase::Loading);
 
@@ -206,11 +258,11 @@ fn what_was_written_is_loaded_again_batch_by_batch() {
 }
 
 #[test]
-fn ends_of_transactions_are_told() {
+fn loaded_markers_are_applied_once() {
     let mut log = Vec::new();
     for (offset, kind) in [(0, ControlType::Commit), (1, ControlType::Abort)] {
         let mut batch = BatchBuilder::new(Offset(offset), Compression::None)
-            .producer(ProducerId(40 + offset), base::ProducerEpoch(0), -1)
+            .producer(ProducerId(40 + offset), ProducerEpoch(0), -1)
             .transactional()
             .control();
         let key = ControlKey::new(kind).write();
@@ -220,6 +272,9 @@ fn ends_of_transactions_are_told() {
     }
     let mut coordinator = coordinator();
     assert_eq!(coordinator.load(log.into()).unwrap(), Offset(2));
+    coordinator.finish_loading(NOW);
+    let loaded = Marker { offset: Offset(1), producer_id: ProducerId(41), is_commit: false };
+    coordinator.on_marker(NOW, loaded);
     assert_eq!(coordinator.machine().ended, vec![(40, true), (41, false)]);
 }
 
@@ -229,28 +284,28 @@ fn at(seconds: u64) -> Now {
 
 /// A coordinator with room for one uncommitted write, which ticket 1 has taken.
 fn full() -> Coordinator<Sums> {
-    let rules = WriteRules { uncommitted_bytes_max: 1, waiting_max: 2, ..WriteRules::default() };
-    let mut coordinator = Coordinator::new(Sums::default(), rules);
-    coordinator.loaded(NOW);
+    let config = WriteConfig { uncommitted_bytes_max: 1, waiting_max: 2, ..WriteConfig::default() };
+    let mut coordinator = Coordinator::new(Sums::default(), config, LeaderEpoch(0), Arc::new(0));
+    coordinator.finish_loading(NOW);
     add(&mut coordinator, "a", 1, 1);
     outputs(&mut coordinator);
-    coordinator.appended(NOW, Ok(Offset(0)));
+    coordinator.on_appended(NOW, Ok(Offset(0)));
     coordinator
 }
 
-const TIMED_OUT: Result<u8, Refusal> = Err(Refusal::TimedOut);
+const TIMED_OUT: Result<u8, CoordinatorError> = Err(CoordinatorError::TimedOut);
 
 #[test]
-fn parked_replies_and_queued_calls_time_out_once() {
+fn deferred_responses_and_queued_requests_time_out_once() {
     let mut coordinator = full();
-    coordinator.handle(at(1), &(), ("a", 1), Token::from_bits(2));
+    coordinator.handle(at(1), ("a", 1), Token::from_bits(2));
     for (second, ticket) in [(5, 1), (6, 2)] {
         assert_eq!(coordinator.next_timer(), Some(at(second).mono));
         coordinator.on_timer(at(second));
-        assert_eq!(outputs(&mut coordinator), (vec![], vec![(ticket, TIMED_OUT)], false));
+        assert_eq!(outputs(&mut coordinator), (vec![], vec![(ticket, TIMED_OUT)], vec![]));
     }
     assert_eq!(coordinator.next_timer(), None);
-    coordinator.high_watermark(Offset(1));
+    coordinator.on_high_watermark(NOW, Offset(1));
     add(&mut coordinator, "a", 0, 3);
     assert_eq!(outputs(&mut coordinator).1, [(3, Ok(1))], "only the first was written");
 }
@@ -259,47 +314,107 @@ fn parked_replies_and_queued_calls_time_out_once() {
 fn queued_writes_resume_in_order_and_keep_their_deadline() {
     let mut coordinator = full();
     add(&mut coordinator, "a", 10, 2);
-    coordinator.high_watermark(Offset(1));
+    coordinator.on_high_watermark(NOW, Offset(1));
     add(&mut coordinator, "a", 100, 3);
-    for (offset, reply) in [(1, (1, Ok(1))), (2, (2, Ok(11)))] {
-        coordinator.resume(at(4), &());
-        assert_eq!(outputs(&mut coordinator).1, [reply]);
+    for (offset, response) in [(1, (1, Ok(1))), (2, (2, Ok(11)))] {
+        coordinator.flush(at(4), |_| Ok(()));
+        assert_eq!(outputs(&mut coordinator).1, [response]);
         assert_eq!(coordinator.next_timer(), Some(at(5).mono));
-        coordinator.appended(at(4), Ok(Offset(offset)));
-        coordinator.high_watermark(Offset(offset + 1));
+        coordinator.on_appended(at(4), Ok(Offset(offset)));
+        coordinator.on_high_watermark(NOW, Offset(offset + 1));
     }
     assert_eq!(outputs(&mut coordinator).1, [(3, Ok(111))]);
 }
 
 #[test]
-fn waiting_calls_are_limited_and_released_by_an_unload() {
+fn waiting_requests_are_limited_and_fail_on_unload() {
     let mut coordinator = full();
     for (by, ticket) in [(0, 2), (0, 3), (1, 4), (1, 5), (1, 6)] {
         add(&mut coordinator, "a", by, ticket);
     }
     assert_eq!(outputs(&mut coordinator).1, [(1, TIMED_OUT), (4, TIMED_OUT)]);
     coordinator.unload(NOW);
-    let refused = [2, 3, 5, 6].map(|ticket| (ticket, Err(Refusal::NotCoordinator)));
+    let refused = [2, 3, 5, 6].map(|ticket| (ticket, Err(CoordinatorError::NotCoordinator)));
     assert_eq!(outputs(&mut coordinator).1, refused);
 }
 
 #[test]
-fn replies_leave_while_appends_are_held_back() {
-    let (mut coordinator, mut out) = (active(), Vec::new());
+fn responses_time_out_while_appends_are_paused() {
+    let mut coordinator = active();
     add(&mut coordinator, "a", 1, 1);
     coordinator.on_timer(at(5));
-    coordinator.take_replies(&mut out);
-    assert!(matches!(out[..], [Output::Reply { reply: TIMED_OUT, .. }]), "{out:?}");
+    let output = coordinator.next_output();
+    assert!(matches!(output, Some(Output::Response { response: TIMED_OUT, .. })), "{output:?}");
     assert_eq!(outputs(&mut coordinator).0.len(), 1);
 }
 
 #[test]
-fn an_unload_cancels_the_reload_after_a_failed_append() {
-    let mut coordinator = active();
-    add(&mut coordinator, "a", 1, 1);
-    outputs(&mut coordinator);
-    coordinator.appended(NOW, Err(6));
+fn an_action_waits_for_the_commit_beyond_the_timeout_and_is_dropped_by_an_unload() {
+    let mut coordinator = full();
+    coordinator.set_epoch(LeaderEpoch(4));
+    coordinator.on_event(NOW, 1);
+    coordinator.on_timer(at(60));
+    assert_eq!(outputs(&mut coordinator).2, []);
+    coordinator.on_high_watermark(NOW, Offset(1));
+    assert_eq!(outputs(&mut coordinator).2, [(1, LeaderEpoch(4))]);
+    coordinator.on_event(NOW, 2);
     coordinator.unload(NOW);
-    let failed = Err(Refusal::AppendFailed(6));
-    assert_eq!(outputs(&mut coordinator), (vec![], vec![(1, failed)], false));
+    assert_eq!(outputs(&mut coordinator).2, []);
+}
+
+#[test]
+fn metadata_updates_during_a_load_are_merged_and_delivered_after_it() {
+    let mut coordinator = coordinator();
+    coordinator.update_metadata(NOW, Arc::new(1));
+    coordinator.update_metadata(NOW, Arc::new(2));
+    coordinator.finish_loading(NOW);
+    coordinator.update_metadata(NOW, Arc::new(3));
+    assert_eq!(coordinator.machine().updates, [(0, 2), (2, 3)]);
+}
+
+#[test]
+fn a_rejected_transactional_batch_does_not_fail_other_writes() {
+    let mut coordinator = active();
+    for (name, ticket) in [("a", 1), (IN_TRANSACTION, 2), ("a", 3)] {
+        add(&mut coordinator, name, 1, ticket);
+    }
+    coordinator.flush(NOW, |append| append.producer.map_or(Ok(()), |_| Err(47)));
+    coordinator.on_appended(NOW, Ok(Offset(0)));
+    assert_eq!(outputs(&mut coordinator).1, [(2, Err(CoordinatorError::AppendFailed(47)))]);
+    coordinator.on_appended(NOW, Ok(Offset(1)));
+    coordinator.on_high_watermark(NOW, Offset(2));
+    assert_eq!(outputs(&mut coordinator).1, [(1, Ok(1)), (3, Ok(2))]);
+}
+
+#[test]
+fn a_write_made_during_a_rollback_is_retried_after_a_backoff() {
+    let machine = Sums { writes_on_rollback: true, ..Sums::default() };
+    let mut coordinator =
+        Coordinator::new(machine, WriteConfig::default(), LeaderEpoch(0), Arc::new(0));
+    coordinator.finish_loading(NOW);
+    add(&mut coordinator, "a", 1, 1);
+    coordinator.flush(NOW, |_| Err(56));
+    assert!(coordinator.next_timer().is_some_and(|at| at > NOW.mono));
+    assert_eq!(outputs(&mut coordinator).0.len(), 1);
+}
+
+#[test]
+fn a_marker_unloads_the_coordinator_only_if_it_conflicts_with_a_pending_write() {
+    let cases = [
+        (ProducerId(8), Ok(Offset(1)), Phase::Active),
+        (ProducerId(8), Err(56), Phase::Unloaded),
+        (PRODUCER.id, Ok(Offset(1)), Phase::Unloaded),
+    ];
+    for (producer_id, result, phase) in cases {
+        let mut coordinator = active();
+        add(&mut coordinator, IN_TRANSACTION, 1, 1);
+        outputs(&mut coordinator);
+        coordinator.on_marker(NOW, Marker { offset: Offset(0), producer_id, is_commit: true });
+        add(&mut coordinator, "a", 0, 2);
+        coordinator.on_appended(NOW, result);
+        coordinator.on_high_watermark(NOW, Offset(2));
+        assert_eq!(coordinator.phase(), phase);
+        let succeeded = outputs(&mut coordinator).1.into_iter().map(|(_, it)| it.is_ok());
+        assert_eq!(succeeded.collect::<Vec<_>>(), [phase == Phase::Active; 2]);
+    }
 }

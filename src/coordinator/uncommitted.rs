@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::position::Position;
 
-/// Lets a machine serve reads from committed state while its own maps hold the latest state.
+/// An undo log. It lets a state machine whose maps hold the latest state serve reads from
+/// committed state and roll back writes.
 ///
 /// The machine records the previous value at every write. A read looks here first and falls back
 /// to the machine's map. Memory is proportional to the number of uncommitted records.
@@ -38,6 +39,22 @@ impl<K: Ord + Clone, V> Uncommitted<K, V> {
                 self.previous.remove(&key);
             }
         }
+    }
+
+    /// Removes the newest change after `position`. Returns its key and the value to restore.
+    pub fn undo_after(&mut self, position: Position) -> Option<(K, Option<V>)> {
+        let (_, key) = self.changes.pop_back_if(|(at, _)| *at > position)?;
+        let values = self.previous.get_mut(&key).expect("every change has a previous value");
+        let previous = values.pop_back().flatten();
+        if values.is_empty() {
+            self.previous.remove(&key);
+        }
+        Some((key, previous))
+    }
+
+    /// Whether `key` has an uncommitted change.
+    pub fn is_changed(&self, key: &K) -> bool {
+        self.previous.contains_key(key)
     }
 
     /// The committed value of `key`, whose latest value is `latest`.

@@ -1,4 +1,4 @@
-//! ListGroups, DescribeGroups and DeleteGroups, as far as this coordinator's groups go.
+//! ListGroups, DescribeGroups and DeleteGroups for one coordinator's groups.
 
 use std::collections::BTreeSet;
 
@@ -9,20 +9,20 @@ use protocol::{
     ErrorCode, ListGroupsRequest, ListGroupsResponse, Str, static_str,
 };
 
-use crate::call::deleted;
 use crate::group::{Group, GroupState, Member};
-use crate::machine::{GroupTurn, Groups, own};
-use crate::record::of_no_group;
+use crate::machine::{GroupCoordinator, GroupTurn, own};
+use crate::message::deleted;
+use crate::record::group_tombstone;
 
-/// The type of all groups that are here.
+/// The only supported group type.
 const CLASSIC: &str = "classic";
-/// The state of a group that is not there.
+/// The state reported for an unknown group.
 const DEAD: &str = "Dead";
-/// From this version on a group that is not there is an error.
+/// From this version on, an unknown group is an error.
 const VERSION_NOT_FOUND: i16 = 6;
 
-impl Groups {
-    /// Names the groups that pass the filters; an empty filter lets all pass.
+impl GroupCoordinator {
+    /// Lists the groups that match the filters. An empty filter matches all.
     pub(crate) fn list(&self, request: &ListGroupsRequest) -> ListGroupsResponse {
         let states = listed_states(request);
         let groups = self.visible.groups(&self.groups);
@@ -37,7 +37,7 @@ impl Groups {
         ListGroupsResponse { groups: groups.collect(), ..Default::default() }
     }
 
-    /// Shows groups. What the caller may do with them is not filled in here.
+    /// Describes groups, without their authorized operations.
     pub(crate) fn describe(
         &self,
         version: i16,
@@ -56,16 +56,16 @@ impl Groups {
         if version < VERSION_NOT_FOUND {
             return missing;
         }
-        let why = if self.unserved.has(id) { "is not a classic group" } else { "not found" };
+        let why =
+            if self.unserved.has(id) { "uses an unsupported protocol" } else { "does not exist" };
         DescribedGroup {
             error_code: ErrorCode::GROUP_ID_NOT_FOUND,
-            error_message: Some(Str::from(format!("Group {id} {why}."))),
+            error_message: Some(Str::from(format!("group '{id}' {why}"))),
             ..missing
         }
     }
 
-    /// Removes groups without members, with their offsets. A name that is there twice is answered
-    /// once.
+    /// Deletes empty groups and their offsets. A repeated id gets one result.
     pub(crate) fn delete(
         &mut self,
         turn: &mut GroupTurn<'_>,
@@ -86,10 +86,10 @@ impl Groups {
             return Err(ErrorCode::NON_EMPTY_GROUP);
         }
         let id = &own(id);
-        for place in self.offsets.places(id) {
-            self.remove_offset(turn, id, &place);
+        for topic_partition in self.offsets.partitions(id) {
+            self.remove_offset(turn, id, &topic_partition);
         }
-        turn.write(&[of_no_group(id)]).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
+        turn.write(&[group_tombstone(id)]).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
         self.drop_group(turn, id);
         Ok(())
     }
@@ -115,7 +115,7 @@ fn listed_states(request: &ListGroupsRequest) -> Vec<GroupState> {
     GroupState::ALL.into_iter().filter(|state| states.is_empty() || is_named(state)).collect()
 }
 
-/// What members said and were given is shown of a stable group only.
+/// Member metadata and assignments are included only for a stable group.
 fn describe_group(id: &Str, group: &Group, state: GroupState) -> DescribedGroup {
     let is_stable = state == GroupState::Stable;
     let protocol = group.protocol_name.clone().unwrap_or_default();

@@ -12,26 +12,26 @@ use protocol::{
     OffsetDeleteResponse, Str,
 };
 
-use crate::call::committed as answer;
 use crate::group::{Group, GroupState};
-use crate::machine::{GroupTurn, Groups, RECORD_UNDER_WAY, own};
-use crate::offsets::{Committed, Place};
-use crate::record::{of_no_offset, of_offset};
+use crate::machine::{GroupCoordinator, GroupTurn, own};
+use crate::message::committed as answer;
+use crate::offsets::{OffsetAndMetadata, TopicPartition};
+use crate::record::{offset_commit, offset_tombstone};
 
 /// From this version on topics are named by their ids.
 pub(crate) const VERSION_TOPIC_IDS: i16 = 10;
-/// From this version on a group that is not there has its own error.
+/// From this version on, an unknown group has its own error code.
 const VERSION_GROUP_NOT_FOUND: i16 = 9;
 
-/// An offset of the request that is to be kept, and where its answer stands.
+/// A valid offset of the request, and the index of its result.
 struct Accepted {
-    place: Place,
-    committed: Committed,
+    topic_partition: TopicPartition,
+    committed: OffsetAndMetadata,
     answer: (usize, usize),
 }
 
-impl Groups {
-    /// Keeps offsets. The error is about all partitions.
+impl GroupCoordinator {
+    /// Handles OffsetCommit.
     pub(crate) fn commit(
         &mut self,
         turn: &mut GroupTurn<'_>,
@@ -46,10 +46,10 @@ impl Groups {
         let allowed = self.may_commit(version, request);
         let mut topics = Vec::new();
         let mut accepted = Vec::new();
-        for asked in &request.topics {
-            let topic = find_topic(image, version, asked);
+        for requested in &request.topics {
+            let topic = find_topic(image, version, requested);
             let mut partitions = Vec::new();
-            for partition in &asked.partitions {
+            for partition in &requested.partitions {
                 let checked = match &topic {
                     Ok(topic) => check_partition(topic, partition),
                     Err(error) => Err(*error),
@@ -59,7 +59,7 @@ impl Groups {
                     let mut committed = read(topic, partition, turn.now.wall_ms);
                     committed.expire_timestamp_ms = expire_timestamp_ms;
                     accepted.push(Accepted {
-                        place: (Str::from(&*topic.name), partition.partition_index),
+                        topic_partition: (Str::from(&*topic.name), partition.partition_index),
                         committed,
                         answer: (topics.len(), partitions.len()),
                     });
@@ -68,8 +68,8 @@ impl Groups {
                 partitions.push(answer(partition.partition_index, error));
             }
             topics.push(OffsetCommitResponseTopic {
-                name: asked.name.clone(),
-                topic_id: asked.topic_id,
+                name: requested.name.clone(),
+                topic_id: requested.topic_id,
                 partitions,
                 ..Default::default()
             });
@@ -77,13 +77,13 @@ impl Groups {
         let group_id = own(&request.group_id);
         let mut response = OffsetCommitResponse { topics, ..Default::default() };
         if allowed.is_ok() && !accepted.is_empty() {
-            self.heard_of(turn.now.mono, &group_id, &own(&request.member_id));
+            self.renew_session(turn.now.mono, &group_id, &own(&request.member_id));
             self.keep(turn, group_id, accepted, &mut response);
         }
         Ok(response)
     }
 
-    /// Writes what was accepted, together.
+    /// Writes the accepted offsets atomically.
     fn keep(
         &mut self,
         turn: &mut GroupTurn<'_>,
@@ -102,7 +102,7 @@ impl Groups {
                 kept.push(offset);
                 continue;
             }
-            match of_offset(&group_id, &offset.place, &offset.committed) {
+            match offset_commit(&group_id, &offset.topic_partition, &offset.committed) {
                 Ok(record) => {
                     key_bytes += record.key.len();
                     records.push(record);
@@ -124,19 +124,23 @@ impl Groups {
             self.groups.insert(group_id.clone(), Group::new(Some(turn.now.wall_ms)));
             self.visible.group_created(turn.position(), group_id.clone());
         }
-        for Accepted { place, committed, .. } in kept {
-            let previous = self.offsets.put(group_id.clone(), place.clone(), committed);
-            self.visible.offset_changed(turn.position(), (group_id.clone(), place), previous);
+        for Accepted { topic_partition, committed, .. } in kept {
+            self.offsets.put(
+                Some(turn.position()),
+                (group_id.clone(), topic_partition),
+                committed,
+                None,
+            );
         }
     }
 
-    /// Whether who asks may commit in the group.
+    /// Validates the member and generation of a commit.
     fn may_commit(&self, version: i16, request: &OffsetCommitRequest) -> Result<(), ErrorCode> {
         let generation = request.generation_id_or_member_epoch;
         let Some(group) = self.groups.get(&request.group_id) else {
             let is_foreign = self.unserved.has(&request.group_id);
             return match generation {
-                // Someone who manages its partitions itself; the group comes to be.
+                // A simple consumer. The commit creates the group.
                 ..0 if !is_foreign => Ok(()),
                 ..0 => Err(ErrorCode::UNKNOWN_MEMBER_ID),
                 _ if version >= VERSION_GROUP_NOT_FOUND => Err(ErrorCode::GROUP_ID_NOT_FOUND),
@@ -163,14 +167,14 @@ impl Groups {
     fn check_metadata(&self, partition: &OffsetCommitRequestPartition) -> Result<(), ErrorCode> {
         let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
         let units_max = self.config.offset_metadata_units_max;
-        // Only a text with more bytes than that can have more units.
+        // A string never has more UTF-16 units than bytes.
         if metadata.len() > units_max && metadata.encode_utf16().count() > units_max {
             return Err(ErrorCode::OFFSET_METADATA_TOO_LARGE);
         }
         Ok(())
     }
 
-    /// Removes offsets. The error is about the group.
+    /// Handles OffsetDelete. An error applies to the whole request.
     pub(crate) fn delete_offsets(
         &mut self,
         turn: &mut GroupTurn<'_>,
@@ -181,19 +185,19 @@ impl Groups {
         let exists = |name: &str| image.topic_by_name(name).is_some();
         let group_id = own(&request.group_id);
         let mut topics = Vec::new();
-        for asked in &request.topics {
+        for requested in &request.topics {
             let error = match self.groups.get(&group_id) {
-                _ if !exists(&asked.name) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-                Some(group) if group.is_subscribed_to(&asked.name) => {
+                _ if !exists(&requested.name) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                Some(group) if group.is_subscribed_to(&requested.name) => {
                     ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC
                 }
                 _ => ErrorCode::NONE,
             };
             let mut partitions = Vec::new();
-            for partition in &asked.partitions {
+            for partition in &requested.partitions {
                 if !error.is_error() {
-                    let place = (own(&asked.name), partition.partition_index);
-                    self.remove_offset(turn, &group_id, &place);
+                    let topic_partition = (own(&requested.name), partition.partition_index);
+                    self.remove_offset(turn, &group_id, &topic_partition);
                 }
                 partitions.push(OffsetDeleteResponsePartition {
                     partition_index: partition.partition_index,
@@ -201,7 +205,7 @@ impl Groups {
                     ..Default::default()
                 });
             }
-            let name = asked.name.clone();
+            let name = requested.name.clone();
             topics.push(OffsetDeleteResponseTopic { name, partitions, ..Default::default() });
         }
         Ok(OffsetDeleteResponse { topics, ..Default::default() })
@@ -216,19 +220,20 @@ impl Groups {
     }
 
     /// Removes an offset if there is one.
-    pub(crate) fn remove_offset(&mut self, turn: &mut GroupTurn<'_>, group: &Str, place: &Place) {
-        let previous = self.offsets.of(group).and_then(|offsets| offsets.get(place)).cloned();
-        if previous.is_none() && !self.offsets.is_unstable(group, place) {
+    pub(crate) fn remove_offset(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        group: &Str,
+        topic_partition: &TopicPartition,
+    ) {
+        let key = (group.clone(), topic_partition.clone());
+        if !self.offsets.contains(&key) {
             return;
         }
-        match turn.write(&[of_no_offset(group, place)]) {
-            Ok(()) => {
-                self.offsets.remove(group, place);
-                let key = (group.clone(), place.clone());
-                self.visible.offset_changed(turn.position(), key, previous);
-            }
-            Err(_) => tracing::warn!(group = %group, topic = %place.0,
-                "the end of an offset does not fit into a record"),
+        match turn.write(&[offset_tombstone(group, topic_partition)]) {
+            Ok(()) => self.offsets.remove(Some(turn.position()), key),
+            Err(_) => tracing::warn!(group = ?group, topic = ?topic_partition.0,
+                "offset tombstone exceeds the batch size limit"),
         }
     }
 }
@@ -236,12 +241,12 @@ impl Groups {
 fn find_topic<'a>(
     image: &'a Image,
     version: i16,
-    asked: &OffsetCommitRequestTopic,
+    requested: &OffsetCommitRequestTopic,
 ) -> Result<&'a Arc<Topic>, ErrorCode> {
     if version >= VERSION_TOPIC_IDS {
-        image.topic(asked.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)
+        image.topic(requested.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)
     } else {
-        image.topic_by_name(&asked.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+        image.topic_by_name(&requested.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     }
 }
 
@@ -253,14 +258,13 @@ fn check_partition(
     found.map(|_| ()).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
-fn read(topic: &Topic, partition: &OffsetCommitRequestPartition, now_ms: i64) -> Committed {
-    Committed {
+fn read(topic: &Topic, partition: &OffsetCommitRequestPartition, now_ms: i64) -> OffsetAndMetadata {
+    OffsetAndMetadata {
         offset: partition.committed_offset,
         leader_epoch: partition.committed_leader_epoch,
         metadata: partition.committed_metadata.as_ref().map(own).unwrap_or_default(),
         commit_timestamp_ms: now_ms,
         expire_timestamp_ms: None,
         topic_id: topic.id,
-        record_offset: RECORD_UNDER_WAY,
     }
 }

@@ -1,9 +1,9 @@
-//! The settings of a broker that groups obey.
+//! Broker settings for the group coordinator.
 
 use base::Duration;
-use coordinator::WriteRules;
+use coordinator::WriteConfig;
 
-/// The settings. `Default` has Kafka's.
+/// Group coordinator settings. `Default` gives Kafka's defaults.
 #[derive(Clone, Debug)]
 pub struct GroupConfig {
     /// `group.min.session.timeout.ms`.
@@ -14,14 +14,14 @@ pub struct GroupConfig {
     pub initial_rebalance_delay_ms: i32,
     /// `group.max.size`.
     pub group_size_max: usize,
-    /// `offset.metadata.max.bytes`; Kafka counts UTF-16 units, and so is done here.
+    /// `offset.metadata.max.bytes`, counted in UTF-16 units as in Kafka.
     pub offset_metadata_units_max: usize,
     /// `offsets.retention.minutes`, in milliseconds.
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`.
     pub retention_check_interval_ms: i64,
     /// How batches are written to `__consumer_offsets`.
-    pub write: WriteRules,
+    pub write: WriteConfig,
 }
 
 impl Default for GroupConfig {
@@ -34,12 +34,12 @@ impl Default for GroupConfig {
             offset_metadata_units_max: 4_096,
             offsets_retention_ms: 7 * 24 * 3_600_000,
             retention_check_interval_ms: 600_000,
-            write: WriteRules::default(),
+            write: WriteConfig::default(),
         }
     }
 }
 
-/// A span that came as milliseconds; a negative one is none.
+/// Converts milliseconds. A negative value becomes zero.
 pub(crate) fn millis(ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or_default())
 }

@@ -1,14 +1,14 @@
-//! What goes with time: offsets that nobody uses, groups without members, offsets of partitions
-//! that are gone.
+//! Removal of expired offsets, empty groups and the offsets of deleted topics.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
+use metadata::{Image, TopicChange};
 use protocol::Str;
 
 use crate::group::{Group, GroupState};
-use crate::machine::{GroupTurn, Groups};
-use crate::offsets::{Committed, Place};
-use crate::record::of_no_group;
+use crate::machine::{GroupCoordinator, GroupTurn};
+use crate::offsets::{OffsetAndMetadata, TopicPartition};
+use crate::record::group_tombstone;
 
 /// Since when an offset of a group counts as unused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,43 +21,46 @@ enum UnusedSince {
     Never,
 }
 
-impl Groups {
-    /// Removes what has expired.
+impl GroupCoordinator {
+    /// Removes expired offsets and groups.
     pub(crate) fn expire(&mut self, turn: &mut GroupTurn<'_>) {
         let ids: Vec<Str> = self.groups.keys().cloned().collect();
         for id in ids {
             let (expired, all) = self.expired_of(&id, turn.now.wall_ms);
-            for place in &expired {
-                self.remove_offset(turn, &id, place);
+            for topic_partition in &expired {
+                self.remove_offset(turn, &id, topic_partition);
             }
             let is_empty = self.group_mut(&id).state == GroupState::Empty;
-            if all && is_empty && turn.write(&[of_no_group(&id)]).is_ok() {
-                tracing::info!(group = %id, "a group without members and offsets is removed");
+            if all && is_empty && turn.write(&[group_tombstone(&id)]).is_ok() {
+                tracing::info!(group = ?id, "deleted empty group with no offsets");
                 self.drop_group(turn, &id);
             }
         }
     }
 
-    /// The expired offsets of a group, and whether none is left besides.
-    fn expired_of(&self, id: &str, now_ms: i64) -> (Vec<Place>, bool) {
-        let no_group = || unreachable!("only groups that are there expire");
+    /// The expired offsets of a group, and whether they are all that it has.
+    fn expired_of(&self, id: &Str, now_ms: i64) -> (Vec<TopicPartition>, bool) {
+        let no_group = || unreachable!("the group exists");
         let group = self.groups.get(id).unwrap_or_else(no_group);
         let Some(offsets) = self.offsets.of(id) else {
-            return (Vec::new(), !self.offsets.has_open_transaction(id));
+            return (Vec::new(), self.offsets.pending_of(id).next().is_none());
         };
         let since = unused_since(group);
-        let is_expired = |(place, committed): &(&Place, &Committed)| {
-            !group.is_subscribed_to(&place.0)
+        let is_expired = |(topic_partition, committed): &(&TopicPartition, &OffsetAndMetadata)| {
+            !group.is_subscribed_to(&topic_partition.0)
                 && self.is_expired(committed, since, now_ms)
-                && !self.offsets.is_unstable(id, place)
+                && !self.offsets.is_unstable(id, topic_partition)
         };
-        let expired: Vec<Place> =
-            offsets.iter().filter(is_expired).map(|(place, _)| place.clone()).collect();
-        let all = expired.len() == offsets.len() && !self.offsets.has_open_transaction(id);
+        let expired: Vec<TopicPartition> = offsets
+            .iter()
+            .filter(is_expired)
+            .map(|(topic_partition, _)| topic_partition.clone())
+            .collect();
+        let all = expired.len() == offsets.len() && self.offsets.pending_of(id).next().is_none();
         (expired, all)
     }
 
-    fn is_expired(&self, committed: &Committed, since: UnusedSince, now_ms: i64) -> bool {
+    fn is_expired(&self, committed: &OffsetAndMetadata, since: UnusedSince, now_ms: i64) -> bool {
         let since_ms = match since {
             UnusedSince::Never => return false,
             UnusedSince::Empty(since_ms) => since_ms.unwrap_or(committed.commit_timestamp_ms),
@@ -69,23 +72,35 @@ impl Groups {
         }
     }
 
-    /// Removes the offsets of partitions that are gone.
-    pub(crate) fn partitions_deleted(&mut self, turn: &mut GroupTurn<'_>, gone: &[Place]) {
-        let gone: BTreeSet<&Place> = gone.iter().collect();
-        let mut lost: Vec<(Str, Place)> = Vec::new();
-        for (group, offsets) in self.offsets.groups() {
-            let places = offsets.keys().filter(|place| gone.contains(place));
-            lost.extend(places.map(|place| (group.clone(), place.clone())));
+    /// Removes the offsets of the topics that were deleted since `previous`.
+    pub(crate) fn remove_deleted_topics(&mut self, turn: &mut GroupTurn<'_>, previous: &Image) {
+        if self.offsets.is_empty() {
+            return;
         }
-        for (group, place) in lost {
-            self.remove_offset(turn, &group, &place);
+        let changes = turn.metadata.topics_changed_since(previous);
+        let deleted = changes.iter().filter_map(|change| match change {
+            TopicChange::Removed(topic) => Some((&*topic.name, topic.id)),
+            TopicChange::Added(_) | TopicChange::Changed { .. } => None,
+        });
+        let deleted: BTreeMap<&str, _> = deleted.collect();
+        if deleted.is_empty() {
+            return;
+        }
+        let stale = self.offsets.iter().filter(|(_, (topic, _), value)| {
+            deleted.get(&**topic).is_some_and(|id| !value.is_of_other_topic(*id))
+        });
+        let stale: Vec<_> = stale
+            .map(|(group, topic_partition, _)| (group.clone(), topic_partition.clone()))
+            .collect();
+        for (group, topic_partition) in stale {
+            self.remove_offset(turn, &group, &topic_partition);
         }
     }
 }
 
 fn unused_since(group: &Group) -> UnusedSince {
     match group.state {
-        // Who commits without being a member.
+        // A simple consumer, which commits without joining.
         _ if group.protocol_type.is_none() => UnusedSince::Commit,
         GroupState::Empty => UnusedSince::Empty(group.state_since_ms),
         GroupState::Stable if group.uses_consumer_protocol() && group.subscribed.is_some() => {

@@ -8,25 +8,23 @@ use protocol::offset_fetch_response::{
 };
 use protocol::{ErrorCode, Str};
 
-use crate::call::no_offset;
 use crate::commit::VERSION_TOPIC_IDS;
-use crate::machine::{Groups, own};
-use crate::offsets::{Committed, Offsets};
-use crate::visible::VisibleOffsets;
+use crate::machine::{GroupCoordinator, own};
+use crate::message::no_offset;
+use crate::offsets::{OffsetAndMetadata, Offsets, VisibleOffsets};
 
 /// One group's part of a request.
 struct Fetch<'a> {
     image: &'a Image,
     version: i16,
-    group: &'a str,
+    group: &'a Str,
     committed: VisibleOffsets<'a>,
     /// Where open transactions are looked up, if the client requires stable offsets.
     unstable: Option<&'a Offsets>,
 }
 
-impl Groups {
-    /// The offsets that a group committed. What has none has the offset −1 and no error, also when
-    /// there is no such group.
+impl GroupCoordinator {
+    /// The committed offsets of a group. A missing offset or group gives −1 and no error.
     pub(crate) fn fetch(
         &self,
         image: &Image,
@@ -35,7 +33,7 @@ impl Groups {
         require_stable: bool,
     ) -> OffsetFetchResponseGroup {
         let group = &request.group_id;
-        let committed = self.visible.offsets(&self.offsets, group);
+        let committed = self.offsets.visible(group);
         let unstable = require_stable.then_some(&self.offsets);
         let fetch = Fetch { image, version, group, committed, unstable };
         let topics = match &request.topics {
@@ -47,49 +45,53 @@ impl Groups {
 }
 
 impl Fetch<'_> {
-    fn topic(&self, asked: &OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
+    fn topic(&self, requested: &OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
         let by_id = self.version >= VERSION_TOPIC_IDS;
         let name = match by_id {
-            true => self.image.topic_name(asked.topic_id).map(|name| Str::from(&**name)),
-            false => Some(own(&asked.name)),
+            true => self.image.topic_name(requested.topic_id).map(|name| Str::from(&**name)),
+            false => Some(own(&requested.name)),
         };
-        let topic_id = if by_id { asked.topic_id } else { Uuid::ZERO };
+        let topic_id = if by_id { requested.topic_id } else { Uuid::ZERO };
         let partition = |index: &i32| match &name {
             None => no_offset(*index, ErrorCode::UNKNOWN_TOPIC_ID),
             Some(name) => self.partition(&(name.clone(), *index), topic_id),
         };
         OffsetFetchResponseTopics {
-            name: asked.name.clone(),
-            topic_id: asked.topic_id,
-            partitions: asked.partition_indexes.iter().map(partition).collect(),
+            name: requested.name.clone(),
+            topic_id: requested.topic_id,
+            partitions: requested.partition_indexes.iter().map(partition).collect(),
             ..Default::default()
         }
     }
 
-    fn partition(&self, place: &(Str, i32), topic_id: Uuid) -> OffsetFetchResponsePartitions {
-        if self.unstable.is_some_and(|offsets| offsets.is_unstable(self.group, place)) {
-            return no_offset(place.1, ErrorCode::UNSTABLE_OFFSET_COMMIT);
+    fn partition(
+        &self,
+        topic_partition: &(Str, i32),
+        topic_id: Uuid,
+    ) -> OffsetFetchResponsePartitions {
+        if self.unstable.is_some_and(|offsets| offsets.is_unstable(self.group, topic_partition)) {
+            return no_offset(topic_partition.1, ErrorCode::UNSTABLE_OFFSET_COMMIT);
         }
-        let committed = self.committed.get(place);
+        let committed = self.committed.get(topic_partition);
         match committed.filter(|committed| !committed.is_of_other_topic(topic_id)) {
-            Some(committed) => answer(place.1, committed),
-            None => no_offset(place.1, ErrorCode::NONE),
+            Some(committed) => answer(topic_partition.1, committed),
+            None => no_offset(topic_partition.1, ErrorCode::NONE),
         }
     }
 
-    /// Every offset of the group. A topic that is gone has no id to be named by.
+    /// Every offset of the group. Versions that use topic ids omit deleted topics.
     fn all(&self) -> Vec<OffsetFetchResponseTopics> {
         let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
-        for place in self.committed.places() {
-            let topic_id = self.image.topic_id(&place.0).unwrap_or(Uuid::ZERO);
+        for topic_partition in self.committed.partitions() {
+            let topic_id = self.image.topic_id(&topic_partition.0).unwrap_or(Uuid::ZERO);
             if self.version >= VERSION_TOPIC_IDS && topic_id.is_zero() {
                 continue;
             }
-            let partition = self.partition(place, Uuid::ZERO);
+            let partition = self.partition(topic_partition, Uuid::ZERO);
             match topics.last_mut() {
-                Some(topic) if topic.name == place.0 => topic.partitions.push(partition),
+                Some(topic) if topic.name == topic_partition.0 => topic.partitions.push(partition),
                 _ => topics.push(OffsetFetchResponseTopics {
-                    name: place.0.clone(),
+                    name: topic_partition.0.clone(),
                     topic_id,
                     partitions: vec![partition],
                     ..Default::default()
@@ -100,7 +102,7 @@ impl Fetch<'_> {
     }
 }
 
-fn answer(partition: i32, committed: &Committed) -> OffsetFetchResponsePartitions {
+fn answer(partition: i32, committed: &OffsetAndMetadata) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index: partition,
         committed_offset: committed.offset,

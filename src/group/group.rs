@@ -1,4 +1,4 @@
-//! A group of the classic protocol: its members and what they agreed on (Kafka's `ClassicGroup`).
+//! A classic group and its members (Kafka's `ClassicGroup`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +8,10 @@ use coordinator::Position;
 use protocol::join_group_response::JoinGroupResponseMember;
 use protocol::{ConsumerProtocolSubscription, ErrorCode, Message, Reader, Str};
 
-/// The type of protocol that consumers name, whose subscriptions can be read.
+/// The protocol type of consumers, whose subscriptions the coordinator can parse.
 const CONSUMER_PROTOCOL: &str = "consumer";
 
-/// Where a group stands. A group that is gone is in no state: it is not there.
+/// The state of a group. There is no Dead state, because a deleted group is removed.
 ///
 /// | from | when | to |
 /// |---|---|---|
@@ -25,7 +25,7 @@ pub(crate) enum GroupState {
     Empty,
     /// Members have to join (again).
     PreparingRebalance,
-    /// The leader has to give the assignment.
+    /// Waiting for the leader's assignment.
     CompletingRebalance,
     /// Members have their assignment.
     Stable,
@@ -53,10 +53,10 @@ pub(crate) struct Member {
     pub(crate) client_host: Str,
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) session_timeout_ms: i32,
-    /// Names with metadata, the one it likes best first; no name twice.
+    /// Distinct protocol names with their metadata, in order of preference.
     pub(crate) protocols: Vec<(Str, Bytes)>,
     pub(crate) assignment: Bytes,
-    /// Whether it has not been in a generation yet: it may die while it waits.
+    /// Whether it awaits its first generation. A new member can time out during its JoinGroup.
     pub(crate) is_new: bool,
     pub(crate) awaiting_join: Option<(Token, i16)>,
     pub(crate) awaiting_sync: Option<Token>,
@@ -64,13 +64,13 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// What it said about `protocol`.
+    /// Its metadata for `protocol`.
     pub(crate) fn metadata(&self, protocol: &str) -> Bytes {
         let own = self.protocols.iter().find(|(name, _)| name == protocol);
         own.map(|(_, metadata)| metadata.clone()).unwrap_or_default()
     }
 
-    /// Whether it is known to live because it waits for an answer.
+    /// Whether a pending JoinGroup or SyncGroup keeps its session alive.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
@@ -80,7 +80,7 @@ impl Member {
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
     pub(crate) state: GroupState,
-    /// When it came into this state, milliseconds since 1970; unknown in records of old.
+    /// The time of the last state change. Old records lack it.
     pub(crate) state_since_ms: Option<i64>,
     pub(crate) generation: i32,
     pub(crate) protocol_type: Option<Str>,
@@ -90,19 +90,19 @@ pub(crate) struct Group {
     pub(crate) assigned_at: Position,
     members: BTreeMap<Str, Member>,
     static_members: BTreeMap<Str, Str>,
-    /// Ids that were given out and not joined with yet.
+    /// Member ids that were issued but have not joined yet.
     pub(crate) pending: BTreeMap<Str, TimerId>,
-    /// Members that have not asked for the assignment of this generation yet.
+    /// Members that have not sent SyncGroup in this generation.
     pub(crate) pending_sync: BTreeSet<Str>,
     /// Whether the rebalance in preparation is the first since the group was empty.
     pub(crate) is_initial: bool,
-    /// Whether a member came since the initial delay was set.
+    /// Whether a member joined during the current initial delay.
     pub(crate) new_member_added: bool,
     pub(crate) join_timer: Option<TimerId>,
     pub(crate) sync_timer: Option<TimerId>,
-    /// What the members subscribe to, if it can be known.
+    /// The subscribed topics, if the subscriptions can be parsed.
     pub(crate) subscribed: Option<BTreeSet<Str>>,
-    /// How many members know each protocol.
+    /// How many members support each protocol.
     support: BTreeMap<Str, usize>,
     joined: usize,
 }
@@ -139,7 +139,7 @@ impl Group {
         self.members.get(id)
     }
 
-    /// For what does not change who joined or which protocols it knows.
+    /// Use [`Self::update`] to change `awaiting_join` or `protocols`, which are counted.
     pub(crate) fn member_mut(&mut self, id: &str) -> Option<&mut Member> {
         self.members.get_mut(id)
     }
@@ -179,7 +179,7 @@ impl Group {
         assert!(former.is_none(), "a member is added once");
     }
 
-    /// Removes a member with whatever is kept about it.
+    /// Removes a member and every reference to it.
     pub(crate) fn remove(&mut self, id: &str) -> Option<Member> {
         self.pending_sync.remove(id);
         let member = self.members.remove(id)?;
@@ -193,7 +193,7 @@ impl Group {
         Some(member)
     }
 
-    /// Gives a static member a new id; it keeps its place, also as the leader.
+    /// Gives a static member a new id. It keeps its assignment and leadership.
     pub(crate) fn replace_static(&mut self, instance_id: &Str, old: &str, new: &Str) {
         let mut member = self.members.remove(old).expect("a static member is a member");
         self.count(&member, false);
@@ -209,7 +209,7 @@ impl Group {
         self.members.insert(new.clone(), member);
     }
 
-    /// Changes what a member waits for or knows.
+    /// Changes a member and updates the counts.
     pub(crate) fn update(&mut self, id: &str, change: impl FnOnce(&mut Member)) {
         let Some(mut member) = self.members.get(id).cloned() else { return };
         self.count(&member, false);
@@ -220,7 +220,7 @@ impl Group {
         }
     }
 
-    /// Takes whom a member's join is to be answered to.
+    /// Takes the ticket and version of a member's pending JoinGroup.
     pub(crate) fn take_join(&mut self, id: &str) -> Option<(Token, i16)> {
         let waiting = self.members.get_mut(id)?.awaiting_join.take()?;
         self.joined -= 1;
@@ -241,7 +241,7 @@ impl Group {
         }
     }
 
-    /// Whether someone with these protocols can be in the group.
+    /// Whether a member with these protocols may join.
     pub(crate) fn supports(&self, protocol_type: &str, protocols: &[(Str, Bytes)]) -> bool {
         if self.state == GroupState::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
@@ -252,7 +252,7 @@ impl Group {
             && protocols.iter().any(|(name, _)| known_to_all(name))
     }
 
-    /// The protocol with the most votes among those that everyone knows.
+    /// The protocol with the most votes among those that all members support.
     pub(crate) fn select_protocol(&self) -> Option<Str> {
         let everyone = self.members.len();
         let mut votes: BTreeMap<&Str, usize> = BTreeMap::new();
@@ -266,7 +266,7 @@ impl Group {
         votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name.clone())
     }
 
-    /// Makes a member the leader that takes part in the coming generation. Whether there is one.
+    /// Ensures that the leader has rejoined. Returns false if no member has.
     pub(crate) fn elect_joined_leader(&mut self) -> bool {
         let Some(leader) = &self.leader else { return false };
         let has_joined = |member: &Member| member.awaiting_join.is_some();
@@ -293,7 +293,7 @@ impl Group {
         self.members.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0)
     }
 
-    /// What the leader is told of the members.
+    /// The member list for the leader's JoinGroup response.
     pub(crate) fn join_members(&self) -> Vec<JoinGroupResponseMember> {
         let protocol = self.protocol_name.as_deref().unwrap_or_default();
         let member = |(id, member): (&Str, &Member)| JoinGroupResponseMember {
@@ -305,7 +305,7 @@ impl Group {
         self.members.iter().map(member).collect()
     }
 
-    /// Checks who asks.
+    /// Validates a member id and instance id.
     pub(crate) fn check_member(
         &self,
         id: &str,

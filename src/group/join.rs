@@ -6,22 +6,25 @@ use base::Token;
 use bytes::Bytes;
 use protocol::{ErrorCode, JoinGroupRequest, JoinGroupResponse, Str};
 
-use crate::call::{GroupCall, GroupReply, GroupRequest, join_error, protocol_name_for, sync_error};
 use crate::config::GroupConfig;
 use crate::group::{Group, GroupState, Member};
-use crate::machine::{GroupTurn, Groups, own};
-use crate::record::{TEXT_BYTES_MAX, of_group, of_new_group};
+use crate::machine::{GroupCoordinator, GroupTurn, own};
+use crate::message::{
+    GroupCall, GroupReply, GroupRequest, join_error, protocol_name_for, sync_error,
+};
+use crate::reason::Reason;
+use crate::record::{STRING_BYTES_MAX, group_metadata, new_group_metadata};
 
 /// How long a member that is new may wait for its first generation (`ClassicGroup`'s limit).
 pub(crate) const NEW_MEMBER_TIMEOUT_MS: i32 = 300_000;
-/// What an id has behind the client's or the instance's: a dash and a UUID.
+/// The suffix of a member id: a dash and a UUID.
 const ID_SUFFIX_BYTES: usize = 37;
 /// From this version on a member has to join with an id that it was given.
 const VERSION_ID_REQUIRED: i16 = 4;
 /// From this version on a leader can be told that its assignment is not needed.
 const VERSION_SKIP_ASSIGNMENT: i16 = 9;
 
-/// A request to join with everything that stays of it, in memory of its own.
+/// A JoinGroup request. Fields that become group state are copied out of the frame.
 #[derive(Debug)]
 struct Join {
     ticket: Token,
@@ -30,15 +33,16 @@ struct Join {
     member_id: Str,
     protocol_type: Str,
     as_member: Member,
+    reason: Option<Str>,
 }
 
 impl Join {
-    fn reply(&self, turn: &mut GroupTurn<'_>, reply: JoinGroupResponse) {
-        turn.reply_at_once(self.ticket, GroupReply::Join(reply));
+    fn response(&self, turn: &mut GroupTurn<'_>, response: JoinGroupResponse) {
+        turn.respond_now(self.ticket, GroupReply::Join(response));
     }
 
     fn error(&self, turn: &mut GroupTurn<'_>, member_id: Str, error: ErrorCode) {
-        self.reply(turn, join_error(member_id, error));
+        self.response(turn, join_error(member_id, error));
     }
 
     fn instance_id(&self) -> Option<&Str> {
@@ -46,12 +50,12 @@ impl Join {
     }
 }
 
-impl Groups {
-    /// Handles the call, which is a join.
+impl GroupCoordinator {
+    /// Handles a JoinGroup request.
     pub(crate) fn join(&mut self, turn: &mut GroupTurn<'_>, call: GroupCall, ticket: Token) {
         let GroupRequest::Join(request) = &call.request else { unreachable!("it is a join") };
         if let Err(error) = check(&self.config, &call, request) {
-            return turn.reply_at_once(ticket, call.refuse(error));
+            return turn.respond_now(ticket, call.refuse(error));
         }
         let join = read(&call, request, ticket);
         if self.unserved.has(&join.group_id) {
@@ -68,10 +72,12 @@ impl Groups {
         }
         self.admit(turn, join);
         if is_new {
-            let record = of_new_group(&group_id, self.group_mut(&group_id));
+            let record = new_group_metadata(&group_id, self.group_mut(&group_id));
             match turn.write(&[record]) {
                 Ok(()) => self.visible.group_created(turn.position(), group_id),
-                Err(_) => tracing::warn!(group = %group_id, "a group does not fit into a record"),
+                Err(_) => {
+                    tracing::warn!(group = ?group_id, "group record exceeds the batch size limit")
+                }
             }
         }
     }
@@ -81,7 +87,7 @@ impl Groups {
         let group = self.group_mut(&join.group_id);
         let id = join.member_id.clone();
         if !has_room(group, &id, size_max) {
-            self.take_out(turn, &join.group_id, &id, ErrorCode::GROUP_MAX_SIZE_REACHED);
+            self.remove_member(turn, &join.group_id, &id, ErrorCode::GROUP_MAX_SIZE_REACHED);
             return join.error(turn, Str::new(), ErrorCode::GROUP_MAX_SIZE_REACHED);
         }
         if !group.supports(&join.protocol_type, &join.as_member.protocols) {
@@ -92,7 +98,7 @@ impl Groups {
         }
         if group.pending.contains_key(&id) {
             if join.instance_id().is_some() {
-                // Ids are given to members without an instance id only. Kafka calls it a bug.
+                // Only dynamic members get pending ids. Kafka treats this as an internal error.
                 return join.error(turn, id, ErrorCode::UNKNOWN_SERVER_ERROR);
             }
             return self.add_member(turn, join, id);
@@ -103,7 +109,7 @@ impl Groups {
         }
     }
 
-    /// Admits someone without an id.
+    /// Admits a member that has no id yet.
     fn admit_new(&mut self, turn: &mut GroupTurn<'_>, join: Join) {
         let uuid = random_uuid(&mut self.random);
         let name = join.instance_id().unwrap_or(&join.as_member.client_id);
@@ -119,12 +125,12 @@ impl Groups {
             return self.add_member(turn, join, id);
         }
         let timeout_ms = join.as_member.session_timeout_ms;
-        self.expect_member(turn.now.mono, &join.group_id, &id, timeout_ms);
+        self.add_pending_member(turn.now.mono, &join.group_id, &id, timeout_ms);
         join.error(turn, id, ErrorCode::MEMBER_ID_REQUIRED);
     }
 
     fn add_member(&mut self, turn: &mut GroupTurn<'_>, join: Join, id: Str) {
-        let Join { group_id, protocol_type, as_member, .. } = join;
+        let Join { group_id, protocol_type, as_member, reason, .. } = join;
         let group = self.group_mut(&group_id);
         let pending = group.pending.remove(&id);
         if group.state == GroupState::PreparingRebalance && group.is_initial {
@@ -132,8 +138,9 @@ impl Groups {
         }
         group.add(id.clone(), &protocol_type, as_member);
         self.cancel(pending);
-        self.watch_member(turn.now.mono, &group_id, &id, NEW_MEMBER_TIMEOUT_MS);
-        self.rebalance_or_complete(turn, &group_id);
+        self.set_session_timer(turn.now.mono, &group_id, &id, NEW_MEMBER_TIMEOUT_MS);
+        let reason = Reason::member("member joined", &id, reason.as_deref());
+        self.rebalance_or_complete(turn, &group_id, reason);
     }
 
     /// A member joins again.
@@ -144,30 +151,33 @@ impl Groups {
         let is_same = group.member(id).is_some_and(|own| own.protocols == join.as_member.protocols);
         match group.state {
             GroupState::Empty => join.error(turn, id.clone(), ErrorCode::UNKNOWN_MEMBER_ID),
-            // It did not see the answer that it was sent.
+            // The member missed the previous response.
             GroupState::CompletingRebalance if is_same => {
-                let reply = joined(group, id, join.version, is_leader);
-                join.reply(turn, reply);
+                let response = joined(group, id, join.version, is_leader);
+                join.response(turn, response);
             }
             GroupState::Stable if is_same && !is_leader => {
-                let reply = joined(group, id, join.version, false);
-                turn.reply(join.ticket, GroupReply::Join(reply));
+                let response = joined(group, id, join.version, false);
+                turn.respond(join.ticket, GroupReply::Join(response));
             }
             _ => {
-                let (group_id, id) = (join.group_id.clone(), id.clone());
+                let (group_id, id, reason) =
+                    (join.group_id.clone(), id.clone(), join.reason.clone());
                 self.update_member(turn, join, &id);
-                self.rebalance_or_complete(turn, &group_id);
+                let cause = if is_same { "leader rejoined" } else { "member metadata changed" };
+                let reason = Reason::member(cause, &id, reason.as_deref());
+                self.rebalance_or_complete(turn, &group_id, reason);
             }
         }
     }
 
-    /// The member waits for the next generation with what it says now.
+    /// Updates the member from its request, which then waits for the next generation.
     fn update_member(&mut self, turn: &mut GroupTurn<'_>, join: Join, id: &Str) {
         let group = self.group_mut(&join.group_id);
         if let Some((ticket, _)) = group.take_join(id) {
-            // Who asked first is gone or asked twice. Kafka leaves it without an answer.
-            let reply = join_error(id.clone(), ErrorCode::REBALANCE_IN_PROGRESS);
-            turn.reply_at_once(ticket, GroupReply::Join(reply));
+            // The new request supersedes this one. Kafka never responds to it.
+            let response = join_error(id.clone(), ErrorCode::REBALANCE_IN_PROGRESS);
+            turn.respond_now(ticket, GroupReply::Join(response));
         }
         let new = join.as_member;
         group.update(id, |member| {
@@ -178,41 +188,42 @@ impl Groups {
         });
     }
 
-    /// A static member came back without its id: it takes its own place, and whoever is there is
-    /// fenced off.
+    /// A static member rejoins without its member id. It replaces and fences the old one.
     fn replace_static(&mut self, turn: &mut GroupTurn<'_>, join: Join, old: Str, id: Str) {
-        let group_id = join.group_id.clone();
+        let (group_id, reason) = (join.group_id.clone(), join.reason.clone());
         let group = self.group_mut(&group_id);
         let former_leader = group.leader.clone();
         let fenced = ErrorCode::FENCED_INSTANCE_ID;
         if let Some((ticket, _)) = group.take_join(&old) {
-            let reply = join_error(old.clone(), fenced);
-            turn.reply_at_once(ticket, GroupReply::Join(reply));
+            let response = join_error(old.clone(), fenced);
+            turn.respond_now(ticket, GroupReply::Join(response));
         }
         let former = group.member_mut(&old).expect("the table of instances names members");
         let timer = former.session_timer.take();
         if let Some(ticket) = former.awaiting_sync.take() {
-            turn.reply_at_once(ticket, GroupReply::Sync(sync_error(fenced)));
+            turn.respond_now(ticket, GroupReply::Sync(sync_error(fenced)));
         }
         let instance_id = join.instance_id().cloned().expect("a static member has an instance id");
         group.replace_static(&instance_id, &old, &id);
         let (ticket, version, state) = (join.ticket, join.version, group.state);
         self.cancel(timer);
         self.update_member(turn, join, &id);
-        self.heard_of(turn.now.mono, &group_id, &id);
+        self.renew_session(turn.now.mono, &group_id, &id);
         let group = self.group_mut(&group_id);
         match state {
             GroupState::Stable if group.select_protocol() == group.protocol_name => {
                 group.take_join(&id);
-                let record = of_group(&group_id, group, |_, member| member.assignment.clone());
-                let reply = match turn.write(&[record]) {
+                let record =
+                    group_metadata(&group_id, group, |_, member| member.assignment.clone());
+                let response = match turn.write(&[record]) {
                     Ok(()) => replaced(group, &id, version, former_leader),
                     Err(_) => join_error(Str::new(), ErrorCode::UNKNOWN_SERVER_ERROR),
                 };
-                turn.reply(ticket, GroupReply::Join(reply));
+                turn.respond(ticket, GroupReply::Join(response));
             }
             GroupState::Stable | GroupState::CompletingRebalance => {
-                self.prepare_rebalance(turn, &group_id);
+                let reason = Reason::member("static member restarted", &id, reason.as_deref());
+                self.prepare_rebalance(turn, &group_id, reason);
             }
             GroupState::PreparingRebalance => self.maybe_complete_join(turn, &group_id),
             GroupState::Empty => unreachable!("an empty group has no static member"),
@@ -220,19 +231,19 @@ impl Groups {
     }
 }
 
-/// The answer to a static member that came back to a generation that goes on. Old clients that led
-/// are told of the former leader, so that they don't assign anew.
+/// The response to a static member that rejoins the current generation. An old client gets the
+/// previous leader id, so that it does not compute an assignment.
 fn replaced(group: &Group, id: &Str, version: i16, leader: Option<Str>) -> JoinGroupResponse {
     let is_leader = group.is_leader(id);
     if version >= VERSION_SKIP_ASSIGNMENT {
-        let reply = joined(group, id, version, is_leader);
-        return JoinGroupResponse { skip_assignment: is_leader, ..reply };
+        let response = joined(group, id, version, is_leader);
+        return JoinGroupResponse { skip_assignment: is_leader, ..response };
     }
-    let reply = joined(group, id, version, false);
-    JoinGroupResponse { leader: leader.unwrap_or_default(), ..reply }
+    let response = joined(group, id, version, false);
+    JoinGroupResponse { leader: leader.unwrap_or_default(), ..response }
 }
 
-/// The answer to a member of the current generation.
+/// The JoinGroup response for a member of the current generation.
 pub(crate) fn joined(
     group: &Group,
     id: &Str,
@@ -276,8 +287,8 @@ fn check(
     let instance = request.group_instance_id.iter();
     let texts =
         names.chain(instance).chain([&request.protocol_type, &call.client_id, &call.client_host]);
-    // A record holds them, and an id made of them.
-    let fits = |text: &Str| text.len() + ID_SUFFIX_BYTES <= TEXT_BYTES_MAX;
+    // These strings, and a member id built from them, must fit into a record.
+    let fits = |text: &Str| text.len() + ID_SUFFIX_BYTES <= STRING_BYTES_MAX;
     if texts.into_iter().all(fits) { Ok(()) } else { Err(ErrorCode::INVALID_REQUEST) }
 }
 
@@ -315,6 +326,7 @@ fn read(call: &GroupCall, request: &JoinGroupRequest, ticket: Token) -> Join {
         member_id: own(&request.member_id),
         protocol_type: own(&request.protocol_type),
         as_member,
+        reason: request.reason.clone(),
     }
 }
 

@@ -4,12 +4,13 @@ use protocol::leave_group_request::MemberIdentity;
 use protocol::leave_group_response::MemberResponse;
 use protocol::{ErrorCode, LeaveGroupRequest, LeaveGroupResponse, Str};
 
-use crate::call::LEAVE_VERSION_MEMBERS;
 use crate::group::GroupState;
-use crate::machine::{GroupTurn, Groups, own};
+use crate::machine::{GroupCoordinator, GroupTurn, own};
+use crate::message::LEAVE_VERSION_MEMBERS;
+use crate::reason::Reason;
 
-impl Groups {
-    /// Removes members, each with an answer of its own. The error is about the group.
+impl GroupCoordinator {
+    /// Removes members, with one result each. An error applies to the whole request.
     pub(crate) fn leave(
         &mut self,
         turn: &mut GroupTurn<'_>,
@@ -33,12 +34,16 @@ impl Groups {
                 ..Default::default()
             });
         }
-        if members.iter().any(|member| !member.error_code.is_error()) {
+        if let Some((first, _)) =
+            leaving.iter().zip(&members).find(|(_, it)| !it.error_code.is_error())
+        {
             match self.group_mut(&id).state {
                 GroupState::Empty => {}
                 GroupState::PreparingRebalance => self.maybe_complete_join(turn, &id),
                 GroupState::Stable | GroupState::CompletingRebalance => {
-                    self.prepare_rebalance(turn, &id);
+                    let member = first.group_instance_id.as_ref().unwrap_or(&first.member_id);
+                    let reason = Reason::member("member left", member, first.reason.as_deref());
+                    self.prepare_rebalance(turn, &id, reason);
                 }
             }
         }
@@ -66,7 +71,7 @@ impl Groups {
             }
             leaving.member_id.clone()
         };
-        self.take_out(turn, id, &member_id, ErrorCode::UNKNOWN_MEMBER_ID);
+        self.remove_member(turn, id, &member_id, ErrorCode::UNKNOWN_MEMBER_ID);
         Ok(())
     }
 }

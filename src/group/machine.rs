@@ -1,35 +1,37 @@
-//! The state of one partition of `__consumer_offsets`, and who handles what.
+//! The state machine for one partition of `__consumer_offsets`: replay and request dispatch.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 
-use base::{Instant, Offset, ProducerId, Random, TimerId, Timers, Token};
+use base::{Instant, Random, TimerId, Timers, Token};
 use bytes::Bytes;
-use coordinator::{Machine, Position, Refusal, Replayed, Turn};
+use coordinator::{CoordinatorError, Marker, Position, Replayed, StateMachine, Turn};
 use metadata::Image;
 use protocol::{
     ErrorCode, GroupMetadataValue, GroupRecord, OffsetCommitValue, OffsetDeleteResponse, Str,
 };
 
-use crate::call::{GroupCall, GroupReply, GroupRequest, heartbeat, join_error, sync_error};
 use crate::config::{GroupConfig, millis};
 use crate::group::{Group, GroupState, Member};
-use crate::offsets::{Committed, Offsets, Place};
-use crate::record::TEXT_BYTES_MAX;
+use crate::message::{GroupCall, GroupReply, GroupRequest, heartbeat, join_error, sync_error};
+use crate::offsets::{OffsetAndMetadata, Offsets, TopicPartition};
+use crate::reason::Reason;
+use crate::record::STRING_BYTES_MAX;
 use crate::unserved::Unserved;
 use crate::visible::Visible;
 
-pub(crate) type GroupTurn<'a> = Turn<'a, GroupReply>;
+pub(crate) type GroupTurn<'a> = Turn<'a, GroupCoordinator>;
 
-/// What is to be done at a time.
+/// The timers of a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Alarm {
-    /// A member, or one that has its id only, was not heard of for too long.
+pub(crate) enum Timer {
+    /// The session of a member or pending member has expired.
     Session { group: Str, member: Str },
-    /// The first members of a group had time to come together; more time is left if they came.
+    /// The initial rebalance delay has passed. It is extended if members joined during it.
     InitialDelay { group: Str, delay_ms: i32, remaining_ms: i32 },
-    /// Members had time to join again.
+    /// The deadline for members to rejoin.
     JoinTimeout { group: Str },
-    /// Members had time to ask for their assignment.
+    /// The deadline for members to send SyncGroup.
     SyncTimeout { group: Str, generation: i32 },
     /// Offsets and groups may have expired.
     Expiry,
@@ -37,19 +39,20 @@ pub(crate) enum Alarm {
 
 /// All groups and offsets of the partition.
 #[derive(Debug)]
-pub(crate) struct Groups {
+pub struct GroupCoordinator {
     pub(crate) config: GroupConfig,
     pub(crate) random: Random,
     pub(crate) groups: BTreeMap<Str, Group>,
-    /// Groups of other kinds.
+    /// Groups of unsupported types.
     pub(crate) unserved: Unserved,
     pub(crate) offsets: Offsets,
     pub(crate) visible: Visible,
-    pub(crate) timers: Timers<Alarm>,
+    pub(crate) timers: Timers<Timer>,
 }
 
-impl Groups {
-    pub(crate) fn new(config: GroupConfig, random: Random) -> Self {
+impl GroupCoordinator {
+    /// An empty coordinator. `random` generates member ids.
+    pub fn new(config: GroupConfig, random: Random) -> Self {
         Self {
             config,
             random,
@@ -61,15 +64,26 @@ impl Groups {
         }
     }
 
-    /// A group of which the caller knows that it is there.
-    pub(crate) fn group_mut(&mut self, id: &str) -> &mut Group {
-        self.groups.get_mut(id).expect("a group stays while something is done with it")
+    /// A summary of the loaded groups of unsupported types, if there are any.
+    pub fn unserved(&self) -> Option<String> {
+        self.unserved.summary()
     }
 
-    /// Waits anew for a sign of life of a member.
-    pub(crate) fn watch_member(&mut self, now: Instant, group_id: &Str, id: &Str, within_ms: i32) {
-        let alarm = Alarm::Session { group: group_id.clone(), member: id.clone() };
-        let timer = self.timers.set(now + millis(within_ms.into()), alarm);
+    /// A group that is known to exist.
+    pub(crate) fn group_mut(&mut self, id: &str) -> &mut Group {
+        self.groups.get_mut(id).expect("the group exists")
+    }
+
+    /// Restarts a member's session timer with the given timeout.
+    pub(crate) fn set_session_timer(
+        &mut self,
+        now: Instant,
+        group_id: &Str,
+        id: &Str,
+        within_ms: i32,
+    ) {
+        let kind = Timer::Session { group: group_id.clone(), member: id.clone() };
+        let timer = self.timers.set(now + millis(within_ms.into()), kind);
         let group = self.groups.get_mut(group_id);
         let member = group.and_then(|group| group.member_mut(id));
         let former = match member {
@@ -79,12 +93,12 @@ impl Groups {
         self.cancel(former);
     }
 
-    /// Waits anew as long as the member's session lasts.
-    pub(crate) fn heard_of(&mut self, now: Instant, group_id: &Str, id: &Str) {
+    /// Restarts a member's session timer with its session timeout.
+    pub(crate) fn renew_session(&mut self, now: Instant, group_id: &Str, id: &Str) {
         let group = self.groups.get(group_id);
         if let Some(member) = group.and_then(|group| group.member(id)) {
             let within_ms = member.session_timeout_ms;
-            self.watch_member(now, group_id, id, within_ms);
+            self.set_session_timer(now, group_id, id, within_ms);
         }
     }
 
@@ -94,8 +108,8 @@ impl Groups {
         }
     }
 
-    /// Takes a member, or one that has its id only, out of the group and answers it.
-    pub(crate) fn take_out(
+    /// Removes a member or pending member and fails its pending requests.
+    pub(crate) fn remove_member(
         &mut self,
         turn: &mut GroupTurn<'_>,
         group_id: &str,
@@ -108,55 +122,67 @@ impl Groups {
         let member = group.remove(id);
         self.cancel(pending);
         if let Some((ticket, _)) = joining {
-            turn.reply_at_once(ticket, GroupReply::Join(join_error(Str::new(), error)));
+            turn.respond_now(ticket, GroupReply::Join(join_error(Str::new(), error)));
         }
         if let Some(member) = member {
             self.cancel(member.session_timer);
             if let Some(ticket) = member.awaiting_sync {
-                turn.reply_at_once(ticket, GroupReply::Sync(sync_error(error)));
+                turn.respond_now(ticket, GroupReply::Sync(sync_error(error)));
             }
         }
     }
 
-    /// Forgets a group with its timers; its record was written.
-    pub(crate) fn drop_group(&mut self, turn: &GroupTurn<'_>, id: &str) {
-        let Some((id, group)) = self.groups.remove_entry(id) else { return };
-        let sessions = group.members().values().map(|member| member.session_timer);
-        let pending = group.pending.values().map(|timer| Some(*timer));
-        let timers = sessions.chain(pending).chain([group.join_timer, group.sync_timer]);
-        timers.flatten().for_each(|timer| {
+    /// Removes an empty group whose tombstone has been written.
+    pub(crate) fn drop_group(&mut self, turn: &mut GroupTurn<'_>, id: &Str) {
+        if let Some(group) = self.evict(turn, id) {
+            self.visible.group_deleted(turn.position(), id.clone(), group);
+        }
+    }
+
+    /// Takes a group out of memory, cancels its timers and fails its members' pending requests.
+    fn evict(&mut self, turn: &mut GroupTurn<'_>, id: &str) -> Option<Group> {
+        let mut group = self.groups.remove(id)?;
+        let error = ErrorCode::NOT_COORDINATOR;
+        for (member_id, member) in group.members() {
+            if let Some((ticket, _)) = member.awaiting_join {
+                turn.respond_now(ticket, GroupReply::Join(join_error(member_id.clone(), error)));
+            }
+            if let Some(ticket) = member.awaiting_sync {
+                turn.respond_now(ticket, GroupReply::Sync(sync_error(error)));
+            }
+            self.cancel(member.session_timer);
+        }
+        for timer in std::mem::take(&mut group.pending).into_values() {
             self.timers.cancel(timer);
-        });
-        self.visible.group_deleted(turn.position(), id, group);
+        }
+        self.cancel(group.join_timer.take());
+        self.cancel(group.sync_timer.take());
+        Some(group)
     }
 
     fn replay_offset(
         &mut self,
         record: &Replayed<'_>,
         group: Str,
-        place: Place,
+        topic_partition: TopicPartition,
         value: Option<OffsetCommitValue>,
     ) {
         if !record.is_committed {
             self.visible.uncommitted_offset_loaded(group.clone());
         }
-        let Some(value) = value else { return self.offsets.remove(&group, &place) };
+        let Some(value) = value else { return self.offsets.remove(None, (group, topic_partition)) };
         if !self.unserved.has(&group) {
             self.groups.entry(group.clone()).or_insert_with(|| Group::new(None));
         }
-        let committed = Committed {
+        let committed = OffsetAndMetadata {
             offset: value.offset,
             leader_epoch: value.leader_epoch,
             metadata: value.metadata,
             commit_timestamp_ms: value.commit_timestamp,
             expire_timestamp_ms: Some(value.expire_timestamp).filter(|ms| *ms != -1),
             topic_id: value.topic_id,
-            record_offset: record.offset,
         };
-        match record.transaction {
-            Some(producer) => self.offsets.put_open(producer, group, place, committed),
-            None => drop(self.offsets.put(group, place, committed)),
-        }
+        self.offsets.put(None, (group, topic_partition), committed, record.transaction);
     }
 
     fn replay_group(&mut self, id: Str, value: Option<GroupMetadataValue>) {
@@ -208,8 +234,8 @@ impl Groups {
         }
     }
 
-    /// What is wrong with a call whatever the state is.
-    fn check_call(call: &GroupCall) -> Result<(), ErrorCode> {
+    /// Validates the group id.
+    fn check_group_id(call: &GroupCall) -> Result<(), ErrorCode> {
         let (id, may_be_empty) = match &call.request {
             GroupRequest::Join(request) => (&request.group_id, false),
             GroupRequest::Sync(request) => (&request.group_id, false),
@@ -219,26 +245,26 @@ impl Groups {
             GroupRequest::Commit(request) => (&request.group_id, true),
             _ => return Ok(()),
         };
-        let is_valid = id.len() <= TEXT_BYTES_MAX && (may_be_empty || !id.is_empty());
+        let is_valid = id.len() <= STRING_BYTES_MAX && (may_be_empty || !id.is_empty());
         if is_valid { Ok(()) } else { Err(ErrorCode::INVALID_GROUP_ID) }
     }
 
-    fn end_of_alarm(&mut self, turn: &mut GroupTurn<'_>, alarm: Alarm) {
-        match alarm {
-            Alarm::Session { group, member } => self.session_expired(turn, &group, &member),
-            Alarm::InitialDelay { group, delay_ms, remaining_ms } => {
+    fn on_timeout(&mut self, turn: &mut GroupTurn<'_>, kind: Timer) {
+        match kind {
+            Timer::Session { group, member } => self.session_expired(turn, &group, &member),
+            Timer::InitialDelay { group, delay_ms, remaining_ms } => {
                 self.group_mut(&group).join_timer = None;
                 self.initial_delay_over(turn, &group, delay_ms, remaining_ms);
             }
-            Alarm::JoinTimeout { group } => {
+            Timer::JoinTimeout { group } => {
                 self.group_mut(&group).join_timer = None;
                 self.complete_join(turn, &group);
             }
-            Alarm::SyncTimeout { group, generation } => {
+            Timer::SyncTimeout { group, generation } => {
                 self.group_mut(&group).sync_timer = None;
                 self.sync_expired(turn, &group, generation);
             }
-            Alarm::Expiry => {
+            Timer::Expiry => {
                 self.expire(turn);
                 self.set_expiry(turn.now.mono);
             }
@@ -247,14 +273,16 @@ impl Groups {
 
     fn set_expiry(&mut self, now: Instant) {
         let within = millis(self.config.retention_check_interval_ms.max(1));
-        self.timers.set(now + within, Alarm::Expiry);
+        self.timers.set(now + within, Timer::Expiry);
     }
 }
 
-impl Machine for Groups {
-    type Call = GroupCall;
-    type Reply = GroupReply;
-    type Context = Image;
+impl StateMachine for GroupCoordinator {
+    type Request = GroupCall;
+    type Response = GroupReply;
+    type Action = Infallible;
+    type Event = Infallible;
+    type Metadata = Image;
 
     fn replay(&mut self, record: &Replayed<'_>) -> Result<(), String> {
         let key = Bytes::copy_from_slice(record.key);
@@ -285,73 +313,101 @@ impl Machine for Groups {
             GroupRecord::StreamsGroupMetadata(key, value) => {
                 self.replay_foreign(key.group_id, "streams", value.is_some());
             }
-            // What other kinds of groups keep besides, and types that came later, stay in the log.
+            // Other records of unsupported group types, and unknown records, are ignored.
             _ => {}
         }
         Ok(())
     }
 
-    fn end_transaction(&mut self, producer: ProducerId, committed: bool) {
-        self.offsets.end_transaction(producer, committed);
+    fn replay_marker(&mut self, marker: Marker, is_committed: bool) {
+        let keys = self.offsets.end_transaction(None, marker.producer_id, marker.is_commit);
+        if !is_committed {
+            keys.into_iter().for_each(|(group, _)| self.visible.uncommitted_offset_loaded(group));
+        }
     }
 
-    fn loaded(&mut self, turn: &mut GroupTurn<'_>) {
+    fn on_loaded(&mut self, turn: &mut GroupTurn<'_>) {
         self.visible.loaded(turn.position());
         let ids: Vec<Str> = self.groups.keys().cloned().collect();
         for id in ids {
             let members: Vec<Str> = self.group_mut(&id).members().keys().cloned().collect();
             for member in &members {
-                self.heard_of(turn.now.mono, &id, member);
+                self.renew_session(turn.now.mono, &id, member);
             }
             if members.len() > self.config.group_size_max {
-                tracing::info!(group = %id, members = members.len(), "a loaded group is too large");
-                self.prepare_rebalance(turn, &id);
+                self.prepare_rebalance(turn, &id, Reason::new("group exceeds group.max.size"));
             }
         }
         self.set_expiry(turn.now.mono);
     }
 
-    fn committed(&mut self, position: Position) {
+    fn on_event(&mut self, _: &mut GroupTurn<'_>, event: Infallible) {
+        match event {}
+    }
+
+    fn on_metadata_update(&mut self, turn: &mut GroupTurn<'_>, previous: &Image) {
+        self.remove_deleted_topics(turn, previous);
+    }
+
+    fn on_commit(&mut self, _: &mut GroupTurn<'_>, position: Position) {
         self.visible.commit(position);
+        self.offsets.commit(position);
+    }
+
+    /// Membership is not rolled back, because members have seen it. A group that lost its
+    /// assignment rebalances, which writes a new record.
+    fn rollback(&mut self, turn: &mut GroupTurn<'_>, position: Position) {
+        self.offsets.rollback(position);
+        while let Some((id, previous)) = self.visible.undo_after(position) {
+            self.evict(turn, &id);
+            self.groups.extend(previous.map(|group| (id, group)));
+        }
+        let unassigned = self.groups.iter().filter(|(_, group)| group.assigned_at > position);
+        for id in unassigned.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            let group = self.group_mut(&id);
+            group.assigned_at = position;
+            if group.state == GroupState::Stable {
+                self.prepare_rebalance(turn, &id, Reason::new("assignment could not be written"));
+            }
+        }
     }
 
     fn may_write(call: &GroupCall) -> bool {
         !call.request.is_read() && !matches!(call.request, GroupRequest::Heartbeat(_))
     }
 
-    fn handle(&mut self, turn: &mut GroupTurn<'_>, image: &Image, call: GroupCall, ticket: Token) {
-        if let Err(error) = Self::check_call(&call) {
-            return turn.reply_at_once(ticket, call.refuse(error));
+    fn handle(&mut self, turn: &mut GroupTurn<'_>, call: GroupCall, ticket: Token) {
+        if let Err(error) = Self::check_group_id(&call) {
+            return turn.respond_now(ticket, call.refuse(error));
         }
-        let version = call.version;
-        let reply = match &call.request {
+        let (image, version) = (turn.metadata, call.version);
+        let response = match &call.request {
             GroupRequest::Join(_) => return self.join(turn, call, ticket),
             GroupRequest::Sync(request) => return self.sync(turn, request, ticket),
             // As in Kafka, the session is renewed at once but the response waits for earlier
             // writes: a coordinator that cannot commit must not tell members that all is well.
             GroupRequest::Heartbeat(request) => match self.heartbeat(turn.now.mono, request) {
                 Ok(()) => GroupReply::Heartbeat(heartbeat(ErrorCode::NONE)),
-                Err(error) => return turn.reply_at_once(ticket, call.refuse(error)),
+                Err(error) => return turn.respond_now(ticket, call.refuse(error)),
             },
             GroupRequest::Leave(request) => match self.leave(turn, version, request) {
-                Ok(reply) => GroupReply::Leave(reply),
+                Ok(response) => GroupReply::Leave(response),
                 Err(error) => call.refuse(error),
             },
             GroupRequest::Commit(request) => match self.commit(turn, image, version, request) {
-                Ok(reply) => GroupReply::Commit(reply),
+                Ok(response) => GroupReply::Commit(response),
                 Err(error) => call.refuse(error),
             },
             GroupRequest::Fetch { group, .. } if self.visible.is_in_doubt(&group.group_id) => {
-                call.refused(Refusal::Loading)
+                call.failure_response(CoordinatorError::Loading)
             }
             GroupRequest::Fetch { group, require_stable } => {
                 GroupReply::Fetch(self.fetch(image, version, group, *require_stable))
             }
             GroupRequest::DeleteOffsets(request) => {
-                let reply = self.delete_offsets(turn, image, request);
-                GroupReply::DeleteOffsets(reply.unwrap_or_else(|error_code| OffsetDeleteResponse {
-                    error_code,
-                    ..Default::default()
+                let response = self.delete_offsets(turn, image, request);
+                GroupReply::DeleteOffsets(response.unwrap_or_else(|error_code| {
+                    OffsetDeleteResponse { error_code, ..Default::default() }
                 }))
             }
             GroupRequest::List(request) => GroupReply::List(self.list(request)),
@@ -361,9 +417,9 @@ impl Machine for Groups {
             GroupRequest::Delete(request) => GroupReply::Delete(self.delete(turn, request)),
         };
         if call.request.is_read() {
-            turn.reply_at_once(ticket, reply);
+            turn.respond_now(ticket, response);
         } else {
-            turn.reply(ticket, reply);
+            turn.respond(ticket, response);
         }
     }
 
@@ -372,44 +428,28 @@ impl Machine for Groups {
     }
 
     fn on_timer(&mut self, turn: &mut GroupTurn<'_>) {
-        while let Some(alarm) = self.timers.expired(turn.now.mono) {
-            self.end_of_alarm(turn, alarm);
+        while let Some(kind) = self.timers.expired(turn.now.mono) {
+            self.on_timeout(turn, kind);
         }
     }
 
-    fn forget(&mut self, turn: &mut GroupTurn<'_>) {
-        for (id, group) in std::mem::take(&mut self.groups) {
-            for (member_id, member) in group.members() {
-                let code = ErrorCode::NOT_COORDINATOR;
-                if let Some((ticket, _)) = member.awaiting_join {
-                    let reply = join_error(member_id.clone(), code);
-                    turn.reply_at_once(ticket, GroupReply::Join(reply));
-                }
-                if let Some(ticket) = member.awaiting_sync {
-                    turn.reply_at_once(ticket, GroupReply::Sync(sync_error(code)));
-                }
-            }
-            tracing::debug!(group = %id, generation = group.generation, "forgot a group");
+    fn on_unload(&mut self, turn: &mut GroupTurn<'_>) {
+        while let Some(id) = self.groups.keys().next().cloned() {
+            self.evict(turn, &id);
+            tracing::debug!(group = ?id, "unloaded group");
         }
-        self.unserved = Unserved::default();
-        self.offsets = Offsets::default();
-        self.visible = Visible::default();
-        self.timers = Timers::default();
     }
 
-    fn refuse(call: &GroupCall, refusal: Refusal) -> GroupReply {
-        call.refused(refusal)
+    fn error_response(call: &GroupCall, failure: CoordinatorError) -> GroupReply {
+        call.failure_response(failure)
     }
 
-    fn retract(reply: GroupReply, refusal: Refusal) -> GroupReply {
-        reply.retracted(refusal)
+    fn fail_response(response: GroupReply, failure: CoordinatorError) -> GroupReply {
+        response.into_error(failure)
     }
 }
 
-/// A text of its own, so that the frame that it came in can go.
+/// Copies a string, so that it does not keep the request's frame alive.
 pub(crate) fn own(text: &Str) -> Str {
     Str::from(&**text)
 }
-
-/// Where a record stands that is on its way into the log.
-pub(crate) const RECORD_UNDER_WAY: Offset = Offset(i64::MAX);

@@ -1,128 +1,234 @@
-//! Committed offsets, also those of transactions that have not ended (Kafka's
+//! The offsets of all groups, including those pending in open transactions (Kafka's
 //! `OffsetMetadataManager`).
+//!
+//! A method that changes state takes the position of its write, or `None` during a load.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use base::{Offset, ProducerId, Uuid};
+use base::{ProducerId, Uuid};
+use coordinator::{Position, Uncommitted};
 use protocol::Str;
 
-/// A topic's name and a partition of it.
-pub(crate) type Place = (Str, i32);
+/// A topic name and a partition index.
+pub(crate) type TopicPartition = (Str, i32);
+/// A group id and a partition.
+pub(crate) type OffsetKey = (Str, TopicPartition);
+/// The offsets of one group.
+pub(crate) type GroupOffsets = BTreeMap<TopicPartition, OffsetAndMetadata>;
 
-/// An offset that was committed.
+/// The value of an offset commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Committed {
+pub(crate) struct OffsetAndMetadata {
     pub(crate) offset: i64,
     /// −1 if unknown.
     pub(crate) leader_epoch: i32,
     pub(crate) metadata: Str,
     pub(crate) commit_timestamp_ms: i64,
-    /// When it expires whatever else holds; only old clients say that.
+    /// An explicit expiry time. Only old clients set it.
     pub(crate) expire_timestamp_ms: Option<i64>,
     /// Zero if unknown.
     pub(crate) topic_id: Uuid,
-    /// Where its record stands; the far end while that is not known yet.
-    pub(crate) record_offset: Offset,
 }
 
-impl Committed {
+impl OffsetAndMetadata {
     /// Whether it was committed for another topic of the same name.
     pub(crate) fn is_of_other_topic(&self, id: Uuid) -> bool {
         !self.topic_id.is_zero() && !id.is_zero() && self.topic_id != id
     }
 }
 
-/// The offsets of a group.
-pub(crate) type GroupOffsets = BTreeMap<Place, Committed>;
+/// An offset in an open transaction.
+#[derive(Clone, Debug)]
+struct Pending {
+    producer: ProducerId,
+    value: OffsetAndMetadata,
+    /// Whether a later record for the key has taken effect. The later record wins whichever
+    /// transaction ends first, because it is the one that compaction keeps.
+    is_superseded: bool,
+}
 
-/// The offsets of all groups.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The latest offsets, with undo logs for the changes above the high watermark.
+#[derive(Debug, Default)]
 pub(crate) struct Offsets {
     by_group: BTreeMap<Str, GroupOffsets>,
-    open: BTreeMap<ProducerId, BTreeMap<Str, GroupOffsets>>,
+    undo: Uncommitted<OffsetKey, OffsetAndMetadata>,
+    /// In log order, with one entry per producer.
+    pending: BTreeMap<OffsetKey, Vec<Pending>>,
+    pending_by_producer: BTreeSet<(ProducerId, OffsetKey)>,
+    pending_undo: Uncommitted<OffsetKey, Vec<Pending>>,
 }
 
 impl Offsets {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_group.is_empty() && self.pending.is_empty()
+    }
+
+    /// The latest offsets of a group.
     pub(crate) fn of(&self, group: &str) -> Option<&GroupOffsets> {
         self.by_group.get(group)
     }
 
-    pub(crate) fn groups(&self) -> impl Iterator<Item = (&Str, &GroupOffsets)> {
-        self.by_group.iter()
+    /// The offsets of a group at the high watermark.
+    pub(crate) fn visible(&self, group: &Str) -> VisibleOffsets<'_> {
+        let changed = self.undo.changed_from(first_key(group));
+        let changed = changed.take_while(|((id, _), _)| id == group);
+        let changed = changed.map(|((_, partition), value)| (partition, value)).collect();
+        VisibleOffsets { latest: self.of(group), changed }
     }
 
-    /// Returns the offset that it replaces.
+    /// Whether the key has an offset, pending or not.
+    pub(crate) fn contains(&self, key: &OffsetKey) -> bool {
+        self.of(&key.0).is_some_and(|it| it.contains_key(&key.1)) || self.pending.contains_key(key)
+    }
+
+    /// Whether the key has an offset in a transaction whose marker is not committed yet.
+    pub(crate) fn is_unstable(&self, group: &Str, partition: &TopicPartition) -> bool {
+        let key = (group.clone(), partition.clone());
+        self.pending.contains_key(&key) || self.pending_undo.is_changed(&key)
+    }
+
+    /// The partitions for which the group has a pending offset.
+    pub(crate) fn pending_of(&self, group: &Str) -> impl Iterator<Item = &TopicPartition> {
+        let keys = self.pending.range(first_key(group)..).map(|(key, _)| key);
+        keys.take_while(move |(id, _)| id == group).map(|(_, partition)| partition)
+    }
+
+    /// The partitions for which the group has an offset, pending or not.
+    pub(crate) fn partitions(&self, group: &Str) -> BTreeSet<TopicPartition> {
+        let stable = self.of(group).into_iter().flat_map(BTreeMap::keys);
+        stable.chain(self.pending_of(group)).cloned().collect()
+    }
+
+    /// Every offset, pending or not.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Str, &TopicPartition, &OffsetAndMetadata)> {
+        let stable = self.by_group.iter().flat_map(|(group, offsets)| {
+            offsets.iter().map(move |(partition, value)| (group, partition, value))
+        });
+        stable.chain(self.pending.iter().flat_map(|((group, partition), pending)| {
+            pending.iter().map(move |pending| (group, partition, &pending.value))
+        }))
+    }
+
+    /// Stores an offset. It stays pending if it belongs to a transaction.
     pub(crate) fn put(
         &mut self,
-        group: Str,
-        place: Place,
-        committed: Committed,
-    ) -> Option<Committed> {
-        self.by_group.entry(group).or_default().insert(place, committed)
-    }
-
-    pub(crate) fn put_open(
-        &mut self,
-        producer: ProducerId,
-        group: Str,
-        place: Place,
-        committed: Committed,
+        at: Option<Position>,
+        key: OffsetKey,
+        value: OffsetAndMetadata,
+        transaction: Option<ProducerId>,
     ) {
-        let open = self.open.entry(producer).or_default();
-        open.entry(group).or_default().insert(place, committed);
+        let mut pending = self.pending.get(&key).cloned().unwrap_or_default();
+        if let Some(producer) = transaction {
+            pending.retain(|it| it.producer != producer);
+            pending.push(Pending { producer, value, is_superseded: false });
+            return self.set_pending(at, &key, pending);
+        }
+        if !pending.is_empty() {
+            supersede(&mut pending);
+            self.set_pending(at, &key, pending);
+        }
+        self.set(at, key, Some(value));
     }
 
-    /// Removes an offset, also from transactions that have not ended.
-    pub(crate) fn remove(&mut self, group: &str, place: &Place) {
-        if let Some(offsets) = self.by_group.get_mut(group) {
-            offsets.remove(place);
-            if offsets.is_empty() {
-                self.by_group.remove(group);
+    /// Applies a tombstone, which also removes the key from open transactions.
+    pub(crate) fn remove(&mut self, at: Option<Position>, key: OffsetKey) {
+        if self.pending.contains_key(&key) {
+            self.set_pending(at, &key, Vec::new());
+        }
+        self.set(at, key, None);
+    }
+
+    /// Applies a marker. Returns the keys that the transaction had written.
+    pub(crate) fn end_transaction(
+        &mut self,
+        at: Option<Position>,
+        producer: ProducerId,
+        is_commit: bool,
+    ) -> Vec<OffsetKey> {
+        let entries = self.pending_by_producer.range((producer, first_key(&Str::new()))..);
+        let entries = entries.take_while(|(id, _)| *id == producer);
+        let keys: Vec<OffsetKey> = entries.map(|(_, key)| key.clone()).collect();
+        for key in &keys {
+            let mut pending = self.pending[key].clone();
+            let index = pending.iter().position(|it| it.producer == producer);
+            let index = index.expect("the index lists only pending offsets");
+            let ended = pending.remove(index);
+            if is_commit && !ended.is_superseded {
+                supersede(&mut pending[..index]);
+                self.set(at, key.clone(), Some(ended.value));
             }
+            self.set_pending(at, key, pending);
         }
-        for open in self.open.values_mut() {
-            if let Some(offsets) = open.get_mut(group) {
-                offsets.remove(place);
-            }
+        keys
+    }
+
+    pub(crate) fn commit(&mut self, position: Position) {
+        self.undo.commit(position);
+        self.pending_undo.commit(position);
+    }
+
+    pub(crate) fn rollback(&mut self, position: Position) {
+        while let Some((key, previous)) = self.undo.undo_after(position) {
+            self.set(None, key, previous);
+        }
+        while let Some((key, previous)) = self.pending_undo.undo_after(position) {
+            self.set_pending(None, &key, previous.unwrap_or_default());
         }
     }
 
-    /// Ends a transaction: its offsets count, but for those that were overtaken.
-    pub(crate) fn end_transaction(&mut self, producer: ProducerId, committed: bool) {
-        let Some(open) = self.open.remove(&producer) else { return };
-        if !committed {
-            return;
+    fn set(&mut self, at: Option<Position>, key: OffsetKey, value: Option<OffsetAndMetadata>) {
+        let (group, partition) = &key;
+        let offsets = self.by_group.entry(group.clone()).or_default();
+        let previous = match value {
+            Some(value) => offsets.insert(partition.clone(), value),
+            None => offsets.remove(partition),
+        };
+        if offsets.is_empty() {
+            self.by_group.remove(group);
         }
-        for (group, offsets) in open {
-            let into = self.by_group.entry(group).or_default();
-            for (place, offset) in offsets {
-                let newer = |old: &Committed| old.record_offset > offset.record_offset;
-                if !into.get(&place).is_some_and(newer) {
-                    into.insert(place, offset);
-                }
-            }
+        if let Some(at) = at {
+            self.undo.record(at, key, previous);
         }
-        self.by_group.retain(|_, offsets| !offsets.is_empty());
     }
 
-    /// Whether an open transaction has an offset for the partition.
-    pub(crate) fn is_unstable(&self, group: &str, place: &Place) -> bool {
-        let mut open = self.open.values().filter_map(|groups| groups.get(group));
-        open.any(|offsets| offsets.contains_key(place))
+    fn set_pending(&mut self, at: Option<Position>, key: &OffsetKey, pending: Vec<Pending>) {
+        let previous = self.pending.remove(key);
+        for old in previous.iter().flatten() {
+            self.pending_by_producer.remove(&(old.producer, key.clone()));
+        }
+        self.pending_by_producer.extend(pending.iter().map(|new| (new.producer, key.clone())));
+        if !pending.is_empty() {
+            self.pending.insert(key.clone(), pending);
+        }
+        if let Some(at) = at {
+            self.pending_undo.record(at, key.clone(), previous);
+        }
+    }
+}
+
+/// The offsets of one group at the high watermark.
+pub(crate) struct VisibleOffsets<'a> {
+    latest: Option<&'a GroupOffsets>,
+    changed: BTreeMap<&'a TopicPartition, Option<&'a OffsetAndMetadata>>,
+}
+
+impl<'a> VisibleOffsets<'a> {
+    pub(crate) fn get(&self, partition: &TopicPartition) -> Option<&'a OffsetAndMetadata> {
+        self.changed.get(partition).copied().unwrap_or_else(|| self.latest?.get(partition))
     }
 
-    /// Whether an open transaction has offsets for the group.
-    pub(crate) fn has_open_transaction(&self, group: &str) -> bool {
-        self.open.values().any(|groups| groups.contains_key(group))
+    /// The partitions that have an offset.
+    pub(crate) fn partitions(&self) -> BTreeSet<&'a TopicPartition> {
+        let latest = self.latest.into_iter().flat_map(BTreeMap::keys);
+        let all = latest.chain(self.changed.keys().copied());
+        all.filter(|partition| self.get(partition).is_some()).collect()
     }
+}
 
-    /// Every partition of the group that has an offset, open ones included.
-    pub(crate) fn places(&self, group: &str) -> Vec<Place> {
-        let open = self.open.values().filter_map(|groups| groups.get(group));
-        let all = self.by_group.get(group).into_iter().chain(open);
-        let mut places: Vec<Place> = all.flat_map(|offsets| offsets.keys().cloned()).collect();
-        places.sort();
-        places.dedup();
-        places
-    }
+fn supersede(pending: &mut [Pending]) {
+    pending.iter_mut().for_each(|it| it.is_superseded = true);
+}
+
+fn first_key(group: &Str) -> OffsetKey {
+    (group.clone(), (Str::new(), i32::MIN))
 }

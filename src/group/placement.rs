@@ -38,7 +38,7 @@ pub fn by_partition(groups: &[Str], partitions: i32) -> BTreeMap<i32, Vec<Str>> 
     by_partition
 }
 
-/// What an OffsetFetch request asks of each group.
+/// Splits an OffsetFetch request by group.
 pub fn split_offset_fetch(
     request: OffsetFetchRequest,
     version: i16,
@@ -83,8 +83,7 @@ fn without_repetitions(groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchR
     merged
 }
 
-/// The answer to an OffsetFetch request from the groups' answers, in the order of
-/// [`split_offset_fetch`].
+/// Merges the groups' responses, given in the order of [`split_offset_fetch`].
 pub fn join_offset_fetch(
     version: i16,
     mut groups: Vec<OffsetFetchResponseGroup>,

@@ -1,27 +1,33 @@
-//! From one generation to the next.
+//! Rebalances: the join phase, the sync phase and their timeouts.
 
 use base::Instant;
 use bytes::Bytes;
 use protocol::{ErrorCode, Str, SyncGroupResponse};
 
-use crate::call::{GroupReply, sync_error};
 use crate::config::millis;
-use crate::group::GroupState;
+use crate::group::{Group, GroupState};
 use crate::join::joined;
-use crate::machine::{Alarm, GroupTurn, Groups};
-use crate::record::of_group;
+use crate::machine::{GroupCoordinator, GroupTurn, Timer};
+use crate::message::{GroupReply, sync_error};
+use crate::reason::Reason;
+use crate::record::group_metadata;
 
-/// The shortest time that members are given to join. A static member that asks for none must not
-/// keep the coordinator busy with a group in which nobody joins.
+/// The minimum join timeout. A static member with a timeout of zero would otherwise make the timer
+/// fire continuously.
 const JOIN_TIMEOUT_MS_MIN: i32 = 100;
 
-impl Groups {
-    /// A member came or changed: a rebalance begins, or the one that goes on may be complete.
-    pub(crate) fn rebalance_or_complete(&mut self, turn: &mut GroupTurn<'_>, id: &Str) {
+impl GroupCoordinator {
+    /// Starts a rebalance, or checks whether the current join phase is complete.
+    pub(crate) fn rebalance_or_complete(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        id: &Str,
+        reason: Reason<'_>,
+    ) {
         if self.group_mut(id).state == GroupState::PreparingRebalance {
             self.maybe_complete_join(turn, id);
         } else {
-            self.prepare_rebalance(turn, id);
+            self.prepare_rebalance(turn, id, reason);
         }
     }
 
@@ -35,12 +41,25 @@ impl Groups {
     }
 
     /// Begins a rebalance.
-    pub(crate) fn prepare_rebalance(&mut self, turn: &mut GroupTurn<'_>, id: &Str) {
+    pub(crate) fn prepare_rebalance(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        id: &Str,
+        reason: Reason<'_>,
+    ) {
         if self.group_mut(id).state == GroupState::CompletingRebalance {
             self.fail_sync(turn, id, ErrorCode::REBALANCE_IN_PROGRESS);
         }
         let delay_ms = self.config.initial_rebalance_delay_ms;
         let group = self.group_mut(id);
+        tracing::info!(
+            group = ?id,
+            generation = group.generation,
+            reason = reason.cause,
+            member = reason.member,
+            client_reason = reason.client,
+            "rebalance started"
+        );
         group.pending_sync.clear();
         let sync_timer = group.sync_timer.take();
         group.is_initial = group.state == GroupState::Empty;
@@ -60,21 +79,21 @@ impl Groups {
     }
 
     fn set_initial_delay(&mut self, now: Instant, id: &Str, delay_ms: i32, remaining_ms: i32) {
-        let alarm = Alarm::InitialDelay { group: id.clone(), delay_ms, remaining_ms };
-        let timer = self.timers.set(now + millis(delay_ms.into()), alarm);
+        let kind = Timer::InitialDelay { group: id.clone(), delay_ms, remaining_ms };
+        let timer = self.timers.set(now + millis(delay_ms.into()), kind);
         let former = self.group_mut(id).join_timer.replace(timer);
         self.cancel(former);
     }
 
     fn set_join_timeout(&mut self, now: Instant, id: &Str) {
         let timeout_ms = self.group_mut(id).rebalance_timeout_ms().max(JOIN_TIMEOUT_MS_MIN);
-        let alarm = Alarm::JoinTimeout { group: id.clone() };
-        let timer = self.timers.set(now + millis(timeout_ms.into()), alarm);
+        let kind = Timer::JoinTimeout { group: id.clone() };
+        let timer = self.timers.set(now + millis(timeout_ms.into()), kind);
         let former = self.group_mut(id).join_timer.replace(timer);
         self.cancel(former);
     }
 
-    /// The initial delay is over: more is waited only if someone came in it.
+    /// Ends the initial delay, or extends it if a member joined during it.
     pub(crate) fn initial_delay_over(
         &mut self,
         turn: &mut GroupTurn<'_>,
@@ -92,7 +111,7 @@ impl Groups {
         self.set_initial_delay(turn.now.mono, id, next_ms, (remaining_ms - delay_ms).max(0));
     }
 
-    /// Ends the join phase: who did not join is out, unless it is a static member.
+    /// Ends the join phase and removes the dynamic members that did not rejoin.
     pub(crate) fn complete_join(&mut self, turn: &mut GroupTurn<'_>, id: &Str) {
         let group = self.group_mut(id);
         let timer = group.join_timer.take();
@@ -103,70 +122,72 @@ impl Groups {
         let late: Vec<Str> = late.map(|(id, _)| id.clone()).collect();
         self.cancel(timer);
         for member in late {
-            self.take_out(turn, id, &member, ErrorCode::UNKNOWN_MEMBER_ID);
+            tracing::info!(group = ?id, ?member, "removing member that did not rejoin in time");
+            self.remove_member(turn, id, &member, ErrorCode::UNKNOWN_MEMBER_ID);
         }
         let group = self.group_mut(id);
         if !group.elect_joined_leader() && !group.members().is_empty() {
-            // Nobody joined; static members are given as much time again.
+            // No member rejoined. Static members get another join timeout.
             return self.set_join_timeout(turn.now.mono, id);
         }
         group.next_generation(turn.now.wall_ms);
         group.is_initial = false;
         group.new_member_added = false;
         if group.state == GroupState::Empty {
-            let record = of_group(id, group, |_, _| Bytes::new());
+            log_completion(id, group);
+            let record = group_metadata(id, group, |_, _| Bytes::new());
             if turn.write(&[record]).is_err() {
-                tracing::warn!(group = %id, "an empty group does not fit into a record");
+                tracing::warn!(group = ?id, "group record exceeds the batch size limit");
             }
             return;
         }
-        self.answer_joins(turn, id);
+        self.respond_to_joins(turn, id);
         self.set_sync_timeout(turn.now.mono, id);
     }
 
-    fn answer_joins(&mut self, turn: &mut GroupTurn<'_>, id: &Str) {
+    fn respond_to_joins(&mut self, turn: &mut GroupTurn<'_>, id: &Str) {
         let group = self.group_mut(id);
         let members: Vec<Str> = group.members().keys().cloned().collect();
-        tracing::debug!(group = %id, generation = group.generation, members = members.len(),
-            "a generation begins");
+        tracing::debug!(group = ?id, generation = group.generation, members = members.len(),
+            "join phase completed");
         for member_id in members {
             let group = self.group_mut(id);
             if let Some((ticket, version)) = group.take_join(&member_id) {
-                let reply = joined(group, &member_id, version, group.is_leader(&member_id));
-                turn.reply_at_once(ticket, GroupReply::Join(reply));
+                let response = joined(group, &member_id, version, group.is_leader(&member_id));
+                turn.respond_now(ticket, GroupReply::Join(response));
             }
             if let Some(member) = group.member_mut(&member_id) {
                 member.is_new = false;
             }
             group.pending_sync.insert(member_id.clone());
-            self.heard_of(turn.now.mono, id, &member_id);
+            self.renew_session(turn.now.mono, id, &member_id);
         }
     }
 
     fn set_sync_timeout(&mut self, now: Instant, id: &Str) {
         let group = self.group_mut(id);
         let within = millis(group.rebalance_timeout_ms().into());
-        let alarm = Alarm::SyncTimeout { group: id.clone(), generation: group.generation };
-        let timer = self.timers.set(now + within, alarm);
+        let kind = Timer::SyncTimeout { group: id.clone(), generation: group.generation };
+        let timer = self.timers.set(now + within, kind);
         let former = self.group_mut(id).sync_timer.replace(timer);
         self.cancel(former);
     }
 
-    /// Who did not ask for its assignment in time is out.
+    /// Removes the members that did not send SyncGroup in time.
     pub(crate) fn sync_expired(&mut self, turn: &mut GroupTurn<'_>, id: &Str, generation: i32) {
         let group = self.group_mut(id);
         let is_due = matches!(group.state, GroupState::CompletingRebalance | GroupState::Stable);
         let late = std::mem::take(&mut group.pending_sync);
-        if group.generation != generation || !is_due || late.is_empty() {
+        let Some(first) = late.first().filter(|_| group.generation == generation && is_due) else {
             return;
+        };
+        for member in &late {
+            self.remove_member(turn, id, member, ErrorCode::UNKNOWN_MEMBER_ID);
         }
-        for member in late {
-            self.take_out(turn, id, &member, ErrorCode::UNKNOWN_MEMBER_ID);
-        }
-        self.prepare_rebalance(turn, id);
+        self.prepare_rebalance(turn, id, Reason::member("SyncGroup timed out", first, None));
     }
 
-    /// A member, or one that has its id only, was not heard of.
+    /// The session of a member or pending member has expired.
     pub(crate) fn session_expired(&mut self, turn: &mut GroupTurn<'_>, id: &Str, member_id: &Str) {
         let group = self.group_mut(id);
         let is_pending = group.pending.contains_key(member_id);
@@ -175,15 +196,16 @@ impl Groups {
             if member.is_waiting() {
                 return;
             }
-            tracing::debug!(group = %id, member = %member_id, "a member was not heard of");
+            tracing::debug!(group = ?id, member = ?member_id, "member session expired");
         } else if !is_pending {
             return;
         }
-        self.take_out(turn, id, member_id, ErrorCode::UNKNOWN_MEMBER_ID);
+        self.remove_member(turn, id, member_id, ErrorCode::UNKNOWN_MEMBER_ID);
         let group = self.group_mut(id);
         match group.state {
             GroupState::Stable | GroupState::CompletingRebalance if !is_pending => {
-                self.prepare_rebalance(turn, id);
+                let reason = Reason::member("session timed out", member_id, None);
+                self.prepare_rebalance(turn, id, reason);
             }
             GroupState::PreparingRebalance if group.has_all_joined() => {
                 self.complete_join(turn, id);
@@ -192,15 +214,15 @@ impl Groups {
         }
     }
 
-    /// Keeps an id for someone who is to join with it.
-    pub(crate) fn expect_member(&mut self, now: Instant, id: &Str, member_id: &Str, ms: i32) {
-        let alarm = Alarm::Session { group: id.clone(), member: member_id.clone() };
-        let timer = self.timers.set(now + millis(ms.into()), alarm);
+    /// Registers a pending member id.
+    pub(crate) fn add_pending_member(&mut self, now: Instant, id: &Str, member_id: &Str, ms: i32) {
+        let kind = Timer::Session { group: id.clone(), member: member_id.clone() };
+        let timer = self.timers.set(now + millis(ms.into()), kind);
         let former = self.group_mut(id).pending.insert(member_id.clone(), timer);
         self.cancel(former);
     }
 
-    /// Everyone who waits for an assignment gets an error; nobody has one any more.
+    /// Fails every pending SyncGroup and clears the assignments.
     pub(crate) fn fail_sync(&mut self, turn: &mut GroupTurn<'_>, id: &Str, error: ErrorCode) {
         let members: Vec<Str> = self.group_mut(id).members().keys().cloned().collect();
         for member_id in members {
@@ -208,14 +230,14 @@ impl Groups {
             let Some(member) = member else { continue };
             member.assignment = Bytes::new();
             if let Some(ticket) = member.awaiting_sync.take() {
-                turn.reply_at_once(ticket, GroupReply::Sync(sync_error(error)));
-                self.heard_of(turn.now.mono, id, &member_id);
+                turn.respond_now(ticket, GroupReply::Sync(sync_error(error)));
+                self.renew_session(turn.now.mono, id, &member_id);
             }
         }
     }
 
-    /// Everyone who waits for an assignment gets it once it is committed.
-    pub(crate) fn answer_sync(&mut self, turn: &mut GroupTurn<'_>, id: &Str) {
+    /// Responds to every pending SyncGroup once the assignment is committed.
+    pub(crate) fn respond_to_syncs(&mut self, turn: &mut GroupTurn<'_>, id: &Str) {
         let members: Vec<Str> = self.group_mut(id).members().keys().cloned().collect();
         for member_id in members {
             let group = self.group_mut(id);
@@ -223,13 +245,13 @@ impl Groups {
             let Some(ticket) = member.and_then(|member| member.awaiting_sync.take()) else {
                 continue;
             };
-            let reply = self.assignment_of(id, &member_id);
-            turn.reply(ticket, GroupReply::Sync(reply));
-            self.heard_of(turn.now.mono, id, &member_id);
+            let response = self.assignment_of(id, &member_id);
+            turn.respond(ticket, GroupReply::Sync(response));
+            self.renew_session(turn.now.mono, id, &member_id);
         }
     }
 
-    /// What a member of a stable group is to do.
+    /// The SyncGroup response for a member of a stable group.
     pub(crate) fn assignment_of(&mut self, id: &Str, member_id: &str) -> SyncGroupResponse {
         let group = self.group_mut(id);
         let assignment = group.member(member_id).map(|member| member.assignment.clone());
@@ -240,4 +262,15 @@ impl Groups {
             ..Default::default()
         }
     }
+}
+
+/// A rebalance is complete when the group is stable or empty.
+pub(crate) fn log_completion(id: &Str, group: &Group) {
+    tracing::info!(
+        group = ?id,
+        generation = group.generation,
+        members = group.members().len(),
+        protocol = group.protocol_name.as_deref(),
+        "rebalance completed"
+    );
 }

@@ -1,4 +1,4 @@
-//! The records that groups are kept in, as Kafka 4.4 writes them.
+//! Group and offset records, as Kafka 4.4 writes them.
 
 use bytes::Bytes;
 use coordinator::KeyValue;
@@ -9,27 +9,27 @@ use protocol::{
 };
 
 use crate::group::{Group, Member};
-use crate::offsets::{Committed, Place};
+use crate::offsets::{OffsetAndMetadata, TopicPartition};
 
 /// The version of a group's value.
 const GROUP_VERSION: i16 = 3;
 /// The version of an offset's value.
 const OFFSET_VERSION: i16 = 4;
-/// The only version that carries when an offset expires.
+/// The only version with an expiry time.
 const OFFSET_VERSION_EXPIRING: i16 = 1;
-/// The longest text in a record, which has a length of 16 bits.
-pub(crate) const TEXT_BYTES_MAX: usize = i16::MAX as usize;
+/// The longest string in a record.
+pub(crate) const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 fn group_record(id: &Str, value: Option<GroupMetadataValue>) -> KeyValue {
     let key = GroupMetadataKey { group: id.clone(), ..Default::default() };
     let (key, value) = GroupRecord::GroupMetadata(key, value)
         .encode(GROUP_VERSION)
-        .expect("the texts of a group were measured when they came");
+        .expect("string lengths were validated");
     KeyValue { key, value }
 }
 
-/// A group with its members and what each was assigned.
-pub(crate) fn of_group(
+/// A group with its members and their assignments.
+pub(crate) fn group_metadata(
     id: &Str,
     group: &Group,
     assignment: impl Fn(&Str, &Member) -> Bytes,
@@ -59,7 +59,7 @@ pub(crate) fn of_group(
 }
 
 /// A group that was just created.
-pub(crate) fn of_new_group(id: &Str, group: &Group) -> KeyValue {
+pub(crate) fn new_group_metadata(id: &Str, group: &Group) -> KeyValue {
     let value = GroupMetadataValue {
         protocol: None,
         leader: None,
@@ -69,21 +69,21 @@ pub(crate) fn of_new_group(id: &Str, group: &Group) -> KeyValue {
     group_record(id, Some(value))
 }
 
-/// The end of a group.
-pub(crate) fn of_no_group(id: &Str) -> KeyValue {
+/// A group's tombstone.
+pub(crate) fn group_tombstone(id: &Str) -> KeyValue {
     group_record(id, None)
 }
 
 fn offset_record(
     group: &Str,
-    place: &Place,
+    topic_partition: &TopicPartition,
     value: Option<OffsetCommitValue>,
     version: i16,
 ) -> Result<KeyValue, EncodeError> {
     let key = OffsetCommitKey {
         group: group.clone(),
-        topic: place.0.clone(),
-        partition: place.1,
+        topic: topic_partition.0.clone(),
+        partition: topic_partition.1,
         ..Default::default()
     };
     let (key, value) = GroupRecord::OffsetCommit(key, value).encode(version)?;
@@ -91,10 +91,10 @@ fn offset_record(
 }
 
 /// A committed offset; an error when its metadata is too long for the version.
-pub(crate) fn of_offset(
+pub(crate) fn offset_commit(
     group: &Str,
-    place: &Place,
-    committed: &Committed,
+    topic_partition: &TopicPartition,
+    committed: &OffsetAndMetadata,
 ) -> Result<KeyValue, EncodeError> {
     let value = OffsetCommitValue {
         offset: committed.offset,
@@ -107,11 +107,11 @@ pub(crate) fn of_offset(
     };
     let expires = committed.expire_timestamp_ms.is_some();
     let version = if expires { OFFSET_VERSION_EXPIRING } else { OFFSET_VERSION };
-    offset_record(group, place, Some(value), version)
+    offset_record(group, topic_partition, Some(value), version)
 }
 
-/// The end of a committed offset.
-pub(crate) fn of_no_offset(group: &Str, place: &Place) -> KeyValue {
-    offset_record(group, place, None, OFFSET_VERSION)
-        .expect("the names in a key were in a key before, or were measured")
+/// An offset's tombstone.
+pub(crate) fn offset_tombstone(group: &Str, topic_partition: &TopicPartition) -> KeyValue {
+    offset_record(group, topic_partition, None, OFFSET_VERSION)
+        .expect("string lengths were validated")
 }

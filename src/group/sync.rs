@@ -6,13 +6,15 @@ use base::{Instant, Token};
 use bytes::Bytes;
 use protocol::{ErrorCode, HeartbeatRequest, Str, SyncGroupRequest};
 
-use crate::call::{GroupReply, sync_error};
 use crate::group::{Group, GroupState};
-use crate::machine::{GroupTurn, Groups, own};
-use crate::record::of_group;
+use crate::machine::{GroupCoordinator, GroupTurn, own};
+use crate::message::{GroupReply, sync_error};
+use crate::reason::Reason;
+use crate::rebalance::log_completion;
+use crate::record::group_metadata;
 
-impl Groups {
-    /// Answers a member that asks for its assignment, at once or when the leader gave it.
+impl GroupCoordinator {
+    /// Handles SyncGroup. The response waits for the leader's assignment.
     pub(crate) fn sync(
         &mut self,
         turn: &mut GroupTurn<'_>,
@@ -23,7 +25,7 @@ impl Groups {
         let state = match checked.unwrap_or(Err(ErrorCode::UNKNOWN_MEMBER_ID)) {
             Ok(state) => state,
             Err(error) => {
-                return turn.reply_at_once(ticket, GroupReply::Sync(sync_error(error)));
+                return turn.respond_now(ticket, GroupReply::Sync(sync_error(error)));
             }
         };
         let (id, member_id) = (own(&request.group_id), own(&request.member_id));
@@ -32,22 +34,22 @@ impl Groups {
         let timer = if group.pending_sync.is_empty() { group.sync_timer.take() } else { None };
         self.cancel(timer);
         if state == GroupState::Stable {
-            let reply = self.assignment_of(&id, &member_id);
-            return turn.reply(ticket, GroupReply::Sync(reply));
+            let response = self.assignment_of(&id, &member_id);
+            return turn.respond(ticket, GroupReply::Sync(response));
         }
         let group = self.group_mut(&id);
         let is_leader = group.is_leader(&member_id);
         let member = group.member_mut(&member_id).expect("the member was checked");
         if let Some(superseded) = member.awaiting_sync.replace(ticket) {
-            let reply = sync_error(ErrorCode::REBALANCE_IN_PROGRESS);
-            turn.reply_at_once(superseded, GroupReply::Sync(reply));
+            let response = sync_error(ErrorCode::REBALANCE_IN_PROGRESS);
+            turn.respond_now(superseded, GroupReply::Sync(response));
         }
         if is_leader {
             self.assign(turn, &id, request);
         }
     }
 
-    /// The leader gave the assignment.
+    /// Stores the leader's assignment.
     fn assign(&mut self, turn: &mut GroupTurn<'_>, id: &Str, request: &SyncGroupRequest) {
         let given = request.assignments.iter();
         let given: BTreeMap<&str, &Bytes> =
@@ -56,11 +58,11 @@ impl Groups {
             given.get(member).map(|part| Bytes::copy_from_slice(part)).unwrap_or_default()
         };
         let group = self.group_mut(id);
-        let record = of_group(id, group, |member, _| assignment(member));
+        let record = group_metadata(id, group, |member, _| assignment(member));
         if turn.write(&[record]).is_err() {
-            tracing::warn!(group = %id, "an assignment does not fit into a record");
+            tracing::warn!(group = ?id, "assignment exceeds the batch size limit");
             self.fail_sync(turn, id, ErrorCode::UNKNOWN_SERVER_ERROR);
-            return self.prepare_rebalance(turn, id);
+            return self.prepare_rebalance(turn, id, Reason::new("assignment too large"));
         }
         let members: Vec<Str> = group.members().keys().cloned().collect();
         for member_id in members {
@@ -71,10 +73,11 @@ impl Groups {
         }
         group.assigned_at = turn.position();
         group.transition(GroupState::Stable, turn.now.wall_ms);
-        self.answer_sync(turn, id);
+        log_completion(id, group);
+        self.respond_to_syncs(turn, id);
     }
 
-    /// A member says that it lives; the error tells it what to do.
+    /// Renews a member's session.
     pub(crate) fn heartbeat(
         &mut self,
         now: Instant,
@@ -86,7 +89,7 @@ impl Groups {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
         let state = group.state;
-        self.heard_of(now, &own(&request.group_id), &own(&request.member_id));
+        self.renew_session(now, &own(&request.group_id), &own(&request.member_id));
         match state {
             GroupState::Empty => Err(ErrorCode::UNKNOWN_MEMBER_ID),
             GroupState::PreparingRebalance => Err(ErrorCode::REBALANCE_IN_PROGRESS),

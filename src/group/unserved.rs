@@ -1,15 +1,14 @@
-//! What a log holds of groups of the kinds that are not served: how many there are, for the person
-//! who takes a directory over. The records themselves stay in the log as they are, through
-//! compaction too.
+//! Counts the groups of unsupported types in a log, to warn the operator who migrates a directory.
+//! Their records stay in the log, also through compaction.
 
 use std::collections::BTreeMap;
 
 use protocol::{GroupRecord, Str};
 
-/// The kind of records whose type is not known; nobody can tell of how many groups they are.
+/// The label for records of unknown types, which cannot be attributed to groups.
 const UNKNOWN: &str = "unknown";
 
-/// The kind of groups that a type of records belongs to; none for what classic groups keep.
+/// The group type that a record belongs to, or `None` for classic groups.
 fn kind_of(record: &GroupRecord) -> Option<&'static str> {
     match record.kind() {
         0..=2 => None,
@@ -20,7 +19,7 @@ fn kind_of(record: &GroupRecord) -> Option<&'static str> {
     }
 }
 
-/// What was read so far.
+/// The unsupported groups and records replayed so far.
 #[derive(Debug, Default)]
 pub(crate) struct Unserved {
     /// Groups with their kind, known by their records only.
@@ -30,7 +29,7 @@ pub(crate) struct Unserved {
 }
 
 impl Unserved {
-    /// Takes note of a record, whatever it is.
+    /// Counts a record if its type is unsupported.
     pub(crate) fn count(&mut self, record: &GroupRecord, is_tombstone: bool) {
         if let Some(kind) = kind_of(record).filter(|_| !is_tombstone) {
             *self.records.entry(kind).or_default() += 1;
@@ -52,8 +51,7 @@ impl Unserved {
         self.kinds.contains_key(id)
     }
 
-    /// What there is, in words; nothing where there is nothing of the sort. Of records that are not
-    /// compacted yet, the older ones count as well.
+    /// A summary for the log, if there is anything to report. Uncompacted records count too.
     ///
     /// `consumer groups: 2 (12 records), share groups: 1 (3 records)`
     pub(crate) fn summary(&self) -> Option<String> {

@@ -1,6 +1,6 @@
-//! What reads see: the state without the records that are still above the high watermark.
+//! The groups as reads see them, without the records that are still above the high watermark.
 //!
-//! Offsets, assignments and the existence of a group are read as committed. Membership and the
+//! Assignments and the existence of a group are read as committed. Membership and the
 //! progress of a rebalance have no records of their own and are read as they are now.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,13 +9,11 @@ use coordinator::{Position, Uncommitted};
 use protocol::Str;
 
 use crate::group::{Group, GroupState};
-use crate::offsets::{Committed, GroupOffsets, Offsets, Place};
 
 /// The difference between the latest state and the committed state.
 #[derive(Debug, Default)]
 pub(crate) struct Visible {
     committed: Position,
-    offsets: Uncommitted<(Str, Place), Committed>,
     groups: Uncommitted<Str, Group>,
     /// Groups with offsets loaded from above the high watermark. The previous leader may have
     /// acknowledged them, so neither they nor the values before them can be served yet.
@@ -24,22 +22,7 @@ pub(crate) struct Visible {
     loaded: Position,
 }
 
-/// The committed offsets of one group.
-pub(crate) struct VisibleOffsets<'a> {
-    latest: Option<&'a GroupOffsets>,
-    changed: BTreeMap<&'a Place, Option<&'a Committed>>,
-}
-
 impl Visible {
-    pub(crate) fn offset_changed(
-        &mut self,
-        at: Position,
-        key: (Str, Place),
-        previous: Option<Committed>,
-    ) {
-        self.offsets.record(at, key, previous);
-    }
-
     pub(crate) fn group_created(&mut self, at: Position, id: Str) {
         self.groups.record(at, id, None);
     }
@@ -58,7 +41,6 @@ impl Visible {
 
     pub(crate) fn commit(&mut self, position: Position) {
         self.committed = position;
-        self.offsets.commit(position);
         self.groups.commit(position);
         if position >= self.loaded {
             self.in_doubt.clear();
@@ -69,11 +51,9 @@ impl Visible {
         self.in_doubt.contains(group)
     }
 
-    pub(crate) fn offsets<'a>(&'a self, latest: &'a Offsets, group: &Str) -> VisibleOffsets<'a> {
-        let changed = self.offsets.changed_from((group.clone(), (Str::new(), i32::MIN)));
-        let changed = changed.take_while(|((id, _), _)| id == group);
-        let changed = changed.map(|((_, place), committed)| (place, committed)).collect();
-        VisibleOffsets { latest: latest.of(group), changed }
+    /// Undoes the newest creation or deletion after `position`. Returns the group to restore.
+    pub(crate) fn undo_after(&mut self, position: Position) -> Option<(Str, Option<Group>)> {
+        self.groups.undo_after(position)
     }
 
     pub(crate) fn group<'a>(
@@ -102,18 +82,5 @@ impl Visible {
             }
             state => state,
         }
-    }
-}
-
-impl<'a> VisibleOffsets<'a> {
-    pub(crate) fn get(&self, place: &Place) -> Option<&'a Committed> {
-        self.changed.get(place).copied().unwrap_or_else(|| self.latest?.get(place))
-    }
-
-    /// The partitions that have an offset.
-    pub(crate) fn places(&self) -> BTreeSet<&'a Place> {
-        let latest = self.latest.into_iter().flat_map(BTreeMap::keys);
-        let all = latest.chain(self.changed.keys().copied());
-        all.filter(|place| self.get(place).is_some()).collect()
     }
 }

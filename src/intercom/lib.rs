@@ -16,7 +16,8 @@ mod quorum;
 
 pub use listener::ListenerSetup;
 pub use message::{
-    FoundFuture, FoundLog, GroupAsk, LogDirectory, LogPosition, Message, Published, Reply, Request,
+    CoordinatorRequest, FoundFuture, FoundLog, LogDirectory, LogPosition, Message, Published,
+    Reply, Request,
 };
 pub use metadata::Endpoint;
 pub use partition::{

@@ -86,7 +86,7 @@ pub enum Request {
     /// Move log start offsets.
     DeleteRecords(Vec<DeletePartition>),
     /// Of the coordinators of groups.
-    Group(Vec<GroupAsk>),
+    Group(Vec<CoordinatorRequest<GroupCall>>),
     /// Sizes of all logs of the shard.
     LogSizes,
     /// Keep replicas in other log directories.
@@ -156,13 +156,13 @@ pub enum Reply {
     Checkpointed(Offset),
 }
 
-/// A question to the coordinator on one partition of the offsets topic.
+/// A request for the coordinator on one partition of an internal topic.
 #[derive(Debug)]
-pub struct GroupAsk {
-    /// Which partition.
+pub struct CoordinatorRequest<T> {
+    /// The partition.
     pub key: PartitionKey,
-    /// What is asked, and by which client.
-    pub call: GroupCall,
+    /// The request.
+    pub request: T,
 }
 
 /// What a log directory held when the node started.

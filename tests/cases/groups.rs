@@ -32,7 +32,7 @@ fn a_group_is_described_reset_and_deleted() {
         .says("groups-life     groups-life     0          1");
     group("--delete-offsets --topic groups-life").ok().says("0          Successful");
     group("--delete").ok().prints("Deletion of requested consumer groups ('groups-life') was*");
-    group("--describe").says("GroupIdNotFoundException: Group groups-life not found.");
+    group("--describe").says("GroupIdNotFoundException");
     group("--delete").says("GroupIdNotFoundException");
 }
 

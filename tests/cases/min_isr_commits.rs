@@ -29,6 +29,9 @@ fn a_commit_times_out_and_reads_see_committed_state() {
         on_first.or_else(|| succeeds(second.commit("g", "t", 1)).map(|_| 1))
     });
     let mut client = if follower == 2 { client } else { second };
+    let listed = Client::new(cluster.node(follower).port()).call(LIST_GROUPS, 0, &[]);
+    let mut listed = Rest(listed.as_deref().expect("a response"));
+    assert_eq!((listed.i16(), listed.i32()), (NONE, 0), "a follower lists no groups");
     cluster.node(follower).stop();
 
     for group in ["g", "uncommitted"] {

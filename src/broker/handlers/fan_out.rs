@@ -8,8 +8,8 @@ use std::vec::IntoIter;
 use base::{Duration, ShardId};
 use group::GroupReply;
 use intercom::{
-    AppendPartition, AppendRequest, Appended, DeletePartition, Deleted, EpochEnd,
-    EpochEndPartition, FoundOffset, FoundProducers, GroupAsk, OffsetsPartition, ProducersPartition,
+    AppendPartition, AppendRequest, Appended, CoordinatorRequest, DeletePartition, Deleted,
+    EpochEnd, EpochEndPartition, FoundOffset, FoundProducers, OffsetsPartition, ProducersPartition,
     Reply, Request,
 };
 
@@ -62,7 +62,7 @@ part!(OffsetsPartition => FoundOffset, Offsets);
 part!(EpochEndPartition => EpochEnd, EpochEnds);
 part!(ProducersPartition => FoundProducers, Producers);
 part!(DeletePartition => Deleted, DeleteRecords, Deleted::refused(ErrorCode::REQUEST_TIMED_OUT));
-part!(GroupAsk => GroupReply, Group);
+part!(CoordinatorRequest<group::GroupCall> => GroupReply, Group);
 
 impl Part for AppendPartition {
     type Outcome = Appended;

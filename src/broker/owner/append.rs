@@ -178,7 +178,7 @@ mod tests {
     use crate::owner::work::{BYTES_PER_SLICE, BYTES_PER_TURN, CHECKS_MAX, SEARCHES_MAX};
     use crate::owner::{Found, Opening};
     use crate::partition::Partition;
-    use crate::rules::{TopicRules, group_config};
+    use crate::rules::TopicRules;
     use crate::setup::Setup;
 
     const ME: ShardId = ShardId(0);
@@ -243,7 +243,7 @@ mod tests {
                 listeners: Vec::new().into(),
                 config: Arc::clone(&config),
             };
-            let owner = Owner::new(&setup, group_config(&setup.config), Random::new(1));
+            let owner = Owner::new(&setup, Random::new(1));
             let (mail, files) = (Mail::new(ME), Files::default());
             let disk = Disk::new();
             let (effects, held) = (Effects::new(), Vec::new());
@@ -648,33 +648,6 @@ mod tests {
         let offsets: Vec<_> = answers.iter().map(|answer| (answer.0, answer.2)).collect();
         let of_other = (DIRTY_BYTES_MAX / BYTES as u64) as i64;
         assert_eq!(offsets, [(1, 0), (2, of_other), (3, 1), (4, 2)]);
-    }
-
-    #[test]
-    fn a_coordinator_takes_nothing_of_an_earlier_one_for_its_own() {
-        // A move of the high watermark calls a coordinator, and so does what it has appended.
-        for (is_led_anew, calls) in [(false, 2), (true, 1)] {
-            let mut bench = Bench::new();
-            bench.topic = "__consumer_offsets";
-            bench.open(KEY, Found::Nothing);
-            bench.end_files();
-            let token = bench.owner.by_key[&KEY];
-            bench.with(|owner, cx| {
-                owner.append_for_coordinator(cx, token, &batch(b"committed"));
-                owner.end_of_turn(cx);
-            });
-            let writing = bench.drain_files();
-            if is_led_anew {
-                for leads in [false, true] {
-                    bench.with(|owner, cx| {
-                        owner.set_state(cx, KEY, &led_by(if leads { 1 } else { 2 }, 1))
-                    });
-                }
-            }
-            bench.owner.hosts.called.clear();
-            bench.end(writing);
-            assert_eq!(bench.owner.hosts.called, vec![token; calls], "led anew: {is_led_anew}");
-        }
     }
 
     #[test]

@@ -218,7 +218,7 @@ impl Owner {
         }
         self.opening.remove(&token);
         self.has_left(token);
-        self.end_host(cx, token);
+        self.resign(token);
         self.refuse_waiting(cx, token);
         self.wake(token);
         let parked = std::mem::take(&mut self.partition(token).parked);

@@ -115,7 +115,7 @@ impl Owner {
         }
         self.opening.remove(&token);
         self.delete_copy(cx, token, offset);
-        self.end_host(cx, token);
+        self.resign(token);
         self.refuse_waiting(cx, token);
         self.wake(token);
         self.with_log(cx, token, |log, _, effects, _| log.remove(random, effects));
@@ -152,7 +152,7 @@ impl Owner {
 
     /// Begins to close a log.
     pub(super) fn close_one(&mut self, cx: &mut Context<'_>, token: Token) {
-        self.end_host(cx, token);
+        self.resign(token);
         self.with_log(cx, token, |log, now, effects, events| {
             log.flush_turn(now, effects);
             log.close(now, effects, events);
@@ -209,7 +209,6 @@ impl Owner {
                         self.touch(token);
                     }
                 }
-                Alarm::Coordinator(token) => self.coordinator_alarm(cx, token),
                 Alarm::Move(token) => self.move_alarm(token),
                 Alarm::Flush(token) => {
                     let Some(partition) = self.partitions.get_mut(token) else { continue };
@@ -226,7 +225,6 @@ impl Owner {
     /// One write a partition, and a sync where the topic demands one.
     pub(crate) fn end_of_turn(&mut self, cx: &mut Context<'_>) {
         self.go_on_moving(cx);
-        self.end_group_turn(cx);
         self.append_what_waited(cx);
         self.go_on_working(cx);
         // The list keeps its room from turn to turn; nothing that is done here touches a log.
@@ -330,7 +328,7 @@ impl Owner {
             }
             LogEvent::Located { ticket } => {
                 self.located(cx, token, ticket);
-                self.load_located(cx, token, ticket);
+                self.announce(token, super::PartitionEvent::Ready);
             }
             LogEvent::TimestampFound { ticket, found } => {
                 self.timestamp_found(cx, token, ticket, found);
@@ -414,7 +412,7 @@ impl Owner {
         }
         self.notices.push(Notice::Opened(key, directory));
         self.advanced(cx, token);
-        self.host_if_led(cx, token);
+        self.announce_leadership(token);
         self.move_queue(cx, token);
         self.ask_again(cx, parked);
     }
@@ -433,13 +431,16 @@ impl Owner {
         for (waiter, appended) in progress.done {
             match waiter {
                 Waiter::Ask(place) => self.appended(cx, place, appended),
-                Waiter::Coordinator(host) => {
-                    self.coordinator_appended(cx, token, host, Ok(progress.last_offset));
+                Waiter::Coordinator(tag) => {
+                    self.announce(
+                        token,
+                        super::PartitionEvent::Appended { tag, result: Ok(progress.last_offset) },
+                    );
                 }
             }
         }
         if progress.moved {
-            self.coordinator_advanced(token);
+            self.announce_high_watermark(token);
             self.wake(token);
         }
     }
@@ -468,8 +469,11 @@ impl Owner {
         for (waiter, appended) in self.partition(token).refuse_from(from, error) {
             match waiter {
                 Waiter::Ask(place) => self.appended(cx, place, appended),
-                Waiter::Coordinator(host) => {
-                    self.coordinator_appended(cx, token, host, Err(appended.error));
+                Waiter::Coordinator(tag) => {
+                    self.announce(
+                        token,
+                        super::PartitionEvent::Appended { tag, result: Err(appended.error) },
+                    );
                 }
             }
         }

@@ -6,10 +6,10 @@
 
 mod append;
 mod cleaning;
+mod coordinator_port;
 mod copying;
 mod directories;
 mod fetch;
-mod groups;
 mod logs;
 mod marks;
 mod moves;
@@ -21,6 +21,7 @@ mod rounds;
 mod turns;
 mod work;
 
+pub(crate) use coordinator_port::{CoordinatorLog, LoadRead, PartitionEvent};
 pub(crate) use logs::{Found, Opening};
 pub(crate) use replicas::{FromLeader, Position};
 
@@ -33,11 +34,8 @@ use base::{Duration, Instant, Map, Offset, Random, Slab, Timers, Token};
 use cleaning::Cleaning;
 use commitlog::{LogEvent, LogState, LogStep, Ticket};
 use directories::Directories;
-use group::{GroupConfig, GroupReply};
-use groups::Hosts;
 use intercom::{
-    Appended, Deleted, FoundOffset, GroupAsk, LogSize, OffsetsPartition, PartitionKey, Reply,
-    Request,
+    Appended, Deleted, FoundOffset, LogSize, OffsetsPartition, PartitionKey, Reply, Request,
 };
 use moves::Moves;
 use network::LogRateLimiter;
@@ -61,9 +59,6 @@ const PARTITIONS_MAX: usize = 1 << 20;
 const COPIES_MAX: usize = 1 << 16;
 /// Requests that wait at once. The memory budgets of the home shards keep the number far lower.
 const SERVING_MAX: usize = 1 << 24;
-/// Group requests that wait at once, for each of [`Setup::calls_max`]. A JoinGroup outlives its
-/// connection and is outside the memory budget. More are told to retry.
-const TICKETS_PER_CALL_MAX: usize = 8;
 
 /// An ask that could not be answered at once.
 #[derive(Debug)]
@@ -71,7 +66,6 @@ enum Serving {
     Append(PendingAppend),
     Offsets(Gathering<FoundOffset>),
     Deletes(Gathering<Deleted>),
-    Group(Gathering<GroupReply>),
     /// It is asked anew when what it waits for is there.
     Again {
         requester: Requester,
@@ -112,8 +106,6 @@ impl<T> Gathering<T> {
 enum Alarm {
     /// Its log asked to be called.
     Log(Token),
-    /// The coordinator on it asked to be called.
-    Coordinator(Token),
     /// Records wait for the sync that the topic's `flush.ms` demands.
     Flush(Token),
     /// It may go on moving to another directory.
@@ -179,11 +171,9 @@ pub(crate) struct Owner {
     leader_throttle: Throttle,
     /// Watches that had news in this turn.
     news: Vec<Token>,
-    /// Which coordinators wait for a position to be found, as in `locating`.
-    locating_loads: Map<(Token, Option<Ticket>), ()>,
-    hosts: Hosts,
-    group_config: GroupConfig,
-    random: Random,
+    /// Internal partitions whose election was announced.
+    coordinated: BTreeSet<Token>,
+    partition_events: std::collections::VecDeque<(PartitionKey, PartitionEvent)>,
     alarms: Timers<Alarm>,
     /// When the alarm of a log is set.
     log_alarms: Map<Token, Instant>,
@@ -197,15 +187,14 @@ pub(crate) struct Owner {
 
 impl Owner {
     /// No partitions yet.
-    pub(crate) fn new(setup: &Setup, group_config: GroupConfig, random: Random) -> Self {
+    pub(crate) fn new(setup: &Setup, random: Random) -> Self {
         let lag_max = setup.config.simple.replica_lag_time_max_ms;
         let lag_max = Duration::from_millis(u64::try_from(lag_max).unwrap_or(0));
         Self {
             here: Here { node: setup.node, lag_max },
             proposals: BTreeMap::new(),
-            locating_loads: Map::default(),
-            hosts: Hosts::new(setup.calls_max * TICKETS_PER_CALL_MAX),
-            group_config,
+            coordinated: BTreeSet::new(),
+            partition_events: Default::default(),
             partitions: Slab::new(PARTITIONS_MAX + COPIES_MAX),
             by_key: Map::default(),
             refusals: LogRateLimiter::default(),
@@ -217,7 +206,6 @@ impl Owner {
             moves: Moves::new(Arc::clone(&setup.log_directories), random.fork("moves")),
             cleaning: Cleaning::new(&setup.config, setup.data_shards, random.fork("cleaning")),
             rounds: Rounds::default(),
-            random,
             serving: Slab::new(SERVING_MAX),
             purgatory: Purgatory::default(),
             line: Line::default(),
@@ -254,7 +242,6 @@ impl Owner {
             Request::EpochEnds(list) => self.epoch_ends(cx, requester, &list),
             Request::Producers(list) => self.producers(cx, requester, &list),
             Request::DeleteRecords(list) => self.delete_records(cx, requester, &list),
-            Request::Group(asks) => self.ask_groups(cx, requester, asks),
             Request::Expire => self.purgatory.expire(cx.now.mono, requester),
             Request::LogSizes => {
                 let sizes = self.log_sizes();
@@ -264,6 +251,7 @@ impl Owner {
             | Request::PartitionUpdates(_)
             | Request::Unwatch(_)
             | Request::DirectoryFailed { .. }
+            | Request::Group(_)
             | Request::CloseLogs
             | Request::MoveReplicas(_)
             | Request::Checkpoints { .. } => {
@@ -288,7 +276,6 @@ impl Owner {
             Request::Append(_) | Request::Offsets(_) | Request::DeleteRecords(_) => {
                 !self.serving.is_full()
             }
-            Request::Group(asks) => !self.serving.is_full() && self.hosts.has_room(asks.len()),
             // What else waits finds out when it has to.
             _ => true,
         }
@@ -326,13 +313,13 @@ impl Owner {
             Request::EpochEnds(list) => Box::new(list.iter().map(|part| part.key)),
             Request::Producers(list) => Box::new(list.iter().map(|part| part.key)),
             Request::DeleteRecords(list) => Box::new(list.iter().map(|part| part.key)),
-            Request::Group(list) => Box::new(list.iter().map(|part| part.key)),
             Request::LogSizes
             | Request::Quorum(_)
             | Request::PartitionUpdates(_)
             | Request::Unwatch(_)
             | Request::Expire
             | Request::DirectoryFailed { .. }
+            | Request::Group(_)
             | Request::CloseLogs
             | Request::MoveReplicas(_)
             | Request::Checkpoints { .. } => return None,
@@ -426,16 +413,13 @@ fn refuse_all(request: &Request, error: ErrorCode) -> Reply {
         Request::DeleteRecords(list) => {
             Reply::DeleteRecords(list.iter().map(|_| Deleted::refused(error)).collect())
         }
-        Request::Group(list) => {
-            let refused = |ask: &GroupAsk| ask.call.refuse(ErrorCode::NOT_COORDINATOR);
-            Reply::Group(list.iter().map(refused).collect())
-        }
         Request::LogSizes
         | Request::Quorum(_)
         | Request::PartitionUpdates(_)
         | Request::Unwatch(_)
         | Request::Expire
         | Request::DirectoryFailed { .. }
+        | Request::Group(_)
         | Request::CloseLogs
         | Request::MoveReplicas(_)
         | Request::Checkpoints { .. } => {

@@ -738,7 +738,7 @@ impl Owner {
         }
         let searching = self.locating.remove(&(token, None)).unwrap_or_default();
         self.ask_again(cx, searching);
-        self.call_host(cx, token);
+        self.announce(token, super::PartitionEvent::Ready);
         self.move_queue(cx, token);
         self.ask_again(cx, parked);
         self.wake(token);

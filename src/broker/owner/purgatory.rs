@@ -69,8 +69,8 @@ impl Owner {
                 Serving::Offsets(Gathering { requester, .. })
                 | Serving::Deletes(Gathering { requester, .. })
                 | Serving::Again { requester, .. } => *requester,
-                // Coordinators and fetch watches have their own deadlines.
-                Serving::Group(_) | Serving::News(_) => continue,
+                // Fetch watches have their own deadlines.
+                Serving::News(_) => continue,
             };
             if expired.contains(&request) {
                 self.time_out(cx, token);

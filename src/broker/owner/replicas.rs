@@ -85,7 +85,7 @@ impl Owner {
         if state.leader_epoch != epoch_before {
             self.wake(token);
         }
-        self.host_if_led(cx, token);
+        self.announce_leadership(token);
     }
 }
 
@@ -403,7 +403,7 @@ impl Owner {
             });
             self.advanced(cx, token);
         }
-        self.host_if_led(cx, token);
+        self.announce_leadership(token);
         self.move_queue(cx, token);
         self.ask_again(cx, parked);
         // A truncation drops the log's searches, and may have removed what consumers wait behind.

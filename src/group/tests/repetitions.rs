@@ -52,7 +52,7 @@ fn list_filters_are_reduced_before_they_are_copied() {
 #[test]
 fn a_commit_whose_keys_exceed_a_batch_fails_as_a_whole() {
     let mut world = world();
-    let reply = world.ask(9, commit(&"g".repeat(30_000), "", -1, &[(TOPIC, 0, 1); 100]));
-    assert_eq!(commit_codes(reply), [ErrorCode::UNKNOWN_SERVER_ERROR; 100]);
+    let response = world.ask(9, commit(&"g".repeat(30_000), "", -1, &[(TOPIC, 0, 1); 100]));
+    assert_eq!(commit_codes(response), [ErrorCode::UNKNOWN_SERVER_ERROR; 100]);
     assert_eq!(world.end, 0);
 }

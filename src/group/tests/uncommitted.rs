@@ -23,7 +23,7 @@ fn reads_follow_the_high_watermark_write_by_write() {
         states.push((world.end, offsets));
     }
     for (end, offsets) in states {
-        world.coordinator.high_watermark(Offset(end));
+        world.coordinator.on_high_watermark(world.now(), Offset(end));
         assert_eq!(fetch(&mut world, 8, "s", None), offsets, "at {end}");
         assert_eq!(fetch(&mut world, 8, "r", None), [], "another group");
         let first = offsets.iter().find(|it| it.0 == 0).copied().unwrap_or((0, -1, NONE));
@@ -40,13 +40,13 @@ fn a_commit_times_out_and_may_still_take_effect() {
     world.holds_back = true;
     let ticket = world.send(9, commit("s", "", -1, &[(TOPIC, 0, 7)]));
     world.pass(4_999);
-    assert!(world.replies.is_empty());
+    assert!(world.responses.is_empty());
     world.pass(1);
-    assert_eq!(commit_codes(world.reply(ticket)), [UNAVAILABLE]);
+    assert_eq!(commit_codes(world.response(ticket)), [UNAVAILABLE]);
     assert_eq!(fetch(&mut world, 8, "s", None), []);
     world.commit_all();
     assert_eq!(fetch(&mut world, 8, "s", None), [(0, 7, NONE)]);
-    assert!(world.replies.is_empty());
+    assert!(world.responses.is_empty());
 }
 
 #[test]
@@ -66,8 +66,8 @@ fn an_uncommitted_assignment_is_hidden_and_its_sync_times_out() {
 }
 
 #[test]
-fn a_full_journal_takes_no_write_but_serves_reads_and_renews_sessions() {
-    let write = WriteRules { uncommitted_bytes_max: 1, ..WriteRules::default() };
+fn a_full_writer_queues_writes_but_serves_reads_and_renews_sessions() {
+    let write = WriteConfig { uncommitted_bytes_max: 1, ..WriteConfig::default() };
     let mut world = World::new(GroupConfig { write, ..GroupConfig::default() });
     let id = world.stable("g");
     let end = world.end;
@@ -80,8 +80,8 @@ fn a_full_journal_takes_no_write_but_serves_reads_and_renews_sessions() {
         let beating = world.send(4, GroupRequest::Heartbeat(request));
         assert_eq!(fetch(&mut world, 8, "g", None), []);
         world.pass(5_000);
-        assert_eq!(commit_codes(world.reply(committing)), [UNAVAILABLE]);
-        assert_eq!(world.reply(beating), GroupReply::Heartbeat(call::heartbeat(UNAVAILABLE)));
+        assert_eq!(commit_codes(world.response(committing)), [UNAVAILABLE]);
+        assert_eq!(world.response(beating), GroupReply::Heartbeat(message::heartbeat(UNAVAILABLE)));
     }
     assert_eq!(world.end, end + 1);
     world.commit_all();
@@ -94,10 +94,10 @@ fn offsets_loaded_from_above_the_high_watermark_are_served_once_it_passes_them()
     for (group, offset) in [("old", 1), ("recent", 2), ("recent", 3)] {
         world.ask(9, commit(group, "", -1, &[(TOPIC, 0, offset)]));
     }
-    world.coordinator = GroupCoordinator::new(world.config.clone(), Random::new(2));
-    world.coordinator.high_watermark(Offset(2));
+    world.coordinator = loading(&world.config, &world.image, 2);
+    world.coordinator.on_high_watermark(world.now(), Offset(2));
     world.coordinator.load(world.log.clone().into()).expect("its own log");
-    world.coordinator.loaded(world.now());
+    world.coordinator.finish_loading(world.now());
     assert_eq!(fetch(&mut world, 8, "old", None), [(0, 1, NONE)]);
     let loading = (0, -1, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
     assert_eq!(fetch(&mut world, 1, "recent", Some(&[(TOPIC, 0)])), [loading]);

@@ -4,7 +4,7 @@
 
 use base::PartitionIndex;
 use group::{GroupCall, GroupReply, GroupRequest};
-use intercom::GroupAsk;
+use intercom::CoordinatorRequest;
 use network::{RequestError, descriptor};
 use protocol::{
     DecodeError, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
@@ -17,6 +17,8 @@ use super::Api;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fan_out::{Route, fan_out};
 use crate::topics::OFFSETS_TOPIC;
+
+type GroupRoute = Route<CoordinatorRequest<GroupCall>>;
 
 /// Unwraps replies of one variant.
 macro_rules! replies_as {
@@ -115,17 +117,21 @@ fn fetch_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<()
 /// ListGroups: all groups of all coordinators of this broker.
 fn list(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request = group::reduce_list_filters(&frame.body()?);
-    let parts = (0..exchange.cx.partition_count(OFFSETS_TOPIC)).map(|partition| {
-        let request = GroupRequest::List(request.clone());
-        route(exchange, frame, PartitionIndex(partition), request)
-    });
-    // A partition that another broker leads is that broker's to list.
-    let parts = parts.filter(Result::is_ok).collect();
+    let topic = exchange.cx.image.and_then(|image| image.topic_by_name(OFFSETS_TOPIC));
+    let partitions = topic.into_iter().flat_map(|topic| topic.partitions.iter());
+    let led = partitions.filter(|(_, partition)| partition.leader == exchange.cx.setup.node);
+    let parts =
+        led.map(|(index, _)| route(exchange, frame, *index, GroupRequest::List(request.clone())));
+    let parts = parts.collect();
     send_to_coordinators::<ListGroupsRequest>(exchange, parts, |_, replies| {
         let mut response = ListGroupsResponse::default();
         for list in replies_as!(List, replies) {
             if response.error_code == ErrorCode::NONE {
-                response.error_code = list.error_code;
+                response.error_code = match list.error_code {
+                    // Clients do not retry ListGroups on NOT_COORDINATOR.
+                    ErrorCode::NOT_COORDINATOR => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+                    code => code,
+                };
             }
             response.groups.extend(list.groups);
         }
@@ -166,7 +172,7 @@ fn delete(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 /// Sends the parts, and responds with `response(version, replies)`.
 fn send_to_coordinators<R: protocol::Request>(
     exchange: &mut Exchange<'_>,
-    parts: Vec<Route<GroupAsk>>,
+    parts: Vec<GroupRoute>,
     response: impl FnOnce(i16, &mut dyn Iterator<Item = GroupReply>) -> R::Response + 'static,
 ) {
     let parts = parts.into_iter().map(|part| ((), part));
@@ -183,7 +189,7 @@ fn route_groups(
     frame: &RequestFrame,
     groups: &[Str],
     request: impl Fn(Vec<Str>) -> GroupRequest,
-) -> Vec<Route<GroupAsk>> {
+) -> Vec<GroupRoute> {
     // Without the topic every group is refused: one partition is as good as another.
     let partitions = exchange.cx.partition_count(OFFSETS_TOPIC).max(1);
     let by_coordinator = group::by_partition(groups, partitions).into_iter();
@@ -198,7 +204,7 @@ fn route_group(
     frame: &RequestFrame,
     group: &str,
     request: GroupRequest,
-) -> Route<GroupAsk> {
+) -> GroupRoute {
     let partitions = exchange.cx.partition_count(OFFSETS_TOPIC).max(1);
     let partition = PartitionIndex(group::coordinator_partition(group, partitions));
     route(exchange, frame, partition, request)
@@ -209,10 +215,10 @@ fn route(
     frame: &RequestFrame,
     partition: PartitionIndex,
     request: GroupRequest,
-) -> Route<GroupAsk> {
+) -> GroupRoute {
     let group_call = group_call(exchange, frame, request);
     match exchange.cx.locate(OFFSETS_TOPIC, partition) {
-        Ok((key, owner)) => Ok((owner, GroupAsk { key, call: group_call })),
+        Ok((key, owner)) => Ok((owner, CoordinatorRequest { key, request: group_call })),
         Err(_) => Err(group_call.refuse(ErrorCode::NOT_COORDINATOR)),
     }
 }

@@ -1,13 +1,16 @@
-//! The rules, one by one.
+//! Tests of the group state machine, run on the coordinator runtime.
 
+mod properties;
 mod repetitions;
+mod rollback;
 mod uncommitted;
+mod world;
 
 use std::collections::BTreeMap;
 
-use base::{Instant, Now, Offset, ProducerEpoch, ProducerId, Random, Token, Uuid};
+use base::{Offset, ProducerEpoch, ProducerId, Uuid};
 use bytes::Bytes;
-use coordinator::{KeyValue, Phase, WriteRules};
+use coordinator::{KeyValue, Phase, WriteConfig};
 use proptest::prelude::*;
 use protocol::leave_group_request::MemberIdentity;
 use protocol::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
@@ -21,25 +24,25 @@ use protocol::{
 };
 use records::{BatchBuilder, Compression, ControlKey, ControlType, NewRecord};
 
-use crate::group::GroupState;
-use crate::record::of_offset;
-use crate::world::{
-    TOPIC, TOPIC_ID, World, commit, commit_request, join, join_request, protocols, records_in,
-    shown, sync,
+use self::world::{
+    TOPIC, TOPIC_ID, World, commit, commit_request, join, join_request, loading, protocols,
+    records_in, shown, sync,
 };
+use crate::group::GroupState;
+use crate::record::offset_commit;
 use crate::*;
 
 /// `__consumer_offsets-0` of Apache Kafka 4.4.0 after kcat was in group `kg`, an admin client
 /// reset the offsets of `simple`, and kcat was in `kg2` and committed.
-const KAFKAS_LOG: &[u8] = include_bytes!("testdata/kafka-consumer-offsets.log");
+const KAFKAS_LOG: &[u8] = include_bytes!("../testdata/kafka-consumer-offsets.log");
 
 fn world() -> World {
     World::new(GroupConfig::default())
 }
 
-fn join_code(reply: &GroupReply) -> ErrorCode {
-    let GroupReply::Join(reply) = reply else { panic!("{reply:?}") };
-    reply.error_code
+fn join_code(response: &GroupReply) -> ErrorCode {
+    let GroupReply::Join(response) = response else { panic!("{response:?}") };
+    response.error_code
 }
 
 fn heartbeat(world: &mut World, member: &str, generation: i32) -> ErrorCode {
@@ -50,7 +53,7 @@ fn heartbeat(world: &mut World, member: &str, generation: i32) -> ErrorCode {
         ..Default::default()
     };
     match world.ask(4, GroupRequest::Heartbeat(request)) {
-        GroupReply::Heartbeat(reply) => reply.error_code,
+        GroupReply::Heartbeat(response) => response.error_code,
         other => panic!("{other:?}"),
     }
 }
@@ -68,14 +71,14 @@ fn leave(world: &mut World, version: i16, members: &[(&str, Option<&str>)]) -> L
         ..Default::default()
     };
     match world.ask(version, GroupRequest::Leave(request)) {
-        GroupReply::Leave(reply) => reply,
+        GroupReply::Leave(response) => response,
         other => panic!("{other:?}"),
     }
 }
 
-fn commit_codes(reply: GroupReply) -> Vec<ErrorCode> {
-    let GroupReply::Commit(OffsetCommitResponse { topics, .. }) = reply else {
-        panic!("{reply:?}")
+fn commit_codes(response: GroupReply) -> Vec<ErrorCode> {
+    let GroupReply::Commit(OffsetCommitResponse { topics, .. }) = response else {
+        panic!("{response:?}")
     };
     topics.iter().flat_map(|topic| topic.partitions.iter().map(|own| own.error_code)).collect()
 }
@@ -93,15 +96,15 @@ fn fetch(world: &mut World, version: i16, group: &str, topics: Option<&[(&str, i
         ..Default::default()
     };
     match world.ask(version, GroupRequest::Fetch { group, require_stable: true }) {
-        GroupReply::Fetch(reply) => fetched(&reply),
+        GroupReply::Fetch(response) => fetched(&response),
         other => panic!("{other:?}"),
     }
 }
 
 type Fetched = Vec<(i32, i64, ErrorCode)>;
 
-fn fetched(reply: &OffsetFetchResponseGroup) -> Fetched {
-    let partitions = reply.topics.iter().flat_map(|topic| &topic.partitions);
+fn fetched(response: &OffsetFetchResponseGroup) -> Fetched {
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     partitions.map(|own| (own.partition_index, own.committed_offset, own.error_code)).collect()
 }
 
@@ -115,9 +118,9 @@ fn delete_offsets(world: &mut World, group: &str, topic: &str) -> (ErrorCode, Ve
     let request =
         OffsetDeleteRequest { group_id: group.into(), topics: vec![topic], ..Default::default() };
     match world.ask(0, GroupRequest::DeleteOffsets(request)) {
-        GroupReply::DeleteOffsets(reply) => {
-            let partitions = reply.topics.iter().flat_map(|topic| &topic.partitions);
-            (reply.error_code, partitions.map(|own| own.error_code).collect())
+        GroupReply::DeleteOffsets(response) => {
+            let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+            (response.error_code, partitions.map(|own| own.error_code).collect())
         }
         other => panic!("{other:?}"),
     }
@@ -127,9 +130,9 @@ fn delete(world: &mut World, group: &str) -> ErrorCode {
     let groups_names = vec![group.into(), group.into()];
     let request = DeleteGroupsRequest { groups_names, ..Default::default() };
     match world.ask(2, GroupRequest::Delete(request)) {
-        GroupReply::Delete(reply) => {
-            assert_eq!(reply.results.len(), 1, "a name that is there twice is answered once");
-            reply.results[0].error_code
+        GroupReply::Delete(response) => {
+            assert_eq!(response.results.len(), 1, "a name that is there twice is answered once");
+            response.results[0].error_code
         }
         other => panic!("{other:?}"),
     }
@@ -142,8 +145,8 @@ fn describe(
 ) -> (String, usize, ErrorCode, Option<Str>) {
     let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
     match world.ask(version, GroupRequest::Describe(request)) {
-        GroupReply::Describe(mut reply) => {
-            let group = reply.groups.remove(0);
+        GroupReply::Describe(mut response) => {
+            let group = response.groups.remove(0);
             let state = group.group_state.to_string();
             (state, group.members.len(), group.error_code, group.error_message)
         }
@@ -158,11 +161,11 @@ fn list(world: &mut World, states: &[&str], types: &[&str]) -> Vec<String> {
         types_filter: texts(types),
         ..Default::default()
     };
-    let reply = world.ask(5, GroupRequest::List(reduce_list_filters(&request)));
-    assert_eq!(reply, world.ask(5, GroupRequest::List(request)));
-    match reply {
-        GroupReply::List(reply) => {
-            reply.groups.iter().map(|group| group.group_id.to_string()).collect()
+    let response = world.ask(5, GroupRequest::List(reduce_list_filters(&request)));
+    assert_eq!(response, world.ask(5, GroupRequest::List(request)));
+    match response {
+        GroupReply::List(response) => {
+            response.groups.iter().map(|group| group.group_id.to_string()).collect()
         }
         other => panic!("{other:?}"),
     }
@@ -175,7 +178,7 @@ fn two_members_meet_in_one_generation_and_get_what_the_leader_assigned() {
     world.pass(2_000);
     let (second, second_join) = world.enter("g");
     world.pass(1_500);
-    assert!(world.replies.is_empty(), "the delay begins again when someone came in it");
+    assert!(world.responses.is_empty(), "the delay begins again when someone came in it");
     world.pass(2_600);
     let (leads, follows) = (world.joined(first_join), world.joined(second_join));
     assert_eq!((leads.generation_id, follows.generation_id), (1, 1));
@@ -184,11 +187,11 @@ fn two_members_meet_in_one_generation_and_get_what_the_leader_assigned() {
     assert_eq!(leads.protocol_name.as_deref(), Some("range"), "both like it best");
 
     let waits = world.send(5, sync("g", &second, 1, &[]));
-    assert!(!world.replies.contains_key(&waits), "the leader has not assigned yet");
+    assert!(!world.responses.contains_key(&waits), "the leader has not assigned yet");
     assert_eq!(heartbeat(&mut world, &second, 1), ErrorCode::NONE);
     world.holds_back = true;
     let leader_sync = world.send(5, sync("g", &first, 1, &[(&first, "a"), (&second, "b")]));
-    assert!(world.replies.is_empty(), "nobody learns of an assignment that is not committed");
+    assert!(world.responses.is_empty(), "nobody learns of an assignment that is not committed");
     world.commit_all();
     assert_eq!(world.synced(waits).assignment, "b");
     assert_eq!(world.synced(leader_sync).assignment, "a");
@@ -205,7 +208,7 @@ fn two_members_meet_in_one_generation_and_get_what_the_leader_assigned() {
 }
 
 #[test]
-fn who_may_not_join_is_told_why() {
+fn invalid_joins_get_their_error_codes() {
     let with = |change: fn(&mut protocol::JoinGroupRequest)| {
         let mut request = join_request("g", "", None);
         change(&mut request);
@@ -234,8 +237,8 @@ fn who_may_not_join_is_told_why() {
     ];
     let mut world = world();
     let empty = |own: &mut protocol::JoinGroupRequest| own.protocols = vec![];
-    let reply = world.ask(9, with(empty));
-    assert_eq!(join_code(&reply), ErrorCode::INCONSISTENT_GROUP_PROTOCOL, "also to a new group");
+    let response = world.ask(9, with(empty));
+    assert_eq!(join_code(&response), ErrorCode::INCONSISTENT_GROUP_PROTOCOL, "also to a new group");
     let unknown = world.ask(9, join("other", "someone", None));
     assert_eq!(join_code(&unknown), ErrorCode::UNKNOWN_MEMBER_ID, "a group begins without ids");
     world.stable("g");
@@ -245,15 +248,19 @@ fn who_may_not_join_is_told_why() {
     }
     let before_ids = world.send(3, join("old", "", None));
     world.pass(3_000);
-    assert_eq!(world.joined(before_ids).generation_id, 1, "before version 4 no id is asked for");
+    assert_eq!(
+        world.joined(before_ids).generation_id,
+        1,
+        "before version 4 no id is requested for"
+    );
 }
 
 #[test]
 fn a_full_group_takes_nobody_else() {
     let mut world = World::new(GroupConfig { group_size_max: 1, ..Default::default() });
     let member = world.stable("g");
-    let reply = world.ask(9, join("g", "", None));
-    assert_eq!(join_code(&reply), ErrorCode::GROUP_MAX_SIZE_REACHED);
+    let response = world.ask(9, join("g", "", None));
+    assert_eq!(join_code(&response), ErrorCode::GROUP_MAX_SIZE_REACHED);
     let ticket = world.send(9, join("g", &member, None));
     assert_eq!(world.joined(ticket).generation_id, 2, "who is in it stays");
 }
@@ -275,7 +282,7 @@ fn the_protocol_with_the_most_votes_among_those_of_all_is_chosen() {
 }
 
 #[test]
-fn who_is_silent_is_removed_and_who_waits_is_not() {
+fn a_session_expires_unless_the_member_has_a_pending_request() {
     let mut world = world();
     let member = world.stable("g");
     world.pass(9_900);
@@ -299,14 +306,14 @@ fn who_is_silent_is_removed_and_who_waits_is_not() {
 }
 
 #[test]
-fn who_does_not_ask_for_its_assignment_is_removed() {
+fn a_member_that_does_not_sync_is_removed() {
     let mut world = world();
     let (_, ticket) = world.enter("g");
     world.pass(3_000);
     let generation = world.joined(ticket).generation_id;
     for _ in 0..4 {
         world.pass(5_000);
-        let groups = world.coordinator.groups();
+        let groups = world.coordinator.machine();
         let id = groups.groups["g"].members().keys().next().cloned();
         if let Some(id) = id {
             heartbeat(&mut world, &id, generation);
@@ -340,10 +347,10 @@ fn a_static_member_keeps_its_place_and_fences_its_former_self() {
     let codes = commit_codes(world.ask(9, GroupRequest::Commit(request)));
     assert_eq!(codes, [ErrorCode::FENCED_INSTANCE_ID]);
     let live = shown(&world.coordinator, "g");
-    assert_eq!(shown(&world.loaded_anew(), "g"), live, "the new id is in the log");
+    assert_eq!(shown(&world.reloaded(), "g"), live, "the new id is in the log");
 
-    let reply = leave(&mut world, 5, &[("", Some("i")), ("", Some("i")), ("x", None)]);
-    let codes: Vec<_> = reply.members.iter().map(|member| member.error_code).collect();
+    let response = leave(&mut world, 5, &[("", Some("i")), ("", Some("i")), ("x", None)]);
+    let codes: Vec<_> = response.members.iter().map(|member| member.error_code).collect();
     let unknown = ErrorCode::UNKNOWN_MEMBER_ID;
     assert_eq!(codes, [ErrorCode::NONE, unknown, unknown]);
     assert_eq!(describe(&mut world, 5, "g").0, "Empty");
@@ -382,19 +389,19 @@ fn a_second_static_member_of_the_name_fences_the_one_that_waits() {
 fn old_versions_of_leave_and_join_have_their_shapes() {
     let mut world = world();
     let member = world.stable("g");
-    let reply = leave(&mut world, 1, &[("nobody", None)]);
-    assert_eq!((reply.error_code, reply.members.len()), (ErrorCode::UNKNOWN_MEMBER_ID, 0));
+    let response = leave(&mut world, 1, &[("nobody", None)]);
+    assert_eq!((response.error_code, response.members.len()), (ErrorCode::UNKNOWN_MEMBER_ID, 0));
     assert_eq!(leave(&mut world, 2, &[(&member, None)]).error_code, ErrorCode::NONE);
     assert_eq!(describe(&mut world, 5, "g").0, "Empty");
     let mut missing = World::new(GroupConfig::default());
     assert_eq!(leave(&mut missing, 2, &[("a", None)]).error_code, ErrorCode::UNKNOWN_MEMBER_ID);
-    let reply = leave(&mut missing, 3, &[("a", None), ("b", Some("i"))]);
-    assert_eq!((reply.error_code, reply.members.len()), (ErrorCode::NONE, 2));
-    assert_eq!(reply.members[1].error_code, ErrorCode::UNKNOWN_MEMBER_ID);
+    let response = leave(&mut missing, 3, &[("a", None), ("b", Some("i"))]);
+    assert_eq!((response.error_code, response.members.len()), (ErrorCode::NONE, 2));
+    assert_eq!(response.members[1].error_code, ErrorCode::UNKNOWN_MEMBER_ID);
 }
 
 #[test]
-fn sync_is_refused_for_its_reasons() {
+fn invalid_syncs_get_their_error_codes() {
     let mut world = world();
     let member = world.stable("g");
     let typed = |kind: Option<&str>, name: Option<&str>| {
@@ -425,7 +432,7 @@ fn sync_is_refused_for_its_reasons() {
 
 #[test]
 fn an_assignment_that_fits_no_batch_fails_and_the_group_goes_on() {
-    let write = WriteRules { batch_bytes_max: 1_000, ..WriteRules::default() };
+    let write = WriteConfig { batch_bytes_max: 1_000, ..WriteConfig::default() };
     let mut world = World::new(GroupConfig { write, ..Default::default() });
     let (id, ticket) = world.enter("g");
     world.pass(3_000);
@@ -440,7 +447,7 @@ fn an_assignment_that_fits_no_batch_fails_and_the_group_goes_on() {
 }
 
 #[test]
-fn offsets_are_kept_for_whom_may_commit_them() {
+fn commits_are_validated_against_the_membership() {
     let mut world = world();
     let member = world.stable("g");
     let at = [(TOPIC, 0, 5)];
@@ -486,7 +493,7 @@ fn offsets_are_kept_for_whom_may_commit_them() {
 }
 
 #[test]
-fn a_commit_is_a_sign_of_life() {
+fn a_commit_renews_the_session() {
     let mut world = world();
     let member = world.stable("g");
     for _ in 0..3 {
@@ -503,10 +510,10 @@ fn offsets_are_read_as_each_version_has_them() {
     let none = ErrorCode::NONE;
     assert_eq!(fetch(&mut world, 8, "s", None), [(0, 5, none), (1, 6, none)]);
     assert_eq!(fetch(&mut world, 10, "s", None), [(0, 5, none), (1, 6, none)]);
-    let asked: &[(&str, i32)] = &[(TOPIC, 0), ("gone", 3), (TOPIC, 9)];
-    let found = fetch(&mut world, 9, "s", Some(asked));
+    let requested: &[(&str, i32)] = &[(TOPIC, 0), ("gone", 3), (TOPIC, 9)];
+    let found = fetch(&mut world, 9, "s", Some(requested));
     assert_eq!(found, [(0, 5, none), (3, -1, none), (9, -1, none)]);
-    let found = fetch(&mut world, 10, "s", Some(asked));
+    let found = fetch(&mut world, 10, "s", Some(requested));
     assert_eq!(found, [(0, 5, none), (3, -1, ErrorCode::UNKNOWN_TOPIC_ID), (9, -1, none)]);
     assert_eq!(fetch(&mut world, 8, "none", Some(&[(TOPIC, 0)])), [(0, -1, none)]);
     assert_eq!(fetch(&mut world, 8, "none", None), []);
@@ -515,9 +522,9 @@ fn offsets_are_read_as_each_version_has_them() {
     world.holds_back = true;
     let commit_ticket = world.send(9, commit("s", "", -1, &[(TOPIC, 0, 7)]));
     assert_eq!(fetch(&mut world, 8, "s", None)[0], (0, 5, none));
-    assert!(world.replies.is_empty());
+    assert!(world.responses.is_empty());
     world.commit_all();
-    assert_eq!(commit_codes(world.reply(commit_ticket)), [none]);
+    assert_eq!(commit_codes(world.response(commit_ticket)), [none]);
     assert_eq!(fetch(&mut world, 8, "s", None)[0], (0, 7, none));
 }
 
@@ -530,6 +537,7 @@ fn an_offset_of_a_former_topic_of_the_name_is_not_given_by_id() {
     world.image.replay(&topic.into()).unwrap();
     let topic = protocol::TopicRecord { name: TOPIC.into(), topic_id: again, ..Default::default() };
     world.image.replay(&topic.into()).unwrap();
+    world.restart();
     let topic = OffsetFetchRequestTopics {
         topic_id: again,
         partition_indexes: vec![0],
@@ -540,9 +548,9 @@ fn an_offset_of_a_former_topic_of_the_name_is_not_given_by_id() {
         topics: Some(vec![topic]),
         ..Default::default()
     };
-    let reply = world.ask(10, GroupRequest::Fetch { group, require_stable: false });
-    let GroupReply::Fetch(reply) = reply else { panic!() };
-    assert_eq!(fetched(&reply), [(0, -1, ErrorCode::NONE)]);
+    let response = world.ask(10, GroupRequest::Fetch { group, require_stable: false });
+    let GroupReply::Fetch(response) = response else { panic!() };
+    assert_eq!(fetched(&response), [(0, -1, ErrorCode::NONE)]);
     assert_eq!(fetch(&mut world, 9, "s", Some(&[(TOPIC, 0)])), [(0, 5, ErrorCode::NONE)]);
 }
 
@@ -576,7 +584,7 @@ fn offsets_and_groups_expire() {
 }
 
 #[test]
-fn what_a_stable_group_subscribes_to_does_not_expire() {
+fn offsets_of_subscribed_topics_do_not_expire() {
     let config = GroupConfig { offsets_retention_ms: 1_000_000, ..Default::default() };
     let mut world = World::new(config);
     let member = world.stable("g");
@@ -589,15 +597,22 @@ fn what_a_stable_group_subscribes_to_does_not_expire() {
 }
 
 #[test]
-fn offsets_of_partitions_that_are_gone_go_too() {
+fn deleting_a_topic_deletes_its_offsets() {
     let mut world = world();
     world.ask(9, commit("s", "", -1, &[(TOPIC, 0, 5), (TOPIC, 1, 6)]));
-    let now = world.now();
-    world.coordinator.partitions_deleted(now, &[(TOPIC.into(), 0), ("other".into(), 1)]);
-    world.pump();
-    assert_eq!(fetch(&mut world, 8, "s", None), [(1, 6, ErrorCode::NONE)]);
+    let (name, topic_id) = ("other".into(), Uuid([1; 16]));
+    world
+        .image
+        .replay(&protocol::TopicRecord { name, topic_id, ..Default::default() }.into())
+        .unwrap();
+    let partition = protocol::PartitionRecord { topic_id, partition_id: 0, ..Default::default() };
+    world.image.replay(&partition.into()).unwrap();
     world.restart();
-    assert_eq!(fetch(&mut world, 8, "s", None), [(1, 6, ErrorCode::NONE)]);
+    world.ask(9, commit("s", "", -1, &[("other", 0, 7)]));
+    world.delete_topic();
+    assert_eq!(fetch(&mut world, 8, "s", None), [(0, 7, ErrorCode::NONE)]);
+    world.restart();
+    assert_eq!(fetch(&mut world, 8, "s", None), [(0, 7, ErrorCode::NONE)]);
 }
 
 #[test]
@@ -613,7 +628,7 @@ fn groups_are_listed_described_and_deleted() {
     assert_eq!(list(&mut world, &[], &["consumer"]), [""; 0]);
     assert_eq!(describe(&mut world, 6, "g"), ("Stable".into(), 1, none, None));
     assert_eq!(describe(&mut world, 5, "no"), ("Dead".into(), 0, none, None));
-    let missing = Some("Group no not found.".into());
+    let missing = Some("group 'no' does not exist".into());
     assert_eq!(describe(&mut world, 6, "no"), ("Dead".into(), 0, not_found, missing));
 
     assert_eq!(delete(&mut world, "g"), ErrorCode::NON_EMPTY_GROUP);
@@ -648,9 +663,9 @@ fn other_protocols_than_the_consumers_keep_their_offsets_while_members_are_there
 }
 
 #[test]
-fn while_it_loads_and_after_it_was_unloaded_calls_are_refused() {
+fn requests_fail_during_a_load_and_after_an_unload() {
     let mut world = world();
-    let mut coordinator = GroupCoordinator::new(GroupConfig::default(), Random::new(1));
+    let mut coordinator = loading(&GroupConfig::default(), &metadata::Image::default(), 1);
     assert_eq!(coordinator.phase(), Phase::Loading);
     std::mem::swap(&mut world.coordinator, &mut coordinator);
     let loading = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
@@ -667,10 +682,10 @@ fn while_it_loads_and_after_it_was_unloaded_calls_are_refused() {
         ..Default::default()
     };
     let ask = GroupRequest::Fetch { group, require_stable: false };
-    let GroupReply::Fetch(reply) = world.ask(1, ask.clone()) else { panic!() };
-    assert_eq!(fetched(&reply), [(4, -1, loading)], "version 1 says it of each partition");
-    let GroupReply::Fetch(reply) = world.ask(2, ask) else { panic!() };
-    assert_eq!((reply.error_code, reply.topics.len()), (loading, 0));
+    let GroupReply::Fetch(response) = world.ask(1, ask.clone()) else { panic!() };
+    assert_eq!(fetched(&response), [(4, -1, loading)], "version 1 says it of each partition");
+    let GroupReply::Fetch(response) = world.ask(2, ask) else { panic!() };
+    assert_eq!((response.error_code, response.topics.len()), (loading, 0));
 
     std::mem::swap(&mut world.coordinator, &mut coordinator);
     let (_, waits) = world.enter("g");
@@ -682,44 +697,10 @@ fn while_it_loads_and_after_it_was_unloaded_calls_are_refused() {
 }
 
 #[test]
-fn a_failed_append_is_told_and_forgotten() {
-    let cases = [
-        (ErrorCode::NOT_ENOUGH_REPLICAS, ErrorCode::COORDINATOR_NOT_AVAILABLE),
-        (ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::NOT_COORDINATOR),
-        (ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::NOT_COORDINATOR),
-        (ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::UNKNOWN_SERVER_ERROR),
-    ];
-    for (failure, told) in cases {
-        let world = world();
-        let mut coordinator = GroupCoordinator::new(GroupConfig::default(), Random::new(1));
-        let now = Now { mono: Instant::ZERO, wall_ms: 1 };
-        coordinator.loaded(now);
-        let call = GroupCall {
-            client_id: "c".into(),
-            client_host: "/127.0.0.1".into(),
-            version: 9,
-            request: commit("s", "", -1, &[(TOPIC, 0, 5)]),
-        };
-        coordinator.handle(now, &world.image, call, Token::from_bits(1));
-        let mut out = Vec::new();
-        coordinator.end_of_turn(&mut out);
-        assert!(matches!(out[..], [Output::Append { .. }]));
-        out.clear();
-        coordinator.appended(now, Err(failure));
-        coordinator.end_of_turn(&mut out);
-        let [Output::Reply { reply, .. }, Output::Reload] = &out[..] else { panic!("{out:?}") };
-        assert_eq!(commit_codes(reply.clone()), [told]);
-        assert_eq!(coordinator.phase(), Phase::Loading);
-        assert!(coordinator.groups().offsets.of("s").is_none());
-        assert_eq!(coordinator.next_timer(), None);
-    }
-}
-
-#[test]
 fn a_log_of_kafka_is_loaded() {
-    let mut coordinator = GroupCoordinator::new(GroupConfig::default(), Random::new(1));
+    let mut coordinator = loading(&GroupConfig::default(), &metadata::Image::default(), 1);
     coordinator.load(Bytes::from_static(KAFKAS_LOG)).unwrap();
-    let groups = coordinator.groups();
+    let groups = coordinator.machine();
     let names: Vec<&str> = groups.groups.keys().map(|name| &**name).collect();
     assert_eq!(names, ["kg2", "simple"], "kg had no offsets and expired");
     let kg2 = &groups.groups["kg2"];
@@ -798,16 +779,15 @@ fn marker(offset: i64, producer: i64, kind: ControlType) -> Bytes {
 }
 
 fn offset_record(group: &str, partition: i32, offset: i64) -> KeyValue {
-    let committed = crate::offsets::Committed {
+    let committed = crate::offsets::OffsetAndMetadata {
         offset,
         leader_epoch: -1,
         metadata: Str::new(),
         commit_timestamp_ms: 1_000_000,
         expire_timestamp_ms: None,
         topic_id: Uuid::ZERO,
-        record_offset: Offset(0),
     };
-    of_offset(&group.into(), &(TOPIC.into(), partition), &committed).unwrap()
+    offset_commit(&group.into(), &(TOPIC.into(), partition), &committed).unwrap()
 }
 
 #[test]
@@ -832,12 +812,12 @@ fn offsets_of_transactions_count_when_they_end() {
     assert_eq!(found, [(0, -1, unstable), (1, 14, ErrorCode::NONE)], "3 and 5 are open");
     let group =
         OffsetFetchRequestGroup { group_id: "s".into(), topics: None, ..Default::default() };
-    let GroupReply::Fetch(reply) =
+    let GroupReply::Fetch(response) =
         world.ask(8, GroupRequest::Fetch { group, require_stable: false })
     else {
         panic!()
     };
-    assert_eq!(fetched(&reply)[0], (0, 13, ErrorCode::NONE), "1 was overtaken");
+    assert_eq!(fetched(&response)[0], (0, 13, ErrorCode::NONE), "1 was overtaken");
 }
 
 #[test]
@@ -855,21 +835,21 @@ fn groups_of_other_kinds_are_left_alone() {
         batch(0, None, &[offset_record("new", 0, 4), KeyValue { key, value }, unknown]).to_vec();
     world.end = 3;
     world.restart();
-    let reply = world.ask(9, join("new", "", None));
-    assert_eq!(join_code(&reply), ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+    let response = world.ask(9, join("new", "", None));
+    assert_eq!(join_code(&response), ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
     let unknown = ErrorCode::UNKNOWN_MEMBER_ID;
     assert_eq!(commit_codes(world.ask(9, commit("new", "", -1, &[(TOPIC, 0, 5)]))), [unknown]);
     assert_eq!(fetch(&mut world, 8, "new", None), [(0, 4, ErrorCode::NONE)]);
     assert_eq!(delete(&mut world, "new"), ErrorCode::GROUP_ID_NOT_FOUND);
     let (_, _, _, message) = describe(&mut world, 6, "new");
-    assert_eq!(message.as_deref(), Some("Group new is not a classic group."));
+    assert_eq!(message.as_deref(), Some("group 'new' uses an unsupported protocol"));
     world.pass(30 * 24 * 3_600_000);
     assert_eq!(world.end, 3, "nothing is written over it");
 }
 
 #[test]
 fn a_damaged_record_fails_the_loading() {
-    let mut coordinator = GroupCoordinator::new(GroupConfig::default(), Random::new(1));
+    let mut coordinator = loading(&GroupConfig::default(), &metadata::Image::default(), 1);
     let record = KeyValue { key: Bytes::from_static(&[0, 1, 0]), value: None };
     assert!(coordinator.load(batch(0, None, &[record])).is_err());
 }
@@ -894,11 +874,11 @@ fn one_request_for_offsets_is_split_and_joined() {
     let mut world = world();
     world.ask(9, commit("g", "", -1, &[(TOPIC, 0, 5)]));
     let ask = GroupRequest::Fetch { group: groups[0].clone(), require_stable: false };
-    let GroupReply::Fetch(reply) = world.ask(7, ask) else { panic!() };
-    let joined = join_offset_fetch(7, vec![reply.clone()]);
+    let GroupReply::Fetch(response) = world.ask(7, ask) else { panic!() };
+    let joined = join_offset_fetch(7, vec![response.clone()]);
     assert_eq!(joined.topics[0].partitions[0].committed_offset, 5);
     assert_eq!(joined.groups.len(), 0);
-    assert_eq!(join_offset_fetch(8, vec![reply]).groups.len(), 1);
+    assert_eq!(join_offset_fetch(8, vec![response]).groups.len(), 1);
 }
 
 #[test]
@@ -907,10 +887,10 @@ fn coordinators_are_found_or_refused_for_good() {
     let found = |_| Ok(node.clone());
     let missing = |_| Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     let old = FindCoordinatorRequest { key: "g".into(), ..Default::default() };
-    let reply = find_coordinator(&old, 3, 50, &found);
-    assert_eq!((reply.error_code, reply.node_id, reply.port), (ErrorCode::NONE, 4, 9092));
-    let reply = find_coordinator(&old, 3, 50, &missing);
-    assert_eq!((reply.error_code, reply.node_id), (ErrorCode::COORDINATOR_NOT_AVAILABLE, -1));
+    let response = find_coordinator(&old, 3, 50, &found);
+    assert_eq!((response.error_code, response.node_id, response.port), (ErrorCode::NONE, 4, 9092));
+    let response = find_coordinator(&old, 3, 50, &missing);
+    assert_eq!((response.error_code, response.node_id), (ErrorCode::COORDINATOR_NOT_AVAILABLE, -1));
     for (key_type, retriable, code) in [
         (0, false, ErrorCode::NONE),
         (1, false, ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
@@ -919,9 +899,9 @@ fn coordinators_are_found_or_refused_for_good() {
     ] {
         let coordinator_keys = vec!["a".into(), "b".into()];
         let request = FindCoordinatorRequest { key_type, coordinator_keys, ..Default::default() };
-        let reply = find_coordinator(&request, 6, 50, &found);
-        assert_eq!(reply.coordinators.len(), 2);
-        for own in reply.coordinators {
+        let response = find_coordinator(&request, 6, 50, &found);
+        assert_eq!(response.coordinators.len(), 2);
+        for own in response.coordinators {
             assert_eq!(own.error_code, code);
             assert_eq!(own.error_code.is_retriable(), retriable);
             assert_ne!(own.error_message.unwrap().is_empty(), code.is_error());
@@ -950,6 +930,6 @@ proptest! {
         world.send(version.max(2), commit(&group, &member, generation, &[(TOPIC, generation, 5)]));
         world.pass(1_000_000);
         world.restart();
-        prop_assert_eq!(world.replies.len() as u64, world.sent());
+        prop_assert_eq!(world.responses.len() as u64, world.sent());
     }
 }

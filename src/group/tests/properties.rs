@@ -1,4 +1,4 @@
-//! Random members that join, sync, beat, leave, fall silent and meet restarts: what always holds.
+//! Invariants under random joins, syncs, heartbeats, leaves, timeouts and restarts.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,8 @@ use proptest::prelude::*;
 use protocol::leave_group_request::MemberIdentity;
 use protocol::{ErrorCode, HeartbeatRequest, LeaveGroupRequest, Str};
 
+use super::world::{World, commit, join, shown, sync};
 use crate::group::{Group, GroupState};
-use crate::world::{World, commit, join, shown, sync};
 use crate::{GroupConfig, GroupReply, GroupRequest};
 
 const GROUP: &str = "g";
@@ -115,7 +115,7 @@ impl Simulation {
             Step::Restart => {
                 self.world.restart();
                 self.receive();
-                let group = self.world.coordinator.groups().groups.get(GROUP);
+                let group = self.world.coordinator.machine().groups.get(GROUP);
                 self.newest = group.map_or(-1, |group| group.generation);
                 let newest = self.newest;
                 self.generations.retain(|generation, _| *generation <= newest);
@@ -130,19 +130,21 @@ impl Simulation {
     }
 
     fn receive(&mut self) {
-        for (ticket, reply) in std::mem::take(&mut self.world.replies) {
+        for (ticket, response) in std::mem::take(&mut self.world.responses) {
             let found = self.clients.iter_mut().find(|client| client.waits.contains(&ticket));
             let client = found.expect("someone waits for every answer");
             client.waits.retain(|waits| *waits != ticket);
-            let GroupReply::Join(reply) = reply else { continue };
-            if reply.error_code == ErrorCode::MEMBER_ID_REQUIRED {
-                client.member = reply.member_id;
-            } else if !reply.error_code.is_error() {
-                assert!(reply.generation_id >= self.newest, "generations grow");
-                self.newest = reply.generation_id;
-                let agreed = (reply.leader.clone(), reply.protocol_name.clone());
-                let first =
-                    self.generations.entry(reply.generation_id).or_insert_with(|| agreed.clone());
+            let GroupReply::Join(response) = response else { continue };
+            if response.error_code == ErrorCode::MEMBER_ID_REQUIRED {
+                client.member = response.member_id;
+            } else if !response.error_code.is_error() {
+                assert!(response.generation_id >= self.newest, "generations grow");
+                self.newest = response.generation_id;
+                let agreed = (response.leader.clone(), response.protocol_name.clone());
+                let first = self
+                    .generations
+                    .entry(response.generation_id)
+                    .or_insert_with(|| agreed.clone());
                 // A static member may come back under a new id, also as the leader.
                 let place = |leader: &Str| leader.get(..10).map(str::to_owned);
                 let is_back =
@@ -150,13 +152,13 @@ impl Simulation {
                 assert!(first.0 == agreed.0 || is_back, "a generation has one leader");
                 assert_eq!(first.1, agreed.1, "and one protocol");
                 *first = agreed;
-                client.is_leader = reply.leader == reply.member_id;
-                assert!(reply.members.is_empty() || client.is_leader, "only a leader assigns");
-                client.members = reply.members.into_iter().map(|own| own.member_id).collect();
-                client.member = reply.member_id;
-                client.generation = reply.generation_id;
-            } else if reply.error_code == ErrorCode::UNKNOWN_MEMBER_ID
-                || reply.error_code == ErrorCode::FENCED_INSTANCE_ID
+                client.is_leader = response.leader == response.member_id;
+                assert!(response.members.is_empty() || client.is_leader, "only a leader assigns");
+                client.members = response.members.into_iter().map(|own| own.member_id).collect();
+                client.member = response.member_id;
+                client.generation = response.generation_id;
+            } else if response.error_code == ErrorCode::UNKNOWN_MEMBER_ID
+                || response.error_code == ErrorCode::FENCED_INSTANCE_ID
             {
                 client.member = Str::new();
             }
@@ -164,7 +166,7 @@ impl Simulation {
     }
 
     fn check(&self) {
-        let groups = self.world.coordinator.groups();
+        let groups = self.world.coordinator.machine();
         let Some(group) = groups.groups.get(GROUP) else { return };
         check_group(group);
         let sessions = group.members().values().filter(|own| own.session_timer.is_some()).count();
@@ -172,7 +174,7 @@ impl Simulation {
         let timers = sessions + group.pending.len() + group_timers;
         assert_eq!(groups.timers.len(), timers + 1, "no timer is lost; one is for expiry");
         if matches!(group.state, GroupState::Stable | GroupState::Empty) {
-            let anew = self.world.loaded_anew();
+            let anew = self.world.reloaded();
             let live = shown(&self.world.coordinator, GROUP);
             assert_eq!(shown(&anew, GROUP), live, "the log says what is");
         }
@@ -222,7 +224,7 @@ proptest! {
     })]
 
     #[test]
-    fn what_always_holds(steps in prop::collection::vec(step(), 1..80)) {
+    fn invariants_hold(steps in prop::collection::vec(step(), 1..80)) {
         let config = GroupConfig {
             group_size_max: 4,
             retention_check_interval_ms: 1_000_000_000,

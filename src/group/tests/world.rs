@@ -1,9 +1,11 @@
-//! A coordinator with a log in memory, a clock and clients' replies.
+//! Test harness: a coordinator with an in-memory log and a fake clock.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use base::{Instant, LeaderEpoch, Now, Offset, Random, Token, Uuid};
 use bytes::Bytes;
+use coordinator::{Coordinator, Output};
 use metadata::Image;
 use protocol::join_group_request::JoinGroupRequestProtocol;
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -14,22 +16,24 @@ use protocol::{
     TopicRecord, VersionedRecord,
 };
 
-use crate::{GroupCall, GroupConfig, GroupCoordinator, GroupReply, GroupRequest, Output};
+use crate::{GroupCall, GroupConfig, GroupCoordinator, GroupReply, GroupRequest};
 
 pub(crate) const TOPIC: &str = "t";
 pub(crate) const TOPIC_ID: Uuid = Uuid([7; 16]);
 
 #[derive(Debug)]
 pub(crate) struct World {
-    pub(crate) coordinator: GroupCoordinator,
+    pub(crate) coordinator: Coordinator<GroupCoordinator>,
     pub(crate) config: GroupConfig,
     pub(crate) image: Image,
     pub(crate) now_ms: i64,
     pub(crate) log: Vec<u8>,
     pub(crate) end: i64,
-    pub(crate) replies: BTreeMap<u64, GroupReply>,
+    pub(crate) responses: BTreeMap<u64, GroupReply>,
     /// Whether the high watermark stays where it is.
     pub(crate) holds_back: bool,
+    /// The error with which appends fail.
+    pub(crate) append_error: Option<ErrorCode>,
     tickets: u64,
 }
 
@@ -54,17 +58,18 @@ impl World {
             image.replay(&record.record).expect("a topic");
         }
         let mut world = Self {
-            coordinator: GroupCoordinator::new(config.clone(), Random::new(1)),
+            coordinator: loading(&config, &image, 1),
             config,
             image,
             now_ms: 1_000_000,
             log: Vec::new(),
             end: 0,
-            replies: BTreeMap::new(),
+            responses: BTreeMap::new(),
             holds_back: false,
+            append_error: None,
             tickets: 0,
         };
-        world.coordinator.loaded(world.now());
+        world.coordinator.finish_loading(world.now());
         world
     }
 
@@ -74,20 +79,19 @@ impl World {
     }
 
     /// Loads the log into a new coordinator, which must not make the ids of the former one.
-    pub(crate) fn loaded_anew(&self) -> GroupCoordinator {
-        let mut coordinator =
-            GroupCoordinator::new(self.config.clone(), Random::new(1 + self.tickets));
-        coordinator.high_watermark(Offset(self.end));
+    pub(crate) fn reloaded(&self) -> Coordinator<GroupCoordinator> {
+        let mut coordinator = loading(&self.config, &self.image, 1 + self.tickets);
+        coordinator.on_high_watermark(self.now(), Offset(self.end));
         let next = coordinator.load(self.log.clone().into()).expect("our own log");
         assert_eq!(next, Offset(self.end));
-        coordinator.loaded(self.now());
+        coordinator.finish_loading(self.now());
         coordinator
     }
 
     pub(crate) fn restart(&mut self) {
         self.coordinator.unload(self.now());
         self.pump();
-        self.coordinator = self.loaded_anew();
+        self.coordinator = self.reloaded();
     }
 
     pub(crate) fn send(&mut self, version: i16, request: GroupRequest) -> u64 {
@@ -99,7 +103,7 @@ impl World {
             request,
         };
         let ticket = Token::from_bits(self.tickets);
-        self.coordinator.handle(self.now(), &self.image, call, ticket);
+        self.coordinator.handle(self.now(), call, ticket);
         self.pump();
         self.tickets
     }
@@ -110,23 +114,28 @@ impl World {
 
     pub(crate) fn pump(&mut self) {
         loop {
-            let mut outputs = Vec::new();
-            self.coordinator.resume(self.now(), &self.image);
-            self.coordinator.end_of_turn(&mut outputs);
-            if outputs.is_empty() {
-                return;
-            }
-            for output in outputs {
-                match output {
-                    Output::Append { batch } => self.append(&batch),
-                    Output::Reply { ticket, reply } => {
-                        let former = self.replies.insert(ticket.to_bits(), reply);
-                        assert!(former.is_none(), "a ticket is answered once");
-                    }
-                    Output::Reload => panic!("no append fails here"),
-                }
+            let mut batches = Vec::new();
+            self.coordinator.flush(self.now(), |append| {
+                batches.push(append.batch.clone());
+                Ok(())
+            });
+            match self.append_error {
+                _ if batches.is_empty() => break,
+                Some(error) => self.coordinator.on_appended(self.now(), Err(error.0)),
+                None => batches.iter().for_each(|batch| self.append(batch)),
             }
         }
+        while let Some(Output::Response { ticket, response }) = self.coordinator.next_output() {
+            let former = self.responses.insert(ticket.to_bits(), response);
+            assert!(former.is_none(), "a ticket gets one response");
+        }
+    }
+
+    pub(crate) fn delete_topic(&mut self) {
+        let record = protocol::RemoveTopicRecord { topic_id: TOPIC_ID, ..Default::default() };
+        self.image.replay(&record.into()).unwrap();
+        self.coordinator.update_metadata(self.now(), Arc::new(self.image.clone()));
+        self.pump();
     }
 
     fn append(&mut self, batch: &Bytes) {
@@ -139,19 +148,19 @@ impl World {
         self.log.extend_from_slice(&header);
         self.log.extend_from_slice(&batch.record_bytes());
         self.end += i64::from(batch.header().record_count);
-        self.coordinator.appended(self.now(), Ok(Offset(self.end - 1)));
+        self.coordinator.on_appended(self.now(), Ok(Offset(self.end - 1)));
         if !self.holds_back {
-            self.coordinator.high_watermark(Offset(self.end));
+            self.coordinator.on_high_watermark(self.now(), Offset(self.end));
         }
     }
 
     pub(crate) fn commit_all(&mut self) {
         self.holds_back = false;
-        self.coordinator.high_watermark(Offset(self.end));
+        self.coordinator.on_high_watermark(self.now(), Offset(self.end));
         self.pump();
     }
 
-    /// Lets time pass, waking the coordinator when it asked for it.
+    /// Advances the clock and runs the timers that come due.
     pub(crate) fn pass(&mut self, ms: i64) {
         let until = self.now_ms + ms;
         while let Some(at) = self.coordinator.next_timer() {
@@ -166,25 +175,25 @@ impl World {
         self.now_ms = until;
     }
 
-    pub(crate) fn reply(&mut self, ticket: u64) -> GroupReply {
-        self.replies.remove(&ticket).expect("an answer")
+    pub(crate) fn response(&mut self, ticket: u64) -> GroupReply {
+        self.responses.remove(&ticket).expect("an answer")
     }
 
     pub(crate) fn ask(&mut self, version: i16, request: GroupRequest) -> GroupReply {
         let ticket = self.send(version, request);
-        self.reply(ticket)
+        self.response(ticket)
     }
 
     pub(crate) fn joined(&mut self, ticket: u64) -> JoinGroupResponse {
-        match self.reply(ticket) {
-            GroupReply::Join(reply) => reply,
+        match self.response(ticket) {
+            GroupReply::Join(response) => response,
             other => panic!("{other:?} is no answer to a join"),
         }
     }
 
     pub(crate) fn synced(&mut self, ticket: u64) -> SyncGroupResponse {
-        match self.reply(ticket) {
-            GroupReply::Sync(reply) => reply,
+        match self.response(ticket) {
+            GroupReply::Sync(response) => response,
             other => panic!("{other:?} is no answer to a sync"),
         }
     }
@@ -192,9 +201,9 @@ impl World {
     /// Joins without an id and then with the one that was given.
     pub(crate) fn enter(&mut self, group: &str) -> (Str, u64) {
         let ticket = self.send(9, join(group, "", None));
-        let reply = self.joined(ticket);
-        assert_eq!(reply.error_code, ErrorCode::MEMBER_ID_REQUIRED);
-        let id = reply.member_id;
+        let response = self.joined(ticket);
+        assert_eq!(response.error_code, ErrorCode::MEMBER_ID_REQUIRED);
+        let id = response.member_id;
         let ticket = self.send(9, join(group, &id, None));
         (id, ticket)
     }
@@ -203,17 +212,26 @@ impl World {
     pub(crate) fn stable(&mut self, group: &str) -> Str {
         let (id, ticket) = self.enter(group);
         self.pass(10_000);
-        let reply = self.joined(ticket);
-        assert_eq!((reply.error_code, &reply.leader), (ErrorCode::NONE, &id));
-        let ticket = self.send(5, sync(group, &id, reply.generation_id, &[(&id, "all")]));
+        let response = self.joined(ticket);
+        assert_eq!((response.error_code, &response.leader), (ErrorCode::NONE, &id));
+        let ticket = self.send(5, sync(group, &id, response.generation_id, &[(&id, "all")]));
         assert_eq!(self.synced(ticket).assignment, "all");
         id
     }
 
-    /// Every record of the log: kind, version of the value, and what it says.
+    /// Every record of the log with its type and value version.
     pub(crate) fn records(&self) -> Vec<(i16, Option<i16>, GroupRecord)> {
         records_in(&self.log)
     }
+}
+
+pub(crate) fn loading(
+    config: &GroupConfig,
+    image: &Image,
+    seed: u64,
+) -> Coordinator<GroupCoordinator> {
+    let machine = GroupCoordinator::new(config.clone(), Random::new(seed));
+    Coordinator::new(machine, config.write, LeaderEpoch(0), Arc::new(image.clone()))
 }
 
 pub(crate) fn records_in(log: &[u8]) -> Vec<(i16, Option<i16>, GroupRecord)> {
@@ -320,15 +338,17 @@ pub(crate) fn commit(
     GroupRequest::Commit(commit_request(group, member, generation, offsets))
 }
 
-/// What must be equal after a restart: a group as text.
-pub(crate) fn shown(coordinator: &GroupCoordinator, group: &str) -> Option<String> {
-    let groups = coordinator.groups();
+/// The state of a group that must survive a restart, as text.
+pub(crate) fn shown(coordinator: &Coordinator<GroupCoordinator>, group: &str) -> Option<String> {
+    let groups = coordinator.machine();
     let offsets: Vec<_> = groups
         .offsets
         .of(group)
         .into_iter()
         .flatten()
-        .map(|(place, own)| (place, own.offset, &own.metadata, own.commit_timestamp_ms))
+        .map(|(topic_partition, own)| {
+            (topic_partition, own.offset, &own.metadata, own.commit_timestamp_ms)
+        })
         .collect();
     let group = groups.groups.get(group)?;
     let protocol = group.protocol_name.clone().unwrap_or_default();

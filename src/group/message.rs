@@ -1,6 +1,6 @@
-//! What a coordinator is asked and what it answers, API by API.
+//! The requests and responses of the group coordinator.
 
-use coordinator::Refusal;
+use coordinator::CoordinatorError;
 use protocol::delete_groups_response::DeletableGroupResult;
 use protocol::describe_groups_response::DescribedGroup;
 use protocol::leave_group_response::MemberResponse;
@@ -18,10 +18,10 @@ use protocol::{
 };
 use protocol::{Str, static_str};
 
-/// From this version on LeaveGroup names several members, each with an answer of its own.
+/// From this version on, LeaveGroup names several members, with one result each.
 pub(crate) const LEAVE_VERSION_MEMBERS: i16 = 3;
 
-/// A request of a client to a coordinator.
+/// A request with its client's identity.
 #[derive(Clone, Debug)]
 pub struct GroupCall {
     /// The client's id, empty if it gave none.
@@ -30,41 +30,41 @@ pub struct GroupCall {
     pub client_host: Str,
     /// The version of the API.
     pub version: i16,
-    /// What is asked.
+    /// The request body.
     pub request: GroupRequest,
 }
 
-/// What is asked.
+/// The request body.
 #[derive(Clone, Debug)]
 pub enum GroupRequest {
-    /// Become or stay a member.
+    /// JoinGroup.
     Join(JoinGroupRequest),
-    /// Give (the leader) and take the assignment.
+    /// SyncGroup.
     Sync(SyncGroupRequest),
-    /// Stay alive.
+    /// Heartbeat.
     Heartbeat(HeartbeatRequest),
-    /// Remove members.
+    /// LeaveGroup.
     Leave(LeaveGroupRequest),
-    /// Keep offsets.
+    /// OffsetCommit.
     Commit(OffsetCommitRequest),
-    /// Read the offsets of one group (OffsetFetch asks for several).
+    /// One group's part of an OffsetFetch.
     Fetch {
         /// The group and the partitions; all if `topics` is none.
         group: OffsetFetchRequestGroup,
         /// Whether offsets of open transactions make a partition unstable.
         require_stable: bool,
     },
-    /// Remove offsets.
+    /// OffsetDelete.
     DeleteOffsets(OffsetDeleteRequest),
-    /// Name the groups.
+    /// ListGroups.
     List(ListGroupsRequest),
-    /// Show groups with their members.
+    /// DescribeGroups.
     Describe(DescribeGroupsRequest),
-    /// Remove groups.
+    /// DeleteGroups.
     Delete(DeleteGroupsRequest),
 }
 
-/// What is answered, in the shape that the version of the request has.
+/// A response, filled in for the request's version.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupReply {
     /// To [`GroupRequest::Join`].
@@ -97,7 +97,7 @@ impl GroupRequest {
 }
 
 impl GroupCall {
-    /// The answer that says `error` to the whole request.
+    /// The response that fails the whole request with `error`.
     pub fn refuse(&self, error: ErrorCode) -> GroupReply {
         match &self.request {
             GroupRequest::Join(request) => {
@@ -106,11 +106,11 @@ impl GroupCall {
             GroupRequest::Sync(_) => GroupReply::Sync(sync_error(error)),
             GroupRequest::Heartbeat(_) => GroupReply::Heartbeat(heartbeat(error)),
             GroupRequest::Leave(request) => {
-                GroupReply::Leave(refuse_leave(request, self.version, error))
+                GroupReply::Leave(leave_error(request, self.version, error))
             }
-            GroupRequest::Commit(request) => GroupReply::Commit(refuse_commit(request, error)),
+            GroupRequest::Commit(request) => GroupReply::Commit(commit_error(request, error)),
             GroupRequest::Fetch { group, .. } => {
-                GroupReply::Fetch(refuse_fetch(group, self.version, error))
+                GroupReply::Fetch(fetch_error(group, self.version, error))
             }
             GroupRequest::DeleteOffsets(_) => GroupReply::DeleteOffsets(OffsetDeleteResponse {
                 error_code: error,
@@ -136,21 +136,21 @@ impl GroupCall {
         }
     }
 
-    /// The answer to a call that is not handled.
-    pub(crate) fn refused(&self, refusal: Refusal) -> GroupReply {
+    /// The response to a request that the runtime did not pass to the state machine.
+    pub(crate) fn failure_response(&self, failure: CoordinatorError) -> GroupReply {
         let is_heartbeat = matches!(self.request, GroupRequest::Heartbeat(_));
-        match refusal {
-            // A member that beats while its coordinator loads need not join anew.
-            Refusal::Loading if is_heartbeat => self.refuse(ErrorCode::NONE),
-            refusal => self.refuse(code_of(refusal)),
+        match failure {
+            // A heartbeat succeeds during a load, so that the member does not rejoin.
+            CoordinatorError::Loading if is_heartbeat => self.refuse(ErrorCode::NONE),
+            failure => self.refuse(error_code(failure)),
         }
     }
 }
 
 impl GroupReply {
-    /// The same answer with an error in place of its success, since its records were not written.
-    pub(crate) fn retracted(self, refusal: Refusal) -> GroupReply {
-        let error = code_of(refusal);
+    /// Replaces every success in the response with an error.
+    pub(crate) fn into_error(self, failure: CoordinatorError) -> GroupReply {
+        let error = error_code(failure);
         match self {
             GroupReply::Join(_) => GroupReply::Join(join_error(Str::new(), error)),
             GroupReply::Sync(_) => GroupReply::Sync(sync_error(error)),
@@ -158,42 +158,41 @@ impl GroupReply {
             GroupReply::Leave(_) => {
                 GroupReply::Leave(LeaveGroupResponse { error_code: error, ..Default::default() })
             }
-            GroupReply::Commit(mut reply) => {
-                let topics = reply.topics.iter_mut();
+            GroupReply::Commit(mut response) => {
+                let topics = response.topics.iter_mut();
                 topics.flat_map(|topic| &mut topic.partitions).for_each(|partition| {
                     if !partition.error_code.is_error() {
                         partition.error_code = error;
                     }
                 });
-                GroupReply::Commit(reply)
+                GroupReply::Commit(response)
             }
             GroupReply::DeleteOffsets(_) => GroupReply::DeleteOffsets(OffsetDeleteResponse {
                 error_code: error,
                 ..Default::default()
             }),
             GroupReply::Fetch(_) | GroupReply::List(_) | GroupReply::Describe(_) => {
-                unreachable!("a read is never parked")
+                unreachable!("a read is never deferred")
             }
-            GroupReply::Delete(mut reply) => {
-                for result in &mut reply.results {
+            GroupReply::Delete(mut response) => {
+                for result in &mut response.results {
                     if !result.error_code.is_error() {
                         result.error_code = error;
                     }
                 }
-                GroupReply::Delete(reply)
+                GroupReply::Delete(response)
             }
         }
     }
 }
 
-/// What a client is told for a failure of the log (Kafka's
-/// `CoordinatorOperationExceptionHelper`).
-fn code_of(refusal: Refusal) -> ErrorCode {
-    let code = match refusal {
-        Refusal::Loading => return ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-        Refusal::NotCoordinator => return ErrorCode::NOT_COORDINATOR,
-        Refusal::TimedOut => return ErrorCode::COORDINATOR_NOT_AVAILABLE,
-        Refusal::AppendFailed(code) => ErrorCode(code),
+/// Translates a runtime error for the client (Kafka's `CoordinatorOperationExceptionHelper`).
+fn error_code(failure: CoordinatorError) -> ErrorCode {
+    let code = match failure {
+        CoordinatorError::Loading => return ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        CoordinatorError::NotCoordinator => return ErrorCode::NOT_COORDINATOR,
+        CoordinatorError::TimedOut => return ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        CoordinatorError::AppendFailed(code) => ErrorCode(code),
     };
     match code {
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
@@ -209,7 +208,7 @@ fn code_of(refusal: Refusal) -> ErrorCode {
     }
 }
 
-/// A JoinGroup answer that says only an error.
+/// A JoinGroup error response.
 pub(crate) fn join_error(member_id: Str, error: ErrorCode) -> JoinGroupResponse {
     JoinGroupResponse { member_id, error_code: error, ..Default::default() }
 }
@@ -219,7 +218,7 @@ pub(crate) fn protocol_name_for(version: i16, name: Option<Str>) -> Option<Str> 
     if version < 7 { Some(name.unwrap_or_default()) } else { name }
 }
 
-/// A SyncGroup answer that says only an error.
+/// A SyncGroup error response.
 pub(crate) fn sync_error(error: ErrorCode) -> SyncGroupResponse {
     SyncGroupResponse { error_code: error, ..Default::default() }
 }
@@ -228,8 +227,8 @@ pub(crate) fn heartbeat(error: ErrorCode) -> HeartbeatResponse {
     HeartbeatResponse { error_code: error, ..Default::default() }
 }
 
-/// An unknown member is told member by member (from version 3 on).
-fn refuse_leave(request: &LeaveGroupRequest, version: i16, error: ErrorCode) -> LeaveGroupResponse {
+/// From version 3 on, UNKNOWN_MEMBER_ID is reported per member.
+fn leave_error(request: &LeaveGroupRequest, version: i16, error: ErrorCode) -> LeaveGroupResponse {
     if error != ErrorCode::UNKNOWN_MEMBER_ID || version < LEAVE_VERSION_MEMBERS {
         return LeaveGroupResponse { error_code: error, ..Default::default() };
     }
@@ -242,7 +241,7 @@ fn refuse_leave(request: &LeaveGroupRequest, version: i16, error: ErrorCode) -> 
     LeaveGroupResponse { members: members.collect(), ..Default::default() }
 }
 
-fn refuse_commit(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResponse {
+fn commit_error(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResponse {
     let topics = request.topics.iter().map(|topic| OffsetCommitResponseTopic {
         name: topic.name.clone(),
         topic_id: topic.topic_id,
@@ -264,8 +263,8 @@ pub(crate) fn committed(partition: i32, error: ErrorCode) -> OffsetCommitRespons
     }
 }
 
-/// Before version 2 there is no error of the whole, so every partition says it.
-fn refuse_fetch(
+/// Versions before 2 have no top-level error, so every partition carries it.
+fn fetch_error(
     group: &OffsetFetchRequestGroup,
     version: i16,
     error: ErrorCode,

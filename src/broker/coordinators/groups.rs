@@ -1,0 +1,52 @@
+//! How the group coordinator is configured and hosted.
+
+use base::{Duration, Random, TopicPartition};
+use config::BrokerConfig;
+use coordinator::WriteConfig;
+use group::{GroupCall, GroupConfig, GroupCoordinator, GroupRequest};
+use records::Codec;
+
+use super::host::Hosted;
+use crate::topics::OFFSETS_TOPIC;
+
+impl Hosted for GroupCoordinator {
+    const TOPIC: &str = OFFSETS_TOPIC;
+    type Config = GroupConfig;
+
+    fn create(config: &GroupConfig, random: Random) -> (Self, WriteConfig) {
+        (Self::new(config.clone(), random), config.write)
+    }
+
+    fn report_load(&self, partition: &TopicPartition) {
+        if let Some(unserved) = self.unserved() {
+            tracing::warn!(%partition, "kept, but not served by this version: {unserved}");
+        }
+    }
+}
+
+/// Whether the request becomes group state and waits for the requests of other members.
+pub(super) fn waits_for_members(call: &GroupCall) -> bool {
+    matches!(call.request, GroupRequest::Join(_) | GroupRequest::Sync(_))
+}
+
+pub(super) fn config(config: &BrokerConfig) -> GroupConfig {
+    let simple = &config.simple;
+    let codec = u8::try_from(simple.offsets_topic_compression_codec).ok().and_then(Codec::from_id);
+    GroupConfig {
+        session_timeout_ms_min: simple.group_min_session_timeout_ms,
+        session_timeout_ms_max: simple.group_max_session_timeout_ms,
+        initial_rebalance_delay_ms: simple.group_initial_rebalance_delay_ms,
+        group_size_max: usize::try_from(simple.group_max_size).unwrap_or(usize::MAX),
+        offset_metadata_units_max: usize::try_from(simple.offset_metadata_max_bytes).unwrap_or(0),
+        offsets_retention_ms: i64::from(simple.offsets_retention_minutes) * 60_000,
+        retention_check_interval_ms: simple.offsets_retention_check_interval_ms,
+        write: WriteConfig {
+            compression: codec.unwrap_or(Codec::None).into(),
+            batch_bytes_max: usize::try_from(simple.message_max_bytes).unwrap_or(0),
+            commit_timeout: Duration::from_millis(
+                u64::try_from(simple.offsets_commit_timeout_ms).unwrap_or(0),
+            ),
+            ..WriteConfig::default()
+        },
+    }
+}

@@ -1,0 +1,366 @@
+//! Runs one coordinator on each partition of an internal topic that this shard leads.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use base::{Duration, Instant, LeaderEpoch, Now, Random, TimerId, Timers, Token, TopicPartition};
+use bytes::Bytes;
+use coordinator::{Coordinator, CoordinatorError, Output, Phase, StateMachine, WriteConfig};
+use intercom::{CoordinatorRequest, PartitionKey};
+use metadata::Image;
+
+use super::loader::{Loader, Progress};
+use super::log::Logs;
+use super::routing::Router;
+use crate::mail::Requester;
+use crate::owner::PartitionEvent;
+
+/// How often a load checks whether the appends of an earlier leader epoch have been written.
+const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The delay before a failed load starts again.
+const LOAD_BACKOFF: Duration = Duration::from_secs(30);
+/// How long a request waits for its partition's log to open.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A state machine that a [`Host`] can run.
+pub(super) trait Hosted: StateMachine<Metadata = Image> {
+    /// The topic that stores its records.
+    const TOPIC: &str;
+    type Config;
+
+    /// An empty state machine and the settings for its writes.
+    fn create(config: &Self::Config, random: Random) -> (Self, WriteConfig);
+
+    /// Logs anything in the loaded state that needs the operator's attention.
+    fn report_load(&self, _partition: &TopicPartition) {}
+}
+
+/// Something for the host's parent to deliver.
+pub(super) enum HostOutput<M: StateMachine> {
+    /// The responses to all parts of a request.
+    Reply(Requester, Vec<M::Response>),
+    /// An action of the coordinator on this partition.
+    Action(PartitionKey, M::Action),
+}
+
+/// The coordinators of one type on this shard.
+pub(super) struct Host<M: Hosted> {
+    config: M::Config,
+    random: Random,
+    image: Arc<Image>,
+    partitions: BTreeMap<PartitionKey, Instance<M>>,
+    router: Router<M::Response>,
+    /// Requests for logs that are still opening, with their deadlines, oldest first.
+    awaiting_open: VecDeque<(Instant, Token, CoordinatorRequest<M::Request>)>,
+    timers: Timers<PartitionKey>,
+    /// The partitions whose coordinators had input since the last flush.
+    dirty: Vec<PartitionKey>,
+    last_tag: u64,
+    outputs: VecDeque<HostOutput<M>>,
+}
+
+/// The coordinator of one partition.
+struct Instance<M: Hosted> {
+    name: TopicPartition,
+    coordinator: Coordinator<M>,
+    /// Marks its reads and appends. A result with another tag is stale: it belongs to an earlier
+    /// coordinator or to an append that was already rolled back.
+    tag: u64,
+    loader: Option<Loader>,
+    /// When a waiting load continues, or a failed one restarts.
+    load_at: Option<Instant>,
+    timer: Option<(Instant, TimerId)>,
+    is_dirty: bool,
+}
+
+impl<M: Hosted> Host<M> {
+    /// A host at which up to `pending_max` request parts may wait.
+    pub(super) fn new(config: M::Config, random: Random, pending_max: usize) -> Self {
+        Self {
+            config,
+            random,
+            image: Arc::default(),
+            partitions: BTreeMap::new(),
+            router: Router::new(pending_max),
+            awaiting_open: VecDeque::new(),
+            timers: Timers::default(),
+            dirty: Vec::new(),
+            last_tag: 0,
+            outputs: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn pending_requests(&self) -> usize {
+        self.router.pending()
+    }
+
+    /// Passes each part to its coordinator. Exactly one [`HostOutput::Reply`] follows.
+    pub(super) fn handle(
+        &mut self,
+        now: Now,
+        logs: &impl Logs,
+        requester: Requester,
+        parts: Vec<CoordinatorRequest<M::Request>>,
+    ) {
+        let Some(tickets) = self.router.admit(requester, parts.len()) else {
+            let error = CoordinatorError::NotCoordinator;
+            let responses = parts.iter().map(|part| M::error_response(&part.request, error));
+            return self.outputs.push_back(HostOutput::Reply(requester, responses.collect()));
+        };
+        for (ticket, part) in tickets.into_iter().zip(parts) {
+            self.dispatch(now, logs, now.mono + OPEN_TIMEOUT, ticket, part);
+        }
+    }
+
+    /// Ignores the events of other topics.
+    pub(super) fn on_partition_event(
+        &mut self,
+        now: Now,
+        logs: &mut impl Logs,
+        key: PartitionKey,
+        event: &PartitionEvent,
+    ) {
+        let fresh_tag = self.next_tag();
+        let Some(instance) = self.touch(key) else {
+            if let PartitionEvent::Elected { name, epoch } = event
+                && &*name.topic == M::TOPIC
+            {
+                self.load(now, logs, key, name.clone(), *epoch);
+            }
+            return;
+        };
+        match *event {
+            PartitionEvent::Elected { epoch, .. } => instance.coordinator.set_epoch(epoch),
+            PartitionEvent::Resigned => self.unload(now, key),
+            PartitionEvent::Appended { tag, result } if tag == instance.tag => {
+                instance.coordinator.on_appended(now, result.map_err(|error| error.0));
+                if result.is_err() {
+                    instance.tag = fresh_tag;
+                }
+            }
+            PartitionEvent::Appended { .. } => {}
+            PartitionEvent::HighWatermark(end) => instance.coordinator.on_high_watermark(now, end),
+            PartitionEvent::Ready => instance.continue_load(now, logs, key),
+        }
+    }
+
+    /// Completes a [`Logs::read_file`].
+    pub(super) fn on_file_read(
+        &mut self,
+        now: Now,
+        logs: &mut impl Logs,
+        key: PartitionKey,
+        tag: u64,
+        result: &Result<Bytes, String>,
+    ) {
+        let Some(instance) = self.touch(key).filter(|it| it.tag == tag) else { return };
+        let Some(loader) = &mut instance.loader else { return };
+        match result {
+            Ok(bytes) => {
+                loader.on_file_read(bytes);
+                instance.continue_load(now, logs, key);
+            }
+            Err(error) => instance.fail_load(now, error),
+        }
+    }
+
+    pub(super) fn update_metadata(&mut self, now: Now, image: &Arc<Image>) {
+        self.image = Arc::clone(image);
+        for (key, instance) in &mut self.partitions {
+            instance.coordinator.update_metadata(now, Arc::clone(image));
+            if !std::mem::replace(&mut instance.is_dirty, true) {
+                self.dirty.push(*key);
+            }
+        }
+    }
+
+    /// When the host needs its next turn; `now` if it has unflushed work.
+    pub(super) fn next_timer(&self, now: Instant) -> Option<Instant> {
+        if !self.dirty.is_empty() || !self.outputs.is_empty() {
+            return Some(now);
+        }
+        let awaiting = self.awaiting_open.front().map(|(deadline, ..)| *deadline);
+        self.timers.next_at().into_iter().chain(awaiting).min()
+    }
+
+    pub(super) fn on_time(&mut self, now: Now, logs: &mut impl Logs) {
+        while let Some(key) = self.timers.expired(now.mono) {
+            let instance = self.touch(key).expect("an unload cancels the timer");
+            instance.timer = None;
+            instance.coordinator.on_timer(now);
+            if instance.load_at.take_if(|at| *at <= now.mono).is_some() {
+                instance.continue_load(now, logs, key);
+            }
+        }
+        while let Some((deadline, ticket, part)) =
+            self.awaiting_open.pop_front_if(|(deadline, ..)| *deadline <= now.mono)
+        {
+            self.dispatch(now, logs, deadline, ticket, part);
+        }
+    }
+
+    /// Appends what the coordinators wrote in this turn and collects their outputs.
+    pub(super) fn flush(&mut self, now: Now, logs: &mut impl Logs) {
+        while let Some(key) = self.dirty.pop() {
+            let Some(instance) = self.partitions.get_mut(&key) else { continue };
+            instance.is_dirty = false;
+            if logs.state(key).is_some_and(|log| !log.is_paused) {
+                instance.coordinator.flush(now, |append| {
+                    logs.append(key, append, instance.tag).map_err(|error| error.0)
+                });
+            }
+            if instance.coordinator.phase() == Phase::Unloaded && instance.load_at.is_none() {
+                let (name, epoch) = (instance.name.clone(), instance.coordinator.epoch());
+                tracing::info!(partition = %name, "reloading coordinator");
+                self.unload(now, key);
+                self.load(now, logs, key, name, epoch);
+            } else {
+                instance.schedule(&mut self.timers, key);
+                self.collect_outputs(key);
+            }
+        }
+    }
+
+    pub(super) fn next_output(&mut self) -> Option<HostOutput<M>> {
+        self.outputs.pop_front()
+    }
+
+    fn dispatch(
+        &mut self,
+        now: Now,
+        logs: &impl Logs,
+        deadline: Instant,
+        ticket: Token,
+        part: CoordinatorRequest<M::Request>,
+    ) {
+        let error = if let Some(instance) = self.touch(part.key) {
+            return instance.coordinator.handle(now, part.request, ticket);
+        } else if !logs.is_opening(part.key) {
+            CoordinatorError::NotCoordinator
+        } else if now.mono < deadline {
+            return self.awaiting_open.push_back((deadline, ticket, part));
+        } else {
+            CoordinatorError::Loading
+        };
+        self.respond(ticket, M::error_response(&part.request, error));
+    }
+
+    fn load(
+        &mut self,
+        now: Now,
+        logs: &mut impl Logs,
+        key: PartitionKey,
+        name: TopicPartition,
+        epoch: LeaderEpoch,
+    ) {
+        // A new seed keeps a reloaded coordinator from issuing the same ids again.
+        let (machine, write) = M::create(&self.config, Random::new(self.random.next_u64()));
+        let tag = self.next_tag();
+        let mut instance = Instance {
+            name,
+            coordinator: Coordinator::new(machine, write, epoch, Arc::clone(&self.image)),
+            tag,
+            loader: Some(Loader::new(key, tag)),
+            load_at: None,
+            timer: None,
+            is_dirty: false,
+        };
+        instance.continue_load(now, logs, key);
+        self.partitions.insert(key, instance);
+        self.touch(key);
+        for (deadline, ticket, part) in std::mem::take(&mut self.awaiting_open) {
+            if part.key == key {
+                self.dispatch(now, logs, deadline, ticket, part);
+            } else {
+                self.awaiting_open.push_back((deadline, ticket, part));
+            }
+        }
+    }
+
+    fn unload(&mut self, now: Now, key: PartitionKey) {
+        let Some(instance) = self.partitions.get_mut(&key) else { return };
+        tracing::debug!(partition = %instance.name, "unloading coordinator");
+        instance.coordinator.unload(now);
+        if let Some((_, timer)) = instance.timer {
+            self.timers.cancel(timer);
+        }
+        self.collect_outputs(key);
+        self.partitions.remove(&key);
+    }
+
+    fn collect_outputs(&mut self, key: PartitionKey) {
+        while let Some(instance) = self.partitions.get_mut(&key)
+            && let Some(output) = instance.coordinator.next_output()
+        {
+            match output {
+                Output::Response { ticket, response } => self.respond(ticket, response),
+                Output::Action(action) => self.outputs.push_back(HostOutput::Action(key, action)),
+            }
+        }
+    }
+
+    fn respond(&mut self, ticket: Token, response: M::Response) {
+        if let Some((requester, responses)) = self.router.complete(ticket, response) {
+            self.outputs.push_back(HostOutput::Reply(requester, responses));
+        }
+    }
+
+    /// Returns a partition's coordinator and marks it for the next flush.
+    fn touch(&mut self, key: PartitionKey) -> Option<&mut Instance<M>> {
+        let instance = self.partitions.get_mut(&key)?;
+        if !std::mem::replace(&mut instance.is_dirty, true) {
+            self.dirty.push(key);
+        }
+        Some(instance)
+    }
+
+    fn next_tag(&mut self) -> u64 {
+        self.last_tag += 1;
+        self.last_tag
+    }
+}
+
+impl<M: Hosted> Instance<M> {
+    fn continue_load(&mut self, now: Now, logs: &mut impl Logs, key: PartitionKey) {
+        let (Some(loader), Some(log)) = (&mut self.loader, logs.state(key)) else { return };
+        self.load_at = None;
+        self.coordinator.on_high_watermark(now, log.high_watermark);
+        let replay = |chunk| self.coordinator.load(chunk).map_err(|error| error.to_string());
+        match loader.advance(logs, &log, replay) {
+            Ok(Progress::Reading) => {}
+            Ok(Progress::AwaitingWrites) => self.load_at = Some(now.mono + LOAD_POLL_INTERVAL),
+            Ok(Progress::Done) => {
+                self.loader = None;
+                self.coordinator.finish_loading(now);
+                self.coordinator.machine().report_load(&self.name);
+                let epoch = self.coordinator.epoch().0;
+                tracing::debug!(partition = %self.name, epoch, "loaded coordinator");
+            }
+            Err(error) => self.fail_load(now, &error),
+        }
+    }
+
+    fn fail_load(&mut self, now: Now, error: &str) {
+        tracing::error!(partition = %self.name, error, "failed to load coordinator");
+        self.loader = None;
+        self.load_at = Some(now.mono + LOAD_BACKOFF);
+        self.coordinator.unload(now);
+    }
+
+    /// Never postpones the timer. One that fires too early is simply set again.
+    fn schedule(&mut self, timers: &mut Timers<PartitionKey>, key: PartitionKey) {
+        if let Some(at) = self.load_at.or(self.coordinator.next_timer())
+            && self.timer.is_none_or(|(set, _)| at < set)
+            && let Some((_, later)) = self.timer.replace((at, timers.set(at, key)))
+        {
+            timers.cancel(later);
+        }
+    }
+}
+
+impl<M: Hosted> std::fmt::Debug for Host<M> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let coordinators = self.partitions.values().map(|it| (&it.name, &it.coordinator));
+        formatter.debug_map().entries(coordinators).finish()
+    }
+}

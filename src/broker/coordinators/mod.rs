@@ -1,0 +1,108 @@
+//! The coordinators on the internal partitions that this shard leads.
+
+mod groups;
+mod host;
+mod loader;
+mod log;
+mod routing;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use api::FileOutcome;
+use base::{Instant, Now, Random};
+use group::{GroupCall, GroupCoordinator};
+use intercom::{CoordinatorRequest, PartitionKey, Reply};
+use metadata::Image;
+
+use self::host::{Host, HostOutput};
+use self::log::ReplicaLogs;
+use crate::context::Context;
+use crate::mail::Requester;
+use crate::owner::Owner;
+use crate::setup::Setup;
+
+/// The limit on pending requests at one host, as a multiple of [`Setup::calls_max`]. A JoinGroup
+/// outlives its connection and is outside the memory budget. Excess requests get a retriable error.
+const PENDING_PER_CALL_MAX: usize = 8;
+
+/// Connects a host for each type of coordinator to the rest of the shard.
+#[derive(Debug)]
+pub(crate) struct Coordinators {
+    groups: Host<GroupCoordinator>,
+}
+
+impl Coordinators {
+    pub(crate) fn new(setup: &Setup, random: Random) -> Self {
+        let pending_max = setup.calls_max * PENDING_PER_CALL_MAX;
+        Self { groups: Host::new(groups::config(&setup.config), random, pending_max) }
+    }
+
+    pub(crate) fn pending_requests(&self) -> usize {
+        self.groups.pending_requests()
+    }
+
+    pub(crate) fn handle_groups(
+        &mut self,
+        cx: &mut Context<'_>,
+        replicas: &mut Owner,
+        requester: Requester,
+        parts: Vec<CoordinatorRequest<GroupCall>>,
+    ) {
+        self.poll(cx, replicas);
+        if parts.iter().any(|part| groups::waits_for_members(&part.request)) {
+            // The other members' requests need the same memory budget.
+            cx.reply(requester, Reply::Parked { released_bytes: usize::MAX });
+        }
+        self.groups.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, parts);
+    }
+
+    /// Applies the pending events of the internal partitions.
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, replicas: &mut Owner) {
+        while let Some((key, event)) = replicas.next_partition_event() {
+            let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
+            self.groups.on_partition_event(now, logs, key, &event);
+        }
+    }
+
+    pub(crate) fn on_file_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        replicas: &mut Owner,
+        key: PartitionKey,
+        tag: u64,
+        outcome: FileOutcome,
+    ) {
+        let result = outcome.read().map_err(|error| error.to_string());
+        let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
+        self.groups.on_file_read(now, logs, key, tag, &result);
+    }
+
+    pub(crate) fn update_metadata(&mut self, now: Now, image: &Arc<Image>) {
+        self.groups.update_metadata(now, image);
+    }
+
+    /// When the coordinators need their next turn; `now` if they have unflushed work.
+    pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {
+        self.groups.next_timer(now)
+    }
+
+    pub(crate) fn on_time(&mut self, cx: &mut Context<'_>, replicas: &mut Owner) {
+        self.poll(cx, replicas);
+        let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
+        self.groups.on_time(now, logs);
+    }
+
+    /// Appends this turn's records and sends the replies. Runs before the replicas write.
+    pub(crate) fn end_of_turn(&mut self, cx: &mut Context<'_>, replicas: &mut Owner) {
+        self.poll(cx, replicas);
+        self.groups.flush(cx.now, &mut ReplicaLogs { cx, replicas });
+        while let Some(output) = self.groups.next_output() {
+            match output {
+                HostOutput::Reply(to, responses) => cx.reply(to, Reply::Group(responses)),
+                HostOutput::Action(_key, action) => match action {},
+            }
+        }
+    }
+}

@@ -1,0 +1,318 @@
+//! The coordinator of one partition: its life cycle, request queue, commits and rollbacks.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use base::{Duration, Instant, LeaderEpoch, Now, Offset, Token};
+use bytes::Bytes;
+
+use crate::outbox::{Outbox, Output};
+use crate::replay::{LoadError, replay_batches};
+use crate::state_machine::{CoordinatorError, Marker, StateMachine, Turn};
+use crate::writer::{Append, Discarded, WriteConfig, Writer};
+
+/// The delay before appending what a state machine wrote while it rolled back a rejected batch.
+const APPEND_BACKOFF: Duration = Duration::from_millis(10);
+
+/// The life cycle of a coordinator.
+///
+/// | from | event | to |
+/// |---|---|---|
+/// | Loading | `finish_loading` | Active |
+/// | Active | a marker conflicts with a pending write (see `on_marker`) | Unloaded |
+/// | any | `unload` | Unloaded |
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// The log is being replayed. Requests fail.
+    Loading,
+    /// Requests are handled.
+    Active,
+    /// Requests fail. If the broker still leads the partition, the host loads a new coordinator.
+    Unloaded,
+}
+
+/// A state machine with its pending writes, responses and actions.
+///
+/// After any input the host calls [`Self::flush`] and drains [`Self::next_output`], once per turn.
+pub struct Coordinator<M: StateMachine> {
+    phase: Phase,
+    machine: M,
+    config: WriteConfig,
+    epoch: LeaderEpoch,
+    metadata: Arc<M::Metadata>,
+    /// The image at the start of the load, if it has been replaced since.
+    metadata_before_load: Option<Arc<M::Metadata>>,
+    /// The offset after the last loaded batch.
+    loaded_end: Offset,
+    writer: Writer,
+    outbox: Outbox<M::Response, M::Action>,
+    /// Requests that wait for the writer, with their deadlines, oldest first.
+    queued: VecDeque<(Instant, Token, M::Request)>,
+    flush_at: Option<Instant>,
+}
+
+impl<M: StateMachine> Coordinator<M> {
+    /// A coordinator in [`Phase::Loading`].
+    pub fn new(
+        machine: M,
+        config: WriteConfig,
+        epoch: LeaderEpoch,
+        metadata: Arc<M::Metadata>,
+    ) -> Self {
+        Self {
+            phase: Phase::Loading,
+            machine,
+            config,
+            epoch,
+            metadata,
+            metadata_before_load: None,
+            loaded_end: Offset(0),
+            writer: Writer::new(config),
+            outbox: Outbox::new(),
+            queued: VecDeque::new(),
+            flush_at: None,
+        }
+    }
+
+    /// The current phase.
+    pub fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    /// The state machine.
+    pub fn machine(&self) -> &M {
+        &self.machine
+    }
+
+    /// The coordinator epoch.
+    pub fn epoch(&self) -> LeaderEpoch {
+        self.epoch
+    }
+
+    /// The leader epoch rose while this broker remained the leader.
+    pub fn set_epoch(&mut self, epoch: LeaderEpoch) {
+        self.epoch = epoch;
+    }
+
+    /// Replays consecutive batches and returns the next offset to read. Skips batches that were
+    /// already replayed and a partial batch at the end.
+    ///
+    /// # Errors
+    /// If a batch or record cannot be read. The coordinator is then unusable.
+    pub fn load(&mut self, batches: Bytes) -> Result<Offset, LoadError> {
+        assert_eq!(self.phase, Phase::Loading, "batches are replayed only during a load");
+        let committed = self.writer.high_watermark();
+        self.loaded_end = replay_batches(&mut self.machine, batches, self.loaded_end, committed)?;
+        Ok(self.loaded_end)
+    }
+
+    /// Activates the coordinator after the whole log has been replayed.
+    pub fn finish_loading(&mut self, now: Now) {
+        assert_eq!(self.phase, Phase::Loading, "a load finishes once");
+        self.phase = Phase::Active;
+        if self.loaded_end > self.writer.high_watermark() {
+            self.writer.record_external(Offset(self.loaded_end.0 - 1));
+        }
+        self.run(now, M::on_loaded);
+        let committed = self.writer.committed();
+        self.run(now, |machine, turn| machine.on_commit(turn, committed));
+        if let Some(previous) = self.metadata_before_load.take() {
+            self.run(now, |machine, turn| machine.on_metadata_update(turn, &previous));
+        }
+    }
+
+    /// Handles a request. Exactly one response with `ticket` follows, in any phase.
+    pub fn handle(&mut self, now: Now, request: M::Request, ticket: Token) {
+        let error = match self.phase {
+            Phase::Active => {
+                if M::may_write(&request) && !(self.queued.is_empty() && self.admits_writes()) {
+                    self.queued.push_back((now.mono + self.config.commit_timeout, ticket, request));
+                } else {
+                    self.run(now, |machine, turn| machine.handle(turn, request, ticket));
+                }
+                return self.expire(now.mono);
+            }
+            Phase::Loading => CoordinatorError::Loading,
+            Phase::Unloaded => CoordinatorError::NotCoordinator,
+        };
+        self.outbox.respond(ticket, M::error_response(&request, error));
+    }
+
+    /// Delivers the result of an action. Events are never queued.
+    pub fn on_event(&mut self, now: Now, event: M::Event) {
+        self.run(now, |machine, turn| machine.on_event(turn, event));
+    }
+
+    /// Delivers a marker that the partition has written, in log order with [`Self::on_appended`].
+    ///
+    /// The state machine sees the marker after its own pending writes, although they follow it in
+    /// the log. That order matters only if one of them belongs to the marker's producer or fails
+    /// later. In both cases the coordinator unloads itself.
+    pub fn on_marker(&mut self, now: Now, marker: Marker) {
+        if self.phase != Phase::Active || marker.offset < self.loaded_end {
+            return;
+        }
+        if self.writer.is_writing_for(marker.producer_id) {
+            return self.unload(now);
+        }
+        self.writer.record_external(marker.offset);
+        self.run(now, |machine, turn| machine.on_marker(turn, marker));
+        self.commit(now);
+    }
+
+    /// Installs a new metadata image. Changes during a load are reported when it finishes.
+    pub fn update_metadata(&mut self, now: Now, metadata: Arc<M::Metadata>) {
+        let previous = std::mem::replace(&mut self.metadata, metadata);
+        if self.phase == Phase::Loading {
+            self.metadata_before_load.get_or_insert(previous);
+        } else {
+            self.run(now, |machine, turn| machine.on_metadata_update(turn, &previous));
+        }
+    }
+
+    /// Handles the queued requests that fit, and passes pending batches to `append`. If `append`
+    /// returns a Kafka error code, that batch and all later writes are rolled back.
+    pub fn flush(&mut self, now: Now, mut append: impl FnMut(&Append) -> Result<(), i16>) {
+        while self.phase == Phase::Active {
+            while self.admits_writes()
+                && let Some((deadline, ticket, request)) = self.queued.pop_front()
+            {
+                self.run(now, |machine, turn| {
+                    turn.deadline = deadline;
+                    machine.handle(turn, request, ticket);
+                });
+            }
+            match self.writer.next_append().map(&mut append) {
+                None => break,
+                Some(Ok(())) => self.writer.on_accepted(),
+                Some(Err(code)) => {
+                    let discarded = self.writer.on_rejected();
+                    self.rollback(now, discarded, code);
+                    if self.writer.written() > discarded.start {
+                        self.flush_at = Some(now.mono + APPEND_BACKOFF);
+                        break;
+                    }
+                }
+            }
+        }
+        self.expire(now.mono);
+    }
+
+    /// Completes the oldest batch in flight with its last offset or a Kafka error code. An error
+    /// covers all batches in flight: none of them is in the log, and none is reported again.
+    pub fn on_appended(&mut self, now: Now, result: Result<Offset, i16>) {
+        if self.phase != Phase::Active {
+            return;
+        }
+        match result {
+            Ok(last) => {
+                self.writer.on_appended(last);
+                self.commit(now);
+            }
+            Err(code) => {
+                let discarded = self.writer.on_failed();
+                self.rollback(now, discarded, code);
+            }
+        }
+    }
+
+    /// Everything below `end` is committed. The host also calls this before [`Self::load`].
+    pub fn on_high_watermark(&mut self, now: Now, end: Offset) {
+        self.writer.on_high_watermark(end);
+        self.commit(now);
+    }
+
+    /// When [`Self::on_timer`] is next due.
+    pub fn next_timer(&self) -> Option<Instant> {
+        if self.phase != Phase::Active {
+            return None;
+        }
+        let queued = self.queued.front().map(|(deadline, ..)| *deadline);
+        let timers =
+            [self.machine.next_timer(), self.outbox.next_deadline(), queued, self.flush_at];
+        timers.into_iter().flatten().min()
+    }
+
+    /// Runs the timers that are due.
+    pub fn on_timer(&mut self, now: Now) {
+        self.flush_at = None;
+        self.run(now, M::on_timer);
+        self.expire(now.mono);
+    }
+
+    /// Fails every pending request and drops every pending action.
+    pub fn unload(&mut self, now: Now) {
+        let error = CoordinatorError::NotCoordinator;
+        self.run(now, M::on_unload);
+        self.phase = Phase::Unloaded;
+        let committed = self.writer.committed();
+        self.outbox.fail_after(committed, |response| M::fail_response(response, error));
+        self.outbox.drop_ready_actions();
+        self.fail_queued(self.queued.len(), error);
+    }
+
+    /// The next response or action that is ready.
+    pub fn next_output(&mut self) -> Option<Output<M::Response, M::Action>> {
+        self.outbox.pop()
+    }
+
+    /// Calls the state machine if the coordinator is active.
+    fn run(&mut self, now: Now, callback: impl FnOnce(&mut M, &mut Turn<'_, M>)) {
+        if self.phase == Phase::Active {
+            let mut turn = Turn {
+                now,
+                epoch: self.epoch,
+                metadata: &*self.metadata,
+                deadline: now.mono + self.config.commit_timeout,
+                writer: &mut self.writer,
+                outbox: &mut self.outbox,
+            };
+            callback(&mut self.machine, &mut turn);
+        }
+    }
+
+    /// Requests also queue behind an unchecked transactional batch. Otherwise rejecting a fenced
+    /// producer would roll back the writes of other clients.
+    fn admits_writes(&self) -> bool {
+        !self.writer.is_full() && !self.writer.has_unchecked_transaction()
+    }
+
+    fn commit(&mut self, now: Now) {
+        if let Some(position) = self.writer.advance() {
+            self.outbox.release(position);
+            self.run(now, |machine, turn| machine.on_commit(turn, position));
+        }
+    }
+
+    fn rollback(&mut self, now: Now, discarded: Discarded, code: i16) {
+        self.outbox.fail_after(discarded.start, |response| {
+            M::fail_response(response, CoordinatorError::AppendFailed(code))
+        });
+        if discarded.includes_external {
+            self.unload(now);
+        } else {
+            self.run(now, |machine, turn| machine.rollback(turn, discarded.start));
+        }
+    }
+
+    /// Times out the responses and requests that are past their deadline or over the limit.
+    fn expire(&mut self, now: Instant) {
+        let (error, limit) = (CoordinatorError::TimedOut, self.config.waiting_max);
+        self.outbox.expire(now, limit, |response| M::fail_response(response, error));
+        let late = self.queued.partition_point(|(deadline, ..)| *deadline <= now);
+        self.fail_queued(late.max(self.queued.len().saturating_sub(limit)), error);
+    }
+
+    fn fail_queued(&mut self, count: usize, error: CoordinatorError) {
+        for (_, ticket, request) in self.queued.drain(..count) {
+            self.outbox.respond(ticket, M::error_response(&request, error));
+        }
+    }
+}
+
+impl<M: StateMachine> std::fmt::Debug for Coordinator<M> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut coordinator = formatter.debug_struct("Coordinator");
+        coordinator.field("phase", &self.phase).field("epoch", &self.epoch).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,196 @@
+//! The interface between the runtime and a coordinator's state machine.
+
+use base::{Instant, LeaderEpoch, Now, Offset, ProducerId, Token};
+
+use crate::outbox::Outbox;
+use crate::position::Position;
+use crate::writer::{BatchTooLarge, KeyValue, TransactionalProducer, Writer};
+
+/// The state of one partition of an internal topic (Kafka's `CoordinatorShard`).
+///
+/// A state machine applies its own writes at once; the runtime does not replay them. It keeps what
+/// it needs to undo a write until [`Self::on_commit`] passes that write's [`Position`].
+pub trait StateMachine: Sized {
+    /// A client's request.
+    type Request;
+    /// The response to a request.
+    type Response;
+    /// Work that the host performs for the state machine, such as sending transaction markers.
+    type Action;
+    /// The result of an action.
+    type Event;
+    /// The cluster metadata image.
+    type Metadata;
+
+    /// Applies a record while the partition loads.
+    ///
+    /// # Errors
+    /// An error message if the record cannot be decoded. The load then fails.
+    fn replay(&mut self, record: &Replayed<'_>) -> Result<(), String>;
+
+    /// Applies a transaction marker while the partition loads. `is_committed` says whether the
+    /// marker is below the high watermark.
+    fn replay_marker(&mut self, _marker: Marker, _is_committed: bool) {}
+
+    /// The whole log has been replayed. Records above the high watermark count as one write that
+    /// ends at [`Turn::position`], so responses and actions wait for them.
+    fn on_loaded(&mut self, turn: &mut Turn<'_, Self>);
+
+    /// Whether a request may write, and so must queue while too much is uncommitted.
+    fn may_write(request: &Self::Request) -> bool;
+
+    /// Handles a request. Every ticket gets exactly one response. A state machine that keeps a
+    /// ticket for a later turn sets its own deadline for it.
+    fn handle(&mut self, turn: &mut Turn<'_, Self>, request: Self::Request, ticket: Token);
+
+    /// Handles the result of an action.
+    fn on_event(&mut self, turn: &mut Turn<'_, Self>, event: Self::Event);
+
+    /// Applies a marker that was appended after the load. It counts as a write that ends at
+    /// [`Turn::position`] and is never rolled back.
+    fn on_marker(&mut self, _turn: &mut Turn<'_, Self>, _marker: Marker) {}
+
+    /// [`Turn::metadata`] has replaced `previous`.
+    fn on_metadata_update(&mut self, _turn: &mut Turn<'_, Self>, _previous: &Self::Metadata) {}
+
+    /// Every write up to `position` is committed.
+    fn on_commit(&mut self, turn: &mut Turn<'_, Self>, position: Position);
+
+    /// Undoes every write after `position`, because the log rejected it. The runtime has already
+    /// failed the responses and dropped the actions that waited for those writes.
+    fn rollback(&mut self, turn: &mut Turn<'_, Self>, position: Position);
+
+    /// When [`Self::on_timer`] is next due.
+    fn next_timer(&self) -> Option<Instant>;
+
+    /// Runs the timers that are due.
+    fn on_timer(&mut self, turn: &mut Turn<'_, Self>);
+
+    /// Responds to every ticket that the state machine still holds. It is not called again.
+    fn on_unload(&mut self, turn: &mut Turn<'_, Self>);
+
+    /// The response to a request that was not handled.
+    fn error_response(request: &Self::Request, error: CoordinatorError) -> Self::Response;
+
+    /// Turns a response that was waiting for a commit into an error response.
+    fn fail_response(response: Self::Response, error: CoordinatorError) -> Self::Response;
+}
+
+/// Why the runtime fails a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CoordinatorError {
+    /// The partition is still loading.
+    Loading,
+    /// This broker does not lead the partition.
+    NotCoordinator,
+    /// The log rejected the append with this Kafka error code.
+    AppendFailed(i16),
+    /// The commit timeout passed or a queue is full. The request's writes may still commit.
+    TimedOut,
+}
+
+/// A record read from the log.
+#[derive(Clone, Copy, Debug)]
+pub struct Replayed<'a> {
+    /// The record's offset.
+    pub offset: Offset,
+    /// The key, empty if null.
+    pub key: &'a [u8],
+    /// The value, or `None` for a tombstone.
+    pub value: Option<&'a [u8]>,
+    /// The producer, if the record is transactional.
+    pub transaction: Option<ProducerId>,
+    /// Whether the record is below the high watermark.
+    pub is_committed: bool,
+}
+
+/// A transaction marker in the coordinator's own partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Marker {
+    /// The marker's offset.
+    pub offset: Offset,
+    /// The producer whose transaction ends.
+    pub producer_id: ProducerId,
+    /// True for COMMIT, false for ABORT.
+    pub is_commit: bool,
+}
+
+/// A state machine's access to the runtime during one callback.
+pub struct Turn<'a, M: StateMachine> {
+    /// The current time.
+    pub now: Now,
+    /// The coordinator epoch, which is the partition's leader epoch. It can rise without a reload.
+    pub epoch: LeaderEpoch,
+    /// The latest metadata image.
+    pub metadata: &'a M::Metadata,
+    pub(crate) deadline: Instant,
+    pub(crate) writer: &'a mut Writer,
+    pub(crate) outbox: &'a mut Outbox<M::Response, M::Action>,
+}
+
+impl<M: StateMachine> Turn<'_, M> {
+    /// Writes records atomically, in one batch.
+    ///
+    /// # Errors
+    /// If they exceed the batch size limit. Nothing is written.
+    pub fn write(&mut self, records: &[KeyValue]) -> Result<(), BatchTooLarge> {
+        self.writer.write(self.now, None, records)
+    }
+
+    /// Writes records in a batch of their own that belongs to `producer`'s transaction.
+    ///
+    /// # Errors
+    /// If they exceed the batch size limit. Nothing is written.
+    pub fn write_transactional(
+        &mut self,
+        producer: TransactionalProducer,
+        records: &[KeyValue],
+    ) -> Result<(), BatchTooLarge> {
+        self.writer.write(self.now, Some(producer), records)
+    }
+
+    /// The end of everything written so far.
+    pub fn position(&self) -> Position {
+        self.writer.written()
+    }
+
+    /// Whether the limit on uncommitted bytes is reached. Background work should pause then.
+    pub fn is_full(&self) -> bool {
+        self.writer.is_full()
+    }
+
+    /// Responds once everything written so far is committed, or fails at the commit timeout.
+    pub fn respond(&mut self, ticket: Token, response: M::Response) {
+        if self.writer.committed() == self.position() {
+            self.respond_now(ticket, response);
+        } else {
+            self.outbox.defer_response(self.position(), self.deadline, ticket, response);
+        }
+    }
+
+    /// Responds without waiting. The response must not depend on uncommitted records.
+    pub fn respond_now(&mut self, ticket: Token, response: M::Response) {
+        self.outbox.respond(ticket, response);
+    }
+
+    /// Starts an action once everything written so far is committed, however long that takes.
+    pub fn after_commit(&mut self, action: M::Action) {
+        if self.writer.committed() == self.position() {
+            self.act_now(action);
+        } else {
+            self.outbox.defer_action(self.position(), action);
+        }
+    }
+
+    /// Starts an action without waiting.
+    pub fn act_now(&mut self, action: M::Action) {
+        self.outbox.act(action);
+    }
+}
+
+impl<M: StateMachine> std::fmt::Debug for Turn<'_, M> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut turn = formatter.debug_struct("Turn");
+        turn.field("epoch", &self.epoch).field("position", &self.position()).finish_non_exhaustive()
+    }
+}

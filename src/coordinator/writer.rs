@@ -1,0 +1,266 @@
+//! Batches a coordinator's records and tracks each batch until it commits.
+
+use std::collections::VecDeque;
+
+use base::{Duration, Now, Offset, ProducerEpoch, ProducerId};
+use bytes::Bytes;
+use records::{BatchBuilder, Compression, HEADER_BYTES, NewRecord};
+
+use crate::position::Position;
+
+/// An upper bound on the encoded size of a record without its key and value.
+const RECORD_FRAMING_BYTES: usize = 32;
+/// An estimate of what a state machine keeps for an uncommitted record besides its key and value.
+const RECORD_OVERHEAD_BYTES: usize = 256;
+
+/// Settings and limits for a coordinator's writes.
+#[derive(Clone, Copy, Debug)]
+pub struct WriteConfig {
+    /// The codec of the batches (`offsets.topic.compression.codec`).
+    pub compression: Compression,
+    /// The largest batch that the partition accepts (`max.message.bytes`).
+    pub batch_bytes_max: usize,
+    /// How long a request may wait for the high watermark (`offsets.commit.timeout.ms`).
+    pub commit_timeout: Duration,
+    /// While this much is uncommitted, requests that may write are queued.
+    pub uncommitted_bytes_max: u64,
+    /// The limit on queued requests, and on deferred responses. Beyond it the oldest times out.
+    pub waiting_max: usize,
+}
+
+impl Default for WriteConfig {
+    /// Kafka's defaults: no compression, batches of 1 MiB plus framing, and 5 s to commit.
+    fn default() -> Self {
+        Self {
+            compression: Compression::None,
+            batch_bytes_max: (1 << 20) + 12,
+            commit_timeout: Duration::from_secs(5),
+            uncommitted_bytes_max: 2 << 20,
+            waiting_max: 1 << 16,
+        }
+    }
+}
+
+/// A record to write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyValue {
+    /// The key.
+    pub key: Bytes,
+    /// The value, or `None` for a tombstone.
+    pub value: Option<Bytes>,
+}
+
+/// The records of an atomic write do not fit into one batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the records exceed the batch size limit")]
+pub struct BatchTooLarge;
+
+/// The producer whose transaction a batch belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TransactionalProducer {
+    /// The producer id.
+    pub id: ProducerId,
+    /// The producer epoch.
+    pub epoch: ProducerEpoch,
+    /// The partition's verification guard (KIP-890), which the host checks when it appends.
+    pub guard: Option<u64>,
+}
+
+/// A batch for the host to append.
+#[derive(Clone, Debug)]
+pub struct Append {
+    /// The encoded batch, with base offset 0.
+    pub batch: Bytes,
+    /// Set if the batch is transactional.
+    pub producer: Option<TransactionalProducer>,
+}
+
+/// A sealed batch that is not in the log yet.
+#[derive(Debug)]
+struct Sealed {
+    start: Position,
+    end: Position,
+    append: Append,
+    /// The last external write that was ordered behind this batch.
+    followed_by: Option<(Position, Offset)>,
+}
+
+/// The writes that were discarded after a failed append.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Discarded {
+    /// The position before the failed batch.
+    pub(crate) start: Position,
+    /// Whether an external write follows the failed batch. Such a write cannot be undone.
+    pub(crate) includes_external: bool,
+}
+
+/// A batch is open, sealed, in flight, appended and finally committed.
+#[derive(Debug)]
+pub(crate) struct Writer {
+    config: WriteConfig,
+    written: Position,
+    committed: Position,
+    high_watermark: Offset,
+    /// The batch that takes new records, and its start.
+    open: Option<(Position, BatchBuilder)>,
+    sealed: VecDeque<Sealed>,
+    /// How many of the sealed batches the host has accepted.
+    in_flight: usize,
+    /// The end and last offset of each appended batch above the high watermark.
+    appended: VecDeque<(Position, Offset)>,
+}
+
+impl Writer {
+    pub(crate) fn new(config: WriteConfig) -> Self {
+        Self {
+            config,
+            written: Position(0),
+            committed: Position(0),
+            high_watermark: Offset(0),
+            open: None,
+            sealed: VecDeque::new(),
+            in_flight: 0,
+            appended: VecDeque::new(),
+        }
+    }
+
+    pub(crate) fn written(&self) -> Position {
+        self.written
+    }
+
+    pub(crate) fn committed(&self) -> Position {
+        self.committed
+    }
+
+    pub(crate) fn high_watermark(&self) -> Offset {
+        self.high_watermark
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.written.0 - self.committed.0 >= self.config.uncommitted_bytes_max
+    }
+
+    /// Whether a transactional batch has yet to pass the partition's producer checks.
+    pub(crate) fn has_unchecked_transaction(&self) -> bool {
+        self.sealed.range(self.in_flight..).any(|sealed| sealed.append.producer.is_some())
+    }
+
+    /// Whether a batch of this producer is not in the log yet.
+    pub(crate) fn is_writing_for(&self, id: ProducerId) -> bool {
+        self.sealed.iter().filter_map(|sealed| sealed.append.producer).any(|it| it.id == id)
+    }
+
+    pub(crate) fn write(
+        &mut self,
+        now: Now,
+        producer: Option<TransactionalProducer>,
+        records: &[KeyValue],
+    ) -> Result<(), BatchTooLarge> {
+        if records.is_empty() {
+            return Ok(());
+        }
+        let size = |record: &KeyValue| {
+            record.key.len() + record.value.as_ref().map_or(0, Bytes::len) + RECORD_FRAMING_BYTES
+        };
+        let bytes: usize = records.iter().map(size).sum();
+        let room = self.config.batch_bytes_max.saturating_sub(HEADER_BYTES);
+        if bytes > room {
+            return Err(BatchTooLarge);
+        }
+        let open_bytes = self.open.as_ref().map_or(0, |(_, open)| open.plain_bytes());
+        if producer.is_some() || open_bytes + bytes > room {
+            self.seal(None);
+        }
+        let (_, open) = self.open.get_or_insert_with(|| {
+            let mut builder = BatchBuilder::new(Offset(0), self.config.compression);
+            if let Some(producer) = producer {
+                builder = builder.producer(producer.id, producer.epoch, 0).transactional();
+            }
+            (self.written, builder)
+        });
+        for record in records {
+            open.append(&NewRecord {
+                timestamp: now.wall_ms,
+                key: Some(&record.key),
+                value: record.value.as_deref(),
+                headers: &[],
+            });
+        }
+        self.written.0 += (bytes + records.len() * RECORD_OVERHEAD_BYTES) as u64;
+        if producer.is_some() {
+            self.seal(producer);
+        }
+        Ok(())
+    }
+
+    /// Counts records that are already in the log, up to offset `last`, as the newest write.
+    pub(crate) fn record_external(&mut self, last: Offset) {
+        self.seal(None);
+        self.written.0 += 1;
+        match self.sealed.back_mut() {
+            Some(sealed) => sealed.followed_by = Some((self.written, last)),
+            None => self.appended.push_back((self.written, last)),
+        }
+    }
+
+    fn seal(&mut self, producer: Option<TransactionalProducer>) {
+        if let Some((start, open)) = self.open.take() {
+            let append = Append { batch: open.build().bytes().clone(), producer };
+            self.sealed.push_back(Sealed { start, end: self.written, append, followed_by: None });
+        }
+    }
+
+    /// The next batch to append. The open batch keeps filling while others are in flight.
+    pub(crate) fn next_append(&mut self) -> Option<&Append> {
+        if self.sealed.is_empty() {
+            self.seal(None);
+        }
+        self.sealed.get(self.in_flight).map(|sealed| &sealed.append)
+    }
+
+    /// The host accepted the batch from [`Self::next_append`].
+    pub(crate) fn on_accepted(&mut self) {
+        self.in_flight += 1;
+    }
+
+    /// The host rejected the batch from [`Self::next_append`].
+    pub(crate) fn on_rejected(&mut self) -> Discarded {
+        self.discard_from(self.in_flight)
+    }
+
+    /// The oldest batch in flight is in the log.
+    pub(crate) fn on_appended(&mut self, last: Offset) {
+        self.in_flight = self.in_flight.checked_sub(1).expect("a batch is in flight");
+        let sealed = self.sealed.pop_front().expect("a batch in flight is sealed");
+        self.appended.push_back((sealed.end, last));
+        self.appended.extend(sealed.followed_by);
+    }
+
+    /// The oldest batch in flight failed, and all later ones with it.
+    pub(crate) fn on_failed(&mut self) -> Discarded {
+        assert!(self.in_flight > 0, "a batch is in flight");
+        self.in_flight = 0;
+        self.discard_from(0)
+    }
+
+    fn discard_from(&mut self, index: usize) -> Discarded {
+        let start = self.sealed[index].start;
+        let includes_external = self.sealed.drain(index..).any(|it| it.followed_by.is_some());
+        self.open = None;
+        self.written = start;
+        Discarded { start, includes_external }
+    }
+
+    pub(crate) fn on_high_watermark(&mut self, end: Offset) {
+        self.high_watermark = self.high_watermark.max(end);
+    }
+
+    /// Commits the batches below the high watermark. Returns the new position if it moved.
+    pub(crate) fn advance(&mut self) -> Option<Position> {
+        let (before, end) = (self.committed, self.high_watermark);
+        while let Some((position, _)) = self.appended.pop_front_if(|(_, last)| *last < end) {
+            self.committed = position;
+        }
+        (self.committed > before).then_some(self.committed)
+    }
+}

@@ -1,0 +1,62 @@
+//! Appends that fail.
+
+use super::*;
+
+const STORAGE_ERROR: Option<ErrorCode> = Some(ErrorCode::KAFKA_STORAGE_ERROR);
+
+#[test]
+fn a_failed_commit_is_rolled_back_and_its_error_is_translated() {
+    let cases = [
+        (ErrorCode::NOT_ENOUGH_REPLICAS, ErrorCode::COORDINATOR_NOT_AVAILABLE),
+        (ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::NOT_COORDINATOR),
+        (ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::NOT_COORDINATOR),
+        (ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::UNKNOWN_SERVER_ERROR),
+    ];
+    for (failure, expected) in cases {
+        let mut world = world();
+        world.ask(9, commit("old", "", -1, &[(TOPIC, 0, 4)]));
+        world.append_error = Some(failure);
+        for group in ["old", "new"] {
+            let response = world.ask(9, commit(group, "", -1, &[(TOPIC, 0, 5), (TOPIC, 0, 6)]));
+            assert_eq!(commit_codes(response), [expected; 2]);
+            assert_eq!(offsets_of(&world, group), if group == "old" { vec![4] } else { vec![] });
+        }
+        assert_eq!(shown(&world.coordinator, "new"), None);
+    }
+}
+
+fn offsets_of(world: &World, group: &str) -> Vec<i64> {
+    let offsets = world.coordinator.machine().offsets.of(group).into_iter().flatten();
+    offsets.map(|(_, value)| value.offset).collect()
+}
+
+#[test]
+fn a_failed_deletion_restores_the_group_and_its_offsets() {
+    let mut world = world();
+    world.ask(9, commit("s", "", -1, &[(TOPIC, 0, 4)]));
+    let before = shown(&world.coordinator, "s");
+    world.append_error = STORAGE_ERROR;
+    assert_eq!(delete(&mut world, "s"), ErrorCode::NOT_COORDINATOR);
+    assert_eq!(shown(&world.coordinator, "s"), before);
+}
+
+#[test]
+fn a_failed_creation_fails_the_join_and_leaves_no_timer() {
+    let mut world = world();
+    world.append_error = STORAGE_ERROR;
+    assert_eq!(join_code(&world.ask(3, join("g", "", None))), ErrorCode::NOT_COORDINATOR);
+    assert_eq!(world.coordinator.machine().timers.len(), 1, "only the expiry timer");
+}
+
+#[test]
+fn a_failed_assignment_rebalances_only_its_group() {
+    let mut world = world();
+    let bystander = world.stable("g");
+    let (member, _) = world.enter("h");
+    world.pass(6_000);
+    world.append_error = STORAGE_ERROR;
+    let ticket = world.send(5, sync("h", &member, 1, &[(&member, "all")]));
+    assert_eq!(world.synced(ticket).error_code, ErrorCode::NOT_COORDINATOR);
+    assert_eq!(describe(&mut world, 5, "h").0, "PreparingRebalance");
+    assert_eq!(heartbeat(&mut world, &bystander, 1), ErrorCode::NONE);
+}
