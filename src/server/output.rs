@@ -19,7 +19,7 @@ const DEFAULT_LEVEL: LogLevel = LogLevel::Info;
 const WAITING_LINES_MAX: usize = 1 << 14;
 
 /// The crates that write log lines.
-const LOGGERS: [&str; 9] = [
+const LOGGERS: [&str; 10] = [
     "broker",
     "commitlog",
     "controller",
@@ -29,6 +29,7 @@ const LOGGERS: [&str; 9] = [
     "quorum",
     "raft",
     "runtime",
+    "txn",
 ];
 
 /// What chooses the lines of this process. There is one log, and so one of it.

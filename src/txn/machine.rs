@@ -1,0 +1,355 @@
+//! Carries out the decisions of `rules`: records, markers, responses and timers.
+
+use std::collections::BTreeSet;
+
+use base::{Duration, Instant, Timers, Token};
+use coordinator::{CoordinatorError, Position, Replayed, StateMachine};
+use metadata::Image;
+use protocol::{ErrorCode, Str};
+use tracing::{debug, info, warn};
+
+use crate::config::Config;
+use crate::message::{MarkersWritten, Request, Response, TransactionVersion, WriteMarkers};
+use crate::record;
+use crate::rules::{self, Decision};
+use crate::state::State;
+use crate::store::Store;
+use crate::transaction::Transaction;
+use crate::waiting::{Waiter, Waiting};
+
+/// The pause before background work retries a log that was full or rejected a write.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+/// How far below the batch limit an open transaction's record must stay. This covers the batch
+/// framing and the fields that preparing adds, so that an open transaction can always end.
+const PREPARE_HEADROOM_BYTES: usize = 256;
+
+type Turn<'a> = coordinator::Turn<'a, TransactionCoordinator>;
+
+/// The state machine of one partition of `__transaction_state`.
+#[derive(Debug)]
+pub struct TransactionCoordinator {
+    config: Config,
+    store: Store,
+    waiting: Waiting,
+    tasks: Timers<Task>,
+    /// Ids whose markers are written, but whose completion record the log rejected.
+    completion_retries: BTreeSet<Str>,
+    /// Whether the loaded log extends above the high watermark.
+    has_uncommitted_tail: bool,
+    /// Where the loaded log ends.
+    loaded: Position,
+}
+
+#[derive(Debug)]
+enum Task {
+    AbortTimedOut,
+    RemoveExpired,
+    RetryCompletions,
+}
+
+impl TransactionCoordinator {
+    /// An empty state machine, ready to replay its partition.
+    pub fn new(config: Config) -> Self {
+        Self {
+            config,
+            store: Store::default(),
+            waiting: Waiting::default(),
+            tasks: Timers::default(),
+            completion_retries: BTreeSet::new(),
+            has_uncommitted_tail: false,
+            loaded: Position::default(),
+        }
+    }
+
+    fn execute(
+        &mut self,
+        turn: &mut Turn<'_>,
+        id: &Str,
+        decision: Result<Decision, ErrorCode>,
+        (ticket, request): Waiter,
+    ) {
+        let result = match decision {
+            Ok(Decision::Respond(response)) => Ok(response),
+            Ok(Decision::Write(next, response)) => self.advance(turn, id, next).map(|()| response),
+            Ok(Decision::Fence) => match self.fence(turn, id, "producer initialised") {
+                Ok(()) => return self.handle(turn, request, ticket),
+                Err(error) => Err(error),
+            },
+            Ok(Decision::AwaitMarkers) => {
+                let rejected = self.waiting.push(id, turn.now.mono, (ticket, request));
+                return reject(turn, rejected, ErrorCode::CONCURRENT_TRANSACTIONS);
+            }
+            Ok(Decision::NeedsProducerId) => {
+                return turn.respond_now(ticket, Response::NeedsProducerId(Box::new(request)));
+            }
+            Err(error) => Err(error),
+        };
+        let response = result.unwrap_or_else(|error| request.error_response(error));
+        // Errors wait too: a producer must not be fenced by an epoch that may be rolled back.
+        if self.store.has_uncommitted(id) {
+            turn.respond(ticket, response);
+        } else {
+            self.respond_to_read(turn, ticket, response);
+        }
+    }
+
+    fn respond_to_read(&self, turn: &mut Turn<'_>, ticket: Token, response: Response) {
+        if self.has_uncommitted_tail {
+            turn.respond(ticket, response);
+        } else {
+            turn.respond_now(ticket, response);
+        }
+    }
+
+    /// Stores a transition, and requests the markers if it decides a transaction.
+    fn advance(
+        &mut self,
+        turn: &mut Turn<'_>,
+        id: &Str,
+        next: Transaction,
+    ) -> Result<(), ErrorCode> {
+        let is_prepared = next.state.is_prepared();
+        self.write(turn, id, Some(next))?;
+        if is_prepared {
+            self.request_markers(turn, id);
+        }
+        Ok(())
+    }
+
+    fn write(
+        &mut self,
+        turn: &mut Turn<'_>,
+        id: &Str,
+        next: Option<Transaction>,
+    ) -> Result<(), ErrorCode> {
+        let state = next.as_ref().map_or(State::Dead, |next| next.state);
+        let record = record::encode(id, next.as_ref(), cluster_version(turn));
+        let bytes = record.key.len() + record.value.as_ref().map_or(0, |value| value.len());
+        let lacks_headroom = state == State::Ongoing
+            && bytes + PREPARE_HEADROOM_BYTES > self.config.write.batch_bytes_max;
+        if lacks_headroom || turn.write(&[record]).is_err() {
+            warn!(transactional_id = ?id, bytes, "transaction state exceeds the batch size limit");
+            return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+        }
+        debug!(transactional_id = ?id, ?state, "transaction state changed");
+        self.store.apply(turn.position(), id, next);
+        Ok(())
+    }
+
+    fn fence(&mut self, turn: &mut Turn<'_>, id: &Str, reason: &str) -> Result<(), ErrorCode> {
+        let open = self.store.get(id).expect("only an open transaction is fenced");
+        let (producer_id, epoch) = (open.producer.id.0, open.producer.epoch.0);
+        info!(transactional_id = ?id, producer_id, epoch, reason, "aborting open transaction");
+        let next = open.fence(cluster_version(turn), turn.now.wall_ms);
+        self.advance(turn, id, next)
+    }
+
+    fn request_markers(&mut self, turn: &mut Turn<'_>, id: &Str) {
+        let prepared = self.store.get(id).expect("a prepared transaction is stored");
+        if prepared.partitions.is_empty() {
+            return self.complete(turn, id);
+        }
+        self.waiting.open(id, turn.now.mono);
+        turn.after_commit(WriteMarkers {
+            transactional_id: id.clone(),
+            producer: prepared.producer,
+            commit: prepared.state == State::PrepareCommit,
+            coordinator_epoch: turn.epoch,
+            transaction_version: prepared.client_version,
+            partitions: prepared.partitions.to_vec(),
+        });
+    }
+
+    /// The waiting requests run at once, so their records share a batch with the completion.
+    fn complete(&mut self, turn: &mut Turn<'_>, id: &Str) {
+        let prepared = self.store.get(id).expect("a prepared transaction is stored");
+        let next = prepared.complete(turn.now.wall_ms);
+        self.completion_retries.remove(id);
+        if self.write(turn, id, Some(next)).is_err() {
+            return self.retry_completion(turn, id);
+        }
+        for (ticket, request) in self.waiting.close(id) {
+            self.handle(turn, request, ticket);
+        }
+    }
+
+    fn retry_completion(&mut self, turn: &Turn<'_>, id: &Str) {
+        if self.completion_retries.is_empty() {
+            self.tasks.set(turn.now.mono + RETRY_BACKOFF, Task::RetryCompletions);
+        }
+        self.completion_retries.insert(id.clone());
+    }
+
+    /// Returns the time until the next run.
+    fn abort_timed_out(&mut self, turn: &mut Turn<'_>) -> Duration {
+        for id in self.store.ids_where(|transaction| transaction.is_timed_out(turn.now.wall_ms)) {
+            if turn.is_full() {
+                return RETRY_BACKOFF;
+            }
+            // A failure is logged, and the next run retries.
+            let _ = self.fence(turn, &id, "transaction timed out");
+        }
+        self.config.timeout_check_interval
+    }
+
+    /// Returns the time until the next run.
+    fn remove_expired(&mut self, turn: &mut Turn<'_>) -> Duration {
+        let (expiration_ms, now_ms) = (self.config.id_expiration_ms, turn.now.wall_ms);
+        for id in self.store.ids_where(|idle| idle.is_expired(expiration_ms, now_ms)) {
+            if turn.is_full() {
+                return RETRY_BACKOFF;
+            }
+            // A failure is logged, and the next run retries.
+            let _ = self.write(turn, &id, None);
+        }
+        self.config.expiration_check_interval
+    }
+}
+
+impl StateMachine for TransactionCoordinator {
+    type Request = Request;
+    type Response = Response;
+    type Action = WriteMarkers;
+    type Event = MarkersWritten;
+    type Metadata = Image;
+
+    fn replay(&mut self, record: &Replayed<'_>) -> Result<(), String> {
+        self.has_uncommitted_tail |= !record.is_committed;
+        if let Some((id, transaction)) = record::decode(record.key, record.value)? {
+            self.store.replace(id, transaction);
+        }
+        Ok(())
+    }
+
+    fn on_loaded(&mut self, turn: &mut Turn<'_>) {
+        self.loaded = turn.position();
+        self.tasks.set(turn.now.mono + self.config.timeout_check_interval, Task::AbortTimedOut);
+        self.tasks.set(turn.now.mono + self.config.expiration_check_interval, Task::RemoveExpired);
+        for id in self.store.ids_where(|transaction| transaction.state.is_prepared()) {
+            self.request_markers(turn, &id);
+        }
+    }
+
+    fn may_write(request: &Request) -> bool {
+        match request {
+            Request::InitProducerId(_) | Request::EndTxn(_) => true,
+            Request::AddPartitions(add) => !add.verify_only,
+            Request::Describe(_) | Request::List(_) => false,
+        }
+    }
+
+    fn handle(&mut self, turn: &mut Turn<'_>, request: Request, ticket: Token) {
+        let (store, now_ms) = (&self.store, turn.now.wall_ms);
+        let (id, decision) = match &request {
+            Request::InitProducerId(init) => {
+                let (id, timeout_ms_max) = (&init.transactional_id, self.config.timeout_ms_max);
+                (id, rules::init_producer_id(store.get(id), init, timeout_ms_max, now_ms))
+            }
+            Request::AddPartitions(add) => {
+                let id = &add.transactional_id;
+                (id, rules::add_partitions(store.get(id), add, now_ms))
+            }
+            Request::EndTxn(end) => {
+                let id = &end.transactional_id;
+                (id, rules::end_txn(store.get(id), end, now_ms))
+            }
+            Request::Describe(ids) => {
+                let states = ids.iter().map(|id| store.describe(id)).collect();
+                return self.respond_to_read(turn, ticket, Response::Describe(states));
+            }
+            Request::List(filter) => {
+                let states = store.list(filter, now_ms);
+                return self.respond_to_read(turn, ticket, Response::List(Ok(states)));
+            }
+        };
+        let id = store.detach(id);
+        self.execute(turn, &id, decision, (ticket, request));
+    }
+
+    fn on_event(&mut self, turn: &mut Turn<'_>, written: MarkersWritten) {
+        let id = &written.transactional_id;
+        let prepared = self.store.get(id).filter(|transaction| transaction.state.is_prepared());
+        if prepared.is_some_and(|prepared| prepared.producer == written.producer) {
+            self.complete(turn, id);
+        }
+    }
+
+    fn on_commit(&mut self, _turn: &mut Turn<'_>, position: Position) {
+        self.has_uncommitted_tail &= position < self.loaded;
+        self.store.commit(position);
+    }
+
+    fn rollback(&mut self, turn: &mut Turn<'_>, position: Position) {
+        for id in self.store.rollback(position) {
+            reject(turn, self.waiting.close(&id), ErrorCode::CONCURRENT_TRANSACTIONS);
+            self.completion_retries.remove(&id);
+            // Only a completion follows a prepared state, so the markers are already written.
+            if self.store.get(&id).is_some_and(|restored| restored.state.is_prepared()) {
+                self.retry_completion(turn, &id);
+            }
+        }
+    }
+
+    fn next_timer(&self) -> Option<Instant> {
+        let task = self.tasks.next_at().filter(|_| !self.store.is_empty());
+        task.into_iter().chain(self.waiting.next_deadline()).min()
+    }
+
+    fn on_timer(&mut self, turn: &mut Turn<'_>) {
+        let now = turn.now.mono;
+        reject(turn, self.waiting.expire(now), ErrorCode::CONCURRENT_TRANSACTIONS);
+        while let Some(task) = self.tasks.expired(now) {
+            let pause = match task {
+                Task::AbortTimedOut => self.abort_timed_out(turn),
+                Task::RemoveExpired => self.remove_expired(turn),
+                Task::RetryCompletions => {
+                    for id in std::mem::take(&mut self.completion_retries) {
+                        self.complete(turn, &id);
+                    }
+                    continue;
+                }
+            };
+            self.tasks.set(now + pause, task);
+        }
+    }
+
+    fn on_unload(&mut self, turn: &mut Turn<'_>) {
+        reject(turn, self.waiting.expire(Instant::FAR_FUTURE), ErrorCode::NOT_COORDINATOR);
+    }
+
+    fn error_response(request: &Request, error: CoordinatorError) -> Response {
+        request.error_response(error_code(error))
+    }
+
+    fn fail_response(response: Response, error: CoordinatorError) -> Response {
+        response.into_error(error_code(error))
+    }
+}
+
+fn cluster_version(turn: &Turn<'_>) -> TransactionVersion {
+    TransactionVersion::from_level(turn.metadata.feature_level("transaction.version"))
+}
+
+fn reject(turn: &mut Turn<'_>, waiters: impl IntoIterator<Item = Waiter>, error: ErrorCode) {
+    for (ticket, request) in waiters {
+        turn.respond_now(ticket, request.error_response(error));
+    }
+}
+
+fn error_code(error: CoordinatorError) -> ErrorCode {
+    match error {
+        CoordinatorError::Loading => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        CoordinatorError::NotCoordinator => ErrorCode::NOT_COORDINATOR,
+        CoordinatorError::TimedOut => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        CoordinatorError::AppendFailed(code) => match ErrorCode(code) {
+            ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::KAFKA_STORAGE_ERROR => {
+                ErrorCode::NOT_COORDINATOR
+            }
+            ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => {
+                ErrorCode::UNKNOWN_SERVER_ERROR
+            }
+            _ => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        },
+    }
+}

@@ -1,0 +1,198 @@
+//! What each producer request does to its transactional id.
+//!
+//! Clients treat unexpected error codes as fatal, so the codes and their precedence are Kafka's.
+
+use base::ProducerEpoch;
+use protocol::ErrorCode;
+
+use crate::message::{
+    AddPartitions, EndTxn, InitProducerId, Producer, Response, TransactionVersion,
+};
+use crate::state::State;
+use crate::transaction::{CLIENT_EPOCH_MAX, Transaction};
+
+/// A record key holds the id with a 16-bit length.
+const ID_BYTES_MAX: usize = i16::MAX as usize;
+
+/// What to do with a valid request.
+#[derive(Debug)]
+pub(crate) enum Decision {
+    /// Nothing changes.
+    Respond(Response),
+    /// Store the new state, then respond.
+    Write(Transaction, Response),
+    /// Abort the open transaction, then decide again.
+    Fence,
+    /// Decide again when the prepared transaction has completed.
+    AwaitMarkers,
+    /// Decide again with an unused producer id.
+    NeedsProducerId,
+}
+
+pub(crate) fn init_producer_id(
+    current: Option<&Transaction>,
+    request: &InitProducerId,
+    timeout_ms_max: i32,
+    now_ms: i64,
+) -> Result<Decision, ErrorCode> {
+    let InitProducerId { producer: claimed, timeout_ms, unused_producer_id, .. } = *request;
+    check_id(&request.transactional_id)?;
+    let is_new_session = claimed.id == Producer::NONE.id;
+    if is_new_session != (claimed.epoch == ProducerEpoch::NONE) {
+        return Err(ErrorCode::INVALID_REQUEST);
+    }
+    if !(1..=timeout_ms_max).contains(&timeout_ms) {
+        return Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT);
+    }
+    let Some(current) = current else {
+        let created = unused_producer_id.map(|id| Transaction::new(id, timeout_ms, now_ms));
+        return Ok(created.map_or(Decision::NeedsProducerId, write_and_identify));
+    };
+    if current.state.is_prepared() {
+        return Ok(Decision::AwaitMarkers);
+    }
+    let has_replaced_id = claimed.id == current.previous_id && claimed.epoch >= CLIENT_EPOCH_MAX;
+    if !(is_new_session || claimed.id == current.producer.id || has_replaced_id) {
+        return Err(ErrorCode::PRODUCER_FENCED);
+    }
+    if current.state == State::Ongoing {
+        return Ok(Decision::Fence);
+    }
+    let mut producer = if is_new_session || claimed == current.producer {
+        current.bumped()
+    } else if claimed.epoch == current.last_epoch {
+        // The producer has not learnt of its latest epoch bump.
+        current.producer
+    } else {
+        return Err(ErrorCode::PRODUCER_FENCED);
+    };
+    if producer.epoch > CLIENT_EPOCH_MAX {
+        let Some(id) = unused_producer_id else { return Ok(Decision::NeedsProducerId) };
+        producer = Producer::new(id.0, 0);
+    }
+    Ok(write_and_identify(current.initialise(producer, claimed.epoch, timeout_ms, now_ms)))
+}
+
+pub(crate) fn add_partitions(
+    current: Option<&Transaction>,
+    request: &AddPartitions,
+    now_ms: i64,
+) -> Result<Decision, ErrorCode> {
+    check_id(&request.transactional_id)?;
+    let current = current.ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
+    if request.verify_only {
+        return verify_partitions(current, request);
+    }
+    if current.state.is_prepared() {
+        return Ok(Decision::AwaitMarkers);
+    }
+    check_producer(current, request.producer)?;
+    if request.producer.epoch > CLIENT_EPOCH_MAX {
+        return Err(ErrorCode::PRODUCER_FENCED);
+    }
+    let added = &request.partitions;
+    let response = Response::Partitions(vec![ErrorCode::NONE; added.len()]);
+    if current.state == State::Ongoing && added.iter().all(|added| current.contains(added)) {
+        return Ok(Decision::Respond(response));
+    }
+    Ok(Decision::Write(current.add(added, request.client_version, now_ms), response))
+}
+
+/// Never waits for markers: a late batch would be verified against the next transaction.
+fn verify_partitions(
+    current: &Transaction,
+    request: &AddPartitions,
+) -> Result<Decision, ErrorCode> {
+    check_producer(current, request.producer)?;
+    if current.state.is_prepared() {
+        return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
+    }
+    let codes = request.partitions.iter().map(|partition| {
+        if current.contains(partition) { ErrorCode::NONE } else { ErrorCode::TRANSACTION_ABORTABLE }
+    });
+    Ok(Decision::Respond(Response::Partitions(codes.collect())))
+}
+
+pub(crate) fn end_txn(
+    current: Option<&Transaction>,
+    request: &EndTxn,
+    now_ms: i64,
+) -> Result<Decision, ErrorCode> {
+    check_id(&request.transactional_id)?;
+    let current = current.ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
+    if request.client_version == TransactionVersion::V2 {
+        return end_with_epoch_bump(current, request, now_ms);
+    }
+    check_producer(current, request.producer)?;
+    match (current.state, request.commit) {
+        (State::Ongoing, commit) => {
+            Ok(write_and_identify(current.prepare(commit, request.client_version, now_ms)))
+        }
+        (State::CompleteCommit, true) | (State::CompleteAbort, false) => Ok(identify(current)),
+        // Without an epoch bump, a retry that waited could end the next transaction.
+        (State::PrepareCommit | State::PrepareAbort, _) => Err(ErrorCode::CONCURRENT_TRANSACTIONS),
+        _ => Err(ErrorCode::INVALID_TXN_STATE),
+    }
+}
+
+/// Under version 2, the current epoch names the next transaction and the one before it a retry.
+fn end_with_epoch_bump(
+    current: &Transaction,
+    request: &EndTxn,
+    now_ms: i64,
+) -> Result<Decision, ErrorCode> {
+    if current.state.is_prepared() {
+        return Ok(Decision::AwaitMarkers);
+    }
+    let before_bump = match current.producer.epoch.0 {
+        0 => Producer { id: current.previous_id, epoch: CLIENT_EPOCH_MAX },
+        epoch => Producer::new(current.producer.id.0, epoch - 1),
+    };
+    if request.producer == before_bump {
+        match (current.state, request.commit) {
+            // The coordinator aborted at the last epoch. Abort again to replace the producer id.
+            (State::CompleteAbort, false) if current.producer.epoch > CLIENT_EPOCH_MAX => {}
+            (State::CompleteCommit, true) | (State::CompleteAbort, false) => {
+                return Ok(identify(current));
+            }
+            (State::CompleteCommit, false) | (State::CompleteAbort, true) => {
+                return Err(ErrorCode::INVALID_TXN_STATE);
+            }
+            _ => return Err(ErrorCode::PRODUCER_FENCED),
+        }
+    } else {
+        check_producer(current, request.producer)?;
+    }
+    if request.commit && current.state != State::Ongoing {
+        return Err(ErrorCode::INVALID_TXN_STATE);
+    }
+    let mut next = current.prepare(request.commit, TransactionVersion::V2, now_ms);
+    if next.producer.epoch > CLIENT_EPOCH_MAX {
+        let Some(id) = request.unused_producer_id else { return Ok(Decision::NeedsProducerId) };
+        (next.next_id, next.last_epoch) = (id, request.producer.epoch);
+    }
+    Ok(write_and_identify(next))
+}
+
+fn check_id(id: &str) -> Result<(), ErrorCode> {
+    if (1..=ID_BYTES_MAX).contains(&id.len()) { Ok(()) } else { Err(ErrorCode::INVALID_REQUEST) }
+}
+
+fn check_producer(current: &Transaction, claimed: Producer) -> Result<(), ErrorCode> {
+    if claimed.id != current.producer.id {
+        Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING)
+    } else if claimed.epoch != current.producer.epoch {
+        Err(ErrorCode::PRODUCER_FENCED)
+    } else {
+        Ok(())
+    }
+}
+
+fn identify(current: &Transaction) -> Decision {
+    Decision::Respond(Response::Producer(Ok(current.producer)))
+}
+
+fn write_and_identify(next: Transaction) -> Decision {
+    let response = Response::Producer(Ok(next.next_producer()));
+    Decision::Write(next, response)
+}

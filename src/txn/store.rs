@@ -1,0 +1,106 @@
+//! The transactional ids of one partition: their latest state and their committed state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinator::{Position, Uncommitted};
+use protocol::describe_transactions_response::{self as describe, TopicData};
+use protocol::{ErrorCode, Str, list_transactions_response as list, static_str};
+
+use crate::filter::ListFilter;
+use crate::message::describe_error;
+use crate::transaction::Transaction;
+
+/// Producer requests are decided on the latest state. Admin requests read the committed state.
+#[derive(Debug, Default)]
+pub(crate) struct Store {
+    latest: BTreeMap<Str, Transaction>,
+    uncommitted: Uncommitted<Str, Transaction>,
+}
+
+impl Store {
+    pub(crate) fn get(&self, id: &Str) -> Option<&Transaction> {
+        self.latest.get(id)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.latest.is_empty()
+    }
+
+    pub(crate) fn ids_where(&self, predicate: impl Fn(&Transaction) -> bool) -> Vec<Str> {
+        let selected = self.latest.iter().filter(|(_, transaction)| predicate(transaction));
+        selected.map(|(id, _)| id.clone()).collect()
+    }
+
+    /// A copy of `id` that does not keep the request's receive buffer alive.
+    pub(crate) fn detach(&self, id: &Str) -> Str {
+        self.latest.get_key_value(id).map_or_else(|| Str::from(&**id), |(key, _)| key.clone())
+    }
+
+    /// Sets or removes an id irrevocably, and returns its previous state.
+    pub(crate) fn replace(&mut self, id: Str, next: Option<Transaction>) -> Option<Transaction> {
+        match next {
+            Some(next) => self.latest.insert(id, next),
+            None => self.latest.remove(&id),
+        }
+    }
+
+    /// Applies the write that ends at `position`.
+    pub(crate) fn apply(&mut self, position: Position, id: &Str, next: Option<Transaction>) {
+        let previous = self.replace(id.clone(), next);
+        self.uncommitted.record(position, id.clone(), previous);
+    }
+
+    pub(crate) fn commit(&mut self, position: Position) {
+        self.uncommitted.commit(position);
+    }
+
+    /// Undoes the writes after `position`, and returns the ids that they changed.
+    pub(crate) fn rollback(&mut self, position: Position) -> BTreeSet<Str> {
+        let mut ids = BTreeSet::new();
+        while let Some((id, previous)) = self.uncommitted.undo_after(position) {
+            self.replace(id.clone(), previous);
+            ids.insert(id);
+        }
+        ids
+    }
+
+    pub(crate) fn has_uncommitted(&self, id: &Str) -> bool {
+        self.uncommitted.changed_from(id.clone()).next().is_some_and(|(first, _)| first == id)
+    }
+
+    pub(crate) fn describe(&self, id: &Str) -> describe::TransactionState {
+        if id.is_empty() {
+            return describe_error(id, ErrorCode::INVALID_REQUEST);
+        }
+        let Some(transaction) = self.uncommitted.committed(id, self.latest.get(id)) else {
+            return describe_error(id, ErrorCode::TRANSACTIONAL_ID_NOT_FOUND);
+        };
+        let topic = |(topic, partitions)| TopicData { topic, partitions, ..Default::default() };
+        describe::TransactionState {
+            transactional_id: id.clone(),
+            transaction_state: static_str(transaction.state.name()),
+            transaction_timeout_ms: transaction.timeout_ms,
+            transaction_start_time_ms: transaction.started_ms,
+            producer_id: transaction.producer.id.0,
+            producer_epoch: transaction.producer.epoch.0,
+            topics: transaction.topics().map(topic).collect(),
+            ..Default::default()
+        }
+    }
+
+    /// Omits ids whose tombstone is not yet committed.
+    pub(crate) fn list(&self, filter: &ListFilter, now_ms: i64) -> Vec<list::TransactionState> {
+        let entry = |(id, latest): (&Str, &Transaction)| {
+            let Transaction { state, producer, started_ms, .. } =
+                *self.uncommitted.committed(id, Some(latest))?;
+            let duration_ms = now_ms.saturating_sub(started_ms);
+            filter.selects(id, state, producer.id, duration_ms).then(|| list::TransactionState {
+                transactional_id: id.clone(),
+                producer_id: producer.id.0,
+                transaction_state: static_str(state.name()),
+                ..Default::default()
+            })
+        };
+        self.latest.iter().filter_map(entry).collect()
+    }
+}

@@ -1,0 +1,198 @@
+//! Replication, markers, waiting, failover, timers, limits and the record format.
+
+use base::LeaderEpoch;
+use protocol::{ErrorCode, ListTransactionsRequest};
+
+use super::harness::{Harness, ID, TIMEOUT_MS, partition, request, request_for};
+use crate::waiting::{REQUESTS_MAX, WAIT_MAX};
+use crate::*;
+
+fn ongoing() -> Harness {
+    let mut harness = Harness::new(2);
+    harness.call(request("init"));
+    harness.call(request("add 0/0 2 1 2"));
+    harness
+}
+
+fn awaiting_markers() -> Harness {
+    let mut harness = ongoing();
+    harness.send(request("commit 0/0"));
+    harness.commit();
+    harness
+}
+
+#[test]
+fn responses_markers_and_reads_follow_replication() {
+    let mut harness = ongoing();
+    let commit = harness.send(request("commit 0/0"));
+    harness.append(1);
+    assert_eq!(harness.response(commit), "pending");
+    assert_eq!(harness.describe(), "Ongoing 0/0");
+    assert_eq!(harness.markers, []);
+    harness.replicate();
+    assert_eq!(harness.response(commit), "0/1");
+    let expected = WriteMarkers {
+        transactional_id: ID.into(),
+        producer: Producer::new(0, 1),
+        commit: true,
+        coordinator_epoch: LeaderEpoch(0),
+        transaction_version: TransactionVersion::V2,
+        partitions: vec![partition(1), partition(2)],
+    };
+    assert_eq!(harness.markers, [expected]);
+}
+
+#[test]
+fn the_next_transaction_waits_for_markers_and_shares_their_completion_batch() {
+    let mut harness = awaiting_markers();
+    let add = harness.send(request("add 0/1 1"));
+    harness.commit();
+    assert_eq!(harness.response(add), "pending");
+    harness.write_markers();
+    harness.append(1);
+    harness.replicate();
+    assert_eq!(harness.response(add), "NONE");
+}
+
+#[test]
+fn waiting_has_a_limit_and_a_deadline() {
+    let mut harness = awaiting_markers();
+    let tickets: Vec<_> = (0..=REQUESTS_MAX).map(|_| harness.send(request("add 0/1 1"))).collect();
+    assert_eq!(harness.response(tickets[REQUESTS_MAX]), "CONCURRENT_TRANSACTIONS");
+    harness.advance(WAIT_MAX.as_millis() as i32 - 1);
+    assert_eq!(harness.response(tickets[REQUESTS_MAX - 1]), "pending");
+    harness.advance(1);
+    let late = harness.send(request("add 0/1 1"));
+    for ticket in tickets.into_iter().chain([late]) {
+        assert_eq!(harness.response(ticket), "CONCURRENT_TRANSACTIONS");
+    }
+}
+
+#[test]
+fn a_new_coordinator_finishes_a_prepared_transaction_once_it_is_replicated() {
+    let mut harness = ongoing();
+    let tickets = ["commit 0/0", "add 0/1 1"].map(|text| harness.send(request(text)));
+    harness.append(1);
+    harness.fail_over();
+    assert_eq!(tickets.map(|ticket| harness.response(ticket)), ["NOT_COORDINATOR"; 2]);
+    assert_eq!((harness.describe().as_str(), harness.markers.len()), ("pending", 0));
+    harness.replicate();
+    assert_eq!(harness.markers[0].coordinator_epoch, LeaderEpoch(1));
+    assert_eq!(harness.call(request("commit 0/0")), "0/1");
+    assert_eq!(harness.describe(), "CompleteCommit 0/1");
+}
+
+#[test]
+fn a_rejected_decision_is_undone() {
+    let mut harness = ongoing();
+    let commit = harness.send(request("commit 0/0"));
+    harness.append(0);
+    assert_eq!(harness.response(commit), "COORDINATOR_NOT_AVAILABLE");
+    assert_eq!(harness.call(request("abort 0/0")), "0/1");
+}
+
+#[test]
+fn a_rejected_completion_is_retried_without_new_markers() {
+    let mut harness = awaiting_markers();
+    harness.write_markers();
+    harness.append(0);
+    assert_eq!(harness.describe(), "PrepareCommit 0/1");
+    harness.advance(100);
+    harness.commit();
+    assert_eq!((harness.describe().as_str(), harness.markers.len()), ("CompleteCommit 0/1", 0));
+}
+
+#[test]
+fn the_timeout_counts_from_the_first_partition_across_a_failover() {
+    let mut harness = ongoing();
+    harness.advance(TIMEOUT_MS);
+    assert_eq!(harness.call(request("add 0/0 3")), "NONE");
+    harness.fail_over();
+    harness.advance(10_000);
+    harness.settle();
+    assert_eq!(harness.describe(), "CompleteAbort 0/1");
+}
+
+#[test]
+fn only_idle_ids_expire() {
+    let mut harness = awaiting_markers();
+    for expected in ["CompleteCommit 0/1", "TRANSACTIONAL_ID_NOT_FOUND"] {
+        harness.advance(Config::default().id_expiration_ms);
+        harness.settle();
+        harness.fail_over();
+        assert_eq!(harness.describe(), expected);
+    }
+    assert_eq!(harness.call(request("init 0/1")), "1/0");
+}
+
+#[test]
+fn a_transaction_at_the_size_limit_can_still_end() {
+    let mut config = Config::default();
+    config.write.batch_bytes_max = 500;
+    let mut harness = Harness::with_config(2, config);
+    harness.call(request("init"));
+    let mut responses = (0..200).map(|index| harness.call(request(&format!("add0 0/0 {index}"))));
+    assert_eq!(responses.find(|code| code != "NONE").unwrap(), "UNKNOWN_SERVER_ERROR");
+    assert_eq!(harness.call(request("commit 0/0")), "0/1");
+}
+
+#[test]
+fn an_id_must_fit_a_record_key() {
+    for (length, expected) in [(0, "INVALID_REQUEST"), (32_767, "0/0"), (32_768, "INVALID_REQUEST")]
+    {
+        assert_eq!(Harness::new(2).call(request_for(&"x".repeat(length), "init")), expected);
+    }
+}
+
+#[test]
+fn the_record_version_follows_the_feature() {
+    let mut harness = Harness::new(0);
+    harness.call(request("init"));
+    harness.set_level(1);
+    harness.call(request("init"));
+    assert_eq!(harness.log[0].key, b"\0\0\0\x02id"[..]);
+    let versions: Vec<u8> = harness.log.iter().map(|it| it.value.as_ref().unwrap()[1]).collect();
+    assert_eq!(versions, [0, 1]);
+}
+
+#[test]
+fn unknown_record_types_are_skipped_and_invalid_values_rejected() {
+    assert_eq!(record::decode(&[0, 9, 1], Some(&[1])), Ok(None));
+    let record = &ongoing().log[0];
+    let mut value = record.value.as_ref().unwrap().to_vec();
+    assert!(record::decode(&record.key, Some(&value[..9])).is_err());
+    value[16] = 8;
+    let error = record::decode(&record.key, Some(&value)).unwrap_err();
+    assert_eq!(error, "invalid transaction status 8");
+}
+
+#[test]
+fn list_filters() {
+    let mut harness = ongoing();
+    harness.call(request_for("idle", "init"));
+    harness.advance(10);
+    let all = ListTransactionsRequest::default;
+    let state = |name: &str| ListTransactionsRequest { state_filters: vec![name.into()], ..all() };
+    let pattern = |text: &str| ListTransactionsRequest {
+        transactional_id_pattern: Some(text.into()),
+        ..all()
+    };
+    for (request, expected) in [
+        (all(), "id idle"),
+        (state("Empty"), "idle"),
+        (state("empty"), ""),
+        (ListTransactionsRequest { producer_id_filters: vec![0, 7], ..all() }, "id"),
+        (ListTransactionsRequest { duration_filter: 9, ..state("Ongoing") }, "id"),
+        (ListTransactionsRequest { duration_filter: 10, ..state("Ongoing") }, ""),
+        (pattern("id|le"), "id"),
+        (pattern(r"(?i)I\w{2,50}"), "idle"),
+    ] {
+        let filter = ListFilter::new(&request).unwrap();
+        assert_eq!(harness.call(Request::List(filter)), expected, "{request:?}");
+    }
+    assert_eq!(unknown_states(&state("empty")), ["empty"]);
+    for text in ["a)(b", "(a{1000}){1000}"] {
+        let error = ListFilter::new(&pattern(text)).unwrap_err();
+        assert_eq!(error, ErrorCode::INVALID_REGULAR_EXPRESSION);
+    }
+}
