@@ -31,5 +31,6 @@ mod view;
 mod wanted;
 mod watches;
 
+pub use handlers::api_descriptors;
 pub use setup::{LogDirectorySetup, Setup};
 pub use shard::Shard;

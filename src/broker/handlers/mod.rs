@@ -12,6 +12,7 @@ mod leader_hints;
 mod pending;
 mod topic_creator;
 
+pub use apis::descriptors as api_descriptors;
 pub(crate) use exchange::NodeState;
 pub(crate) use fetch_sessions::{INITIAL_EPOCH, NO_SESSION, following};
 

@@ -81,7 +81,7 @@ pub(super) fn handler(key: ApiKey) -> Handler {
 }
 
 /// Every API that a broker serves, ordered by key.
-pub(super) fn descriptors() -> Vec<&'static ApiDescriptor> {
+pub fn descriptors() -> Vec<&'static ApiDescriptor> {
     let forwarded = network::apis::CONTROLLER.iter().copied().filter(|api| api.is_forwarded());
     let mut all: Vec<_> = APIS.iter().map(|api| &api.descriptor).chain(forwarded).collect();
     all.sort_by_key(|api| api.key);

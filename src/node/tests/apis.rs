@@ -1,0 +1,100 @@
+//! The API descriptors of both roles: their error responses, and the page generated from them.
+
+use std::fmt::Write;
+use std::path::Path;
+
+use base::Random;
+use bytes::Bytes;
+use fuzz::Shape;
+use network::ApiDescriptor;
+use protocol::{ApiKey, ErrorCode, Message, RequestFrame, RequestHeader};
+
+/// Every descriptor with the listeners that serve it.
+fn apis() -> Vec<(&'static ApiDescriptor, &'static str)> {
+    let mut all: Vec<_> =
+        broker::api_descriptors().into_iter().map(|api| (api, "broker")).collect();
+    for &api in network::apis::CONTROLLER {
+        match all.iter_mut().find(|(it, _)| (it.key, it.routing) == (api.key, api.routing)) {
+            Some((_, listeners)) => *listeners = "both",
+            None => all.push((api, "controller")),
+        }
+    }
+    all.sort_by_key(|(api, _)| api.key);
+    all
+}
+
+fn frame(key: ApiKey, version: i16, body: &[u8]) -> RequestFrame {
+    let header = RequestHeader {
+        request_api_key: key.code(),
+        request_api_version: version,
+        ..Default::default()
+    };
+    let header = header.to_bytes(key.request_header_version(version)).expect("encodes");
+    RequestFrame::decode(Bytes::from([&header, body].concat())).expect("decodes")
+}
+
+#[test]
+fn every_version_of_every_api_has_an_error_response() {
+    let schemas = fuzz::schemas().expect("are valid");
+    let mut random = Random::new(1);
+    let mut without_code = Vec::new();
+    for (api, listeners) in apis() {
+        let name = format!("{}Request", api.key);
+        let schema = schemas.iter().find(|schema| schema.name() == name).expect("exists");
+        let (first, last) = api.key.versions().expect("is served");
+        for version in first..=last {
+            let mut carries_code = false;
+            for shape in Shape::ALL.into_iter().chain([Shape::Mixed; 8]) {
+                let body = fuzz::sample(&mut random, schema, version, shape);
+                let frame = frame(api.key, version, &body);
+                let [one, other] = [ErrorCode::REQUEST_TIMED_OUT, ErrorCode::INVALID_REQUEST]
+                    .map(|code| api.error_response(&frame, code, Some("why")).expect("encodes"));
+                carries_code |= one != other;
+            }
+            if !carries_code {
+                without_code.push((listeners, api.key, version));
+            }
+        }
+    }
+    // These versions have no top-level error code, and no raft peer sends such a Fetch.
+    let raft = [4, 5, 6].map(|version| ("controller", ApiKey::Fetch, version));
+    let log_dirs = [1, 2].map(|version| ("broker", ApiKey::DescribeLogDirs, version));
+    assert_eq!(without_code, [&raft[..], &log_dirs].concat());
+}
+
+#[test]
+fn the_api_page_is_current() {
+    let mut page = String::from(
+        "# APIs\n\n\
+         The APIs that a node serves. **Permissions are declared but not enforced**: there is no\n\
+         authorizer, and ACL and delegation token requests are rejected. The class selects a\n\
+         request's [memory reserve](ARCHITECTURE.md#the-memory-budget). Produce also advertises\n\
+         versions 0–2 for old librdkafka releases, and rejects them.\n\n\
+         `UPDATE_DOCS=1 cargo test -p node --test apis` generates this page.\n\n\
+         | Key | API | Versions | Listener | Routing | Class | Permissions |\n\
+         |---:|---|---|---|---|---|---|\n",
+    );
+    for (ApiDescriptor { key, routing, class, authorization, .. }, listeners) in apis() {
+        let (first, _) = key.versions().expect("is served");
+        let (_, last) = key.advertised_versions(false).expect("is advertised");
+        let permissions: Vec<_> =
+            authorization.iter().map(|it| format!("{:?} on {:?}", it.0, it.1)).collect();
+        let (code, permissions) = (key.code(), permissions.join(", "));
+        let _ = writeln!(
+            page,
+            "| {code} | {key} | {first}–{last} | {listeners} | {routing:?} | {class:?} | \
+             {permissions} |"
+        );
+    }
+    check_page(&page);
+}
+
+#[allow(clippy::disallowed_methods, reason = "the test compares a file of the repository")]
+fn check_page(page: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/apis.md");
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        std::fs::write(&path, page).expect("is writable");
+    }
+    let stored = std::fs::read_to_string(&path).expect("exists");
+    assert!(stored == page, "run UPDATE_DOCS=1 cargo test -p node --test apis");
+}
