@@ -233,7 +233,7 @@ fn a_fetch_that_waits_for_many_bytes_is_told_once() {
         assert_eq!(client::values(&response.responses[0].partitions[0]).len(), 3);
     }
     assert_eq!(
-        (world.sent("Fetch"), world.sent("PartitionUpdate")),
+        (world.sent("Fetch"), world.sent("PartitionUpdates")),
         (2, 1),
         "one ask, its answer, one news"
     );
@@ -289,7 +289,7 @@ fn nobody_watches_for_a_client_that_is_gone() {
         world.abandon(waiting);
         produced(&mut world, "orders", partition, &["x"]);
     }
-    assert_eq!((world.sent("Unwatch"), world.sent("PartitionUpdate")), (1, 0));
+    assert_eq!((world.sent("Unwatch"), world.sent("PartitionUpdates")), (1, 0));
 }
 
 #[test]
