@@ -19,8 +19,6 @@ pub struct Params {
     pub cluster_id: String,
     /// The node that the controller is part of.
     pub node: NodeId,
-    /// Every voter of the quorum.
-    pub quorum_nodes: Vec<NodeId>,
     /// The configuration of the node's file.
     pub config: Arc<BrokerConfig>,
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use pbkdf2::pbkdf2_hmac_array;
 use sha2::{Digest as _, Sha256, Sha512};
 
 use metadata::{Image, ScramUser};
@@ -81,17 +82,11 @@ impl ScramMechanism {
 
     /// What a password becomes with a salt after so many rounds: `Hi` of RFC 5802.
     pub fn salted_password(self, password: &[u8], salt: &[u8], iterations: i32) -> Vec<u8> {
-        let mut first = salt.to_vec();
-        first.extend_from_slice(&[0, 0, 0, 1]);
-        let mut round = self.hmac(password, &first);
-        let mut result = round.clone();
-        for _ in 1..iterations {
-            round = self.hmac(password, &round);
-            for (to, from) in result.iter_mut().zip(&round) {
-                *to ^= from;
-            }
+        let rounds = u32::try_from(iterations).unwrap_or(1);
+        match self {
+            Self::Sha256 => pbkdf2_hmac_array::<Sha256, 32>(password, salt, rounds).to_vec(),
+            Self::Sha512 => pbkdf2_hmac_array::<Sha512, 64>(password, salt, rounds).to_vec(),
         }
-        result
     }
 
     /// The keys that are kept: by which a client is known, and by which the server is.

@@ -1,4 +1,4 @@
-//! What a data shard asks of the quorum shard.
+//! Requests from a data shard to the quorum shard, and their replies.
 
 use std::net::IpAddr;
 
@@ -9,42 +9,38 @@ use protocol::{AlterPartitionRequest, AlterPartitionResponse, ErrorCode, Request
 
 use crate::PartitionKey;
 
-/// What can be asked of the quorum shard. Requests of clients are passed on whole; their answers
-/// come after the commit, and after the image that shows their effect was posted.
+/// A request to the quorum shard. The reply to a write follows its commit.
 #[derive(Clone, Debug)]
 pub enum QuorumRequest {
     /// The broker of this node is ready to be registered and unfenced.
     BrokerReady {
-        /// Its listeners, with the ports that were really taken.
+        /// Its listeners, with the ports that were bound.
         endpoints: Vec<Endpoint>,
         /// The broker epoch of the last clean shutdown, or −1.
         previous_epoch: i64,
         /// The ids of its log directories that are online.
         directories: Vec<Uuid>,
     },
-    /// What heartbeats are to say of this node's log directories.
+    /// The state of this node's log directories, for the next heartbeat.
     DirectoriesChanged {
         /// Those that have failed.
         failed: Vec<Uuid>,
         /// Those that take no new logs (KIP-1066).
         cordoned: Vec<Uuid>,
     },
-    /// These partitions of this node have their logs in these directories, which the metadata do
-    /// not say yet (AssignReplicasToDirs, KIP-858).
+    /// Reports the log directories of local replicas (AssignReplicasToDirs, KIP-858).
     AssignDirectories(Vec<(PartitionKey, Uuid)>),
-    /// The broker of this node stops: it is fenced before it is answered.
+    /// Requests controlled shutdown.
     BrokerStopping,
-    /// A client's request to the controller, as it came, and from where; or CreateTopics, for
-    /// topics that it needs and that are missing.
+    /// A request to forward and its client's address. Automatic topic creation uses it too.
     Api(RequestFrame, IpAddr),
     /// A block of producer ids for this shard.
     AllocateProducerIds,
-    /// New in-sync replicas of partitions that this shard leads, in the newest version of the
-    /// request. Which broker asks, and its epoch, are set by the quorum shard.
+    /// ISR changes, in the latest version. The quorum shard sets the broker id and epoch.
     AlterPartition(AlterPartitionRequest),
 }
 
-/// Producer ids that nobody else gives out.
+/// A range of producer ids for one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIdBlock {
     /// The first of them.
@@ -53,23 +49,21 @@ pub struct ProducerIdBlock {
     pub length: i32,
 }
 
-/// The answers to [`QuorumRequest`], under the same names.
+/// The reply to the [`QuorumRequest`] of the same name.
 #[derive(Debug)]
 pub enum QuorumReply {
     /// The epoch of the registered broker, or why it cannot be registered.
     BrokerReady(Result<i64, String>),
-    /// The broker is fenced.
+    /// The broker may shut down.
     BrokerStopping,
-    /// It is known.
+    /// The next heartbeat reports them.
     DirectoriesChanged,
-    /// Whether it is known; else the broker is not registered, and asks again when it is.
+    /// Whether the controller accepted them. If not, the shard retries.
     AssignDirectories(bool),
-    /// The response as it goes to the client, its length first; or a sentence on why the request
-    /// is none, which ends its connection.
+    /// The length-prefixed response, or the reason to close the client's connection.
     Api(Result<Bytes, String>),
     /// The block, or the error code.
     AllocateProducerIds(Result<ProducerIdBlock, ErrorCode>),
-    /// The response: an error for all (such as STALE_BROKER_EPOCH or NOT_CONTROLLER), or what each
-    /// partition has now or why it does not change. It may come before the image that shows it.
+    /// The controller's response. It may arrive before the image that shows the change.
     AlterPartition(AlterPartitionResponse),
 }

@@ -1,44 +1,31 @@
-//! The quorum shard of a node: the metadata log, who leads it, and the active controller.
+//! The quorum shard: a node's replica of the metadata log, its controller, and its broker's channel
+//! to the active controller.
 //!
-//! [`Quorum`] is a machine. It loads the log and its snapshot into an image, becomes the leader,
-//! and from then on turns what the data shards ask for into records: the `controller` proposes,
-//! `raft` appends, the image is changed at once, and the answer leaves when the records are
-//! committed and the new image was posted to every data shard. [`format`] says which files a node
-//! needs before it can start; [`OfflineLog`] reads those of one for people.
+//! [`Quorum`] routes events between the components. [`format`] plans the files that a node needs
+//! before its first start, and [`OfflineLog`] reads a metadata log without running a node.
 //!
-//! Depends on: all that decides about metadata, and `commitlog` for the log's files. Deliberately
-//! absent: the brokers' clients and partitions' data (`broker`).
+//! Depends on: `raft`, `controller` and `metadata` for the rules, `commitlog` for the files and
+//! `network` for connections. Deliberately absent: broker listeners and partition data (`broker`).
 
 mod active;
-mod apis;
-mod asking;
-mod clients;
-mod describe;
-mod duties;
-mod errands;
+mod channel;
+mod envelope;
 pub mod format;
-mod leaderless;
-mod life;
-mod load;
-mod machine;
-mod owners;
-mod passing;
-mod peers;
-mod principal;
-mod queue;
-mod refusals;
-mod replay;
-mod replica;
-mod requests;
+mod handlers;
+mod listeners;
+mod metadata_log;
+mod params;
+mod publisher;
+mod raft_driver;
+mod request;
 mod shard;
-mod snapshots;
-mod snapshotting;
-mod store;
-mod wire;
 
+#[cfg(test)]
+mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use metadata_log::replay::{OfflineLog, OfflineRead};
+pub use params::QuorumParams;
 pub use raft::snapshot::SnapshotId;
-pub use replay::{OfflineLog, OfflineRead};
-pub use shard::{Quorum, QuorumParams};
+pub use shard::Quorum;

@@ -1,383 +1,498 @@
-//! What the shard is made of.
+//! The quorum shard's state machine, which routes events between the components.
 
-use std::collections::VecDeque;
-use std::path::PathBuf;
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 
-use base::{Duration, Instant, LogLevels, NodeId, Now, Offset, Random, ShardId, Slab, Uuid};
-use bytes::Bytes;
-use commitlog::LogConfig;
-use config::{BrokerConfig, SimpleSettings};
-use controller::MutationQuotas;
-use intercom::ListenerSetup;
-use metadata::{Image, Timeline, VersionedRecord};
-use protocol::{ApiKey, BrokerRegistrationRequest, RequestFrame};
-use raft::snapshot::{Snapshot, SnapshotId};
-use raft::{
-    ElectionState, ElectionWritten, Output, Raft, ReplicaKey, Timing, Voter, VoterEndpoint,
-    VoterSet,
-};
+use api::{Effect, Effects, Event, Machine, SocketId};
+use base::{Instant, Now, ShardId, Uuid};
+use intercom::{Message, QuorumReply, QuorumRequest, Reply, Request};
+use network::{PeerError, PeerResponse};
+use protocol::RequestFrame;
 
-use crate::clients::Clients;
-use crate::duties::Duties;
-use crate::leaderless::Leaderless;
-use crate::owners::Owners;
-use crate::peers::{self, Peers, Registration};
-use crate::queue::RequestQueue;
-pub(crate) use crate::queue::{Asker, Waiting};
-use crate::snapshots::Snapshots;
-use crate::store::Store;
-
-/// How long the shard stays for a broker that was registered and is to stop.
-const BROKER_STOP_MAX: Duration = Duration::from_secs(60);
-/// How long it stays for one that never came up.
-const SILENT_BROKER_STOP_MAX: Duration = Duration::from_secs(1);
-
-/// Requests of other replicas that are under way at once; more are refused.
-const SERVED_MAX: usize = 1 << 12;
-
-/// What the quorum shard is made of.
-#[derive(Clone, Debug)]
-pub struct QuorumParams {
-    /// The id of the cluster, from `meta.properties`.
-    pub cluster_id: String,
-    /// The node's configuration file.
-    pub config: Arc<BrokerConfig>,
-    /// The directory that holds the metadata log's folder.
-    pub directory: PathBuf,
-    /// The id of that directory.
-    pub directory_id: Uuid,
-    /// The data shards of the node, which are the shards from 0 on. This shard is the next one.
-    pub data_shards: u16,
-    /// The controller listeners' part of the node's memory budget.
-    pub memory_bytes: usize,
-    /// The listeners of the controller.
-    pub listeners: Arc<[ListenerSetup]>,
-    /// From which level on the node writes log lines at first.
-    pub log_levels: Arc<LogLevels>,
-    /// Where ids and placements come from.
-    pub random: Random,
-}
-
-/// Where the shard is in its life.
-#[derive(Debug)]
-pub(crate) enum Stage {
-    /// The disk is read.
-    Loading(Box<Loading>),
-    /// Another node leads, or one is being elected.
-    Following,
-    /// It leads.
-    Leading {
-        /// The offset behind everything that activation wrote: from there on others may know.
-        activated: Offset,
-    },
-    /// The log is closed.
-    Closing,
-    /// Nothing more happens.
-    Over,
-}
-
-/// An answer that waits for its records.
-#[derive(Debug)]
-pub(crate) struct Pending {
-    /// Everything below is to be committed first.
-    pub(crate) offset: Offset,
-    /// What was asked, and by whom.
-    pub(crate) waiting: Waiting,
-    /// The frame of the response, or why the request is none.
-    pub(crate) answer: Result<Bytes, String>,
-}
-
-/// A request to this node's replica of the metadata log that is not answered yet.
-#[derive(Debug)]
-pub(crate) struct Served {
-    pub(crate) from: Asker,
-    pub(crate) frame: RequestFrame,
-    /// The Envelope that it came in, if a broker passed it on.
-    pub(crate) envelope: Option<RequestFrame>,
-    /// The answer, where something is still to be read for it.
-    pub(crate) reply: Option<raft::Reply>,
-}
+use crate::active::ActiveController;
+use crate::channel::forwarding;
+use crate::channel::lifecycle::{BrokerLifecycle, LifecycleEvent};
+use crate::channel::queue::RequestQueue;
+use crate::channel::registration::ControllerRegistration;
+use crate::handlers::{self, Destination, Handlers};
+use crate::listeners::Listeners;
+use crate::params::QuorumParams;
+use crate::publisher::Publisher;
+use crate::raft_driver::peers::{ControllerPeers, PeerUpdate};
+use crate::raft_driver::{RaftDriver, RaftEvent};
+use crate::request::{ControllerRequest, PendingRequest, Purpose, Requester};
 
 /// The quorum shard.
 #[derive(Debug)]
 pub struct Quorum {
-    pub(crate) params: QuorumParams,
-    pub(crate) controller: controller::Params,
-    pub(crate) clients: Clients,
-    pub(crate) peers: Peers,
-    pub(crate) registration: Registration,
-    pub(crate) store: Store,
-    pub(crate) snapshots: Snapshots,
-    pub(crate) raft: Raft,
-    /// What the replica wants done and nobody has looked at.
-    pub(crate) outputs: Vec<Output>,
-    /// What of that waits for the log.
-    pub(crate) undone: VecDeque<Output>,
-    /// Requests of other replicas, by the names that they have here.
-    pub(crate) served: Slab<Served>,
-    /// Whether the log is being cut off, or replaced by a snapshot.
-    pub(crate) is_cutting: bool,
-    pub(crate) timeline: Timeline,
-    pub(crate) random: Random,
-    pub(crate) mutation_quotas: MutationQuotas,
-    pub(crate) stage: Stage,
-    pub(crate) life: Life,
-    pub(crate) owners: Owners,
-    /// The last high watermark that raft has let out; it may know of a higher one already.
-    pub(crate) committed: Option<Offset>,
-    /// The image of the last publication.
-    pub(crate) published: Option<Arc<Image>>,
-    /// In order of their offsets.
-    pub(crate) pending: VecDeque<Pending>,
-    pub(crate) queue: RequestQueue,
-    pub(crate) broker: BrokerLife,
-    pub(crate) duties: Duties,
-    pub(crate) leaderless: Leaderless,
-    /// From which level on the node writes log lines now.
-    pub(crate) log_levels: Arc<LogLevels>,
+    params: controller::Params,
+    listeners: Listeners,
+    peers: ControllerPeers,
+    driver: RaftDriver,
+    handlers: Handlers,
+    /// Present from activation until the driver reports the loss of leadership.
+    active: Option<ActiveController>,
+    queue: RequestQueue,
+    broker: BrokerLifecycle,
+    registration: ControllerRegistration,
+    publisher: Publisher,
+}
+
+impl Machine for Quorum {
+    type Message = Message;
+
+    fn step(&mut self, now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
+        if self.driver.is_stopped() {
+            return;
+        }
+        self.on_event(now, event, effects);
+        self.poll_registration(now, effects);
+        self.poll_peers(now, effects);
+        self.poll_listeners(now, effects);
+        self.poll_driver(now, effects);
+        self.driver.resign_if_disk_full(now);
+        self.poll_queue(now, effects);
+        self.poll_broker(now, effects);
+        self.complete_committed(now, effects);
+        self.poll_driver(now, effects);
+        self.poll_shutdown(now, effects);
+    }
+
+    fn receive_window(&self, socket: SocketId) -> usize {
+        self.listeners.server().receive_window(socket)
+    }
+
+    fn held(&self) -> Vec<(&'static str, u64)> {
+        let mut held = self.listeners.server().held();
+        held.push(("requests for the controller", self.queue.client_requests() as u64));
+        held
+    }
+
+    fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
+        if self.driver.is_stopped() {
+            return;
+        }
+        self.driver.end_of_turn(now, effects);
+        self.poll_driver(now, effects);
+        self.listeners.end_of_turn(now, effects);
+        let timers = [
+            self.driver.next_timer(now.mono),
+            self.listeners.next_timer(now),
+            self.peers.next_timer(),
+            self.registration.next_timer(now.mono),
+            self.active.as_ref().and_then(ActiveController::next_timer),
+            self.broker.next_timer(self.is_controller_available()),
+            self.queue.end_of_turn(now.mono, self.awaits_commit()),
+        ];
+        let at = timers.into_iter().flatten().min();
+        effects.push(Effect::WakeAt(at.unwrap_or(Instant::FAR_FUTURE)));
+    }
 }
 
 impl Quorum {
-    /// The quorum shard of a node whose directory was formatted, serving these APIs.
-    pub(crate) fn with_apis(params: QuorumParams, apis: Vec<ApiKey>) -> Self {
-        let config = &params.config;
-        let node = config.node_id;
-        let voters = static_voters(config);
-        let controller = controller::Params {
-            cluster_id: params.cluster_id.clone(),
-            node,
-            quorum_nodes: voters.ids(),
-            config: Arc::clone(config),
-        };
-        let folder = params.directory.join(format!("{}-0", controller::METADATA_TOPIC));
+    /// Creates the quorum shard of a formatted node.
+    pub fn new(params: QuorumParams) -> Self {
         let mut random = params.random.fork("quorum");
-        let raft = Raft::new(raft::Params {
-            own: own_voter(config, params.directory_id),
-            cluster_id: params.cluster_id.as_str().into(),
-            configured_voters: voters,
-            bootstrap_servers: config.quorum_bootstrap_servers.len(),
-            joins: config.simple.controller_quorum_auto_join_enable,
-            timing: timing(&config.simple),
-            random: params.random.fork("raft"),
-        });
-        let life = Life::new(&mut random, config.roles.broker);
         Self {
-            controller,
-            clients: Clients::new(
-                ShardId(params.data_shards),
-                Arc::clone(&params.listeners),
-                &config.simple,
-                apis,
-                params.memory_bytes,
-            ),
-            peers: peers::peers(node, params.random.fork("peers")),
-            registration: Registration::default(),
-            store: Store::new(folder, log_config(config)),
-            snapshots: Snapshots::new(&config.simple),
-            raft,
-            outputs: Vec::new(),
-            undone: VecDeque::new(),
-            served: Slab::new(SERVED_MAX),
-            is_cutting: false,
-            timeline: Timeline::default(),
-            stage: Stage::Loading(Box::default()),
-            life,
-            owners: Owners::new(params.data_shards),
-            committed: None,
-            published: None,
-            pending: VecDeque::new(),
+            params: params.controller(),
+            listeners: Listeners::new(&params, handlers::descriptors().collect()),
+            peers: ControllerPeers::new(Arc::clone(&params.config), params.random.fork("peers")),
+            driver: RaftDriver::new(&params),
+            active: None,
             queue: RequestQueue::default(),
-            broker: BrokerLife::default(),
-            duties: Duties::new(&config.simple),
-            leaderless: Leaderless::default(),
-            mutation_quotas: MutationQuotas::new(&config.simple),
-            log_levels: Arc::clone(&params.log_levels),
-            random,
-            params,
+            broker: BrokerLifecycle::new(&params, Uuid::random(&mut random)),
+            registration: ControllerRegistration::new(&params.config, Uuid::random(&mut random)),
+            handlers: Handlers::new(&params, random),
+            publisher: Publisher::new(&params),
         }
     }
 
-    /// The name of the listener by which controllers speak to each other.
-    pub(crate) fn listener(&self) -> Arc<str> {
-        let names = &self.params.config.controller_listener_names;
-        names.first().map_or("", String::as_str).into()
-    }
-
-    /// The number of this node.
-    pub(crate) fn node(&self) -> NodeId {
-        self.controller.node
-    }
-}
-
-/// What was found so far.
-#[derive(Debug, Default)]
-pub(crate) struct Loading {
-    /// `quorum-state`; none where there is no such file.
-    pub(crate) election: Option<Option<ElectionState>>,
-    /// The newest snapshot, once it was read.
-    pub(crate) snapshot: Option<(SnapshotId, Snapshot)>,
-    /// Which snapshot is the newest.
-    pub(crate) snapshot_id: Option<SnapshotId>,
-    /// There is none, and whoever is no voter can do without.
-    pub(crate) needs_no_snapshot: bool,
-    /// Whether the log is open and is not being read yet.
-    pub(crate) log_is_open: bool,
-    /// The records that an empty log begins with.
-    pub(crate) bootstrap: Vec<VersionedRecord>,
-}
-
-/// What the shard knows of its own life and of its broker's.
-#[derive(Debug)]
-pub(crate) struct Life {
-    /// Differs for every start of the broker.
-    pub(crate) broker_incarnation: Uuid,
-    /// Differs for every start of the controller.
-    pub(crate) controller_incarnation: Uuid,
-    /// The records that an empty log begins with.
-    pub(crate) bootstrap: Vec<VersionedRecord>,
-    /// What goes back to raft when the claim of an epoch is durable.
-    pub(crate) election_written: Option<ElectionWritten>,
-    /// Whether the broker has left the cluster, or there is none.
-    pub(crate) broker_stops: bool,
-    /// When the shard stops, whatever its broker does; set when the node is asked to stop.
-    pub(crate) stop_at: Option<Instant>,
-}
-
-impl Life {
-    /// That of a node which has a broker, or none.
-    pub(crate) fn new(random: &mut Random, has_broker: bool) -> Self {
-        Self {
-            broker_incarnation: Uuid::random(random),
-            controller_incarnation: Uuid::random(random),
-            bootstrap: Vec::new(),
-            election_written: None,
-            broker_stops: !has_broker,
-            stop_at: None,
+    fn on_event(&mut self, now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
+        match event {
+            Event::Started => {
+                self.listeners.listen(now, effects);
+                self.driver.load(effects);
+                self.broker.start(now.mono);
+            }
+            Event::File { token, outcome } => self.driver.on_file(now, token, outcome, effects),
+            Event::WakeUp => self.on_time(now, effects),
+            Event::Stop => self.broker.on_node_stopping(now.mono),
+            Event::Mesh { from, message } => self.on_message(now, from, message, effects),
+            Event::Listening { token, result } => {
+                self.listeners.listening(now, token, result, effects);
+            }
+            Event::Accepted { token, socket, .. } => {
+                self.listeners.accepted(token, socket, effects);
+            }
+            Event::Opened { socket, listener, peer } => {
+                self.listeners.opened(now, socket, listener, peer);
+            }
+            Event::Received { socket, bytes } => {
+                if !self.peers.on_received(now.mono, socket, bytes.clone(), effects) {
+                    self.listeners.received(now, socket, bytes);
+                }
+            }
+            Event::Sent { socket, bytes } => self.listeners.sent(now, socket, bytes),
+            Event::Closed { socket, .. } => {
+                self.peers.on_closed(now.mono, socket, effects);
+                for id in self.listeners.closed(socket) {
+                    self.queue.cancel(Requester::Client(id));
+                    if self.driver.cancel(Requester::Client(id)) {
+                        self.listeners.drop_hold(id);
+                    }
+                }
+            }
+            Event::Connected { token, result } => {
+                self.peers.on_connected(now.mono, token, result, effects);
+            }
         }
     }
 
-    /// The node is asked to stop: the broker goes first, if it is registered.
-    pub(crate) fn stop(&mut self, now: Now, is_registered: bool) {
-        let patience = if is_registered { BROKER_STOP_MAX } else { SILENT_BROKER_STOP_MAX };
-        self.stop_at.get_or_insert(now.mono + patience);
+    fn on_time(&mut self, now: Now, effects: &mut Effects<Message>) {
+        self.driver.on_store_timer(now, effects);
+        if let Some(active) = &mut self.active {
+            active.run_periodic_tasks(now, &self.params, &mut self.driver);
+        }
+        self.driver.tick(now);
+        self.expire_requests(now, effects);
+        self.listeners.on_time(now, effects);
+        self.peers.on_time(now.mono, effects);
     }
 
-    pub(crate) fn next_timer(&self) -> Instant {
-        self.stop_at.unwrap_or(Instant::FAR_FUTURE)
+    fn on_message(
+        &mut self,
+        now: Now,
+        shard: ShardId,
+        message: Message,
+        effects: &mut Effects<Message>,
+    ) {
+        match message {
+            Message::Request { id, body: Request::Quorum(body) } => {
+                self.on_shard_request(now, Requester::Shard { shard, id }, body, effects);
+            }
+            Message::Request { id, body: Request::Expire } => {
+                self.queue.cancel(Requester::Shard { shard, id });
+            }
+            Message::Settled(offset) => {
+                if self.publisher.on_settled(shard, offset) {
+                    self.post(effects);
+                }
+            }
+            other => panic!("unexpected message from shard {shard}: {other:?}"),
+        }
     }
-}
 
-/// The times of `controller.quorum.*`.
-fn timing(config: &SimpleSettings) -> Timing {
-    let of_ms = |ms: i32| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
-    Timing {
-        election_timeout: of_ms(config.controller_quorum_election_timeout_ms),
-        fetch_timeout: of_ms(config.controller_quorum_fetch_timeout_ms),
-        election_backoff_max: of_ms(config.controller_quorum_election_backoff_max_ms),
-        request_timeout: of_ms(config.controller_quorum_request_timeout_ms),
-        retry_backoff: of_ms(config.controller_quorum_retry_backoff_ms),
-        ..Timing::default()
+    fn on_shard_request(
+        &mut self,
+        now: Now,
+        from: Requester,
+        body: Box<QuorumRequest>,
+        effects: &mut Effects<Message>,
+    ) {
+        match *body {
+            QuorumRequest::BrokerReady { endpoints, previous_epoch, directories } => {
+                self.broker.register(now.mono, from, &endpoints, previous_epoch, directories);
+            }
+            QuorumRequest::DirectoriesChanged { failed, cordoned } => {
+                self.broker.set_directories(failed, cordoned);
+                self.reply(now, from, QuorumReply::DirectoriesChanged, effects);
+            }
+            QuorumRequest::BrokerStopping => {
+                self.broker.shut_down(now.mono, from, self.driver.is_disk_full());
+                self.route_broker_events(now, effects);
+            }
+            QuorumRequest::Api(frame, _)
+                if matches!(handlers::destination(&frame), Destination::ThisNode) =>
+            {
+                self.handle_locally(now, from, &frame, effects);
+            }
+            _ => self.queue.push(PendingRequest::internal(now.mono, from, body)),
+        }
     }
-}
 
-/// Where the broker is in its life; `life.rs` has the ways from one state to the next.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum BrokerState {
-    #[default]
-    Starting,
-    Registering,
-    Running,
-    /// The controller does not count on it any more, and it runs on.
-    Out,
-    Stopping,
-    Stopped,
-}
-
-impl BrokerState {
-    /// Whether it tells the active controller anything.
-    pub(crate) fn speaks(self) -> bool {
-        !matches!(self, BrokerState::Starting | BrokerState::Out | BrokerState::Stopped)
+    fn poll_listeners(&mut self, now: Now, effects: &mut Effects<Message>) {
+        while let Some((id, frame)) = self.listeners.next_request(now, effects) {
+            let from = Requester::Client(id);
+            match handlers::destination(&frame) {
+                Destination::Raft(request) => self.driver.on_request(now, from, request),
+                Destination::Controller if self.is_active() => {
+                    self.queue.push(self.listeners.hold(now, id, frame));
+                }
+                Destination::Controller | Destination::ThisNode => {
+                    self.handle_locally(now, from, &frame, effects);
+                }
+            }
+        }
     }
-}
 
-/// The broker's side of what it agrees on with the active controller.
-#[derive(Debug, Default)]
-pub(crate) struct BrokerLife {
-    pub(crate) state: BrokerState,
-    /// What it registers with.
-    pub(crate) registration: BrokerRegistrationRequest,
-    /// Who waits for the registration, or for the leave to go.
-    pub(crate) waits: Option<Asker>,
-    /// Its epoch, once it is registered.
-    pub(crate) epoch: Option<i64>,
-    pub(crate) is_fenced: bool,
-    /// The offset that the last heartbeat named.
-    pub(crate) told_offset: i64,
-    /// Whether the directories are others than the last heartbeat said.
-    pub(crate) has_news: bool,
-    pub(crate) failed_directories: Vec<Uuid>,
-    pub(crate) cordoned_directories: Vec<Uuid>,
-    /// Whether an answer is due.
-    pub(crate) is_asked: bool,
-    /// When it speaks next, unless there is a reason to speak earlier.
-    pub(crate) next_at: Instant,
-    /// Why it is not registered yet.
-    pub(crate) refusal: Option<String>,
-    /// When it does without what it waits for: the metadata, its registration, the leave to go.
-    pub(crate) give_up_at: Option<Instant>,
-}
-
-impl BrokerLife {
-    /// When [`Quorum::live`] is to be called, though nothing else happens.
-    pub(crate) fn next_timer(&self) -> Option<Instant> {
-        (self.state.speaks() && !self.is_asked).then_some(self.next_at)
+    /// Handles queued requests on the active controller, and forwards them on other nodes.
+    fn poll_queue(&mut self, now: Now, effects: &mut Effects<Message>) {
+        while self.is_controller_available()
+            && !(self.is_active() && self.driver.is_congested())
+            && let Some(request) = self.queue.pop(now.mono)
+        {
+            if self.is_active() && matches!(*request.body, QuorumRequest::Api(..)) {
+                self.handle_as_active(now, request, effects);
+            } else {
+                let (node, epoch) = (self.params.node, self.broker.last_epoch());
+                let request = forwarding::start(&mut self.queue, request, node, epoch);
+                self.send_to_controller(now, request, effects);
+            }
+            // A response without records must not wait for an unrelated commit.
+            self.complete_committed(now, effects);
+        }
     }
-}
 
-/// This node, as a voter of its quorum.
-fn own_voter(config: &BrokerConfig, directory: Uuid) -> Voter {
-    let listeners = config.advertised_controller_listeners.iter();
-    let endpoints = listeners.map(|listener| VoterEndpoint {
-        listener: listener.name.as_str().into(),
-        host: listener.host.as_str().into(),
-        port: listener.port,
-    });
-    Voter {
-        key: ReplicaKey { id: config.node_id, directory },
-        endpoints: endpoints.collect(),
-        kraft_versions: (0, 1),
+    fn handle_locally(
+        &mut self,
+        now: Now,
+        from: Requester,
+        frame: &RequestFrame,
+        effects: &mut Effects<Message>,
+    ) {
+        let has_caught_up = self.publisher.image().is_some();
+        let response = self.handlers.handle_locally(now, &self.driver, has_caught_up, frame);
+        self.publish_log_levels(effects);
+        self.reply(now, from, QuorumReply::Api(response), effects);
     }
-}
 
-/// The voters of `controller.quorum.voters`.
-fn static_voters(config: &BrokerConfig) -> VoterSet {
-    let voters = config.quorum_voters.iter().map(|voter| Voter {
-        key: ReplicaKey { id: voter.id, directory: Uuid::ZERO },
-        endpoints: vec![VoterEndpoint {
-            listener: config.controller_listener_names.first().map_or("", String::as_str).into(),
-            host: Arc::clone(&voter.endpoint.host),
-            port: voter.endpoint.port,
-        }],
-        kraft_versions: (0, 1),
-    });
-    VoterSet::new(voters.collect())
-}
+    fn handle_as_active(
+        &mut self,
+        now: Now,
+        request: PendingRequest,
+        effects: &mut Effects<Message>,
+    ) {
+        let active = self.active.as_mut().expect("the caller checked `is_active`");
+        self.handlers.handle_as_active(now, active, &mut self.driver, request);
+        self.publish_log_levels(effects);
+    }
 
-/// The settings of the metadata log, which is never deleted by age or size: what a snapshot holds
-/// may go, and nothing else (`KafkaMetadataLog`).
-fn log_config(config: &BrokerConfig) -> LogConfig {
-    let (simple, defaults) = (&config.simple, LogConfig::default());
-    let segment_bytes = match config.settings().get("internal.metadata.log.segment.bytes") {
-        Some(config::Value::Integer(bytes)) => u32::try_from(*bytes),
-        _ => u32::try_from(simple.metadata_log_segment_bytes),
-    };
-    LogConfig {
-        segment_bytes: segment_bytes.unwrap_or(defaults.segment_bytes),
-        segment_ms: simple.metadata_log_segment_ms,
-        retention_ms: None,
-        retention_bytes: None,
-        delete_by_retention: false,
-        ..defaults
+    fn send_to_controller(
+        &mut self,
+        now: Now,
+        request: ControllerRequest,
+        effects: &mut Effects<Message>,
+    ) {
+        if self.is_active() {
+            self.handle_as_active(now, request.into_loopback(now.mono), effects);
+        } else {
+            self.peers.send_to_leader(now.mono, self.driver.raft(), request, effects);
+        }
+    }
+
+    fn on_controller_response(
+        &mut self,
+        now: Now,
+        purpose: Purpose,
+        response: Result<PeerResponse, PeerError>,
+        effects: &mut Effects<Message>,
+    ) {
+        match purpose {
+            Purpose::RegisterController => self.registration.on_response(now.mono, response),
+            Purpose::RegisterBroker => self.broker.on_registration_response(now.mono, response),
+            Purpose::Heartbeat => self.broker.on_heartbeat_response(now.mono, response),
+            Purpose::Forwarded(traffic, slot) => {
+                let done = forwarding::finish(&mut self.queue, now.mono, traffic, slot, response);
+                if let Some((to, reply)) = done {
+                    self.reply(now, to, reply, effects);
+                }
+            }
+        }
+        self.route_broker_events(now, effects);
+    }
+
+    fn reply(
+        &mut self,
+        now: Now,
+        to: Requester,
+        reply: QuorumReply,
+        effects: &mut Effects<Message>,
+    ) {
+        match (to, reply) {
+            (Requester::Shard { shard, id }, reply) => {
+                effects.reply(shard, Message::Reply { id, body: Reply::Quorum(Box::new(reply)) });
+            }
+            (Requester::Client(id), QuorumReply::Api(response)) => {
+                self.listeners.respond(now, id, response, effects);
+            }
+            (Requester::Loopback { purpose, api_key, version }, QuorumReply::Api(response)) => {
+                let response = response.map_err(|_| PeerError::Disconnected).map(|frame| {
+                    PeerResponse::of_frame(api_key, version, &frame).expect("this node encoded it")
+                });
+                self.on_controller_response(now, purpose, response, effects);
+            }
+            (to, reply) => unreachable!("{to:?} cannot receive {reply:?}"),
+        }
+    }
+
+    fn expire_requests(&mut self, now: Now, effects: &mut Effects<Message>) {
+        let Some((sweep, mut expired)) = self.queue.sweep(now.mono) else { return };
+        if let Some(active) = &mut self.active {
+            expired.extend(active.expire(|request| sweep.ends(request)));
+        }
+        for request in expired {
+            self.reply(now, request.from, forwarding::timeout_reply(&request.body), effects);
+        }
+    }
+
+    fn poll_peers(&mut self, now: Now, effects: &mut Effects<Message>) {
+        while let Some(update) = self.peers.poll(now.mono, effects) {
+            match update {
+                PeerUpdate::Raft { from, id, reply } => {
+                    self.driver.on_response(now, from, id, reply)
+                }
+                PeerUpdate::Controller { purpose, response } => {
+                    self.on_controller_response(now, purpose, response, effects);
+                }
+                PeerUpdate::ConnectionRefused(node) => self.driver.on_connection_refused(now, node),
+            }
+        }
+    }
+
+    fn poll_driver(&mut self, now: Now, effects: &mut Effects<Message>) {
+        while let Some(event) = self.driver.poll(now, effects) {
+            match event {
+                RaftEvent::Send { to, id, request } => {
+                    self.peers.send_raft(now.mono, self.driver.raft(), to, id, &request, effects);
+                }
+                RaftEvent::Respond(to, response) => {
+                    self.reply(now, to, QuorumReply::Api(response), effects);
+                }
+                RaftEvent::Leading => self.activate(now, effects),
+                RaftEvent::Following(leader) => {
+                    if let Some(leader) = leader {
+                        self.peers.on_leader_change(leader, effects);
+                    }
+                    self.deactivate(now, effects);
+                    self.post(effects);
+                }
+                RaftEvent::Committed => self.complete_committed(now, effects),
+            }
+        }
+    }
+
+    fn activate(&mut self, now: Now, effects: &mut Effects<Message>) {
+        self.deactivate(now, effects);
+        self.peers.on_leader_change(self.params.node, effects);
+        self.active = Some(ActiveController::activate(
+            now,
+            &self.params.config,
+            &mut self.driver,
+            self.registration.request(),
+            self.broker.incarnation(),
+        ));
+        self.post(effects);
+    }
+
+    /// Uncommitted records may or may not survive the loss of leadership. The data shards' requests
+    /// go to the next controller; all others get a standby's response.
+    fn deactivate(&mut self, now: Now, effects: &mut Effects<Message>) {
+        let Some(active) = self.active.take() else { return };
+        for request in active.into_uncommitted().chain(self.queue.take_all()) {
+            match (request.from, &*request.body) {
+                (
+                    Requester::Client(_) | Requester::Loopback { .. },
+                    QuorumRequest::Api(frame, _),
+                ) => {
+                    self.handle_locally(now, request.from, frame, effects);
+                }
+                _ => self.queue.push(request),
+            }
+        }
+    }
+
+    /// Publishes the committed image, then sends the responses that waited for it.
+    fn complete_committed(&mut self, now: Now, effects: &mut Effects<Message>) {
+        let Some(high_watermark) = self.driver.commit() else { return };
+        let is_current = match &self.active {
+            Some(active) => active.is_activation_committed(high_watermark),
+            None => self.driver.raft().has_caught_up(),
+        };
+        if !is_current {
+            return;
+        }
+        let image = self.driver.timeline().stable();
+        if !self.publisher.has_published(image) {
+            if let Err(message) = self.broker.check_not_replaced(image) {
+                return self.driver.fail(message, effects);
+            }
+            self.publisher.update(image, &self.broker.usable_directories(image));
+            self.post(effects);
+        }
+        while let Some(active) = &mut self.active
+            && let Some((to, response)) = active.pop_committed(high_watermark)
+        {
+            self.reply(now, to, QuorumReply::Api(response), effects);
+        }
+    }
+
+    fn publish_log_levels(&mut self, effects: &mut Effects<Message>) {
+        if self.publisher.set_log_levels(self.handlers.log_levels(), effects) {
+            self.post(effects);
+        }
+    }
+
+    fn post(&self, effects: &mut Effects<Message>) {
+        self.publisher.post(self.driver.raft(), self.broker.valid_epoch(), effects);
+    }
+
+    fn poll_registration(&mut self, now: Now, effects: &mut Effects<Message>) {
+        if self.driver.remote_leader().is_some()
+            && let Some(request) = self.registration.poll(now.mono, self.driver.timeline().stable())
+        {
+            self.send_to_controller(now, request, effects);
+        }
+    }
+
+    fn poll_broker(&mut self, now: Now, effects: &mut Effects<Message>) {
+        let image = self.publisher.image();
+        self.broker.check_deadline(now.mono, self.driver.is_loading(), image.is_some());
+        if self.is_controller_available()
+            && let Some(request) = self.broker.poll(now.mono, image)
+        {
+            self.send_to_controller(now, request, effects);
+        }
+        self.route_broker_events(now, effects);
+    }
+
+    fn route_broker_events(&mut self, now: Now, effects: &mut Effects<Message>) {
+        while let Some(event) = self.broker.next_event() {
+            match event {
+                LifecycleEvent::Reply(to, reply) => self.reply(now, to, reply, effects),
+                LifecycleEvent::EpochChanged => self.post(effects),
+                LifecycleEvent::Failed(message) => self.driver.fail(message, effects),
+            }
+        }
+    }
+
+    fn poll_shutdown(&mut self, now: Now, effects: &mut Effects<Message>) {
+        let is_drained = !self.awaits_commit() || self.driver.is_disk_full();
+        if self.broker.poll_node_stop(now.mono, self.driver.timeline().applied(), is_drained) {
+            self.route_broker_events(now, effects);
+            self.listeners.close(now, effects);
+            self.driver.resign(now);
+            self.poll_driver(now, effects);
+            self.driver.close(now, effects);
+            self.poll_driver(now, effects);
+        }
+    }
+
+    /// Whether this node may append. Raft can lose the leadership before it reports the loss, which
+    /// waits until the next epoch is durable.
+    fn is_active(&self) -> bool {
+        self.active.is_some() && self.driver.is_leader()
+    }
+
+    fn is_controller_available(&self) -> bool {
+        match self.active {
+            Some(_) => self.driver.is_leader() && !self.driver.is_disk_full(),
+            None => self.driver.is_running() && self.driver.remote_leader().is_some(),
+        }
+    }
+
+    fn awaits_commit(&self) -> bool {
+        self.active.as_ref().is_some_and(ActiveController::awaits_commit)
     }
 }

@@ -1,4 +1,4 @@
-//! The quorum shard in the fake world, beside a data shard that only asks.
+//! The whole quorum shard in the simulator, beside a scripted data shard.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -8,49 +8,46 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use api::{Effect, Effects, Event, Machine};
-use base::{Duration, Instant, LeaderEpoch, NodeId, Now, Offset, Random, ShardId, Token, Uuid};
+use base::{Duration, Instant, NodeId, Now, Random, ShardId, Token, Uuid};
 use bytes::Bytes;
-use config::{BrokerConfig, Pairs};
+use config::BrokerConfig;
 use fakeworld::{Crash, Exit, FaultPlan, Seat, Trouble, World, WorldEvent, WorldOptions};
 use intercom::{Endpoint, Message, Published, QuorumReply, QuorumRequest, Reply, Request};
 use metadata::{Record, SecurityProtocol, VersionedRecord};
-use network::PeerResponse;
+use network::Principal;
 use protocol::create_topics_request::CreatableTopic;
 use protocol::describe_quorum_request::{PartitionData, TopicData};
 use protocol::{
-    ApiKey, BrokerRegistrationRequest, BrokerRegistrationResponse, CreateTopicsRequest,
-    DescribeQuorumRequest, EnvelopeRequest, ErrorCode, Message as _, Reader,
-    RemoveRaftVoterRequest, RequestFrame, ResponseHeader, UnregisterBrokerRequest, encode_response,
+    CreateTopicsRequest, DescribeQuorumRequest, EnvelopeRequest, ErrorCode, Message as _, Reader,
+    RemoveRaftVoterRequest, RequestFrame, ResponseHeader, UnregisterBrokerRequest,
 };
-use raft::Output;
 use records::Batches;
 
-use crate::format::{self, Controllers, FormatRequest};
-use crate::shard::Stage;
+use crate::format::{self, Controllers};
+use crate::testing::{CLUSTER, dynamic_config, format_request, node_config};
 use crate::{Quorum, QuorumParams};
 
-const CLUSTER: &str = "4L6g3nShT-eMCtK--X86sw";
 const QUORUM: ShardId = ShardId(1);
 
-/// What the data shard has heard, in order.
+/// What the data shard has received, in order.
 #[derive(Debug, Default)]
-struct Heard {
+struct Received {
     published: Vec<Published>,
     replies: Vec<QuorumReply>,
 }
 
-/// A data shard that asks one thing after the other once the metadata is there.
+/// A data shard that sends one request at a time, once it has metadata.
 #[derive(Debug)]
-struct Asker {
+struct ScriptedShard {
     script: VecDeque<QuorumRequest>,
-    heard: Rc<RefCell<Heard>>,
-    is_asking: bool,
+    received: Rc<RefCell<Received>>,
+    is_waiting: bool,
     stops: bool,
 }
 
-impl Asker {
-    fn ask_next(&mut self, effects: &mut Effects<Message>) {
-        if self.is_asking || self.heard.borrow().published.is_empty() {
+impl ScriptedShard {
+    fn send_next(&mut self, effects: &mut Effects<Message>) {
+        if self.is_waiting || self.received.borrow().published.is_empty() {
             return;
         }
         let next = match self.script.pop_front() {
@@ -58,25 +55,25 @@ impl Asker {
             None if std::mem::take(&mut self.stops) => QuorumRequest::BrokerStopping,
             None => return,
         };
-        self.is_asking = true;
+        self.is_waiting = true;
         let body = Request::Quorum(Box::new(next));
         effects.request(QUORUM, Message::Request { id: Token::NONE, body });
     }
 }
 
-impl Machine for Asker {
+impl Machine for ScriptedShard {
     type Message = Message;
 
     fn step(&mut self, _: Now, event: Event<Message>, effects: &mut Effects<Message>) {
         match event {
             Event::Mesh { message: Message::Published(published), .. } => {
-                self.heard.borrow_mut().published.push(published);
+                self.received.borrow_mut().published.push(published);
             }
             Event::Mesh { message: Message::Reply { body: Reply::Quorum(reply), .. }, .. } => {
-                self.is_asking = false;
-                let mut heard = self.heard.borrow_mut();
+                self.is_waiting = false;
+                let mut received = self.received.borrow_mut();
                 let is_last = matches!(*reply, QuorumReply::BrokerStopping);
-                heard.replies.push(*reply);
+                received.replies.push(*reply);
                 if is_last {
                     return effects.push(Effect::Stopped);
                 }
@@ -85,7 +82,7 @@ impl Machine for Asker {
             Event::Started => {}
             other => panic!("{other:?}"),
         }
-        self.ask_next(effects);
+        self.send_next(effects);
     }
 }
 
@@ -97,42 +94,10 @@ struct Cluster {
     starts: u64,
 }
 
-fn config(extra: &[(&str, &str)]) -> BrokerConfig {
-    let settings = [
-        ("process.roles", "broker,controller"),
-        ("node.id", "1"),
-        ("controller.listener.names", "CONTROLLER"),
-        ("listeners", "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093"),
-        ("log.dirs", "/data"),
-    ];
-    let all = settings.iter().chain(extra);
-    let pairs: Pairs = all.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    BrokerConfig::from_pairs(pairs).expect("the settings are valid")
-}
-
-fn dynamic() -> BrokerConfig {
-    config(&[("controller.quorum.bootstrap.servers", "127.0.0.1:9093")])
-}
-
-fn request(config: &BrokerConfig, controllers: Controllers) -> FormatRequest<'_> {
-    FormatRequest {
-        config,
-        cluster_id: CLUSTER,
-        controllers,
-        release_version: None,
-        features: &[],
-        credentials: &[],
-        ignore_formatted: false,
-        formatted: &[],
-        now_ms: 1_796_082_968_000,
-        date: "Mon Nov 30 23:56:08 UTC 2026",
-    }
-}
-
 impl Cluster {
     /// A node whose disk was formatted.
     fn new(seed: u64, faults: FaultPlan) -> Self {
-        Self::with(seed, faults, dynamic())
+        Self::with(seed, faults, dynamic_config())
     }
 
     fn with(seed: u64, faults: FaultPlan, config: BrokerConfig) -> Self {
@@ -145,7 +110,7 @@ impl Cluster {
         });
         let node = world.add_node();
         let config = Arc::new(config);
-        let request = request(&config, Controllers::Standalone);
+        let request = format_request(&config, Controllers::Standalone);
         let plan = format::plan(&request, &mut Random::new(seed)).expect("can be formatted");
         let mut directory_id = None;
         for file in &plan.files {
@@ -160,18 +125,18 @@ impl Cluster {
         Self { world, node, config, directory_id, starts: 0 }
     }
 
-    fn start(&mut self, mut script: Vec<QuorumRequest>) -> Rc<RefCell<Heard>> {
+    fn start(&mut self, mut script: Vec<QuorumRequest>) -> Rc<RefCell<Received>> {
         for request in &mut script {
             if let QuorumRequest::BrokerReady { directories, .. } = request {
                 directories.push(self.directory_id);
             }
         }
         self.starts += 1;
-        let heard = Rc::new(RefCell::new(Heard::default()));
-        let asker = Asker {
+        let received = Rc::new(RefCell::new(Received::default()));
+        let shard = ScriptedShard {
             script: script.into(),
-            heard: Rc::clone(&heard),
-            is_asking: false,
+            received: Rc::clone(&received),
+            is_waiting: false,
             stops: false,
         };
         let quorum = Quorum::new(QuorumParams {
@@ -186,25 +151,25 @@ impl Cluster {
             random: Random::new(self.starts),
         });
         let seats = vec![
-            Seat { core: 0, machine: Box::new(asker) },
+            Seat { core: 0, machine: Box::new(shard) },
             Seat { core: 1, machine: Box::new(quorum) },
         ];
         self.world.start(self.node, seats);
-        heard
+        received
     }
 
-    /// Lets the world go on until the data shard has heard `replies` replies.
-    fn run_until(&mut self, heard: &Rc<RefCell<Heard>>, replies: usize) {
+    /// Runs until the data shard has `replies` replies.
+    fn run_until(&mut self, received: &Rc<RefCell<Received>>, replies: usize) {
         for _ in 0..100_000 {
-            if heard.borrow().replies.len() >= replies {
+            if received.borrow().replies.len() >= replies {
                 return;
             }
             let until = self.world.now() + Duration::from_millis(1);
             if let Some(event) = self.world.next_event(until) {
-                panic!("{event:?} after {:?}", heard.borrow().replies);
+                panic!("{event:?} after {:?}", received.borrow().replies);
             }
         }
-        panic!("only {:?} came", heard.borrow().replies);
+        panic!("only {:?} came", received.borrow().replies);
     }
 
     fn run_for(&mut self, how_long: Duration) {
@@ -310,13 +275,13 @@ fn code(reply: &QuorumReply) -> ErrorCode {
     response_of::<CreateTopicsRequest>(reply, 7).topics[0].error_code
 }
 
-/// Example 1 of the description of Kafka's metadata: what stands in the log of a new node.
+/// A new node's log has the same records as Kafka's.
 #[test]
-fn the_log_of_a_new_node_is_that_of_kafka() {
+fn a_new_log_matches_kafkas() {
     let mut cluster = Cluster::new(1, FaultPlan::calm());
-    let heard =
+    let received =
         cluster.start(vec![ready(), create("orders", 3), QuorumRequest::AllocateProducerIds]);
-    cluster.run_until(&heard, 3);
+    cluster.run_until(&received, 3);
     let log = cluster.log();
     let log: Vec<Vec<&str>> =
         log.iter().map(|batch| batch.iter().map(String::as_str).collect()).collect();
@@ -343,11 +308,11 @@ fn the_log_of_a_new_node_is_that_of_kafka() {
     assert_eq!(log, expected[..7]);
     cluster.run_for(Duration::from_millis(50));
     {
-        let heard = heard.borrow();
-        let first = &heard.published[0].image;
+        let received = received.borrow();
+        let first = &received.published[0].image;
         assert!(first.brokers().is_empty() && first.metadata_version().level() == 33);
         // A reply and an image travel apart: either can be first.
-        let published = heard.published.last().expect("there are some");
+        let published = received.published.last().expect("there are some");
         assert_eq!(published.image.alive_brokers().count(), 1);
         assert_eq!(published.image.next_producer_id().0, 1_000);
         let topic = published.image.topic_by_name("orders").expect("was created");
@@ -357,7 +322,7 @@ fn the_log_of_a_new_node_is_that_of_kafka() {
             let key = intercom::PartitionKey { topic: topic.id, partition: *partition };
             assert_eq!(published.placement.owner(key), Some(ShardId(0)));
         }
-        assert!(matches!(heard.replies[0], QuorumReply::BrokerReady(Ok(_))));
+        assert!(matches!(received.replies[0], QuorumReply::BrokerReady(Ok(_))));
     }
     cluster.run_for(Duration::from_millis(1_200));
     let log = cluster.log();
@@ -372,11 +337,11 @@ fn the_log_of_a_new_node_is_that_of_kafka() {
 }
 
 #[test]
-fn a_restart_goes_on_in_the_next_epoch() {
+fn a_restart_continues_in_the_next_epoch() {
     let mut cluster = Cluster::new(2, FaultPlan::calm());
-    let heard = cluster.start(vec![ready(), create("orders", 2)]);
-    cluster.run_until(&heard, 2);
-    let Some(QuorumReply::BrokerReady(Ok(epoch))) = heard.borrow_mut().replies.drain(..1).next()
+    let received = cluster.start(vec![ready(), create("orders", 2)]);
+    cluster.run_until(&received, 2);
+    let Some(QuorumReply::BrokerReady(Ok(epoch))) = received.borrow_mut().replies.drain(..1).next()
     else {
         panic!("the broker is registered first")
     };
@@ -386,12 +351,12 @@ fn a_restart_goes_on_in_the_next_epoch() {
     assert_eq!(end[1][..], ["broker change 0 1", "partition change", "partition change"]);
     assert_eq!(end[0][..], ["broker change 1 0"]);
 
-    let heard = cluster.start(vec![ready_after(epoch), create("orders", 2), create("more", 1)]);
-    cluster.run_until(&heard, 3);
-    let heard = heard.borrow();
-    assert_eq!(code(&heard.replies[1]), ErrorCode::TOPIC_ALREADY_EXISTS);
-    assert_eq!(code(&heard.replies[2]), ErrorCode::NONE);
-    let last = heard.published.last().expect("was published");
+    let received = cluster.start(vec![ready_after(epoch), create("orders", 2), create("more", 1)]);
+    cluster.run_until(&received, 3);
+    let received = received.borrow();
+    assert_eq!(code(&received.replies[1]), ErrorCode::TOPIC_ALREADY_EXISTS);
+    assert_eq!(code(&received.replies[2]), ErrorCode::NONE);
+    let last = received.published.last().expect("was published");
     assert_eq!(last.leader_epoch.0, 2);
     let topic = last.image.topic_by_name("orders").expect("was kept");
     for partition in topic.partitions.values() {
@@ -400,23 +365,23 @@ fn a_restart_goes_on_in_the_next_epoch() {
     }
 }
 
-/// A heartbeat changes nothing as a rule, and no other record may come to commit its answer.
+/// Most heartbeats write no record, so their responses must not wait for a commit.
 #[test]
-fn a_broker_lives_where_nothing_is_written() {
+fn heartbeats_complete_on_an_idle_log() {
     let quiet = [
         ("metadata.max.idle.interval.ms", "0"),
         ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
     ];
-    let mut cluster = Cluster::with(2, FaultPlan::calm(), config(&quiet));
-    let heard = cluster.start(vec![ready()]);
-    cluster.run_until(&heard, 1);
+    let mut cluster = Cluster::with(2, FaultPlan::calm(), node_config(&quiet));
+    let received = cluster.start(vec![ready()]);
+    cluster.run_until(&received, 1);
     cluster.run_for(Duration::from_secs(60));
     let asked_at = cluster.world.now();
     cluster.stop();
     assert!(cluster.world.now() < asked_at + Duration::from_secs(1), "{:?}", cluster.world.now());
     let log = cluster.log();
     let changes = log.iter().flatten().filter(|name| name.starts_with("broker change"));
-    // It is unfenced, says that no directory is cordoned, and goes.
+    // Unfencing, the report of cordoned directories, and shutdown.
     let expected = ["broker change -1 0", "broker change 0 0", "broker change 1 0"];
     assert_eq!(changes.collect::<Vec<_>>(), expected);
 }
@@ -427,18 +392,18 @@ fn without_controlled_shutdown_a_broker_stops_unannounced_and_restarts() {
         ("controlled.shutdown.enable", "false"),
         ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
     ];
-    let mut cluster = Cluster::with(2, FaultPlan::calm(), config(&settings));
-    let heard = cluster.start(vec![ready(), create("orders", 1)]);
-    cluster.run_until(&heard, 2);
+    let mut cluster = Cluster::with(2, FaultPlan::calm(), node_config(&settings));
+    let received = cluster.start(vec![ready(), create("orders", 1)]);
+    cluster.run_until(&received, 2);
     let asked_at = cluster.world.now();
     cluster.stop();
     assert!(cluster.world.now() < asked_at + Duration::from_secs(1), "{:?}", cluster.world.now());
     let last = cluster.log().into_iter().rfind(|batch| batch[..] != ["no-op"]);
     assert_eq!(last.expect("the log has records"), ["topic orders", "partition 0"]);
 
-    let heard = cluster.start(vec![ready(), create("more", 1)]);
-    cluster.run_until(&heard, 2);
-    assert_eq!(code(&heard.borrow().replies[1]), ErrorCode::NONE);
+    let received = cluster.start(vec![ready(), create("more", 1)]);
+    cluster.run_until(&received, 2);
+    assert_eq!(code(&received.borrow().replies[1]), ErrorCode::NONE);
 }
 
 #[test]
@@ -451,10 +416,10 @@ fn new_replicas_are_placed_in_usable_directories() {
     }
     let changed =
         QuorumRequest::DirectoriesChanged { failed: vec![failed], cordoned: vec![cordoned] };
-    let heard = cluster.start(vec![ready, changed, create("orders", 2)]);
-    cluster.run_until(&heard, 3);
+    let received = cluster.start(vec![ready, changed, create("orders", 2)]);
+    cluster.run_until(&received, 3);
     cluster.run_for(Duration::from_millis(50));
-    let published = heard.borrow_mut().published.pop().expect("was published");
+    let published = received.borrow_mut().published.pop().expect("was published");
     let topic = published.image.topic_id("orders").expect("was created");
     let key = |index| intercom::PartitionKey { topic, partition: base::PartitionIndex(index) };
     let chosen = [0, 1].map(|index| published.placement.directory(key(index)));
@@ -465,10 +430,10 @@ fn new_replicas_are_placed_in_usable_directories() {
 fn a_broker_that_was_unregistered_stays_out() {
     let mut cluster = Cluster::new(2, FaultPlan::calm());
     let unregister = UnregisterBrokerRequest { broker_id: 1, ..Default::default() };
-    let heard = cluster.start(vec![ready(), api(&unregister, 0)]);
-    cluster.run_until(&heard, 2);
+    let received = cluster.start(vec![ready(), api(&unregister, 0)]);
+    cluster.run_until(&received, 2);
     cluster.run_for(Duration::from_secs(60));
-    let image = Arc::clone(&heard.borrow().published.last().expect("was published").image);
+    let image = Arc::clone(&received.borrow().published.last().expect("was published").image);
     assert!(image.broker(NodeId(1)).is_none());
     let asked_at = cluster.world.now();
     cluster.stop();
@@ -476,9 +441,9 @@ fn a_broker_that_was_unregistered_stays_out() {
     assert_eq!(cluster.log().iter().flatten().filter(|name| *name == "broker").count(), 1);
 }
 
-/// What was answered is there after any crash, and a node always comes up again.
+/// Acknowledged writes survive any crash, and the node always restarts.
 #[test]
-fn what_was_answered_survives_crashes() {
+fn acknowledged_writes_survive_crashes() {
     for seed in 0..20 {
         let mut random = Random::new(seed);
         let mut cluster = Cluster::new(seed, FaultPlan::rough(&mut random));
@@ -487,7 +452,7 @@ fn what_was_answered_survives_crashes() {
             let names: Vec<String> = (0..4).map(|number| format!("t{round}-{number}")).collect();
             let mut script = vec![ready()];
             script.extend(names.iter().map(|name| create(name, 2)));
-            let heard = cluster.start(script);
+            let received = cluster.start(script);
             cluster.world.crash_after_effects(
                 cluster.node,
                 20 + random.below(120),
@@ -498,8 +463,8 @@ fn what_was_answered_survives_crashes() {
                 Some(WorldEvent::Exited(_, Exit::Crashed(_))) => {}
                 other => panic!("seed {seed}, round {round}: {other:?}"),
             }
-            let heard = heard.borrow();
-            if let Some(last) = heard.published.last() {
+            let received = received.borrow();
+            if let Some(last) = received.published.last() {
                 for name in &created {
                     assert!(
                         last.image.topic_id(name).is_some(),
@@ -507,7 +472,7 @@ fn what_was_answered_survives_crashes() {
                     );
                 }
             }
-            for (reply, name) in heard.replies.iter().skip(1).zip(&names) {
+            for (reply, name) in received.replies.iter().skip(1).zip(&names) {
                 assert_eq!(code(reply), ErrorCode::NONE);
                 created.push(name.clone());
             }
@@ -515,7 +480,7 @@ fn what_was_answered_survives_crashes() {
     }
 }
 
-/// The names of the files of the metadata log that end so.
+/// The metadata log's file names with this suffix.
 fn files(cluster: &mut Cluster, end: &str) -> Vec<String> {
     let all = cluster.world.disk(cluster.node).files();
     let here = all.iter().filter_map(|path| path.strip_prefix("/data/__cluster_metadata-0").ok());
@@ -523,13 +488,12 @@ fn files(cluster: &mut Cluster, end: &str) -> Vec<String> {
     names.filter(|name| name.ends_with(end)).collect()
 }
 
-/// Snapshots take the place of the log's beginning, whatever breaks off their writing; all that
-/// was answered is there after any crash, in a snapshot or in the log.
+/// Acknowledged writes survive crashes during snapshots, in a snapshot or in the log.
 #[test]
-fn snapshots_take_the_place_of_the_logs_beginning() {
+fn snapshots_replace_the_log_prefix() {
     for seed in 0..20 {
         let mut random = Random::new(seed);
-        let config = config(&[
+        let config = node_config(&[
             ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
             ("metadata.log.max.record.bytes.between.snapshots", "1000"),
             ("metadata.max.retention.bytes", "6000"),
@@ -541,9 +505,9 @@ fn snapshots_take_the_place_of_the_logs_beginning() {
             let names: Vec<String> = (0..6).map(|number| format!("t{round}-{number}")).collect();
             let mut script = vec![ready()];
             script.extend(names.iter().map(|name| create(name, 2)));
-            let heard = cluster.start(script);
+            let received = cluster.start(script);
             if round == 7 {
-                cluster.run_until(&heard, 7);
+                cluster.run_until(&received, 7);
                 cluster.run_for(Duration::from_secs(5));
                 cluster.stop();
             } else {
@@ -556,8 +520,8 @@ fn snapshots_take_the_place_of_the_logs_beginning() {
                     other => panic!("seed {seed}, round {round}: {other:?}"),
                 }
             }
-            let heard = heard.borrow();
-            if let Some(last) = heard.published.last() {
+            let received = received.borrow();
+            if let Some(last) = received.published.last() {
                 for name in &created {
                     let topic = last.image.topic_by_name(name);
                     assert!(
@@ -566,7 +530,7 @@ fn snapshots_take_the_place_of_the_logs_beginning() {
                     );
                 }
             }
-            for (reply, name) in heard.replies.iter().skip(1).zip(&names) {
+            for (reply, name) in received.replies.iter().skip(1).zip(&names) {
                 assert_eq!(code(reply), ErrorCode::NONE);
                 created.push(name.clone());
             }
@@ -582,12 +546,11 @@ fn snapshots_take_the_place_of_the_logs_beginning() {
     }
 }
 
-/// A segment that is gone is no loss where the newest snapshot has what it held, be there an older
-/// segment or not.
+/// A missing segment is harmless if the latest snapshot covers it.
 #[test]
 fn a_gap_below_the_newest_snapshot_is_no_loss() {
     let config = || {
-        config(&[
+        node_config(&[
             ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
             ("metadata.log.max.record.bytes.between.snapshots", "1000"),
             ("internal.metadata.log.segment.bytes", "5000"),
@@ -597,8 +560,8 @@ fn a_gap_below_the_newest_snapshot_is_no_loss() {
         let mut cluster = Cluster::with(1, FaultPlan::calm(), config());
         let created: Vec<String> = (0..40).map(|number| format!("t{number}")).collect();
         let script = std::iter::once(ready()).chain(created.iter().map(|name| create(name, 2)));
-        let heard = cluster.start(script.collect());
-        cluster.run_until(&heard, 41);
+        let received = cluster.start(script.collect());
+        cluster.run_until(&received, 41);
         cluster.run_for(Duration::from_secs(5));
         if is_killed {
             cluster.world.crash(cluster.node, Crash::Process);
@@ -616,12 +579,12 @@ fn a_gap_below_the_newest_snapshot_is_no_loss() {
         for path in disk.files().into_iter().filter(|path| *path != Path::new(&gone)) {
             again.world.disk(again.node).install(&path, disk.peek(&path).expect("it was listed"));
         }
-        // Random ids go on, too.
+        // Do not repeat the random ids of the first run.
         again.starts = cluster.starts;
-        let heard = again.start(vec![ready(), create("last", 1)]);
-        again.run_until(&heard, 2);
-        let heard = heard.borrow();
-        let last = heard.published.last().expect("was published");
+        let received = again.start(vec![ready(), create("last", 1)]);
+        again.run_until(&received, 2);
+        let received = received.borrow();
+        let last = received.published.last().expect("was published");
         for name in &created {
             let topic = last.image.topic_by_name(name);
             assert!(topic.is_some_and(|topic| topic.partitions.len() == 2), "{name} is lost");
@@ -629,19 +592,19 @@ fn a_gap_below_the_newest_snapshot_is_no_loss() {
     }
 }
 
-/// Time alone makes one, and a snapshot that cannot be written is no harm.
+/// The interval alone triggers a snapshot, and a failed one is harmless.
 #[test]
 fn a_snapshot_is_made_when_the_last_is_old() {
-    let config = config(&[
+    let config = node_config(&[
         ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
         ("metadata.log.max.snapshot.interval.ms", "60000"),
         ("metadata.max.retention.ms", "150000"),
     ]);
     let mut cluster = Cluster::with(1, FaultPlan::calm(), config);
-    // The snapshot of formatting is of a later time than that at which the world begins.
+    // The bootstrap snapshot's timestamp is after the simulation's start time.
     cluster.world.set_wall_clock(cluster.node, 10 * 365 * 24 * 3_600 * 1_000);
-    let heard = cluster.start(vec![ready(), create("orders", 1)]);
-    cluster.run_until(&heard, 2);
+    let received = cluster.start(vec![ready(), create("orders", 1)]);
+    cluster.run_until(&received, 2);
     cluster.run_for(Duration::from_secs(55));
     assert_eq!(files(&mut cluster, ".checkpoint").len(), 1, "that of formatting");
     cluster.run_for(Duration::from_secs(10));
@@ -653,28 +616,28 @@ fn a_snapshot_is_made_when_the_last_is_old() {
     assert_eq!(snapshots.len(), 3, "what is older than 150 s goes: {snapshots:?}");
 }
 
-/// On a full disk nothing is decided and nothing given up; with space all of it goes on.
+/// Requests wait on a full disk and complete when there is space.
 #[test]
-fn a_full_disk_is_waited_for() {
+fn requests_wait_for_disk_space() {
     for seed in 0..20 {
         let mut cluster = Cluster::new(seed, FaultPlan::rough(&mut Random::new(seed)));
         let data = Path::new("/data");
-        let heard = cluster.start(vec![ready(), create("orders", 1), create("more", 2)]);
-        cluster.run_until(&heard, 1);
+        let received = cluster.start(vec![ready(), create("orders", 1), create("more", 2)]);
+        cluster.run_until(&received, 1);
         cluster.world.set_trouble(cluster.node, data, Some(Trouble::Full));
         cluster.run_for(Duration::from_secs(3));
-        let before = heard.borrow().replies.len();
+        let before = received.borrow().replies.len();
         cluster.run_for(Duration::from_secs(3));
-        assert_eq!(heard.borrow().replies.len(), before, "seed {seed}");
+        assert_eq!(received.borrow().replies.len(), before, "seed {seed}");
         cluster.world.set_trouble(cluster.node, data, None);
-        cluster.run_until(&heard, 3);
+        cluster.run_until(&received, 3);
         cluster.world.set_trouble(cluster.node, data, Some(Trouble::Full));
         cluster.run_for(Duration::from_secs(3));
-        // Nobody waits for space to stop.
+        // Shutdown does not wait for space.
         let asked = cluster.world.now();
         cluster.stop();
         assert!(cluster.world.now().since(asked) < Duration::from_secs(10), "seed {seed}");
-        // Nor does a start end for want of it.
+        // Startup waits instead of failing.
         let again = cluster.start(vec![ready(), create("orders", 1), create("last", 1)]);
         cluster.run_for(Duration::from_secs(3));
         assert!(again.borrow().replies.is_empty(), "seed {seed}");
@@ -700,9 +663,9 @@ fn the_quorum_is_described() {
         topics: vec![topic("__cluster_metadata"), topic("orders")],
         ..DescribeQuorumRequest::default()
     };
-    let heard = cluster.start(vec![ready(), api(&describe, 2)]);
-    cluster.run_until(&heard, 2);
-    let response = response_of::<DescribeQuorumRequest>(&heard.borrow().replies[1], 2);
+    let received = cluster.start(vec![ready(), api(&describe, 2)]);
+    cluster.run_until(&received, 2);
+    let response = response_of::<DescribeQuorumRequest>(&received.borrow().replies[1], 2);
     let ours = &response.topics[0].partitions[0];
     assert_eq!((ours.error_code, ours.leader_id, ours.leader_epoch), (ErrorCode::NONE, 1, 1));
     assert_eq!(ours.current_voters[0].replica_directory_id, cluster.directory_id);
@@ -717,7 +680,7 @@ fn the_quorum_is_described() {
     );
 }
 
-/// Brokers pass on what changes the voters like everything else for the controller.
+/// Brokers forward voter changes like other controller requests.
 #[test]
 fn voters_can_be_changed_through_a_broker() {
     let mut cluster = Cluster::new(6, FaultPlan::calm());
@@ -729,16 +692,12 @@ fn voters_can_be_changed_through_a_broker() {
     };
     let asked = api(&remove, 0);
     let QuorumRequest::Api(frame, _) = &asked else { unreachable!("it is one") };
-    let envelope = EnvelopeRequest {
-        request_data: frame.to_bytes(),
-        request_principal: Some(crate::principal::anonymous()),
-        client_host_address: Bytes::from_static(&[127, 0, 0, 1]),
-        ..EnvelopeRequest::default()
-    };
+    let envelope =
+        crate::envelope::wrap_request(frame, &Principal::anonymous(), Ipv4Addr::LOCALHOST.into());
     let envelope = api(&envelope, 0);
-    let heard = cluster.start(vec![ready(), asked, envelope]);
-    cluster.run_until(&heard, 3);
-    let replies = &heard.borrow().replies;
+    let received = cluster.start(vec![ready(), asked, envelope]);
+    cluster.run_until(&received, 3);
+    let replies = &received.borrow().replies;
     let response = response_of::<RemoveRaftVoterRequest>(&replies[1], 0);
     assert_eq!(response.error_code, ErrorCode::VOTER_NOT_FOUND);
     let envelope = response_of::<EnvelopeRequest>(&replies[2], 0);
@@ -746,174 +705,55 @@ fn voters_can_be_changed_through_a_broker() {
     assert_eq!(envelope.response_data, Some(direct.slice(4..)));
 }
 
+/// Corruption below a clean shutdown's high watermark is not truncated like a torn write.
 #[test]
-fn a_broker_whose_number_is_taken_asks_again_later() {
-    let now = Now { mono: Instant::ZERO, wall_ms: 0 };
-    let (mut quorum, _) = leading(now);
-    let refused = |code| {
-        let response = BrokerRegistrationResponse { error_code: code, ..Default::default() };
-        let frame = encode_response::<BrokerRegistrationRequest>(1, 4, &response);
-        let frame = frame.expect("it is carried").into_bytes();
-        let answer = PeerResponse::of_frame(ApiKey::BrokerRegistration, 4, &frame);
-        Ok(answer.expect("it was written just now"))
-    };
-    quorum.broker_registered(now, refused(ErrorCode::NOT_CONTROLLER), &mut Effects::new());
-    assert_eq!(quorum.broker.next_at, now.mono + Duration::from_millis(100));
-    let taken = ErrorCode::DUPLICATE_BROKER_REGISTRATION;
-    quorum.broker_registered(now, refused(taken), &mut Effects::new());
-    assert_eq!(quorum.broker.next_at, now.mono + Duration::from_secs(1));
-}
-
-/// A shard whose replica is the only voter and leads in epoch 1, with what it wants done.
-fn leading(now: Now) -> (Quorum, Vec<Output>) {
-    let mut quorum = Quorum::new(QuorumParams {
-        listeners: Arc::new([]),
-        cluster_id: CLUSTER.to_owned(),
-        config: Arc::new(config(&[("controller.quorum.voters", "1@127.0.0.1:9093")])),
-        directory: PathBuf::from("/data"),
-        directory_id: Uuid([7; 16]),
-        data_shards: 1,
-        memory_bytes: 32 << 20,
-        log_levels: Arc::default(),
-        random: Random::new(1),
-    });
-    let mut outputs = Vec::new();
-    quorum.raft.start(now, None, &mut outputs).expect("it can start");
-    let Some(Output::WriteElection(_, written)) = outputs.pop() else { panic!("{outputs:?}") };
-    quorum.raft.on_election_written(now, written, &mut outputs);
-    (quorum, outputs)
-}
-
-/// A leadership may begin while the log is being cut off, end, and be followed by another one.
-#[test]
-fn a_leadership_that_is_over_is_not_begun() {
-    let now = Now { mono: Instant::ZERO, wall_ms: 0 };
-    let (mut quorum, _) = leading(now);
-    let mut is_begun_by = |epoch| {
-        quorum.outputs = vec![Output::Leading(LeaderEpoch(epoch))];
-        quorum.act(now, &mut Effects::new());
-        matches!(quorum.stage, Stage::Leading { .. })
-    };
-    assert!(!is_begun_by(0));
-    assert!(is_begun_by(1));
-}
-
-#[test]
-fn an_election_won_during_shutdown_does_not_activate_the_controller() {
-    let now = Now { mono: Instant::ZERO, wall_ms: 0 };
-    let (mut quorum, _) = leading(now);
-    quorum.stage = Stage::Closing;
-    quorum.outputs = vec![Output::Leading(LeaderEpoch(1))];
-    quorum.act(now, &mut Effects::new());
-    assert!(matches!(quorum.stage, Stage::Closing));
-}
-
-/// What raft knows to be committed may wait in it for `quorum-state`, and so do the answers.
-#[test]
-fn an_answer_waits_until_the_high_watermark_has_come_out() {
-    let now = Now { mono: Instant::ZERO, wall_ms: 0 };
-    let (mut quorum, mut outputs) = leading(now);
-    quorum.stage = Stage::Leading { activated: Offset(0) };
-    let end = quorum.raft.end_offset();
-    outputs.clear();
-    quorum.raft.on_synced(now, end, &mut outputs);
-    assert_eq!(
-        (quorum.raft.high_watermark(), &outputs[..]),
-        (Some(end), &[Output::HighWatermark(end)][..])
-    );
-
-    let mut effects = Effects::new();
-    let describe = api(&DescribeQuorumRequest::default(), 2);
-    let body = Request::Quorum(Box::new(describe));
-    let message = Message::Request { id: Token::NONE, body };
-    quorum.step(now, Event::Mesh { from: ShardId(0), message }, &mut effects);
-    let is_answered = |effects: &Effects<Message>| {
-        let reply = |effect: &Effect<Message>| {
-            matches!(effect, Effect::Mesh { message: Message::Reply { .. }, .. })
-        };
-        effects.as_slice().iter().any(reply)
-    };
-    assert!(!is_answered(&effects), "{effects:?}");
-    quorum.outputs = outputs;
-    quorum.act(now, &mut effects);
-    assert!(is_answered(&effects), "{effects:?}");
-}
-
-#[test]
-fn describe_quorum_times_out_while_nothing_is_committed() {
-    let mut now = Now { mono: Instant::ZERO, wall_ms: 0 };
-    let (mut quorum, _) = leading(now);
-    quorum.stage = Stage::Leading { activated: Offset(0) };
-    let mut effects = Effects::new();
-    let body = Request::Quorum(Box::new(api(&DescribeQuorumRequest::default(), 2)));
-    let message = Message::Request { id: Token::NONE, body };
-    quorum.step(now, Event::Mesh { from: ShardId(0), message }, &mut effects);
-    effects.drain();
-    while effects.is_empty() {
-        now.mono = quorum.queue.end_of_turn(now.mono, quorum.has_pending()).expect("it waits");
-        quorum.expire_requests(now, &mut effects);
-    }
-    assert_eq!(now.mono.since(Instant::ZERO), Duration::from_secs(30));
-    let [Effect::Mesh { message: Message::Reply { body: Reply::Quorum(reply), .. }, .. }] =
-        effects.as_slice()
-    else {
-        panic!("{effects:?}")
-    };
-    let QuorumReply::Api(Ok(frame)) = &**reply else { panic!("{reply:?}") };
-    let answer = network::PeerResponse::of_frame(protocol::ApiKey::DescribeQuorum, 2, frame);
-    let response = answer.and_then(|it| it.decode::<DescribeQuorumRequest>()).expect("it decodes");
-    assert_eq!(response.error_code, ErrorCode::REQUEST_TIMED_OUT);
-}
-
-/// What was committed before an orderly stop is not cut off like what a crash left.
-#[test]
-fn a_log_that_lost_what_was_committed_stays_as_it_is() {
+fn a_corrupt_committed_log_is_left_untouched() {
     let log = "/data/__cluster_metadata-0/00000000000000000000.log";
     let path = Path::new(log);
     let mut cluster = Cluster::new(4, FaultPlan::calm());
-    let heard = cluster.start(vec![ready()]);
-    cluster.run_until(&heard, 1);
+    let received = cluster.start(vec![ready()]);
+    cluster.run_until(&received, 1);
     cluster.stop();
     let disk = cluster.world.disk(cluster.node);
     let bytes = disk.peek(path).expect("exists").to_vec();
     disk.flip_bit(path, bytes.len() - 3);
     let damaged = disk.peek(path).expect("exists").to_vec();
     cluster.start(vec![]);
-    let Exit::Failed(sentence) = cluster.exit() else { panic!("what was committed is damaged") };
-    assert!(sentence.contains(&format!("{log} cannot be read at offset")), "{sentence}");
+    let Exit::Failed(message) = cluster.exit() else { panic!("what was committed is damaged") };
+    assert!(message.contains(&format!("{log} cannot be read at offset")), "{message}");
     assert_eq!(cluster.world.disk(cluster.node).peek(path).expect("exists"), damaged, "untouched");
 }
 
 #[test]
 fn a_directory_that_cannot_be_used_stops_the_node() {
-    let folder = "/data/__cluster_metadata-0";
+    let directory = "/data/__cluster_metadata-0";
     let fails = |change: &dyn Fn(&mut Cluster)| {
         let mut cluster = Cluster::new(4, FaultPlan::calm());
-        let heard = cluster.start(vec![ready()]);
-        cluster.run_until(&heard, 1);
+        let received = cluster.start(vec![ready()]);
+        cluster.run_until(&received, 1);
         cluster.stop();
         change(&mut cluster);
         cluster.start(vec![]);
         match cluster.exit() {
-            Exit::Failed(sentence) => sentence,
+            Exit::Failed(message) => message,
             other => panic!("{other:?}"),
         }
     };
-    let snapshot = format!("{folder}/00000000000000000000-0000000000.checkpoint");
-    let log = format!("{folder}/00000000000000000000.log");
-    let sentence = fails(&|cluster| {
+    let snapshot = format!("{directory}/00000000000000000000-0000000000.checkpoint");
+    let log = format!("{directory}/00000000000000000000.log");
+    let message = fails(&|cluster| {
         cluster.world.disk(cluster.node).flip_bit(Path::new(&snapshot), 150);
     });
-    assert!(sentence.contains(&snapshot), "{sentence}");
-    let sentence = fails(&|cluster| {
+    assert!(message.contains(&snapshot), "{message}");
+    let message = fails(&|cluster| {
         let text = b"{\"leaderId\":1}";
         cluster
             .world
             .disk(cluster.node)
-            .install(Path::new(&format!("{folder}/quorum-state")), text);
+            .install(Path::new(&format!("{directory}/quorum-state")), text);
     });
-    assert!(sentence.contains("quorum-state cannot be read"), "{sentence}");
-    let sentence = fails(&|cluster| {
+    assert!(message.contains("quorum-state cannot be read"), "{message}");
+    let message = fails(&|cluster| {
         let disk = cluster.world.disk(cluster.node);
         let mut bytes = disk.peek(Path::new(&log)).expect("exists").to_vec();
         // The name of a record's feature, with the checksum of its batch made good again.
@@ -923,7 +763,7 @@ fn a_directory_that_cannot_be_used_stops_the_node() {
         bytes[174 + 17..174 + 21].copy_from_slice(&crc.to_be_bytes());
         disk.install(Path::new(&log), &bytes);
     });
-    assert!(sentence.contains("cannot be used at offset 4"), "{sentence}");
+    assert!(message.contains("cannot be used at offset 4"), "{message}");
     // Neither the offset nor the epoch of a batch is under its checksum.
     let second = |at: usize, change: fn(&mut u8)| {
         fails(&|cluster| {
@@ -934,114 +774,21 @@ fn a_directory_that_cannot_be_used_stops_the_node() {
             disk.install(Path::new(&log), &bytes);
         })
     };
-    let sentence = second(181, |offset| *offset += 1);
-    assert!(sentence.contains("00000000000000000000.log cannot be read at offset"), "{sentence}");
-    let sentence = second(174 + 15, |epoch| *epoch -= 1);
-    assert!(sentence.contains("cannot be used at offset 3: a batch of epoch 0"), "{sentence}");
+    let message = second(181, |offset| *offset += 1);
+    assert!(message.contains("00000000000000000000.log cannot be read at offset"), "{message}");
+    let message = second(174 + 15, |epoch| *epoch -= 1);
+    assert!(message.contains("cannot be used at offset 3: a batch of epoch 0"), "{message}");
     let mut cluster = Cluster::new(5, FaultPlan::calm());
     cluster.directory_id = Uuid([9; 16]);
     cluster.start(vec![]);
-    let Exit::Failed(sentence) = cluster.exit() else { panic!("another directory is no voter") };
-    assert!(sentence.contains("is not a voter"), "{sentence}");
+    let Exit::Failed(message) = cluster.exit() else { panic!("another directory is no voter") };
+    assert!(message.contains("is not a voter"), "{message}");
 }
 
+/// The directory of a Kafka 4.4.0 node that created a topic and then went through a clean restart,
+/// a kill and a clean shutdown.
 #[test]
-fn formatting_is_refused_in_the_words_of_kafka() {
-    let (dynamic, fixed) = (dynamic(), config(&[("controller.quorum.voters", "1@127.0.0.1:9093")]));
-    let level = |name: &str, level| [(name.to_owned(), level)];
-    let refused = |request: FormatRequest<'_>| {
-        format::plan(&request, &mut Random::new(1)).expect_err("is refused").0
-    };
-    let standalone = || request(&dynamic, Controllers::Standalone);
-    assert!(refused(request(&dynamic, Controllers::Configured)).starts_with(
-        "Because controller.quorum.voters is not set on this controller, you must specify one of"
-    ));
-    assert!(
-        refused(request(&fixed, Controllers::Standalone))
-            .starts_with("You cannot specify controller.quorum.voters and format the node with")
-    );
-    let unknown = FormatRequest { release_version: Some("9.9"), ..standalone() };
-    assert!(refused(unknown).starts_with(
-        "Unknown metadata.version '9.9'. Supported metadata.version are: 3.3-IV3, 3.4-IV0, "
-    ));
-    let features = [
-        (
-            level("nope", 1),
-            "Unsupported feature: nope. Supported features are: eligible.leader.replicas.version, \
-             group.version, kraft.version, share.version, streams.version, transaction.version",
-        ),
-        (level("group.version", 7), "No feature:group.version with feature level 7"),
-        (
-            level("metadata.version", 25),
-            "Use --release-version instead of --feature metadata.version=X to avoid ambiguity.",
-        ),
-    ];
-    for (features, message) in features {
-        assert_eq!(refused(FormatRequest { features: &features, ..standalone() }), message);
-    }
-    let properties = commitlog::MetaProperties {
-        cluster_id: CLUSTER.to_owned(),
-        node_id: NodeId(1),
-        directory_id: None,
-    };
-    let formatted = [(PathBuf::from("/data"), properties)];
-    let again = FormatRequest { formatted: &formatted, ..standalone() };
-    assert_eq!(
-        refused(again.clone()),
-        "Log directory /data is already formatted. Use --ignore-formatted to ignore this \
-         directory and format the others."
-    );
-    let words = format!(
-        "Invalid cluster.id in: /data/meta.properties. Expected AAAAAAAAAAAAAAAAAAAAAw, but read \
-         {CLUSTER}: the directory is already formatted"
-    );
-    let other = FormatRequest { cluster_id: "AAAAAAAAAAAAAAAAAAAAAw", ..again.clone() };
-    assert!(refused(other).starts_with(&words));
-    let ignored = FormatRequest { ignore_formatted: true, ..again };
-    let plan = format::plan(&ignored, &mut Random::new(1)).expect("there is nothing to do");
-    assert_eq!(plan.messages, ["All of the log directories are already formatted."]);
-    assert_eq!(plan.files, []);
-}
-
-#[test]
-fn formatting_says_what_kafka_says() {
-    let dynamic = dynamic();
-    let of_4_0 = FormatRequest {
-        release_version: Some("4.0"),
-        ..request(&dynamic, Controllers::Standalone)
-    };
-    let plan = format::plan(&of_4_0, &mut Random::new(1)).expect("can be formatted");
-    assert_eq!(
-        plan.messages,
-        [
-            "Bootstrap metadata: BootstrapMetadata(records=[ApiMessageAndVersion(\
-             FeatureLevelRecord(name='metadata.version', featureLevel=25) at version 0), \
-             ApiMessageAndVersion(FeatureLevelRecord(name='group.version', featureLevel=1) at \
-             version 0), ApiMessageAndVersion(FeatureLevelRecord(name='transaction.version', \
-             featureLevel=2) at version 0)], metadataVersionLevel=25, source=format command)",
-            "Formatting dynamic metadata voter directory /data with metadata.version 4.0-IV3.",
-        ]
-    );
-    let names: Vec<&Path> = plan.files.iter().map(|file| file.path.as_path()).collect();
-    let snapshot = "/data/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint";
-    assert_eq!(names, [Path::new(snapshot), Path::new("/data/meta.properties")]);
-    let voters =
-        format::parse_initial_controllers("1@127.0.0.1:29493:4rrYtq7BToiZRRu0fVVEog").expect("one");
-    let initial = request(&dynamic, Controllers::Initial(voters));
-    let plan = format::plan(&initial, &mut Random::new(1)).expect("can be formatted");
-    let properties = String::from_utf8(plan.files[1].contents.to_vec()).expect("is text");
-    assert!(properties.contains("directory.id=4rrYtq7BToiZRRu0fVVEog\n"), "{properties}");
-    for wrong in
-        ["", "1", "1@:1:4rrYtq7BToiZRRu0fVVEog", "x@h:1:4rrYtq7BToiZRRu0fVVEog", "1@h:1:no"]
-    {
-        assert!(format::parse_initial_controllers(wrong).is_err(), "{wrong}");
-    }
-}
-
-/// The folder of a node of Apache Kafka 4.4.0 that made a topic, was stopped, was started, was
-/// killed, and was started and stopped again.
-#[test]
-fn a_directory_that_kafka_wrote_goes_on() {
+fn a_directory_written_by_kafka_is_loaded() {
     let files: [(&str, &[u8]); 5] = [
         ("00000000000000000000.log", include_bytes!("testdata/kafka/00000000000000000000.log")),
         (
@@ -1061,15 +808,15 @@ fn a_directory_that_kafka_wrote_goes_on() {
     let all = cluster.start(vec![ready(), create("orders", 1), create("more", 1)]);
     cluster.run_until(&all, 3);
     cluster.run_for(Duration::from_millis(50));
-    let heard = all.borrow();
-    assert_eq!(code(&heard.replies[1]), ErrorCode::TOPIC_ALREADY_EXISTS);
-    assert_eq!(code(&heard.replies[2]), ErrorCode::NONE);
-    let last = heard.published.last().expect("was published");
+    let received = all.borrow();
+    assert_eq!(code(&received.replies[1]), ErrorCode::TOPIC_ALREADY_EXISTS);
+    assert_eq!(code(&received.replies[2]), ErrorCode::NONE);
+    let last = received.published.last().expect("was published");
     assert_eq!((last.leader_epoch.0, last.kraft_version), (4, 1));
     let topic = last.image.topic_by_name("orders").expect("Kafka made it");
     assert_eq!(topic.id.to_string(), "7xqL672TRf6DFgXSB5MSng");
     assert!(topic.partitions.values().all(|partition| partition.leader == NodeId(1)));
-    drop(heard);
+    drop(received);
     // Its controller listens elsewhere now, and the log says so.
     let log = cluster.log();
     let batches_of = |controls: usize| {
@@ -1077,8 +824,8 @@ fn a_directory_that_kafka_wrote_goes_on() {
     };
     assert_eq!(batches_of(1), 2, "the later epochs of Kafka");
     assert_eq!(batches_of(3), 2, "its first epoch with the voters, and ours with new endpoints");
-    let heard = all.borrow();
-    let last = heard.published.last().expect("was published");
+    let received = all.borrow();
+    let last = received.published.last().expect("was published");
     let resource = metadata::Resource::topic("orders");
     assert_eq!(last.image.config(&resource, "retention.ms").map(|value| &**value), Some("10000"));
 }

@@ -58,7 +58,7 @@ fn a_start_on_a_full_disk_waits_for_space() {
         }
         // Nothing can grow, whatever files without names are released yet.
         broker.served_disk().set_capacity(0);
-        let waits = |broker: &Broker| broker.log_text().matches("waits for space").count();
+        let waits = |broker: &Broker| broker.log_text().matches("waiting for disk space").count();
         let before = waits(&broker);
         // One that waits can be stopped, too.
         for stops in [true, false] {

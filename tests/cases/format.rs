@@ -40,16 +40,16 @@ fn a_folder_is_formatted_once() {
     broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
     let meta = broker.data().join("meta.properties");
     let before = fs::read(&meta).expect("it was formatted");
-    broker.format(&format!("--cluster-id {CLUSTER_ID}")).fails().says(&format!(
-        "Log directory {} is already formatted. Use --ignore-formatted to ignore this directory \
-         and format the others.",
-        broker.data().display()
-    ));
+    broker
+        .format(&format!("--cluster-id {CLUSTER_ID}"))
+        .fails()
+        .says(&format!("{} is already formatted.", broker.data().display()));
     broker.format(&format!("--cluster-id {CLUSTER_ID} --ignore-formatted")).ok();
     broker
         .format(&format!("--cluster-id {OTHER_ID} --ignore-formatted"))
         .fails()
-        .says(&format!("Expected {OTHER_ID}, but read {CLUSTER_ID}"))
+        .says(OTHER_ID)
+        .says(CLUSTER_ID)
         .says(&meta.display().to_string());
     assert_eq!(fs::read(&meta).expect("it is still there"), before);
 }

@@ -81,7 +81,7 @@ fn nodes_of_kafka_and_ours_do_not_mix() {
     if target() == Target::Kafka {
         return;
     }
-    let refusal = "one cluster cannot have nodes of both yet";
+    let refusal = "mixed clusters are not supported";
     for (controller, broker) in
         [(Target::Corelane, Target::Kafka), (Target::Kafka, Target::Corelane)]
     {

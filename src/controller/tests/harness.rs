@@ -25,7 +25,6 @@ pub(crate) fn params() -> Params {
     Params {
         cluster_id: "4L6g3nShT-eMCtK--X86sw".to_owned(),
         node: NodeId(1),
-        quorum_nodes: vec![NodeId(1)],
         config: Arc::new(BrokerConfig::from_pairs(pairs).expect("the settings are valid")),
     }
 }

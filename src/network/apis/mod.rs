@@ -12,8 +12,6 @@ pub use cluster::*;
 pub use security::*;
 pub use topics::*;
 
-use protocol::ApiKey;
-
 use crate::descriptor::ApiDescriptor;
 
 /// Every API of a controller listener.
@@ -57,8 +55,3 @@ pub const CONTROLLER: &[&ApiDescriptor] = &[
     &ALLOCATE_PRODUCER_IDS,
     &ENVELOPE,
 ];
-
-/// The descriptor of an API of [`CONTROLLER`].
-pub fn controller_api(key: ApiKey) -> Option<&'static ApiDescriptor> {
-    CONTROLLER.iter().copied().find(|api| api.key == key)
-}

@@ -1,4 +1,4 @@
-//! Credentials that a cluster begins with (`--add-scram`), in the words of Kafka's `ScramParser`.
+//! Parses `--add-scram`, with the syntax of Kafka's `ScramParser`.
 
 use std::collections::BTreeMap;
 
@@ -11,55 +11,50 @@ use protocol::UserScramCredentialRecord;
 
 use super::FormatError;
 
-/// Reads what Java's decoder reads.
+/// As lenient as Java's decoder.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new()
         .with_decode_allow_trailing_bits(true)
         .with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
-/// How long a salt is that nobody has given.
+/// The length of a generated salt.
 const SALT_BYTES: usize = 16;
+const SYNTAX: &str = "expected MECHANISM=[key=value,...]";
 
-/// What is kept of `SCRAM-SHA-256=[name=alice,password=secret]`. `iterations` and `salt` can be
-/// given as well, and `saltedpassword` in place of the password.
+/// The record for `SCRAM-SHA-256=[name=alice,password=secret]`. `iterations` and `salt` are
+/// optional, and `saltedpassword` can replace `password`. Errors never repeat a secret.
 pub(super) fn credential(
     argument: &str,
     random: &mut Random,
 ) -> Result<UserScramCredentialRecord, FormatError> {
-    let argument = argument.trim();
-    let no_mechanism = || format!("Failed to find equals sign in SCRAM argument '{argument}'");
-    let (name, list) = argument.split_once('=').ok_or_else(|| FormatError(no_mechanism()))?;
+    let (name, list) = argument.trim().split_once('=').ok_or_else(|| invalid(SYNTAX))?;
     let mechanism = ScramMechanism::of_name(name)
-        .ok_or_else(|| FormatError(format!("The add-scram mechanism {name} is not supported.")))?;
-    let list = list.strip_prefix('[');
-    let list = list.ok_or_else(|| refusal("Expected configuration string to start with ["))?;
-    let list = list.strip_suffix(']');
-    let list = list.ok_or_else(|| refusal("Expected configuration string to end with ]"))?;
+        .ok_or_else(|| invalid("the mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512"))?;
+    let list = list.strip_prefix('[').and_then(|list| list.strip_suffix(']'));
+    let list = list.ok_or_else(|| invalid(SYNTAX))?;
     let mut settings = settings(list)?;
 
     let user = settings.remove("name");
-    let user = user.ok_or_else(|| refusal("You must supply 'name' to add-scram"))?;
+    let user = user.ok_or_else(|| invalid("name is missing"))?;
     let salt = settings.remove("salt").map(|text| decode("salt", text)).transpose()?;
-    let iterations = settings.remove("iterations").map_or(Ok(SCRAM_ITERATIONS_MIN), |text| {
-        text.parse().map_err(|_| FormatError(format!("Failed to parse iterations count: {text}")))
-    })?;
+    let iterations =
+        settings.remove("iterations").map_or(Ok(SCRAM_ITERATIONS_MIN), parse_iterations)?;
     let secret = match (settings.remove("password"), settings.remove("saltedpassword")) {
         (Some(password), _) => Secret::Password(password),
         (None, Some(_)) if salt.is_none() => {
-            return Err(refusal("You must supply 'salt' with 'saltedpassword' to add-scram"));
+            return Err(invalid("saltedpassword needs its salt"));
         }
-        (None, Some(salted)) => Secret::Salted(decode("saltedPassword", salted)?),
+        (None, Some(salted)) => Secret::Salted(decode("saltedpassword", salted)?),
         (None, None) => {
-            let message = "You must supply one of 'password' or 'saltedpassword' to add-scram";
-            return Err(refusal(message));
+            let message = "password or saltedpassword is required";
+            return Err(invalid(message));
         }
     };
     if !settings.is_empty() {
         let unknown: Vec<&str> = settings.into_keys().collect();
-        return Err(FormatError(format!("Unknown SCRAM configurations: {}", unknown.join(", "))));
+        return Err(invalid(&format!("unknown keys {unknown:?}")));
     }
-    check_iterations(mechanism, iterations)?;
 
     let salt = salt.unwrap_or_else(|| {
         let mut salt = vec![0; SALT_BYTES];
@@ -72,7 +67,7 @@ pub(super) fn credential(
         Secret::Salted(salted) => salted,
     };
     if salted.is_empty() {
-        return Err(refusal("Empty key"));
+        return Err(invalid("the password is empty"));
     }
     let (stored_key, server_key) = mechanism.keys(&salted);
     Ok(UserScramCredentialRecord {
@@ -92,11 +87,11 @@ enum Secret<'a> {
     Salted(Vec<u8>),
 }
 
-fn refusal(message: &str) -> FormatError {
-    FormatError(message.to_owned())
+fn invalid(message: &str) -> FormatError {
+    FormatError(format!("--add-scram: {message}."))
 }
 
-/// The settings of a list, whose values can stand in quotes. Commas at its end mean nothing.
+/// Splits a list into keys and optionally quoted values. Trailing commas are ignored.
 fn settings(list: &str) -> Result<BTreeMap<&str, &str>, FormatError> {
     let settings = list.trim_end_matches(',');
     if settings.is_empty() && !list.is_empty() {
@@ -104,77 +99,56 @@ fn settings(list: &str) -> Result<BTreeMap<&str, &str>, FormatError> {
     }
     let pair = |setting| {
         let pair = str::split_once(setting, '=');
-        let (name, value) = pair.ok_or_else(|| {
-            FormatError(format!("No equals sign found in SCRAM component: {setting}"))
-        })?;
+        let (name, value) = pair.ok_or_else(|| invalid(SYNTAX))?;
         let bare = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
         Ok((name, bare.unwrap_or(value)))
     };
     settings.split(',').map(pair).collect()
 }
 
-fn decode(what: &str, text: &str) -> Result<Vec<u8>, FormatError> {
-    let error = |_| FormatError(format!("Failed to decode given {what}: {text}"));
-    BASE64.decode(text).map_err(error)
+fn decode(key: &str, text: &str) -> Result<Vec<u8>, FormatError> {
+    BASE64.decode(text).map_err(|_| invalid(&format!("{key} is not valid Base64")))
 }
 
-fn check_iterations(mechanism: ScramMechanism, iterations: i32) -> Result<(), FormatError> {
-    let (limit, wrong) = match iterations {
-        ..SCRAM_ITERATIONS_MIN => (SCRAM_ITERATIONS_MIN, ">="),
-        SCRAM_ITERATIONS_MIN..=SCRAM_ITERATIONS_MAX => return Ok(()),
-        _ => (SCRAM_ITERATIONS_MAX, "<="),
-    };
-    let name = match mechanism {
-        ScramMechanism::Sha256 => "SCRAM_SHA_256",
-        ScramMechanism::Sha512 => "SCRAM_SHA_512",
-    };
-    Err(FormatError(format!(
-        "The 'iterations' value must be {wrong} {limit} for add-scram using {name}"
-    )))
+fn parse_iterations(text: &str) -> Result<i32, FormatError> {
+    let (min, max) = (SCRAM_ITERATIONS_MIN, SCRAM_ITERATIONS_MAX);
+    let iterations = text.parse().ok().filter(|count| (min..=max).contains(count));
+    iterations.ok_or_else(|| invalid(&format!("iterations must be from {min} to {max}")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// What Kafka 4.4.0 says of each behind `SCRAM-SHA-256`.
+    /// Kafka 4.4.0 rejects each of these too.
     #[test]
-    fn slips_are_told_in_kafkas_words() {
-        let no_secret = "You must supply one of 'password' or 'saltedpassword' to add-scram";
+    fn invalid_arguments_are_rejected() {
+        let iterations = "iterations must be from 4096 to 16384";
         for (rest, expected) in [
-            ("", "Failed to find equals sign in SCRAM argument 'SCRAM-SHA-256'"),
-            ("X=[a]", "The add-scram mechanism SCRAM-SHA-256X is not supported."),
-            ("=a", "Expected configuration string to start with ["),
-            ("=[a", "Expected configuration string to end with ]"),
-            ("=[a]", "No equals sign found in SCRAM component: a"),
-            ("=[]", "No equals sign found in SCRAM component: "),
-            ("=[,]", "You must supply 'name' to add-scram"),
-            ("=[name=a]", no_secret),
-            ("=[name=a,password=]", "Empty key"),
-            (
-                "=[name=a,password=b,iterations=4095]",
-                "The 'iterations' value must be >= 4096 for add-scram using SCRAM_SHA_256",
-            ),
-            (
-                "=[name=a,password=b,iterations=16385]",
-                "The 'iterations' value must be <= 16384 for add-scram using SCRAM_SHA_256",
-            ),
-            ("=[name=a,password=b,iterations=x]", "Failed to parse iterations count: x"),
-            ("=[name=a,password=b,salt=*]", "Failed to decode given salt: *"),
-            (
-                "=[name=a,saltedpassword=b]",
-                "You must supply 'salt' with 'saltedpassword' to add-scram",
-            ),
-            ("=[name=a,saltedpassword=*,salt=bbb]", "Failed to decode given saltedPassword: *"),
-            ("=[name=a,password=b, x=y,b=]", "Unknown SCRAM configurations:  x, b"),
+            ("", SYNTAX),
+            ("X=[a]", "the mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512"),
+            ("=a", SYNTAX),
+            ("=[a", SYNTAX),
+            ("=[a]", SYNTAX),
+            ("=[]", SYNTAX),
+            ("=[,]", "name is missing"),
+            ("=[name=a]", "password or saltedpassword is required"),
+            ("=[name=a,password=]", "the password is empty"),
+            ("=[name=a,password=b,iterations=4095]", iterations),
+            ("=[name=a,password=b,iterations=16385]", iterations),
+            ("=[name=a,password=b,iterations=x]", iterations),
+            ("=[name=a,password=b,salt=*]", "salt is not valid Base64"),
+            ("=[name=a,saltedpassword=b]", "saltedpassword needs its salt"),
+            ("=[name=a,saltedpassword=*,salt=bbb]", "saltedpassword is not valid Base64"),
+            ("=[name=a,password=b, x=y,b=]", r#"unknown keys [" x", "b"]"#),
         ] {
             let found = credential(&format!("SCRAM-SHA-256{rest}"), &mut Random::new(1));
-            assert_eq!(found.expect_err(rest).to_string(), expected);
+            assert_eq!(found.expect_err(rest).to_string(), format!("--add-scram: {expected}."));
         }
     }
 
     #[test]
-    fn a_salt_is_drawn_where_none_is_given() {
+    fn a_missing_salt_is_generated() {
         let mut random = Random::new(1);
         let mut salt = || {
             let record = credential("SCRAM-SHA-512=[name=a,password=\"b c\"]", &mut random);

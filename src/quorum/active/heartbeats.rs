@@ -1,0 +1,136 @@
+//! Broker sessions on the active controller: registration, heartbeats and expiry.
+
+use base::{Duration, Instant, NodeId, Offset, Uuid};
+use controller::{Params, Proposal, Sessions};
+use metadata::Image;
+use protocol::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
+    BrokerRegistrationResponse, ErrorCode,
+};
+
+#[derive(Debug)]
+pub(crate) struct Heartbeats {
+    sessions: Sessions,
+    /// The incarnation id of the broker in this process.
+    local_broker: Uuid,
+    /// The last rejected registration, so that its retries are not logged.
+    last_rejection: Option<(NodeId, Uuid, ErrorCode)>,
+}
+
+impl Heartbeats {
+    /// Starts new sessions for the brokers in `image`.
+    pub(super) fn new(
+        now: Instant,
+        session_timeout: Duration,
+        image: &Image,
+        local_broker: Uuid,
+    ) -> Self {
+        let mut sessions = Sessions::new(session_timeout);
+        sessions.begin(now, image);
+        Self { sessions, local_broker, last_rejection: None }
+    }
+
+    pub(crate) fn register(
+        &mut self,
+        now: Instant,
+        params: &Params,
+        image: &Image,
+        log_end: Offset,
+        request: &BrokerRegistrationRequest,
+    ) -> Proposal<BrokerRegistrationResponse> {
+        let id = NodeId(request.broker_id);
+        // This process holds the directory lock, so its broker's previous incarnation has exited.
+        let has_session = request.incarnation_id != self.local_broker
+            && image.broker(id).is_some_and(|broker| self.sessions.is_alive(now, id, broker.epoch));
+        match controller::register_broker(params, image, request, log_end.0, has_session) {
+            Ok(proposal) => proposal.map(|broker_epoch| BrokerRegistrationResponse {
+                broker_epoch,
+                ..BrokerRegistrationResponse::default()
+            }),
+            Err(error) => {
+                // The response has no error message field.
+                let error_code = error.code;
+                let rejection = (id, request.incarnation_id, error_code);
+                if self.last_rejection.replace(rejection) != Some(rejection) {
+                    let reason = error.message.as_deref().unwrap_or(error_code.message());
+                    tracing::warn!(broker = %id, ?reason, "rejected broker registration");
+                }
+                Proposal::nothing(BrokerRegistrationResponse { error_code, ..Default::default() })
+            }
+        }
+    }
+
+    pub(crate) fn heartbeat(
+        &mut self,
+        now: Instant,
+        params: &Params,
+        image: &Image,
+        log_end: Offset,
+        request: &BrokerHeartbeatRequest,
+    ) -> Proposal<BrokerHeartbeatResponse> {
+        let sessions = &mut self.sessions;
+        let proposal = match controller::heartbeat(params, image, sessions, request) {
+            Ok(proposal) => proposal,
+            Err(error) => {
+                let response =
+                    BrokerHeartbeatResponse { error_code: error.code, ..Default::default() };
+                return Proposal::nothing(response);
+            }
+        };
+        let id = NodeId(request.broker_id);
+        if proposal.response.should_shut_down {
+            sessions.end(id);
+            return proposal;
+        }
+        sessions.hear(now, id, request.broker_epoch, request.current_metadata_offset);
+        if request.want_shut_down {
+            let records = i64::try_from(proposal.records.len()).expect("a batch fits in memory");
+            sessions.goes_down(id, log_end.0 + records - 1);
+        }
+        proposal
+    }
+
+    pub(super) fn check_interval(&self) -> Duration {
+        self.sessions.check_interval()
+    }
+
+    /// Fences at most one broker. The response says whether there was one.
+    pub(super) fn fence_stale_broker(
+        &mut self,
+        now: Instant,
+        params: &Params,
+        image: &Image,
+    ) -> Proposal<bool> {
+        let records = controller::fence_stale_broker(params, image, &mut self.sessions, now);
+        records.map_or(Proposal::nothing(false), |records| Proposal::new(records, true))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::RegisterBrokerRecord;
+
+    use super::*;
+    use crate::testing::{CLUSTER, at_ms, image_of, params};
+
+    #[test]
+    fn only_the_local_broker_may_replace_a_live_session() {
+        let record = RegisterBrokerRecord { broker_id: 1, fenced: false, ..Default::default() };
+        let (image, params) = (image_of([record.into()]), params().controller());
+        let (local, remote) = (Uuid([1; 16]), Uuid([2; 16]));
+        let mut heartbeats = Heartbeats::new(at_ms(0), Duration::from_secs(9), &image, local);
+        let mut is_duplicate = |ms, incarnation_id| {
+            let request = BrokerRegistrationRequest {
+                broker_id: 1,
+                cluster_id: CLUSTER.into(),
+                incarnation_id,
+                ..Default::default()
+            };
+            let proposal = heartbeats.register(at_ms(ms), &params, &image, Offset(9), &request);
+            proposal.response.error_code == ErrorCode::DUPLICATE_BROKER_REGISTRATION
+        };
+        assert!(is_duplicate(1, remote));
+        assert!(!is_duplicate(1, local));
+        assert!(!is_duplicate(9_001, remote));
+    }
+}

@@ -1,0 +1,157 @@
+//! The state that exists only on the active controller, and only for one leader epoch.
+
+mod commit_queue;
+pub(crate) mod heartbeats;
+mod periodic;
+
+use base::{Instant, Now, Offset, Uuid};
+use bytes::Bytes;
+use config::BrokerConfig;
+use controller::{Activation, MutationQuotas, Params, Proposal};
+use metadata::{Image, VersionedRecord};
+use protocol::{ControllerRegistrationRequest, NoOpRecord};
+
+use crate::params::millis;
+use crate::raft_driver::RaftDriver;
+use crate::request::{PendingRequest, Requester, ResponseFrame};
+use commit_queue::CommitQueue;
+use heartbeats::Heartbeats;
+use periodic::{Schedule, Task};
+
+/// The only writer of metadata records.
+#[derive(Debug)]
+pub(crate) struct ActiveController {
+    /// The end offset of the activation records.
+    activation_end: Offset,
+    commit_queue: CommitQueue,
+    heartbeats: Heartbeats,
+    schedule: Schedule,
+    mutation_quotas: MutationQuotas,
+}
+
+impl ActiveController {
+    /// Appends the activation records and this controller's `registration`. `local_broker` is the
+    /// incarnation id of the broker in this process.
+    pub(crate) fn activate(
+        now: Now,
+        config: &BrokerConfig,
+        driver: &mut RaftDriver,
+        registration: &ControllerRegistrationRequest,
+        local_broker: Uuid,
+    ) -> Self {
+        assert!(driver.is_leader(), "only the quorum leader can be the active controller");
+        let bootstrap = driver.take_bootstrap_records();
+        let image = driver.timeline().applied();
+        let records = controller::activation_records(&Activation {
+            log_is_empty: image.provenance().last_offset < Offset(0),
+            open_transaction: driver.timeline().transaction_start(),
+            bootstrap: &bootstrap,
+            metadata_version: image.metadata_version(),
+            min_insync_replicas: match config.settings().get("min.insync.replicas") {
+                Some(config::Value::Integer(value)) => i32::try_from(*value).unwrap_or(1),
+                _ => 1,
+            },
+        });
+        driver.append(now, &records);
+        let proposal = controller::register_controller(driver.timeline().applied(), registration);
+        let activation_end = driver.append(now, &proposal.records);
+        let timeout = millis(config.simple.broker_session_timeout_ms);
+        let heartbeats =
+            Heartbeats::new(now.mono, timeout, driver.timeline().applied(), local_broker);
+        Self {
+            activation_end,
+            commit_queue: CommitQueue::default(),
+            schedule: Schedule::new(now.mono, &config.simple, heartbeats.check_interval()),
+            heartbeats,
+            mutation_quotas: MutationQuotas::new(&config.simple),
+        }
+    }
+
+    /// Nothing is published or acknowledged until this holds.
+    pub(crate) fn is_activation_committed(&self, high_watermark: Offset) -> bool {
+        high_watermark >= self.activation_end
+    }
+
+    pub(crate) fn heartbeats(&mut self) -> &mut Heartbeats {
+        &mut self.heartbeats
+    }
+
+    pub(crate) fn mutation_quotas(&mut self) -> &mut MutationQuotas {
+        &mut self.mutation_quotas
+    }
+
+    /// Appends a handler's records and holds its response until they commit. A response without
+    /// records waits too, because it may depend on earlier uncommitted ones.
+    pub(crate) fn submit(
+        &mut self,
+        now: Now,
+        driver: &mut RaftDriver,
+        request: PendingRequest,
+        result: Result<Proposal<Bytes>, String>,
+    ) {
+        let records = result.as_ref().map_or(&[][..], |proposal| &proposal.records);
+        let end_offset = driver.append(now, records);
+        self.commit_queue.push(end_offset, request, result.map(|proposal| proposal.response));
+    }
+
+    pub(crate) fn pop_committed(
+        &mut self,
+        high_watermark: Offset,
+    ) -> Option<(Requester, ResponseFrame)> {
+        self.commit_queue.pop_committed(high_watermark)
+    }
+
+    pub(crate) fn awaits_commit(&self) -> bool {
+        !self.commit_queue.is_empty()
+    }
+
+    /// Removes the requests that have expired. Their records may still commit.
+    pub(crate) fn expire(
+        &mut self,
+        is_expired: impl Fn(&PendingRequest) -> bool,
+    ) -> Vec<PendingRequest> {
+        self.commit_queue.expire(is_expired)
+    }
+
+    /// Ends the epoch. Returns the uncommitted requests and discards their responses.
+    pub(crate) fn into_uncommitted(self) -> impl Iterator<Item = PendingRequest> {
+        self.commit_queue.into_requests()
+    }
+
+    pub(crate) fn next_timer(&self) -> Option<Instant> {
+        self.schedule.next_timer()
+    }
+
+    pub(crate) fn run_periodic_tasks(
+        &mut self,
+        now: Now,
+        params: &Params,
+        driver: &mut RaftDriver,
+    ) {
+        while let Some(task) = self.schedule.pop_due(now.mono) {
+            if !driver.is_leader() {
+                continue;
+            }
+            let mut has_more = false;
+            if !driver.is_disk_full() {
+                let proposal = self.run(now.mono, task, params, driver.timeline().applied());
+                driver.append(now, &proposal.records);
+                has_more = proposal.response;
+            }
+            self.schedule.reschedule(now.mono, task, has_more);
+        }
+    }
+
+    /// Returns the task's records, and whether it may have more work.
+    fn run(&mut self, now: Instant, task: Task, params: &Params, image: &Image) -> Proposal<bool> {
+        match task {
+            Task::WriteNoOp => {
+                let record = VersionedRecord { record: NoOpRecord::default().into(), version: 0 };
+                Proposal::new(vec![record], false)
+            }
+            Task::FenceStaleBroker => self.heartbeats.fence_stale_broker(now, params, image),
+            Task::BalanceLeaders => controller::balance_leaders(params, image),
+            Task::ElectUncleanLeaders => controller::elect_unclean_leaders(params, image),
+        }
+    }
+}

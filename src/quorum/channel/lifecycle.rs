@@ -1,0 +1,490 @@
+//! Registration, heartbeats and controlled shutdown of this node's broker
+//! (`BrokerLifecycleManager`). It also decides when a stopping node may close the metadata log.
+//!
+//! | State | Sends | Ends when |
+//! |---|---|---|
+//! | Starting | nothing | the data shards have opened their logs and listeners |
+//! | Registering | BrokerRegistration | the broker has an epoch |
+//! | Running | heartbeats | the node stops, or the controller rejects the epoch |
+//! | Unregistered | nothing | the node stops |
+//! | Stopping | heartbeats that request shutdown | the controller approves, or on timeout |
+//! | Stopped | nothing | |
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use base::{Duration, Instant, Uuid};
+use config::BrokerConfig;
+use intercom::{Endpoint, QuorumReply};
+use metadata::Image;
+use network::{PeerError, PeerResponse};
+use protocol::broker_registration_request::{Feature, Listener};
+use protocol::{BrokerHeartbeatRequest, BrokerRegistrationRequest, ErrorCode};
+
+use crate::params::{QuorumParams, millis};
+use crate::request::{ControllerRequest, Purpose, Requester};
+
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// The backoff while another process has a session with this broker id.
+const DUPLICATE_ID_BACKOFF: Duration = Duration::from_secs(1);
+const SHUTDOWN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a controller outlasts its own broker while other brokers are in controlled shutdown.
+const LINGER_MAX: Duration = Duration::from_secs(1);
+/// How long a stopping node waits for a registered broker.
+const NODE_STOP_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long it waits if no broker has registered.
+const UNREGISTERED_NODE_STOP_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) enum LifecycleEvent {
+    Reply(Requester, QuorumReply),
+    /// [`BrokerLifecycle::valid_epoch`] has changed.
+    EpochChanged,
+    /// The node must exit with this error message.
+    Failed(String),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Starting,
+    Registering,
+    Running,
+    Unregistered,
+    Stopping,
+    Stopped,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum NodeStop {
+    NotRequested,
+    Requested { deadline: Instant },
+    Approved,
+}
+
+#[derive(Debug)]
+pub(crate) struct BrokerLifecycle {
+    config: Arc<BrokerConfig>,
+    state: State,
+    /// When the current state times out. In `Stopped`, when lingering ends.
+    deadline: Option<Instant>,
+    registration: BrokerRegistrationRequest,
+    /// Why the last registration attempt failed.
+    registration_error: Option<String>,
+    /// The data shard that waits for unfencing or for shutdown approval.
+    waiter: Option<Requester>,
+    epoch: Option<i64>,
+    is_fenced: bool,
+    /// The metadata offset in the last heartbeat.
+    reported_offset: i64,
+    has_unreported_directories: bool,
+    failed_directories: Vec<Uuid>,
+    cordoned_directories: Vec<Uuid>,
+    is_in_flight: bool,
+    next_request_at: Instant,
+    /// Whether the broker has shut down, or the node has no broker.
+    has_left: bool,
+    node_stop: NodeStop,
+    events: VecDeque<LifecycleEvent>,
+}
+
+impl BrokerLifecycle {
+    pub(crate) fn new(params: &QuorumParams, incarnation_id: Uuid) -> Self {
+        let config = &params.config;
+        let features = metadata::supported_features().into_iter().map(|(name, range)| Feature {
+            name: name.into(),
+            min_supported_version: range.min,
+            max_supported_version: range.max,
+            ..Feature::default()
+        });
+        Self {
+            config: Arc::clone(config),
+            state: State::Starting,
+            deadline: None,
+            registration: BrokerRegistrationRequest {
+                broker_id: config.node_id.0,
+                cluster_id: params.cluster_id.as_str().into(),
+                incarnation_id,
+                features: features.collect(),
+                rack: config.simple.broker_rack.as_deref().map(Into::into),
+                ..BrokerRegistrationRequest::default()
+            },
+            registration_error: None,
+            waiter: None,
+            epoch: None,
+            is_fenced: true,
+            reported_offset: -1,
+            has_unreported_directories: false,
+            failed_directories: Vec::new(),
+            cordoned_directories: Vec::new(),
+            is_in_flight: false,
+            next_request_at: Instant::ZERO,
+            has_left: !config.roles.broker,
+            node_stop: NodeStop::NotRequested,
+            events: VecDeque::new(),
+        }
+    }
+
+    pub(crate) fn incarnation(&self) -> Uuid {
+        self.registration.incarnation_id
+    }
+
+    /// The epoch of the last registration.
+    pub(crate) fn last_epoch(&self) -> Option<i64> {
+        self.epoch
+    }
+
+    /// The broker's epoch, unless the controller has rejected it.
+    pub(crate) fn valid_epoch(&self) -> Option<i64> {
+        self.epoch.filter(|_| self.state != State::Unregistered)
+    }
+
+    /// The log directories that may receive new replicas.
+    pub(crate) fn usable_directories(&self, image: &Image) -> Vec<Uuid> {
+        let all = match image.broker(self.config.node_id) {
+            // The data shards have not reported their directories yet.
+            Some(previous) if self.state == State::Starting => &previous.directories,
+            _ => &self.registration.log_dirs,
+        };
+        let is_usable = |id: &Uuid| {
+            !self.failed_directories.contains(id) && !self.cordoned_directories.contains(id)
+        };
+        all.iter().copied().filter(is_usable).collect()
+    }
+
+    /// Fails if another process has registered with this broker's id since it began serving.
+    pub(crate) fn check_not_replaced(&self, image: &Image) -> Result<(), String> {
+        if let (Some(epoch), Some(broker)) = (self.epoch, image.broker(self.config.node_id))
+            && self.waiter.is_none()
+            && broker.incarnation != self.incarnation()
+            && broker.epoch > epoch
+        {
+            return Err(format!(
+                "Another process was registered as broker {} after this one's session expired. \
+                 Exiting to keep their replicas apart. Give each broker a unique node.id.",
+                broker.id
+            ));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn next_event(&mut self) -> Option<LifecycleEvent> {
+        self.events.pop_front()
+    }
+
+    pub(crate) fn next_timer(&self, is_controller_available: bool) -> Option<Instant> {
+        let request = (is_controller_available && self.may_send()).then_some(self.next_request_at);
+        let node_stop = match self.node_stop {
+            NodeStop::Requested { deadline } => Some(deadline),
+            NodeStop::NotRequested | NodeStop::Approved => None,
+        };
+        [request, self.deadline, node_stop].into_iter().flatten().min()
+    }
+
+    /// Starts the wait for the first metadata image.
+    pub(crate) fn start(&mut self, now: Instant) {
+        self.deadline = self.config.roles.broker.then(|| now + self.registration_timeout());
+    }
+
+    /// Starts registering. `from` gets a reply when the broker is unfenced or registration fails.
+    pub(crate) fn register(
+        &mut self,
+        now: Instant,
+        from: Requester,
+        endpoints: &[Endpoint],
+        previous_epoch: i64,
+        directories: Vec<Uuid>,
+    ) {
+        let listeners = endpoints.iter().map(|endpoint| Listener {
+            name: (&*endpoint.name).into(),
+            host: (&*endpoint.host).into(),
+            port: endpoint.port,
+            security_protocol: endpoint.security_protocol.0,
+            ..Listener::default()
+        });
+        self.registration.listeners = listeners.collect();
+        self.registration.previous_broker_epoch = previous_epoch;
+        self.registration.log_dirs = directories;
+        self.waiter = Some(from);
+        self.has_unreported_directories = false;
+        self.next_request_at = now;
+        self.begin_registering(now);
+    }
+
+    /// Reports failed and cordoned directories in an immediate heartbeat.
+    pub(crate) fn set_directories(&mut self, failed: Vec<Uuid>, cordoned: Vec<Uuid>) {
+        self.failed_directories = failed;
+        self.cordoned_directories = cordoned;
+        self.has_unreported_directories = true;
+    }
+
+    /// Starts controlled shutdown. `from` gets a reply when the broker may stop. Shutdown does not
+    /// wait for space on the metadata log's disk.
+    pub(crate) fn shut_down(&mut self, now: Instant, from: Requester, is_disk_full: bool) {
+        let needs_approval = self.valid_epoch().is_some() && !is_disk_full;
+        if needs_approval {
+            self.report_ready();
+        }
+        self.waiter = Some(from);
+        if !needs_approval {
+            return self.leave(now);
+        }
+        if !self.config.simple.controlled_shutdown_enable {
+            tracing::info!(
+                "controlled shutdown is disabled: leaders move when the session expires"
+            );
+            return self.leave(now);
+        }
+        self.state = State::Stopping;
+        self.deadline = Some(now + self.session_timeout());
+        self.next_request_at = now;
+    }
+
+    /// The request to send, if one is due. `image` is the last published one.
+    pub(crate) fn poll(
+        &mut self,
+        now: Instant,
+        image: Option<&Image>,
+    ) -> Option<ControllerRequest> {
+        let offset = image.map_or(-1, |image| image.provenance().last_offset.0);
+        // The broker can be unfenced as soon as it has replayed its own registration.
+        let is_urgent = self.epoch.is_some_and(|epoch| {
+            self.has_unreported_directories || (self.reported_offset < epoch && offset >= epoch)
+        });
+        if !self.may_send() || (now < self.next_request_at && !is_urgent) {
+            return None;
+        }
+        self.is_in_flight = true;
+        let Some(broker_epoch) = self.epoch else {
+            return Some(ControllerRequest::new(
+                Purpose::RegisterBroker,
+                self.registration.clone(),
+            ));
+        };
+        self.reported_offset = offset;
+        self.has_unreported_directories = false;
+        let can_cordon = image.is_some_and(|it| it.metadata_version().has_cordoned_directories());
+        let heartbeat = BrokerHeartbeatRequest {
+            broker_id: self.config.node_id.0,
+            broker_epoch,
+            current_metadata_offset: offset,
+            want_shut_down: self.state == State::Stopping,
+            offline_log_dirs: self.failed_directories.clone(),
+            cordoned_log_dirs: can_cordon.then(|| self.cordoned_directories.clone()),
+            ..BrokerHeartbeatRequest::default()
+        };
+        Some(ControllerRequest::new(Purpose::Heartbeat, heartbeat))
+    }
+
+    /// Times out the current state if its deadline has passed.
+    pub(crate) fn check_deadline(&mut self, now: Instant, is_loading: bool, has_metadata: bool) {
+        if self.deadline.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        let reason = self.registration_error.as_deref().unwrap_or("no active controller is known");
+        let message = format!(
+            "The broker could not be registered within initial.broker.registration.timeout.ms: \
+             {reason}"
+        );
+        match self.state {
+            // Loading a long log is progress.
+            State::Starting if is_loading => self.start(now),
+            State::Starting if !has_metadata && self.node_stop == NodeStop::NotRequested => {
+                self.events.push_back(LifecycleEvent::Failed(message));
+            }
+            State::Registering => self.fail_registration(message),
+            State::Stopping => {
+                tracing::warn!("controlled shutdown timed out; shutting down without approval");
+                self.leave(now);
+            }
+            State::Starting | State::Running | State::Unregistered | State::Stopped => {}
+        }
+    }
+
+    pub(crate) fn on_registration_response(
+        &mut self,
+        now: Instant,
+        response: Result<PeerResponse, PeerError>,
+    ) {
+        self.is_in_flight = false;
+        self.next_request_at = now + RETRY_BACKOFF;
+        let response = match response.map(|it| it.decode::<BrokerRegistrationRequest>()) {
+            Ok(Ok(response)) => response,
+            Ok(Err(error)) => return self.log_retry(error.to_string()),
+            Err(error) => return self.log_retry(error.to_string()),
+        };
+        let reason = response.error_code;
+        match response.error_code {
+            ErrorCode::NONE => self.on_registered(now, response.broker_epoch),
+            // The session of this broker's previous process may not have expired yet.
+            ErrorCode::DUPLICATE_BROKER_REGISTRATION => {
+                self.next_request_at = now + DUPLICATE_ID_BACKOFF;
+                self.log_retry(format!(
+                    "{reason}. Unless this broker has just restarted, stop the other process or \
+                     give this one a unique node.id."
+                ));
+            }
+            ErrorCode::NOT_CONTROLLER
+            | ErrorCode::REQUEST_TIMED_OUT
+            | ErrorCode::UNKNOWN_SERVER_ERROR => self.log_retry(reason.to_string()),
+            _ => self.fail_registration(format!("The broker cannot be registered: {reason}")),
+        }
+    }
+
+    pub(crate) fn on_heartbeat_response(
+        &mut self,
+        now: Instant,
+        response: Result<PeerResponse, PeerError>,
+    ) {
+        self.is_in_flight = false;
+        let is_stopping = self.state == State::Stopping;
+        let backoff = if is_stopping { SHUTDOWN_HEARTBEAT_INTERVAL } else { RETRY_BACKOFF };
+        self.next_request_at = now + backoff;
+        let Ok(Ok(response)) = response.map(|it| it.decode::<BrokerHeartbeatRequest>()) else {
+            return tracing::debug!("broker heartbeat failed");
+        };
+        match response.error_code {
+            ErrorCode::NONE => {}
+            ErrorCode::STALE_BROKER_EPOCH => return self.on_stale_epoch(now),
+            error => return tracing::info!(%error, "broker heartbeat was rejected"),
+        }
+        if response.is_fenced != self.is_fenced {
+            self.is_fenced = response.is_fenced;
+            match response.is_fenced {
+                true if is_stopping => tracing::info!("controlled shutdown approved"),
+                true => tracing::warn!("the broker is fenced and cannot lead partitions"),
+                false => tracing::info!("the broker is unfenced"),
+            }
+        }
+        if !response.is_fenced {
+            self.report_ready();
+        }
+        if !is_stopping {
+            self.next_request_at = now + self.heartbeat_interval();
+        } else if response.should_shut_down {
+            self.leave(now);
+        } else {
+            self.deadline = Some(now + self.session_timeout());
+        }
+    }
+
+    /// The node was told to stop. Its broker goes first.
+    pub(crate) fn on_node_stopping(&mut self, now: Instant) {
+        if self.node_stop == NodeStop::NotRequested {
+            let timeout = self.epoch.map_or(UNREGISTERED_NODE_STOP_TIMEOUT, |_| NODE_STOP_TIMEOUT);
+            self.node_stop = NodeStop::Requested { deadline: now + timeout };
+        }
+    }
+
+    /// Returns true once, when a stopping node should close the metadata log. `is_drained` means
+    /// that no response is worth waiting for.
+    pub(crate) fn poll_node_stop(&mut self, now: Instant, image: &Image, is_drained: bool) -> bool {
+        let NodeStop::Requested { deadline } = self.node_stop else { return false };
+        let is_late = deadline <= now;
+        let is_done = self.has_left && is_drained && !self.should_linger(image);
+        if !is_done && !is_late {
+            return false;
+        }
+        if is_late && self.epoch.is_some() {
+            tracing::warn!("broker shutdown timed out; closing the metadata log");
+            if self.state == State::Stopping {
+                self.leave(now);
+            }
+        }
+        self.node_stop = NodeStop::Approved;
+        true
+    }
+
+    /// Whether another broker still needs the quorum to finish its controlled shutdown. When all
+    /// nodes stop at once, the last would otherwise wait out its session timeout.
+    fn should_linger(&self, image: &Image) -> bool {
+        let mut others = image.alive_brokers().filter(|broker| broker.id != self.config.node_id);
+        self.deadline.is_some() && others.any(|broker| broker.in_controlled_shutdown)
+    }
+
+    fn may_send(&self) -> bool {
+        !self.is_in_flight
+            && matches!(self.state, State::Registering | State::Running | State::Stopping)
+    }
+
+    fn begin_registering(&mut self, now: Instant) {
+        self.state = State::Registering;
+        self.epoch = None;
+        self.deadline = Some(now + self.registration_timeout());
+    }
+
+    fn on_registered(&mut self, now: Instant, epoch: i64) {
+        tracing::info!(epoch, "the broker is registered");
+        self.registration_error = None;
+        self.epoch = Some(epoch);
+        self.deadline = None;
+        self.reported_offset = -1;
+        self.next_request_at = now + self.heartbeat_interval();
+        if self.state == State::Registering {
+            self.state = State::Running;
+        }
+        self.events.push_back(LifecycleEvent::EpochChanged);
+    }
+
+    /// Logs a registration failure unless it repeats the previous one.
+    fn log_retry(&mut self, reason: String) {
+        if self.registration_error.as_ref() != Some(&reason) {
+            tracing::info!(reason, "the broker is not registered yet");
+            self.registration_error = Some(reason);
+        }
+    }
+
+    fn fail_registration(&mut self, message: String) {
+        self.state = State::Stopped;
+        self.reply(QuorumReply::BrokerReady(Err(message)));
+    }
+
+    fn on_stale_epoch(&mut self, now: Instant) {
+        if self.state == State::Stopping {
+            self.leave(now);
+        } else if self.waiter.is_some() {
+            // It has not served anything under the old epoch.
+            self.begin_registering(now);
+        } else {
+            tracing::warn!("this broker was unregistered; restart it to rejoin the cluster");
+            self.state = State::Unregistered;
+            self.events.push_back(LifecycleEvent::EpochChanged);
+        }
+    }
+
+    fn report_ready(&mut self) {
+        if let (State::Running, Some(epoch)) = (self.state, self.epoch) {
+            self.reply(QuorumReply::BrokerReady(Ok(epoch)));
+        }
+    }
+
+    fn leave(&mut self, now: Instant) {
+        self.state = State::Stopped;
+        self.has_left = true;
+        self.deadline = self.config.roles.controller.then(|| now + LINGER_MAX);
+        self.reply(QuorumReply::BrokerStopping);
+    }
+
+    fn reply(&mut self, reply: QuorumReply) {
+        self.events.extend(self.waiter.take().map(|to| LifecycleEvent::Reply(to, reply)));
+    }
+
+    fn registration_timeout(&self) -> Duration {
+        positive_millis(self.config.simple.initial_broker_registration_timeout_ms)
+    }
+
+    fn session_timeout(&self) -> Duration {
+        positive_millis(self.config.simple.broker_session_timeout_ms)
+    }
+
+    fn heartbeat_interval(&self) -> Duration {
+        positive_millis(self.config.simple.broker_heartbeat_interval_ms)
+    }
+}
+
+/// Kafka accepts any value for these settings, but zero would make the shard spin.
+fn positive_millis(ms: i32) -> Duration {
+    millis(ms.max(1))
+}

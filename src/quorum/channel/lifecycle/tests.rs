@@ -1,0 +1,92 @@
+use protocol::{BrokerHeartbeatResponse, BrokerRegistrationResponse};
+
+use super::*;
+use crate::testing::{SHARD, at_ms, params, peer_response};
+
+/// A broker whose first registration attempt has ended with this code.
+fn after_registration(error_code: ErrorCode) -> BrokerLifecycle {
+    let mut broker = BrokerLifecycle::new(&params(), Uuid([1; 16]));
+    broker.register(at_ms(0), SHARD, &[], -1, Vec::new());
+    assert_eq!(poll(&mut broker, 0), Some(Purpose::RegisterBroker));
+    let response = BrokerRegistrationResponse { error_code, broker_epoch: 7, ..Default::default() };
+    broker
+        .on_registration_response(at_ms(0), peer_response::<BrokerRegistrationRequest>(&response));
+    broker
+}
+
+fn serving() -> BrokerLifecycle {
+    let mut broker = after_registration(ErrorCode::NONE);
+    assert!(reply(&mut broker).is_none(), "it is still fenced");
+    heartbeat(&mut broker, ErrorCode::NONE, false);
+    assert!(matches!(reply(&mut broker), Some(QuorumReply::BrokerReady(Ok(7)))));
+    broker
+}
+
+fn poll(broker: &mut BrokerLifecycle, ms: u64) -> Option<Purpose> {
+    broker.poll(at_ms(ms), None).map(|request| request.into_remote().0)
+}
+
+fn heartbeat(broker: &mut BrokerLifecycle, error_code: ErrorCode, should_shut_down: bool) {
+    let response = BrokerHeartbeatResponse {
+        error_code,
+        should_shut_down,
+        is_fenced: should_shut_down,
+        ..Default::default()
+    };
+    broker.on_heartbeat_response(at_ms(0), peer_response::<BrokerHeartbeatRequest>(&response));
+}
+
+fn reply(broker: &mut BrokerLifecycle) -> Option<QuorumReply> {
+    std::iter::from_fn(|| broker.next_event()).find_map(|event| match event {
+        LifecycleEvent::Reply(_, reply) => Some(reply),
+        _ => None,
+    })
+}
+
+#[test]
+fn registration_backs_off_and_times_out_with_the_last_error() {
+    assert_eq!(after_registration(ErrorCode::NOT_CONTROLLER).next_timer(true), Some(at_ms(100)));
+    let mut broker = after_registration(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
+    assert_eq!(broker.next_timer(true), Some(at_ms(1_000)));
+    assert_eq!(broker.next_timer(false), Some(at_ms(60_000)));
+    broker.check_deadline(at_ms(60_000), false, true);
+    let Some(QuorumReply::BrokerReady(Err(message))) = reply(&mut broker) else { panic!() };
+    assert!(message.contains("DUPLICATE_BROKER_REGISTRATION"), "{message}");
+}
+
+#[test]
+fn a_failed_directory_is_reported_at_once() {
+    let mut broker = serving();
+    assert_eq!(poll(&mut broker, 1), None);
+    broker.set_directories(vec![Uuid([3; 16])], Vec::new());
+    assert_eq!(poll(&mut broker, 1), Some(Purpose::Heartbeat));
+}
+
+#[test]
+fn a_stale_epoch_is_final_only_once_the_broker_serves() {
+    let cases =
+        [(after_registration(ErrorCode::NONE), Some(Purpose::RegisterBroker)), (serving(), None)];
+    for (mut broker, next) in cases {
+        heartbeat(&mut broker, ErrorCode::STALE_BROKER_EPOCH, false);
+        assert_eq!((broker.valid_epoch(), poll(&mut broker, 5_000)), (None, next));
+    }
+}
+
+#[test]
+fn the_node_stops_after_controlled_shutdown_is_approved_or_times_out() {
+    for is_approved in [true, false] {
+        let (mut broker, image) = (serving(), Image::default());
+        broker.on_node_stopping(at_ms(0));
+        broker.shut_down(at_ms(0), SHARD, false);
+        broker.check_deadline(at_ms(8_999), false, true);
+        assert!(!broker.poll_node_stop(at_ms(8_999), &image, true));
+        match is_approved {
+            true => heartbeat(&mut broker, ErrorCode::NONE, true),
+            false => broker.check_deadline(at_ms(9_000), false, true),
+        }
+        assert!(matches!(reply(&mut broker), Some(QuorumReply::BrokerStopping)));
+        let stops = [false, true, true]
+            .map(|is_drained| broker.poll_node_stop(at_ms(9_000), &image, is_drained));
+        assert_eq!(stops, [false, true, false]);
+    }
+}

@@ -1,0 +1,191 @@
+//! Dispatches controller requests through the API table.
+//!
+//! A handler that returns records takes a [`WriteContext`], which borrows the [`ActiveController`].
+//! A standby has no such value, so it cannot run one. The records and the response go together to
+//! [`ActiveController::submit`], which releases the response only after the commit.
+
+mod context;
+mod describe;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use base::{LogLevels, Now, Random};
+use bytes::Bytes;
+use controller::{Params, Proposal, Route};
+use intercom::QuorumRequest;
+use network::ApiDescriptor;
+use protocol::{ErrorCode, RequestFrame};
+
+use crate::active::ActiveController;
+use crate::envelope::{self, Forwarded};
+use crate::params::QuorumParams;
+use crate::raft_driver::RaftDriver;
+use crate::raft_driver::inbound::RaftRequest;
+use crate::request::{PendingRequest, Requester, ResponseFrame};
+use context::{LocalContext, WriteContext};
+use table::Handler;
+
+pub(crate) use table::descriptors;
+
+/// Where a request goes when it arrives.
+#[derive(Debug)]
+pub(crate) enum Destination {
+    /// It concerns only this process and waits for no controller.
+    ThisNode,
+    Controller,
+    Raft(RaftRequest),
+}
+
+pub(crate) fn destination(frame: &RequestFrame) -> Destination {
+    match table::find(frame) {
+        Ok((_, Handler::Node(_))) => Destination::ThisNode,
+        Ok((_, Handler::Raft(codec))) => {
+            Destination::Raft(RaftRequest { codec, frame: frame.clone(), envelope: None })
+        }
+        _ => Destination::Controller,
+    }
+}
+
+pub(crate) fn descriptor(frame: &RequestFrame) -> Result<&'static ApiDescriptor, String> {
+    table::entry(frame).map(|(descriptor, _)| descriptor)
+}
+
+/// The response that fails the whole request.
+pub(crate) fn error_response(
+    frame: &RequestFrame,
+    code: ErrorCode,
+    message: &str,
+) -> ResponseFrame {
+    descriptor(frame)?.error_response(frame, code, Some(message))
+}
+
+/// The state that handlers share across leader epochs.
+#[derive(Debug)]
+pub(crate) struct Handlers {
+    params: Params,
+    random: Random,
+    log_levels: Arc<LogLevels>,
+}
+
+impl Handlers {
+    pub(crate) fn new(params: &QuorumParams, random: Random) -> Self {
+        Self { params: params.controller(), random, log_levels: Arc::clone(&params.log_levels) }
+    }
+
+    pub(crate) fn log_levels(&self) -> &Arc<LogLevels> {
+        &self.log_levels
+    }
+
+    /// Handles a request without the active controller. Writes get NOT_CONTROLLER.
+    pub(crate) fn handle_locally(
+        &mut self,
+        now: Now,
+        driver: &RaftDriver,
+        has_caught_up: bool,
+        frame: &RequestFrame,
+    ) -> ResponseFrame {
+        if let (_, Handler::Node(handle) | Handler::Read(handle)) = table::find(frame)? {
+            let mut cx = LocalContext {
+                now,
+                params: &self.params,
+                raft: driver.raft(),
+                image: driver.timeline().stable(),
+                has_caught_up,
+                log_levels: &mut self.log_levels,
+            };
+            return handle(&mut cx, frame);
+        }
+        let message = match driver.remote_leader() {
+            Some(leader) => format!("This controller is a standby; node {leader} is active."),
+            None => "The metadata quorum has no known leader.".to_owned(),
+        };
+        error_response(frame, ErrorCode::NOT_CONTROLLER, &message)
+    }
+
+    /// Handles a [`QuorumRequest::Api`]. Its response comes later from `active` or from `driver`.
+    pub(crate) fn handle_as_active(
+        &mut self,
+        now: Now,
+        active: &mut ActiveController,
+        driver: &mut RaftDriver,
+        request: PendingRequest,
+    ) {
+        let QuorumRequest::Api(frame, _) = &*request.body else {
+            unreachable!("{request:?} is not encoded")
+        };
+        let mut cx = WriteContext {
+            now,
+            principal: request.principal.clone(),
+            // This node's own broker forwards without an Envelope.
+            route: match request.from {
+                Requester::Shard { .. } => Route::Forwarded,
+                Requester::Client(_) | Requester::Loopback { .. } => Route::Direct,
+            },
+            params: &self.params,
+            active,
+            driver,
+            random: &mut self.random,
+            log_levels: &mut self.log_levels,
+        };
+        match dispatch(&mut cx, frame) {
+            Ok(Outcome::Raft(change)) => driver.on_request(now, request.from, change),
+            Ok(Outcome::Proposal(proposal)) => active.submit(now, driver, request, Ok(proposal)),
+            Err(message) => active.submit(now, driver, request, Err(message)),
+        }
+    }
+}
+
+enum Outcome {
+    Proposal(Proposal<Bytes>),
+    /// A voter change, which raft carries out.
+    Raft(RaftRequest),
+}
+
+fn dispatch(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> Result<Outcome, String> {
+    match table::find(frame)? {
+        (_, Handler::Node(handle) | Handler::Read(handle)) => {
+            handle(&mut cx.local(), frame).map(Proposal::nothing).map(Outcome::Proposal)
+        }
+        (_, Handler::Write(handle) | Handler::WriteOrNode { write: handle, .. }) => {
+            handle(cx, frame).map(Outcome::Proposal)
+        }
+        (api, Handler::Raft(codec)) if api.is_forwarded() => {
+            // Reject a malformed request here, where the error cannot close a broker's connection.
+            let _ = (codec.decode_request)(frame)?;
+            Ok(Outcome::Raft(RaftRequest { codec, frame: frame.clone(), envelope: None }))
+        }
+        (api, Handler::Raft(_)) => Err(format!("{} cannot be forwarded", api.key)),
+        (_, Handler::Envelope) => dispatch_envelope(cx, frame),
+    }
+}
+
+fn dispatch_envelope(cx: &mut WriteContext<'_>, outer: &RequestFrame) -> Result<Outcome, String> {
+    let Forwarded { frame, principal } = envelope::unwrap_request(outer)?;
+    let outcome = match (principal, table::entry(&frame)) {
+        (None, _) => Err("the client's principal or address is invalid".to_owned()),
+        (_, Ok((api, Handler::Envelope | Handler::Node(_)))) => {
+            Err(format!("{} cannot be forwarded", api.key))
+        }
+        (Some(principal), _) => {
+            (cx.principal, cx.route) = (principal, Route::Forwarded);
+            dispatch(cx, &frame)
+        }
+    };
+    Ok(match outcome {
+        Ok(Outcome::Proposal(Proposal { records, response })) => {
+            Outcome::Proposal(Proposal::new(records, envelope::wrap_response(outer, &response)?))
+        }
+        Ok(Outcome::Raft(request)) => {
+            Outcome::Raft(RaftRequest { envelope: Some(Box::new(outer.clone())), ..request })
+        }
+        // The fault is the client's, so the broker keeps its connection.
+        Err(error) => {
+            tracing::warn!(error, "invalid forwarded request");
+            let response = envelope::error_response(outer, ErrorCode::INVALID_REQUEST)?;
+            Outcome::Proposal(Proposal::nothing(response))
+        }
+    })
+}

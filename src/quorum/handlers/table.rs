@@ -1,0 +1,317 @@
+//! The controller's API table: one descriptor and one handler per API.
+
+use base::Random;
+use bytes::Bytes;
+use controller::{
+    ApiError, MutationQuota, OwnConfig, Params, Proposal, QuorumVersion, Route, Unsecured,
+};
+use metadata::{Answerer, Image, ResourceType};
+use network::{ApiDescriptor, apis};
+use protocol::{
+    ApiVersionsRequest, CreateAclsRequest, CreateDelegationTokenRequest, DeleteAclsRequest,
+    DescribeAclsRequest, ExpireDelegationTokenRequest, IncrementalAlterConfigsRequest,
+    RenewDelegationTokenRequest, Request, RequestFrame, encode_response,
+};
+
+use super::context::{LocalContext, WriteContext};
+use super::describe;
+use crate::raft_driver::wire::{self, Codec};
+use crate::request::{ResponseFrame, codec_error, decode, encode};
+use Handler::{Envelope, Node, Raft, Read, Write, WriteOrNode};
+
+type Entry = (&'static ApiDescriptor, Handler);
+type LocalFn = fn(&mut LocalContext<'_>, &RequestFrame) -> ResponseFrame;
+type WriteFn = fn(&mut WriteContext<'_>, &RequestFrame) -> WriteResult;
+/// Records and the response, or the reason to close the connection.
+type WriteResult = Result<Proposal<Bytes>, String>;
+
+#[derive(Clone, Copy)]
+pub(super) enum Handler {
+    /// Concerns only the receiving process, which responds at once.
+    Node(LocalFn),
+    /// Runs on any controller. The active one responds after earlier writes have committed.
+    Read(LocalFn),
+    /// Runs only on the active controller.
+    Write(WriteFn),
+    /// `Node` for the requests that `is_for_node` selects, otherwise `Write`.
+    WriteOrNode { write: WriteFn, node: LocalFn, is_for_node: fn(&RequestFrame) -> bool },
+    /// Goes to the raft replica.
+    Raft(Codec),
+    /// Contains another request for the active controller.
+    Envelope,
+}
+
+/// Ordered by API key.
+pub(super) static APIS: &[Entry] = &[
+    (&apis::RAFT_FETCH, Raft(wire::FETCH)),
+    (&apis::API_VERSIONS, Node(api_versions)),
+    (&apis::CREATE_TOPICS, Write(|cx, frame| write_metered(cx, frame, controller::create_topics))),
+    (
+        &apis::DELETE_TOPICS,
+        Write(|cx, frame| {
+            write_metered(cx, frame, |params, image, _, quota, request| {
+                controller::delete_topics(params, image, quota, request, frame.version)
+            })
+        }),
+    ),
+    (&apis::DESCRIBE_ACLS, Read(security_disabled::<DescribeAclsRequest>)),
+    (&apis::CREATE_ACLS, Read(security_disabled::<CreateAclsRequest>)),
+    (&apis::DELETE_ACLS, Read(security_disabled::<DeleteAclsRequest>)),
+    (&apis::DESCRIBE_CONFIGS, Read(describe_configs)),
+    (
+        &apis::ALTER_CONFIGS,
+        Write(|cx, frame| {
+            write(frame, |request| {
+                controller::alter_configs(cx.params, cx.image(), cx.route, request)
+            })
+        }),
+    ),
+    (
+        &apis::CREATE_PARTITIONS,
+        Write(|cx, frame| {
+            write_metered(cx, frame, |_, image, random, quota, request| {
+                controller::create_partitions(image, random, quota, request)
+            })
+        }),
+    ),
+    (&apis::CREATE_DELEGATION_TOKEN, Read(security_disabled::<CreateDelegationTokenRequest>)),
+    (&apis::RENEW_DELEGATION_TOKEN, Read(security_disabled::<RenewDelegationTokenRequest>)),
+    (&apis::EXPIRE_DELEGATION_TOKEN, Read(security_disabled::<ExpireDelegationTokenRequest>)),
+    (
+        &apis::ELECT_LEADERS,
+        Write(|cx, frame| {
+            write(frame, |request| controller::elect_leaders(cx.params, cx.image(), request))
+        }),
+    ),
+    (
+        &apis::INCREMENTAL_ALTER_CONFIGS,
+        WriteOrNode {
+            write: incremental_alter_configs,
+            node: alter_log_levels,
+            is_for_node: names_only_loggers,
+        },
+    ),
+    (
+        &apis::ALTER_PARTITION_REASSIGNMENTS,
+        Write(|cx, frame| {
+            write(frame, |request| {
+                controller::alter_partition_reassignments(cx.params, cx.image(), request)
+            })
+        }),
+    ),
+    (
+        &apis::LIST_PARTITION_REASSIGNMENTS,
+        Read(|cx, frame| {
+            read(frame, |request| controller::list_partition_reassignments(cx.image, request))
+        }),
+    ),
+    (
+        &apis::ALTER_CLIENT_QUOTAS,
+        Write(|cx, frame| {
+            write(frame, |request| controller::alter_client_quotas(cx.image(), request))
+        }),
+    ),
+    (
+        &apis::ALTER_USER_SCRAM_CREDENTIALS,
+        Write(|cx, frame| {
+            write(frame, |request| controller::alter_scram_credentials(cx.image(), request))
+        }),
+    ),
+    (&apis::VOTE, Raft(wire::VOTE)),
+    (&apis::BEGIN_QUORUM_EPOCH, Raft(wire::BEGIN_EPOCH)),
+    (&apis::END_QUORUM_EPOCH, Raft(wire::END_EPOCH)),
+    (
+        &apis::DESCRIBE_QUORUM,
+        Read(|cx, frame| read(frame, |request| describe::quorum(cx, request, frame.version))),
+    ),
+    (
+        &apis::ALTER_PARTITION,
+        Write(|cx, frame| {
+            try_write(frame, |request| controller::alter_partition(cx.params, cx.image(), request))
+        }),
+    ),
+    (&apis::UPDATE_FEATURES, Write(update_features)),
+    (&apis::ENVELOPE, Envelope),
+    (&apis::FETCH_SNAPSHOT, Raft(wire::FETCH_SNAPSHOT)),
+    (
+        &apis::DESCRIBE_CLUSTER,
+        Read(|cx, frame| read(frame, |request| describe::cluster(cx, request, frame.version))),
+    ),
+    (&apis::BROKER_REGISTRATION, Write(register_broker)),
+    (&apis::BROKER_HEARTBEAT, Write(broker_heartbeat)),
+    (
+        &apis::UNREGISTER_BROKER,
+        Write(|cx, frame| {
+            write(frame, |request| controller::unregister_broker(cx.params, cx.image(), request))
+        }),
+    ),
+    (
+        &apis::ALLOCATE_PRODUCER_IDS,
+        Write(|cx, frame| {
+            try_write(frame, |request| controller::allocate_producer_ids(cx.image(), request))
+        }),
+    ),
+    (
+        &apis::CONTROLLER_REGISTRATION,
+        Write(|cx, frame| {
+            write(frame, |request| controller::register_controller(cx.image(), request))
+        }),
+    ),
+    (
+        &apis::ASSIGN_REPLICAS_TO_DIRS,
+        Write(|cx, frame| {
+            try_write(frame, |request| controller::assign_replicas(cx.params, cx.image(), request))
+        }),
+    ),
+    (&apis::ADD_RAFT_VOTER, Raft(wire::ADD_VOTER)),
+    (&apis::REMOVE_RAFT_VOTER, Raft(wire::REMOVE_VOTER)),
+    (&apis::UPDATE_RAFT_VOTER, Raft(wire::UPDATE_VOTER)),
+    (
+        &apis::UNREGISTER_CONTROLLER,
+        Write(|cx, frame| {
+            write(frame, |request| {
+                controller::unregister_controller(cx.params, cx.image(), request)
+            })
+        }),
+    ),
+];
+
+/// The APIs of the controller listeners, ordered by key.
+pub(crate) fn descriptors() -> impl Iterator<Item = &'static ApiDescriptor> {
+    APIS.iter().map(|(descriptor, _)| *descriptor)
+}
+
+/// The entry for the frame's API.
+pub(super) fn entry(frame: &RequestFrame) -> Result<Entry, String> {
+    let entry = APIS.iter().find(|(api, _)| Some(api.key) == frame.api_key);
+    entry.copied().ok_or_else(|| format!("controllers do not serve API {}", frame.api_code))
+}
+
+/// Like [`entry`], with the handler that applies to this particular request.
+pub(super) fn find(frame: &RequestFrame) -> Result<Entry, String> {
+    Ok(match entry(frame)? {
+        (api, WriteOrNode { node, is_for_node, .. }) if is_for_node(frame) => (api, Node(node)),
+        entry => entry,
+    })
+}
+
+fn api_versions(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFrame {
+    let node = Answerer {
+        cluster_id: &cx.params.cluster_id,
+        node: cx.params.node,
+        image: cx.has_caught_up.then_some(cx.image),
+        kraft_version: cx.raft.kraft_version(),
+    };
+    let (version, response) = metadata::api_versions(frame, node, descriptors().map(|api| api.key))
+        .map_err(|error| codec_error::<ApiVersionsRequest>(frame, error))?;
+    let encoded = encode_response::<ApiVersionsRequest>(frame.correlation_id, version, &response);
+    Ok(encoded.map_err(|error| codec_error::<ApiVersionsRequest>(frame, error))?.into_bytes())
+}
+
+fn describe_configs(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFrame {
+    let layers = &cx.params.layers(cx.image);
+    let own = OwnConfig { node: cx.params.node, layers, log_levels: cx.log_levels };
+    read(frame, |request| controller::describe_configs(&own, cx.image, request))
+}
+
+/// Rejects an API that needs an authorizer or SASL.
+fn security_disabled<R: Unsecured>(
+    _: &mut LocalContext<'_>,
+    frame: &RequestFrame,
+) -> ResponseFrame {
+    let response = decode::<R>(frame)?.answer(frame.version);
+    encode::<R>(frame, &response.map_err(|error| codec_error::<R>(frame, error))?)
+}
+
+fn names_only_loggers(frame: &RequestFrame) -> bool {
+    let Ok(IncrementalAlterConfigsRequest { resources, .. }) = frame.body() else { return false };
+    let code = ResourceType::BrokerLogger.code();
+    !resources.is_empty() && resources.iter().all(|resource| resource.resource_type == code)
+}
+
+fn alter_log_levels(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFrame {
+    read(frame, |request| {
+        let Proposal { records, response } = controller::incremental_alter_configs(
+            cx.params,
+            cx.image,
+            cx.log_levels,
+            Route::Direct,
+            request,
+        );
+        assert!(records.is_empty(), "log levels are not replicated");
+        response
+    })
+}
+
+fn incremental_alter_configs(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
+    let image = cx.driver.timeline().applied();
+    write(frame, |request| {
+        controller::incremental_alter_configs(cx.params, image, cx.log_levels, cx.route, request)
+    })
+}
+
+fn update_features(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
+    let (image, level) = (cx.image().clone(), cx.driver.raft().kraft_version());
+    let raise =
+        &mut |level, validate_only| cx.driver.upgrade_kraft_version(cx.now, level, validate_only);
+    let version = QuorumVersion { level, raise };
+    write(frame, |request| controller::update_features(cx.params, &image, version, request))
+}
+
+fn register_broker(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
+    let (image, log_end) = (cx.driver.timeline().applied(), cx.driver.raft().end_offset());
+    let heartbeats = cx.active.heartbeats();
+    write(frame, |request| heartbeats.register(cx.now.mono, cx.params, image, log_end, request))
+}
+
+fn broker_heartbeat(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
+    let (image, log_end) = (cx.driver.timeline().applied(), cx.driver.raft().end_offset());
+    let heartbeats = cx.active.heartbeats();
+    write(frame, |request| heartbeats.heartbeat(cx.now.mono, cx.params, image, log_end, request))
+}
+
+fn read<R: Request>(frame: &RequestFrame, handle: impl FnOnce(&R) -> R::Response) -> ResponseFrame {
+    encode::<R>(frame, &handle(&decode(frame)?))
+}
+
+fn write<R: Request>(
+    frame: &RequestFrame,
+    handle: impl FnOnce(&R) -> Proposal<R::Response>,
+) -> WriteResult {
+    try_write(frame, |request| Ok(handle(request)))
+}
+
+/// A write that can fail as a whole, with the API's error response.
+fn try_write<R: Request>(
+    frame: &RequestFrame,
+    handle: impl FnOnce(&R) -> Result<Proposal<R::Response>, ApiError>,
+) -> WriteResult {
+    match handle(&decode(frame)?) {
+        Ok(Proposal { records, response }) => {
+            Ok(Proposal::new(records, encode::<R>(frame, &response)?))
+        }
+        Err(error) => {
+            let (api, _) = entry(frame)?;
+            api.error_response(frame, error.code, error.message.as_deref()).map(Proposal::nothing)
+        }
+    }
+}
+
+/// A write that is charged to the client's mutation quota (KIP-599).
+fn write_metered<R: Request>(
+    cx: &mut WriteContext<'_>,
+    frame: &RequestFrame,
+    handle: impl FnOnce(
+        &Params,
+        &Image,
+        &mut Random,
+        &mut MutationQuota<'_>,
+        &R,
+    ) -> Proposal<R::Response>,
+) -> WriteResult {
+    write(frame, |request| {
+        let (image, user) = (cx.driver.timeline().applied(), &cx.principal.name);
+        let mut quota = cx.active.mutation_quotas().quota_for(cx.now.mono, image, user, frame);
+        handle(cx.params, image, cx.random, &mut quota, request)
+    })
+}

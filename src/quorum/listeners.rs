@@ -1,0 +1,209 @@
+//! The controller listeners.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use api::{Effect, Effects, IoResult, SocketEffect, SocketId};
+use base::{Instant, Now, ShardId, Timers, Token};
+use bytes::Bytes;
+use intercom::{ListenerSetup, Message, QuorumRequest};
+use network::{ApiDescriptor, Bound, Role, Server, ServerSettings};
+use protocol::{ApiKey, ApiVersionsRequest, RequestFrame, SOFTWARE_NAME};
+
+use crate::params::QuorumParams;
+use crate::request::{PendingRequest, Requester, ResponseFrame};
+
+/// Inbound connections. As in Kafka, each handles one request at a time.
+#[derive(Debug)]
+pub(crate) struct Listeners {
+    /// The quorum shard.
+    shard: ShardId,
+    listeners: Arc<[ListenerSetup]>,
+    backlog: i32,
+    server: Server<()>,
+    /// Connections whose ApiVersions request named other software.
+    foreign: BTreeSet<SocketId>,
+    /// Bind retries, by listener index.
+    bind_retries: Timers<usize>,
+    listening_since: Option<Instant>,
+}
+
+impl Listeners {
+    pub(crate) fn new(params: &QuorumParams, apis: Vec<&'static ApiDescriptor>) -> Self {
+        let (config, listeners) = (&params.config.simple, Arc::clone(&params.listeners));
+        let server = Server::new(ServerSettings {
+            role: Role::Controller,
+            apis,
+            listeners: listeners.iter().map(|listener| Arc::clone(&listener.name)).collect(),
+            memory_bytes: params.memory_bytes,
+            request_bytes_max: config.socket_request_max_bytes,
+            idle_ms_max: config.connections_max_idle_ms,
+            warn: |peer, listener, suppressed, message| {
+                tracing::warn!(%peer, listener, suppressed, "{message}");
+            },
+        });
+        Self {
+            shard: ShardId(params.data_shards),
+            listeners,
+            backlog: config.socket_listen_backlog_size,
+            server,
+            foreign: BTreeSet::new(),
+            bind_retries: Timers::default(),
+            listening_since: None,
+        }
+    }
+
+    pub(crate) fn server(&self) -> &Server<()> {
+        &self.server
+    }
+
+    /// Opens the listeners.
+    pub(crate) fn listen(&mut self, now: Now, effects: &mut Effects<Message>) {
+        self.listening_since = Some(now.mono);
+        (0..self.listeners.len()).for_each(|index| self.listen_at(index, effects));
+    }
+
+    fn listen_at(&self, index: usize, effects: &mut Effects<Message>) {
+        let (token, address) = (Token::from_bits(index as u64), self.listeners[index].address);
+        effects.socket(SocketEffect::Listen { token, address, backlog: self.backlog });
+    }
+
+    fn stop_listening(&mut self, effects: &mut Effects<Message>) {
+        if self.listening_since.take().is_some() {
+            for index in 0..self.listeners.len() {
+                let token = Token::from_bits(index as u64);
+                effects.socket(SocketEffect::StopListening { token });
+            }
+        }
+    }
+
+    /// Stops listening, and closes each connection once its responses are sent.
+    pub(crate) fn close(&mut self, now: Now, effects: &mut Effects<Message>) {
+        self.stop_listening(effects);
+        self.server.close_all(now.mono, effects);
+    }
+
+    pub(crate) fn listening(
+        &mut self,
+        now: Now,
+        token: Token,
+        result: IoResult<SocketAddr>,
+        effects: &mut Effects<Message>,
+    ) {
+        let Some(since) = self.listening_since else { return };
+        let index = token.to_bits() as usize;
+        let listener = &self.listeners[index];
+        match network::bound(now.mono, since, listener.address, result) {
+            Bound::At(address) => tracing::info!(listener = %listener.name, %address, "listening"),
+            Bound::Again(at) => drop(self.bind_retries.set(at, index)),
+            Bound::Refused(sentence) => effects.push(Effect::Fail { sentence }),
+        }
+    }
+
+    /// Keeps the connection on this shard, away from the data shards' load.
+    pub(crate) fn accepted(&self, token: Token, socket: SocketId, effects: &mut Effects<Message>) {
+        let listener = u16::try_from(token.to_bits()).expect("listeners are few");
+        effects.socket(SocketEffect::HandOver { socket, to: self.shard, listener });
+    }
+
+    pub(crate) fn opened(&mut self, now: Now, socket: SocketId, listener: u16, peer: SocketAddr) {
+        self.server.opened(now.mono, socket, listener, peer);
+    }
+
+    pub(crate) fn received(&mut self, now: Now, socket: SocketId, bytes: Bytes) {
+        self.server.received(now.mono, socket, bytes);
+    }
+
+    pub(crate) fn sent(&mut self, now: Now, socket: SocketId, bytes: u64) {
+        self.server.sent(now.mono, socket, bytes);
+    }
+
+    /// Returns the connection's outstanding requests.
+    pub(crate) fn closed(&mut self, socket: SocketId) -> impl Iterator<Item = Token> + use<> {
+        self.foreign.remove(&socket);
+        self.server.closed(socket).into_iter().map(|(id, ())| id)
+    }
+
+    /// The next admitted request and its id.
+    pub(crate) fn next_request(
+        &mut self,
+        now: Now,
+        effects: &mut Effects<Message>,
+    ) -> Option<(Token, RequestFrame)> {
+        loop {
+            let (id, frame) = self.server.next_request(now.mono, effects)?;
+            let context = self.server.context(id).expect("the request was just admitted");
+            let (api, socket) = (context.api, context.socket);
+            if api.key == ApiKey::ApiVersions
+                && let Ok(ApiVersionsRequest { client_software_name: name, .. }) = frame.body()
+                && !matches!(&*name, "" | SOFTWARE_NAME)
+            {
+                self.foreign.insert(socket);
+            }
+            if !(api.is_cluster_action() && self.foreign.contains(&socket)) {
+                return Some((id, frame));
+            }
+            // Kafka nodes would rely on finalized features that are not implemented here.
+            let reason =
+                format!("{} from an Apache Kafka node: mixed clusters are not supported", api.key);
+            self.respond(now, id, Err(reason), effects);
+        }
+    }
+
+    /// Keeps a request's memory charged until its response, even if its client disconnects.
+    pub(crate) fn hold(&mut self, now: Now, id: Token, frame: RequestFrame) -> PendingRequest {
+        self.server.hold(id);
+        let client = &self.server.context(id).expect("the request was just admitted").client;
+        PendingRequest {
+            received_at: now.mono,
+            from: Requester::Client(id),
+            principal: client.principal.clone(),
+            body: Box::new(QuorumRequest::Api(frame, client.address.ip())),
+        }
+    }
+
+    /// Sends the response, or logs the error and closes the connection.
+    pub(crate) fn respond(
+        &mut self,
+        now: Now,
+        id: Token,
+        response: ResponseFrame,
+        effects: &mut Effects<Message>,
+    ) {
+        match response {
+            Ok(frame) => {
+                self.server.respond_throttled(now.mono, id, frame);
+            }
+            Err(reason) => {
+                self.server.reject(now.mono, id, Some(&reason), effects);
+            }
+        }
+        self.drop_hold(id);
+    }
+
+    /// Undoes [`Listeners::hold`], if the request is held.
+    pub(crate) fn drop_hold(&mut self, id: Token) {
+        if self.server.is_held(id) {
+            self.server.drop_hold(id);
+        }
+    }
+
+    pub(crate) fn on_time(&mut self, now: Now, effects: &mut Effects<Message>) {
+        self.server.on_time(now.mono, effects);
+        while let Some(index) = self.bind_retries.expired(now.mono) {
+            if self.listening_since.is_some() {
+                self.listen_at(index, effects);
+            }
+        }
+    }
+
+    /// When [`Listeners::on_time`] is to be called.
+    pub(crate) fn next_timer(&self, now: Now) -> Option<Instant> {
+        self.server.next_timer(now.mono).into_iter().chain(self.bind_retries.next_at()).min()
+    }
+
+    pub(crate) fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
+        self.server.end_of_turn(now.mono, effects);
+    }
+}

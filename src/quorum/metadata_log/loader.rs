@@ -1,0 +1,257 @@
+//! Restores raft's state and the metadata image at startup.
+//!
+//! 1. List the directory.
+//! 2. Read `quorum-state` and the latest snapshot, and open the log, concurrently.
+//! 3. Replay the log from the end of the snapshot.
+//!
+//! Errors are messages for the operator, and stop the node.
+
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use api::Effects;
+use base::{NodeId, Now, Offset, Uuid};
+use bytes::Bytes;
+use intercom::Message;
+use metadata::{Image, Resource, Timeline, VersionedRecord};
+use raft::snapshot::{Snapshot, SnapshotId};
+use raft::{ElectionState, Output, Raft, RaftError};
+use records::Batches;
+
+use super::replay;
+use super::snapshots::Snapshots;
+use super::store::{COMMITTED_FILE, ELECTION_FILE, Store, StoreEvent};
+use crate::params::QuorumParams;
+
+/// Enables tiered storage for a topic (KIP-405).
+const REMOTE_STORAGE: &str = "remote.storage.enable";
+
+#[derive(Debug)]
+pub(crate) struct Loader {
+    node: NodeId,
+    is_controller: bool,
+    log_dir: PathBuf,
+    directory_id: Uuid,
+    /// Operations of steps 1 and 2 that have not completed.
+    outstanding: usize,
+    election: Option<ElectionState>,
+    /// The latest snapshot and its size.
+    snapshot: Option<(SnapshotId, u64)>,
+    bootstrap_records: Vec<VersionedRecord>,
+}
+
+impl Loader {
+    pub(crate) fn new(params: &QuorumParams) -> Self {
+        Self {
+            node: params.config.node_id,
+            is_controller: params.config.roles.controller,
+            log_dir: params.directory.clone(),
+            directory_id: params.directory_id,
+            outstanding: 1,
+            election: None,
+            snapshot: None,
+            bootstrap_records: Vec::new(),
+        }
+    }
+
+    /// Handles a completed read and starts the next. Returns whether loading is complete.
+    pub(crate) fn on_event(
+        &mut self,
+        event: StoreEvent,
+        raft: &mut Raft,
+        store: &mut Store,
+        snapshots: &mut Snapshots,
+        timeline: &mut Timeline,
+        effects: &mut Effects<Message>,
+    ) -> Result<bool, String> {
+        let unreadable = |name: &str, error: &dyn Display| {
+            format!("{} cannot be read: {error}", store.directory().join(name).display())
+        };
+        match event {
+            StoreEvent::Listed(files) => {
+                self.snapshot = snapshots.on_listed(&files, store, effects);
+                self.open_files(&files, store, effects)?;
+            }
+            StoreEvent::ElectionRead(bytes) => {
+                let state = ElectionState::of_text(&bytes);
+                self.election = Some(state.map_err(|error| unreadable(ELECTION_FILE, &error))?);
+            }
+            StoreEvent::SnapshotRead(bytes) => {
+                let (id, size) = self.snapshot.expect("the listing had a snapshot");
+                let timestamp_ms = self
+                    .restore_snapshot(id, size, bytes, raft, timeline)
+                    .map_err(|error| unreadable(&id.file_name(), &error))?;
+                snapshots.set_timestamp(id, Some(timestamp_ms));
+            }
+            StoreEvent::Opened => {}
+            StoreEvent::Loaded(bytes) if bytes.is_empty() => {
+                reject_tiered_topics(timeline.applied())?;
+                assert_eq!(store.offsets().1, raft.end_offset(), "raft has seen the whole log");
+                return Ok(true);
+            }
+            StoreEvent::Loaded(bytes) => {
+                let before = timeline.end_offset();
+                let next = replay_batches(bytes, raft, store, timeline)?;
+                assert!(next > before, "loading makes no progress at offset {next}");
+                store.load_from(next, effects);
+                return Ok(false);
+            }
+            other => unreachable!("{other:?} is not part of loading"),
+        }
+        self.outstanding -= 1;
+        if self.outstanding == 0 {
+            start_replay(timeline.end_offset(), store, effects)?;
+        }
+        Ok(false)
+    }
+
+    /// Starts the loaded replica and returns the bootstrap records.
+    pub(crate) fn start_raft(
+        &mut self,
+        now: Now,
+        raft: &mut Raft,
+        outputs: &mut Vec<Output>,
+    ) -> Result<Vec<VersionedRecord>, String> {
+        let cannot_start = |reason: String| format!("This node cannot start: {reason}");
+        // A sole voter with another directory id would wait for itself forever.
+        if raft.voters().ids() == [self.node] && !raft.is_voter() {
+            let keys: Vec<_> = raft.voters().iter().map(|voter| voter.key).collect();
+            return Err(cannot_start(format!(
+                "node {} with directory id {} is not a voter of the quorum {keys:?}",
+                self.node, self.directory_id
+            )));
+        }
+        raft.start(now, self.election, outputs).map_err(|error| {
+            cannot_start(match error {
+                RaftError::ElectionLost { .. } if raft.voters().len() > 1 => format!(
+                    "{error}. The other controllers have the log: remove meta.properties and \
+                     __cluster_metadata-0 from {}, and format it again",
+                    self.log_dir.display()
+                ),
+                RaftError::ElectionLost { .. } => {
+                    format!("{error}. Restore it from a backup: no other voter has the log")
+                }
+                error => error.to_string(),
+            })
+        })?;
+        Ok(std::mem::take(&mut self.bootstrap_records))
+    }
+
+    fn open_files(
+        &mut self,
+        files: &[(String, u64)],
+        store: &mut Store,
+        effects: &mut Effects<Message>,
+    ) -> Result<(), String> {
+        match self.snapshot {
+            Some((id, size)) => {
+                store.read_snapshot(&id.file_name(), size, effects);
+                self.outstanding += 1;
+            }
+            None if self.is_controller => {
+                return Err(format!(
+                    "{} holds no snapshot: format the directory before starting the node",
+                    store.directory().display()
+                ));
+            }
+            None => tracing::info!("no local metadata snapshot; fetching from the controllers"),
+        }
+        if let Some((_, size)) = files.iter().find(|(name, _)| name == ELECTION_FILE) {
+            store.read_election(*size, effects);
+            self.outstanding += 1;
+        }
+        let has_log = files.iter().any(|(name, _)| name.ends_with(".log"));
+        // A crash during segment deletion can leave gaps below the snapshot. They are harmless.
+        let snapshot = self.snapshot.map_or(SnapshotId::BOOTSTRAP, |(id, _)| id);
+        // A broker fetches lost records again, so only a controller checks for them.
+        let has_checkpoint =
+            self.is_controller && files.iter().any(|(name, _)| name == COMMITTED_FILE);
+        store.open_log(has_log, snapshot, has_checkpoint, effects);
+        self.outstanding += 1;
+        Ok(())
+    }
+
+    /// Returns the timestamp of the snapshot's last record.
+    fn restore_snapshot(
+        &mut self,
+        id: SnapshotId,
+        size: u64,
+        bytes: Bytes,
+        raft: &mut Raft,
+        timeline: &mut Timeline,
+    ) -> Result<i64, String> {
+        let snapshot = Snapshot::of_bytes(bytes).map_err(|error| error.to_string())?;
+        let records = replay::records_of(&snapshot).map_err(|error| error.to_string())?;
+        raft.on_snapshot(id, size, snapshot.kraft_version, snapshot.voters);
+        if id == SnapshotId::BOOTSTRAP {
+            // These take effect when the first leader appends them.
+            self.bootstrap_records = records;
+        } else {
+            let image = replay::image_of(id, snapshot.last_contained_ms, &records);
+            *timeline = Timeline::at(image.map_err(|error| error.to_string())?, id.end_offset);
+        }
+        Ok(snapshot.last_contained_ms)
+    }
+}
+
+fn start_replay(
+    from: Offset,
+    store: &mut Store,
+    effects: &mut Effects<Message>,
+) -> Result<(), String> {
+    let (start, end) = store.offsets();
+    if start > from || end < from {
+        return Err(format!(
+            "The log in {} covers offsets {start} to {end}, but its snapshot ends at {from}: some \
+             of its files are missing",
+            store.directory().display()
+        ));
+    }
+    store.load_from(from, effects);
+    Ok(())
+}
+
+/// Replays a chunk of the log and returns the next offset.
+fn replay_batches(
+    bytes: Bytes,
+    raft: &mut Raft,
+    store: &mut Store,
+    timeline: &mut Timeline,
+) -> Result<Offset, String> {
+    let directory = store.directory().display().to_string();
+    let invalid = |offset: Offset, error: &dyn Display| {
+        format!("The metadata log {directory} cannot be used at offset {offset}: {error}")
+    };
+    let mut next = timeline.end_offset();
+    for batch in Batches::new(bytes) {
+        let batch = batch.map_err(|error| invalid(next, &error))?;
+        batch.check_crc().map_err(|error| invalid(next, &error))?;
+        if batch.header().next_offset() <= next {
+            continue;
+        }
+        store.count(&batch);
+        raft.on_batch(&batch).map_err(|error| invalid(next, &error))?;
+        replay::apply(timeline, &batch).map_err(|it| invalid(it.offset, &it.error))?;
+        next = batch.header().next_offset();
+        // A sole voter's log is committed. Nothing is published before it becomes the leader.
+        if raft.is_voter() && raft.voters().len() == 1 {
+            timeline.commit(next);
+        }
+    }
+    Ok(next)
+}
+
+/// A topic must not be served without its remote segments.
+fn reject_tiered_topics(image: &Image) -> Result<(), String> {
+    let is_tiered = |name: &&Arc<str>| {
+        let value = image.config(&Resource::topic(Arc::clone(name)), REMOTE_STORAGE);
+        value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    };
+    image.topic_ids().keys().find(is_tiered).map_or(Ok(()), |name| {
+        Err(format!(
+            "The topic {name} has {REMOTE_STORAGE}=true, but tiered storage is not supported. \
+             Nothing was changed"
+        ))
+    })
+}

@@ -1,0 +1,344 @@
+//! Generates and retains metadata snapshots (KIP-630; `SnapshotGenerator`, `KafkaRaftLog`).
+//!
+//! A snapshot is written in chunks to a `.part` file, synced and renamed. Retention then deletes
+//! old snapshots and the log below the oldest remaining one. A failed snapshot loses nothing,
+//! because the log still has its records, and is retried.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use api::{Effects, FileEffect, FileRef, IoError, IoResult};
+use base::{Duration, Instant, LeaderEpoch, Now};
+use bytes::Bytes;
+use config::SimpleSettings;
+use intercom::Message;
+use metadata::{Image, ImageRecords, VersionedRecord};
+use raft::Raft;
+use raft::snapshot::{Snapshot, SnapshotId, SnapshotWriter};
+
+use super::store::{Installed, PARTIAL_SUFFIX, SnapshotStep, Store};
+use crate::params::millis;
+
+const RETRY_BACKOFF: Duration = Duration::from_secs(60);
+/// Kafka's suffix for a snapshot that it is about to delete.
+const DELETED_SUFFIX: &str = ".deleted";
+
+/// When to take and delete snapshots. `None` disables a rule.
+#[derive(Clone, Copy, Debug)]
+struct Policy {
+    bytes_between: Option<u64>,
+    interval: Option<Duration>,
+    /// For the log and its snapshots together.
+    retention_bytes: Option<u64>,
+    retention_ms: Option<i64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Retained {
+    bytes: u64,
+    /// The timestamp of its last record, if known.
+    last_contained_ms: Option<i64>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Snapshots {
+    policy: Policy,
+    retained: BTreeMap<SnapshotId, Retained>,
+    /// [`Store::appended_bytes`] at the start of the latest snapshot.
+    appended_at_last: u64,
+    /// When the interval makes the next snapshot due.
+    due_at: Instant,
+    /// No snapshot starts before this, after a failure.
+    retry_at: Instant,
+    in_progress: Option<InProgress>,
+}
+
+impl Snapshots {
+    pub(crate) fn new(settings: &SimpleSettings) -> Self {
+        let interval = millis(settings.metadata_log_max_snapshot_interval_ms);
+        let bytes_between = settings.metadata_log_max_record_bytes_between_snapshots;
+        Self {
+            policy: Policy {
+                bytes_between: u64::try_from(bytes_between).ok(),
+                interval: (interval > Duration::ZERO).then_some(interval),
+                retention_bytes: u64::try_from(settings.metadata_max_retention_bytes).ok(),
+                retention_ms: Some(settings.metadata_max_retention_ms).filter(|ms| *ms >= 0),
+            },
+            retained: BTreeMap::new(),
+            appended_at_last: 0,
+            due_at: Instant::FAR_FUTURE,
+            retry_at: Instant::ZERO,
+            in_progress: None,
+        }
+    }
+
+    /// Registers the snapshots among `files` and deletes leftovers of a crash. Returns the latest
+    /// snapshot and its size.
+    pub(super) fn on_listed(
+        &mut self,
+        files: &[(String, u64)],
+        store: &mut Store,
+        effects: &mut Effects<Message>,
+    ) -> Option<(SnapshotId, u64)> {
+        for (name, bytes) in files {
+            let stem =
+                name.strip_suffix(PARTIAL_SUFFIX).or_else(|| name.strip_suffix(DELETED_SUFFIX));
+            // Kafka's partial snapshots have more than the id in their names.
+            if stem.is_some_and(|stem| stem.ends_with(SnapshotId::SUFFIX)) {
+                store.remove_snapshot(store.file(name), effects);
+            } else if let Some(id) = SnapshotId::of_file_name(name) {
+                self.retain(id, *bytes, None);
+            }
+        }
+        let (latest, Retained { bytes, .. }) = self.retained.last_key_value()?;
+        for id in self.retained.keys().filter(|id| *id != latest) {
+            store.read_snapshot_head(*id, effects);
+        }
+        Some((*latest, *bytes))
+    }
+
+    pub(crate) fn on_head_read(&mut self, id: SnapshotId, head: Bytes) {
+        self.set_timestamp(id, Snapshot::last_contained_ms_of(head));
+    }
+
+    pub(super) fn set_timestamp(&mut self, id: SnapshotId, last_contained_ms: Option<i64>) {
+        if let Some(snapshot) = self.retained.get_mut(&id) {
+            snapshot.last_contained_ms = last_contained_ms;
+        }
+    }
+
+    pub(crate) fn on_loaded(
+        &mut self,
+        now: Now,
+        raft: &mut Raft,
+        store: &mut Store,
+        effects: &mut Effects<Message>,
+    ) {
+        self.restart_interval(now);
+        self.apply_retention(now, raft, store, effects);
+    }
+
+    /// Starts a snapshot of the committed `image` if one is due.
+    pub(crate) fn start_if_due(
+        &mut self,
+        now: Now,
+        image: &Arc<Image>,
+        raft: &Raft,
+        store: &mut Store,
+        effects: &mut Effects<Message>,
+    ) {
+        if !self.is_due(now, store.appended_bytes()) {
+            return;
+        }
+        let last = image.provenance();
+        let id = SnapshotId {
+            end_offset: last.last_offset.plus(1),
+            epoch: LeaderEpoch(last.last_epoch),
+        };
+        if self.retained.keys().next_back().is_some_and(|it| id.end_offset <= it.end_offset) {
+            return;
+        }
+        self.appended_at_last = store.appended_bytes();
+        self.restart_interval(now);
+        let (kraft_version, voters) = raft.voters_before(id.end_offset);
+        let mut writer = SnapshotWriter::new(id.epoch, now.wall_ms);
+        let head = writer.begin(&Snapshot {
+            last_contained_ms: last.last_timestamp_ms,
+            kraft_version,
+            voters: voters.filter(|_| kraft_version > 0).cloned(),
+            values: Vec::new(),
+        });
+        let file = store.file(&format!("{}{PARTIAL_SUFFIX}", id.file_name()));
+        let snapshot = self.in_progress.insert(InProgress {
+            id,
+            last_contained_ms: last.last_timestamp_ms,
+            file: file.clone(),
+            bytes: 0,
+            writer,
+            records: Some(ImageRecords::new(Arc::clone(image))),
+        });
+        let truncate = FileEffect::Truncate { token: SnapshotStep::Emptied, file, length: 0 };
+        store.snapshot_effect(truncate, effects);
+        store.snapshot_effect(snapshot.write(vec![head]), effects);
+    }
+
+    pub(crate) fn on_step(
+        &mut self,
+        now: Now,
+        step: SnapshotStep,
+        result: IoResult<()>,
+        raft: &mut Raft,
+        store: &mut Store,
+        effects: &mut Effects<Message>,
+    ) {
+        if let Err(error) = result {
+            return self.on_failure(now, step, &error, store, effects);
+        }
+        let Some(snapshot) = &mut self.in_progress else { return };
+        let file = snapshot.file.clone();
+        let next = match step {
+            SnapshotStep::Emptied | SnapshotStep::Removed => return,
+            SnapshotStep::Written => match snapshot.next_chunk() {
+                Some(parts) => snapshot.write(parts),
+                None => FileEffect::Sync { token: SnapshotStep::Synced, file },
+            },
+            SnapshotStep::Synced => FileEffect::Rename {
+                token: SnapshotStep::Renamed,
+                from: file.path().to_path_buf(),
+                to: store.directory().join(snapshot.id.file_name()),
+                files: vec![file],
+            },
+            SnapshotStep::Renamed => FileEffect::SyncDirectory {
+                token: SnapshotStep::DirectorySynced,
+                directory: store.directory().to_owned(),
+            },
+            SnapshotStep::DirectorySynced => {
+                let InProgress { id, bytes, last_contained_ms, .. } = *snapshot;
+                self.in_progress = None;
+                self.retain(id, bytes, Some(last_contained_ms));
+                raft.keep_snapshot(id, bytes);
+                tracing::info!(snapshot = id.file_name(), bytes, "wrote a metadata snapshot");
+                return self.apply_retention(now, raft, store, effects);
+            }
+        };
+        store.snapshot_effect(next, effects);
+    }
+
+    /// Deletes all local snapshots in favour of one that was fetched from the leader.
+    pub(crate) fn replace_all(
+        &mut self,
+        installed: &Installed,
+        store: &mut Store,
+        effects: &mut Effects<Message>,
+    ) {
+        if let Some(snapshot) = self.in_progress.take() {
+            store.remove_snapshot(snapshot.file, effects);
+        }
+        for id in std::mem::take(&mut self.retained).into_keys() {
+            store.remove_snapshot(store.file(&id.file_name()), effects);
+        }
+        self.retain(installed.id, installed.bytes, Some(installed.snapshot.last_contained_ms));
+        self.appended_at_last = store.appended_bytes();
+    }
+
+    fn on_failure(
+        &mut self,
+        now: Now,
+        step: SnapshotStep,
+        error: &IoError,
+        store: &mut Store,
+        effects: &mut Effects<Message>,
+    ) {
+        if step == SnapshotStep::Removed {
+            return tracing::warn!(%error, "failed to delete an obsolete metadata snapshot");
+        }
+        // Only the first of several failed operations counts.
+        let Some(snapshot) = self.in_progress.take() else { return };
+        tracing::warn!(%error, "failed to write a metadata snapshot; will retry");
+        self.retry_at = now.mono + RETRY_BACKOFF;
+        self.due_at = self.retry_at;
+        store.remove_snapshot(snapshot.file, effects);
+    }
+
+    fn apply_retention(
+        &mut self,
+        now: Now,
+        raft: &mut Raft,
+        store: &mut Store,
+        effects: &mut Effects<Message>,
+    ) {
+        while let Some(id) = self.pop_expired(now, store.log_bytes()) {
+            raft.drop_snapshot(id);
+            let (oldest, _) = self.retained.first_key_value().expect("the latest is kept");
+            store.delete_before(now, oldest.end_offset, effects);
+            store.remove_snapshot(store.file(&id.file_name()), effects);
+        }
+    }
+
+    /// Removes the oldest snapshot if it exceeds a retention limit and is not the only one.
+    fn pop_expired(&mut self, now: Now, log_bytes: u64) -> Option<SnapshotId> {
+        let (&id, oldest) = self.retained.first_key_value().filter(|_| self.retained.len() > 1)?;
+        let bytes = log_bytes + self.retained.values().map(|it| it.bytes).sum::<u64>();
+        let age_ms = oldest.last_contained_ms.map(|last_ms| now.wall_ms.saturating_sub(last_ms));
+        let is_expired = self.policy.retention_bytes.is_some_and(|limit| bytes > limit)
+            || age_ms.zip(self.policy.retention_ms).is_some_and(|(age, limit)| age > limit);
+        if is_expired {
+            self.retained.remove(&id);
+        }
+        is_expired.then_some(id)
+    }
+
+    fn retain(&mut self, id: SnapshotId, bytes: u64, last_contained_ms: Option<i64>) {
+        self.retained.insert(id, Retained { bytes, last_contained_ms });
+    }
+
+    fn restart_interval(&mut self, now: Now) {
+        self.due_at = self.policy.interval.map_or(Instant::FAR_FUTURE, |it| now.mono + it);
+    }
+
+    fn is_due(&self, now: Now, appended_bytes: u64) -> bool {
+        let growth = appended_bytes.saturating_sub(self.appended_at_last);
+        let has_grown = self.policy.bytes_between.is_some_and(|limit| growth >= limit);
+        self.in_progress.is_none()
+            && self.retry_at <= now.mono
+            && (has_grown || self.due_at <= now.mono)
+    }
+}
+
+/// A snapshot that is being written.
+#[derive(Debug)]
+struct InProgress {
+    id: SnapshotId,
+    last_contained_ms: i64,
+    file: FileRef,
+    bytes: u64,
+    writer: SnapshotWriter,
+    /// The remaining records; `None` after the footer.
+    records: Option<ImageRecords>,
+}
+
+impl InProgress {
+    fn write(&mut self, parts: Vec<Bytes>) -> FileEffect<SnapshotStep> {
+        let position = self.bytes;
+        self.bytes += parts.iter().map(|part| part.len() as u64).sum::<u64>();
+        FileEffect::Write { token: SnapshotStep::Written, file: self.file.clone(), position, parts }
+    }
+
+    fn next_chunk(&mut self) -> Option<Vec<Bytes>> {
+        let Some(records) = self.records.as_mut()?.next() else {
+            self.records = None;
+            return Some(vec![self.writer.end()]);
+        };
+        let encode = |record: &VersionedRecord| record.encode().expect("replayed records encode");
+        let values: Vec<Bytes> = records.iter().map(encode).collect();
+        let (mut rest, mut batches) = (&*values, Vec::new());
+        while !rest.is_empty() {
+            let (bytes, count) = self.writer.batch(rest);
+            batches.push(bytes);
+            rest = &rest[count..];
+        }
+        Some(batches)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base::Offset;
+
+    use super::*;
+    use crate::testing::{NOW, config_with};
+
+    #[test]
+    fn retention_deletes_by_size_and_age_but_keeps_the_latest() {
+        let limits =
+            [("metadata.max.retention.bytes", "1000"), ("metadata.max.retention.ms", "50")];
+        let mut snapshots = Snapshots::new(&config_with(&limits).simple);
+        let id = |offset| SnapshotId { end_offset: Offset(offset), epoch: LeaderEpoch(1) };
+        (1..=3).for_each(|offset| snapshots.retain(id(offset), 100, Some(0)));
+        let at = |wall_ms| Now { wall_ms, ..NOW };
+        assert_eq!(snapshots.pop_expired(at(50), 700), None);
+        assert_eq!(snapshots.pop_expired(at(50), 701), Some(id(1)));
+        assert_eq!(snapshots.pop_expired(at(51), 0), Some(id(2)));
+        assert_eq!(snapshots.pop_expired(at(51), 5_000), None);
+    }
+}

@@ -1,0 +1,713 @@
+//! The files of the metadata log: segments (through `commitlog`), snapshots and `quorum-state`.
+//!
+//! Operations complete through [`StoreEvent`]s. Appends are buffered while the disk is full or the
+//! log is being truncated.
+
+mod download;
+mod election;
+mod io;
+mod reads;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+
+use api::{Effects, FileEffect, FileOutcome, FileRef, IoErrorKind, IoResult};
+use base::{
+    Duration, Instant, LeaderEpoch, Now, Offset, PartitionIndex, Token, TopicPartition, Uuid,
+};
+use bytes::{Bytes, BytesMut};
+use commitlog::{
+    AppendBatch, AppendError, AtomicFile, Checkpoints, Log, LogConfig, LogEvent, LogParams,
+    LogState, LogStep, ReadRequest,
+};
+use intercom::Message;
+use metadata::Image;
+use raft::snapshot::{Snapshot, SnapshotId};
+use records::Batch;
+
+use download::{DownloadStep, SnapshotDownloader};
+use election::ElectionWrite;
+use io::Io;
+use reads::RangeReads;
+
+pub(super) const ELECTION_FILE: &str = "quorum-state";
+/// Holds the high watermark at the last clean shutdown. A log that ends below it is corrupt, not
+/// torn by a crash.
+pub(super) const COMMITTED_FILE: &str = "committed-offset-checkpoint";
+/// The suffix of a snapshot that is being written or fetched, as in Kafka.
+pub(super) const PARTIAL_SUFFIX: &str = ".part";
+const COMMITTED_FILE_BYTES_MAX: u64 = 64;
+/// Enough for a snapshot's first batch.
+const SNAPSHOT_HEAD_BYTES: u64 = 64 << 10;
+const LOAD_CHUNK_BYTES: u32 = 4 << 20;
+const DISK_FULL_BACKOFF: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) enum StoreEvent {
+    /// File names and sizes; empty if the directory does not exist.
+    Listed(Vec<(String, u64)>),
+    ElectionRead(Bytes),
+    SnapshotRead(Bytes),
+    /// Empty if the read failed.
+    SnapshotHeadRead(SnapshotId, Bytes),
+    /// The outcome of [`Store::snapshot_effect`] or [`Store::remove_snapshot`].
+    Snapshots(SnapshotStep, IoResult<()>),
+    /// `quorum-state` is durable.
+    ElectionWritten,
+    /// The log is ready for reads and appends.
+    Opened,
+    /// The outcome of [`Store::load_from`]; empty at the end of the log.
+    Loaded(Bytes),
+    /// The log is durable below this offset.
+    Synced(Offset),
+    /// The truncation is durable.
+    Truncated,
+    /// The outcome of [`Store::read_range`].
+    RangeRead(Token, Result<Bytes, String>),
+    /// The outcome of [`Store::read_snapshot_part`].
+    SnapshotPartRead(Token, Result<Bytes, String>),
+    /// A fetched snapshot is durable, and the log is empty and starts at its end offset.
+    SnapshotInstalled(Box<Installed>),
+    /// A fetched snapshot is invalid or did not fit. The log is unchanged.
+    SnapshotRejected(SnapshotId, String),
+    Closed,
+    /// A fatal I/O error or corruption.
+    Failed(String),
+}
+
+/// The file operations that write or delete a local snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SnapshotStep {
+    Emptied,
+    Written,
+    Synced,
+    Renamed,
+    DirectorySynced,
+    Removed,
+}
+
+/// A validated snapshot from the leader.
+#[derive(Debug)]
+pub(crate) struct Installed {
+    pub(crate) id: SnapshotId,
+    /// The size of its file.
+    pub(crate) bytes: u64,
+    pub(crate) snapshot: Snapshot,
+    pub(crate) image: Image,
+}
+
+/// The purpose of a file operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Log(LogStep),
+    List,
+    ReadElection,
+    WriteElection,
+    ReadCommitted {
+        has_log: bool,
+    },
+    WriteCommitted,
+    ReadSnapshot,
+    ReadSnapshotHead(SnapshotId),
+    ReadSnapshotPart(Token),
+    /// A range read and the index of its part.
+    ReadRange(Token, usize),
+    Snapshots(SnapshotStep),
+    Download(DownloadStep),
+}
+
+#[derive(Debug)]
+enum Truncation {
+    /// Removes the records from this offset on, which diverge from the leader's.
+    Diverged(Offset),
+    /// Empties the log for a fetched snapshot.
+    Install(Box<Installed>),
+    /// Empties a log that was found behind its snapshot at startup.
+    Stale(SnapshotId),
+}
+
+#[derive(Debug)]
+pub(crate) struct Store {
+    directory: PathBuf,
+    io: Io,
+    log: Option<Log>,
+    log_config: LogConfig,
+    log_effects: Vec<FileEffect<LogStep>>,
+    log_events: Vec<LogEvent>,
+    reads: RangeReads,
+    downloader: SnapshotDownloader,
+    election_write: Option<ElectionWrite>,
+    /// The latest snapshot, while the log is being opened.
+    opening: Option<SnapshotId>,
+    /// The offset for [`COMMITTED_FILE`], while the log is being closed.
+    committed: Offset,
+    committed_write: Option<AtomicFile>,
+    truncation: Option<Truncation>,
+    needs_sync: bool,
+    appended_bytes: u64,
+    /// Appended batches that are not in a segment file yet, in order.
+    unwritten: VecDeque<Batch>,
+    /// When to retry `unwritten`; set while the disk is full.
+    retry_at: Option<Instant>,
+}
+
+impl Store {
+    pub(crate) fn new(directory: PathBuf, log_config: LogConfig) -> Self {
+        Self {
+            io: Io::new(),
+            log: None,
+            log_config,
+            log_effects: Vec::new(),
+            log_events: Vec::new(),
+            reads: RangeReads::new(directory.clone()),
+            downloader: SnapshotDownloader::new(directory.clone()),
+            election_write: None,
+            opening: None,
+            committed: Offset(0),
+            committed_write: None,
+            truncation: None,
+            needs_sync: false,
+            appended_bytes: 0,
+            unwritten: VecDeque::new(),
+            retry_at: None,
+            directory,
+        }
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    pub(super) fn file(&self, name: &str) -> FileRef {
+        FileRef::new(self.directory.join(name))
+    }
+
+    /// The log's start and end offsets.
+    pub(super) fn offsets(&self) -> (Offset, Offset) {
+        let log = self.log.as_ref().expect("the log is open");
+        (log.log_start_offset(), log.end_offset())
+    }
+
+    /// The bytes loaded and appended since startup.
+    pub(super) fn appended_bytes(&self) -> u64 {
+        self.appended_bytes
+    }
+
+    pub(super) fn log_bytes(&self) -> u64 {
+        self.log.as_ref().map_or(0, Log::size_bytes)
+    }
+
+    /// Whether the last write failed for lack of space.
+    pub(crate) fn is_full(&self) -> bool {
+        self.retry_at.is_some()
+    }
+
+    /// Whether the write backlog is too large for further appends.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.log.as_ref().map_or(0, Log::unwritten_bytes) >= commitlog::UNWRITTEN_BYTES_MAX / 2
+    }
+
+    pub(crate) fn take_events(&mut self) -> Vec<StoreEvent> {
+        self.io.take_events()
+    }
+
+    // Opening.
+
+    pub(crate) fn list(&mut self, effects: &mut Effects<Message>) {
+        let directory = self.directory.clone();
+        self.io.submit(FileEffect::List { token: Step::List, directory }, effects);
+    }
+
+    pub(super) fn read_election(&mut self, size: u64, effects: &mut Effects<Message>) {
+        self.io.read(Step::ReadElection, self.file(ELECTION_FILE), size, effects);
+    }
+
+    pub(super) fn read_snapshot(&mut self, name: &str, size: u64, effects: &mut Effects<Message>) {
+        self.io.read(Step::ReadSnapshot, self.file(name), size, effects);
+    }
+
+    pub(super) fn read_snapshot_head(&mut self, id: SnapshotId, effects: &mut Effects<Message>) {
+        let file = self.file(&id.file_name());
+        self.io.read(Step::ReadSnapshotHead(id), file, SNAPSHOT_HEAD_BYTES, effects);
+    }
+
+    /// Opens or creates the log that continues the latest `snapshot`. With `has_checkpoint`, the
+    /// log must reach the offset in [`COMMITTED_FILE`].
+    pub(super) fn open_log(
+        &mut self,
+        has_log: bool,
+        snapshot: SnapshotId,
+        has_checkpoint: bool,
+        effects: &mut Effects<Message>,
+    ) {
+        self.opening = Some(snapshot);
+        if !has_checkpoint {
+            return self.recover(has_log, Offset(0), effects);
+        }
+        let file = self.file(COMMITTED_FILE);
+        self.io.read(Step::ReadCommitted { has_log }, file, COMMITTED_FILE_BYTES_MAX, effects);
+    }
+
+    fn recover(&mut self, has_log: bool, committed: Offset, effects: &mut Effects<Message>) {
+        let snapshot = self.opening.expect("the log is being opened");
+        let is_log_needed = committed > snapshot.end_offset;
+        if !has_log && is_log_needed {
+            return self.fail_corrupt(&format!(
+                "{} has no segments, though the log reached {committed}",
+                self.directory.display(),
+            ));
+        }
+        let params = LogParams {
+            directory: self.directory.clone(),
+            partition: TopicPartition {
+                topic: controller::METADATA_TOPIC.into(),
+                partition: PartitionIndex(0),
+            },
+            topic_id: Uuid::METADATA_TOPIC,
+            sets_strays_aside: false,
+            config: self.log_config.clone(),
+        };
+        // As in Kafka, every start recovers the whole log, because its end decides elections.
+        let checkpoints = Checkpoints {
+            clean_shutdown: false,
+            recovery_point: Offset(0),
+            log_start_offset: snapshot.end_offset,
+            first_dirty: None,
+            required_end: if is_log_needed { committed } else { Offset(0) },
+        };
+        self.log = Some(match has_log {
+            true => Log::open(params, checkpoints, &mut self.log_effects),
+            false => Log::create_at(params, snapshot.end_offset, &mut self.log_effects),
+        });
+        self.submit_log_effects(effects);
+    }
+
+    /// Finishes a snapshot installation that a crash interrupted
+    /// (`KafkaRaftLog.truncateToLatestSnapshot`).
+    fn on_opened(&mut self, now: Now, effects: &mut Effects<Message>) {
+        let log = self.log.as_ref().expect("the log is open");
+        let snapshot = self.opening.take().expect("the log is opened once");
+        let start = snapshot.end_offset;
+        let epoch = log.latest_leader_epoch().unwrap_or(LeaderEpoch::NONE);
+        if (epoch, log.end_offset()) < (snapshot.epoch, start) && self.offsets() != (start, start) {
+            tracing::info!(snapshot = snapshot.file_name(), "resetting the metadata log");
+            return self.start_truncation(now, Truncation::Stale(snapshot), effects);
+        }
+        self.io.emit(StoreEvent::Opened);
+    }
+
+    fn fail_corrupt(&mut self, problem: &str) {
+        let log_dir = self.directory.parent().unwrap_or(&self.directory).display();
+        self.io.fail(format!(
+            "{problem}. Restore the directory from a backup or, if other controllers have the log, \
+             remove meta.properties and __cluster_metadata-0 from {log_dir} and format it again"
+        ));
+    }
+
+    // Reading.
+
+    /// Reads the next chunk of the log at startup.
+    pub(super) fn load_from(&mut self, from: Offset, effects: &mut Effects<Message>) {
+        self.read(None, (from, self.offsets().1), LOAD_CHUNK_BYTES, effects);
+    }
+
+    /// Reads complete batches up to `bytes_max`, but at least one, unwritten ones included. Waits
+    /// for a truncation in progress. Fails if no batch starts at `from`.
+    pub(crate) fn read_range(
+        &mut self,
+        id: Token,
+        (from, up_to): (Offset, Offset),
+        bytes_max: u32,
+        effects: &mut Effects<Message>,
+    ) {
+        match self.read_unwritten(from, up_to, bytes_max) {
+            Some(bytes) => self.io.emit(StoreEvent::RangeRead(id, Ok(bytes))),
+            None => self.read(Some(id), (from, up_to), bytes_max, effects),
+        }
+    }
+
+    fn read_unwritten(&self, from: Offset, up_to: Offset, bytes_max: u32) -> Option<Bytes> {
+        let first = self.unwritten.partition_point(|batch| batch.header().base_offset < from);
+        let mut batches = self.unwritten.range(first..);
+        let first = batches.next().filter(|it| it.header().base_offset == from && from < up_to)?;
+        let mut bytes = BytesMut::from(&**first.bytes());
+        for batch in batches.take_while(|batch| batch.header().base_offset < up_to) {
+            if bytes.len() + batch.bytes().len() > bytes_max as usize {
+                break;
+            }
+            bytes.extend_from_slice(batch.bytes());
+        }
+        Some(bytes.freeze())
+    }
+
+    fn read(
+        &mut self,
+        fetch: Option<Token>,
+        (offset, up_to): (Offset, Offset),
+        bytes_max: u32,
+        effects: &mut Effects<Message>,
+    ) {
+        let request = ReadRequest { offset, up_to, bytes_max, at_least_one: true };
+        let read = self.reads.add(fetch, request);
+        self.start_reads(&[read], effects);
+    }
+
+    fn start_reads(&mut self, reads: &[Token], effects: &mut Effects<Message>) {
+        let log = self.log.as_mut().expect("the log is open");
+        for read in reads {
+            self.reads.start(*read, log, self.truncation.is_some(), &mut self.io, effects);
+        }
+    }
+
+    // Snapshots.
+
+    /// Reads `length` bytes, or fewer at the end of the file. Fails if the snapshot was deleted.
+    pub(crate) fn read_snapshot_part(
+        &mut self,
+        id: Token,
+        (snapshot, position): (SnapshotId, u64),
+        length: u32,
+        effects: &mut Effects<Message>,
+    ) {
+        let (token, file) = (Step::ReadSnapshotPart(id), self.file(&snapshot.file_name()));
+        self.io.submit(FileEffect::Read { token, file, position, length }, effects);
+    }
+
+    pub(super) fn snapshot_effect(
+        &mut self,
+        effect: FileEffect<SnapshotStep>,
+        effects: &mut Effects<Message>,
+    ) {
+        self.io.submit(effect.map(Step::Snapshots), effects);
+    }
+
+    pub(super) fn remove_snapshot(&mut self, file: FileRef, effects: &mut Effects<Message>) {
+        self.io.remove_snapshot(file, effects);
+    }
+
+    /// Stores the next part of a fetched snapshot. Position 0 abandons the previous download. Lack
+    /// of space is reported at installation.
+    pub(crate) fn write_snapshot_part(
+        &mut self,
+        part: (SnapshotId, u64),
+        bytes: Bytes,
+        effects: &mut Effects<Message>,
+    ) {
+        self.downloader.write(part, bytes, &mut self.io, effects);
+    }
+
+    /// Replaces the log with the fetched snapshot. A crash leaves either the old log, or the
+    /// snapshot and an empty log.
+    pub(crate) fn install_snapshot(&mut self, id: SnapshotId, effects: &mut Effects<Message>) {
+        assert!(self.truncation.is_none(), "truncations do not overlap");
+        self.downloader.finish(id, &mut self.io, effects);
+    }
+
+    // Writing.
+
+    /// Replaces `quorum-state`. The previous write must have completed.
+    pub(crate) fn write_election(&mut self, text: String, effects: &mut Effects<Message>) {
+        assert!(self.election_write.is_none(), "quorum-state writes do not overlap");
+        let path = self.directory.join(ELECTION_FILE);
+        self.election_write = Some(ElectionWrite::start(path, text, &mut self.io, effects));
+    }
+
+    /// Appends a batch. It is written and synced at the end of the turn.
+    pub(crate) fn append(&mut self, now: Now, batch: &Batch) {
+        self.count(batch);
+        self.unwritten.push_back(batch.clone());
+        if self.retry_at.is_none() && self.truncation.is_none() {
+            self.append_to_log(now, batch);
+        }
+    }
+
+    /// Adds a batch to [`Store::appended_bytes`].
+    pub(super) fn count(&mut self, batch: &Batch) {
+        self.appended_bytes += batch.bytes().len() as u64;
+    }
+
+    fn append_to_log(&mut self, now: Now, batch: &Batch) {
+        let log = self.log.as_mut().expect("the log is open");
+        let append = AppendBatch { header: batch.header().write(), records: batch.record_bytes() };
+        match log.append(now, &[append]) {
+            Ok(info) => assert_eq!(info.base_offset, batch.header().base_offset),
+            // The log is still rolling back a write that did not fit.
+            Err(AppendError::Busy) if !self.is_congested() => {
+                self.retry_at = Some(now.mono + DISK_FULL_BACKOFF);
+            }
+            Err(error) => {
+                let directory = self.directory.display();
+                return self.io.fail(format!("Cannot append to the log in {directory}: {error}"));
+            }
+        }
+        self.needs_sync = true;
+    }
+
+    fn retry_unwritten(&mut self, now: Now) {
+        self.retry_at = None;
+        for batch in self.unwritten.clone() {
+            if self.retry_at.is_none() {
+                self.append_to_log(now, &batch);
+            }
+        }
+    }
+
+    fn on_written(&mut self, end: Offset) {
+        // A write above the truncation point is not one of the batches appended since.
+        let end = match self.truncation {
+            Some(Truncation::Diverged(from)) => end.min(from),
+            _ => end,
+        };
+        while self.unwritten.pop_front_if(|batch| batch.header().next_offset() <= end).is_some() {}
+    }
+
+    /// Deletes the segments below `offset`. A follower may not have written that far yet.
+    pub(super) fn delete_before(
+        &mut self,
+        now: Now,
+        offset: Offset,
+        effects: &mut Effects<Message>,
+    ) {
+        let log = self.log.as_mut().expect("the log is open");
+        let offset = offset.min(log.written_end_offset());
+        log.delete_records(now, offset, &mut self.log_effects).expect("the offset is in the log");
+        self.submit_log_effects(effects);
+    }
+
+    /// Removes the records from `from` on. [`StoreEvent::Truncated`] is followed by a `Synced` for
+    /// what remains. Does nothing if the log is closed or has failed.
+    pub(crate) fn truncate(&mut self, now: Now, from: Offset, effects: &mut Effects<Message>) {
+        self.start_truncation(now, Truncation::Diverged(from), effects);
+    }
+
+    fn start_truncation(
+        &mut self,
+        now: Now,
+        truncation: Truncation,
+        effects: &mut Effects<Message>,
+    ) {
+        assert!(self.truncation.is_none(), "truncations do not overlap");
+        let log = self.log.as_mut().expect("the log is open");
+        if log.state() != LogState::Open {
+            return;
+        }
+        let (out, events) = (&mut self.log_effects, &mut self.log_events);
+        match &truncation {
+            Truncation::Diverged(from) => log.truncate_to(now, *from, out, events),
+            Truncation::Install(snapshot) => {
+                log.begin_anew(now, snapshot.id.end_offset, out, events)
+            }
+            Truncation::Stale(snapshot) => log.begin_anew(now, snapshot.end_offset, out, events),
+        }
+        self.unwritten.retain(|batch| {
+            matches!(truncation, Truncation::Diverged(from) if batch.header().base_offset < from)
+        });
+        self.retry_at = None;
+        self.truncation = Some(truncation);
+        self.reads.fail_waiting_fetches(&mut self.io);
+        self.drain_log(now, effects);
+    }
+
+    fn on_truncated(&mut self, now: Now, effects: &mut Effects<Message>) {
+        match self.truncation.take().expect("a truncation was in progress") {
+            Truncation::Diverged(_) => self.io.emit(StoreEvent::Truncated),
+            Truncation::Install(snapshot) => self.io.emit(StoreEvent::SnapshotInstalled(snapshot)),
+            Truncation::Stale(_) => return self.io.emit(StoreEvent::Opened),
+        }
+        // Raft ignored the syncs during the truncation.
+        let flushed = self.log.as_ref().expect("the log is open").flushed_end_offset();
+        self.io.emit(StoreEvent::Synced(flushed));
+        self.needs_sync = true;
+        self.retry_unwritten(now);
+        self.start_reads(&self.reads.waiting(), effects);
+    }
+
+    /// Writes and syncs the turn's appends.
+    pub(crate) fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
+        let Some(log) = &mut self.log else { return };
+        if log.needs_flush() {
+            log.flush_turn(now, &mut self.log_effects);
+        }
+        if std::mem::take(&mut self.needs_sync) {
+            log.request_sync(&mut self.log_effects);
+        }
+        self.submit_log_effects(effects);
+    }
+
+    // Closing.
+
+    /// Closes the log and records a positive `committed` offset in [`COMMITTED_FILE`].
+    pub(crate) fn close(&mut self, now: Now, committed: Offset, effects: &mut Effects<Message>) {
+        self.committed = committed;
+        match &mut self.log {
+            Some(log) if log.state() == LogState::Open => {
+                log.flush_turn(now, &mut self.log_effects);
+                log.close(now, &mut self.log_effects, &mut self.log_events);
+                self.drain_log(now, effects);
+            }
+            // Everything acknowledged is already durable.
+            _ => self.io.emit(StoreEvent::Closed),
+        }
+    }
+
+    fn write_committed(&mut self, committed: Offset, effects: &mut Effects<Message>) {
+        let (path, mut out) = (self.directory.join(COMMITTED_FILE), Vec::new());
+        let file =
+            AtomicFile::replace(path, format!("{committed}\n"), Step::WriteCommitted, &mut out);
+        self.committed_write = Some(file);
+        self.io.submit_all(out, effects);
+    }
+
+    fn on_committed_step(&mut self, result: IoResult<()>, effects: &mut Effects<Message>) {
+        let mut out = Vec::new();
+        let file = self.committed_write.as_mut().expect("a write is in flight");
+        match file.on_done(result, Step::WriteCommitted, &mut out) {
+            Ok(false) => {}
+            Ok(true) => self.io.emit(StoreEvent::Closed),
+            // The log itself is closed. The next start only loses a corruption check.
+            Err(cause) => {
+                tracing::warn!(%cause, "failed to write {COMMITTED_FILE}");
+                self.io.emit(StoreEvent::Closed);
+            }
+        }
+        self.io.submit_all(out, effects);
+    }
+
+    // Timers and completions.
+
+    pub(crate) fn next_timer(&self) -> Option<Instant> {
+        let log = self.log.as_ref().and_then(Log::next_timer);
+        let election = self.election_write.as_ref().and_then(ElectionWrite::next_timer);
+        [log, election, self.retry_at].into_iter().flatten().min()
+    }
+
+    pub(crate) fn on_timer(&mut self, now: Now, effects: &mut Effects<Message>) {
+        if let Some(write) = &mut self.election_write {
+            write.on_timer(now.mono, &mut self.io, effects);
+        }
+        if self.retry_at.is_some_and(|at| at <= now.mono) {
+            self.retry_unwritten(now);
+        }
+        if let Some(log) = &mut self.log {
+            log.on_timer(now, &mut self.log_effects, &mut self.log_events);
+            self.submit_log_effects(effects);
+        }
+    }
+
+    pub(crate) fn on_file(
+        &mut self,
+        now: Now,
+        token: Token,
+        outcome: FileOutcome,
+        effects: &mut Effects<Message>,
+    ) {
+        let step = self.io.complete(token);
+        let result = self.on_step(now, step, outcome, effects);
+        self.io.check(result);
+    }
+
+    fn on_step(
+        &mut self,
+        now: Now,
+        step: Step,
+        outcome: FileOutcome,
+        effects: &mut Effects<Message>,
+    ) -> IoResult<()> {
+        let io = &mut self.io;
+        match step {
+            Step::Log(step) => {
+                let log = self.log.as_mut().expect("the log started the operation");
+                log.on_file(now, step, outcome, &mut self.log_effects, &mut self.log_events);
+                self.drain_log(now, effects);
+            }
+            Step::List => {
+                let entries = match outcome.listed() {
+                    Err(error) if error.kind == IoErrorKind::NotFound => Vec::new(),
+                    listed => listed?,
+                };
+                let files = entries.into_iter().filter(|entry| !entry.is_directory);
+                io.emit(StoreEvent::Listed(files.map(|file| (file.name, file.length)).collect()));
+            }
+            Step::ReadElection => io.emit(StoreEvent::ElectionRead(outcome.read()?)),
+            Step::WriteElection => {
+                let write = self.election_write.as_mut().expect("a write is in flight");
+                if write.on_done(now.mono, outcome.done(), io, effects) {
+                    self.election_write = None;
+                    io.emit(StoreEvent::ElectionWritten);
+                }
+            }
+            Step::ReadCommitted { has_log } => {
+                self.recover(has_log, parse_committed(&outcome.read()?), effects);
+            }
+            Step::WriteCommitted => self.on_committed_step(outcome.done(), effects),
+            Step::ReadSnapshot => io.emit(StoreEvent::SnapshotRead(outcome.read()?)),
+            Step::ReadSnapshotHead(id) => {
+                io.emit(StoreEvent::SnapshotHeadRead(id, outcome.read().unwrap_or_default()));
+            }
+            Step::ReadSnapshotPart(id) => {
+                let part = match outcome.read() {
+                    Err(error) if error.kind == IoErrorKind::NotFound => Err(error.to_string()),
+                    result => Ok(result?),
+                };
+                io.emit(StoreEvent::SnapshotPartRead(id, part));
+            }
+            Step::ReadRange(id, index) => self.reads.on_part(id, index, outcome.read()?, io),
+            Step::Snapshots(step) => io.emit(StoreEvent::Snapshots(step, outcome.done())),
+            Step::Download(step) => {
+                if let Some(snapshot) = self.downloader.on_step(step, outcome, io, effects) {
+                    self.start_truncation(now, Truncation::Install(snapshot), effects);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Submits the log's file operations and handles its events.
+    fn drain_log(&mut self, now: Now, effects: &mut Effects<Message>) {
+        self.submit_log_effects(effects);
+        for event in std::mem::take(&mut self.log_events) {
+            match event {
+                LogEvent::Opened { .. } => self.on_opened(now, effects),
+                LogEvent::Truncated { .. } => self.on_truncated(now, effects),
+                LogEvent::Synced { end_offset } => self.io.emit(StoreEvent::Synced(end_offset)),
+                LogEvent::Located { .. } => self.start_reads(&self.reads.waiting(), effects),
+                LogEvent::Written { end_offset } => self.on_written(end_offset),
+                LogEvent::Refused { cause, .. } => {
+                    tracing::warn!(%cause, "waiting for disk space to append to the metadata log");
+                    // The end of a truncation retries at once.
+                    if self.truncation.is_none() {
+                        self.retry_at = Some(now.mono + DISK_FULL_BACKOFF);
+                    }
+                }
+                LogEvent::NoSpace { cause } => {
+                    tracing::warn!(%cause, "waiting for disk space to open the metadata log");
+                }
+                LogEvent::Closed { end_offset } if self.committed > Offset(0) => {
+                    // On a full disk the local log can end below the high watermark.
+                    self.write_committed(self.committed.min(end_offset), effects);
+                }
+                // The next start recovers the log in either case.
+                LogEvent::Closed { .. } | LogEvent::NotClosed { .. } => {
+                    self.io.emit(StoreEvent::Closed)
+                }
+                LogEvent::Failed { cause } => drop(self.io.check::<()>(Err(cause))),
+                LogEvent::Unreadable { sentence } => self.fail_corrupt(&sentence),
+                _ => {}
+            }
+        }
+    }
+
+    fn submit_log_effects(&mut self, effects: &mut Effects<Message>) {
+        self.io.submit_all(self.log_effects.drain(..).map(|effect| effect.map(Step::Log)), effects);
+    }
+}
+
+fn parse_committed(bytes: &[u8]) -> Offset {
+    let content = String::from_utf8_lossy(bytes);
+    Offset(content.trim().parse().unwrap_or_else(|_| {
+        tracing::warn!(?content, "ignoring invalid {COMMITTED_FILE}");
+        0
+    }))
+}

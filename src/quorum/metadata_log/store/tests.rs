@@ -1,0 +1,531 @@
+//! The store on a simulated disk, with a crash at every write.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use api::{Effect, Effects, Event, Machine};
+use base::{Duration, Instant, LeaderEpoch, Now, Offset, Token};
+use bytes::Bytes;
+use commitlog::LogConfig;
+use fakeworld::{
+    Change, Crash, CrashPoint, Exit, FaultPlan, Moment, Rest, Seat, Trouble, World, WorldEvent,
+    WorldOptions,
+};
+use intercom::Message;
+use metadata::VersionedRecord;
+use raft::snapshot::{Snapshot, SnapshotId};
+use records::{Batch, BatchBuilder, Batches, Compression, NewRecord};
+
+use super::{COMMITTED_FILE, Installed, Store, StoreEvent};
+
+const DIRECTORY: &str = "/data/__cluster_metadata-0";
+/// The snapshot that is fetched, of a later epoch than the log.
+const FETCHED: SnapshotId = SnapshotId { end_offset: Offset(5), epoch: LeaderEpoch(3) };
+
+/// One step of a test script.
+#[derive(Clone, Debug)]
+enum Operation {
+    /// Appends one-record batches in an epoch up to an offset, and waits for the sync.
+    Append(i32, i64),
+    /// Appends without waiting.
+    AppendOnly(i32, i64),
+    Truncate(i64),
+    /// From, up to, and how many bytes.
+    Range(i64, i64, u32),
+    /// Reads from an offset to the end without waiting.
+    RangeOnly(i64),
+    SnapshotPart(SnapshotId, u64, u32),
+    /// A snapshot with this content, in two parts.
+    Install(SnapshotId, Bytes),
+}
+
+/// The events that the store has reported.
+#[derive(Debug, Default)]
+struct Observed {
+    /// The log when it was opened: each batch by its offset and epoch.
+    found: Option<(i64, Vec<(i64, i32)>)>,
+    truncated: bool,
+    installed: bool,
+    /// The last synced offset.
+    synced: i64,
+    reads: Vec<Result<Bytes, String>>,
+    rejected: Option<String>,
+    is_done: bool,
+}
+
+/// Drives the store as the quorum does.
+#[derive(Debug)]
+struct Driver {
+    store: Store,
+    script: VecDeque<Operation>,
+    observed: Rc<RefCell<Observed>>,
+    found: Vec<(i64, i32)>,
+    end: i64,
+    /// The high watermark to close with.
+    committed: Offset,
+    /// The script continues when this offset is synced.
+    awaits: Option<i64>,
+}
+
+impl Driver {
+    fn take(&mut self, now: Now, event: StoreEvent, effects: &mut Effects<Message>) {
+        let observed = Rc::clone(&self.observed);
+        let mut observed = observed.borrow_mut();
+        match event {
+            StoreEvent::Listed(files) => {
+                let ids = files.iter().filter_map(|(name, _)| SnapshotId::of_file_name(name));
+                let newest = ids.max().unwrap_or(SnapshotId::BOOTSTRAP);
+                let exists = files.iter().any(|(name, _)| name.ends_with(".log"));
+                let has_checkpoint = files.iter().any(|(name, _)| name == COMMITTED_FILE);
+                self.store.open_log(exists, newest, has_checkpoint, effects);
+            }
+            StoreEvent::Opened => {
+                let (start, _) = self.store.offsets();
+                self.store.load_from(start, effects);
+            }
+            StoreEvent::Loaded(bytes) if bytes.is_empty() => {
+                let (start, end) = self.store.offsets();
+                observed.found = Some((start.0, std::mem::take(&mut self.found)));
+                (self.end, observed.synced) = (end.0, end.0);
+                self.next(now, effects, &mut observed);
+            }
+            StoreEvent::Loaded(bytes) => {
+                self.found.extend(batches(&bytes));
+                let (last, _) = self.found.last().expect("a part has a batch");
+                self.store.load_from(Offset(last + 1), effects);
+            }
+            StoreEvent::Synced(offset) => {
+                observed.synced = offset.0;
+                if self.awaits.take_if(|awaited| *awaited <= offset.0).is_some() {
+                    self.next(now, effects, &mut observed);
+                }
+            }
+            StoreEvent::Truncated => {
+                observed.truncated = true;
+                self.next(now, effects, &mut observed);
+            }
+            StoreEvent::SnapshotInstalled(installed) => {
+                observed.installed = true;
+                let Installed { id, bytes, snapshot, image } = *installed;
+                assert_eq!((bytes, snapshot.values.len()), (self::snapshot().len() as u64, 1));
+                assert_eq!(image.provenance().last_offset.plus(1), id.end_offset);
+                self.end = id.end_offset.0;
+                assert_eq!(self.store.offsets(), (id.end_offset, id.end_offset));
+                self.next(now, effects, &mut observed);
+            }
+            StoreEvent::SnapshotRejected(id, message) => {
+                assert_eq!(id, FETCHED);
+                observed.rejected = Some(message);
+                self.next(now, effects, &mut observed);
+            }
+            StoreEvent::RangeRead(id, result) | StoreEvent::SnapshotPartRead(id, result) => {
+                assert_eq!(id, Token::NONE);
+                observed.reads.push(result);
+                self.next(now, effects, &mut observed);
+            }
+            StoreEvent::Snapshots(..) => {}
+            StoreEvent::Closed => effects.push(Effect::Stopped),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn next(&mut self, now: Now, effects: &mut Effects<Message>, observed: &mut Observed) {
+        let store = &mut self.store;
+        match self.script.pop_front() {
+            None => observed.is_done = true,
+            Some(Operation::Append(epoch, up_to)) => {
+                self.append(now, epoch, up_to);
+                self.awaits = Some(up_to);
+            }
+            Some(Operation::AppendOnly(epoch, up_to)) => {
+                self.append(now, epoch, up_to);
+                self.next(now, effects, observed);
+            }
+            Some(Operation::Truncate(from)) => {
+                self.end = from;
+                store.truncate(now, Offset(from), effects);
+                // Appends during the truncation are buffered.
+                if let Some(Operation::AppendOnly(epoch, up_to)) = self.script.front().cloned() {
+                    self.script.pop_front();
+                    self.append(now, epoch, up_to);
+                }
+            }
+            Some(Operation::Range(from, up_to, bytes_max)) => {
+                store.read_range(Token::NONE, (Offset(from), Offset(up_to)), bytes_max, effects);
+            }
+            Some(Operation::RangeOnly(from)) => {
+                store.read_range(Token::NONE, (Offset(from), Offset(self.end)), 1 << 20, effects);
+                self.next(now, effects, observed);
+            }
+            Some(Operation::SnapshotPart(id, position, bytes_max)) => {
+                store.read_snapshot_part(Token::NONE, (id, position), bytes_max, effects);
+            }
+            Some(Operation::Install(id, bytes)) => {
+                let half = bytes.len() / 2;
+                // An abandoned download, then a restarted one.
+                let other = SnapshotId { end_offset: Offset(4), ..id };
+                store.write_snapshot_part((other, 0), bytes.clone(), effects);
+                store.write_snapshot_part((id, 0), bytes.clone(), effects);
+                store.write_snapshot_part((id, 0), bytes.slice(..half), effects);
+                store.write_snapshot_part((id, half as u64), bytes.slice(half..), effects);
+                store.install_snapshot(id, effects);
+            }
+        }
+    }
+
+    fn append(&mut self, now: Now, epoch: i32, up_to: i64) {
+        for offset in self.end..up_to {
+            self.store.append(now, &batch(offset, epoch));
+        }
+        self.end = up_to;
+    }
+}
+
+impl Machine for Driver {
+    type Message = Message;
+
+    fn step(&mut self, now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
+        match event {
+            Event::Started => self.store.list(effects),
+            Event::File { token, outcome } => self.store.on_file(now, token, outcome, effects),
+            Event::WakeUp => self.store.on_timer(now, effects),
+            Event::Stop => self.store.close(now, self.committed, effects),
+            other => panic!("{other:?}"),
+        }
+        self.take_all(now, effects);
+    }
+
+    fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
+        self.store.end_of_turn(now, effects);
+        self.take_all(now, effects);
+        effects.push(Effect::WakeAt(self.store.next_timer().unwrap_or(Instant::FAR_FUTURE)));
+    }
+}
+
+impl Driver {
+    fn take_all(&mut self, now: Now, effects: &mut Effects<Message>) {
+        loop {
+            let events = self.store.take_events();
+            if events.is_empty() {
+                return;
+            }
+            for event in events {
+                self.take(now, event, effects);
+            }
+        }
+    }
+}
+
+fn batch(offset: i64, epoch: i32) -> Batch {
+    let builder = BatchBuilder::new(Offset(offset), Compression::None);
+    let mut builder = builder.leader_epoch(LeaderEpoch(epoch));
+    builder.append(&NewRecord { value: Some(b"a value"), ..NewRecord::default() });
+    builder.build()
+}
+
+/// The offsets and epochs of batches, all of them whole.
+fn batches(bytes: &Bytes) -> Vec<(i64, i32)> {
+    let batches = Batches::new(bytes.clone()).map(|batch| batch.expect("is a batch"));
+    let header = |batch: Batch| (batch.header().base_offset.0, batch.header().leader_epoch.0);
+    batches.map(header).collect()
+}
+
+fn snapshot() -> Bytes {
+    let record = protocol::NoOpRecord::default();
+    let record = VersionedRecord { record: record.into(), version: 0 };
+    let values = vec![record.encode().expect("can be written")];
+    Snapshot { values, ..Snapshot::default() }.to_bytes(FETCHED.epoch, 7)
+}
+
+struct Bench {
+    world: World<Message>,
+    node: usize,
+    committed: Offset,
+}
+
+impl Bench {
+    fn new(seed: u64) -> Self {
+        let mut world = World::new(WorldOptions {
+            seed,
+            faults: FaultPlan::calm(),
+            planted: None,
+            lane_slots: 64,
+            trace_lines: 0,
+        });
+        let node = world.add_node();
+        let path = Path::new(DIRECTORY).join(SnapshotId::BOOTSTRAP.file_name());
+        world.disk(node).install(&path, b"is not read");
+        // No script truncates below this offset.
+        Self { world, node, committed: Offset(3) }
+    }
+
+    /// Runs a script on the disk as it is, to its end or to a crash.
+    fn run(&mut self, script: &[Operation]) -> Rc<RefCell<Observed>> {
+        let observed = self.start(script);
+        self.run_on(&observed);
+        observed
+    }
+
+    fn start(&mut self, script: &[Operation]) -> Rc<RefCell<Observed>> {
+        let observed = Rc::new(RefCell::new(Observed::default()));
+        // Small segments, so that several are deleted.
+        let config = LogConfig { segment_bytes: 200, ..LogConfig::default() };
+        let driver = Driver {
+            store: Store::new(PathBuf::from(DIRECTORY), config),
+            script: script.to_vec().into(),
+            observed: Rc::clone(&observed),
+            found: Vec::new(),
+            end: 0,
+            committed: self.committed,
+            awaits: None,
+        };
+        self.world.start(self.node, vec![Seat { core: 0, machine: Box::new(driver) }]);
+        observed
+    }
+
+    fn run_on(&mut self, observed: &RefCell<Observed>) {
+        for _ in 0..10_000 {
+            let until = self.world.now() + Duration::from_millis(1);
+            match self.world.next_event(until) {
+                None if observed.borrow().is_done => return,
+                None => {}
+                Some(WorldEvent::Exited(_, Exit::Crashed(_))) => return,
+                Some(other) => panic!("{other:?} after {observed:?}"),
+            }
+        }
+        panic!("it does not end: {observed:?}");
+    }
+
+    fn run_for(&mut self, how_long: Duration) {
+        let until = self.world.now() + how_long;
+        assert!(self.world.next_event(until).is_none(), "it has ended");
+    }
+
+    fn stop(&mut self) {
+        self.world.stop(self.node);
+        let event = self.world.next_event(Instant::FAR_FUTURE);
+        assert!(matches!(event, Some(WorldEvent::Exited(_, Exit::Stopped))), "{event:?}");
+    }
+}
+
+/// Crashes a script at every disk change and reopens the store. `check` gets the events before the
+/// crash and the recovered log.
+fn crash_everywhere(script: &[Operation], check: impl Fn(&Observed, i64, &[(i64, i32)])) {
+    let before = [Operation::Append(1, 8)];
+    let mut calm = Bench::new(1);
+    calm.run(&before);
+    calm.stop();
+    calm.world.watch_changes(calm.node, None);
+    calm.run(script);
+    let changes: Vec<Change> = calm.world.watched_changes(calm.node);
+    assert!(changes.len() > 10, "{changes:?}");
+    for (change, kind) in (0..).zip(changes) {
+        for (crash, rest) in [
+            (Crash::Process, Rest::Nothing),
+            (Crash::Machine, Rest::Nothing),
+            (Crash::Machine, Rest::Names),
+            (Crash::Machine, Rest::Bytes),
+        ] {
+            let moments = match kind {
+                Change::Write => &[Moment::Before, Moment::Within][..],
+                _ => &[Moment::Before],
+            };
+            for &moment in moments {
+                let point = CrashPoint { change, moment, crash, rest };
+                let mut bench = Bench::new(1);
+                bench.run(&before);
+                bench.stop();
+                bench.world.watch_changes(bench.node, Some(point));
+                let observed = bench.run(script);
+                bench.world.watched_changes(bench.node);
+                if bench.world.is_running(bench.node) {
+                    bench.stop();
+                }
+                let found = bench.run(&[]);
+                let found = found.borrow();
+                let (start, log) = found.found.as_ref().expect("it was opened");
+                let ordered =
+                    log.windows(2).all(|two| two[0].0 + 1 == two[1].0 && two[0].1 <= two[1].1);
+                assert!(ordered, "{point:?} leaves {log:?}");
+                check(&observed.borrow(), *start, log);
+            }
+        }
+    }
+}
+
+fn of_epoch(epoch: i32, offsets: std::ops::Range<i64>) -> Vec<(i64, i32)> {
+    offsets.map(|offset| (offset, epoch)).collect()
+}
+
+#[test]
+fn appends_around_a_truncation_keep_their_order() {
+    for from in 0..=8 {
+        let mut bench = Bench::new(from as u64);
+        let script = [
+            Operation::Append(1, 6),
+            Operation::AppendOnly(1, 8),
+            Operation::Truncate(from),
+            Operation::AppendOnly(2, 9),
+            Operation::Append(2, 10),
+            Operation::Range(0, 10, 1 << 20),
+        ];
+        let observed = bench.run(&script);
+        let log = [of_epoch(1, 0..from), of_epoch(2, from..10)].concat();
+        let first = batches(observed.borrow().reads[0].as_ref().expect("can be read"));
+        assert_eq!(first, log[..first.len()], "from {from}");
+        assert!(!first.is_empty());
+        bench.stop();
+        assert_eq!(bench.run(&[]).borrow().found, Some((0, log)), "from {from}");
+    }
+}
+
+#[test]
+fn a_completed_truncation_survives_a_crash() {
+    let script = [Operation::Truncate(3), Operation::AppendOnly(2, 4), Operation::Append(2, 6)];
+    let (old, new) = (of_epoch(1, 0..8), [of_epoch(1, 0..3), of_epoch(2, 3..6)].concat());
+    crash_everywhere(&script, |observed, start, log| {
+        assert_eq!(start, 0);
+        let is_new = new.starts_with(log) && log.len() >= 3;
+        assert!(is_new || (old.starts_with(log) && log.len() >= 3), "{log:?} after {observed:?}");
+        let durable = if observed.truncated { observed.synced as usize } else { 3 };
+        assert!(log.len() >= durable, "{log:?} after {observed:?}");
+        assert!(is_new || !observed.truncated, "{log:?} is back after {observed:?}");
+    });
+}
+
+#[test]
+fn snapshot_installation_is_atomic() {
+    let script = [Operation::Install(FETCHED, snapshot()), Operation::Append(3, 7)];
+    let start_of_fetched = FETCHED.end_offset.0;
+    crash_everywhere(&script, |observed, start, log| {
+        if start == 0 {
+            assert!(!observed.installed, "the snapshot is gone after {observed:?}");
+            assert_eq!(log, of_epoch(1, 0..8));
+        } else {
+            assert_eq!(start, start_of_fetched);
+            assert!(of_epoch(3, start..7).starts_with(log), "{log:?} after {observed:?}");
+            let durable = if observed.installed { observed.synced } else { start };
+            assert!(start + log.len() as i64 >= durable, "{log:?} after {observed:?}");
+        }
+    });
+}
+
+#[test]
+fn operations_resume_after_a_full_disk() {
+    let script = [
+        Operation::AppendOnly(1, 12),
+        Operation::Truncate(10),
+        Operation::AppendOnly(2, 12),
+        Operation::Append(2, 13),
+        Operation::Truncate(3),
+        Operation::AppendOnly(3, 4),
+        Operation::Append(3, 6),
+        Operation::Install(FETCHED, snapshot()),
+        Operation::Append(4, 9),
+    ];
+    let mut rejected = 0;
+    for step in 0..250 {
+        let mut bench = Bench::new(step);
+        bench.run(&[Operation::Append(1, 8)]);
+        bench.stop();
+        let observed = bench.start(&script);
+        bench.run_for(Duration::from_micros(200 * step));
+        let folder = Path::new("/data");
+        bench.world.set_trouble(bench.node, folder, Some(Trouble::Full));
+        bench.run_for(Duration::from_secs(3));
+        bench.world.set_trouble(bench.node, folder, None);
+        bench.run_on(&observed);
+        bench.stop();
+        let found = bench.run(&[]).borrow().found.clone();
+        // A snapshot that did not fit is fetched again by the caller.
+        if observed.borrow().rejected.is_some() {
+            rejected += 1;
+            let log = [of_epoch(1, 0..3), of_epoch(3, 3..6), of_epoch(4, 6..9)].concat();
+            assert_eq!(found, Some((0, log)), "step {step}");
+        } else {
+            assert_eq!(found, Some((5, of_epoch(4, 5..9))), "step {step}");
+        }
+    }
+    assert!(rejected > 0, "no snapshot met the full disk");
+}
+
+#[test]
+fn unwritten_records_are_not_required_after_a_restart() {
+    let mut bench = Bench::new(1);
+    bench.run(&[Operation::Append(1, 8)]);
+    bench.stop();
+    bench.committed = Offset(12);
+    let folder = Path::new("/data");
+    bench.world.set_trouble(bench.node, folder, Some(Trouble::Full));
+    bench.start(&[Operation::AppendOnly(1, 12)]);
+    bench.run_for(Duration::from_secs(1));
+    bench.stop();
+    bench.world.set_trouble(bench.node, folder, None);
+    assert_eq!(bench.run(&[]).borrow().found, Some((0, of_epoch(1, 0..8))));
+}
+
+#[test]
+fn an_incomplete_snapshot_is_rejected_and_the_log_kept() {
+    let bytes = snapshot();
+    let mut bench = Bench::new(3);
+    let script = [
+        Operation::Append(1, 8),
+        Operation::Install(FETCHED, bytes.slice(..bytes.len() - 10)),
+        Operation::SnapshotPart(FETCHED, 0, 10),
+        Operation::Append(1, 9),
+        Operation::Install(FETCHED, bytes.clone()),
+        Operation::SnapshotPart(FETCHED, 0, 10),
+        Operation::SnapshotPart(FETCHED, 10, 1 << 20),
+    ];
+    let observed = bench.run(&script);
+    let observed = observed.borrow();
+    assert_eq!(observed.rejected.as_deref(), Some("it is cut off"));
+    assert!(observed.installed && observed.reads[0].is_err());
+    let parts = [observed.reads[1].clone(), observed.reads[2].clone()];
+    assert_eq!(parts, [Ok(bytes.slice(..10)), Ok(bytes.slice(10..))]);
+    let files = bench.world.disk(bench.node).files();
+    assert!(files.iter().all(|path| path.extension() != Some("part".as_ref())), "{files:?}");
+}
+
+#[test]
+fn ranges_of_the_log_are_whole_batches() {
+    let bytes = batch(0, 1).bytes().len() as u32;
+    let mut bench = Bench::new(4);
+    bench.run(&[Operation::Append(1, 8)]);
+    bench.stop();
+    // From the file, then from memory, then before it is written at all.
+    let written = [None, Some(Operation::Append(1, 16)), Some(Operation::AppendOnly(1, 24))];
+    for (script, first) in written.into_iter().zip([0, 8, 16]) {
+        let reads = [(first, first + 2, 1 << 20), (first, first + 2, 1), (first, first + 2, bytes)];
+        let more =
+            [(first, first + 1, 1 << 20), (first, first, 1 << 20), (first, 99, 2 * bytes - 1)];
+        let asks = reads.into_iter().chain(more);
+        let asks = asks.map(|(from, up_to, most)| Operation::Range(from, up_to, most));
+        let observed = bench.run(&script.into_iter().chain(asks).collect::<Vec<_>>());
+        let observed = observed.borrow();
+        let counts = observed.reads.iter().map(|read| {
+            let read = batches(read.as_ref().expect("can be read"));
+            assert_eq!(read, of_epoch(1, first..first + read.len() as i64));
+            read.len()
+        });
+        assert_eq!(counts.collect::<Vec<_>>(), [2, 1, 1, 1, 0, 1], "from {first}");
+        drop(observed);
+        bench.stop();
+    }
+    let observed = bench.run(&[Operation::Range(99, 100, 1)]);
+    assert!(observed.borrow().reads[0].is_err());
+}
+
+#[test]
+fn a_read_that_waits_for_its_position_does_not_outlive_a_truncation() {
+    let mut bench = Bench::new(1);
+    bench.run(&[Operation::Append(1, 12)]);
+    bench.stop();
+    let observed =
+        bench.run(&[Operation::RangeOnly(5), Operation::Truncate(4), Operation::AppendOnly(2, 12)]);
+    bench.run_for(Duration::from_secs(1));
+    assert!(observed.borrow().truncated);
+    assert_eq!(observed.borrow().reads, [Err("the metadata log was truncated".to_owned())]);
+}

@@ -1,0 +1,52 @@
+//! Startup parameters of the quorum shard.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use base::{Duration, LogLevels, Random, Uuid};
+use config::BrokerConfig;
+use intercom::ListenerSetup;
+
+/// Startup parameters of the quorum shard.
+#[derive(Clone, Debug)]
+pub struct QuorumParams {
+    /// The cluster id from `meta.properties`.
+    pub cluster_id: String,
+    /// The node's static configuration.
+    pub config: Arc<BrokerConfig>,
+    /// The log directory that contains `__cluster_metadata-0`.
+    pub directory: PathBuf,
+    /// The id of that directory.
+    pub directory_id: Uuid,
+    /// The number of data shards. They are numbered from 0, and the quorum shard follows them.
+    pub data_shards: u16,
+    /// The controller listeners' part of the node's memory budget.
+    pub memory_bytes: usize,
+    /// The controller listeners.
+    pub listeners: Arc<[ListenerSetup]>,
+    /// The initial log levels.
+    pub log_levels: Arc<LogLevels>,
+    /// The source of ids, replica placements and jitter.
+    pub random: Random,
+}
+
+impl QuorumParams {
+    /// The part that the `controller` crate needs.
+    pub(crate) fn controller(&self) -> controller::Params {
+        controller::Params {
+            cluster_id: self.cluster_id.clone(),
+            node: self.config.node_id,
+            config: Arc::clone(&self.config),
+        }
+    }
+}
+
+/// The name of the listener on which controllers are contacted.
+pub(crate) fn controller_listener(config: &BrokerConfig) -> &str {
+    config.controller_listener_names.first().map_or("", String::as_str)
+}
+
+/// Converts a setting in milliseconds. Negative values count as zero.
+pub(crate) fn millis(ms: impl Into<i64>) -> Duration {
+    Duration::from_millis(u64::try_from(ms.into()).unwrap_or(0))
+}

@@ -1,0 +1,110 @@
+//! Publishes the committed metadata image and the partition placement to the data shards.
+
+mod changes;
+mod placement;
+
+use std::sync::Arc;
+
+use api::{Effect, Effects};
+use base::{LogLevels, NodeId, Offset, ShardId, Uuid};
+use intercom::{Message, Published};
+use metadata::{Image, TopicChange};
+use raft::Raft;
+
+use crate::params::QuorumParams;
+use changes::Event;
+use placement::ShardPlacer;
+
+#[derive(Debug)]
+pub(crate) struct Publisher {
+    node: NodeId,
+    data_shards: u16,
+    /// `None` until the node has caught up with the metadata log.
+    image: Option<Arc<Image>>,
+    placer: ShardPlacer,
+    log_levels: Arc<LogLevels>,
+}
+
+impl Publisher {
+    pub(crate) fn new(params: &QuorumParams) -> Self {
+        Self {
+            node: params.config.node_id,
+            data_shards: params.data_shards,
+            image: None,
+            placer: ShardPlacer::new(params.data_shards),
+            log_levels: Arc::clone(&params.log_levels),
+        }
+    }
+
+    pub(crate) fn image(&self) -> Option<&Image> {
+        self.image.as_deref()
+    }
+
+    pub(crate) fn has_published(&self, image: &Arc<Image>) -> bool {
+        self.image.as_ref().is_some_and(|published| Arc::ptr_eq(published, image))
+    }
+
+    /// Adopts a committed image: logs what changed, and assigns new replicas to shards and to
+    /// `directories`.
+    pub(crate) fn update(&mut self, image: &Arc<Image>, directories: &[Uuid]) {
+        let previous = self.image.replace(Arc::clone(image));
+        let topics = image.topics_changed_since(&previous.clone().unwrap_or_default());
+        changes::between(previous.as_deref(), image, &topics).iter().for_each(Event::log);
+        for change in &topics {
+            if let TopicChange::Removed(topic) = change {
+                self.placer.remove(topic, image.provenance().last_offset);
+            }
+        }
+        for change in &topics {
+            if let TopicChange::Added(topic) | TopicChange::Changed { new: topic, .. } = change
+                && topic.partitions.values().any(|partition| partition.has_replica(self.node))
+            {
+                self.placer.place(topic);
+            }
+        }
+        self.placer.choose_directories(image, &topics, self.node, directories);
+    }
+
+    /// `shard` has renamed the directories of all topics deleted up to `offset`. Returns whether
+    /// the placement has changed.
+    pub(crate) fn on_settled(&mut self, shard: ShardId, offset: Offset) -> bool {
+        self.image.as_ref().is_some_and(|image| self.placer.settled(shard, offset, image))
+    }
+
+    /// Applies the log levels to the process. Returns whether they have changed.
+    pub(crate) fn set_log_levels(
+        &mut self,
+        levels: &Arc<LogLevels>,
+        effects: &mut Effects<Message>,
+    ) -> bool {
+        let is_new = !Arc::ptr_eq(&self.log_levels, levels);
+        if is_new {
+            self.log_levels = Arc::clone(levels);
+            effects.push(Effect::SetLogLevels(Arc::clone(levels)));
+        }
+        is_new
+    }
+
+    /// Posts the current state to every data shard, once there is an image.
+    pub(crate) fn post(
+        &self,
+        raft: &Raft,
+        broker_epoch: Option<i64>,
+        effects: &mut Effects<Message>,
+    ) {
+        let Some(image) = &self.image else { return };
+        let published = Published {
+            image: Arc::clone(image),
+            placement: self.placer.placement().clone(),
+            kraft_version: raft.kraft_version(),
+            leader: raft.election().leader,
+            leader_epoch: raft.election().epoch,
+            log_levels: Arc::clone(&self.log_levels),
+            broker_epoch,
+        };
+        for shard in 0..self.data_shards {
+            let message = Message::Published(published.clone());
+            effects.push(Effect::Post { to: ShardId(shard), message });
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Assigns partitions to data shards and log directories.
+//!
+//! A log's directory is named after its topic. A topic that reuses a deleted topic's name is not
+//! placed until the old directories are renamed, because another shard may own those, and file
+//! operations of different shards are unordered.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use base::{NodeId, Offset, ShardId, TopicId, Uuid};
+use intercom::Placement;
+use metadata::{Image, Topic, TopicChange};
+
+#[derive(Debug)]
+pub(super) struct ShardPlacer {
+    placement: Placement,
+    /// Per data shard, the metadata offset up to which deleted topics have been renamed.
+    settled: Vec<Offset>,
+    /// Deleted topics whose directories may still exist, with the offset of the deletion.
+    deleting: BTreeMap<Arc<str>, Offset>,
+    /// Topics whose name is still in `deleting`.
+    waiting: BTreeSet<TopicId>,
+}
+
+impl ShardPlacer {
+    /// A node without data shards is not a broker, and ignores topics.
+    pub(super) fn new(data_shards: u16) -> Self {
+        Self {
+            placement: Placement::new(data_shards),
+            settled: vec![Offset(-1); usize::from(data_shards)],
+            deleting: BTreeMap::new(),
+            waiting: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn placement(&self) -> &Placement {
+        &self.placement
+    }
+
+    /// The image at `offset` no longer has `topic`.
+    pub(super) fn remove(&mut self, topic: &Topic, offset: Offset) {
+        if self.settled.is_empty() {
+            return;
+        }
+        self.placement.remove(topic.id);
+        // A topic that was never placed has no directories.
+        if !self.waiting.remove(&topic.id) {
+            self.deleting.insert(Arc::clone(&topic.name), offset);
+        }
+    }
+
+    /// Places a topic with local replicas as soon as its name is free.
+    pub(super) fn place(&mut self, topic: &Topic) {
+        if self.settled.is_empty() {
+            return;
+        }
+        if self.deleting.contains_key(&topic.name) {
+            self.waiting.insert(topic.id);
+        } else {
+            self.placement.place(topic.id, topic.partitions.len());
+        }
+    }
+
+    /// Chooses among the `usable` log directories for the new replicas of `node`.
+    pub(super) fn choose_directories(
+        &mut self,
+        image: &Image,
+        changes: &[TopicChange],
+        node: NodeId,
+        usable: &[Uuid],
+    ) {
+        let needs_directories = |change: &TopicChange| match change {
+            TopicChange::Added(topic) | TopicChange::Changed { new: topic, .. } => {
+                self.placement.needs_directories(node, topic.partitions.values())
+            }
+            TopicChange::Removed(_) => false,
+        };
+        if usable.len() > 1 && changes.iter().any(needs_directories) {
+            self.placement.choose_directories(image, node, usable);
+        }
+    }
+
+    /// `shard` has renamed all topics deleted up to `offset`. Returns whether that allowed any
+    /// topic to be placed.
+    pub(super) fn settled(&mut self, shard: ShardId, offset: Offset, image: &Image) -> bool {
+        self.settled[usize::from(shard.0)] = offset;
+        let all = self.settled.iter().min().copied().unwrap_or(Offset(-1));
+        self.deleting.retain(|_, removed| *removed > all);
+        let waiting = std::mem::take(&mut self.waiting);
+        let before = waiting.len();
+        for id in waiting {
+            if let Some(topic) = image.topic(id) {
+                self.place(topic);
+            }
+        }
+        self.waiting.len() < before
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use base::PartitionIndex;
+    use intercom::PartitionKey;
+    use protocol::{PartitionRecord, RemoveTopicRecord, TopicRecord};
+
+    fn id(number: u8) -> TopicId {
+        Uuid([number; 16])
+    }
+
+    fn created(image: &mut Image, number: u8) -> Arc<Topic> {
+        let topic_id = id(number);
+        let record = TopicRecord { name: "orders".into(), topic_id, ..Default::default() };
+        image.replay(&record.into()).expect("fits");
+        let record = PartitionRecord { topic_id, replicas: vec![1], ..Default::default() };
+        image.replay(&record.into()).expect("fits");
+        Arc::clone(image.topic(topic_id).expect("just created"))
+    }
+
+    fn removed(image: &mut Image, number: u8) {
+        let record = RemoveTopicRecord { topic_id: id(number), ..Default::default() };
+        image.replay(&record.into()).expect("fits");
+    }
+
+    #[test]
+    fn a_name_is_free_when_every_shard_has_renamed_its_directories() {
+        let (mut image, mut placer) = (Image::default(), ShardPlacer::new(2));
+        let owner = |placer: &ShardPlacer, number| {
+            let key = PartitionKey { topic: id(number), partition: PartitionIndex(0) };
+            placer.placement().owner(key)
+        };
+        let first = created(&mut image, 1);
+        placer.place(&first);
+        assert_eq!(owner(&placer, 1), Some(ShardId(0)));
+        removed(&mut image, 1);
+        placer.remove(&first, Offset(10));
+        let second = created(&mut image, 2);
+        placer.place(&second);
+        assert_eq!(owner(&placer, 2), None);
+        assert!(!placer.settled(ShardId(0), Offset(10), &image));
+        assert!(!placer.settled(ShardId(1), Offset(9), &image));
+        assert_eq!(owner(&placer, 2), None);
+        assert!(placer.settled(ShardId(1), Offset(10), &image));
+        assert_eq!(owner(&placer, 2), Some(ShardId(0)));
+    }
+
+    #[test]
+    fn deleting_an_unplaced_topic_does_not_block_its_name() {
+        let (mut image, mut placer) = (Image::default(), ShardPlacer::new(1));
+        let first = created(&mut image, 1);
+        placer.place(&first);
+        removed(&mut image, 1);
+        placer.remove(&first, Offset(10));
+        let second = created(&mut image, 2);
+        placer.place(&second);
+        removed(&mut image, 2);
+        placer.remove(&second, Offset(12));
+        let third = created(&mut image, 3);
+        placer.place(&third);
+        assert!(placer.settled(ShardId(0), Offset(10), &image), "offset 12 needs no rename");
+    }
+}

@@ -1,0 +1,209 @@
+//! Outbound connections to controllers, one per node and kind of [`Traffic`].
+//!
+//! Nothing is retried here. Every request ends in one [`PeerUpdate`], and its sender decides.
+
+use std::sync::Arc;
+
+use api::{Effects, IoResult, SocketId};
+use base::{Duration, HostPort, Instant, NodeId, Random, Token};
+use bytes::Bytes;
+use config::BrokerConfig;
+use intercom::Message;
+use network::{PeerError, PeerEvent, PeerResponse, PeerSettings, Peers};
+use raft::{Known, Peer, Raft, Refusal, Reply, RequestId};
+
+use super::wire;
+use crate::params::controller_listener;
+use crate::request::{ControllerRequest, Purpose, REQUEST_TIMEOUT, Traffic};
+
+/// As in `KafkaRaftManager`.
+const RECONNECT_BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+pub(crate) enum PeerUpdate {
+    /// A raft request has completed. `reply` is `None` if it failed.
+    Raft { from: Peer, id: RequestId, reply: Option<Reply> },
+    /// A request to the active controller has completed.
+    Controller { purpose: Purpose, response: Result<PeerResponse, PeerError> },
+    /// No process listens at this node's address.
+    ConnectionRefused(NodeId),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Connection {
+    traffic: Traffic,
+    to: Peer,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum InFlight {
+    Raft(RequestId),
+    Controller(Purpose),
+}
+
+#[derive(Debug)]
+pub(crate) struct ControllerPeers {
+    config: Arc<BrokerConfig>,
+    listener: Arc<str>,
+    peers: Peers<Connection, InFlight>,
+}
+
+impl ControllerPeers {
+    pub(crate) fn new(config: Arc<BrokerConfig>, random: Random) -> Self {
+        let settings = PeerSettings { backoff_max: RECONNECT_BACKOFF_MAX, ..Default::default() };
+        let peers = Peers::new(format!("node-{}", config.node_id).into(), settings, random);
+        Self { listener: controller_listener(&config).into(), config, peers }
+    }
+
+    pub(crate) fn send_raft(
+        &mut self,
+        now: Instant,
+        raft: &Raft,
+        to: Peer,
+        id: RequestId,
+        request: &raft::Request,
+        effects: &mut Effects<Message>,
+    ) {
+        let connection = Connection { traffic: Traffic::Raft, to };
+        self.update_address(raft, connection, effects);
+        // Raft has its own backoff, so skip that of the connection.
+        self.peers.probe(now, connection, effects);
+        let request = (InFlight::Raft(id), wire::encode_request(request));
+        self.peers.send(now, connection, request, raft.timing().request_timeout, effects);
+    }
+
+    pub(crate) fn send_to_leader(
+        &mut self,
+        now: Instant,
+        raft: &Raft,
+        request: ControllerRequest,
+        effects: &mut Effects<Message>,
+    ) {
+        let (purpose, request) = request.into_remote();
+        let to = Peer::Node(raft.election().leader);
+        let connection = Connection { traffic: purpose.traffic(), to };
+        self.update_address(raft, connection, effects);
+        let request = (InFlight::Controller(purpose), request);
+        self.peers.send(now, connection, request, REQUEST_TIMEOUT, effects);
+    }
+
+    /// Fails the requests to former leaders. One that has silently disappeared would otherwise hold
+    /// a heartbeat for longer than the broker's session.
+    pub(crate) fn on_leader_change(&mut self, leader: NodeId, effects: &mut Effects<Message>) {
+        let keep = |it: Connection| it.traffic == Traffic::Raft || it.to == Peer::Node(leader);
+        self.peers.retain(keep, effects);
+    }
+
+    pub(crate) fn poll(
+        &mut self,
+        now: Instant,
+        effects: &mut Effects<Message>,
+    ) -> Option<PeerUpdate> {
+        loop {
+            match self.peers.next_event()? {
+                PeerEvent::Response { peer, token, response } => {
+                    return Some(self.complete(peer.to, token, Ok(response)));
+                }
+                PeerEvent::Failed { peer, token, error } => {
+                    return Some(self.complete(peer.to, token, Err(error)));
+                }
+                // Reconnecting shows whether the process has exited.
+                PeerEvent::Lost(peer) if peer.traffic == Traffic::Raft => {
+                    self.peers.probe(now, peer, effects);
+                }
+                PeerEvent::Refused(Connection { traffic: Traffic::Raft, to: Peer::Node(node) }) => {
+                    return Some(PeerUpdate::ConnectionRefused(node));
+                }
+                PeerEvent::Connected(_)
+                | PeerEvent::Lost(_)
+                | PeerEvent::Refused(_)
+                | PeerEvent::Unreachable(_) => {}
+            }
+        }
+    }
+
+    pub(crate) fn on_connected(
+        &mut self,
+        now: Instant,
+        token: Token,
+        result: IoResult<SocketId>,
+        effects: &mut Effects<Message>,
+    ) {
+        self.peers.on_connected(now, token, result, effects);
+    }
+
+    /// Returns whether the socket is one of these connections.
+    pub(crate) fn on_received(
+        &mut self,
+        now: Instant,
+        socket: SocketId,
+        bytes: Bytes,
+        effects: &mut Effects<Message>,
+    ) -> bool {
+        self.peers.on_received(now, socket, bytes, effects)
+    }
+
+    pub(crate) fn on_closed(
+        &mut self,
+        now: Instant,
+        socket: SocketId,
+        effects: &mut Effects<Message>,
+    ) {
+        self.peers.on_closed(now, socket, effects);
+    }
+
+    pub(crate) fn on_time(&mut self, now: Instant, effects: &mut Effects<Message>) {
+        self.peers.on_time(now, effects);
+    }
+
+    pub(crate) fn next_timer(&self) -> Option<Instant> {
+        self.peers.next_timer()
+    }
+
+    fn complete(
+        &self,
+        from: Peer,
+        request: InFlight,
+        response: Result<PeerResponse, PeerError>,
+    ) -> PeerUpdate {
+        let id = match request {
+            InFlight::Raft(id) => id,
+            InFlight::Controller(purpose) => return PeerUpdate::Controller { purpose, response },
+        };
+        let reply = match response {
+            Ok(response) => wire::decode_response(&response, &self.listener)
+                .inspect_err(|error| tracing::warn!(?from, error, "invalid raft response"))
+                .ok(),
+            Err(PeerError::Unsupported | PeerError::NotCarried) => {
+                Some(Reply { known: Known::default(), body: Err(Refusal::UnsupportedVersion) })
+            }
+            Err(_) => None,
+        };
+        PeerUpdate::Raft { from, id, reply }
+    }
+
+    fn update_address(
+        &mut self,
+        raft: &Raft,
+        connection: Connection,
+        effects: &mut Effects<Message>,
+    ) {
+        let Some(address) = address_of(raft, &self.config, connection.to) else { return };
+        if !self.peers.is_known(connection) {
+            // Bound the table: drop nodes that have left the quorum or never joined it.
+            self.peers.retain(|it| address_of(raft, &self.config, it.to).is_some(), effects);
+        }
+        self.peers.set_address(connection, address, effects);
+    }
+}
+
+fn address_of(raft: &Raft, config: &BrokerConfig, peer: Peer) -> Option<HostPort> {
+    match peer {
+        Peer::Bootstrap(index) => config.quorum_bootstrap_servers.get(index).cloned(),
+        Peer::Node(id) => {
+            let listener = controller_listener(config);
+            let endpoint = raft.endpoints_of(id).iter().find(|it| &*it.listener == listener)?;
+            Some(HostPort::new(endpoint.host.clone(), endpoint.port))
+        }
+    }
+}

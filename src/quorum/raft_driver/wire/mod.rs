@@ -1,0 +1,242 @@
+//! Converts between Kafka's raft RPCs and the messages of the `raft` crate.
+//!
+//! A [`Codec`] serves inbound requests; [`encode_request`] and [`decode_response`] serve outbound
+//! ones.
+
+mod election;
+mod log;
+#[cfg(test)]
+mod tests;
+mod voters;
+
+use std::sync::Arc;
+
+use base::NodeId;
+use controller::ApiError;
+use network::{PeerRequest, PeerResponse};
+use protocol::{
+    AddRaftVoterRequest, ApiKey, ApiVersionsRequest, BeginQuorumEpochRequest,
+    EndQuorumEpochRequest, ErrorCode, FetchRequest, FetchSnapshotRequest, RemoveRaftVoterRequest,
+    Request, RequestFrame, UpdateRaftVoterRequest, VoteRequest,
+};
+use raft::{Known, Refusal, Reply, VoterEndpoint};
+
+use crate::request::{ResponseFrame, decode, encode};
+
+/// A request for raft, or the top-level error if it is not about the metadata partition.
+pub(crate) type Decoded = Result<raft::Request, ErrorCode>;
+
+/// Converts the inbound requests of one API, and their responses.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Codec {
+    /// Fails if the frame is malformed.
+    pub(crate) decode_request: fn(&RequestFrame) -> Result<Decoded, String>,
+    /// Takes the request, the listener for the leader's endpoint, and the reply with its payload.
+    pub(crate) encode_response: fn(&RequestFrame, &str, &Result<Reply, ErrorCode>) -> ResponseFrame,
+}
+
+macro_rules! codec {
+    ($decode:path, $encode:path) => {
+        Codec {
+            decode_request: |frame| Ok($decode(&decode(frame)?, frame.version)),
+            encode_response: |frame, listener, reply| $encode(listener, reply).encode(frame),
+        }
+    };
+}
+
+pub(crate) const VOTE: Codec = codec!(election::decode_vote, election::vote_response);
+pub(crate) const BEGIN_EPOCH: Codec = codec!(election::decode_begin, election::begin_response);
+pub(crate) const END_EPOCH: Codec = codec!(election::decode_end, election::end_response);
+pub(crate) const FETCH: Codec = codec!(log::decode_fetch, log::fetch_response);
+pub(crate) const FETCH_SNAPSHOT: Codec = codec!(log::decode_snapshot, log::snapshot_response);
+pub(crate) const ADD_VOTER: Codec = codec!(voters::decode_add, voters::add_response);
+pub(crate) const REMOVE_VOTER: Codec = codec!(voters::decode_remove, voters::remove_response);
+pub(crate) const UPDATE_VOTER: Codec = codec!(voters::decode_update, voters::update_response);
+
+/// A response, tagged with its API.
+struct Response<R: Request>(R::Response);
+
+impl<R: Request> Response<R> {
+    fn encode(&self, request: &RequestFrame) -> ResponseFrame {
+        encode::<R>(request, &self.0)
+    }
+}
+
+/// Converts an outbound request.
+pub(crate) fn encode_request(request: &raft::Request) -> PeerRequest {
+    use raft::RequestBody::{
+        AddVoter, ApiVersions, BeginQuorumEpoch, EndQuorumEpoch, Fetch, FetchSnapshot, RemoveVoter,
+        UpdateVoter, Vote,
+    };
+    let cluster_id = request.cluster_id.as_deref();
+    match &request.body {
+        Vote(vote) => PeerRequest::new(election::vote(cluster_id, vote)),
+        BeginQuorumEpoch { epoch, leader, endpoints, voter } => {
+            PeerRequest::new(election::begin(cluster_id, *epoch, *leader, endpoints, *voter))
+        }
+        EndQuorumEpoch { epoch, leader, endpoints, successors } => {
+            PeerRequest::new(election::end(cluster_id, *epoch, *leader, endpoints, successors))
+        }
+        Fetch(fetch) => PeerRequest::new(log::fetch(cluster_id, fetch)),
+        FetchSnapshot { epoch, replica, id, position, bytes_max } => {
+            let part = (*id, *position, *bytes_max);
+            PeerRequest::new(log::fetch_snapshot(cluster_id, *epoch, *replica, part))
+        }
+        AddVoter { voter, endpoints, ack_when_committed } => {
+            PeerRequest::new(voters::add(cluster_id, *voter, endpoints, *ack_when_committed))
+        }
+        RemoveVoter { voter } => PeerRequest::new(voters::remove(cluster_id, *voter)),
+        UpdateVoter { epoch, voter } => PeerRequest::new(voters::update(cluster_id, *epoch, voter)),
+        ApiVersions => PeerRequest::new(voters::api_versions()),
+    }
+}
+
+/// Converts the response to an outbound request. Its endpoints belong to `listener`.
+pub(crate) fn decode_response(
+    response: &PeerResponse,
+    listener: &Arc<str>,
+) -> Result<Reply, String> {
+    match response.api_key {
+        ApiKey::Vote => convert::<VoteRequest>(response, |it| election::vote_reply(&it, listener)),
+        ApiKey::BeginQuorumEpoch => {
+            convert::<BeginQuorumEpochRequest>(response, |it| election::begin_reply(&it, listener))
+        }
+        ApiKey::EndQuorumEpoch => {
+            convert::<EndQuorumEpochRequest>(response, |it| election::end_reply(&it, listener))
+        }
+        ApiKey::Fetch => convert::<FetchRequest>(response, |it| log::fetch_reply(it, listener)),
+        ApiKey::FetchSnapshot => {
+            convert::<FetchSnapshotRequest>(response, |it| log::snapshot_reply(it, listener))
+        }
+        ApiKey::AddRaftVoter => {
+            convert::<AddRaftVoterRequest>(response, |it| voters::add_reply(&it))
+        }
+        ApiKey::RemoveRaftVoter => {
+            convert::<RemoveRaftVoterRequest>(response, |it| voters::remove_reply(&it))
+        }
+        ApiKey::UpdateRaftVoter => {
+            convert::<UpdateRaftVoterRequest>(response, |it| voters::update_reply(&it, listener))
+        }
+        ApiKey::ApiVersions => {
+            convert::<ApiVersionsRequest>(response, |it| voters::api_versions_reply(&it))
+        }
+        key => Err(format!("{key} is not a raft API")),
+    }
+}
+
+fn convert<R: Request>(
+    response: &PeerResponse,
+    reply: impl FnOnce(R::Response) -> Reply,
+) -> Result<Reply, String> {
+    response.decode::<R>().map(reply).map_err(|error| error.to_string())
+}
+
+/// Raft's errors and their error codes.
+const CODES: [(Refusal, ErrorCode); 14] = [
+    (Refusal::InconsistentClusterId, ErrorCode::INCONSISTENT_CLUSTER_ID),
+    (Refusal::InvalidRequest, ErrorCode::INVALID_REQUEST),
+    (Refusal::FencedLeaderEpoch, ErrorCode::FENCED_LEADER_EPOCH),
+    (Refusal::UnknownLeaderEpoch, ErrorCode::UNKNOWN_LEADER_EPOCH),
+    (Refusal::NotLeaderOrFollower, ErrorCode::NOT_LEADER_OR_FOLLOWER),
+    (Refusal::InvalidVoterKey, ErrorCode::INVALID_VOTER_KEY),
+    (Refusal::BrokerNotAvailable, ErrorCode::BROKER_NOT_AVAILABLE),
+    (Refusal::SnapshotNotFound, ErrorCode::SNAPSHOT_NOT_FOUND),
+    (Refusal::PositionOutOfRange, ErrorCode::POSITION_OUT_OF_RANGE),
+    (Refusal::RequestTimedOut, ErrorCode::REQUEST_TIMED_OUT),
+    (Refusal::UnsupportedVersion, ErrorCode::UNSUPPORTED_VERSION),
+    (Refusal::DuplicateVoter, ErrorCode::DUPLICATE_VOTER),
+    (Refusal::VoterNotFound, ErrorCode::VOTER_NOT_FOUND),
+    (Refusal::InvalidUpdateVersion, ErrorCode::INVALID_UPDATE_VERSION),
+];
+
+/// The error for a rejected upgrade of `kraft.version` to `level`.
+pub(crate) fn upgrade_error(level: i16, refusal: Refusal) -> ApiError {
+    if refusal != Refusal::InvalidUpdateVersion {
+        return ApiError::plain(code_of(refusal));
+    }
+    let message = format!("kraft.version {level} needs support from every voter.");
+    ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message)
+}
+
+fn code_of(refusal: Refusal) -> ErrorCode {
+    let known = CODES.iter().find(|(known, _)| *known == refusal);
+    known.expect("every refusal has a code").1
+}
+
+/// Maps an error code to raft's error. An unexpected code means that the peer is unavailable.
+fn refusal_of(code: ErrorCode) -> Option<Refusal> {
+    if code == ErrorCode::NONE {
+        return None;
+    }
+    let known = CODES.iter().find(|(_, known)| *known == code);
+    Some(known.map_or(Refusal::BrokerNotAvailable, |(refusal, _)| *refusal))
+}
+
+/// The fields that most responses share: error codes, and the leader with its endpoint.
+#[derive(Clone, Debug)]
+struct Status {
+    top: ErrorCode,
+    partition: Option<ErrorCode>,
+    leader: i32,
+    epoch: i32,
+    host_port: Option<(Arc<str>, u16)>,
+}
+
+impl Status {
+    /// For an outbound response. Of raft's errors, only a wrong cluster id is top-level.
+    fn of(reply: &Result<Reply, ErrorCode>, listener: &str) -> Self {
+        let no_leader = NodeId::NONE.0;
+        let top_level =
+            |top| Self { top, partition: None, leader: no_leader, epoch: -1, host_port: None };
+        let Reply { known, body } = match reply {
+            Ok(reply) => reply,
+            Err(code) => return top_level(*code),
+        };
+        let code = body.as_ref().map_or_else(|refusal| code_of(*refusal), |_| ErrorCode::NONE);
+        if code == ErrorCode::INCONSISTENT_CLUSTER_ID {
+            return top_level(code);
+        }
+        let named = |endpoint: &&VoterEndpoint| *endpoint.listener == *listener;
+        let endpoint = known.endpoints.iter().find(named);
+        Self {
+            top: ErrorCode::NONE,
+            partition: Some(code),
+            leader: known.leader.map_or(no_leader, |leader| leader.0),
+            epoch: known.epoch.0,
+            host_port: endpoint.map(|endpoint| (Arc::clone(&endpoint.host), endpoint.port)),
+        }
+    }
+
+    /// From an inbound response. `partition` is its error code, leader and epoch.
+    fn read(
+        top: ErrorCode,
+        partition: Option<(ErrorCode, i32, i32)>,
+        host_port: Option<(Arc<str>, u16)>,
+    ) -> Self {
+        let (leader, epoch) =
+            partition.map_or((NodeId::NONE.0, -1), |(_, leader, epoch)| (leader, epoch));
+        Self { top, partition: partition.map(|(code, ..)| code), leader, epoch, host_port }
+    }
+
+    /// Builds raft's reply. `body` is called only if there is no error.
+    fn into_reply(
+        self,
+        listener: &Arc<str>,
+        body: impl FnOnce() -> Result<raft::ReplyBody, Refusal>,
+    ) -> Reply {
+        let endpoint = self.host_port.map(|(host, port)| VoterEndpoint {
+            listener: Arc::clone(listener),
+            host,
+            port,
+        });
+        let leader = NodeId(self.leader);
+        let known = Known {
+            epoch: base::LeaderEpoch(self.epoch),
+            leader: (leader != NodeId::NONE).then_some(leader),
+            endpoints: endpoint.into_iter().collect(),
+        };
+        let code = if self.top == ErrorCode::NONE { self.partition } else { Some(self.top) };
+        let refusal = refusal_of(code.unwrap_or(ErrorCode::INVALID_REQUEST));
+        Reply { known, body: refusal.map_or_else(body, Err) }
+    }
+}

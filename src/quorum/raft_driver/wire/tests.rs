@@ -1,0 +1,216 @@
+use base::{LeaderEpoch, Offset, Uuid};
+use bytes::Bytes;
+use protocol::{Message, Reader, ResponseHeader};
+use raft::snapshot::SnapshotId;
+use raft::{EpochOffset, FetchContent, ReplicaKey, ReplyBody, RequestBody, SnapshotContent, Voter};
+
+use super::*;
+use crate::handlers::{Destination, destination};
+
+const LISTENER: &str = "CONTROLLER";
+
+fn replica(id: i32) -> ReplicaKey {
+    ReplicaKey { id: NodeId(id), directory: Uuid([id as u8; 16]) }
+}
+
+fn endpoints() -> Vec<VoterEndpoint> {
+    vec![VoterEndpoint { listener: LISTENER.into(), host: "one.example".into(), port: 9093 }]
+}
+
+fn end(epoch: i32, offset: i64) -> EpochOffset {
+    EpochOffset { epoch: LeaderEpoch(epoch), offset: Offset(offset) }
+}
+
+/// Every kind of request, each with something in every field.
+fn requests() -> Vec<RequestBody> {
+    let (epoch, leader) = (LeaderEpoch(7), NodeId(1));
+    vec![
+        RequestBody::Vote(raft::VoteRequest {
+            epoch,
+            candidate: replica(2),
+            voter: Some(replica(3)),
+            log_end: end(6, 90),
+            pre_vote: true,
+        }),
+        RequestBody::BeginQuorumEpoch {
+            epoch,
+            leader,
+            endpoints: endpoints(),
+            voter: Some(replica(3)),
+        },
+        RequestBody::EndQuorumEpoch {
+            epoch,
+            leader,
+            endpoints: endpoints(),
+            successors: vec![replica(3), replica(2)],
+        },
+        RequestBody::Fetch(raft::FetchRequest {
+            epoch,
+            replica: replica(2),
+            log_end: end(6, 90),
+            max_wait_ms: 500,
+            high_watermark: Some(Some(Offset(80))),
+        }),
+        RequestBody::Fetch(raft::FetchRequest {
+            epoch,
+            replica: replica(2),
+            log_end: end(0, 0),
+            max_wait_ms: 0,
+            high_watermark: Some(None),
+        }),
+        RequestBody::FetchSnapshot {
+            epoch,
+            replica: replica(2),
+            id: SnapshotId { end_offset: Offset(70), epoch: LeaderEpoch(5) },
+            position: 11,
+            bytes_max: 4_096,
+        },
+        RequestBody::AddVoter {
+            voter: replica(4),
+            endpoints: endpoints(),
+            ack_when_committed: false,
+        },
+        RequestBody::RemoveVoter { voter: replica(4) },
+        RequestBody::UpdateVoter {
+            epoch,
+            voter: Voter { key: replica(4), endpoints: endpoints(), kraft_versions: (0, 1) },
+        },
+    ]
+}
+
+/// The frame of a request in a version, as it comes in at another node.
+fn frame_of(body: &RequestBody, version: Option<i16>) -> RequestFrame {
+    let cluster = Some("cluster");
+    match body {
+        RequestBody::Vote(it) => frame(version, &election::vote(cluster, it)),
+        RequestBody::BeginQuorumEpoch { epoch, leader, endpoints, voter } => {
+            frame(version, &election::begin(cluster, *epoch, *leader, endpoints, *voter))
+        }
+        RequestBody::EndQuorumEpoch { epoch, leader, endpoints, successors } => {
+            frame(version, &election::end(cluster, *epoch, *leader, endpoints, successors))
+        }
+        RequestBody::Fetch(it) => frame(version, &log::fetch(cluster, it)),
+        RequestBody::FetchSnapshot { epoch, replica, id, position, bytes_max } => {
+            let part = (*id, *position, *bytes_max);
+            frame(version, &log::fetch_snapshot(cluster, *epoch, *replica, part))
+        }
+        RequestBody::AddVoter { voter, endpoints, ack_when_committed } => {
+            frame(version, &voters::add(cluster, *voter, endpoints, *ack_when_committed))
+        }
+        RequestBody::RemoveVoter { voter } => frame(version, &voters::remove(cluster, *voter)),
+        RequestBody::UpdateVoter { epoch, voter } => {
+            frame(version, &voters::update(cluster, *epoch, voter))
+        }
+        RequestBody::ApiVersions => frame(version, &voters::api_versions()),
+    }
+}
+
+fn frame<R: Request>(version: Option<i16>, request: &R) -> RequestFrame {
+    let version = version.unwrap_or(*R::VERSIONS.end());
+    RequestFrame::of(3, None, version, request).expect("its version carries it")
+}
+
+fn codec(frame: &RequestFrame) -> Codec {
+    let Destination::Raft(request) = destination(frame) else { panic!("{frame:?}") };
+    request.codec
+}
+
+fn decode_request(frame: &RequestFrame) -> Result<Decoded, String> {
+    (codec(frame).decode_request)(frame)
+}
+
+/// Encodes a reply and decodes it again.
+fn round_trip(frame: &RequestFrame, reply: &Result<Reply, ErrorCode>) -> Reply {
+    let bytes =
+        (codec(frame).encode_response)(frame, LISTENER, reply).expect("its version carries it");
+    let (key, version) = (frame.api_key.expect("it is known"), frame.version);
+    let mut body = Reader::new(bytes.slice(4..));
+    let header = ResponseHeader::decode(&mut body, key.response_header_version(version));
+    assert_eq!(header.expect("it has a header").correlation_id, 3);
+    decode_response(&PeerResponse::new(key, version, body), &LISTENER.into())
+        .expect("it can be read")
+}
+
+#[test]
+fn requests_round_trip() {
+    for body in requests() {
+        let decoded = decode_request(&frame_of(&body, None)).expect("it is a request");
+        let cluster_id = Some("cluster".into());
+        assert_eq!(decoded, Ok(raft::Request { cluster_id, body }));
+    }
+}
+
+#[test]
+fn replies_round_trip() {
+    let known = Known { epoch: LeaderEpoch(7), leader: Some(NodeId(1)), endpoints: endpoints() };
+    let fetched = |content| ReplyBody::Fetch {
+        high_watermark: Some(Offset(80)),
+        log_start: Offset(3),
+        content,
+    };
+    let id = SnapshotId { end_offset: Offset(70), epoch: LeaderEpoch(5) };
+    let content = SnapshotContent::Bytes(Bytes::from_static(b"snapshot"));
+    let cases = [
+        (0, ReplyBody::Vote { granted: true }),
+        (0, ReplyBody::Vote { granted: false }),
+        (1, ReplyBody::BeginQuorumEpoch),
+        (2, ReplyBody::EndQuorumEpoch),
+        (3, fetched(FetchContent::Records(Bytes::from_static(b"records")))),
+        (3, fetched(FetchContent::Diverging(end(5, 60)))),
+        (3, fetched(FetchContent::Snapshot(id))),
+        (5, ReplyBody::FetchSnapshot { id, size: 19, position: 11, content }),
+        (8, ReplyBody::VotersChanged),
+    ];
+    let requests = requests();
+    for (request, body) in cases {
+        let reply = Reply { known: known.clone(), body: Ok(body) };
+        assert_eq!(round_trip(&frame_of(&requests[request], None), &Ok(reply.clone())), reply);
+    }
+}
+
+#[test]
+fn errors_round_trip() {
+    let known = Known { epoch: LeaderEpoch(7), leader: Some(NodeId(1)), endpoints: endpoints() };
+    for body in requests() {
+        for (refusal, _) in CODES {
+            let reply = Reply { known: known.clone(), body: Err(refusal) };
+            let got = round_trip(&frame_of(&body, None), &Ok(reply));
+            assert_eq!(got.body, Err(refusal), "{body:?}");
+        }
+        let whole = round_trip(&frame_of(&body, None), &Err(ErrorCode::INVALID_REQUEST));
+        assert_eq!(whole.body, Err(Refusal::InvalidRequest), "{body:?}");
+    }
+}
+
+#[test]
+fn the_oldest_versions_omit_newer_fields() {
+    let (epoch, nobody) = (LeaderEpoch(7), Uuid::ZERO);
+    let vote = raft::VoteRequest {
+        epoch,
+        candidate: ReplicaKey { id: NodeId(2), directory: nobody },
+        voter: None,
+        log_end: end(6, 90),
+        pre_vote: false,
+    };
+    let successors = vec![ReplicaKey { id: NodeId(3), directory: nobody }];
+    let (leader, endpoints) = (NodeId(1), Vec::new());
+    for body in [
+        RequestBody::Vote(vote),
+        RequestBody::BeginQuorumEpoch { epoch, leader, endpoints: endpoints.clone(), voter: None },
+        RequestBody::EndQuorumEpoch { epoch, leader, endpoints, successors },
+    ] {
+        let decoded = decode_request(&frame_of(&body, Some(0))).expect("it is a request");
+        assert_eq!(decoded.expect("it is about the log").body, body);
+    }
+}
+
+#[test]
+fn requests_for_other_partitions_get_a_top_level_error() {
+    let fetch = FetchRequest::default();
+    assert_eq!(decode_request(&frame(None, &fetch)), Ok(Err(ErrorCode::INVALID_REQUEST)));
+    let vote = VoteRequest::default();
+    assert_eq!(decode_request(&frame(None, &vote)), Ok(Err(ErrorCode::INVALID_REQUEST)));
+    let snapshot = FetchSnapshotRequest::default();
+    let unknown = Ok(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+    assert_eq!(decode_request(&frame(None, &snapshot)), unknown);
+}

@@ -1,0 +1,131 @@
+//! Requests as they pass between the shard's components.
+
+use std::fmt::{Debug, Display};
+use std::net::Ipv4Addr;
+
+use base::{Duration, Instant, ShardId, Token};
+use bytes::Bytes;
+use intercom::QuorumRequest;
+use network::{PeerRequest, Principal};
+use protocol::{ApiKey, Request, RequestFrame, encode_response};
+
+/// How long a request waits for the active controller, retries included.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A length-prefixed response, or the reason to close the connection instead.
+pub(crate) type ResponseFrame = Result<Bytes, String>;
+
+/// The recipient of a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Requester {
+    /// A data shard of this node, with its id for the request.
+    Shard { shard: ShardId, id: Token },
+    /// A request on a controller listener.
+    Client(Token),
+    /// A [`ControllerRequest`] of this node while it is the active controller itself.
+    Loopback { purpose: Purpose, api_key: ApiKey, version: i16 },
+}
+
+/// A request that has no response yet.
+#[derive(Debug)]
+pub(crate) struct PendingRequest {
+    pub(crate) received_at: Instant,
+    pub(crate) from: Requester,
+    pub(crate) principal: Principal,
+    pub(crate) body: Box<QuorumRequest>,
+}
+
+impl PendingRequest {
+    /// A request from within this process. These carry no principal.
+    pub(crate) fn internal(now: Instant, from: Requester, body: Box<QuorumRequest>) -> Self {
+        Self { received_at: now, from, principal: Principal::anonymous(), body }
+    }
+}
+
+/// A kind of outbound traffic. Each has its own connection, so that none blocks another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Traffic {
+    /// Elections and metadata log replication.
+    Raft,
+    /// Registrations and heartbeats.
+    Lifecycle,
+    /// ISR changes and directory assignments.
+    Cluster,
+    /// Requests on behalf of clients.
+    Clients,
+}
+
+/// Identifies the component that gets the response to a [`ControllerRequest`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Purpose {
+    RegisterController,
+    RegisterBroker,
+    Heartbeat,
+    /// A data shard's request, by its slot in the request queue.
+    Forwarded(Traffic, Token),
+}
+
+impl Purpose {
+    pub(crate) fn traffic(self) -> Traffic {
+        match self {
+            Self::RegisterController | Self::RegisterBroker | Self::Heartbeat => Traffic::Lifecycle,
+            Self::Forwarded(traffic, _) => traffic,
+        }
+    }
+}
+
+/// A request from this node to the active controller, which may be local or remote.
+#[derive(Debug)]
+pub(crate) struct ControllerRequest {
+    purpose: Purpose,
+    body: Box<dyn Body>,
+}
+
+impl ControllerRequest {
+    pub(crate) fn new<R: Request + Debug + 'static>(purpose: Purpose, request: R) -> Self {
+        Self { purpose, body: Box::new(request) }
+    }
+
+    pub(crate) fn into_remote(self) -> (Purpose, PeerRequest) {
+        (self.purpose, self.body.into_peer_request())
+    }
+
+    pub(crate) fn into_loopback(self, now: Instant) -> PendingRequest {
+        let (api_key, frame) = self.body.to_frame();
+        let from = Requester::Loopback { purpose: self.purpose, api_key, version: frame.version };
+        let body = QuorumRequest::Api(frame, Ipv4Addr::LOCALHOST.into());
+        PendingRequest::internal(now, from, Box::new(body))
+    }
+}
+
+/// A request of any API.
+trait Body: Debug {
+    fn into_peer_request(self: Box<Self>) -> PeerRequest;
+    fn to_frame(&self) -> (ApiKey, RequestFrame);
+}
+
+impl<R: Request + Debug + 'static> Body for R {
+    fn into_peer_request(self: Box<Self>) -> PeerRequest {
+        PeerRequest::new(*self)
+    }
+
+    fn to_frame(&self) -> (ApiKey, RequestFrame) {
+        let frame = RequestFrame::of(0, None, *R::VERSIONS.end(), self);
+        (R::API_KEY, frame.expect("the latest version has every field"))
+    }
+}
+
+/// Decodes the body of `frame`.
+pub(crate) fn decode<R: Request>(frame: &RequestFrame) -> Result<R, String> {
+    frame.body().map_err(|error| codec_error::<R>(frame, error))
+}
+
+/// Encodes the response to `frame`. Fails if it sets a field that the version lacks.
+pub(crate) fn encode<R: Request>(frame: &RequestFrame, response: &R::Response) -> ResponseFrame {
+    let encoded = encode_response::<R>(frame.correlation_id, frame.version, response);
+    Ok(encoded.map_err(|error| codec_error::<R>(frame, error))?.into_bytes())
+}
+
+pub(crate) fn codec_error<R: Request>(frame: &RequestFrame, error: impl Display) -> String {
+    format!("{} version {}: {error}", R::API_KEY, frame.version)
+}
