@@ -244,7 +244,7 @@ impl<W: Work> Run<'_, W> {
     /// Counts what could not be sent, with the time that it has waited so far.
     fn give_up(&mut self, now: Duration) -> Result<(), String> {
         if self.load.connections.iter().any(|connection| !connection.in_flight.is_empty()) {
-            return Err(format!("answers are missing {DRAIN_TIME_MAX:?} after the last request"));
+            return Err(format!("responses are missing {DRAIN_TIME_MAX:?} after the last request"));
         }
         if let Some(schedule) = self.schedule {
             self.outcome.unsent = self.released - self.sent;

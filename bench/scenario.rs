@@ -268,16 +268,16 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "produce-96k-6-partitions",
-        what: "Batches of 96 KB at 60 MB/s to six partitions: 4 connections, at most 5 requests in \
-               flight on each.",
+        what: "Batches of 96 KB at 60 MB/s to six partitions: 4 connections, at most 5 requests \
+               in flight on each.",
         kind: Kind::Produce(Producing { partitions: 6, batch_bytes: 96 << 10, ..BATCHES_OF_16K }),
         figures: WITH_LATENCY,
         aims: &[aim(Figure::CpuPerGigabyte, BARE, Bound::AtMost(1.2))],
     },
     Scenario {
         name: "produce-small-unbatched",
-        what: "One record of 100 B in each request (about 240 B on the wire), as fast as answers \
-               come: 4 connections to six partitions, 5 requests in flight on each.",
+        what: "One record of 100 B in each request (about 240 B on the wire), in a closed loop: 4 \
+               connections to six partitions, 5 requests in flight on each.",
         kind: Kind::Produce(Producing {
             partitions: 6,
             batch_bytes: 0,
@@ -290,7 +290,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "produce-saturation",
-        what: "Batches of 16 KB as fast as answers come: 4 connections to six partitions, 5 \
+        what: "Batches of 16 KB in a closed loop: 4 connections to six partitions, 5 \
                requests in flight on each.",
         kind: Kind::Produce(SATURATING),
         figures: SATURATED,
@@ -298,8 +298,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "fetch-cached",
-        what: "256 MB of batches of 16 KB, in the page cache, read in circles: 4 connections, \
-               answers of 1 MB. The bare program sends them in turns of 256 KB.",
+        what: "256 MB of batches of 16 KB, in the page cache, read repeatedly: 4 connections, \
+               responses of 1 MB. The bare program sends them in turns of 256 KB.",
         kind: Kind::Fetch(4, 1 << 20),
         figures: FETCHED,
         aims: &[
@@ -318,7 +318,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "produce-p999-half-peak",
-        what: "Batches of 16 KB to six partitions at half of the rate that Kafka takes at most in \
+        what: "Batches of 16 KB to six partitions at half of Kafka's peak rate in \
                the same run: 4 connections, at most 5 requests in flight on each.",
         kind: Kind::ProduceAtHalfPeak(Producing { partitions: 6, ..BATCHES_OF_16K }),
         figures: WITH_LATENCY,
@@ -326,7 +326,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "produce-500-keyed",
-        what: "500 connections, one request in flight on each, as fast as answers come. Each \
+        what: "500 connections, one request in flight on each, in a closed loop. Each \
                request carries a batch of one keyed record of 100 B for each of six partitions.",
         kind: Kind::Produce(Producing {
             partitions: 6,
@@ -343,8 +343,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "produce-synced",
-        what: "64 connections, one request of one record of 1,000 B in flight on each, as fast as \
-               answers come, to six partitions with `flush.messages=1`: nothing is acknowledged \
+        what: "64 connections, one request of one record of 1,000 B in flight on each, in a \
+               closed loop, to six partitions with `flush.messages=1`: nothing is acknowledged \
                before it is on the disk. The bare program syncs nothing.",
         kind: Kind::Produce(Producing {
             partitions: 6,
@@ -361,8 +361,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "produce-beside-cold-reader",
         what: "Batches of 16 KB at 20 MB/s to six partitions beside one reader at full speed, \
-               answers of 1 MB, of a log of 4 GB that is not in the page cache; in pairs with the \
-               same reader of the same log in the page cache.",
+               responses of 1 MB, of a log of 4 GB that is not in the page cache; in pairs with \
+               the same reader of the same log in the page cache.",
         kind: Kind::BesideReader(SIX_AT_20_MB),
         figures: &[
             Figure::P50,
@@ -377,8 +377,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "produce-beside-cleaner",
         what: "Batches of 16 KB at 20 MB/s to six partitions while the server compacts 4 GB, in \
-               batches of 16 KB of records of 100 B, in which the same 8,000 keys or so come again \
-               and again; in pairs with the same load before that.",
+               batches of 16 KB of records of 100 B, in which about 8,000 keys repeat; in pairs \
+               with the same load before that.",
         kind: Kind::BesideUpkeep(SIX_AT_20_MB, Upkeep::Cleaning),
         figures: BESIDE_UPKEEP,
         aims: &[],
@@ -394,26 +394,26 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "recovery",
         what: "From the start of a server that was killed, with 1 GB in batches of 16 KB in 100 \
-               partitions that nobody has synced and that are in the page cache, until every \
-               partition says where it ends.",
+               partitions (unsynced, in the page cache), until every partition reports its end \
+               offset.",
         kind: Kind::Recovery,
         figures: &[Figure::Recovery, Figure::CpuPerGigabyte],
         aims: &[],
     },
     Scenario {
         name: "compaction",
-        what: "1 GB in batches of 16 KB of records of 100 B, in which the same 8,000 keys or so \
-               come again and again, is compacted: from the change of `min.compaction.lag.ms` that \
-               lets it be until less than a quarter is left, with `log.cleaner.backoff.ms=100`.",
+        what: "1 GB in batches of 16 KB of records of 100 B, in which about 8,000 keys repeat, is \
+               compacted: from the change of `min.compaction.lag.ms` that enables it until less \
+               than a quarter is left, with `log.cleaner.backoff.ms=100`.",
         kind: Kind::Compaction,
         figures: &[Figure::Throughput, Figure::CpuPerGigabyte, Figure::LoadedMemory],
         aims: &[],
     },
     Scenario {
         name: "controller-killed",
-        what: "Of three controllers with their defaults the one that leads is killed (SIGKILL): \
-               until a broker beside them has created a topic. The median of three such deaths in \
-               each round.",
+        what: "The leader of three controllers with default settings is killed (SIGKILL): time \
+               until a separate broker has created a topic. The median of three failovers in each \
+               round.",
         kind: Kind::Failover(None, &[]),
         figures: &[Figure::Failover],
         aims: &[aim(Figure::Failover, KAFKA, Bound::AtMost(0.25))],
@@ -435,7 +435,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "controller-killed-beside-load",
         what: "The same with the defaults, where the controllers are brokers as well, and each of \
-               the two that are left takes batches of 16 KB as fast as answers come. The quorum \
+               the two that are left takes batches of 16 KB in a closed loop. The quorum \
                shares its core.",
         kind: Kind::Failover(Some(SATURATING), &[]),
         figures: FAILOVER_BESIDE_LOAD,
@@ -469,8 +469,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "create-topics",
-        what: "10,000 topics of one partition are created, 100 in a request, one request after the \
-               other.",
+        what: "10,000 topics of one partition are created, 100 in a request, one request after \
+               the other.",
         kind: Kind::Creation,
         figures: &[Figure::Creation, Figure::LoadedMemory],
         aims: &[],
@@ -478,9 +478,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "metadata-of-100000-partitions",
         what: "100,000 partitions in 50 topics that another broker keeps, nearly all of it in a \
-               snapshot of the metadata: what 200 topics more take, one after the other, also as a \
-               multiple of what they take before, and the time from a start until a topic is \
-               created.",
+               snapshot of the metadata: the time to create 200 more topics sequentially, also \
+               relative to an empty cluster, and the time from a start until a topic is created.",
         kind: Kind::ManyPartitions,
         figures: &[
             Figure::Failover,
@@ -496,7 +495,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "heartbeats-beside-load",
         what: "100 heartbeats a second of a broker to the controller of a node that takes batches \
-               of 16 KB as fast as answers come, on one core; in pairs with the same without them. \
+               of 16 KB in a closed loop, on one core; in pairs with the same without them. \
                Latencies are those of heartbeats.",
         kind: Kind::Heartbeats(SATURATING, &[]),
         figures: HEARTBEATS,
@@ -515,7 +514,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "idle-memory",
         what: "Memory of a server that was just started, and what 2,000 connections add that have \
-               asked for the versions and stay idle (200 with `--quick`).",
+               sent ApiVersions and stay idle (200 with `--quick`).",
         kind: Kind::Idle,
         figures: &[Figure::IdleMemory, Figure::ConnectionMemory],
         aims: &[
@@ -525,9 +524,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "start",
-        what: "From the start of the program to its first answer to ApiVersions, on a folder that \
-               is new, and again on the same one. Corelane formats a new folder within that time; \
-               Kafka's is formatted before. The bare program has nothing to start.",
+        what: "From the start of the program to its first ApiVersions response, on a new \
+               directory, and again on the same one. Corelane formats the directory within that \
+               time; Kafka's is formatted before. The bare program has nothing to start.",
         kind: Kind::Start,
         figures: &[Figure::FirstStart, Figure::LaterStart],
         aims: &[

@@ -138,15 +138,17 @@ fn setup(plan: &NodePlan, shard: ShardId, quorum: ShardId) -> Setup {
 /// Refuses what would be started as something else than it was meant.
 fn check(config: &BrokerConfig) -> Result<(), String> {
     if config.settings().originals().contains_key("authorizer.class.name") {
-        return Err("authorizer.class.name: ACLs are not enforced yet, and a node that ignores \
-                    them would let everybody in. Remove the setting to start without"
-            .to_owned());
+        return Err(
+            "authorizer.class.name: ACLs are not supported, so every client would have full \
+             access. Remove the setting to start without them"
+                .to_owned(),
+        );
     }
     let tiered = config.settings().get("remote.log.storage.system.enable");
     if tiered == Some(&Value::Boolean(true)) {
         return Err(
-            "remote.log.storage.system.enable: there is no tiered storage yet, and what is \
-                    in a tier could not be read. Remove the setting to start without"
+            "remote.log.storage.system.enable: there is no tiered storage yet, so remote segments \
+             would be unreadable. Remove the setting to start without it"
                 .to_owned(),
         );
     }
