@@ -12,6 +12,7 @@
 
 pub mod bare;
 mod beside;
+mod cluster;
 pub mod compare;
 mod cursor;
 mod frames;
@@ -27,6 +28,7 @@ mod schedule;
 mod servers;
 mod table;
 mod tools;
+pub mod transactions;
 mod upkeep;
 mod wire;
 mod work;

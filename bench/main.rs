@@ -12,7 +12,7 @@ use std::time::Duration;
 use bench::compare::{self, Report};
 use bench::{
     BatchShape, Client, Fetch, FetchFrom, FetchShape, Load, OffsetUnit, Outcome, Pace, Plan,
-    Produce, Target, Topic, bare,
+    Produce, Target, Topic, bare, transactions,
 };
 use clap::{Args, Parser, Subcommand};
 
@@ -38,6 +38,8 @@ enum Command {
     },
     /// Compare Corelane with the ceiling and with Apache Kafka, in one run.
     Compare(CompareOptions),
+    /// Compare transactions on Corelane and Apache Kafka, in one run.
+    Transactions(transactions::Options),
 }
 
 #[derive(Args)]
@@ -113,6 +115,9 @@ fn main() -> ExitCode {
         Command::Load(options) => load(&options),
         Command::Bare { port, data } => bare::serve(&data, port),
         Command::Compare(options) => compare(&options),
+        Command::Transactions(options) => {
+            transactions::run(&options, &mut |line| println!("{line}"))
+        }
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -2,23 +2,17 @@
 //! controllers was killed, how fast topics are created, what many partitions cost that others keep,
 //! and how long heartbeats take beside a load.
 
-use std::fmt::Write;
-use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tempfile::TempDir;
-
+use crate::cluster::{self, Node, Roles, retry};
 use crate::latency::Latencies;
 use crate::load::{Load, Pace, Plan};
 use crate::measure::{self, Measured, Producing, Times};
 use crate::nominal;
-use crate::process::{Process, free_ports};
-use crate::scenario::OWN_DISK;
-use crate::servers::{self, Place, Server, Target};
+use crate::servers::{Place, Server, Target};
 use crate::table::median;
 use crate::wire::Client;
 use crate::work::Produce;
@@ -27,17 +21,11 @@ use crate::work::Produce;
 const CONTROLLERS: usize = 3;
 /// How often the leader is killed in a round.
 const KILLS: usize = 3;
-/// How long a cluster may take until topics can be created.
-const TIME_MAX: Duration = Duration::from_secs(60);
-/// Between two tries.
-const PAUSE: Duration = Duration::from_millis(5);
 /// How long a controller that was killed runs again before the next one is.
 const REST: Duration = Duration::from_secs(3);
 /// How long a load runs before, and how long its parts are, between which it can end.
 const LEAD: Duration = Duration::from_secs(1);
 const LOAD_PART: Duration = Duration::from_millis(500);
-/// Where files are that no disk keeps.
-const MEMORY: &str = "/dev/shm";
 /// Topics that are created one after the other, and how many of them in a request.
 const CREATED_TOPICS: usize = 10_000;
 const CREATED_AT_ONCE: usize = 100;
@@ -56,18 +44,6 @@ const KEEPING: &[(&str, &str)] = &[
 /// Heartbeats a second: those of 200 brokers, by the default of 2 s between two.
 const HEARTBEATS_PER_SECOND: f64 = 100.0;
 
-/// One node of a cluster.
-#[derive(Debug)]
-struct Node {
-    id: i32,
-    folder: TempDir,
-    /// A folder in memory.
-    own_disk: TempDir,
-    /// Where it listens as a broker. As a controller it listens on the next port.
-    address: SocketAddr,
-    process: Option<Process>,
-}
-
 /// The time from the death of the leading controller until a topic is created: the median of some.
 /// Where others are to be loaded, the controllers are brokers as well, to which somebody produces.
 ///
@@ -79,15 +55,17 @@ pub(crate) fn failover(
     settings: &[(&str, &str)],
     load: Option<&Producing>,
 ) -> Result<Measured, String> {
-    let mut nodes = prepare(target, place, settings, load.is_some())?;
-    nodes.iter_mut().try_for_each(|node| node.spawn(target))?;
+    let mut roles =
+        vec![if load.is_some() { Roles::Combined } else { Roles::Controller }; CONTROLLERS];
+    roles.push(Roles::Broker);
+    let mut nodes = cluster::start(target, place, settings, &roles)?;
     let broker = nodes[CONTROLLERS].address;
     let mut topics = 0;
     create_topic(broker, &mut topics)?;
     if let Some(Producing { partitions, .. }) = load {
         for node in &nodes[..CONTROLLERS] {
-            let name = node.own_topic();
-            soon(|| Client::connect(broker)?.ask_for_topic_on(node.id, &name, *partitions))?;
+            let name = own_topic(node);
+            retry(|| Client::connect(broker)?.ask_for_topic_on(node.id, &name, *partitions))?;
         }
     }
     let (mut times, mut throughputs) = (Latencies::default(), Vec::new());
@@ -97,7 +75,7 @@ pub(crate) fn failover(
         let victim = usize::try_from(leader - 1).map_err(|_| "the quorum has no leader")?;
         let process = nodes[victim].process.take().ok_or("the leader does not run")?;
         let survivors = nodes[..CONTROLLERS].iter().filter(|node| node.id != leader);
-        let loads = load.map(|how| survivors.map(|node| node.load(how)).collect());
+        let loads = load.map(|how| survivors.map(|node| own_load(node, how)).collect());
         let (time, throughput) = beside(loads.transpose()?.unwrap_or_default(), || {
             let killed = Instant::now();
             process.kill();
@@ -184,7 +162,7 @@ pub(crate) fn many_partitions(target: Target, place: &Place) -> Result<Measured,
     server.stop();
     let started = Instant::now();
     server.start_again()?;
-    soon(|| Client::connect(server.address())?.ask_for_topic_on(nominal::ID, "after", 1))?;
+    retry(|| Client::connect(server.address())?.ask_for_topic_on(nominal::ID, "after", 1))?;
     Ok(Measured {
         failover_ms: Some(started.elapsed().as_secs_f64() * 1e3),
         cpu_per_million: Some(cpu / CHANGES as f64 * 1e6),
@@ -252,96 +230,23 @@ pub(crate) fn heartbeats(
 
 /// Creates a topic, as soon as that is possible.
 fn create_topic(broker: SocketAddr, topics: &mut usize) -> Result<(), String> {
-    soon(|| {
+    retry(|| {
         *topics += 1;
         let name = format!("failover-{topics}");
         Client::connect(broker)?.ask_for_topics(&[&name], 1, &[])
     })
 }
 
-/// Tries until it succeeds, or for too long.
-fn soon<T>(mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
-    let started = Instant::now();
-    loop {
-        match attempt() {
-            Ok(done) => return Ok(done),
-            Err(sentence) if started.elapsed() > TIME_MAX => return Err(sentence),
-            Err(_) => thread::sleep(PAUSE),
-        }
-    }
+/// The topic that only this node hosts.
+fn own_topic(node: &Node) -> String {
+    format!("loaded-{}", node.id)
 }
 
-/// Formats three controllers and a broker. The controllers may be brokers as well.
-fn prepare(
-    target: Target,
-    place: &Place,
-    settings: &[(&str, &str)],
-    all_are_brokers: bool,
-) -> Result<Vec<Node>, String> {
-    let mut nodes = Vec::new();
-    for id in (1..).take(CONTROLLERS + 1) {
-        let new_folder = |place: &Path| {
-            let folder = tempfile::Builder::new().prefix("bench-").tempdir_in(place);
-            folder.map_err(|error| format!("a folder for data: {error}"))
-        };
-        let (folder, own_disk) = (new_folder(&place.folder)?, new_folder(Path::new(MEMORY))?);
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports()?));
-        nodes.push(Node { id, folder, own_disk, address, process: None });
-    }
-    let controllers = nodes[..CONTROLLERS].iter();
-    let voter = |node: &Node| format!("{}@{}", node.id, nominal::controller_of(node.address));
-    let voters: Vec<String> = controllers.map(voter).collect();
-    for (index, node) in nodes.iter().enumerate() {
-        let broker = format!("PLAINTEXT://{}", node.address);
-        let controller = format!("CONTROLLER://{}", nominal::controller_of(node.address));
-        let (roles, listeners) = match index < CONTROLLERS {
-            false => ("broker", broker),
-            true if all_are_brokers => ("broker,controller", format!("{broker},{controller}")),
-            true => ("controller", controller),
-        };
-        let mut text = format!(
-            "process.roles={roles}\nnode.id={}\nlisteners={listeners}\n\
-             controller.listener.names=CONTROLLER\ncontroller.quorum.voters={}\nlog.dirs={}\n",
-            node.id,
-            voters.join(","),
-            node.folder.path().join("data").display()
-        );
-        for (key, value) in settings {
-            let value = value.replace(OWN_DISK, &node.own_disk.path().display().to_string());
-            // Writing to a string cannot fail.
-            let _ = writeln!(text, "{key}={value}");
-        }
-        fs::write(node.properties(), text).map_err(|error| format!("writing settings: {error}"))?;
-        servers::format(target, &node.properties())?;
-    }
-    Ok(nodes)
-}
-
-impl Node {
-    fn properties(&self) -> PathBuf {
-        self.folder.path().join("server.properties")
-    }
-
-    /// Starts it and does not wait: a controller that is alone does not answer.
-    fn spawn(&mut self, target: Target) -> Result<(), String> {
-        let mut command = servers::start_command(target)?;
-        command.arg(self.properties());
-        let folder = self.folder.path();
-        self.process = Some(Process::spawn(command, &folder.join("output.txt"), folder, false)?);
-        Ok(())
-    }
-
-    /// The topic that it alone keeps.
-    fn own_topic(&self) -> String {
-        format!("loaded-{}", self.id)
-    }
-
-    /// As much as this broker takes, to its own topic.
-    fn load(&self, how: &Producing) -> Result<(SocketAddr, Produce, Plan), String> {
-        let mut client = soon(|| Client::connect(self.address))?;
-        let topic = client.await_leaders(&self.own_topic(), how.partitions)?;
-        let work = Produce::new(&client, &topic, &how.shape(), how.connections)?;
-        let plan = how.plan(work.payload_bytes(), LOAD_PART);
-        Ok((self.address, work, plan))
-    }
+/// As much as this broker takes, to its own topic.
+fn own_load(node: &Node, how: &Producing) -> Result<(SocketAddr, Produce, Plan), String> {
+    let mut client = retry(|| Client::connect(node.address))?;
+    let topic = client.await_leaders(&own_topic(node), how.partitions)?;
+    let work = Produce::new(&client, &topic, &how.shape(), how.connections)?;
+    let plan = how.plan(work.payload_bytes(), LOAD_PART);
+    Ok((node.address, work, plan))
 }
