@@ -1,5 +1,7 @@
 //! A broker in a process of its own: Corelane, or Apache Kafka as the witness.
 
+pub(crate) mod jvm;
+
 use std::env;
 use std::ffi::OsString;
 use std::fs;
@@ -15,7 +17,6 @@ use std::time::{Duration, Instant};
 
 use faultfs::{Left, Served};
 use tempfile::TempDir;
-use xtask::kafka;
 
 use crate::process::{Finished, Running, TIME_MAX, await_that, signal};
 use crate::wire;
@@ -175,7 +176,7 @@ impl Broker {
     pub fn format(&self, options: &str) -> Finished {
         let command = match self.program {
             Target::Corelane => Command::new(corelane()),
-            Target::Kafka => kafka::tool_with("storage", QUICK).unwrap_or_else(|s| panic!("{s}")),
+            Target::Kafka => jvm::tool("storage", &[]),
         };
         let mut command = wrapped(&self.wrapper, command);
         command.arg("format").args(options.split_whitespace());
@@ -616,8 +617,6 @@ const FOLDER: &str = "{folder}";
 /// And the port of the controller.
 const CONTROLLER_PORT: &str = "{controller_port}";
 
-const QUICK: &[&str] = &["-Xmx256M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
-
 /// The program under test: `CORELANE_BIN`, or what `cargo build --release` made.
 ///
 /// # Panics
@@ -633,10 +632,7 @@ pub fn corelane() -> PathBuf {
 fn start_command(program: Target) -> Command {
     match program {
         Target::Corelane => Command::new(corelane()),
-        Target::Kafka => {
-            let options = &["-Xmx768M", "-Xms256M", "-Dcorelane.log.level=info"];
-            kafka::tool_with("server-start", options).unwrap_or_else(|error| panic!("{error}"))
-        }
+        Target::Kafka => jvm::tool("server-start", &["-Xms256M", "-Dcorelane.log.level=info"]),
     }
 }
 

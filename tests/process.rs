@@ -12,16 +12,21 @@ pub const TIME_MAX: Duration = Duration::from_secs(300);
 /// Between two looks at what nobody tells of.
 pub const PAUSE: Duration = Duration::from_millis(5);
 
-/// Waits until something is so that nobody tells of.
+/// Polls until `condition` holds. It pauses for as long as a poll took, up to a second, so that
+/// polling with a JVM leaves CPU time for other tests.
 ///
 /// # Panics
-/// When it is not in `TIME_MAX`.
+/// After `TIME_MAX`.
 #[track_caller]
-pub fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
+pub fn await_that(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIME_MAX;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "in vain: {what}");
-        thread::sleep(PAUSE);
+    loop {
+        let started = Instant::now();
+        if condition() {
+            return;
+        }
+        assert!(Instant::now() < deadline, "timed out waiting until: {what}");
+        thread::sleep(started.elapsed().clamp(PAUSE, Duration::from_secs(1)));
     }
 }
 

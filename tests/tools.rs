@@ -2,16 +2,12 @@
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::OnceLock;
 
 use xtask::kafka;
 
+use crate::broker::jvm;
 use crate::process::Running;
 use crate::{Broker, Finished};
-
-/// A virtual machine that lives for a second should not spend it on compiling itself.
-const QUICK: &[&str] =
-    &["-Xmx512M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable", "-Xshare:auto"];
 
 impl Broker {
     /// Runs one of Kafka's tools to its end, with what a person types after `cargo xtask kafka`.
@@ -40,10 +36,7 @@ impl Broker {
     /// When the tool or Java cannot be had.
     pub fn kafka_command(&self, line: &str) -> Command {
         let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
-        let options = quick_options();
-        let options: Vec<&str> = options.iter().map(String::as_str).collect();
-        let mut command =
-            kafka::tool_with(name, &options).unwrap_or_else(|sentence| panic!("{sentence}"));
+        let mut command = jvm::tool(name, &[]);
         let says_where = line.contains("{}") || line.contains("{controller}");
         if !says_where && !["dump-log", "storage"].contains(&name) {
             command.arg("--bootstrap-server").arg(self.address());
@@ -71,7 +64,8 @@ impl Broker {
 /// When it doesn't compile.
 pub fn quick_java(class: &str) -> Command {
     let classes = compiled(class);
-    kafka::java(QUICK, Some(&classes), class).unwrap_or_else(|sentence| panic!("{sentence}"))
+    kafka::java(&jvm::options(), Some(&classes), class)
+        .unwrap_or_else(|sentence| panic!("{sentence}"))
 }
 
 /// Where a class of `tests/java` was compiled to.
@@ -101,35 +95,4 @@ pub fn python(script: &str) -> Command {
     let mut command = Command::new(python);
     command.arg(root.join("tests/python").join(script));
     command
-}
-
-/// The options with an archive of loaded classes, which halves the time that a tool takes to start.
-fn quick_options() -> Vec<String> {
-    static ARCHIVE: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let mut options: Vec<String> = QUICK.iter().map(|option| (*option).to_owned()).collect();
-    if let Some(archive) = ARCHIVE.get_or_init(make_archive) {
-        options.push(format!("-XX:SharedArchiveFile={}", archive.display()));
-    }
-    options
-}
-
-/// Lets a tool fail to connect, and keeps what it loaded. Without an archive the tools are slower.
-fn make_archive() -> Option<PathBuf> {
-    kafka::class_path().unwrap_or_else(|sentence| panic!("{sentence}"));
-    let archive = kafka::folder().join("tools.jsa");
-    if archive.is_file() {
-        return Some(archive);
-    }
-    let folder = tempfile::TempDir::new_in(kafka::folder()).ok()?;
-    let settings = folder.path().join("client.properties");
-    let partial = folder.path().join("tools.jsa");
-    std::fs::write(&settings, "default.api.timeout.ms=300\nrequest.timeout.ms=200\n").ok()?;
-    let option = format!("-XX:ArchiveClassesAtExit={}", partial.display());
-    let mut options = QUICK.to_vec();
-    options.push(&option);
-    let mut command = kafka::tool_with("topics", &options).ok()?;
-    command.args(["--bootstrap-server", "127.0.0.1:9", "--list", "--command-config"]).arg(settings);
-    Running::start(&mut command).finish();
-    std::fs::rename(&partial, &archive).ok()?;
-    Some(archive)
 }

@@ -248,6 +248,7 @@ pub fn compile_java(source: &Path) -> Result<PathBuf, String> {
         return Ok(target);
     }
     let mut compiler = Command::new("javac");
+    compiler.args(["-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "-proc:none"]);
     compiler.arg("-nowarn").arg("-cp").arg(class_path()?).arg("-d").arg(&target);
     compiler.arg("-sourcepath").arg(folder).arg(source);
     let status = compiler.status().map_err(|error| format!("starting javac: {error}"))?;

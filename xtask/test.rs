@@ -1,4 +1,6 @@
-//! `cargo xtask test`: everything that must be green, in one command, cheapest first.
+//! `cargo xtask test`: all checks in one command, cheapest first.
+
+mod binaries;
 
 use std::env;
 use std::fs;
@@ -6,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
+use self::binaries::Binary;
 use crate::{prerequisites, tidy, workspace_root};
 
 /// What `cargo xtask test` takes.
@@ -14,7 +17,7 @@ pub struct Options {
     /// Run only this step; may be given several times.
     #[arg(long, value_name = "STEP")]
     only: Vec<String>,
-    /// Run only fmt, tidy, clippy and the unit tests that need nothing but the Rust toolchain.
+    /// Run lints, unit tests, a short simulation and a smoke test. Needs only Rust.
     #[arg(long)]
     quick: bool,
     /// List the steps.
@@ -28,37 +31,69 @@ struct Step {
     run: fn(&Path) -> Result<(), String>,
 }
 
-const FMT: Step = Step { name: "fmt", about: "the source is formatted", run: fmt };
+const FMT: Step = Step { name: "fmt", about: "formatting", run: fmt };
 const TIDY: Step = Step { name: "tidy", about: "edges, cycles, sizes and words", run: tidy::run };
-const CLIPPY: Step = Step { name: "clippy", about: "no lint complains", run: clippy };
+const CLIPPY: Step = Step { name: "clippy", about: "Rust lints", run: clippy };
 
 const QUICK_STEPS: &[Step] = &[
     FMT,
     TIDY,
     CLIPPY,
     Step { name: "unit", about: "unit tests that need only Rust", run: quick_unit },
+    Step { name: "sim", about: "a few simulator seeds, single node and cluster", run: quick_sim },
+    Step { name: "smoke", about: "three nodes of the debug binary", run: smoke },
 ];
 
 const STEPS: &[Step] = &[
     Step {
         name: "prerequisites",
-        about: "Java 17, Maven, Python 3, kcat, FUSE and namespaces are there",
+        about: "Java 17, Maven, Python 3, kcat, FUSE and namespaces",
         run: |_| prerequisites::require_all(),
     },
     FMT,
     TIDY,
+    Step {
+        name: "python",
+        about: "install the Python clients and ruff into target/python",
+        run: python,
+    },
+    Step { name: "ruff", about: "Python lints", run: ruff },
     CLIPPY,
     Step { name: "unit", about: "unit tests of every crate", run: unit },
-    Step { name: "loom", about: "every order of steps in the mesh between cores", run: loom },
-    Step { name: "python", about: "Python's Kafka clients, in target/python", run: python },
-    Step { name: "build", about: "the broker as people run it", run: build },
-    Step { name: "blackbox", about: "real tools and clients against it", run: blackbox },
+    Step { name: "loom", about: "model checking of the mesh", run: loom },
+    Step { name: "build", about: "the release binary", run: build },
+    Step {
+        name: "blackbox",
+        about: "real tools and clients against the release binary",
+        run: blackbox,
+    },
+];
+
+/// The test target of the black-box suite.
+const CASES: &str = "cases";
+
+/// Packages whose tests need Java, Python, FUSE or root, or take long.
+const NOT_QUICK: &[&str] =
+    &["shards/runtime", "shards/uring", "sim", "tests/crossproof", "tests/faultfs"];
+
+/// Black-box tests that mostly wait and have no tight timeout, as test name filters.
+const MOSTLY_WAITING: &[&str] = &[
+    "controller::",
+    "dev::",
+    "directories::",
+    "java::",
+    "kcat::",
+    "python::",
+    "quorum::",
+    "separate_roles::",
+    "smoke::",
+    "strangers::",
 ];
 
 /// Runs the steps in order and stops at the first that fails.
 ///
 /// # Errors
-/// A message that names the step and how to run it alone.
+/// Names the step and how to run it alone.
 pub fn run(options: &Options) -> Result<(), String> {
     let (steps, flag) = if options.quick { (QUICK_STEPS, " --quick") } else { (STEPS, "") };
     if options.list {
@@ -106,27 +141,64 @@ fn clippy(root: &Path) -> Result<(), String> {
     cargo(root, &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"])
 }
 
-fn unit(root: &Path) -> Result<(), String> {
-    cargo(root, &["test", "--workspace", "--exclude", "blackbox"])
+fn ruff(root: &Path) -> Result<(), String> {
+    python(root)?;
+    let mut command = Command::new(root.join("target/python/bin/ruff"));
+    succeed(command.arg("check").current_dir(root), "ruff check")
 }
 
-/// Leaves out the crates whose tests need Java, Python, FUSE or root, and the simulator's seeds.
+fn unit(root: &Path) -> Result<(), String> {
+    unit_except(root, &[])?;
+    cargo(root, &["test", "--workspace", "--doc", "--quiet"])
+}
+
 fn quick_unit(root: &Path) -> Result<(), String> {
-    let mut arguments = vec!["test", "--workspace"];
-    for package in ["blackbox", "crossproof", "faultfs", "uring", "runtime", "sim"] {
-        arguments.extend(["--exclude", package]);
+    unit_except(root, NOT_QUICK)
+}
+
+/// Runs every test binary outside the `skipped` packages, and reports all that fail.
+fn unit_except(root: &Path, skipped: &[&str]) -> Result<(), String> {
+    let mut failures = Vec::new();
+    for binary in binaries::build(root)? {
+        let is_skipped = skipped.iter().any(|package| binary.directory == root.join(package));
+        if binary.is_test && binary.name != CASES && !is_skipped {
+            let package = binary.directory.strip_prefix(root).unwrap_or(&binary.directory);
+            let what = format!("{}: {}", package.display(), binary.name);
+            println!("-- {what}");
+            failures.extend(succeed(&mut binary.command(), &what).err());
+        }
     }
-    cargo(root, &arguments)
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
+}
+
+fn quick_sim(root: &Path) -> Result<(), String> {
+    let binaries = binaries::build(root)?;
+    let sim = find(&binaries, "sim", false)?;
+    for arguments in ["--seeds 0..10", "--cluster --seeds 0..4"] {
+        succeed(sim.command().args(arguments.split(' ')), &format!("sim {arguments}"))?;
+    }
+    Ok(())
+}
+
+fn smoke(root: &Path) -> Result<(), String> {
+    let binaries = binaries::build(root)?;
+    let broker = find(&binaries, "corelane", false)?;
+    find(&binaries, CASES, true)?.run(&["smoke::"], Some(&broker.path))
+}
+
+fn find<'a>(binaries: &'a [Binary], name: &str, is_test: bool) -> Result<&'a Binary, String> {
+    let found = binaries.iter().find(|binary| binary.name == name && binary.is_test == is_test);
+    found.ok_or_else(|| format!("cargo did not build `{name}`"))
 }
 
 /// The mesh under its model checker, which needs a build of its own.
 fn loom(root: &Path) -> Result<(), String> {
-    let mut command = cargo_command(root, &["test", "-p", "mesh", "--release", "--lib"]);
+    let mut command = cargo_command(root, &["test", "-p", "mesh", "--lib"]);
     command.env("RUSTFLAGS", "--cfg loom").env("CARGO_TARGET_DIR", root.join("target/loom"));
     succeed(&mut command, "cargo test -p mesh with --cfg loom")
 }
 
-/// Makes `target/python` anew when the list of libraries is not the one that it was made from.
+/// Recreates `target/python` if the requirements have changed.
 fn python(root: &Path) -> Result<(), String> {
     let list = root.join("tests/python/requirements.txt");
     let folder = root.join("target/python");
@@ -147,9 +219,14 @@ fn build(root: &Path) -> Result<(), String> {
     cargo(root, &["build", "--release", "--bin", "corelane"])
 }
 
-/// The tests start processes that are busy themselves: two at a time, on any machine.
+/// Runs the tests that mostly wait with more threads, then all others two at a time.
 fn blackbox(root: &Path) -> Result<(), String> {
-    cargo(root, &["test", "--package", "blackbox", "--no-fail-fast", "--", "--test-threads=2"])
+    let binaries = binaries::build(root)?;
+    let cases = find(&binaries, CASES, true)?;
+    let waiting = cases.run(&[&["--test-threads=4"], MOSTLY_WAITING].concat(), None);
+    let mut others = vec!["--test-threads=2"];
+    others.extend(MOSTLY_WAITING.iter().flat_map(|filter| ["--skip", filter]));
+    waiting.and(cases.run(&others, None))
 }
 
 fn cargo(root: &Path, arguments: &[&str]) -> Result<(), String> {

@@ -35,6 +35,7 @@ mod rebuild;
 mod rejection;
 mod replication;
 mod separate_roles;
+mod smoke;
 mod soak;
 mod start;
 mod strangers;

@@ -16,7 +16,7 @@ pub(super) fn check(tree: &Tree, findings: &mut Vec<Finding>) {
         let reads = |text: &str| text.split(|c: char| !is_of_name(c)).any(|word| word == field);
         let is_code = |path: &str| path.starts_with("src/") && path.ends_with(".rs");
         let mut others = tree.iter().filter(|(path, _)| is_code(path) && *path != SETTINGS);
-        if !others.any(|(_, text)| reads(text)) {
+        if !others.any(|(_, text)| text.contains(field) && reads(text)) {
             let sentence = format!("nothing reads `{field}`: its key does not count as used");
             findings.push(Finding::new(SETTINGS, index + 1, sentence));
         }
