@@ -1,6 +1,6 @@
 //! What every component of a data shard gets while it handles one event.
 
-use api::Effects;
+use api::{Effect, Effects};
 use base::{Now, PartitionIndex, ShardId, Token, TopicId};
 use intercom::{Message, PartitionKey, Published, QuorumRequest, Reply, Request};
 use metadata::Image;
@@ -42,6 +42,11 @@ impl Context<'_> {
 
     pub(crate) fn reply(&mut self, requester: Requester, body: Reply) {
         self.mail.reply(self.effects, requester.shard, requester.id, body);
+    }
+
+    /// Ends the process with an error message for the operator.
+    pub(crate) fn fail(&mut self, message: String) {
+        self.effects.push(Effect::Fail { sentence: message });
     }
 
     /// The key and the owning shard of a local replica.

@@ -3,32 +3,26 @@
 //! Depends on everything that decides, below it. Deliberately absent: whatever waits, and the
 //! decisions of the controller, which the quorum shard makes.
 
-mod assignments;
 mod check;
+mod cluster;
 mod context;
 mod coordinators;
-mod directories;
-mod fetchers;
 mod files;
-mod following;
+#[cfg(test)]
+mod fixture;
 mod handlers;
-mod isr;
-mod life;
-mod lifecycle;
-mod machine;
+mod log_dirs;
 mod mail;
-mod moves;
 mod owner;
 mod partition;
 mod producer_ids;
+mod replication;
 mod rules;
+mod scheduler;
 mod setup;
 mod shard;
-mod strays;
 mod throttle;
 mod topics;
-mod view;
-mod wanted;
 mod watches;
 
 pub use handlers::api_descriptors;

@@ -1,4 +1,4 @@
-//! What a data shard is told when it is made.
+//! The fixed parameters of a data shard.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,18 +10,18 @@ use intercom::ListenerSetup;
 /// One of the node's log directories.
 #[derive(Clone, Debug)]
 pub struct LogDirectorySetup {
-    /// Where it is.
+    /// Its entry in `log.dirs`.
     pub path: PathBuf,
     /// Its id, from its `meta.properties`.
     pub id: Uuid,
-    /// Why it could not even be read, if so; its id is `DirectoryId.LOST` then.
+    /// The error if it was unreadable at startup. Its id is then `DirectoryId.LOST`.
     pub offline: Option<String>,
 }
 
-/// What a data shard is told when it is made.
+/// The fixed parameters of a data shard.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// Which of the node's machines it is. Data shards are `0..data_shards`.
+    /// This shard's id. Data shards are `0..data_shards`.
     pub shard: ShardId,
     /// How many data shards the node has.
     pub data_shards: u16,
@@ -37,24 +37,23 @@ pub struct Setup {
     pub config: Arc<BrokerConfig>,
     /// Its log directories, in the order of `log.dirs`.
     pub log_directories: Arc<[LogDirectorySetup]>,
-    /// Bytes that the node may have written into one of its log directories and not brought to the
-    /// disk. A disk that is slower than the network would else be covered by the page cache until
-    /// the kernel's limit of dirty memory stalls every write of a core, to any disk.
+    /// The node's limit on dirty bytes per log directory. Without it, a slow disk would fill the
+    /// page cache until the kernel's dirty limit stalls a core's writes to every disk.
     pub dirty_bytes_max: u64,
     /// Scales the limit on requests that wait at the group coordinators of one shard.
     pub calls_max: usize,
-    /// The listeners for clients. The first data shard opens them; the others know their names.
+    /// The broker's listeners. The primary shard binds them.
     pub listeners: Arc<[ListenerSetup]>,
 }
 
 impl Setup {
-    /// The data shard that accepts connections and keeps the log directories' own files.
-    pub const KEEPER: ShardId = ShardId(0);
-    /// What [`Setup::calls_max`] is in production.
+    /// The data shard that accepts connections, registers the broker and writes the checkpoints.
+    pub const PRIMARY: ShardId = ShardId(0);
+    /// The production value of [`Setup::calls_max`].
     pub const CALLS_MAX: usize = 1 << 16;
 
-    /// Whether this shard is that one.
-    pub fn is_keeper(&self) -> bool {
-        self.shard == Self::KEEPER
+    /// Whether this is the [primary](Self::PRIMARY) shard.
+    pub fn is_primary(&self) -> bool {
+        self.shard == Self::PRIMARY
     }
 }

@@ -1,203 +1,623 @@
-//! A data shard: what it is made of, and what the handlers of its APIs do with it.
+//! A data shard: routes each event to a component, and the components' results to each other.
 //!
-//! The shard has two sides. As *home* of a connection it parses requests, asks the owners of
-//! their partitions and answers in order (`requests`, `apis`). As *owner* of partitions it
-//! serves what homes ask (`owner`), its own home among them. `machine` takes its events apart,
-//! `lifecycle` leads it from start to stop, `view` from metadata to partitions.
+//! The components own the state and make the decisions. This file fixes the order in which they
+//! run within a step and at the end of a turn.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use api::Effects;
-use base::{Instant, Now, Offset, Random, Timers, TopicId};
-use config::{BrokerConfig, Layers};
-use intercom::{Message, PartitionKey, Published};
+use api::{Effect, Effects, Event, FileOutcome, Machine, SocketId};
+use base::{Instant, Now, Offset, Random, ShardId, Token, Uuid};
+use intercom::{
+    CheckpointReport, LogDirectory, Message, Published, QuorumReply, Reply, Request,
+    WantedDirectory,
+};
+use metadata::{Image, ResourceType};
+use protocol::AlterPartitionResponse;
 
-use crate::assignments::Assignments;
+use crate::cluster::{
+    Acceptor, AssignedReplica, DeletionTracker, DirectoryAssignments, DynamicConfig,
+    InterBrokerClient, Lifecycle, MetadataPublisher, ReplicaChange,
+};
 use crate::context::Context;
 use crate::coordinators::Coordinators;
-use crate::fetchers::Fetchers;
-use crate::files::Files;
+use crate::files::{FileStep, Files};
 use crate::handlers::{Handlers, NodeState};
-use crate::life::Life;
-use crate::mail::Mail;
-use crate::owner::Owner;
+use crate::log_dirs::{LogDirEvent, LogDirManager, LogDirs};
+use crate::mail::{Mail, Requester};
+use crate::owner::{Found, Notice, Opening, Owner};
+use crate::replication::{AlterPartitionManager, IsrOutcome, ReplicaFetcher};
+use crate::scheduler::{Scheduler, Task};
 use crate::setup::Setup;
-use crate::wanted::WantedDirectories;
+use crate::throttle::{Quota, Side};
 
-/// What a step works with: the time, and the list of what is to be done.
-pub(crate) struct Io<'a> {
-    pub(crate) now: Now,
-    pub(crate) effects: &'a mut Effects<Message>,
-}
-
-/// What the shard has asked to be told at a time.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Timer {
-    /// Checkpoints are due.
-    Checkpoint,
-    /// Checkpoints are due because a log was cleaned.
-    Cleaned,
-    /// Segments may have outlived their topic's retention.
-    Retention,
-    /// Logs may have to be cleaned.
-    Cleaning,
-    /// Producers may have written nothing for too long.
-    Producers,
-    /// The address of a listener, by its index, may be free now.
-    Listen(usize),
-    /// Followers may have been behind for too long.
-    InSync,
-    /// Changes of in-sync replicas have to be asked for again.
-    ProposeAgain,
-}
-
-/// How far the names of deleted logs have been given back, in offsets of the metadata log.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Names {
-    /// The image that last lacked a log of this shard.
-    pub(crate) last_deleted: Offset,
-    /// Whether checkpoints were written since the node started. Those that it found may speak of
-    /// logs that are not there any more: no log is made before.
-    pub(crate) are_clean: bool,
-    /// The offset with which checkpoints were last asked for.
-    pub(crate) checkpoint_asked: Option<Offset>,
-    /// Checkpoints that were written lack what was deleted up to here.
-    pub(crate) checkpointed: Offset,
-    /// What was last said by [`Message::Settled`].
-    pub(crate) reported: Offset,
-}
-
-impl Default for Names {
-    fn default() -> Self {
-        let none = Offset(-1);
-        Self {
-            last_deleted: none,
-            are_clean: false,
-            checkpoint_asked: None,
-            checkpointed: none,
-            reported: none,
-        }
-    }
-}
-
-/// A data shard.
+/// A data shard: client connections, replicas and coordinators on one core.
 #[derive(Debug)]
 pub struct Shard {
-    pub(crate) setup: Setup,
-    pub(crate) life: Life,
-    /// The newest metadata; none until the quorum shard has loaded its log.
-    pub(crate) view: Option<Published>,
-    pub(crate) handlers: Handlers,
-    pub(crate) owner: Owner,
-    pub(crate) coordinators: Coordinators,
-    pub(crate) fetchers: Fetchers,
-    /// Partitions whose in-sync replicas the controller was asked to change, with their epochs.
-    pub(crate) proposed: BTreeMap<PartitionKey, i32>,
-    /// Those of which it may not have heard, until they are proposed again.
-    pub(crate) unheard: Vec<PartitionKey>,
-    pub(crate) random: Random,
-    pub(crate) timers: Timers<Timer>,
-    /// Whether the timer of [`Timer::Cleaned`] is set.
-    pub(crate) checkpoints_are_soon: bool,
-    /// When all of them are due.
-    pub(crate) checkpoints_at: Instant,
-    pub(crate) files: Files,
-    pub(crate) mail: Mail,
-    /// The node's configuration with what was altered since.
-    pub(crate) layers: Layers,
-    /// What was said of settings that were altered and do not count.
-    pub(crate) ignored_settings: BTreeSet<String>,
-    pub(crate) assignments: Assignments,
-    pub(crate) wanted: WantedDirectories,
-    /// Topics of the image that have no owner yet.
-    pub(crate) unplaced: BTreeSet<TopicId>,
-    pub(crate) names: Names,
-    /// Replicas that this node has given up, with the image that lacks them. One that comes back is
-    /// made anew when nothing speaks of the old one any more.
-    pub(crate) given_up: BTreeMap<PartitionKey, Offset>,
-    pub(crate) wake_at: Instant,
+    setup: Setup,
+    view: Option<Published>,
+    mail: Mail,
+    files: Files,
+    /// The wake-up that the driver has been asked for.
+    wake_at: Instant,
+    router: Router,
 }
 
 impl Shard {
-    /// A shard that has done nothing yet.
+    /// Creates a shard. It starts when it receives the first metadata image.
     pub fn new(setup: Setup, random: Random) -> Self {
-        let coordinators = Coordinators::new(&setup, random.fork("groups"));
-        let owner = Owner::new(&setup, random.fork("groups"));
-        let fetchers = Fetchers::new(setup.node, random.fork("fetchers"));
-        let handlers = Handlers::new(&setup, &random);
         Self {
-            mail: Mail::new(setup.shard),
-            life: Life::new(&setup),
-            layers: Layers::new(BrokerConfig::clone(&setup.config)),
-            ignored_settings: BTreeSet::new(),
-            assignments: Assignments::default(),
-            wanted: WantedDirectories::default(),
-            unplaced: BTreeSet::new(),
-            names: Names::default(),
-            given_up: BTreeMap::new(),
-            setup,
             view: None,
-            handlers,
-            owner,
-            coordinators,
-            fetchers,
-            proposed: BTreeMap::new(),
-            unheard: Vec::new(),
-            random,
-            timers: Timers::default(),
-            checkpoints_are_soon: false,
-            checkpoints_at: Instant::ZERO,
+            mail: Mail::new(setup.shard),
             files: Files::default(),
             wake_at: Instant::FAR_FUTURE,
+            router: Router::new(&setup, random),
+            setup,
+        }
+    }
+
+    fn split<'a>(
+        &'a mut self,
+        now: Now,
+        effects: &'a mut Effects<Message>,
+    ) -> (&'a mut Router, Context<'a>) {
+        let Self { setup, view, mail, files, router, .. } = self;
+        let (view, image) = (view.as_ref(), view.as_ref().map(|view| &*view.image));
+        (router, Context { now, effects, mail, files, setup, view, image })
+    }
+}
+
+impl Machine for Shard {
+    type Message = Message;
+
+    fn step(&mut self, now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
+        if let Event::Mesh { message: Message::Published(view), .. } = event {
+            let old = self.view.replace(view);
+            let (router, cx) = &mut self.split(now, effects);
+            router.on_metadata(cx, old.as_ref().map(|old| &*old.image));
+            return router.drain(cx);
+        }
+        if matches!(event, Event::WakeUp) {
+            self.wake_at = Instant::FAR_FUTURE;
+        }
+        let (router, cx) = &mut self.split(now, effects);
+        router.on_event(cx, event);
+        router.drain(cx);
+    }
+
+    fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
+        let (router, cx) = &mut self.split(now, effects);
+        router.end_of_turn(cx);
+        let next = router.next_timer(now.mono);
+        if std::mem::replace(&mut self.wake_at, next) != next {
+            effects.push(Effect::WakeAt(next));
+        }
+    }
+
+    fn receive_window(&self, socket: SocketId) -> usize {
+        self.router.handlers.receive_window(socket)
+    }
+
+    fn held(&self) -> Vec<(&'static str, u64)> {
+        let Router { handlers, replicas, coordinators, .. } = &self.router;
+        let mut held = handlers.held();
+        held.push(("requests parked at partitions", replicas.parked_requests() as u64));
+        held.push(("requests pending at coordinators", coordinators.pending_requests() as u64));
+        held
+    }
+}
+
+/// The components, kept apart from the fields that a [`Context`] borrows.
+#[derive(Debug)]
+struct Router {
+    handlers: Handlers,
+    replicas: Owner,
+    coordinators: Coordinators,
+    fetcher: ReplicaFetcher,
+    alter_partition: AlterPartitionManager,
+    client: InterBrokerClient,
+    lifecycle: Lifecycle,
+    acceptor: Acceptor,
+    publisher: MetadataPublisher,
+    config: DynamicConfig,
+    deletions: DeletionTracker,
+    assignments: DirectoryAssignments,
+    log_dirs: LogDirs,
+    log_dir_manager: LogDirManager,
+    scheduler: Scheduler,
+    random: Random,
+}
+
+/// Events of the driver.
+impl Router {
+    fn new(setup: &Setup, random: Random) -> Self {
+        Self {
+            handlers: Handlers::new(setup, &random),
+            replicas: Owner::new(setup, random.fork("groups")),
+            coordinators: Coordinators::new(setup, random.fork("groups")),
+            fetcher: ReplicaFetcher::new(setup),
+            alter_partition: AlterPartitionManager::default(),
+            client: InterBrokerClient::new(setup.node, random.fork("fetchers")),
+            lifecycle: Lifecycle::default(),
+            acceptor: Acceptor::new(setup),
+            publisher: MetadataPublisher::new(setup),
+            config: DynamicConfig::new(setup),
+            deletions: DeletionTracker::new(),
+            assignments: DirectoryAssignments::default(),
+            log_dirs: LogDirs::new(setup),
+            log_dir_manager: LogDirManager::new(setup, random.fork("strays")),
+            scheduler: Scheduler::default(),
+            random,
+        }
+    }
+
+    fn on_event(&mut self, cx: &mut Context<'_>, event: Event<Message>) {
+        match event {
+            Event::Started => {}
+            Event::Listening { token, result } => {
+                if let Some(endpoints) = self.acceptor.on_listening(cx, token, result) {
+                    self.lifecycle.register(cx, endpoints, &self.log_dirs);
+                }
+            }
+            Event::Accepted { token, socket, .. } => self.acceptor.on_accepted(cx, token, socket),
+            Event::Opened { socket, listener, peer } => {
+                self.handlers.opened(cx.now.mono, socket, listener, peer);
+                self.acceptor.report_load(cx, self.handlers.connection_count());
+            }
+            Event::Connected { token, result } => self.client.on_connected(cx, token, result),
+            Event::Received { socket, bytes } if self.client.owns(socket) => {
+                self.client.on_received(cx, socket, bytes);
+            }
+            Event::Received { socket, bytes } => self.handlers.received(cx.now.mono, socket, bytes),
+            Event::Sent { socket, bytes } => self.handlers.sent(cx.now.mono, socket, bytes),
+            Event::Closed { socket, .. } if self.client.owns(socket) => {
+                self.client.on_closed(cx, socket);
+            }
+            Event::Closed { socket, .. } => {
+                self.handlers.closed(cx, socket);
+                self.acceptor.report_load(cx, self.handlers.connection_count());
+            }
+            Event::File { token, outcome } => self.on_file(cx, token, outcome),
+            Event::Mesh { from, message } => self.on_message(cx, from, message),
+            Event::WakeUp => self.on_time(cx),
+            Event::Stop => {
+                self.acceptor.stop_listening(cx);
+                if self.lifecycle.request_shutdown(cx) {
+                    self.close_logs(cx);
+                }
+            }
+        }
+    }
+
+    /// Delivers the shard's messages to itself and starts admitted requests until neither is left.
+    fn drain(&mut self, cx: &mut Context<'_>) {
+        self.route_replica_events(cx);
+        loop {
+            while let Some(message) = cx.mail.next_local() {
+                self.on_message(cx, cx.setup.shard, message);
+            }
+            let (handlers, node) = self.handlers();
+            if !handlers.start_next(cx, node) {
+                break;
+            }
+        }
+    }
+
+    fn end_of_turn(&mut self, cx: &mut Context<'_>) {
+        // Fetched records and coordinator records are appended first, to be written in this turn.
+        self.fetcher.process_responses(cx, &mut self.client, &mut self.replicas);
+        self.coordinators.end_of_turn(cx, &mut self.replicas);
+        self.replicas.end_of_turn(cx);
+        self.replicas.tell_news(cx);
+        self.route_replica_events(cx);
+        if self.lifecycle.is_active() {
+            self.assignments.flush(cx);
+            self.fetcher.send_fetches(cx, &mut self.client, &self.replicas);
+        }
+        if self.replicas.has_proposals() && self.alter_partition.is_idle() {
+            self.alter_partition.send(cx, self.replicas.take_proposals());
+        }
+        self.drain(cx);
+        self.handlers.end_of_turn(cx);
+        self.coordinators.poll(cx, &mut self.replicas);
+    }
+
+    fn on_file(&mut self, cx: &mut Context<'_>, token: Token, outcome: FileOutcome) {
+        match cx.files.done(token) {
+            FileStep::Log(partition, step) => self.replicas.on_file(cx, partition, step, outcome),
+            FileStep::Copy(log, copy) => self.replicas.piece_read(cx, log, copy, outcome),
+            FileStep::Cancelled(log, copy) => {
+                self.replicas.copy_is_cancelled(cx, log, copy, outcome.done());
+            }
+            FileStep::CopyMark(log, copy) => {
+                self.replicas.copy_is_marked(cx, log, copy, outcome.done());
+            }
+            FileStep::Unmarked => {}
+            FileStep::Load(key, tag) => {
+                self.coordinators.on_file_read(cx, &mut self.replicas, key, tag, outcome)
+            }
+            FileStep::Directory(index, step) => {
+                let events = self.log_dir_manager.on_file(cx, index, step, outcome);
+                self.route_log_dir_events(cx, events);
+            }
+            FileStep::Space(id, index) => {
+                let (handlers, node) = self.handlers();
+                handlers.on_disk_space(cx, node, id, index, outcome.space().ok());
+            }
+        }
+    }
+
+    fn on_time(&mut self, cx: &mut Context<'_>) {
+        let (handlers, node) = self.handlers();
+        handlers.on_time(cx, node);
+        self.replicas.on_time(cx);
+        self.coordinators.on_time(cx, &mut self.replicas);
+        self.client.on_time(cx);
+        self.acceptor.on_time(cx);
+        let retries = self.alter_partition.due_retries(cx.now.mono);
+        self.replicas.propose_again(cx, &retries);
+        while let Some(task) = self.scheduler.next_due(cx.now.mono, &cx.setup.config.simple) {
+            match task {
+                Task::HighWatermarkCheckpoint if !self.replicas.needs_high_watermarks() => {}
+                Task::Checkpoint | Task::HighWatermarkCheckpoint | Task::CleanerCheckpoint => {
+                    self.request_checkpoint(cx);
+                }
+                Task::Retention => self.replicas.apply_retention(),
+                Task::Cleaning if self.lifecycle.is_stopping() => {}
+                Task::Cleaning => self.replicas.clean_next(),
+                Task::ProducerExpiration => self.replicas.expire_producers(),
+                Task::IsrShrink => self.replicas.look_at_isrs(cx),
+            }
+        }
+    }
+
+    fn next_timer(&self, now: Instant) -> Instant {
+        if self.replicas.has_work() || self.replicas.has_touched() || self.client.has_completions()
+        {
+            return now;
+        }
+        let timers = [
+            self.handlers.next_timer(now),
+            self.replicas.next_alarm(),
+            self.coordinators.next_timer(now),
+            self.fetcher.next_timer(),
+            self.alter_partition.next_timer(),
+            self.client.next_timer(),
+            self.acceptor.next_timer(),
+            self.scheduler.next_timer(),
+        ];
+        timers.into_iter().flatten().min().unwrap_or(Instant::FAR_FUTURE)
+    }
+
+    /// The handlers, and what they may read of the other components.
+    fn handlers(&mut self) -> (&mut Handlers, NodeState<'_>) {
+        let node = NodeState {
+            config: self.config.layers(),
+            directories: self.log_dirs.all(),
+            is_stopping: self.lifecycle.is_stopping(),
+        };
+        (&mut self.handlers, node)
+    }
+}
+
+/// Messages from shards, including this one.
+impl Router {
+    fn on_message(&mut self, cx: &mut Context<'_>, from: ShardId, message: Message) {
+        match message {
+            Message::Request { id, body } => {
+                self.on_request(cx, Requester { shard: from, id }, body);
+            }
+            Message::Reply { id: Token::NONE, body: Reply::Quorum(reply) } => {
+                self.on_quorum_reply(cx, *reply);
+            }
+            Message::Reply { body: Reply::Checkpointed(offset), .. } => {
+                self.deletions.on_checkpointed(cx, offset);
+                self.publisher.on_checkpointed(offset);
+                self.add_deferred_replicas(cx);
+                self.advance_deletions(cx);
+            }
+            Message::Reply { id, body } => {
+                let (handlers, node) = self.handlers();
+                handlers.on_reply(cx, node, from, id, body);
+            }
+            Message::Found(directories) => self.on_log_dirs(cx, directories),
+            Message::Load { connections } => self.acceptor.on_load(from, connections),
+            Message::Published(_) | Message::Settled(_) => unreachable!("misrouted {message:?}"),
+        }
+    }
+
+    fn on_request(&mut self, cx: &mut Context<'_>, requester: Requester, request: Request) {
+        match request {
+            Request::PartitionUpdates(updates) => {
+                let (handlers, node) = self.handlers();
+                handlers.on_updates(cx, node, requester.shard, updates);
+            }
+            Request::Group(parts) => {
+                self.coordinators.handle_groups(cx, &mut self.replicas, requester, parts);
+            }
+            Request::Checkpoints(report) => {
+                let event = self.log_dir_manager.on_report(cx, requester, report);
+                self.route_log_dir_events(cx, event);
+            }
+            Request::DirectoryFailed { directory, error } => {
+                let event = self.log_dir_manager.on_failure(cx, directory, &error);
+                self.route_log_dir_events(cx, event);
+            }
+            Request::CloseLogs => self.close_logs(cx),
+            Request::MoveReplicas(moves) => self.move_replicas(cx, requester, &moves),
+            Request::Unwatch(socket) => self.replicas.unwatch_connection(requester.shard, socket),
+            request => self.replicas.ask(cx, requester, request),
+        }
+    }
+
+    fn on_quorum_reply(&mut self, cx: &mut Context<'_>, reply: QuorumReply) {
+        match reply {
+            QuorumReply::BrokerReady(result) => {
+                self.lifecycle.on_registered(cx, result);
+                self.run_when_unfenced(cx);
+            }
+            QuorumReply::BrokerStopping => self.close_logs(cx),
+            QuorumReply::DirectoriesChanged => {}
+            QuorumReply::Api(response) => {
+                let (handlers, node) = self.handlers();
+                handlers.on_topics_created(cx, node, response);
+            }
+            QuorumReply::AlterPartition(response) => self.on_alter_partition(cx, &response),
+            QuorumReply::AssignDirectories(is_accepted) => {
+                for (key, directory) in self.assignments.on_response(is_accepted) {
+                    self.replicas.assigned(cx, key, directory);
+                }
+            }
+            QuorumReply::AllocateProducerIds(_) => unreachable!("only handlers request those"),
+        }
+    }
+
+    fn on_alter_partition(&mut self, cx: &mut Context<'_>, response: &AlterPartitionResponse) {
+        for (key, outcome) in self.alter_partition.on_response(cx.now.mono, response) {
+            match outcome {
+                IsrOutcome::Accepted(epochs, isr) => {
+                    self.replicas.isr_changed(cx, key, epochs, &isr)
+                }
+                IsrOutcome::Rejected(epoch, why) => self.replicas.isr_refused(key, epoch, why),
+            }
+        }
+    }
+
+    /// Every shard gets all moves, because any shard may later own a partition that is unplaced.
+    fn move_replicas(&mut self, cx: &mut Context<'_>, from: Requester, moves: &[WantedDirectory]) {
+        let may_begin = self.log_dirs.offline().next().is_none();
+        let mut results = Vec::new();
+        for (index, WantedDirectory { partition, owned, directory }) in moves.iter().enumerate() {
+            if owned.is_some_and(|(_, owner)| owner != cx.setup.shard) {
+                continue;
+            }
+            if owned.is_none_or(|(key, _)| !self.replicas.has(key)) {
+                self.log_dirs.prefer(partition, *directory);
+            }
+            if let Some((key, _)) = *owned {
+                results.push((index, self.replicas.move_replica(cx, key, *directory, may_begin)));
+            }
+        }
+        cx.reply(from, Reply::MoveReplicas(results));
+    }
+}
+
+/// Metadata.
+impl Router {
+    fn on_metadata(&mut self, cx: &mut Context<'_>, old: Option<&Image>) {
+        let view = cx.view.expect("an image was just published");
+        self.coordinators.update_metadata(cx.now, &view.image);
+        match old {
+            _ if self.lifecycle.is_stopping() => {}
+            None if cx.setup.is_primary() => self.log_dir_manager.load(cx),
+            Some(old) if self.lifecycle.is_active() => self.apply_delta(cx, old, view),
+            _ => self.start_when_loaded(cx),
+        }
+        self.fetcher.close_idle(cx, &mut self.client);
+        let Setup { node, shard, .. } = *cx.setup;
+        let quota = |side| Quota::of(side, &view.image, &view.placement, node, shard);
+        self.replicas.set_leader_quota(cx.now, quota(Side::Leader));
+        self.fetcher.set_quota(cx.now.mono, quota(Side::Follower));
+        self.advance_deletions(cx);
+        self.assignments.on_metadata();
+        self.run_when_unfenced(cx);
+        let (handlers, node) = self.handlers();
+        handlers.on_metadata(cx, node);
+    }
+
+    fn apply_delta(&mut self, cx: &mut Context<'_>, old: &Image, view: &Published) {
+        let configs = view.image.configs_changed_since(old);
+        if configs.iter().any(|resource| resource.resource_type == ResourceType::Broker) {
+            self.reload_config(cx, &view.image);
+        }
+        self.add_deferred_replicas(cx);
+        let is_hosted = |key| self.replicas.has(key);
+        let changes = self.publisher.changes_since(old, view, &self.config, &is_hosted);
+        self.apply_changes(cx, changes);
+    }
+
+    fn reload_config(&mut self, cx: &mut Context<'_>, image: &Image) {
+        self.config.reload(cx.setup, image);
+        self.replicas.limit_moves(self.config.move_rate());
+        self.fetcher.reconfigure(&self.config.current().simple);
+        self.log_dirs.reconfigure(self.config.current());
+        self.lifecycle.report_directories(cx, &self.log_dirs);
+    }
+
+    fn add_deferred_replicas(&mut self, cx: &mut Context<'_>) {
+        let Some(view) = cx.view.filter(|_| self.lifecycle.is_active()) else { return };
+        let is_hosted = |key| self.replicas.has(key);
+        let changes = self.publisher.deferred_changes(view, &self.config, &is_hosted);
+        self.apply_changes(cx, changes);
+    }
+
+    fn apply_changes(&mut self, cx: &mut Context<'_>, changes: Vec<ReplicaChange>) {
+        for change in changes {
+            match change {
+                ReplicaChange::Add(replica) => self.add_replica(cx, replica),
+                ReplicaChange::Update(key, state) => {
+                    self.fetcher.set_leader(key, state.leader);
+                    self.replicas.set_state(cx, key, &state);
+                    // Another process with this node id may have changed the assignment.
+                    if let Some(directory) = self.replicas.resting_place(key) {
+                        self.assignments.reconcile(cx, key, directory);
+                    }
+                }
+                ReplicaChange::Reconfigure(key, config) => self.replicas.set_rules(key, &config),
+                ReplicaChange::Delete(key, offset) => {
+                    self.deletions.on_deleted(offset);
+                    self.fetcher.remove(key);
+                    self.replicas.delete(cx, key, offset, Uuid::random(&mut self.random));
+                }
+            }
+        }
+    }
+
+    fn add_replica(&mut self, cx: &mut Context<'_>, replica: AssignedReplica) {
+        let AssignedReplica { key, name, state, config } = replica;
+        let assigned = state.directory_of(cx.setup.node);
+        let (directory, stored) = self.log_dirs.locate(&name, assigned).unwrap_or_else(|| {
+            let placed = cx.view.and_then(|view| view.placement.directory(key));
+            let log_counts = |directories| self.replicas.logs_per_directory(directories);
+            (self.log_dirs.choose(placed, log_counts), Found::Nothing)
+        });
+        if stored == Found::Nothing && !self.deletions.has_fresh_checkpoints() {
+            return self.publisher.defer(key);
+        }
+        self.log_dirs.clear_preference(&name);
+        self.fetcher.set_leader(key, state.leader);
+        let future = self.log_dirs.future_log(&name);
+        let path = cx.setup.log_directories[usize::from(directory)].path.join(name.to_string());
+        let partition = Opening { key, name, directory, path, rules: config, state, found: stored };
+        self.replicas.take_in(cx, partition);
+        if let Some(future) = future {
+            let is_assigned = assigned == Some(future.directory_id);
+            let log = (future.name, future.checkpoints);
+            self.replicas.resume_move(cx, key, future.directory, log, is_assigned);
         }
     }
 }
 
-/// What handlers do.
-impl Shard {
-    /// Lets the partitions do something.
-    pub(crate) fn with_owner<R>(
-        &mut self,
-        io: &mut Io<'_>,
-        work: impl FnOnce(&mut Owner, &mut Context<'_>) -> R,
-    ) -> R {
-        self.with_coordinators(io, |_, cx, owner| work(owner, cx))
+/// Logs, log directories and checkpoints.
+impl Router {
+    fn route_replica_events(&mut self, cx: &mut Context<'_>) {
+        for event in self.replicas.take_notices() {
+            match event {
+                Notice::Opened(key, directory) => {
+                    self.assignments.reconcile(cx, key, directory);
+                    self.advance_deletions(cx);
+                }
+                Notice::Stray(key) => {
+                    self.publisher.defer(key);
+                    self.add_deferred_replicas(cx);
+                    self.advance_deletions(cx);
+                }
+                Notice::Left => self.advance_deletions(cx),
+                Notice::InDirectory(key, directory) => self.assignments.assign(cx, key, directory),
+                Notice::Moved => self.request_checkpoint(cx),
+                Notice::Cleaned => self.scheduler.on_log_cleaned(cx.now.mono),
+                Notice::Refused(key) => self.fetcher.back_off(cx.now.mono, key),
+                Notice::DirectoryFailed(directory, error) => {
+                    let request = Request::DirectoryFailed { directory, error };
+                    cx.request(Setup::PRIMARY, Token::NONE, request);
+                }
+                Notice::AllClosed => self.on_logs_closed(cx),
+            }
+        }
     }
 
-    pub(crate) fn with_coordinators<R>(
+    fn route_log_dir_events(
         &mut self,
-        io: &mut Io<'_>,
-        work: impl FnOnce(&mut Coordinators, &mut Context<'_>, &mut Owner) -> R,
-    ) -> R {
-        let mut cx = Context {
-            now: io.now,
-            effects: &mut *io.effects,
-            mail: &mut self.mail,
-            files: &mut self.files,
-            setup: &self.setup,
-            view: self.view.as_ref(),
-            image: self.view.as_ref().map(|view| &*view.image),
-        };
-        work(&mut self.coordinators, &mut cx, &mut self.owner)
+        cx: &mut Context<'_>,
+        events: impl IntoIterator<Item = LogDirEvent>,
+    ) {
+        for event in events {
+            match event {
+                LogDirEvent::Updated(directories) => self.on_log_dirs(cx, directories),
+                LogDirEvent::Closed => self.lifecycle.finish(cx),
+            }
+        }
     }
 
-    pub(crate) fn with_handlers<R>(
-        &mut self,
-        io: &mut Io<'_>,
-        work: impl FnOnce(&mut Handlers, &mut Context<'_>, NodeState<'_>) -> R,
-    ) -> R {
-        let mut cx = Context {
-            now: io.now,
-            effects: &mut *io.effects,
-            mail: &mut self.mail,
-            files: &mut self.files,
-            setup: &self.setup,
-            view: self.view.as_ref(),
-            image: self.view.as_ref().map(|view| &*view.image),
+    fn on_log_dirs(&mut self, cx: &mut Context<'_>, directories: Arc<[LogDirectory]>) {
+        self.log_dirs.update(directories);
+        if self.lifecycle.is_loading() {
+            return self.start_when_loaded(cx);
+        }
+        for directory in self.log_dirs.offline() {
+            self.replicas.fail_directory(cx, directory);
+        }
+        self.lifecycle.report_directories(cx, &self.log_dirs);
+    }
+
+    fn advance_deletions(&mut self, cx: &mut Context<'_>) {
+        if self.lifecycle.is_active()
+            && self.deletions.advance(cx, self.renamed_offset(cx), self.replicas.is_opening())
+        {
+            self.request_checkpoint(cx);
+        }
+    }
+
+    /// The metadata offset up to which the directories of deleted logs have been renamed.
+    fn renamed_offset(&self, cx: &Context<'_>) -> Offset {
+        let pending = self.replicas.leaving_since().map(|first| first.plus(-1));
+        pending.or(cx.image.map(|image| image.provenance().last_offset)).unwrap_or(Offset(-1))
+    }
+
+    /// A stopping shard sends only its final report.
+    fn request_checkpoint(&self, cx: &mut Context<'_>) {
+        if self.lifecycle.is_active() {
+            self.report_positions(cx, false);
+        }
+    }
+
+    fn report_positions(&self, cx: &mut Context<'_>, is_final: bool) {
+        let report = CheckpointReport {
+            settled: self.renamed_offset(cx),
+            positions: self.log_dirs.has_opened_logs().then(|| self.replicas.positions()),
+            is_final,
+            unclean_directories: match is_final {
+                true => self.replicas.unclosed_directories(),
+                false => Vec::new(),
+            },
         };
-        let directories = self.life.found.as_deref().unwrap_or_default();
-        let node =
-            NodeState { config: &self.layers, directories, is_stopping: self.life.is_stopping() };
-        work(&mut self.handlers, &mut cx, node)
+        cx.request(Setup::PRIMARY, Token::NONE, Request::Checkpoints(report));
+    }
+}
+
+/// Startup and shutdown. [`Lifecycle`] has the stages.
+impl Router {
+    fn start_when_loaded(&mut self, cx: &mut Context<'_>) {
+        let Some(view) = cx.view.filter(|_| self.log_dirs.is_loaded()) else { return };
+        self.lifecycle.on_loaded(cx.setup);
+        self.reload_config(cx, &view.image);
+        let changes = self.publisher.initial_changes(view, &self.config);
+        self.apply_changes(cx, changes);
+        self.log_dirs.on_logs_opened();
+        self.advance_deletions(cx);
+        self.scheduler.start(cx.now.mono, &cx.setup.config.simple);
+        self.acceptor.listen(cx);
+    }
+
+    fn run_when_unfenced(&mut self, cx: &mut Context<'_>) {
+        if self.lifecycle.try_run(cx) {
+            self.acceptor.open(cx);
+        }
+    }
+
+    fn close_logs(&mut self, cx: &mut Context<'_>) {
+        if self.lifecycle.begin_closing(cx) {
+            self.acceptor.close();
+            self.log_dir_manager.begin_shutdown(self.lifecycle.broker_epoch());
+            self.fetcher.stop();
+            self.client.close(cx);
+            self.replicas.close_all(cx);
+        }
+    }
+
+    fn on_logs_closed(&mut self, cx: &mut Context<'_>) {
+        // Connections close last, so that the writes in progress get their responses.
+        self.handlers.close_all(cx);
+        self.report_positions(cx, true);
+        self.lifecycle.on_logs_closed(cx);
     }
 }

@@ -16,8 +16,8 @@ mod quorum;
 
 pub use listener::ListenerSetup;
 pub use message::{
-    CoordinatorRequest, FoundFuture, FoundLog, LogDirectory, LogPosition, Message, Published,
-    Reply, Request,
+    CheckpointReport, CoordinatorRequest, FoundFuture, FoundLog, LogDirectory, LogPosition,
+    Message, Published, Reply, Request,
 };
 pub use metadata::Endpoint;
 pub use partition::{

@@ -35,14 +35,13 @@ pub enum Message {
     },
     /// The newest metadata, for every data shard. It travels in the latest-wins slot.
     Published(Published),
-    /// What the log directories held, and which of them are offline now, from the shard that keeps
-    /// them to the other data shards. It travels in the latest-wins slot.
+    /// From the primary shard: the content and state of the log directories. It travels in the
+    /// latest-wins slot.
     Found(Arc<[LogDirectory]>),
-    /// From a data shard to the quorum shard: no folder of a topic that was deleted up to this
-    /// offset of the metadata log bears its name any more. It travels in the latest-wins slot.
+    /// To the quorum shard: the names of topics deleted up to this metadata offset can be reused.
+    /// It travels in the latest-wins slot.
     Settled(Offset),
-    /// How many connections a data shard has, for the shard that hands them out. It travels in
-    /// the latest-wins slot.
+    /// To the primary shard: a shard's connection count. It travels in the latest-wins slot.
     Load {
         /// Connections now.
         connections: u32,
@@ -94,28 +93,17 @@ pub enum Request {
     /// The earlier request with the same id has timed out, or its client has gone: reply to it now,
     /// with REQUEST_TIMED_OUT for what is unfinished. A notification.
     Expire,
-    /// To the shard that keeps the log directories: where the asker's logs stand. Answered by
-    /// [`Reply::Checkpointed`] unless the requester stops.
-    Checkpoints {
-        /// The asker has no folders of topics that were deleted up to this offset.
-        settled: Offset,
-        /// Every log that the asker has; none where it stops before it knows them.
-        positions: Option<Vec<LogPosition>>,
-        /// Whether they are closed: the asker stops.
-        closed: bool,
-        /// Directories, by index, in which not every log could be closed in order.
-        unclosed: Vec<u16>,
-    },
-    /// To the shard that keeps the log directories: one of them can no longer be trusted. A
-    /// notification.
+    /// To the primary shard: the sender's log positions. Unless the report is final, the reply is
+    /// [`Reply::Checkpointed`].
+    Checkpoints(CheckpointReport),
+    /// To the primary shard: a log directory has failed. A notification.
     DirectoryFailed {
-        /// Which, by index.
+        /// The index of the directory.
         directory: u16,
-        /// What happened.
-        sentence: String,
+        /// The error message.
+        error: String,
     },
-    /// To the other data shards, from the one that keeps the log directories: the node stops, and
-    /// the controller counts on it no more. A notification.
+    /// From the primary shard: the controlled shutdown was approved. A notification.
     CloseLogs,
     /// To a home shard: what its watches have waited for. A notification.
     PartitionUpdates(Vec<PartitionUpdate>),
@@ -166,17 +154,17 @@ pub struct CoordinatorRequest<T> {
 }
 
 /// What a log directory held when the node started.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct LogDirectory {
     /// Why it cannot be used, if so.
     pub offline: Option<String>,
-    /// The epoch that the broker had when it closed the directory in order; none where it did not.
+    /// The broker epoch in the clean shutdown marker; none after an unclean shutdown.
     pub clean_shutdown: Option<i64>,
-    /// The logs that are in it, with where its checkpoints say that they stand.
+    /// Its logs.
     pub logs: Map<TopicPartition, FoundLog>,
-    /// Copies that are to take the places of logs in other directories.
+    /// Its future logs.
     pub futures: Vec<FoundFuture>,
-    /// The recovery points of logs whose folders are not there.
+    /// The checkpointed recovery points of logs that are missing.
     pub missing: Map<TopicPartition, Offset>,
 }
 
@@ -193,7 +181,7 @@ impl LogDirectory {
     }
 }
 
-/// What a directory says of a log; of its offsets its checkpoints, 0 where they say nothing.
+/// A log found at startup, with its checkpointed offsets (0 without an entry).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FoundLog {
     /// The topic that it belongs to, if that can be read.
@@ -202,28 +190,40 @@ pub struct FoundLog {
     pub recovery_point: Offset,
     /// The first offset that the log still has.
     pub log_start_offset: Offset,
-    /// Everything below was compacted; none of a log that never was.
+    /// The cleaner checkpoint; none if the log was never compacted.
     pub first_dirty: Option<Offset>,
     /// Offsets below it could be read.
     pub high_watermark: Offset,
-    /// It counts only where no other directory has the log, nor can have it, being offline: it was
-    /// taking that log's place when that was last heard of; or it has no topic id, as one that was
-    /// never whole.
-    pub yields: bool,
+    /// Whether it has a copy mark or no topic id. Such a log is used only if no other directory has
+    /// the partition or is offline.
+    pub is_provisional: bool,
 }
 
-/// A copy of a log that was being made when the node ended.
+/// The future log of an interrupted move between log directories.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundFuture {
     /// Whose log it copies.
     pub partition: TopicPartition,
-    /// The name of its folder.
-    pub folder: String,
-    /// What the directory says of it.
+    /// The name of its directory.
+    pub name: String,
+    /// Its topic id and checkpointed offsets.
     pub log: FoundLog,
 }
 
-/// Where the log of a partition stands, for the checkpoints of its directory.
+/// One shard's part of the checkpoint files.
+#[derive(Debug)]
+pub struct CheckpointReport {
+    /// The logs that were deleted up to this metadata offset are renamed and omitted.
+    pub settled: Offset,
+    /// Every log of the shard; none if it stops before opening them.
+    pub positions: Option<Vec<LogPosition>>,
+    /// Whether the shard has closed its logs.
+    pub is_final: bool,
+    /// The indexes of the directories with a log that was not closed cleanly.
+    pub unclean_directories: Vec<u16>,
+}
+
+/// A log's entries in the checkpoints of its directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogPosition {
     /// In which directory, by index.
@@ -236,6 +236,6 @@ pub struct LogPosition {
     pub log_start_offset: Offset,
     /// Offsets below it can be read.
     pub high_watermark: Offset,
-    /// Everything below was compacted; none of a log that never was.
+    /// The cleaner checkpoint; none if the log was never compacted.
     pub first_dirty: Option<Offset>,
 }

@@ -305,11 +305,10 @@ fn two_logs_of_a_partition_are_refused_and_left_as_they_are() {
     copy_folder(&one, &two);
     let before = [&one, &two].map(|folder| files(folder));
     let said = Broker::fails_to_start(&broker, &[BOTH])
-        .says(&format!("Duplicate log directories for {topic}-0 are found in"))
         .says(&one.display().to_string())
         .says(&two.display().to_string());
     if target() == Target::Corelane {
-        assert_eq!(said.stderr.matches("Duplicate").count(), 1, "{said}");
+        assert_eq!(said.stderr.matches("-0 has more than one log").count(), 1, "{said}");
         assert_eq!(before, [&one, &two].map(|folder| files(folder)));
         for directory in ["data", "more"] {
             let names = names(&broker.path(directory));
@@ -334,13 +333,14 @@ fn a_directory_that_was_dropped_and_put_back_is_not_forgotten_in_silence() {
     if target() == Target::Corelane {
         let said = broker.kafka(&format!("get-offsets --topic {topic}")).ok();
         said.prints(&format!("{topic}:0:0"));
-        says_once(&broker, "logs were in a directory that log.dirs does not name any more");
+        says_once(&broker, "assigned directory is no longer in log.dirs");
     }
     broker.stop();
     let said = Broker::fails_to_start(&broker, &[BOTH]);
-    let said = said.says(&format!("Duplicate log directories for {topic}-0 are found in"));
+    let said = said.says(&format!("{topic}-0"));
     if target() == Target::Corelane {
-        said.says("move the one that you do not need out of its directory");
+        said.says(&format!("Partition {topic}-0 has more than one log"))
+            .says("move the one that you do not need out of its directory");
     }
     // The empty one goes.
     fs::rename(broker.data().join(format!("{topic}-0")), broker.path("aside")).expect("there");
@@ -372,9 +372,9 @@ fn a_folder_that_is_missing_is_named() {
     broker.kafka("get-offsets --topic there").ok().prints("there:0:2");
     // Kafka says nothing.
     if target() == Target::Corelane {
-        let line = format!("partition=missing-0 folder={} below=2", folder.display());
+        let line = format!("partition=missing-0 path={} recovery_point=2", folder.display());
         says_once(&broker, &line);
-        says_once(&broker, "the folder of a log is missing");
+        says_once(&broker, "partition directory is missing");
     }
 }
 

@@ -14,7 +14,6 @@ mod topic_creator;
 
 pub use apis::descriptors as api_descriptors;
 pub(crate) use exchange::NodeState;
-pub(crate) use fetch_sessions::{INITIAL_EPOCH, NO_SESSION, following};
 
 use std::net::SocketAddr;
 

@@ -17,8 +17,8 @@ use protocol::{
 
 use super::Api;
 use crate::handlers::exchange::{Continuation, Exchange};
+use crate::log_dirs::PREFERRED_DIRS_MAX;
 use crate::topics::is_valid_name;
-use crate::wanted::WANTED_MAX;
 
 /// The index of the target directory, or why it cannot be used.
 type Target = Result<u16, ErrorCode>;
@@ -109,7 +109,8 @@ impl AlterReplicaLogDirs {
             for (index, target) in replicas {
                 let (error_code, part) = outcome(exchange, &name, index, target);
                 let is_owned = part.as_ref().is_some_and(|part| part.owned.is_some());
-                let may_exist = is_valid && index >= 0 && (is_owned || unowned < WANTED_MAX);
+                let may_exist =
+                    is_valid && index >= 0 && (is_owned || unowned < PREFERRED_DIRS_MAX);
                 if let Some(part) = part.filter(|_| may_exist) {
                     unowned += usize::from(!is_owned);
                     moves.push(part);

@@ -1,0 +1,184 @@
+//! The shard's client for requests to other brokers.
+//!
+//! A broker processes the requests of a connection in order, so each [`Channel`] has its own
+//! connections and nothing queues behind another channel's long poll. A connection is opened on
+//! first use, to the inter-broker listener in the latest metadata.
+
+use std::collections::VecDeque;
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use api::{IoResult, SocketId};
+use base::{Duration, HostPort, Instant, NodeId, Random, Token};
+use bytes::Bytes;
+use network::{PeerError, PeerEvent, PeerRequest, PeerResponse, PeerSettings, Peers};
+use protocol::Str;
+
+use crate::context::Context;
+
+/// The purpose of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Channel {
+    /// Replica fetches and their offset lookups.
+    Fetcher,
+}
+
+impl Channel {
+    const ALL: [Self; 1] = [Self::Fetcher];
+
+    /// The receiver recognises cluster traffic by this id.
+    fn client_id(self, node: NodeId) -> Str {
+        match self {
+            Self::Fetcher => format!("broker-{node}-fetcher").into(),
+        }
+    }
+}
+
+/// Identifies a request. Ids are never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RequestId(u64);
+
+/// The outcome of a request. Every request has exactly one, by its timeout at the latest.
+#[derive(Debug)]
+pub(crate) struct Completion {
+    pub(crate) id: RequestId,
+    pub(crate) broker: NodeId,
+    pub(crate) result: Result<PeerResponse, PeerError>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Connection {
+    channel: Channel,
+    broker: NodeId,
+}
+
+/// All outgoing connections of a data shard.
+#[derive(Debug)]
+pub(crate) struct InterBrokerClient {
+    peers: Peers<Connection, RequestId>,
+    client_ids: [Str; Channel::ALL.len()],
+    completions: [VecDeque<Completion>; Channel::ALL.len()],
+    next_id: u64,
+}
+
+impl InterBrokerClient {
+    pub(crate) fn new(node: NodeId, random: Random) -> Self {
+        Self {
+            peers: Peers::new(Str::default(), PeerSettings::default(), random),
+            client_ids: Channel::ALL.map(|channel| channel.client_id(node)),
+            completions: Default::default(),
+            next_id: 0,
+        }
+    }
+
+    /// Sends a request in the highest version that both brokers support.
+    pub(crate) fn send<R: protocol::Request + Debug + 'static>(
+        &mut self,
+        cx: &mut Context<'_>,
+        channel: Channel,
+        broker: NodeId,
+        request: R,
+        timeout: Duration,
+    ) -> RequestId {
+        let connection = Connection { channel, broker };
+        let (listener, _) = &cx.setup.config.inter_broker_listener;
+        if let Some(endpoint) = cx.image.and_then(|it| it.broker(broker)?.endpoint(listener)) {
+            let address = HostPort::new(Arc::clone(&endpoint.host), endpoint.port);
+            self.peers.set_address(connection, address, cx.effects);
+            self.peers.set_client_id(connection, &self.client_ids[channel as usize]);
+        }
+        let id = RequestId(self.next_id);
+        self.next_id += 1;
+        let request = (id, PeerRequest::new(request));
+        self.peers.send(cx.now.mono, connection, request, timeout, cx.effects);
+        id
+    }
+
+    /// The oldest completion of a channel. The channel's user drains these in every turn.
+    pub(crate) fn poll(&mut self, channel: Channel) -> Option<Completion> {
+        while let Some(event) = self.peers.next_event() {
+            let (Connection { channel, broker }, id, result) = match event {
+                PeerEvent::Response { peer, token, response } => (peer, token, Ok(response)),
+                PeerEvent::Failed { peer, token, error } => (peer, token, Err(error)),
+                _ => continue,
+            };
+            self.completions[channel as usize].push_back(Completion { id, broker, result });
+        }
+        self.completions[channel as usize].pop_front()
+    }
+
+    /// Whether a completion may be waiting. A request can fail within [`Self::send`].
+    pub(crate) fn has_completions(&self) -> bool {
+        self.peers.has_events() || self.completions.iter().any(|queue| !queue.is_empty())
+    }
+
+    /// Closes a channel to one broker and fails its requests.
+    pub(crate) fn disconnect(&mut self, cx: &mut Context<'_>, channel: Channel, broker: NodeId) {
+        self.peers.retain(|it| (it.channel, it.broker) != (channel, broker), cx.effects);
+    }
+
+    /// Closes every connection and fails every request.
+    pub(crate) fn close(&mut self, cx: &mut Context<'_>) {
+        self.peers.close(cx.effects);
+    }
+
+    /// Whether the socket is one of this client's connections.
+    pub(crate) fn owns(&self, socket: SocketId) -> bool {
+        self.peers.owns(socket)
+    }
+
+    pub(crate) fn on_connected(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        result: IoResult<SocketId>,
+    ) {
+        self.peers.on_connected(cx.now.mono, token, result, cx.effects);
+    }
+
+    pub(crate) fn on_received(&mut self, cx: &mut Context<'_>, socket: SocketId, bytes: Bytes) {
+        self.peers.on_received(cx.now.mono, socket, bytes, cx.effects);
+    }
+
+    pub(crate) fn on_closed(&mut self, cx: &mut Context<'_>, socket: SocketId) {
+        self.peers.on_closed(cx.now.mono, socket, cx.effects);
+    }
+
+    pub(crate) fn next_timer(&self) -> Option<Instant> {
+        self.peers.next_timer()
+    }
+
+    pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {
+        self.peers.on_time(cx.now.mono, cx.effects);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::FetchRequest;
+
+    use super::*;
+    use crate::fixture::{Fixture, Network};
+
+    const TIMEOUT: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_request_fails_at_once_without_an_address_and_otherwise_by_its_timeout() {
+        let (mut fixture, mut network) = (Fixture::new(""), Network::new());
+        fixture.register_broker(2);
+        let ids = [2, 3].map(|broker| {
+            let (cx, request) = (&mut fixture.cx(), FetchRequest::default());
+            network.client.send(cx, Channel::Fetcher, NodeId(broker), request, TIMEOUT)
+        });
+        assert!(network.client.has_completions());
+        let sent = network.only_request(&mut fixture);
+        assert_eq!((sent.broker, sent.frame.client_id.as_deref()), (2, Some("broker-1-fetcher")));
+        fixture.advance(TIMEOUT);
+        network.client.on_time(&mut fixture.cx());
+        let completions = std::iter::from_fn(|| network.client.poll(Channel::Fetcher));
+        assert_eq!(
+            completions.map(|it| (it.id, it.result.err())).collect::<Vec<_>>(),
+            [(ids[1], Some(PeerError::Unknown)), (ids[0], Some(PeerError::TimedOut))]
+        );
+    }
+}

@@ -1,0 +1,317 @@
+//! Loads the log directories, writes their checkpoints and takes failed ones offline.
+//!
+//! The node keeps running while one directory is online, unless the one with the metadata log has
+//! failed (`ReplicaManager.handleLogDirFailure`).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use api::{Effect, FileEffect, FileOutcome};
+use base::{Random, ShardId};
+use commitlog::{CheckpointKind, Directory, DirectoryEvent, DirectoryStep};
+use intercom::{CheckpointReport, LogDirectory, Message, Reply};
+
+use super::checkpoints::CheckpointRounds;
+use super::inventory::inventory;
+use super::strays::{self, Replicas};
+use crate::context::Context;
+use crate::files::FileStep;
+use crate::mail::Requester;
+use crate::setup::Setup;
+
+/// What the manager reports to its own shard.
+#[derive(Debug)]
+pub(crate) enum LogDirEvent {
+    /// The directories are loaded, or one has failed. The other shards get [`Message::Found`].
+    Updated(Arc<[LogDirectory]>),
+    /// Every shard has closed its logs and the final checkpoints are durable.
+    Closed,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Listing,
+    /// Checking which of a partition's several logs are marked as copies.
+    FindingCopies,
+    /// Renaming strays. No log may be opened or created before that is durable.
+    Renaming {
+        keeps_deleted: bool,
+    },
+    Loaded,
+    /// Loading failed, or the node was stopped first.
+    Aborted,
+}
+
+/// The owner of the directories' top-level files. Only the primary shard's manager is used.
+#[derive(Debug)]
+pub(crate) struct LogDirManager {
+    stage: Stage,
+    directories: Vec<Directory>,
+    found: Vec<LogDirectory>,
+    /// The directories whose listing or copy marks are being read.
+    reading: BTreeSet<u16>,
+    rounds: CheckpointRounds,
+    /// Recorded in the clean shutdown marker.
+    broker_epoch: i64,
+    random: Random,
+}
+
+impl LogDirManager {
+    pub(crate) fn new(setup: &Setup, random: Random) -> Self {
+        Self {
+            stage: Stage::Listing,
+            directories: Vec::new(),
+            found: Vec::new(),
+            reading: BTreeSet::new(),
+            rounds: CheckpointRounds::new(setup.data_shards),
+            broker_epoch: -1,
+            random,
+        }
+    }
+
+    /// Starts loading. The metadata must be loaded first, because it decides what is a stray.
+    pub(crate) fn load(&mut self, cx: &mut Context<'_>) {
+        for (index, setup) in (0..).zip(cx.setup.log_directories.iter()) {
+            self.found.push(LogDirectory::default());
+            if let Some(error) = &setup.offline {
+                self.directories.push(Directory::offline(setup.path.clone()));
+                self.set_offline(cx, index, error);
+            } else {
+                let opened = with_files(cx, index, |out| Directory::open(setup.path.clone(), out));
+                self.directories.push(opened);
+                self.reading.insert(index);
+            }
+        }
+        self.abort_if_all_offline(cx);
+    }
+
+    /// The node is stopping: loading does not continue.
+    pub(crate) fn begin_shutdown(&mut self, broker_epoch: i64) {
+        self.broker_epoch = broker_epoch;
+        if self.stage != Stage::Loaded {
+            self.stage = Stage::Aborted;
+        }
+    }
+
+    pub(crate) fn on_file(
+        &mut self,
+        cx: &mut Context<'_>,
+        index: u16,
+        step: DirectoryStep,
+        outcome: FileOutcome,
+    ) -> Vec<LogDirEvent> {
+        let (directory, mut results) = (&mut self.directories[usize::from(index)], Vec::new());
+        with_files(cx, index, |out| directory.on_file(step, outcome, out, &mut results));
+        let mut events = Vec::new();
+        for result in results {
+            let was_reading = self.reading.remove(&index);
+            let found = &mut self.found[usize::from(index)];
+            match result {
+                DirectoryEvent::Opened(listing) => *found = inventory(&listing),
+                DirectoryEvent::CopiesFound(copies) => {
+                    for copy in copies {
+                        found.logs.get_mut(&copy).expect("it was listed").is_provisional = true;
+                    }
+                }
+                DirectoryEvent::Failed { cause } if was_reading && self.stage == Stage::Listing => {
+                    self.set_offline(cx, index, &cause.to_string());
+                    self.abort_if_all_offline(cx);
+                }
+                DirectoryEvent::Failed { cause } => {
+                    events.extend(self.on_failure(cx, index, &cause.to_string()));
+                }
+                DirectoryEvent::CheckpointWritten(_) | DirectoryEvent::Closed => {}
+            }
+        }
+        events.extend(self.advance_loading(cx));
+        events.extend(self.advance_checkpoints(cx));
+        events
+    }
+
+    /// Takes a directory offline after an I/O error on any shard.
+    pub(crate) fn on_failure(
+        &mut self,
+        cx: &mut Context<'_>,
+        index: u16,
+        error: &str,
+    ) -> Option<LogDirEvent> {
+        if self.found[usize::from(index)].offline.is_some() {
+            return None;
+        }
+        self.set_offline(cx, index, error);
+        let path = &cx.setup.log_directories[usize::from(index)].path;
+        if path.as_os_str() == cx.setup.config.metadata_log_dir.as_str() {
+            self.stage = Stage::Aborted;
+            cx.fail(format!(
+                "The directory of the metadata log, {}, has failed: {error}. Repair or replace \
+                 the disk and restart the node.",
+                path.display()
+            ));
+        } else {
+            self.abort_if_all_offline(cx);
+        }
+        (self.stage == Stage::Loaded).then(|| self.publish(cx))
+    }
+
+    /// Takes a shard's log positions. Unless the report is final, the shard gets a reply when they
+    /// are durable.
+    pub(crate) fn on_report(
+        &mut self,
+        cx: &mut Context<'_>,
+        requester: Requester,
+        report: CheckpointReport,
+    ) -> Option<LogDirEvent> {
+        self.rounds.on_report(requester, report);
+        self.advance_checkpoints(cx)
+    }
+
+    fn advance_loading(&mut self, cx: &mut Context<'_>) -> Option<LogDirEvent> {
+        let replicas = Replicas::new(cx.image?, cx.setup.node);
+        while self.reading.is_empty() {
+            match self.stage {
+                Stage::Listing => self.find_copies(cx, replicas),
+                Stage::FindingCopies => self.rename_strays(cx, replicas),
+                Stage::Renaming { keeps_deleted } if self.is_idle() => {
+                    return Some(self.finish_loading(cx, keeps_deleted));
+                }
+                Stage::Renaming { .. } | Stage::Loaded | Stage::Aborted => break,
+            }
+        }
+        None
+    }
+
+    fn find_copies(&mut self, cx: &mut Context<'_>, replicas: Replicas<'_>) {
+        self.stage = Stage::FindingCopies;
+        for (index, directory) in (0..).zip(&mut self.directories) {
+            let logs = strays::possible_copies(replicas, &self.found, usize::from(index));
+            if !logs.is_empty() {
+                self.reading.insert(index);
+                with_files(cx, index, |out| directory.find_copies(logs, out));
+            }
+        }
+    }
+
+    fn rename_strays(&mut self, cx: &mut Context<'_>, replicas: Replicas<'_>) {
+        match strays::plan(replicas, &cx.setup.log_directories, &mut self.found, &mut self.random) {
+            Ok(plan) => {
+                self.stage = Stage::Renaming { keeps_deleted: plan.keeps_deleted };
+                let directories = (0..).zip(&mut self.directories);
+                for ((index, directory), renamings) in directories.zip(plan.renamings) {
+                    with_files(cx, index, |out| directory.settle(renamings, out));
+                }
+            }
+            Err(message) => {
+                self.stage = Stage::Aborted;
+                cx.fail(message);
+            }
+        }
+    }
+
+    fn finish_loading(&mut self, cx: &mut Context<'_>, keeps_deleted: bool) -> LogDirEvent {
+        self.stage = Stage::Loaded;
+        if keeps_deleted {
+            tracing::info!("keeping any deleted logs because a log is missing or offline");
+        } else {
+            for (index, directory) in (0..).zip(&mut self.directories) {
+                with_files(cx, index, |out| directory.remove_deleted(out));
+            }
+        }
+        self.publish(cx)
+    }
+
+    fn advance_checkpoints(&mut self, cx: &mut Context<'_>) -> Option<LogDirEvent> {
+        while self.is_idle() {
+            for (requester, settled) in self.rounds.end_round() {
+                cx.reply(requester, Reply::Checkpointed(settled));
+            }
+            if !self.rounds.begin_round() {
+                return self.rounds.is_final().then_some(LogDirEvent::Closed);
+            }
+            self.write_checkpoints(cx);
+        }
+        None
+    }
+
+    fn write_checkpoints(&mut self, cx: &mut Context<'_>) {
+        use CheckpointKind::*;
+        let directories = (0..).zip(&mut self.directories).zip(&self.found);
+        for ((index, directory), _) in directories.filter(|(_, found)| found.offline.is_none()) {
+            with_files(cx, index, |out| {
+                for kind in [RecoveryPoint, LogStartOffset, Replication, Cleaner] {
+                    directory.write_checkpoint(kind, self.rounds.entries(index, kind), out);
+                }
+                if self.rounds.is_cleanly_closed(index) {
+                    directory.close(self.broker_epoch, out);
+                }
+            });
+        }
+    }
+
+    /// The message includes the logs every time: it may replace one that was never delivered.
+    fn publish(&self, cx: &mut Context<'_>) -> LogDirEvent {
+        let all: Arc<[LogDirectory]> = self.found.as_slice().into();
+        for to in (0..cx.setup.data_shards).map(ShardId).filter(|it| *it != Setup::PRIMARY) {
+            cx.effects.push(Effect::Post { to, message: Message::Found(Arc::clone(&all)) });
+        }
+        LogDirEvent::Updated(all)
+    }
+
+    fn set_offline(&mut self, cx: &Context<'_>, index: u16, error: &str) {
+        let directory = cx.setup.log_directories[usize::from(index)].path.display();
+        tracing::error!(%directory, %error, "log directory is offline");
+        self.found[usize::from(index)].offline = Some(error.to_owned());
+    }
+
+    fn abort_if_all_offline(&mut self, cx: &mut Context<'_>) {
+        if self.found.iter().all(|directory| directory.offline.is_some()) {
+            self.stage = Stage::Aborted;
+            let message = "Every log directory is offline; the errors above say why. Repair or \
+                           replace the disks in log.dirs and restart the node.";
+            cx.fail(message.to_owned());
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.directories.iter().all(Directory::is_idle)
+    }
+}
+
+/// Runs an operation of a directory and submits its file effects.
+fn with_files<R>(
+    cx: &mut Context<'_>,
+    index: u16,
+    operation: impl FnOnce(&mut Vec<FileEffect<DirectoryStep>>) -> R,
+) -> R {
+    let mut effects = Vec::new();
+    let result = operation(&mut effects);
+    for effect in effects {
+        cx.files.file(cx.effects, effect, |step| FileStep::Directory(index, step));
+    }
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::Fixture;
+
+    #[test]
+    fn a_failure_is_fatal_only_in_the_metadata_directory_or_the_last_one() {
+        for (settings, failures, expected) in [
+            ("", &[1, 1][..], false),
+            ("", &[0], true),
+            ("metadata.log.dir=/m", &[0], false),
+            ("metadata.log.dir=/m", &[0, 1], true),
+        ] {
+            let mut fixture = Fixture::new(settings);
+            let mut manager = LogDirManager::new(&fixture.setup, Random::new(1));
+            manager.load(&mut fixture.cx());
+            for index in failures {
+                let event = manager.on_failure(&mut fixture.cx(), *index, "I/O error");
+                assert!(event.is_none(), "nothing is published while loading");
+            }
+            let is_fatal = fixture.effects.drain().any(|it| matches!(it, Effect::Fail { .. }));
+            assert_eq!(is_fatal, expected, "{settings} {failures:?}");
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! The node's log directories.
+//!
+//! The primary shard's [`LogDirManager`] owns the files at the top level of each directory and
+//! decides which directories are offline. Every shard has the result in its [`LogDirs`].
+
+mod checkpoints;
+mod inventory;
+mod manager;
+mod state;
+mod strays;
+
+pub(crate) use manager::{LogDirEvent, LogDirManager};
+pub(crate) use state::{LogDirs, PREFERRED_DIRS_MAX};

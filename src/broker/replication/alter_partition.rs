@@ -1,0 +1,166 @@
+//! Sends the ISR changes of this shard's leaders to the controller.
+
+use std::collections::BTreeMap;
+
+use base::{Duration, Instant, LeaderEpoch, NodeId, PartitionIndex};
+use intercom::{PartitionKey, QuorumRequest};
+use protocol::alter_partition_request::{BrokerState, PartitionData, TopicData};
+use protocol::{AlterPartitionRequest, AlterPartitionResponse, ErrorCode};
+use replica::{Change, Refusal};
+
+use crate::context::Context;
+
+/// How long a change with an unknown outcome waits before it is proposed again.
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// The controller's decision on one ISR change.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum IsrOutcome {
+    /// The new leader epoch and partition epoch, and the committed ISR.
+    Accepted((LeaderEpoch, i32), Vec<NodeId>),
+    /// The partition epoch of the proposal, and why it failed.
+    Rejected(i32, Refusal),
+}
+
+/// Keeps one AlterPartition request in flight.
+#[derive(Debug, Default)]
+pub(crate) struct AlterPartitionManager {
+    /// The partition epoch of each change in the request.
+    in_flight: BTreeMap<PartitionKey, i32>,
+    retries: Vec<PartitionKey>,
+    retry_at: Option<Instant>,
+}
+
+impl AlterPartitionManager {
+    /// Whether a request may be sent.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.in_flight.is_empty()
+    }
+
+    /// Sends the changes in one request.
+    pub(crate) fn send(&mut self, cx: &mut Context<'_>, changes: BTreeMap<PartitionKey, Change>) {
+        assert!(self.is_idle(), "an AlterPartition request is in flight");
+        self.in_flight = changes.iter().map(|(key, it)| (*key, it.partition_epoch)).collect();
+        let topics = changes.into_iter().map(|(key, change)| TopicData {
+            topic_id: key.topic,
+            partitions: vec![partition_data(key.partition, &change)],
+            ..TopicData::default()
+        });
+        let request = AlterPartitionRequest { topics: topics.collect(), ..Default::default() };
+        cx.request_quorum(QuorumRequest::AlterPartition(request));
+    }
+
+    /// Returns an outcome for every change that was sent.
+    pub(crate) fn on_response(
+        &mut self,
+        now: Instant,
+        response: &AlterPartitionResponse,
+    ) -> Vec<(PartitionKey, IsrOutcome)> {
+        let mut outcomes = Vec::new();
+        for topic in &response.topics {
+            for data in &topic.partitions {
+                let partition = PartitionIndex(data.partition_index);
+                let key = PartitionKey { topic: topic.topic_id, partition };
+                let Some(epoch) = self.in_flight.remove(&key) else { continue };
+                let outcome = if data.error_code.is_error() {
+                    self.reject(now, key, epoch, classify(data.error_code))
+                } else {
+                    let epochs = (LeaderEpoch(data.leader_epoch), data.partition_epoch);
+                    IsrOutcome::Accepted(epochs, metadata::nodes_of(&data.isr).to_vec())
+                };
+                outcomes.push((key, outcome));
+            }
+        }
+        for (key, epoch) in std::mem::take(&mut self.in_flight) {
+            outcomes.push((key, self.reject(now, key, epoch, Refusal::Unknown)));
+        }
+        outcomes
+    }
+
+    pub(crate) fn next_timer(&self) -> Option<Instant> {
+        self.retry_at
+    }
+
+    /// The partitions whose leaders must propose their change again.
+    pub(crate) fn due_retries(&mut self, now: Instant) -> Vec<PartitionKey> {
+        let due = self.retry_at.take_if(|at| *at <= now);
+        due.map_or_else(Vec::new, |_| std::mem::take(&mut self.retries))
+    }
+
+    fn reject(&mut self, now: Instant, key: PartitionKey, epoch: i32, why: Refusal) -> IsrOutcome {
+        if why == Refusal::Unknown {
+            self.retries.push(key);
+            self.retry_at.get_or_insert(now + RETRY_BACKOFF);
+        }
+        IsrOutcome::Rejected(epoch, why)
+    }
+}
+
+fn partition_data(partition: PartitionIndex, change: &Change) -> PartitionData {
+    let member = |(node, epoch): &(NodeId, i64)| BrokerState {
+        broker_id: node.0,
+        broker_epoch: *epoch,
+        ..BrokerState::default()
+    };
+    PartitionData {
+        partition_index: partition.0,
+        leader_epoch: change.leader_epoch.0,
+        new_isr_with_epochs: change.isr.iter().map(member).collect(),
+        partition_epoch: change.partition_epoch,
+        ..PartitionData::default()
+    }
+}
+
+/// What an error implies about the change (`Partition.handleAlterPartitionError`).
+fn classify(error: ErrorCode) -> Refusal {
+    match error {
+        ErrorCode::OPERATION_NOT_ATTEMPTED | ErrorCode::INELIGIBLE_REPLICA => Refusal::NotMade,
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+        | ErrorCode::UNKNOWN_TOPIC_ID
+        | ErrorCode::FENCED_LEADER_EPOCH
+        | ErrorCode::INVALID_UPDATE_VERSION
+        | ErrorCode::INVALID_REQUEST
+        | ErrorCode::NEW_LEADER_ELECTED => Refusal::Outdated,
+        _ => Refusal::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::alter_partition_response::{PartitionData, TopicData};
+
+    use super::*;
+    use crate::fixture::{Fixture, TOPIC, key};
+
+    #[test]
+    fn only_changes_with_an_unknown_outcome_are_retried() {
+        let (mut fixture, mut manager) = (Fixture::new(""), AlterPartitionManager::default());
+        let change = || Change { leader_epoch: LeaderEpoch(0), partition_epoch: 4, isr: vec![] };
+        manager.send(&mut fixture.cx(), (0..4).map(|index| (key(index), change())).collect());
+        assert!(!manager.is_idle());
+
+        let codes = [ErrorCode::NONE, ErrorCode::FENCED_LEADER_EPOCH, ErrorCode::NOT_CONTROLLER];
+        let partitions = (0..).zip(codes).map(|(partition_index, error_code)| PartitionData {
+            partition_index,
+            error_code,
+            partition_epoch: 5,
+            isr: vec![1],
+            ..Default::default()
+        });
+        let partitions = partitions.collect();
+        let topics = vec![TopicData { topic_id: TOPIC, partitions, ..Default::default() }];
+        let response = AlterPartitionResponse { topics, ..Default::default() };
+        assert_eq!(
+            manager.on_response(Instant::ZERO, &response),
+            [
+                (key(0), IsrOutcome::Accepted((LeaderEpoch(0), 5), vec![NodeId(1)])),
+                (key(1), IsrOutcome::Rejected(4, Refusal::Outdated)),
+                (key(2), IsrOutcome::Rejected(4, Refusal::Unknown)),
+                (key(3), IsrOutcome::Rejected(4, Refusal::Unknown)),
+            ]
+        );
+        assert_eq!(manager.due_retries(Instant::ZERO), []);
+        assert_eq!(manager.due_retries(Instant::ZERO + RETRY_BACKOFF), [key(2), key(3)]);
+        assert!(manager.is_idle() && manager.next_timer().is_none());
+    }
+}

@@ -1,0 +1,99 @@
+//! The follower's side of an incremental fetch session (KIP-227, `FetchSessionHandler`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use intercom::PartitionKey;
+
+use crate::owner::Position;
+
+/// The session id of a leader that has no free session slot.
+const NO_SESSION: i32 = 0;
+/// The epoch of a full fetch, which replaces the session.
+const INITIAL_EPOCH: i32 = 0;
+
+/// The session fields of one Fetch request.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct SessionUpdate {
+    pub(super) id: i32,
+    pub(super) epoch: i32,
+    pub(super) changed: Vec<(PartitionKey, Position)>,
+    pub(super) forgotten: Vec<PartitionKey>,
+}
+
+/// The fetch positions that a leader has cached. Without a session, every fetch is a full one.
+#[derive(Debug, Default)]
+pub(super) struct FetchSession {
+    id: i32,
+    next_epoch: i32,
+    positions: BTreeMap<PartitionKey, Position>,
+}
+
+impl FetchSession {
+    /// Makes `wanted` the content of the session and returns the difference to send.
+    pub(super) fn update(&mut self, wanted: &[(PartitionKey, Position)]) -> SessionUpdate {
+        if self.next_epoch == INITIAL_EPOCH {
+            self.positions.clear();
+        }
+        let mut changed = Vec::new();
+        for &(key, position) in wanted {
+            if self.positions.insert(key, position) != Some(position) {
+                changed.push((key, position));
+            }
+        }
+        let mut forgotten = Vec::new();
+        if self.positions.len() > wanted.len() {
+            let wanted: BTreeSet<PartitionKey> = wanted.iter().map(|(key, _)| *key).collect();
+            let removed = self.positions.extract_if(.., |key, _| !wanted.contains(key));
+            forgotten.extend(removed.map(|(key, _)| key));
+        }
+        SessionUpdate { id: self.id, epoch: self.next_epoch, changed, forgotten }
+    }
+
+    /// The position from which a partition was last requested.
+    pub(super) fn position(&self, key: PartitionKey) -> Option<Position> {
+        self.positions.get(&key).copied()
+    }
+
+    /// Takes the session id of a successful response.
+    pub(super) fn on_response(&mut self, id: i32) {
+        self.id = id;
+        self.next_epoch = match id {
+            NO_SESSION => INITIAL_EPOCH,
+            _ => self.next_epoch.checked_add(1).unwrap_or(1),
+        };
+    }
+
+    /// The leader's state is unknown, so the next request replaces the session.
+    pub(super) fn reset(&mut self) {
+        self.next_epoch = INITIAL_EPOCH;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{key, position};
+
+    #[test]
+    fn a_request_carries_only_what_the_leader_has_not_cached() {
+        let at = |index, offset| (key(index), position(offset));
+        let update = |id, epoch, changed: &[_], forgotten: &[_]| SessionUpdate {
+            id,
+            epoch,
+            changed: changed.to_vec(),
+            forgotten: forgotten.to_vec(),
+        };
+        let (mut session, all) = (FetchSession::default(), [at(0, 5), at(1, 5), at(2, 5)]);
+        for id in [NO_SESSION, NO_SESSION, 7] {
+            assert_eq!(session.update(&all), update(NO_SESSION, 0, &all, &[]));
+            session.on_response(id);
+        }
+        assert_eq!(session.update(&all), update(7, 1, &[], &[]));
+        session.on_response(7);
+        let next = [at(2, 5), at(3, 0), at(0, 6)];
+        assert_eq!(session.update(&next), update(7, 2, &next[1..], &[key(1)]));
+        assert_eq!((session.position(key(0)), session.position(key(1))), (Some(position(6)), None));
+        session.reset();
+        assert_eq!(session.update(&next[..2]), update(7, 0, &next[..2], &[]));
+    }
+}

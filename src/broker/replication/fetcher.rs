@@ -1,0 +1,420 @@
+//! Fetches the partitions that this shard follows (`ReplicaFetcherThread`).
+//!
+//! Each leader has one connection, one fetch session and one Fetch in flight. A fetch offset
+//! acknowledges everything below it, so the next Fetch waits until the previous records are as
+//! durable as their topics require.
+
+use std::collections::BTreeMap;
+
+use base::{Duration, Instant, Map, NodeId, Offset, PartitionIndex};
+use config::SimpleSettings;
+use intercom::PartitionKey;
+use network::{PeerError, PeerResponse};
+use protocol::fetch_response::PartitionData;
+use protocol::{ErrorCode, FetchRequest, FetchResponse};
+
+use super::fetch_session::FetchSession;
+use super::follower_logs::FollowerLogs;
+use super::wire;
+use crate::cluster::{Channel, Completion, InterBrokerClient, RequestId};
+use crate::context::Context;
+use crate::owner::Position;
+use crate::setup::Setup;
+use crate::throttle::{Quota, Throttle};
+
+/// How soon a leader is checked again when none of its partitions can be fetched.
+const IDLE_BACKOFF: Duration = Duration::from_millis(50);
+
+/// The fetch state of every leader that this shard follows.
+#[derive(Debug)]
+pub(crate) struct ReplicaFetcher {
+    node: NodeId,
+    leaders: BTreeMap<NodeId, Leader>,
+    leader_of: Map<PartitionKey, NodeId>,
+    lookups: BTreeMap<RequestId, RangeLookup>,
+    throttle: Throttle,
+    /// `replica.fetch.backoff.ms`.
+    backoff: Duration,
+    /// `replica.socket.timeout.ms`.
+    timeout: Duration,
+}
+
+#[derive(Debug, Default)]
+struct Leader {
+    /// Each partition, with the end of its backoff.
+    partitions: BTreeMap<PartitionKey, Instant>,
+    in_flight: Option<RequestId>,
+    session: FetchSession,
+    /// Partitions of the last response that are not durable yet.
+    flushing: Vec<PartitionKey>,
+    backoff_until: Instant,
+    /// The partition that starts the next request. It rotates so that none starves.
+    first: Option<PartitionKey>,
+}
+
+/// After OFFSET_OUT_OF_RANGE, finds the leader's log end offset and then its log start offset.
+#[derive(Clone, Copy, Debug)]
+struct RangeLookup {
+    key: PartitionKey,
+    position: Position,
+    end: Option<Offset>,
+}
+
+impl ReplicaFetcher {
+    pub(crate) fn new(setup: &Setup) -> Self {
+        Self {
+            node: setup.node,
+            leaders: BTreeMap::new(),
+            leader_of: Map::default(),
+            lookups: BTreeMap::new(),
+            throttle: Throttle::default(),
+            backoff: millis(setup.config.simple.replica_fetch_backoff_ms),
+            timeout: millis(setup.config.simple.replica_socket_timeout_ms),
+        }
+    }
+
+    pub(crate) fn reconfigure(&mut self, settings: &SimpleSettings) {
+        self.backoff = millis(settings.replica_fetch_backoff_ms);
+    }
+
+    /// Limits the rate at which replicas outside the ISR catch up.
+    pub(crate) fn set_quota(&mut self, now: Instant, quota: Quota) {
+        self.throttle.set_quota(now, quota);
+    }
+
+    /// Fetches a partition from `leader`, unless that is this broker or [`NodeId::NONE`].
+    pub(crate) fn set_leader(&mut self, key: PartitionKey, leader: NodeId) {
+        self.remove(key);
+        if leader != self.node && leader != NodeId::NONE {
+            self.leader_of.insert(key, leader);
+            let leader = self.leaders.entry(leader).or_default();
+            leader.partitions.insert(key, Instant::ZERO);
+            leader.backoff_until = Instant::ZERO;
+        }
+    }
+
+    /// Stops fetching a partition.
+    pub(crate) fn remove(&mut self, key: PartitionKey) {
+        if let Some(leader) = self.leader_of.remove(&key).and_then(|it| self.leaders.get_mut(&it)) {
+            leader.partitions.remove(&key);
+        }
+    }
+
+    /// Omits a partition from requests for `replica.fetch.backoff.ms`.
+    pub(crate) fn back_off(&mut self, now: Instant, key: PartitionKey) {
+        self.delay(key, now + self.backoff);
+    }
+
+    /// Disconnects from brokers that no longer lead any followed partition.
+    pub(crate) fn close_idle(&mut self, cx: &mut Context<'_>, client: &mut InterBrokerClient) {
+        for (broker, _) in self.leaders.extract_if(.., |_, it| it.partitions.is_empty()) {
+            client.disconnect(cx, Channel::Fetcher, broker);
+        }
+    }
+
+    /// Stops fetching. Outstanding responses are ignored.
+    pub(crate) fn stop(&mut self) {
+        self.leaders.clear();
+        self.leader_of.clear();
+        self.lookups.clear();
+    }
+
+    /// When [`Self::send_fetches`] has work without any other event.
+    pub(crate) fn next_timer(&self) -> Option<Instant> {
+        self.leaders.values().filter(|it| it.is_idle()).map(|it| it.backoff_until).min()
+    }
+
+    /// Sends a Fetch to every leader that is ready for one.
+    pub(crate) fn send_fetches(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+        logs: &impl FollowerLogs,
+    ) {
+        let now = cx.now.mono;
+        for (&broker, leader) in &mut self.leaders {
+            leader.flushing.retain(|key| logs.is_busy(*key));
+            if !leader.is_idle() || leader.backoff_until > now {
+                continue;
+            }
+            // The log of an unregistered process would be credited to another incarnation.
+            let Some(broker_epoch) = cx.view.and_then(|view| view.broker_epoch) else {
+                leader.backoff_until = now + IDLE_BACKOFF;
+                continue;
+            };
+            let wanted: Vec<(PartitionKey, Position)> = leader
+                .fetchable(now)
+                // A replica that has caught up needs one more fetch to join the ISR.
+                .filter(|key| !self.throttle.is_exceeded(now, *key) || logs.is_caught_up(*key))
+                .filter_map(|key| Some((key, logs.position(key)?)))
+                .collect();
+            if wanted.is_empty() {
+                leader.backoff_until = now + IDLE_BACKOFF;
+                continue;
+            }
+            leader.first = wanted.get(1).map(|(key, _)| *key);
+            let fetch = wire::fetch_request(cx.setup, broker_epoch, leader.session.update(&wanted));
+            leader.in_flight = Some(client.send(cx, Channel::Fetcher, broker, fetch, self.timeout));
+        }
+    }
+
+    /// Applies the responses that have arrived.
+    pub(crate) fn process_responses(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+        logs: &mut impl FollowerLogs,
+    ) {
+        while let Some(Completion { id, broker, result }) = client.poll(Channel::Fetcher) {
+            if let Some(lookup) = self.lookups.remove(&id) {
+                match (result.ok().as_ref().and_then(wire::listed_offset), lookup.end) {
+                    (None, _) => self.back_off(cx.now.mono, lookup.key),
+                    (end, None) => self.look_up(cx, client, broker, RangeLookup { end, ..lookup }),
+                    (Some(start), Some(end)) => {
+                        self.delay(lookup.key, Instant::ZERO);
+                        logs.on_out_of_range(cx, lookup.key, lookup.position, (start, end));
+                    }
+                }
+            } else if let Some(response) = self.complete_fetch(cx.now.mono, id, broker, result) {
+                for topic in response.responses {
+                    for data in topic.partitions {
+                        let partition = PartitionIndex(data.partition_index);
+                        let key = PartitionKey { topic: topic.topic_id, partition };
+                        self.process_partition(cx, client, logs, broker, key, data);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Updates the session, and returns the response unless the whole Fetch failed.
+    fn complete_fetch(
+        &mut self,
+        now: Instant,
+        id: RequestId,
+        broker: NodeId,
+        result: Result<PeerResponse, PeerError>,
+    ) -> Option<FetchResponse> {
+        let leader = self.leaders.get_mut(&broker)?;
+        leader.in_flight.take_if(|in_flight| *in_flight == id)?;
+        match result.map(|response| response.decode::<FetchRequest>()) {
+            Ok(Ok(response)) if !response.error_code.is_error() => {
+                leader.session.on_response(response.session_id);
+                return Some(response);
+            }
+            Ok(Ok(response)) if wire::is_session_error(response.error_code) => {
+                leader.session.reset();
+                return None;
+            }
+            Ok(Ok(FetchResponse { error_code: error, .. })) => {
+                tracing::warn!(leader = %broker, ?error, "replica fetch rejected; retrying");
+            }
+            Ok(Err(error)) => {
+                tracing::warn!(leader = %broker, %error, "invalid fetch response; retrying");
+            }
+            Err(error) => {
+                tracing::debug!(leader = %broker, %error, "replica fetch failed; retrying");
+            }
+        }
+        leader.session.reset();
+        leader.backoff_until = now + self.backoff;
+        None
+    }
+
+    fn process_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+        logs: &mut impl FollowerLogs,
+        broker: NodeId,
+        key: PartitionKey,
+        data: PartitionData,
+    ) {
+        let leader = self.leaders.get_mut(&broker).expect("its fetch has just completed");
+        let Some(position) = leader.session.position(key) else { return };
+        leader.flushing.push(key);
+        match data.error_code {
+            ErrorCode::NONE => {
+                let data = wire::leader_data(data);
+                self.throttle.record(cx.now.mono, key, data.records.len());
+                let Err(error) = logs.on_fetched(cx, key, position, &data) else { return };
+                let topic = cx.topic_name(key.topic).unwrap_or_default();
+                let partition = format!("{topic}-{}", key.partition);
+                tracing::warn!(
+                    leader = %broker, %partition, %error, "cannot append fetched records; retrying"
+                );
+            }
+            ErrorCode::OFFSET_OUT_OF_RANGE => {
+                self.look_up(cx, client, broker, RangeLookup { key, position, end: None });
+            }
+            error => tracing::debug!(leader = %broker, ?key, ?error, "partition fetch failed"),
+        }
+        self.back_off(cx.now.mono, key);
+    }
+
+    fn look_up(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+        broker: NodeId,
+        lookup: RangeLookup,
+    ) {
+        let timestamp = match lookup.end {
+            None => wire::LATEST_TIMESTAMP,
+            Some(_) => wire::EARLIEST_LOCAL_TIMESTAMP,
+        };
+        let partition = (cx.topic_name(lookup.key.topic).unwrap_or_default(), lookup.key.partition);
+        let epoch = lookup.position.leader_epoch;
+        let request = wire::list_offsets_request(self.node, partition, epoch, timestamp);
+        let id = client.send(cx, Channel::Fetcher, broker, request, self.timeout);
+        self.lookups.insert(id, lookup);
+    }
+
+    fn delay(&mut self, key: PartitionKey, until: Instant) {
+        if let Some(leader) = self.leader_of.get(&key).and_then(|it| self.leaders.get_mut(it)) {
+            leader.partitions.insert(key, until);
+        }
+    }
+}
+
+impl Leader {
+    fn is_idle(&self) -> bool {
+        self.in_flight.is_none() && self.flushing.is_empty()
+    }
+
+    /// The partitions that are not backing off, in request order.
+    fn fetchable(&self, now: Instant) -> impl Iterator<Item = PartitionKey> {
+        let (head, tail) = match self.first {
+            Some(first) => (self.partitions.range(first..), self.partitions.range(..first)),
+            None => (self.partitions.range(..), Default::default()),
+        };
+        head.chain(tail).filter(move |(_, until)| **until <= now).map(|(key, _)| *key)
+    }
+}
+
+fn millis(value: i32) -> Duration {
+    Duration::from_millis(u64::try_from(value).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::fetch_response::FetchableTopicResponse;
+    use protocol::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+    use protocol::{ListOffsetsRequest, ListOffsetsResponse};
+
+    use super::*;
+    use crate::fixture::{Fixture, Network, SentRequest, TOPIC, key, position};
+    use crate::owner::FromLeader;
+
+    #[derive(Default)]
+    struct Logs {
+        is_flushing: bool,
+        leader_range: Option<(Offset, Offset)>,
+    }
+
+    impl FollowerLogs for Logs {
+        fn position(&self, _: PartitionKey) -> Option<Position> {
+            Some(position(0))
+        }
+
+        fn is_busy(&self, _: PartitionKey) -> bool {
+            self.is_flushing
+        }
+
+        fn is_caught_up(&self, _: PartitionKey) -> bool {
+            false
+        }
+
+        fn on_fetched(
+            &mut self,
+            _: &mut Context<'_>,
+            _: PartitionKey,
+            _: Position,
+            _: &FromLeader,
+        ) -> Result<(), String> {
+            self.is_flushing = true;
+            Ok(())
+        }
+
+        fn on_out_of_range(
+            &mut self,
+            _: &mut Context<'_>,
+            _: PartitionKey,
+            _: Position,
+            range: (Offset, Offset),
+        ) {
+            self.leader_range = Some(range);
+        }
+    }
+
+    struct Harness {
+        fixture: Fixture,
+        network: Network,
+        fetcher: ReplicaFetcher,
+        logs: Logs,
+    }
+
+    impl Harness {
+        /// Follows this many partitions of broker 2.
+        fn new(partitions: i32) -> Self {
+            let mut fixture = Fixture::new("");
+            fixture.register_broker(2);
+            let mut fetcher = ReplicaFetcher::new(&fixture.setup);
+            (0..partitions).for_each(|index| fetcher.set_leader(key(index), NodeId(2)));
+            Self { fixture, network: Network::new(), fetcher, logs: Logs::default() }
+        }
+
+        fn turn(&mut self) -> Vec<SentRequest> {
+            let (cx, client) = (&mut self.fixture.cx(), &mut self.network.client);
+            self.fetcher.process_responses(cx, client, &mut self.logs);
+            self.fetcher.send_fetches(cx, client, &self.logs);
+            self.network.requests(&mut self.fixture)
+        }
+
+        /// Responds to the next Fetch with this code for partition 0.
+        fn serve_fetch(&mut self, error_code: ErrorCode) {
+            let sent = self.turn().remove(0);
+            let partitions = vec![PartitionData { error_code, ..Default::default() }];
+            let topic =
+                FetchableTopicResponse { topic_id: TOPIC, partitions, ..Default::default() };
+            let response = FetchResponse { responses: vec![topic], ..Default::default() };
+            self.network.respond::<FetchRequest>(&mut self.fixture, &sent, &response);
+        }
+    }
+
+    #[test]
+    fn an_unregistered_broker_sleeps_instead_of_fetching() {
+        let mut harness = Harness::new(1);
+        harness.fixture.view.broker_epoch = None;
+        assert!(harness.turn().is_empty());
+        assert_eq!(harness.fetcher.next_timer(), Some(Instant::ZERO + IDLE_BACKOFF));
+    }
+
+    #[test]
+    fn the_next_fetch_waits_for_the_flush_and_rotates_the_partitions() {
+        let mut harness = Harness::new(3);
+        harness.serve_fetch(ErrorCode::NONE);
+        assert!(harness.turn().is_empty());
+        harness.logs.is_flushing = false;
+        let request: FetchRequest = harness.turn()[0].body();
+        let order: Vec<i32> = request.topics[0].partitions.iter().map(|it| it.partition).collect();
+        assert_eq!(order, [1, 2, 0]);
+    }
+
+    #[test]
+    fn an_offset_out_of_range_looks_up_both_ends_of_the_leaders_log() {
+        let mut harness = Harness::new(1);
+        harness.serve_fetch(ErrorCode::OFFSET_OUT_OF_RANGE);
+        for (timestamp, offset) in [(-1, 90), (-4, 10)] {
+            let sent = harness.turn().remove(0);
+            let request: ListOffsetsRequest = sent.body();
+            assert_eq!(request.topics[0].partitions[0].timestamp, timestamp);
+            let partitions = vec![ListOffsetsPartitionResponse { offset, ..Default::default() }];
+            let topics = vec![ListOffsetsTopicResponse { partitions, ..Default::default() }];
+            let response = ListOffsetsResponse { topics, ..Default::default() };
+            harness.network.respond::<ListOffsetsRequest>(&mut harness.fixture, &sent, &response);
+        }
+        harness.turn();
+        assert_eq!(harness.logs.leader_range, Some((Offset(10), Offset(90))));
+    }
+}

@@ -1,0 +1,116 @@
+//! When the shard's periodic tasks are due.
+
+use base::{Duration, Instant, Timers};
+use config::SimpleSettings;
+
+/// How long a checkpoint is delayed after a log was cleaned, so that one write covers many logs.
+const CLEANER_CHECKPOINT_DELAY: Duration = Duration::from_secs(5);
+
+/// A background task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Task {
+    Checkpoint,
+    /// A more frequent checkpoint, needed only if the shard has replicated partitions.
+    HighWatermarkCheckpoint,
+    /// A one-off checkpoint, so that a crash does not repeat a cleaning.
+    CleanerCheckpoint,
+    Retention,
+    Cleaning,
+    ProducerExpiration,
+    IsrShrink,
+}
+
+/// The timers of the background tasks.
+#[derive(Debug, Default)]
+pub(crate) struct Scheduler {
+    timers: Timers<Task>,
+    /// When a checkpoint is due even without replicated partitions.
+    checkpoint_at: Instant,
+    has_cleaner_checkpoint: bool,
+}
+
+impl Scheduler {
+    /// Schedules the first run of every periodic task.
+    pub(crate) fn start(&mut self, now: Instant, settings: &SimpleSettings) {
+        use Task::*;
+        for task in [Checkpoint, Retention, ProducerExpiration, Cleaning, IsrShrink] {
+            self.reschedule(now, settings, task);
+        }
+    }
+
+    /// Schedules a [`Task::CleanerCheckpoint`] unless one is pending.
+    pub(crate) fn on_log_cleaned(&mut self, now: Instant) {
+        if !std::mem::replace(&mut self.has_cleaner_checkpoint, true) {
+            self.timers.set(now + CLEANER_CHECKPOINT_DELAY, Task::CleanerCheckpoint);
+        }
+    }
+
+    pub(crate) fn next_timer(&self) -> Option<Instant> {
+        self.timers.next_at()
+    }
+
+    /// Takes a task that is due and schedules its next run.
+    pub(crate) fn next_due(&mut self, now: Instant, settings: &SimpleSettings) -> Option<Task> {
+        let task = self.timers.expired(now)?;
+        self.reschedule(now, settings, task);
+        Some(task)
+    }
+
+    fn reschedule(&mut self, now: Instant, settings: &SimpleSettings, task: Task) {
+        let after = |ms: i64| now + Duration::from_millis(ms.max(1).unsigned_abs());
+        let interval_ms = match task {
+            // The two checkpoints share one timer, so that they are never due together.
+            Task::Checkpoint | Task::HighWatermarkCheckpoint => {
+                if task == Task::Checkpoint {
+                    let interval_ms = settings.log_flush_offset_checkpoint_interval_ms;
+                    self.checkpoint_at = after(interval_ms.into());
+                }
+                let at = after(settings.replica_high_watermark_checkpoint_interval_ms);
+                match at < self.checkpoint_at {
+                    true => self.timers.set(at, Task::HighWatermarkCheckpoint),
+                    false => self.timers.set(self.checkpoint_at, Task::Checkpoint),
+                };
+                return;
+            }
+            Task::CleanerCheckpoint => {
+                self.has_cleaner_checkpoint = false;
+                return;
+            }
+            Task::Retention => settings.log_retention_check_interval_ms,
+            Task::Cleaning => settings.log_cleaner_backoff_ms,
+            Task::ProducerExpiration => settings.producer_id_expiration_check_interval_ms.into(),
+            Task::IsrShrink => settings.replica_lag_time_max_ms / 2,
+        };
+        self.timers.set(after(interval_ms), task);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::Fixture;
+
+    #[test]
+    fn tasks_repeat_at_their_default_intervals() {
+        let (fixture, mut scheduler) = (Fixture::new(""), Scheduler::default());
+        let settings = &fixture.setup.config.simple;
+        scheduler.start(Instant::ZERO, settings);
+        scheduler.on_log_cleaned(Instant::ZERO);
+        scheduler.on_log_cleaned(Instant::ZERO);
+        let (mut runs, end) = (Vec::new(), Instant::ZERO + Duration::from_secs(600));
+        while let Some(now) = scheduler.next_timer().filter(|at| *at <= end) {
+            runs.extend(scheduler.next_due(now, settings));
+        }
+        for (task, count) in [
+            (Task::Checkpoint, 10),
+            (Task::HighWatermarkCheckpoint, 110),
+            (Task::CleanerCheckpoint, 1),
+            (Task::Retention, 2),
+            (Task::Cleaning, 40),
+            (Task::ProducerExpiration, 1),
+            (Task::IsrShrink, 40),
+        ] {
+            assert_eq!(runs.iter().filter(|run| **run == task).count(), count, "{task:?}");
+        }
+    }
+}
