@@ -1,8 +1,9 @@
-//! OffsetCommit and OffsetDelete.
+//! OffsetCommit, TxnOffsetCommit and OffsetDelete.
 
 use std::sync::Arc;
 
 use base::PartitionIndex;
+use coordinator::TransactionalProducer;
 use metadata::{Image, Topic};
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::offset_commit_response::OffsetCommitResponseTopic;
@@ -14,7 +15,7 @@ use protocol::{
 
 use crate::group::{Group, GroupState};
 use crate::machine::{GroupCoordinator, GroupTurn, own};
-use crate::message::committed as answer;
+use crate::message::{OffsetTransaction, committed as partition_result};
 use crate::offsets::{OffsetAndMetadata, TopicPartition};
 use crate::record::{offset_commit, offset_tombstone};
 
@@ -22,12 +23,23 @@ use crate::record::{offset_commit, offset_tombstone};
 pub(crate) const VERSION_TOPIC_IDS: i16 = 10;
 /// From this version on, an unknown group has its own error code.
 const VERSION_GROUP_NOT_FOUND: i16 = 9;
+/// The TxnOffsetCommit version that has both of the above.
+const TXN_VERSION_TOPIC_IDS: i16 = 6;
+
+/// What distinguishes the APIs and versions that commit offsets.
+#[derive(Clone, Copy)]
+struct CommitOptions {
+    uses_topic_ids: bool,
+    reports_unknown_group: bool,
+    producer: Option<TransactionalProducer>,
+    verified: Result<(), ErrorCode>,
+}
 
 /// A valid offset of the request, and the index of its result.
 struct Accepted {
     topic_partition: TopicPartition,
     committed: OffsetAndMetadata,
-    answer: (usize, usize),
+    index: (usize, usize),
 }
 
 impl GroupCoordinator {
@@ -35,19 +47,54 @@ impl GroupCoordinator {
     pub(crate) fn commit(
         &mut self,
         turn: &mut GroupTurn<'_>,
-        image: &Image,
         version: i16,
         request: &OffsetCommitRequest,
-    ) -> Result<OffsetCommitResponse, ErrorCode> {
+    ) -> OffsetCommitResponse {
+        let options = CommitOptions {
+            uses_topic_ids: version >= VERSION_TOPIC_IDS,
+            reports_unknown_group: version >= VERSION_GROUP_NOT_FOUND,
+            producer: None,
+            verified: Ok(()),
+        };
+        self.commit_offsets(turn, request, options)
+    }
+
+    /// Handles TxnOffsetCommit. The offsets stay pending until the transaction's marker.
+    pub(crate) fn commit_transactional(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        version: i16,
+        request: &OffsetCommitRequest,
+        transaction: &OffsetTransaction,
+    ) -> OffsetCommitResponse {
+        let options = CommitOptions {
+            uses_topic_ids: version >= TXN_VERSION_TOPIC_IDS,
+            reports_unknown_group: version >= TXN_VERSION_TOPIC_IDS,
+            producer: Some(TransactionalProducer {
+                id: transaction.producer_id,
+                epoch: transaction.producer_epoch,
+                guard: transaction.verification.unwrap_or_default(),
+            }),
+            verified: transaction.verification.map(|_| ()),
+        };
+        self.commit_offsets(turn, request, options)
+    }
+
+    fn commit_offsets(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        request: &OffsetCommitRequest,
+        options: CommitOptions,
+    ) -> OffsetCommitResponse {
         let expire_timestamp_ms = match request.retention_time_ms {
             -1 => None,
             retention_ms => Some(turn.now.wall_ms.saturating_add(retention_ms)),
         };
-        let allowed = self.may_commit(version, request);
+        let allowed = options.verified.and_then(|()| self.may_commit(request, options));
         let mut topics = Vec::new();
         let mut accepted = Vec::new();
         for requested in &request.topics {
-            let topic = find_topic(image, version, requested);
+            let topic = find_topic(turn.metadata, options.uses_topic_ids, requested);
             let mut partitions = Vec::new();
             for partition in &requested.partitions {
                 let checked = match &topic {
@@ -61,11 +108,11 @@ impl GroupCoordinator {
                     accepted.push(Accepted {
                         topic_partition: (Str::from(&*topic.name), partition.partition_index),
                         committed,
-                        answer: (topics.len(), partitions.len()),
+                        index: (topics.len(), partitions.len()),
                     });
                 }
                 let error = checked.err().unwrap_or(ErrorCode::NONE);
-                partitions.push(answer(partition.partition_index, error));
+                partitions.push(partition_result(partition.partition_index, error));
             }
             topics.push(OffsetCommitResponseTopic {
                 name: requested.name.clone(),
@@ -77,21 +124,24 @@ impl GroupCoordinator {
         let group_id = own(&request.group_id);
         let mut response = OffsetCommitResponse { topics, ..Default::default() };
         if allowed.is_ok() && !accepted.is_empty() {
-            self.renew_session(turn.now.mono, &group_id, &own(&request.member_id));
-            self.keep(turn, group_id, accepted, &mut response);
+            if options.producer.is_none() {
+                self.renew_session(turn.now.mono, &group_id, &own(&request.member_id));
+            }
+            self.write_offsets(turn, options.producer, group_id, accepted, &mut response);
         }
-        Ok(response)
+        response
     }
 
     /// Writes the accepted offsets atomically.
-    fn keep(
+    fn write_offsets(
         &mut self,
         turn: &mut GroupTurn<'_>,
+        producer: Option<TransactionalProducer>,
         group_id: Str,
         accepted: Vec<Accepted>,
         response: &mut OffsetCommitResponse,
     ) {
-        let mut answer = |(topic, partition): (usize, usize), error: ErrorCode| {
+        let mut set_error = |(topic, partition): (usize, usize), error: ErrorCode| {
             response.topics[topic].partitions[partition].error_code = error;
         };
         let (mut records, mut kept) = (Vec::new(), Vec::new());
@@ -108,12 +158,16 @@ impl GroupCoordinator {
                     records.push(record);
                     kept.push(offset);
                 }
-                Err(_) => answer(offset.answer, ErrorCode::OFFSET_METADATA_TOO_LARGE),
+                Err(_) => set_error(offset.index, ErrorCode::OFFSET_METADATA_TOO_LARGE),
             }
         }
-        if turn.write(&records).is_err() {
+        let written = match producer {
+            Some(producer) => turn.write_transactional(producer, &records),
+            None => turn.write(&records),
+        };
+        if written.is_err() {
             for offset in kept {
-                answer(offset.answer, ErrorCode::UNKNOWN_SERVER_ERROR);
+                set_error(offset.index, ErrorCode::UNKNOWN_SERVER_ERROR);
             }
             return;
         }
@@ -125,17 +179,17 @@ impl GroupCoordinator {
             self.visible.group_created(turn.position(), group_id.clone());
         }
         for Accepted { topic_partition, committed, .. } in kept {
-            self.offsets.put(
-                Some(turn.position()),
-                (group_id.clone(), topic_partition),
-                committed,
-                None,
-            );
+            let key = (group_id.clone(), topic_partition);
+            self.offsets.put(Some(turn.position()), key, committed, producer.map(|it| it.id));
         }
     }
 
     /// Validates the member and generation of a commit.
-    fn may_commit(&self, version: i16, request: &OffsetCommitRequest) -> Result<(), ErrorCode> {
+    fn may_commit(
+        &self,
+        request: &OffsetCommitRequest,
+        options: CommitOptions,
+    ) -> Result<(), ErrorCode> {
         let generation = request.generation_id_or_member_epoch;
         let Some(group) = self.groups.get(&request.group_id) else {
             let is_foreign = self.unserved.has(&request.group_id);
@@ -143,22 +197,24 @@ impl GroupCoordinator {
                 // A simple consumer. The commit creates the group.
                 ..0 if !is_foreign => Ok(()),
                 ..0 => Err(ErrorCode::UNKNOWN_MEMBER_ID),
-                _ if version >= VERSION_GROUP_NOT_FOUND => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+                _ if options.reports_unknown_group => Err(ErrorCode::GROUP_ID_NOT_FOUND),
                 _ => Err(ErrorCode::ILLEGAL_GENERATION),
             };
         };
         if generation < 0 && group.state == GroupState::Empty {
             return Ok(());
         }
+        let is_transactional = options.producer.is_some();
         let instance_id = request.group_instance_id.as_ref();
         if generation < 0 && request.member_id.is_empty() && instance_id.is_none() {
-            return Err(ErrorCode::UNKNOWN_MEMBER_ID);
+            // Producers from before KIP-447 do not know the member.
+            return if is_transactional { Ok(()) } else { Err(ErrorCode::UNKNOWN_MEMBER_ID) };
         }
         group.check_member(&request.member_id, instance_id)?;
         if generation != group.generation {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
-        if group.state == GroupState::CompletingRebalance {
+        if group.state == GroupState::CompletingRebalance && !is_transactional {
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
         }
         Ok(())
@@ -240,10 +296,10 @@ impl GroupCoordinator {
 
 fn find_topic<'a>(
     image: &'a Image,
-    version: i16,
+    by_id: bool,
     requested: &OffsetCommitRequestTopic,
 ) -> Result<&'a Arc<Topic>, ErrorCode> {
-    if version >= VERSION_TOPIC_IDS {
+    if by_id {
         image.topic(requested.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)
     } else {
         image.topic_by_name(&requested.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)

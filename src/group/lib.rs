@@ -32,7 +32,7 @@ pub use admin::reduce_list_filters;
 pub use config::GroupConfig;
 pub use find::{CoordinatorNode, find_coordinator};
 pub use machine::GroupCoordinator;
-pub use message::{GroupCall, GroupReply, GroupRequest};
+pub use message::{GroupCall, GroupReply, GroupRequest, OffsetTransaction};
 pub use placement::{by_partition, coordinator_partition, join_offset_fetch, split_offset_fetch};
 
 #[cfg(test)]

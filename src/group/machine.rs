@@ -242,6 +242,7 @@ impl GroupCoordinator {
             GroupRequest::Heartbeat(request) => (&request.group_id, false),
             GroupRequest::Leave(request) => (&request.group_id, false),
             GroupRequest::DeleteOffsets(request) => (&request.group_id, false),
+            GroupRequest::TxnCommit(request, _) => (&request.group_id, false),
             GroupRequest::Commit(request) => (&request.group_id, true),
             _ => return Ok(()),
         };
@@ -341,6 +342,10 @@ impl StateMachine for GroupCoordinator {
         self.set_expiry(turn.now.mono);
     }
 
+    fn on_marker(&mut self, turn: &mut GroupTurn<'_>, marker: Marker) {
+        self.offsets.end_transaction(Some(turn.position()), marker.producer_id, marker.is_commit);
+    }
+
     fn on_event(&mut self, _: &mut GroupTurn<'_>, event: Infallible) {
         match event {}
     }
@@ -394,10 +399,12 @@ impl StateMachine for GroupCoordinator {
                 Ok(response) => GroupReply::Leave(response),
                 Err(error) => call.refuse(error),
             },
-            GroupRequest::Commit(request) => match self.commit(turn, image, version, request) {
-                Ok(response) => GroupReply::Commit(response),
-                Err(error) => call.refuse(error),
-            },
+            GroupRequest::Commit(request) => {
+                GroupReply::Commit(self.commit(turn, version, request))
+            }
+            GroupRequest::TxnCommit(request, transaction) => {
+                GroupReply::Commit(self.commit_transactional(turn, version, request, transaction))
+            }
             GroupRequest::Fetch { group, .. } if self.visible.is_in_doubt(&group.group_id) => {
                 call.failure_response(CoordinatorError::Loading)
             }

@@ -1,5 +1,6 @@
 //! The requests and responses of the group coordinator.
 
+use base::{ProducerEpoch, ProducerId};
 use coordinator::CoordinatorError;
 use protocol::delete_groups_response::DeletableGroupResult;
 use protocol::describe_groups_response::DescribedGroup;
@@ -47,6 +48,8 @@ pub enum GroupRequest {
     Leave(LeaveGroupRequest),
     /// OffsetCommit.
     Commit(OffsetCommitRequest),
+    /// TxnOffsetCommit, as a commit and its transaction.
+    TxnCommit(OffsetCommitRequest, Box<OffsetTransaction>),
     /// One group's part of an OffsetFetch.
     Fetch {
         /// The group and the partitions; all if `topics` is none.
@@ -64,6 +67,20 @@ pub enum GroupRequest {
     Delete(DeleteGroupsRequest),
 }
 
+/// The transaction in which offsets are committed.
+#[derive(Clone, Debug)]
+pub struct OffsetTransaction {
+    /// The transactional id.
+    pub transactional_id: Str,
+    /// The producer id.
+    pub producer_id: ProducerId,
+    /// The producer epoch.
+    pub producer_epoch: ProducerEpoch,
+    /// Whether the transaction includes the group's partition (KIP-890), with the verification
+    /// guard if one is needed. The host sets it.
+    pub verification: Result<Option<u64>, ErrorCode>,
+}
+
 /// A response, filled in for the request's version.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupReply {
@@ -75,7 +92,7 @@ pub enum GroupReply {
     Heartbeat(HeartbeatResponse),
     /// To [`GroupRequest::Leave`].
     Leave(LeaveGroupResponse),
-    /// To [`GroupRequest::Commit`].
+    /// To [`GroupRequest::Commit`] and [`GroupRequest::TxnCommit`].
     Commit(OffsetCommitResponse),
     /// To [`GroupRequest::Fetch`].
     Fetch(OffsetFetchResponseGroup),
@@ -108,7 +125,9 @@ impl GroupCall {
             GroupRequest::Leave(request) => {
                 GroupReply::Leave(leave_error(request, self.version, error))
             }
-            GroupRequest::Commit(request) => GroupReply::Commit(commit_error(request, error)),
+            GroupRequest::Commit(request) | GroupRequest::TxnCommit(request, _) => {
+                GroupReply::Commit(commit_error(request, error))
+            }
             GroupRequest::Fetch { group, .. } => {
                 GroupReply::Fetch(fetch_error(group, self.version, error))
             }
@@ -154,6 +173,8 @@ impl GroupReply {
         match self {
             GroupReply::Join(_) => GroupReply::Join(join_error(Str::new(), error)),
             GroupReply::Sync(_) => GroupReply::Sync(sync_error(error)),
+            // A heartbeat may have waited behind another client's rejected batch.
+            GroupReply::Heartbeat(_) if !error.is_retriable() => self,
             GroupReply::Heartbeat(_) => GroupReply::Heartbeat(heartbeat(error)),
             GroupReply::Leave(_) => {
                 GroupReply::Leave(LeaveGroupResponse { error_code: error, ..Default::default() })

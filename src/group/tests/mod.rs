@@ -3,6 +3,7 @@
 mod properties;
 mod repetitions;
 mod rollback;
+mod transactions;
 mod uncommitted;
 mod world;
 
