@@ -331,6 +331,9 @@ impl Router {
                 let (handlers, node) = self.handlers();
                 handlers.on_updates(cx, node, requester.shard, updates);
             }
+            Request::Transaction(parts) => {
+                self.coordinators.handle_transactions(cx, &mut self.replicas, requester, parts);
+            }
             Request::Group(parts) => {
                 self.coordinators.handle_groups(cx, &mut self.replicas, requester, parts);
             }

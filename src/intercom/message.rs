@@ -86,6 +86,8 @@ pub enum Request {
     DeleteRecords(Vec<DeletePartition>),
     /// Of the coordinators of groups.
     Group(Vec<CoordinatorRequest<GroupCall>>),
+    /// Requests for transaction coordinators.
+    Transaction(Vec<CoordinatorRequest<txn::Request>>),
     /// Sizes of all logs of the shard.
     LogSizes,
     /// Keep replicas in other log directories.
@@ -130,6 +132,8 @@ pub enum Reply {
     DeleteRecords(Vec<Deleted>),
     /// Of the coordinators, in the order of what they were asked.
     Group(Vec<GroupReply>),
+    /// The responses of transaction coordinators, in request order.
+    Transaction(Vec<txn::Response>),
     /// Not the final reply: the request is parked and no longer needs this much of its memory.
     Parked {
         /// What the home shard may return to the memory budget.

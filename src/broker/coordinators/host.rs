@@ -41,6 +41,8 @@ pub(super) enum HostOutput<M: StateMachine> {
     Reply(Requester, Vec<M::Response>),
     /// An action of the coordinator on this partition.
     Action(PartitionKey, M::Action),
+    /// The coordinator on this partition is gone. Its actions must be cancelled.
+    Unloaded(PartitionKey),
 }
 
 /// The coordinators of one type on this shard.
@@ -141,6 +143,15 @@ impl<M: Hosted> Host<M> {
             PartitionEvent::Appended { .. } => {}
             PartitionEvent::HighWatermark(end) => instance.coordinator.on_high_watermark(now, end),
             PartitionEvent::Ready => instance.continue_load(now, logs, key),
+        }
+    }
+
+    /// Delivers the result of an action, unless its coordinator was unloaded in this turn.
+    pub(super) fn on_event(&mut self, now: Now, key: PartitionKey, event: M::Event) {
+        let is_stale =
+            self.outputs.iter().any(|it| matches!(it, HostOutput::Unloaded(it) if *it == key));
+        if let Some(instance) = self.touch(key).filter(|_| !is_stale) {
+            instance.coordinator.on_event(now, event);
         }
     }
 
@@ -286,6 +297,7 @@ impl<M: Hosted> Host<M> {
         }
         self.collect_outputs(key);
         self.partitions.remove(&key);
+        self.outputs.push_back(HostOutput::Unloaded(key));
     }
 
     fn collect_outputs(&mut self, key: PartitionKey) {

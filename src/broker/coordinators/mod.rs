@@ -7,7 +7,9 @@ mod log;
 mod routing;
 #[cfg(test)]
 mod tests;
+mod transactions;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::FileOutcome;
@@ -15,6 +17,7 @@ use base::{Instant, Now, Random};
 use group::{GroupCall, GroupCoordinator};
 use intercom::{CoordinatorRequest, PartitionKey, Reply};
 use metadata::Image;
+use txn::{MarkersWritten, TransactionCoordinator, WriteMarkers};
 
 use self::host::{Host, HostOutput};
 use self::log::ReplicaLogs;
@@ -27,20 +30,37 @@ use crate::setup::Setup;
 /// outlives its connection and is outside the memory budget. Excess requests get a retriable error.
 const PENDING_PER_CALL_MAX: usize = 8;
 
+/// An instruction for the marker channel from the transaction coordinator on a partition.
+#[derive(Debug)]
+#[expect(dead_code, reason = "the marker channel is not connected")]
+pub(crate) enum MarkerCommand {
+    Write(PartitionKey, WriteMarkers),
+    /// Drops all of that coordinator's markers without reporting them.
+    Cancel(PartitionKey),
+}
+
 /// Connects a host for each type of coordinator to the rest of the shard.
 #[derive(Debug)]
 pub(crate) struct Coordinators {
     groups: Host<GroupCoordinator>,
+    transactions: Host<TransactionCoordinator>,
+    marker_commands: VecDeque<MarkerCommand>,
 }
 
 impl Coordinators {
     pub(crate) fn new(setup: &Setup, random: Random) -> Self {
         let pending_max = setup.calls_max * PENDING_PER_CALL_MAX;
-        Self { groups: Host::new(groups::config(&setup.config), random, pending_max) }
+        let transactions =
+            Host::new(transactions::config(&setup.config), random.fork("txn"), pending_max);
+        Self {
+            groups: Host::new(groups::config(&setup.config), random, pending_max),
+            transactions,
+            marker_commands: VecDeque::new(),
+        }
     }
 
     pub(crate) fn pending_requests(&self) -> usize {
-        self.groups.pending_requests()
+        self.groups.pending_requests() + self.transactions.pending_requests()
     }
 
     pub(crate) fn handle_groups(
@@ -58,11 +78,40 @@ impl Coordinators {
         self.groups.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, parts);
     }
 
+    pub(crate) fn handle_transactions(
+        &mut self,
+        cx: &mut Context<'_>,
+        replicas: &mut Owner,
+        requester: Requester,
+        parts: Vec<CoordinatorRequest<txn::Request>>,
+    ) {
+        self.poll(cx, replicas);
+        self.transactions.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, parts);
+    }
+
+    /// The shard drains these right after [`Self::end_of_turn`].
+    #[expect(dead_code, reason = "the marker channel is not connected")]
+    pub(crate) fn next_marker_command(&mut self) -> Option<MarkerCommand> {
+        self.marker_commands.pop_front()
+    }
+
+    /// Completes a [`MarkerCommand::Write`].
+    #[expect(dead_code, reason = "the marker channel is not connected")]
+    pub(crate) fn markers_written(
+        &mut self,
+        now: Now,
+        source: PartitionKey,
+        written: MarkersWritten,
+    ) {
+        self.transactions.on_event(now, source, written);
+    }
+
     /// Applies the pending events of the internal partitions.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, replicas: &mut Owner) {
         while let Some((key, event)) = replicas.next_partition_event() {
             let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
             self.groups.on_partition_event(now, logs, key, &event);
+            self.transactions.on_partition_event(now, logs, key, &event);
         }
     }
 
@@ -77,31 +126,46 @@ impl Coordinators {
         let result = outcome.read().map_err(|error| error.to_string());
         let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
         self.groups.on_file_read(now, logs, key, tag, &result);
+        self.transactions.on_file_read(now, logs, key, tag, &result);
     }
 
     pub(crate) fn update_metadata(&mut self, now: Now, image: &Arc<Image>) {
         self.groups.update_metadata(now, image);
+        self.transactions.update_metadata(now, image);
     }
 
     /// When the coordinators need their next turn; `now` if they have unflushed work.
     pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {
-        self.groups.next_timer(now)
+        self.groups.next_timer(now).into_iter().chain(self.transactions.next_timer(now)).min()
     }
 
     pub(crate) fn on_time(&mut self, cx: &mut Context<'_>, replicas: &mut Owner) {
         self.poll(cx, replicas);
         let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
         self.groups.on_time(now, logs);
+        self.transactions.on_time(now, logs);
     }
 
     /// Appends this turn's records and sends the replies. Runs before the replicas write.
     pub(crate) fn end_of_turn(&mut self, cx: &mut Context<'_>, replicas: &mut Owner) {
         self.poll(cx, replicas);
         self.groups.flush(cx.now, &mut ReplicaLogs { cx, replicas });
+        self.transactions.flush(cx.now, &mut ReplicaLogs { cx, replicas });
         while let Some(output) = self.groups.next_output() {
             match output {
                 HostOutput::Reply(to, responses) => cx.reply(to, Reply::Group(responses)),
-                HostOutput::Action(_key, action) => match action {},
+                HostOutput::Unloaded(_) => {}
+            }
+        }
+        while let Some(output) = self.transactions.next_output() {
+            match output {
+                HostOutput::Reply(to, responses) => cx.reply(to, Reply::Transaction(responses)),
+                HostOutput::Action(key, markers) => {
+                    self.marker_commands.push_back(MarkerCommand::Write(key, markers));
+                }
+                HostOutput::Unloaded(key) => {
+                    self.marker_commands.push_back(MarkerCommand::Cancel(key))
+                }
             }
         }
     }

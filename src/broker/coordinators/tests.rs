@@ -194,6 +194,7 @@ impl Fixture {
             match output {
                 HostOutput::Reply(_, responses) => self.replies.push(responses),
                 HostOutput::Action(key, epoch) => self.actions.push((key, epoch)),
+                HostOutput::Unloaded(key) => self.actions.retain(|(source, _)| *source != key),
             }
         }
     }
@@ -298,4 +299,21 @@ fn a_pending_load_resumes_and_a_failed_load_restarts() {
     fixture.request(&[KEY]);
     fixture.commit();
     assert_eq!(fixture.replies, [[LOADING], [NOT_COORDINATOR], [Ok(1)]]);
+}
+
+#[test]
+fn an_unload_cancels_actions_and_their_results_do_not_reach_the_successor() {
+    let mut fixture = Fixture::leading();
+    fixture.host.on_event(fixture.now, KEY, ());
+    fixture.end_turn();
+    fixture.commit();
+    assert_eq!(fixture.actions.len(), 1);
+    let name = TopicPartition { topic: Counter::TOPIC.into(), partition: KEY.partition };
+    for event in [PartitionEvent::Resigned, PartitionEvent::Elected { name, epoch: LeaderEpoch(3) }]
+    {
+        fixture.host.on_partition_event(fixture.now, &mut fixture.log, KEY, &event);
+    }
+    fixture.host.on_event(fixture.now, KEY, ());
+    fixture.end_turn();
+    assert_eq!((fixture.actions.len(), fixture.log.in_flight.len()), (0, 0));
 }

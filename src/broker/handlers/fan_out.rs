@@ -63,6 +63,7 @@ part!(EpochEndPartition => EpochEnd, EpochEnds);
 part!(ProducersPartition => FoundProducers, Producers);
 part!(DeletePartition => Deleted, DeleteRecords, Deleted::refused(ErrorCode::REQUEST_TIMED_OUT));
 part!(CoordinatorRequest<group::GroupCall> => GroupReply, Group);
+part!(CoordinatorRequest<txn::Request> => txn::Response, Transaction);
 
 impl Part for AppendPartition {
     type Outcome = Appended;

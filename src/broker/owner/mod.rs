@@ -252,6 +252,7 @@ impl Owner {
             | Request::Unwatch(_)
             | Request::DirectoryFailed { .. }
             | Request::Group(_)
+            | Request::Transaction(_)
             | Request::CloseLogs
             | Request::MoveReplicas(_)
             | Request::Checkpoints { .. } => {
@@ -320,6 +321,7 @@ impl Owner {
             | Request::Expire
             | Request::DirectoryFailed { .. }
             | Request::Group(_)
+            | Request::Transaction(_)
             | Request::CloseLogs
             | Request::MoveReplicas(_)
             | Request::Checkpoints { .. } => return None,
@@ -420,6 +422,7 @@ fn refuse_all(request: &Request, error: ErrorCode) -> Reply {
         | Request::Expire
         | Request::DirectoryFailed { .. }
         | Request::Group(_)
+        | Request::Transaction(_)
         | Request::CloseLogs
         | Request::MoveReplicas(_)
         | Request::Checkpoints { .. } => {
