@@ -13,7 +13,6 @@ mod commit;
 mod config;
 mod expiry;
 mod fetch;
-mod find;
 mod group;
 mod join;
 mod leave;
@@ -30,7 +29,6 @@ mod visible;
 
 pub use admin::reduce_list_filters;
 pub use config::GroupConfig;
-pub use find::{CoordinatorNode, find_coordinator};
 pub use machine::GroupCoordinator;
 pub use message::{GroupCall, GroupReply, GroupRequest, OffsetTransaction};
 pub use placement::{by_partition, coordinator_partition, join_offset_fetch, split_offset_fetch};

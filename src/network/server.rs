@@ -387,7 +387,7 @@ impl<S: Default> Server<S> {
     }
 
     /// Logs a warning about a client, at most one a second for each listener.
-    pub fn warn(&mut self, now: Instant, socket: SocketId, message: &str) {
+    fn warn(&mut self, now: Instant, socket: SocketId, message: &str) {
         let connection = self.by_socket.get(&socket).and_then(|it| self.connections.get(*it));
         let Some(Connection { client, listener, .. }) = connection else { return };
         if let Some(suppressed) = self.warnings.allow(now, *listener) {

@@ -64,10 +64,15 @@ pub(super) trait Continuation: Debug {
     }
 }
 
-#[derive(Debug)]
-struct AwaitingQuorum(fn(&mut Exchange<'_>, QuorumReply));
+struct AwaitingQuorum<F>(F);
 
-impl Continuation for AwaitingQuorum {
+impl<F> Debug for AwaitingQuorum<F> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("AwaitingQuorum")
+    }
+}
+
+impl<F: FnOnce(&mut Exchange<'_>, QuorumReply)> Continuation for AwaitingQuorum<F> {
     fn on_reply(self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {
         let Reply::Quorum(reply) = reply else { unreachable!("unexpected {reply:?}") };
         (self.0)(exchange, *reply);
@@ -138,7 +143,7 @@ impl Exchange<'_> {
     pub(super) fn send_to_quorum(
         &mut self,
         request: QuorumRequest,
-        on_reply: fn(&mut Exchange<'_>, QuorumReply),
+        on_reply: impl FnOnce(&mut Exchange<'_>, QuorumReply) + 'static,
     ) {
         self.wait(Box::new(AwaitingQuorum(on_reply)));
         self.send(self.cx.setup.quorum, Request::Quorum(Box::new(request)));
@@ -246,11 +251,5 @@ impl Exchange<'_> {
 
     pub(super) fn set_response_version(&mut self, version: i16) {
         self.requests.server_mut().set_response_version(self.id, version);
-    }
-
-    /// Logs a rate-limited warning about the client.
-    pub(super) fn warn(&mut self, message: &str) {
-        let socket = self.request().socket;
-        self.requests.server_mut().warn(self.cx.now.mono, socket, message);
     }
 }

@@ -10,6 +10,8 @@ mod fan_out;
 mod fetch_sessions;
 mod leader_hints;
 mod pending;
+#[cfg(test)]
+mod tests;
 mod topic_creator;
 
 pub use apis::descriptors as api_descriptors;

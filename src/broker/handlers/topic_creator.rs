@@ -13,7 +13,7 @@ use protocol::{ApiKey, CreateTopicsRequest, ErrorCode, Message as _, RequestFram
 
 use super::creation_queue::{Batch, CreationQueue, Requester};
 use crate::context::Context;
-use crate::topics::OFFSETS_TOPIC;
+use crate::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
 /// `timeout_ms` of the requests.
 const TIMEOUT_MS: i32 = 30_000;
@@ -90,8 +90,10 @@ fn existing_topics(frame: &Bytes) -> Result<Vec<Str>, String> {
 
 /// A default applies if this broker sets it explicitly; -1 selects the controller's default.
 fn new_topic(config: &BrokerConfig, name: &str) -> CreatableTopic {
-    if name == OFFSETS_TOPIC {
-        return offsets_topic(config);
+    match name {
+        OFFSETS_TOPIC => return offsets_topic(config),
+        TRANSACTIONS_TOPIC => return transactions_topic(config),
+        _ => {}
     }
     let is_set = |key: &str| config.settings().originals().contains_key(key);
     let replicas = i16::try_from(config.simple.default_replication_factor).unwrap_or(i16::MAX);
@@ -110,18 +112,36 @@ fn offsets_topic(config: &BrokerConfig) -> CreatableTopic {
         ("compression.type", "producer"),
         ("segment.bytes", segment_bytes.as_str()),
     ];
-    let entry = |(name, value): (&str, &str)| CreatableTopicConfig {
-        name: name.into(),
-        value: Some(value.into()),
-        ..Default::default()
-    };
     CreatableTopic {
         name: OFFSETS_TOPIC.into(),
         num_partitions: config.simple.offsets_topic_num_partitions,
         replication_factor: config.simple.offsets_topic_replication_factor,
-        configs: configs.into_iter().map(entry).collect(),
+        configs: configs.map(topic_config).into(),
         ..Default::default()
     }
+}
+
+fn transactions_topic(config: &BrokerConfig) -> CreatableTopic {
+    let min_isr = config.simple.transaction_state_log_min_isr.to_string();
+    let segment_bytes = config.simple.transaction_state_log_segment_bytes.to_string();
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("compression.type", "uncompressed"),
+        ("min.insync.replicas", &min_isr),
+        ("segment.bytes", &segment_bytes),
+        ("unclean.leader.election.enable", "false"),
+    ];
+    CreatableTopic {
+        name: TRANSACTIONS_TOPIC.into(),
+        num_partitions: config.simple.transaction_state_log_num_partitions,
+        replication_factor: config.simple.transaction_state_log_replication_factor,
+        configs: configs.map(topic_config).into(),
+        ..Default::default()
+    }
+}
+
+fn topic_config((name, value): (&str, &str)) -> CreatableTopicConfig {
+    CreatableTopicConfig { name: name.into(), value: Some(value.into()), ..Default::default() }
 }
 
 #[cfg(test)]

@@ -19,9 +19,9 @@ use protocol::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequest
 use protocol::offset_fetch_response::OffsetFetchResponseGroup;
 use protocol::{
     ConsumerGroupMetadataKey, ConsumerGroupMetadataValue, DeleteGroupsRequest,
-    DescribeGroupsRequest, ErrorCode, FindCoordinatorRequest, GroupRecord, HeartbeatRequest,
-    LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest, OffsetCommitResponse,
-    OffsetDeleteRequest, OffsetFetchRequest, Str,
+    DescribeGroupsRequest, ErrorCode, GroupRecord, HeartbeatRequest, LeaveGroupRequest,
+    LeaveGroupResponse, ListGroupsRequest, OffsetCommitResponse, OffsetDeleteRequest,
+    OffsetFetchRequest, Str,
 };
 use records::{BatchBuilder, Compression, ControlKey, ControlType, NewRecord};
 
@@ -880,34 +880,6 @@ fn one_request_for_offsets_is_split_and_joined() {
     assert_eq!(joined.topics[0].partitions[0].committed_offset, 5);
     assert_eq!(joined.groups.len(), 0);
     assert_eq!(join_offset_fetch(8, vec![response]).groups.len(), 1);
-}
-
-#[test]
-fn coordinators_are_found_or_refused_for_good() {
-    let node = CoordinatorNode { id: 4, host: "here".into(), port: 9092 };
-    let found = |_| Ok(node.clone());
-    let missing = |_| Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
-    let old = FindCoordinatorRequest { key: "g".into(), ..Default::default() };
-    let response = find_coordinator(&old, 3, 50, &found);
-    assert_eq!((response.error_code, response.node_id, response.port), (ErrorCode::NONE, 4, 9092));
-    let response = find_coordinator(&old, 3, 50, &missing);
-    assert_eq!((response.error_code, response.node_id), (ErrorCode::COORDINATOR_NOT_AVAILABLE, -1));
-    for (key_type, retriable, code) in [
-        (0, false, ErrorCode::NONE),
-        (1, false, ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
-        (2, false, ErrorCode::INVALID_REQUEST),
-        (9, false, ErrorCode::INVALID_REQUEST),
-    ] {
-        let coordinator_keys = vec!["a".into(), "b".into()];
-        let request = FindCoordinatorRequest { key_type, coordinator_keys, ..Default::default() };
-        let response = find_coordinator(&request, 6, 50, &found);
-        assert_eq!(response.coordinators.len(), 2);
-        for own in response.coordinators {
-            assert_eq!(own.error_code, code);
-            assert_eq!(own.error_code.is_retriable(), retriable);
-            assert_ne!(own.error_message.unwrap().is_empty(), code.is_error());
-        }
-    }
 }
 
 proptest! {

@@ -1,91 +1,151 @@
-//! FindCoordinator: which broker leads the partition that a group belongs to.
+//! FindCoordinator: the leader of the internal partition of a group or a transactional id.
 
 use base::{Duration, PartitionIndex};
-use group::CoordinatorNode;
-use network::{RequestError, descriptor};
+use network::descriptor;
+use protocol::find_coordinator_response::Coordinator;
 use protocol::{
     DecodeError, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, RequestFrame, Str,
+    static_str,
 };
 
 use super::Api;
 use crate::handlers::exchange::{Continuation, Exchange};
-use crate::topics::OFFSETS_TOPIC;
+use crate::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
-/// `key_type` of groups.
+/// Values of `key_type`.
 const GROUP: i8 = 0;
-/// How long a request waits for the offsets topic. Waiting spares the first consumer of a cluster
+const TRANSACTION: i8 = 1;
+/// The first version with several keys (KIP-699).
+const BATCHED_FIRST_VERSION: i16 = 4;
+/// How long a request waits for the internal topic. Waiting spares the first client of a cluster
 /// its retry backoff.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const API: Api = Api {
     descriptor: descriptor!(
-        FindCoordinatorRequest, Local, Group,
-        [Describe on Group, Describe on TransactionalId], error_response
+        FindCoordinatorRequest, Local, Group, [Describe on Group, Describe on TransactionalId],
+        |request, error| {
+            response(&request, error.version, |key| failed(key, error.code, error.message.clone()))
+        }
     ),
     handle,
 };
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: FindCoordinatorRequest = frame.body()?;
-    if request.key_type == GROUP && exchange.cx.partition_count(OFFSETS_TOPIC) == 0 {
-        exchange.auto_create(None, [OFFSETS_TOPIC]);
-        exchange.wait(Box::new(AwaitingOffsetsTopic(request)));
+    let topic = match request.key_type {
+        GROUP => OFFSETS_TOPIC,
+        TRANSACTION => TRANSACTIONS_TOPIC,
+        _ => {
+            let message = "only group and transaction coordinators exist";
+            exchange.fail(frame, ErrorCode::INVALID_REQUEST, Some(message));
+            return Ok(());
+        }
+    };
+    let lookup = Lookup { request, topic };
+    if exchange.cx.partition_count(topic) > 0 {
+        lookup.respond(exchange);
+    } else {
+        exchange.auto_create(None, [topic]);
         exchange.set_timer(exchange.cx.now.mono + CREATION_TIMEOUT);
         exchange.await_metadata();
-    } else {
-        respond(exchange, frame.version, &request);
+        exchange.wait(Box::new(lookup));
     }
     Ok(())
 }
 
-/// A request that waits until the offsets topic is in the image, or cannot be created.
+/// A request, which waits until its topic is in the image or cannot be created.
 #[derive(Debug)]
-struct AwaitingOffsetsTopic(FindCoordinatorRequest);
+struct Lookup {
+    request: FindCoordinatorRequest,
+    topic: &'static str,
+}
 
-impl Continuation for AwaitingOffsetsTopic {
+impl Continuation for Lookup {
     fn on_metadata(self: Box<Self>, exchange: &mut Exchange<'_>) {
-        if exchange.cx.partition_count(OFFSETS_TOPIC) > 0
-            || exchange.caches.topic_creator.has_failed(OFFSETS_TOPIC)
-        {
-            return respond(exchange, exchange.request().version, &self.0);
+        let exists = exchange.cx.partition_count(self.topic) > 0;
+        if exists || exchange.caches.topic_creator.has_failed(self.topic) {
+            return self.respond(exchange);
         }
         exchange.await_metadata();
         exchange.wait(self);
     }
 
     fn on_timeout(self: Box<Self>, exchange: &mut Exchange<'_>) {
-        respond(exchange, exchange.request().version, &self.0);
+        self.respond(exchange);
     }
 }
 
-fn respond(exchange: &mut Exchange<'_>, version: i16, request: &FindCoordinatorRequest) {
-    // Where the topic could not be made, its first partition is not there either.
-    let partitions = exchange.cx.partition_count(OFFSETS_TOPIC).max(1);
-    let response = group::find_coordinator(request, version, partitions, &|partition| {
-        coordinator(exchange, PartitionIndex(partition))
-    });
-    exchange.respond::<FindCoordinatorRequest>(&response);
-}
+impl Lookup {
+    fn respond(&self, exchange: &mut Exchange<'_>) {
+        let response = response(&self.request, exchange.request().version, |key| {
+            let unavailable = || failed(key, ErrorCode::COORDINATOR_NOT_AVAILABLE, None);
+            self.leader(exchange, key).unwrap_or_else(unavailable)
+        });
+        exchange.respond::<FindCoordinatorRequest>(&response);
+    }
 
-/// The broker that leads a partition of the offsets topic.
-fn coordinator(
-    exchange: &Exchange<'_>,
-    partition: PartitionIndex,
-) -> Result<CoordinatorNode, ErrorCode> {
-    let image = exchange.cx.image;
-    let found = image.and_then(|image| {
-        let leader = image.topic_by_name(OFFSETS_TOPIC)?.partition(partition)?.leader;
-        let broker = image.broker(leader).filter(|broker| !broker.fenced)?;
+    fn leader(&self, exchange: &Exchange<'_>, key: &Str) -> Option<Coordinator> {
+        let image = exchange.cx.image?;
+        let topic = image.topic_by_name(self.topic)?;
+        let partitions = i32::try_from(topic.partitions.len()).ok()?.max(1);
+        let index = PartitionIndex(group::coordinator_partition(key, partitions));
+        let broker = image.broker(topic.partition(index)?.leader).filter(|it| !it.fenced)?;
         let endpoint = broker.endpoint(exchange.listener())?;
-        let host = Str::from(&*endpoint.host);
-        Some(CoordinatorNode { id: broker.id.0, host, port: i32::from(endpoint.port) })
-    });
-    found.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+        Some(Coordinator {
+            key: key.clone(),
+            node_id: broker.id.0,
+            host: Str::from(&*endpoint.host),
+            port: i32::from(endpoint.port),
+            ..Default::default()
+        })
+    }
 }
 
-fn error_response(
-    request: FindCoordinatorRequest,
-    error: &RequestError,
+fn failed(key: &Str, error_code: ErrorCode, message: Option<Str>) -> Coordinator {
+    Coordinator {
+        key: key.clone(),
+        node_id: -1,
+        port: -1,
+        error_code,
+        error_message: message.or_else(|| Some(static_str(error_code.message()))),
+        ..Default::default()
+    }
+}
+
+fn response(
+    request: &FindCoordinatorRequest,
+    version: i16,
+    find: impl Fn(&Str) -> Coordinator,
 ) -> FindCoordinatorResponse {
-    group::find_coordinator(&request, error.version, 1, &|_| Err(error.code))
+    if version >= BATCHED_FIRST_VERSION {
+        let coordinators = request.coordinator_keys.iter().map(find).collect();
+        return FindCoordinatorResponse { coordinators, ..Default::default() };
+    }
+    let Coordinator { error_code, error_message, node_id, host, port, .. } = find(&request.key);
+    FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_versions_have_one_key_and_new_ones_a_result_for_each() {
+        let coordinator_keys = vec!["b".into(), "a".into()];
+        let request =
+            FindCoordinatorRequest { key: "a".into(), coordinator_keys, ..Default::default() };
+        let find = |key: &Str| match &**key {
+            "a" => Coordinator { key: key.clone(), node_id: 7, port: 9092, ..Default::default() },
+            _ => failed(key, ErrorCode::COORDINATOR_NOT_AVAILABLE, None),
+        };
+        let old = response(&request, 3, find);
+        assert_eq!((old.node_id, old.port, old.coordinators.len()), (7, 9092, 0));
+        let new = response(&request, 4, find).coordinators;
+        let new: Vec<_> = new.iter().map(|it| (&*it.key, it.node_id, it.error_code)).collect();
+        assert_eq!(
+            new,
+            [("b", -1, ErrorCode::COORDINATOR_NOT_AVAILABLE), ("a", 7, ErrorCode::NONE)]
+        );
+    }
 }

@@ -1,82 +1,61 @@
-//! InitProducerId: a new id for an idempotent producer, from the shard's block of ids.
+//! InitProducerId: a new id for an idempotent producer, or a new session of a transactional id.
 
-use base::ProducerId;
-use intercom::{QuorumReply, QuorumRequest};
-use network::{RequestError, descriptor};
+use network::descriptor;
 use protocol::{
     DecodeError, ErrorCode, InitProducerIdRequest, InitProducerIdResponse, RequestFrame,
 };
+use txn::{InitProducerId, Producer, Request};
 
 use super::Api;
+use super::transactions::{allocate_producer_id, fencing_error, request_producer};
 use crate::handlers::exchange::Exchange;
-use crate::producer_ids::ProducerIds;
+
+const PRODUCER_FENCED_FIRST_VERSION: i16 = 4;
 
 pub(super) const API: Api = Api {
     descriptor: descriptor!(
-        InitProducerIdRequest, Local, Group,
-        [IdempotentWrite on Cluster, Write on TransactionalId], error_response
+        InitProducerIdRequest, Coordinator, Group,
+        [IdempotentWrite on Cluster, Write on TransactionalId],
+        |_, error| response(error.version, Err(error.code))
     ),
     handle,
 };
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: InitProducerIdRequest = frame.body()?;
-    if request.transactional_id.as_ref().is_some_and(|id| id.is_empty()) {
-        refuse(exchange, ErrorCode::INVALID_REQUEST);
-        return Ok(());
-    }
-    if request.transactional_id.is_some() {
-        // There is no transaction coordinator yet; the code is one that no client tries again.
-        exchange.warn("a client asks for transactions: there are none yet");
-        refuse(exchange, ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
-        return Ok(());
-    }
-    // Without a transactional id a new id is given whatever the producer was before
-    // (`TransactionCoordinator.handleInitProducerId`).
-    match exchange.caches.producer_ids.take() {
-        Some(id) => respond(exchange, id),
-        None => exchange.send_to_quorum(QuorumRequest::AllocateProducerIds, allocated),
+    match request.transactional_id {
+        // An idempotent producer always gets a new id, whichever it had before.
+        None => allocate_producer_id(exchange, |exchange, id| {
+            respond(exchange, id.map(|id| Producer::new(id.0, 0)));
+        }),
+        Some(id) if id.is_empty() => respond(exchange, Err(ErrorCode::INVALID_REQUEST)),
+        // Two-phase commit (KIP-939) exists only in a version that is not advertised.
+        Some(_) if request.enable2_pc || request.keep_prepared_txn => {
+            respond(exchange, Err(ErrorCode::UNSUPPORTED_VERSION));
+        }
+        Some(id) => {
+            let init = InitProducerId {
+                transactional_id: id.clone(),
+                timeout_ms: request.transaction_timeout_ms,
+                producer: Producer::new(request.producer_id, request.producer_epoch),
+                unused_producer_id: None,
+            };
+            request_producer(exchange, id, Request::InitProducerId(init), respond);
+        }
     }
     Ok(())
 }
 
-/// A new block has come. Several calls may have asked for one: each takes of its own, and the last
-/// block is kept.
-fn allocated(exchange: &mut Exchange<'_>, reply: QuorumReply) {
-    let QuorumReply::AllocateProducerIds(block) = reply else {
-        unreachable!("a request for producer ids was unexpected {reply:?}")
-    };
-    let Ok(block) = block else {
-        return refuse(exchange, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
-    };
-    let next = block.first.0;
-    let mut ids = ProducerIds::of_block(next, block.length);
-    let id = ids.take().expect("a block has ids");
-    exchange.caches.producer_ids = ids;
-    respond(exchange, id);
+fn respond(exchange: &mut Exchange<'_>, result: Result<Producer, ErrorCode>) {
+    exchange.respond::<InitProducerIdRequest>(&response(exchange.request().version, result));
 }
 
-fn respond(exchange: &mut Exchange<'_>, id: ProducerId) {
-    let response =
-        InitProducerIdResponse { producer_id: id.0, producer_epoch: 0, ..Default::default() };
-    exchange.respond::<InitProducerIdRequest>(&response);
-}
-
-fn refuse(exchange: &mut Exchange<'_>, error_code: ErrorCode) {
-    let response = InitProducerIdResponse {
-        error_code,
-        producer_id: -1,
-        producer_epoch: -1,
-        ..Default::default()
-    };
-    exchange.respond::<InitProducerIdRequest>(&response);
-}
-
-fn error_response(_: InitProducerIdRequest, error: &RequestError) -> InitProducerIdResponse {
+fn response(version: i16, result: Result<Producer, ErrorCode>) -> InitProducerIdResponse {
+    let (producer, code) = (result.unwrap_or(Producer::NONE), result.err().unwrap_or_default());
     InitProducerIdResponse {
-        error_code: error.code,
-        producer_id: -1,
-        producer_epoch: -1,
+        error_code: fencing_error(code, version, PRODUCER_FENCED_FIRST_VERSION),
+        producer_id: producer.id.0,
+        producer_epoch: producer.epoch.0,
         ..Default::default()
     }
 }

@@ -1,5 +1,7 @@
 //! The API table of broker listeners. Admission, dispatch and ApiVersions all derive from it.
 
+mod add_offsets_to_txn;
+mod add_partitions_to_txn;
 mod alter_configs;
 mod alter_replica_log_dirs;
 mod api_versions;
@@ -9,6 +11,8 @@ mod describe_configs;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_topic_partitions;
+mod describe_transactions;
+mod end_txn;
 mod fetch;
 mod find_coordinator;
 mod forwarded;
@@ -16,9 +20,11 @@ mod groups;
 mod image_queries;
 mod init_producer_id;
 mod list_offsets;
+mod list_transactions;
 mod metadata;
 mod offset_for_leader_epoch;
 mod produce;
+mod transactions;
 mod unsecured;
 
 use network::ApiDescriptor;
@@ -38,6 +44,8 @@ struct Api {
 static APIS: &[Api] = &[
     produce::API,
     fetch::API,
+    add_offsets_to_txn::API,
+    add_partitions_to_txn::API,
     alter_configs::API,
     alter_configs::INCREMENTAL,
     alter_replica_log_dirs::API,
@@ -48,31 +56,34 @@ static APIS: &[Api] = &[
     describe_log_dirs::API,
     describe_producers::API,
     describe_topic_partitions::API,
+    describe_transactions::API,
+    end_txn::API,
     find_coordinator::API,
-    groups::JOIN,
-    groups::SYNC,
-    groups::HEARTBEAT,
-    groups::LEAVE,
     groups::COMMIT,
-    groups::DELETE_OFFSETS,
     groups::DELETE,
-    groups::LIST,
+    groups::DELETE_OFFSETS,
     groups::DESCRIBE,
     groups::FETCH_OFFSETS,
+    groups::HEARTBEAT,
+    groups::JOIN,
+    groups::LEAVE,
+    groups::LIST,
+    groups::SYNC,
     image_queries::CLIENT_QUOTAS,
-    image_queries::SCRAM_CREDENTIALS,
     image_queries::CONFIG_RESOURCES,
+    image_queries::SCRAM_CREDENTIALS,
     init_producer_id::API,
     list_offsets::API,
+    list_transactions::API,
     metadata::API,
     offset_for_leader_epoch::API,
-    unsecured::DESCRIBE_ACLS,
     unsecured::CREATE_ACLS,
-    unsecured::DELETE_ACLS,
     unsecured::CREATE_TOKEN,
-    unsecured::RENEW_TOKEN,
-    unsecured::EXPIRE_TOKEN,
+    unsecured::DELETE_ACLS,
+    unsecured::DESCRIBE_ACLS,
     unsecured::DESCRIBE_TOKEN,
+    unsecured::EXPIRE_TOKEN,
+    unsecured::RENEW_TOKEN,
 ];
 
 /// The handler of an API that [`descriptors`] lists.

@@ -1,0 +1,48 @@
+//! AddOffsetsToTxn: adds a group's partition of the offsets topic to a transaction.
+
+use base::{PartitionIndex, TopicPartition};
+use network::descriptor;
+use protocol::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, DecodeError, RequestFrame};
+use txn::{AddPartitions, Producer, Request, Response, TransactionVersion};
+
+use super::Api;
+use super::transactions::{fencing_error, route};
+use crate::handlers::exchange::Exchange;
+use crate::handlers::fan_out::fan_out;
+use crate::topics::OFFSETS_TOPIC;
+
+const PRODUCER_FENCED_FIRST_VERSION: i16 = 2;
+
+pub(super) const API: Api = Api {
+    descriptor: descriptor!(
+        AddOffsetsToTxnRequest, Coordinator, Group, [Write on TransactionalId, Read on Group]
+    ),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: AddOffsetsToTxnRequest = frame.body()?;
+    let partitions = match exchange.cx.partition_count(OFFSETS_TOPIC) {
+        // The client's next FindCoordinator creates the topic.
+        0 => exchange.config().simple.offsets_topic_num_partitions,
+        count => count,
+    };
+    let partition = PartitionIndex(group::coordinator_partition(&request.group_id, partitions));
+    let add = AddPartitions {
+        transactional_id: request.transactional_id.clone(),
+        producer: Producer::new(request.producer_id, request.producer_epoch),
+        partitions: vec![TopicPartition { topic: OFFSETS_TOPIC.into(), partition }],
+        verify_only: false,
+        client_version: TransactionVersion::V0,
+    };
+    let route = route(exchange, &request.transactional_id, Request::AddPartitions(add));
+    fan_out(exchange, [(frame.version, route)], |exchange, mut outcomes| {
+        let Some((version, Response::Partitions(codes))) = outcomes.next() else {
+            unreachable!("the coordinator responds with a code for each partition")
+        };
+        let error_code = fencing_error(codes[0], version, PRODUCER_FENCED_FIRST_VERSION);
+        let response = AddOffsetsToTxnResponse { error_code, ..Default::default() };
+        exchange.respond::<AddOffsetsToTxnRequest>(&response);
+    });
+    Ok(())
+}

@@ -1,0 +1,50 @@
+//! DescribeTransactions: the coordinator's state of transactional ids (KIP-664).
+
+use network::{RequestError, descriptor};
+use protocol::{
+    DecodeError, DescribeTransactionsRequest, DescribeTransactionsResponse, RequestFrame,
+};
+use txn::{Request, Response};
+
+use super::Api;
+use super::transactions::route_to;
+use crate::handlers::exchange::Exchange;
+use crate::handlers::fan_out::fan_out;
+use crate::topics::TRANSACTIONS_TOPIC;
+
+pub(super) const API: Api = Api {
+    descriptor: descriptor!(
+        DescribeTransactionsRequest, Coordinator, Query,
+        [Describe on TransactionalId], error_response
+    )
+    .with_large_response(),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: DescribeTransactionsRequest = frame.body()?;
+    let partitions = exchange.cx.partition_count(TRANSACTIONS_TOPIC).max(1);
+    let parts: Vec<_> = group::by_partition(&request.transactional_ids, partitions)
+        .into_iter()
+        .map(|(index, ids)| ((), route_to(exchange, index, Request::Describe(ids))))
+        .collect();
+    fan_out(exchange, parts, |exchange, outcomes| {
+        exchange.respond::<DescribeTransactionsRequest>(&response(outcomes.map(|((), it)| it)));
+    });
+    Ok(())
+}
+
+fn response(parts: impl IntoIterator<Item = Response>) -> DescribeTransactionsResponse {
+    let states = parts.into_iter().flat_map(|part| match part {
+        Response::Describe(states) => states,
+        other => unreachable!("unexpected {other:?}"),
+    });
+    DescribeTransactionsResponse { transaction_states: states.collect(), ..Default::default() }
+}
+
+fn error_response(
+    request: DescribeTransactionsRequest,
+    error: &RequestError,
+) -> DescribeTransactionsResponse {
+    response([Request::Describe(request.transactional_ids).error_response(error.code)])
+}

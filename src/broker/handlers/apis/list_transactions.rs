@@ -1,0 +1,53 @@
+//! ListTransactions: the transactional ids that this broker coordinates (KIP-664).
+
+use network::descriptor;
+use protocol::{
+    DecodeError, ErrorCode, ListTransactionsRequest, ListTransactionsResponse, RequestFrame,
+};
+use txn::{ListFilter, Request, Response};
+
+use super::Api;
+use super::transactions::route_to;
+use crate::handlers::exchange::Exchange;
+use crate::handlers::fan_out::fan_out;
+use crate::topics::TRANSACTIONS_TOPIC;
+
+pub(super) const API: Api = Api {
+    descriptor: descriptor!(
+        ListTransactionsRequest, Coordinator, Query, [Describe on TransactionalId]
+    )
+    .with_large_response(),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: ListTransactionsRequest = frame.body()?;
+    let filter = match ListFilter::new(&request) {
+        Ok(filter) => filter,
+        Err(code) => {
+            exchange.fail(frame, code, None);
+            return Ok(());
+        }
+    };
+    let unknown_state_filters = txn::unknown_states(&request);
+    let parts: Vec<_> = (0..exchange.cx.partition_count(TRANSACTIONS_TOPIC))
+        .map(|index| ((), route_to(exchange, index, Request::List(filter.clone()))))
+        .collect();
+    fan_out(exchange, parts, |exchange, outcomes| {
+        let mut response = ListTransactionsResponse { unknown_state_filters, ..Default::default() };
+        for ((), outcome) in outcomes {
+            match outcome {
+                Response::List(Ok(states)) => response.transaction_states.extend(states),
+                // The leader of that partition lists it.
+                Response::List(Err(ErrorCode::NOT_COORDINATOR)) => {}
+                Response::List(Err(error_code)) => {
+                    response = ListTransactionsResponse { error_code, ..Default::default() };
+                    break;
+                }
+                other => unreachable!("unexpected {other:?}"),
+            }
+        }
+        exchange.respond::<ListTransactionsRequest>(&response);
+    });
+    Ok(())
+}
