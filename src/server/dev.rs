@@ -18,12 +18,14 @@ use crate::{directories, output, start};
 
 /// What a node on its own needs that differs from Kafka's defaults: one replica of everything, and
 /// groups that do not wait for more members. The nodes of a cluster override some of it.
-const SETTINGS: [(&str, &str); 6] = [
+const SETTINGS: [(&str, &str); 8] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
     ("controller.listener.names", "CONTROLLER"),
     ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT"),
     ("offsets.topic.replication.factor", "1"),
+    ("transaction.state.log.replication.factor", "1"),
+    ("transaction.state.log.min.isr", "1"),
     ("group.initial.rebalance.delay.ms", "0"),
 ];
 

@@ -62,6 +62,8 @@ impl Member {
             ("log.dirs", self.data().display().to_string()),
             ("default.replication.factor", replicas.to_string()),
             ("offsets.topic.replication.factor", replicas.to_string()),
+            ("transaction.state.log.replication.factor", replicas.to_string()),
+            ("transaction.state.log.min.isr", replicas.div_ceil(2).to_string()),
             ("min.insync.replicas", replicas.div_ceil(2).to_string()),
         ];
         settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
@@ -154,6 +156,8 @@ mod tests {
             let settings = all[1].settings(&all);
             assert_eq!(settings["default.replication.factor"], replicas);
             assert_eq!(settings["offsets.topic.replication.factor"], replicas);
+            assert_eq!(settings["transaction.state.log.replication.factor"], replicas);
+            assert_eq!(settings["transaction.state.log.min.isr"], min_isr);
             assert_eq!(settings["min.insync.replicas"], min_isr);
             assert_eq!(settings["controller.quorum.voters"].split(',').count(), all.len());
         }
