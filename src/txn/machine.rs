@@ -248,7 +248,7 @@ impl StateMachine for TransactionCoordinator {
             }
             Request::AddPartitions(add) => {
                 let id = &add.transactional_id;
-                (id, rules::add_partitions(store.get(id), add, now_ms))
+                (id, rules::add_partitions(store.get(id), add, turn.metadata, now_ms))
             }
             Request::EndTxn(end) => {
                 let id = &end.transactional_id;

@@ -116,7 +116,7 @@ pub struct AddPartitions {
     pub transactional_id: Str,
     /// The producer.
     pub producer: Producer,
-    /// The partitions. The caller has checked that they exist.
+    /// The partitions. One that the coordinator's metadata lacks fails them all.
     pub partitions: Vec<TopicPartition>,
     /// Changes nothing; a partition outside the transaction gets `TRANSACTION_ABORTABLE`.
     pub verify_only: bool,

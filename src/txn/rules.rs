@@ -2,7 +2,8 @@
 //!
 //! Clients treat unexpected error codes as fatal, so the codes and their precedence are Kafka's.
 
-use base::ProducerEpoch;
+use base::{ProducerEpoch, TopicPartition};
+use metadata::Image;
 use protocol::ErrorCode;
 
 use crate::message::{
@@ -13,6 +14,8 @@ use crate::transaction::{CLIENT_EPOCH_MAX, Transaction};
 
 /// A record key holds the id with a 16-bit length.
 const ID_BYTES_MAX: usize = i16::MAX as usize;
+
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// What to do with a valid request.
 #[derive(Debug)]
@@ -76,8 +79,10 @@ pub(crate) fn init_producer_id(
 pub(crate) fn add_partitions(
     current: Option<&Transaction>,
     request: &AddPartitions,
+    image: &Image,
     now_ms: i64,
 ) -> Result<Decision, ErrorCode> {
+    check_partitions(request, image)?;
     check_id(&request.transactional_id)?;
     let current = current.ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
     if request.verify_only {
@@ -172,6 +177,19 @@ fn end_with_epoch_bump(
         (next.next_id, next.last_epoch) = (id, request.producer.epoch);
     }
     Ok(write_and_identify(next))
+}
+
+/// Marker delivery takes a partition that this shard's image lacks for a deleted one, so a newer
+/// partition must not receive records yet.
+fn check_partitions(request: &AddPartitions, image: &Image) -> Result<(), ErrorCode> {
+    let is_explicit = !request.verify_only && request.client_version < TransactionVersion::V2;
+    let is_acceptable = |TopicPartition { topic, partition }: &TopicPartition| {
+        image.topic_id(topic).is_some_and(|id| image.partition(id, *partition).is_some())
+            // AddOffsetsToTxn precedes the FindCoordinator request that creates this topic.
+            || (is_explicit && &**topic == OFFSETS_TOPIC)
+    };
+    let are_acceptable = request.partitions.iter().all(is_acceptable);
+    if are_acceptable { Ok(()) } else { Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) }
 }
 
 fn check_id(id: &str) -> Result<(), ErrorCode> {

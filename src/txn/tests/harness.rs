@@ -1,13 +1,15 @@
 //! A coordinator with an in-memory log, whose appends, commits and markers a test controls.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use base::{Instant, LeaderEpoch, Now, Offset, PartitionIndex, ProducerId, Token, TopicPartition};
+use base::{
+    Instant, LeaderEpoch, Now, Offset, PartitionIndex, ProducerId, Token, TopicPartition, Uuid,
+};
 use bytes::Bytes;
 use coordinator::{Coordinator, KeyValue, Output};
 use metadata::Image;
-use protocol::{ErrorCode, FeatureLevelRecord, Str};
+use protocol::{ErrorCode, FeatureLevelRecord, PartitionRecord, Str, TopicRecord};
 use records::{BatchBuilder, Batches, Compression, NewRecord};
 
 use crate::transaction::Transaction;
@@ -15,6 +17,17 @@ use crate::*;
 
 pub(super) const ID: &str = "id";
 pub(super) const TIMEOUT_MS: i32 = 60_000;
+
+/// An image with partitions 0 to 199 of topic `t`.
+static TOPIC: LazyLock<Image> = LazyLock::new(|| {
+    let (mut image, topic_id) = (Image::default(), Uuid([7; 16]));
+    image.replay(&TopicRecord { name: "t".into(), topic_id, ..Default::default() }.into()).unwrap();
+    for partition_id in 0..200 {
+        let record = PartitionRecord { partition_id, topic_id, ..Default::default() };
+        image.replay(&record.into()).unwrap();
+    }
+    image
+});
 
 pub(super) struct Harness {
     coordinator: Coordinator<TransactionCoordinator>,
@@ -267,7 +280,7 @@ fn coordinator(
 
 fn image(feature_level: i16) -> Arc<Image> {
     let name = "transaction.version".into();
-    let mut image = Image::default();
+    let mut image = TOPIC.clone();
     image.replay(&FeatureLevelRecord { name, feature_level, ..Default::default() }.into()).unwrap();
     Arc::new(image)
 }

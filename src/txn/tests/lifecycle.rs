@@ -137,6 +137,20 @@ fn a_transaction_at_the_size_limit_can_still_end() {
 }
 
 #[test]
+fn only_the_offsets_topic_can_be_added_before_it_is_known() {
+    const UNKNOWN: &str = "UNKNOWN_TOPIC_OR_PARTITION";
+    let mut harness = ongoing();
+    assert_eq!(harness.call(request("add0 0/0 200")), UNKNOWN);
+    for (text, expected) in
+        [("add0 0/0 0", "NONE"), ("verify 0/0 0", UNKNOWN), ("add 0/0 0", UNKNOWN)]
+    {
+        let Request::AddPartitions(mut add) = request(text) else { unreachable!() };
+        add.partitions[0].topic = "__consumer_offsets".into();
+        assert_eq!(harness.call(Request::AddPartitions(add)), expected, "{text}");
+    }
+}
+
+#[test]
 fn an_id_must_fit_a_record_key() {
     for (length, expected) in [(0, "INVALID_REQUEST"), (32_767, "0/0"), (32_768, "INVALID_REQUEST")]
     {
