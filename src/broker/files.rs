@@ -1,35 +1,46 @@
-//! File effects under way, and whose steps they are.
+//! Maps the tokens of file effects in flight to the components that issued them.
 
 use api::{Effects, FileEffect};
 use base::{Slab, Token};
 use commitlog::{DirectoryStep, LogStep};
 use intercom::{Message, PartitionKey};
 
-/// File effects of one shard under way at once: a few for each partition that opens or closes.
+/// A few for each partition that opens or closes.
 const FILE_STEPS_MAX: usize = 1 << 23;
 
-/// Whose step a file effect is.
+/// The purpose of a file effect.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum FileStep {
-    /// Of a partition's log.
-    Log(Token, LogStep),
-    /// Of a log directory's checkpoints, by the directory's index.
+    Replica(ReplicaStep),
+    /// The checkpoints of the log directory with this index.
     Directory(u16, DirectoryStep),
     /// Of a coordinator that loads, by its partition and its tag.
     Load(PartitionKey, u64),
-    /// A piece of a log that moves to another directory, by its partition and the copy.
-    Copy(Token, Token),
-    /// A copy that nobody wants is deleted, durably; by the partition and the copy.
-    Cancelled(Token, Token),
-    /// The mark in a copy's folder, by the partition and the copy.
-    CopyMark(Token, Token),
-    /// The same goes again; nobody waits for it.
-    Unmarked,
-    /// A call wants to know the size of a log directory's file system, by the directory's index.
+    /// A request's query for the disk space of the log directory with this index.
     Space(Token, u16),
 }
 
-/// The file effects under way.
+/// A file effect of the log manager.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ReplicaStep {
+    Log(Token, LogStep),
+    Move { source: Token, future: Token, step: MoveStep },
+}
+
+/// A file effect of a move between log directories.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum MoveStep {
+    /// Reads a chunk of the source.
+    Read,
+    /// Creates or syncs the future replica's marker file.
+    Mark,
+    /// Removes the marker file.
+    Unmark,
+    /// Syncs the log directory after a cancelled future replica was renamed.
+    SyncDeletion,
+}
+
+/// The file effects in flight.
 #[derive(Debug)]
 pub(crate) struct Files {
     steps: Slab<FileStep>,
@@ -42,7 +53,7 @@ impl Default for Files {
 }
 
 impl Files {
-    /// Asks the driver for `effect`, whose outcome comes back with the step that `name` makes.
+    /// Submits `effect`. Its outcome is routed by the step that `name` returns.
     pub(crate) fn file<T>(
         &mut self,
         effects: &mut Effects<Message>,
@@ -50,7 +61,7 @@ impl Files {
         name: impl FnOnce(T) -> FileStep,
     ) {
         let named = effect.map(|step| {
-            self.steps.insert(name(step)).expect("file effects are bounded by partitions and calls")
+            self.steps.insert(name(step)).expect("file effects are bounded by logs and requests")
         });
         effects.file(named);
     }
@@ -58,8 +69,8 @@ impl Files {
     /// The step that an outcome belongs to.
     ///
     /// # Panics
-    /// If the driver answered an effect twice.
+    /// If the driver completed an effect twice.
     pub(crate) fn done(&mut self, token: Token) -> FileStep {
-        self.steps.remove(token).expect("the driver answers a file effect once")
+        self.steps.remove(token).expect("the driver completes a file effect once")
     }
 }

@@ -23,7 +23,7 @@ use crate::cluster::InterBrokerClient;
 use crate::context::Context;
 use crate::files::Files;
 use crate::mail::Mail;
-use crate::owner::Position;
+use crate::replicas::FetchPosition;
 use crate::setup::{LogDirectorySetup, Setup};
 
 /// The id of topic `t`.
@@ -39,8 +39,8 @@ pub(crate) fn name(partition: i32) -> TopicPartition {
     TopicPartition { topic: "t".into(), partition: PartitionIndex(partition) }
 }
 
-pub(crate) fn position(offset: i64) -> Position {
-    Position {
+pub(crate) fn position(offset: i64) -> FetchPosition {
+    FetchPosition {
         leader_epoch: LeaderEpoch(0),
         offset: Offset(offset),
         last_epoch: LeaderEpoch(0),

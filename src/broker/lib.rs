@@ -3,7 +3,6 @@
 //! Depends on everything that decides, below it. Deliberately absent: whatever waits, and the
 //! decisions of the controller, which the quorum shard makes.
 
-mod check;
 mod cluster;
 mod context;
 mod coordinators;
@@ -12,18 +11,16 @@ mod files;
 mod fixture;
 mod handlers;
 mod log_dirs;
+mod logs;
 mod mail;
-mod owner;
-mod partition;
 mod producer_ids;
+mod replicas;
 mod replication;
-mod rules;
 mod scheduler;
 mod setup;
 mod shard;
 mod throttle;
 mod topics;
-mod watches;
 
 pub use handlers::api_descriptors;
 pub use setup::{LogDirectorySetup, Setup};

@@ -23,8 +23,9 @@ use crate::coordinators::Coordinators;
 use crate::files::{FileStep, Files};
 use crate::handlers::{Handlers, NodeState};
 use crate::log_dirs::{LogDirEvent, LogDirManager, LogDirs};
+use crate::logs::{NewLog, ReplicaEvent, StoredLog};
 use crate::mail::{Mail, Requester};
-use crate::owner::{Found, Notice, Opening, Owner};
+use crate::replicas::ReplicaManager;
 use crate::replication::{AlterPartitionManager, IsrOutcome, ReplicaFetcher};
 use crate::scheduler::{Scheduler, Task};
 use crate::setup::Setup;
@@ -110,7 +111,7 @@ impl Machine for Shard {
 #[derive(Debug)]
 struct Router {
     handlers: Handlers,
-    replicas: Owner,
+    replicas: ReplicaManager,
     coordinators: Coordinators,
     fetcher: ReplicaFetcher,
     alter_partition: AlterPartitionManager,
@@ -132,7 +133,7 @@ impl Router {
     fn new(setup: &Setup, random: Random) -> Self {
         Self {
             handlers: Handlers::new(setup, &random),
-            replicas: Owner::new(setup, random.fork("groups")),
+            replicas: ReplicaManager::new(setup, &random.fork("groups")),
             coordinators: Coordinators::new(setup, random.fork("groups")),
             fetcher: ReplicaFetcher::new(setup),
             alter_partition: AlterPartitionManager::default(),
@@ -207,14 +208,13 @@ impl Router {
         self.fetcher.process_responses(cx, &mut self.client, &mut self.replicas);
         self.coordinators.end_of_turn(cx, &mut self.replicas);
         self.replicas.end_of_turn(cx);
-        self.replicas.tell_news(cx);
         self.route_replica_events(cx);
         if self.lifecycle.is_active() {
             self.assignments.flush(cx);
             self.fetcher.send_fetches(cx, &mut self.client, &self.replicas);
         }
-        if self.replicas.has_proposals() && self.alter_partition.is_idle() {
-            self.alter_partition.send(cx, self.replicas.take_proposals());
+        if self.replicas.has_isr_changes() && self.alter_partition.is_idle() {
+            self.alter_partition.send(cx, self.replicas.take_isr_changes());
         }
         self.drain(cx);
         self.handlers.end_of_turn(cx);
@@ -223,15 +223,7 @@ impl Router {
 
     fn on_file(&mut self, cx: &mut Context<'_>, token: Token, outcome: FileOutcome) {
         match cx.files.done(token) {
-            FileStep::Log(partition, step) => self.replicas.on_file(cx, partition, step, outcome),
-            FileStep::Copy(log, copy) => self.replicas.piece_read(cx, log, copy, outcome),
-            FileStep::Cancelled(log, copy) => {
-                self.replicas.copy_is_cancelled(cx, log, copy, outcome.done());
-            }
-            FileStep::CopyMark(log, copy) => {
-                self.replicas.copy_is_marked(cx, log, copy, outcome.done());
-            }
-            FileStep::Unmarked => {}
+            FileStep::Replica(step) => self.replicas.on_file(cx, step, outcome),
             FileStep::Load(key, tag) => {
                 self.coordinators.on_file_read(cx, &mut self.replicas, key, tag, outcome)
             }
@@ -254,7 +246,7 @@ impl Router {
         self.client.on_time(cx);
         self.acceptor.on_time(cx);
         let retries = self.alter_partition.due_retries(cx.now.mono);
-        self.replicas.propose_again(cx, &retries);
+        self.replicas.retry_isr_changes(cx, &retries);
         while let Some(task) = self.scheduler.next_due(cx.now.mono, &cx.setup.config.simple) {
             match task {
                 Task::HighWatermarkCheckpoint if !self.replicas.needs_high_watermarks() => {}
@@ -263,21 +255,20 @@ impl Router {
                 }
                 Task::Retention => self.replicas.apply_retention(),
                 Task::Cleaning if self.lifecycle.is_stopping() => {}
-                Task::Cleaning => self.replicas.clean_next(),
+                Task::Cleaning => self.replicas.start_cleaning(),
                 Task::ProducerExpiration => self.replicas.expire_producers(),
-                Task::IsrShrink => self.replicas.look_at_isrs(cx),
+                Task::IsrShrink => self.replicas.shrink_isrs(cx),
             }
         }
     }
 
     fn next_timer(&self, now: Instant) -> Instant {
-        if self.replicas.has_work() || self.replicas.has_touched() || self.client.has_completions()
-        {
+        if self.replicas.has_work() || self.client.has_completions() {
             return now;
         }
         let timers = [
             self.handlers.next_timer(now),
-            self.replicas.next_alarm(),
+            self.replicas.next_timer(),
             self.coordinators.next_timer(now),
             self.fetcher.next_timer(),
             self.alter_partition.next_timer(),
@@ -347,8 +338,7 @@ impl Router {
             }
             Request::CloseLogs => self.close_logs(cx),
             Request::MoveReplicas(moves) => self.move_replicas(cx, requester, &moves),
-            Request::Unwatch(socket) => self.replicas.unwatch_connection(requester.shard, socket),
-            request => self.replicas.ask(cx, requester, request),
+            request => self.replicas.handle_request(cx, requester, request),
         }
     }
 
@@ -367,7 +357,7 @@ impl Router {
             QuorumReply::AlterPartition(response) => self.on_alter_partition(cx, &response),
             QuorumReply::AssignDirectories(is_accepted) => {
                 for (key, directory) in self.assignments.on_response(is_accepted) {
-                    self.replicas.assigned(cx, key, directory);
+                    self.replicas.directory_assigned(cx, key, directory);
                 }
             }
             QuorumReply::AllocateProducerIds(_) => unreachable!("only handlers request those"),
@@ -378,9 +368,11 @@ impl Router {
         for (key, outcome) in self.alter_partition.on_response(cx.now.mono, response) {
             match outcome {
                 IsrOutcome::Accepted(epochs, isr) => {
-                    self.replicas.isr_changed(cx, key, epochs, &isr)
+                    self.replicas.isr_change_accepted(cx, key, epochs, &isr)
                 }
-                IsrOutcome::Rejected(epoch, why) => self.replicas.isr_refused(key, epoch, why),
+                IsrOutcome::Rejected(epoch, why) => {
+                    self.replicas.isr_change_rejected(key, epoch, why)
+                }
             }
         }
     }
@@ -393,7 +385,7 @@ impl Router {
             if owned.is_some_and(|(_, owner)| owner != cx.setup.shard) {
                 continue;
             }
-            if owned.is_none_or(|(key, _)| !self.replicas.has(key)) {
+            if owned.is_none_or(|(key, _)| !self.replicas.contains(key)) {
                 self.log_dirs.prefer(partition, *directory);
             }
             if let Some((key, _)) = *owned {
@@ -433,14 +425,14 @@ impl Router {
             self.reload_config(cx, &view.image);
         }
         self.add_deferred_replicas(cx);
-        let is_hosted = |key| self.replicas.has(key);
+        let is_hosted = |key| self.replicas.contains(key);
         let changes = self.publisher.changes_since(old, view, &self.config, &is_hosted);
         self.apply_changes(cx, changes);
     }
 
     fn reload_config(&mut self, cx: &mut Context<'_>, image: &Image) {
         self.config.reload(cx.setup, image);
-        self.replicas.limit_moves(self.config.move_rate());
+        self.replicas.set_move_rate(self.config.move_rate());
         self.fetcher.reconfigure(&self.config.current().simple);
         self.log_dirs.reconfigure(self.config.current());
         self.lifecycle.report_directories(cx, &self.log_dirs);
@@ -448,7 +440,7 @@ impl Router {
 
     fn add_deferred_replicas(&mut self, cx: &mut Context<'_>) {
         let Some(view) = cx.view.filter(|_| self.lifecycle.is_active()) else { return };
-        let is_hosted = |key| self.replicas.has(key);
+        let is_hosted = |key| self.replicas.contains(key);
         let changes = self.publisher.deferred_changes(view, &self.config, &is_hosted);
         self.apply_changes(cx, changes);
     }
@@ -459,17 +451,17 @@ impl Router {
                 ReplicaChange::Add(replica) => self.add_replica(cx, replica),
                 ReplicaChange::Update(key, state) => {
                     self.fetcher.set_leader(key, state.leader);
-                    self.replicas.set_state(cx, key, &state);
+                    self.replicas.update_partition(cx, key, &state);
                     // Another process with this node id may have changed the assignment.
-                    if let Some(directory) = self.replicas.resting_place(key) {
+                    if let Some(directory) = self.replicas.log_manager().settled_directory(key) {
                         self.assignments.reconcile(cx, key, directory);
                     }
                 }
-                ReplicaChange::Reconfigure(key, config) => self.replicas.set_rules(key, &config),
+                ReplicaChange::Reconfigure(key, config) => self.replicas.set_config(key, &config),
                 ReplicaChange::Delete(key, offset) => {
                     self.deletions.on_deleted(offset);
                     self.fetcher.remove(key);
-                    self.replicas.delete(cx, key, offset, Uuid::random(&mut self.random));
+                    self.replicas.delete_partition(cx, key, offset, Uuid::random(&mut self.random));
                 }
             }
         }
@@ -480,18 +472,19 @@ impl Router {
         let assigned = state.directory_of(cx.setup.node);
         let (directory, stored) = self.log_dirs.locate(&name, assigned).unwrap_or_else(|| {
             let placed = cx.view.and_then(|view| view.placement.directory(key));
-            let log_counts = |directories| self.replicas.logs_per_directory(directories);
-            (self.log_dirs.choose(placed, log_counts), Found::Nothing)
+            let log_counts =
+                |directories| self.replicas.log_manager().logs_per_directory(directories);
+            (self.log_dirs.choose(placed, log_counts), StoredLog::Absent)
         });
-        if stored == Found::Nothing && !self.deletions.has_fresh_checkpoints() {
+        if stored == StoredLog::Absent && !self.deletions.has_fresh_checkpoints() {
             return self.publisher.defer(key);
         }
         self.log_dirs.clear_preference(&name);
         self.fetcher.set_leader(key, state.leader);
         let future = self.log_dirs.future_log(&name);
         let path = cx.setup.log_directories[usize::from(directory)].path.join(name.to_string());
-        let partition = Opening { key, name, directory, path, rules: config, state, found: stored };
-        self.replicas.take_in(cx, partition);
+        let log = NewLog { key, name, directory, path, config, stored };
+        self.replicas.add_partition(cx, log, &state);
         if let Some(future) = future {
             let is_assigned = assigned == Some(future.directory_id);
             let log = (future.name, future.checkpoints);
@@ -503,27 +496,29 @@ impl Router {
 /// Logs, log directories and checkpoints.
 impl Router {
     fn route_replica_events(&mut self, cx: &mut Context<'_>) {
-        for event in self.replicas.take_notices() {
+        for event in self.replicas.take_events() {
             match event {
-                Notice::Opened(key, directory) => {
+                ReplicaEvent::Opened(key, directory) => {
                     self.assignments.reconcile(cx, key, directory);
                     self.advance_deletions(cx);
                 }
-                Notice::Stray(key) => {
+                ReplicaEvent::Stray(key) => {
                     self.publisher.defer(key);
                     self.add_deferred_replicas(cx);
                     self.advance_deletions(cx);
                 }
-                Notice::Left => self.advance_deletions(cx),
-                Notice::InDirectory(key, directory) => self.assignments.assign(cx, key, directory),
-                Notice::Moved => self.request_checkpoint(cx),
-                Notice::Cleaned => self.scheduler.on_log_cleaned(cx.now.mono),
-                Notice::Refused(key) => self.fetcher.back_off(cx.now.mono, key),
-                Notice::DirectoryFailed(directory, error) => {
+                ReplicaEvent::NameReleased => self.advance_deletions(cx),
+                ReplicaEvent::AssignDirectory(key, directory) => {
+                    self.assignments.assign(cx, key, directory)
+                }
+                ReplicaEvent::Moved => self.request_checkpoint(cx),
+                ReplicaEvent::Cleaned => self.scheduler.on_log_cleaned(cx.now.mono),
+                ReplicaEvent::FollowerAppendFailed(key) => self.fetcher.back_off(cx.now.mono, key),
+                ReplicaEvent::DirectoryFailed(directory, error) => {
                     let request = Request::DirectoryFailed { directory, error };
                     cx.request(Setup::PRIMARY, Token::NONE, request);
                 }
-                Notice::AllClosed => self.on_logs_closed(cx),
+                ReplicaEvent::AllClosed => self.on_logs_closed(cx),
             }
         }
     }
@@ -554,7 +549,11 @@ impl Router {
 
     fn advance_deletions(&mut self, cx: &mut Context<'_>) {
         if self.lifecycle.is_active()
-            && self.deletions.advance(cx, self.renamed_offset(cx), self.replicas.is_opening())
+            && self.deletions.advance(
+                cx,
+                self.renamed_offset(cx),
+                self.replicas.logs().is_any_loading(),
+            )
         {
             self.request_checkpoint(cx);
         }
@@ -562,7 +561,8 @@ impl Router {
 
     /// The metadata offset up to which the directories of deleted logs have been renamed.
     fn renamed_offset(&self, cx: &Context<'_>) -> Offset {
-        let pending = self.replicas.leaving_since().map(|first| first.plus(-1));
+        let pending =
+            self.replicas.log_manager().oldest_pending_deletion().map(|first| first.plus(-1));
         pending.or(cx.image.map(|image| image.provenance().last_offset)).unwrap_or(Offset(-1))
     }
 
@@ -576,10 +576,13 @@ impl Router {
     fn report_positions(&self, cx: &mut Context<'_>, is_final: bool) {
         let report = CheckpointReport {
             settled: self.renamed_offset(cx),
-            positions: self.log_dirs.has_opened_logs().then(|| self.replicas.positions()),
+            positions: self
+                .log_dirs
+                .has_opened_logs()
+                .then(|| self.replicas.log_manager().positions()),
             is_final,
             unclean_directories: match is_final {
-                true => self.replicas.unclosed_directories(),
+                true => self.replicas.log_manager().unclosed_directories(),
                 false => Vec::new(),
             },
         };

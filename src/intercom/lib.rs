@@ -20,11 +20,6 @@ pub use message::{
     Message, Published, Reply, Request,
 };
 pub use metadata::Endpoint;
-pub use partition::{
-    ActiveProducer, AppendPartition, AppendRequest, AppendResult, Appended, ClientLocation,
-    DeletePartition, Deleted, EpochEnd, EpochEndPartition, FetchParams, FetchPartition,
-    FetchSource, Fetched, Follower, FoundOffset, FoundProducers, LogSize, OffsetsPartition,
-    PartitionUpdate, ProducersPartition, WantedDirectory, Watch,
-};
+pub use partition::*;
 pub use placement::{PartitionKey, Placement};
 pub use quorum::{ProducerIdBlock, QuorumReply, QuorumRequest};

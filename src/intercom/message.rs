@@ -9,9 +9,8 @@ use metadata::Image;
 use protocol::ErrorCode;
 
 use crate::partition::{
-    AppendRequest, AppendResult, DeletePartition, Deleted, EpochEnd, EpochEndPartition,
-    FetchParams, Fetched, FoundOffset, FoundProducers, LogSize, OffsetsPartition, PartitionUpdate,
-    ProducersPartition, WantedDirectory,
+    AppendRequest, AppendResult, FetchParams, Fetched, LogSize, Operation, OperationOutput,
+    PartitionUpdate, WantedDirectory,
 };
 use crate::placement::{PartitionKey, Placement};
 use crate::quorum::{QuorumReply, QuorumRequest};
@@ -76,14 +75,8 @@ pub enum Request {
     Append(AppendRequest),
     /// Read partitions.
     Fetch(FetchParams),
-    /// Find offsets.
-    Offsets(Vec<OffsetsPartition>),
-    /// Find the ends of epochs.
-    EpochEnds(Vec<EpochEndPartition>),
-    /// Tell who writes to partitions.
-    Producers(Vec<ProducersPartition>),
-    /// Move log start offsets.
-    DeleteRecords(Vec<DeletePartition>),
+    /// Runs one operation on each partition.
+    Partitions(Vec<(PartitionKey, Operation)>),
     /// Of the coordinators of groups.
     Group(Vec<CoordinatorRequest<GroupCall>>),
     /// Requests for transaction coordinators.
@@ -122,14 +115,8 @@ pub enum Reply {
     Append(AppendResult),
     /// To a read, in its order.
     Fetch(Vec<Fetched>),
-    /// To a search for offsets, in its order.
-    Offsets(Vec<FoundOffset>),
-    /// To a search for the ends of epochs, in its order.
-    EpochEnds(Vec<EpochEnd>),
-    /// Who writes to partitions, in the order of the question.
-    Producers(Vec<FoundProducers>),
-    /// To a move of log start offsets, in its order.
-    DeleteRecords(Vec<Deleted>),
+    /// The result of each operation, in request order.
+    Partitions(Vec<Result<OperationOutput, ErrorCode>>),
     /// Of the coordinators, in the order of what they were asked.
     Group(Vec<GroupReply>),
     /// The responses of transaction coordinators, in request order.

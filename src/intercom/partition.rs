@@ -1,4 +1,4 @@
-//! What a connection's home shard asks of the shard that owns a partition.
+//! Requests from a connection's home shard to the shard that owns a partition, and their results.
 
 use std::sync::Arc;
 
@@ -11,52 +11,51 @@ use protocol::{ErrorCode, Str};
 
 use crate::PartitionKey;
 
-/// Append these batches (Produce, and what coordinators write).
+/// One owner's part of a Produce request.
 #[derive(Debug)]
 pub struct AppendRequest {
-    /// One entry a partition, in the order of the request.
+    /// One entry per partition, in request order.
     pub partitions: Vec<AppendPartition>,
 }
 
-/// What goes to one partition.
+/// One partition of an [`AppendRequest`].
 #[derive(Clone, Debug)]
 pub struct AppendPartition {
-    /// Which.
+    /// The partition.
     pub key: PartitionKey,
-    /// The batches as the client sent them: unchecked, a slice of what was received.
+    /// The client's batch, not yet validated: a slice of the receive buffer.
     pub records: Bytes,
-    /// Whether the answer waits until every in-sync replica has them (`acks=all`).
+    /// `acks=all`.
     pub needs_all: bool,
 }
 
-/// What came of an [`AppendRequest`], in its order. It comes when every partition's records are as
-/// durable as the topic's flush policy demands.
+/// The reply to an [`AppendRequest`], sent once every partition has met its flush policy and acks.
 #[derive(Debug)]
 pub struct AppendResult {
-    /// One entry a partition.
+    /// One entry per partition, in request order.
     pub partitions: Vec<Appended>,
 }
 
-/// What came of an append to one partition.
+/// The result of an append to one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// `NONE`, or why nothing was appended.
+    /// The partition's error code.
     pub error: ErrorCode,
-    /// A sentence for the client, where the code does not say enough.
+    /// An error message for the client.
     pub message: Option<String>,
     /// The offset of the first record; −1 with an error.
     pub base_offset: Offset,
-    /// The time that the broker put into the records, −1 where the topic keeps the client's.
+    /// The broker's timestamp; −1 unless the topic uses LogAppendTime.
     pub log_append_time_ms: i64,
-    /// The first offset that the log still has; −1 with an error.
+    /// The log start offset; −1 with an error.
     pub log_start_offset: Offset,
-    /// The records that caused the whole batch to be refused: index in the batch, and why.
+    /// The invalid records: index in the batch, and error message.
     pub record_errors: Vec<(i32, String)>,
 }
 
 impl Appended {
-    /// A refusal.
-    pub fn refused(error: ErrorCode, message: Option<String>) -> Self {
+    /// A failed append.
+    pub fn rejected(error: ErrorCode, message: Option<String>) -> Self {
         Self {
             error,
             message,
@@ -68,20 +67,20 @@ impl Appended {
     }
 }
 
-/// Read these partitions (Fetch).
+/// One owner's part of a Fetch request.
 #[derive(Clone, Debug)]
 pub struct FetchParams {
-    /// One entry a partition, in the order in which they are to be served.
+    /// One entry per partition, in request order.
     pub partitions: Vec<FetchPartition>,
-    /// How many bytes of records the whole request may still have.
+    /// The byte limit of the response.
     pub bytes_max: u32,
-    /// Whether only what is below the last stable offset may be read.
+    /// Whether reads stop at the last stable offset.
     pub read_committed: bool,
-    /// Which follower reads, if one does: all that is written, and the leader notes how far it is.
+    /// Set for a replica fetch, which reads to the log end and reports the follower's progress.
     pub follower: Option<Follower>,
     /// Which replicas may serve the request.
     pub source: FetchSource,
-    /// Who waits where there is too little.
+    /// Set if the request waits when there is too little data.
     pub watch: Option<Watch>,
 }
 
@@ -108,7 +107,7 @@ pub struct ClientLocation {
 /// A broker that fetches as a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Follower {
-    /// Which.
+    /// Its broker id.
     pub node: NodeId,
     /// Its broker epoch, or −1.
     pub broker_epoch: i64,
@@ -121,74 +120,71 @@ pub struct Follower {
 /// One partition of a [`FetchParams`].
 #[derive(Clone, Copy, Debug)]
 pub struct FetchPartition {
-    /// Which.
+    /// The partition.
     pub key: PartitionKey,
-    /// From where on.
+    /// The fetch offset.
     pub offset: Offset,
-    /// At most this many bytes, but for a first batch that is larger.
+    /// The partition's byte limit. The first batch of a response may exceed it.
     pub bytes_max: u32,
-    /// The leader epoch that the client knows, or −1.
+    /// The client's current leader epoch, or −1.
     pub leader_epoch: LeaderEpoch,
-    /// The epoch of the last record that it has, or −1.
+    /// The epoch of the fetcher's last record, or −1.
     pub last_epoch: LeaderEpoch,
-    /// Where the log of a follower begins.
+    /// The log start offset of a follower.
     pub log_start: Offset,
     /// The high watermark of a follower; `i64::MAX` if the request has none.
     pub high_watermark: Offset,
 }
 
-/// Who waits for more than a [`FetchParams`] found. The owner reads again when there is news, and
-/// tells what it has once when it is enough ([`PartitionUpdate`]).
+/// Parks a fetch in the owner's purgatory. The owner reads again when a partition changes, and
+/// sends one [`PartitionUpdate`] when there is enough data.
 #[derive(Clone, Copy, Debug)]
 pub struct Watch {
-    /// The call that waits.
-    pub call: Token,
-    /// The connection that it came by. A connection waits for one call at a time: a new watch of
-    /// it replaces the old one.
+    /// The pending request on the home shard.
+    pub request: Token,
+    /// Its connection. A new watch replaces the connection's previous one.
     pub connection: SocketId,
-    /// With so many bytes the request can be answered.
+    /// The request's minimum bytes.
     pub bytes_min: u32,
-    /// Whether other owners are asked too. Then each tells all that is new, as none knows what
-    /// the others have; one that is asked alone tells nothing below `bytes_min`.
+    /// Whether the fetch spans several owners. Each then reports any new data, because only the
+    /// home shard knows the total.
     pub is_shared: bool,
-    /// Nobody waits any more after this.
+    /// The deadline.
     pub until: Instant,
 }
 
-/// What a [`Watch`] has waited for.
+/// The data that completes a [`Watch`].
 #[derive(Debug)]
 pub struct PartitionUpdate {
-    /// The call that waits.
-    pub call: Token,
-    /// As in the answer to its ask: one entry a partition, in its order.
+    /// The pending request on the home shard.
+    pub request: Token,
+    /// One entry per partition, in request order.
     pub partitions: Vec<Fetched>,
 }
 
-/// What one partition has.
+/// The result of a read from one partition.
 #[derive(Debug)]
 pub struct Fetched {
-    /// `NONE`, or why there are no records.
+    /// The partition's error code.
     pub error: ErrorCode,
-    /// Records below it are on every replica; −1 with an error.
+    /// The high watermark; −1 with an error.
     pub high_watermark: Offset,
-    /// Records below it belong to decided transactions; −1 with an error.
+    /// The last stable offset; −1 with an error.
     pub last_stable_offset: Offset,
-    /// The first offset that the log still has; −1 with an error.
+    /// The log start offset; −1 with an error.
     pub log_start_offset: Offset,
-    /// The records: whole batches but for the last one, which may be cut.
+    /// The batches. The last one may be incomplete.
     pub parts: Vec<Part>,
-    /// How many bytes `parts` have.
+    /// The size of `parts`.
     pub bytes: u32,
     /// What counts towards the request's minimum bytes: the backlog up to the byte limit, even if
     /// whole batches do not fill it. [`Fetched::ENOUGH`] if the response must not wait.
     pub bytes_available: u32,
-    /// How many bytes of `parts` are kept at least when they are cut: a whole batch.
-    pub bytes_uncut: u32,
-    /// Who aborted a transaction that has records among them, and where it began; only for those
-    /// who read what was committed.
+    /// A prefix of this size contains at least the first batch.
+    pub first_batch_bytes: u32,
+    /// For `read_committed`: the producer and first offset of each aborted transaction in `parts`.
     pub aborted: Vec<(ProducerId, Offset)>,
-    /// Where there are none, as what the reader has last is not in this log: the largest epoch up
-    /// to that of its last record, and where it ends here.
+    /// The last common epoch and its end offset, if the fetcher's log has diverged.
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// The follower that the consumer should read from instead. There are no records then.
     pub preferred_replica: Option<NodeId>,
@@ -199,7 +195,7 @@ impl Fetched {
     pub const ENOUGH: u32 = u32::MAX;
 
     /// A partition that cannot be read.
-    pub fn refused(error: ErrorCode) -> Self {
+    pub fn rejected(error: ErrorCode) -> Self {
         Self {
             error,
             high_watermark: Offset(-1),
@@ -208,20 +204,19 @@ impl Fetched {
             parts: Vec::new(),
             bytes: 0,
             bytes_available: Self::ENOUGH,
-            bytes_uncut: 0,
+            first_batch_bytes: 0,
             aborted: Vec::new(),
             diverging: None,
             preferred_replica: None,
         }
     }
 
-    /// Cuts the records to what is left of a request's bytes, or leaves none where no whole batch
-    /// would be left (`ReplicaManager.readFromLog`: the last batch may be cut, the first may not).
-    pub fn cut_to(&mut self, bytes_max: u32) {
+    /// Truncates the records to `bytes_max`, or drops them if the first batch would not fit.
+    pub fn truncate(&mut self, bytes_max: u32) {
         if self.bytes <= bytes_max {
             return;
         }
-        self.bytes = if self.bytes_uncut <= bytes_max { bytes_max } else { 0 };
+        self.bytes = if self.first_batch_bytes <= bytes_max { bytes_max } else { 0 };
         let mut left = self.bytes as usize;
         self.parts.retain_mut(|part| {
             part.truncate(left);
@@ -231,119 +226,124 @@ impl Fetched {
     }
 }
 
-/// Find an offset (ListOffsets).
+/// A typed operation on one partition. It travels as an [`Operation`], and its result is an
+/// [`OperationOutput`] or an error code.
+pub trait PartitionOperation: Into<Operation> + 'static {
+    /// What it returns on success.
+    type Output: 'static;
+
+    /// Unwraps the owner's output.
+    ///
+    /// # Panics
+    /// If that belongs to another operation.
+    fn output(output: OperationOutput) -> Self::Output;
+}
+
+macro_rules! operations {
+    ($($name:ident => $output:ty,)*) => {
+        /// Any [`PartitionOperation`].
+        #[derive(Clone, Debug)]
+        pub enum Operation {
+            $(#[doc = concat!("See [`", stringify!($name), "`].")] $name($name),)*
+        }
+
+        /// The output of any [`PartitionOperation`].
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        pub enum OperationOutput {
+            $(#[doc = concat!("See [`", stringify!($name), "`].")] $name($output),)*
+        }
+
+        $(impl From<$name> for Operation {
+            fn from(operation: $name) -> Self {
+                Self::$name(operation)
+            }
+        }
+
+        impl PartitionOperation for $name {
+            type Output = $output;
+
+            fn output(output: OperationOutput) -> $output {
+                match output {
+                    OperationOutput::$name(output) => output,
+                    other => unreachable!("{other:?} is the output of another operation"),
+                }
+            }
+        })*
+    };
+}
+
+operations! {
+    ListOffset => FoundOffset,
+    FindEpochEnd => EpochEnd,
+    DeleteRecords => Offset,
+    DescribeProducers => Vec<ActiveProducer>,
+}
+
+/// Finds an offset by timestamp (ListOffsets).
 #[derive(Clone, Copy, Debug)]
-pub struct OffsetsPartition {
-    /// Which.
-    pub key: PartitionKey,
-    /// The leader epoch that the client knows, or −1.
+pub struct ListOffset {
+    /// The client's current leader epoch, or −1.
     pub leader_epoch: LeaderEpoch,
-    /// A time in milliseconds, or one of the special values of ListOffsets (−1 latest,
-    /// −2 earliest, −3 max timestamp, −4 earliest local, −5 latest tiered, −6 earliest pending
-    /// upload).
+    /// Milliseconds since 1970, or one of the negative special values of ListOffsets.
     pub timestamp: i64,
     /// Whether "latest" means the last stable offset.
     pub read_committed: bool,
-    /// Whether a follower asks, for which "latest" means the end of the log.
+    /// Whether "latest" means the log end offset.
     pub is_follower: bool,
 }
 
-/// An offset that was found.
+/// The output of [`ListOffset`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundOffset {
-    /// `NONE`, or why there is none.
-    pub error: ErrorCode,
-    /// The offset; −1 where no record is that late.
+    /// The record's offset.
     pub offset: Offset,
-    /// The record's timestamp; −1 where a special value was asked for.
+    /// The record's timestamp; −1 for the earliest and latest offsets.
     pub timestamp: i64,
-    /// The leader epoch of the record, or −1.
+    /// The record's leader epoch, or −1.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl FoundOffset {
-    /// An offset that cannot be found.
-    pub fn refused(error: ErrorCode) -> Self {
-        Self { error, offset: Offset(-1), timestamp: -1, leader_epoch: LeaderEpoch::NONE }
-    }
+    /// No record matches.
+    pub const NONE: Self =
+        Self { offset: Offset(-1), timestamp: -1, leader_epoch: LeaderEpoch::NONE };
 }
 
-/// Find the end of an epoch (OffsetForLeaderEpoch).
+/// Finds the end offset of a leader epoch (OffsetForLeaderEpoch).
 #[derive(Clone, Copy, Debug)]
-pub struct EpochEndPartition {
-    /// Which partition.
-    pub key: PartitionKey,
-    /// The leader epoch that the client knows, or −1.
+pub struct FindEpochEnd {
+    /// The client's current leader epoch, or −1.
     pub current_epoch: LeaderEpoch,
-    /// The epoch whose end is asked for.
+    /// The requested epoch.
     pub epoch: LeaderEpoch,
 }
 
-/// Where an epoch ends.
+/// The output of [`FindEpochEnd`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// `NONE`, or why it is not known.
-    pub error: ErrorCode,
-    /// The largest epoch that is at most the one asked for; −1 where there is none.
+    /// The largest epoch up to the requested one, or −1.
     pub epoch: LeaderEpoch,
-    /// The offset behind its last record; −1 where there is none.
+    /// The offset after its last record, or −1.
     pub end_offset: Offset,
 }
 
-impl EpochEnd {
-    /// An epoch whose end cannot be told.
-    pub fn refused(error: ErrorCode) -> Self {
-        Self { error, epoch: LeaderEpoch::NONE, end_offset: Offset(-1) }
-    }
-}
-
-/// Move the log start offset (DeleteRecords).
+/// Advances the log start offset. Returns the low watermark once the live replicas have followed.
 #[derive(Clone, Copy, Debug)]
-pub struct DeletePartition {
-    /// Which partition.
-    pub key: PartitionKey,
-    /// Records below it go; −1 for the high watermark.
+pub struct DeleteRecords {
+    /// The new log start offset; −1 for the high watermark.
     pub before: Offset,
 }
 
-/// What came of a [`DeletePartition`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Deleted {
-    /// `NONE`, or why nothing was deleted.
-    pub error: ErrorCode,
-    /// The new log start offset (the field's name in Kafka is low watermark); −1 with an error.
-    pub low_watermark: Offset,
-}
-
-impl Deleted {
-    /// A partition whose start cannot be moved.
-    pub fn refused(error: ErrorCode) -> Self {
-        Self { error, low_watermark: Offset(-1) }
-    }
-}
-
-/// Tell who writes to a partition (DescribeProducers).
+/// Lists the partition's producers, in no particular order.
 #[derive(Clone, Copy, Debug)]
-pub struct ProducersPartition {
-    /// Which.
-    pub key: PartitionKey,
-}
+pub struct DescribeProducers;
 
-/// Who writes to a partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FoundProducers {
-    /// `NONE`, or why it is not known.
-    pub error: ErrorCode,
-    /// The producers that are remembered, in no particular order.
-    pub producers: Vec<ActiveProducer>,
-}
-
-/// One producer that is remembered.
+/// The state of one producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActiveProducer {
-    /// Who.
+    /// The producer.
     pub producer_id: ProducerId,
-    /// The epoch that wrote last, −1 for none.
+    /// Its latest epoch, or −1.
     pub producer_epoch: ProducerEpoch,
     /// The sequence of its last record, −1 for none in this epoch.
     pub last_sequence: i32,
@@ -351,41 +351,34 @@ pub struct ActiveProducer {
     pub last_timestamp: i64,
     /// The epoch of the coordinator that ended its last transaction, −1 for none.
     pub coordinator_epoch: i32,
-    /// Where its open transaction begins.
+    /// The first offset of its open transaction.
     pub transaction_start: Option<Offset>,
 }
 
-impl FoundProducers {
-    /// A partition whose producers cannot be told.
-    pub fn refused(error: ErrorCode) -> Self {
-        Self { error, producers: Vec::new() }
-    }
-}
-
-/// One log in the answer of DescribeLogDirs.
+/// One log of a DescribeLogDirs response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogSize {
-    /// Which partition.
+    /// The partition.
     pub key: PartitionKey,
-    /// In which of the node's log directories, by index.
+    /// The index of its log directory.
     pub directory: u16,
     /// Bytes of its segments.
     pub size_bytes: u64,
-    /// By how many offsets it is behind the log that it copies; −1 where that is offline.
+    /// The lag of a future replica; −1 if the current log is offline.
     pub offset_lag: i64,
-    /// Whether it is a copy that will take the place of a log in another directory.
+    /// Whether it is a future replica.
     pub is_future: bool,
 }
 
-/// Keep a replica in this log directory (AlterReplicaLogDirs). It is told to every data shard:
-/// whoever makes the log of a partition that is not there yet has to know.
+/// One replica of AlterReplicaLogDirs. Every data shard gets it, because any of them may create a
+/// partition that does not exist yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WantedDirectory {
-    /// Which partition.
+    /// The partition.
     pub partition: TopicPartition,
-    /// The same, and who owns it and answers; none while nobody does.
+    /// Its key and the owner, which replies; `None` if it has no owner yet.
     pub owned: Option<(PartitionKey, ShardId)>,
-    /// The directory, by its index.
+    /// The index of the target log directory.
     pub directory: u16,
 }
 
@@ -394,18 +387,18 @@ mod tests {
     use super::*;
     use api::{FileRef, FileSlice};
 
-    fn fetched(bytes_uncut: u32) -> Fetched {
+    fn fetched(first_batch_bytes: u32) -> Fetched {
         let file = FileRef::new("/data/t-0/0.log");
         let parts = vec![
             Part::Bytes(Bytes::from_static(&[1; 10])),
             Part::File(FileSlice { file, position: 7, length: 20 }),
             Part::Bytes(Bytes::from_static(&[2; 5])),
         ];
-        Fetched { parts, bytes: 35, bytes_uncut, ..Fetched::refused(ErrorCode::NONE) }
+        Fetched { parts, bytes: 35, first_batch_bytes, ..Fetched::rejected(ErrorCode::NONE) }
     }
 
     #[test]
-    fn records_are_cut_to_what_is_left_but_for_a_first_batch() {
+    fn truncation_never_splits_the_first_batch() {
         for (bytes_max, expected) in [
             (99, vec![10, 20, 5]),
             (35, vec![10, 20, 5]),
@@ -417,7 +410,7 @@ mod tests {
             (0, vec![]),
         ] {
             let mut fetched = fetched(10);
-            fetched.cut_to(bytes_max);
+            fetched.truncate(bytes_max);
             let lengths: Vec<usize> = fetched.parts.iter().map(Part::len).collect();
             assert_eq!(lengths, expected, "{bytes_max}");
             assert_eq!(fetched.bytes as usize, lengths.iter().sum(), "{bytes_max}");

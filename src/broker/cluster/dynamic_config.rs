@@ -6,7 +6,7 @@ use std::sync::Arc;
 use config::{BrokerConfig, Layers, Pairs};
 use metadata::{Image, Resource, ResourceType};
 
-use crate::rules::TopicRules;
+use crate::logs::PartitionConfig;
 use crate::setup::Setup;
 
 const MOVE_RATE_KEY: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
@@ -60,14 +60,14 @@ impl DynamicConfig {
     }
 
     /// A topic's overrides on top of the broker's defaults. If one is invalid, all are ignored.
-    pub(crate) fn topic(&self, image: &Image, topic: &str) -> Arc<TopicRules> {
+    pub(crate) fn topic(&self, image: &Image, topic: &str) -> Arc<PartitionConfig> {
         let broker = self.current();
         let config = broker.topic_config(&overrides(image, &Resource::topic(topic)));
         let config = config.unwrap_or_else(|error| {
             tracing::error!(topic, error = ?error.to_string(), "ignoring invalid topic config");
             broker.topic_config(&Pairs::new()).expect("the broker's defaults were validated")
         });
-        Arc::new(TopicRules::of(&config, broker))
+        Arc::new(PartitionConfig::new(&config, broker))
     }
 }
 

@@ -8,7 +8,7 @@ use intercom::{PartitionKey, Published};
 use metadata::{Change, Image, Partition, ResourceType, Topic, TopicChange};
 
 use super::dynamic_config::DynamicConfig;
-use crate::rules::TopicRules;
+use crate::logs::PartitionConfig;
 use crate::setup::Setup;
 
 /// A replica that the shard must start hosting.
@@ -17,7 +17,7 @@ pub(crate) struct AssignedReplica {
     pub(crate) key: PartitionKey,
     pub(crate) name: TopicPartition,
     pub(crate) state: Arc<Partition>,
-    pub(crate) config: Arc<TopicRules>,
+    pub(crate) config: Arc<PartitionConfig>,
 }
 
 /// A change to one replica. Changes must be applied in order.
@@ -26,7 +26,7 @@ pub(crate) enum ReplicaChange {
     Add(AssignedReplica),
     /// The leader, ISR, replica set or directory changed.
     Update(PartitionKey, Arc<Partition>),
-    Reconfigure(PartitionKey, Arc<TopicRules>),
+    Reconfigure(PartitionKey, Arc<PartitionConfig>),
     /// The image at this offset deleted the topic or reassigned the replica.
     Delete(PartitionKey, Offset),
 }

@@ -13,7 +13,7 @@ use super::loader::{Loader, Progress};
 use super::log::Logs;
 use super::routing::Router;
 use crate::mail::Requester;
-use crate::owner::PartitionEvent;
+use crate::replicas::PartitionEvent;
 
 /// How often a load checks whether the appends of an earlier leader epoch have been written.
 const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(5);

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use intercom::PartitionKey;
 
 use super::log::Logs;
-use crate::owner::{CoordinatorLog, LoadRead};
+use crate::replicas::{CoordinatorLog, LoadRead};
 
 /// The size of a chunk: what one turn can replay without delaying other work.
 const CHUNK_BYTES: u32 = 1 << 20;

@@ -8,7 +8,7 @@ use protocol::ErrorCode;
 
 use crate::context::Context;
 use crate::files::FileStep;
-use crate::owner::{CoordinatorLog, LoadRead, Owner};
+use crate::replicas::{CoordinatorLog, LoadRead, ReplicaManager};
 
 /// What a host needs from the replicas. A `tag` comes back with the operation's result.
 pub(super) trait Logs {
@@ -31,7 +31,7 @@ pub(super) trait Logs {
 /// The logs of this shard's replicas.
 pub(super) struct ReplicaLogs<'a, 'b> {
     pub(super) cx: &'a mut Context<'b>,
-    pub(super) replicas: &'a mut Owner,
+    pub(super) replicas: &'a mut ReplicaManager,
 }
 
 impl Logs for ReplicaLogs<'_, '_> {

@@ -23,7 +23,7 @@ use self::host::{Host, HostOutput};
 use self::log::ReplicaLogs;
 use crate::context::Context;
 use crate::mail::Requester;
-use crate::owner::Owner;
+use crate::replicas::ReplicaManager;
 use crate::setup::Setup;
 
 /// The limit on pending requests at one host, as a multiple of [`Setup::calls_max`]. A JoinGroup
@@ -66,7 +66,7 @@ impl Coordinators {
     pub(crate) fn handle_groups(
         &mut self,
         cx: &mut Context<'_>,
-        replicas: &mut Owner,
+        replicas: &mut ReplicaManager,
         requester: Requester,
         parts: Vec<CoordinatorRequest<GroupCall>>,
     ) {
@@ -81,7 +81,7 @@ impl Coordinators {
     pub(crate) fn handle_transactions(
         &mut self,
         cx: &mut Context<'_>,
-        replicas: &mut Owner,
+        replicas: &mut ReplicaManager,
         requester: Requester,
         parts: Vec<CoordinatorRequest<txn::Request>>,
     ) {
@@ -107,7 +107,7 @@ impl Coordinators {
     }
 
     /// Applies the pending events of the internal partitions.
-    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, replicas: &mut Owner) {
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, replicas: &mut ReplicaManager) {
         while let Some((key, event)) = replicas.next_partition_event() {
             let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
             self.groups.on_partition_event(now, logs, key, &event);
@@ -118,7 +118,7 @@ impl Coordinators {
     pub(crate) fn on_file_read(
         &mut self,
         cx: &mut Context<'_>,
-        replicas: &mut Owner,
+        replicas: &mut ReplicaManager,
         key: PartitionKey,
         tag: u64,
         outcome: FileOutcome,
@@ -139,7 +139,7 @@ impl Coordinators {
         self.groups.next_timer(now).into_iter().chain(self.transactions.next_timer(now)).min()
     }
 
-    pub(crate) fn on_time(&mut self, cx: &mut Context<'_>, replicas: &mut Owner) {
+    pub(crate) fn on_time(&mut self, cx: &mut Context<'_>, replicas: &mut ReplicaManager) {
         self.poll(cx, replicas);
         let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
         self.groups.on_time(now, logs);
@@ -147,7 +147,7 @@ impl Coordinators {
     }
 
     /// Appends this turn's records and sends the replies. Runs before the replicas write.
-    pub(crate) fn end_of_turn(&mut self, cx: &mut Context<'_>, replicas: &mut Owner) {
+    pub(crate) fn end_of_turn(&mut self, cx: &mut Context<'_>, replicas: &mut ReplicaManager) {
         self.poll(cx, replicas);
         self.groups.flush(cx.now, &mut ReplicaLogs { cx, replicas });
         self.transactions.flush(cx.now, &mut ReplicaLogs { cx, replicas });

@@ -18,7 +18,7 @@ use protocol::ErrorCode;
 use super::host::{Host, HostOutput, Hosted};
 use super::log::Logs;
 use crate::mail::Requester;
-use crate::owner::{CoordinatorLog, LoadRead, PartitionEvent};
+use crate::replicas::{CoordinatorLog, LoadRead, PartitionEvent};
 
 const KEY: PartitionKey = PartitionKey { topic: Uuid([1; 16]), partition: PartitionIndex(0) };
 const OTHER: PartitionKey = PartitionKey { partition: PartitionIndex(1), ..KEY };

@@ -8,8 +8,7 @@ use std::vec::IntoIter;
 use base::{Duration, ShardId};
 use group::GroupReply;
 use intercom::{
-    AppendPartition, AppendRequest, Appended, CoordinatorRequest, DeletePartition, Deleted,
-    EpochEnd, EpochEndPartition, FoundOffset, FoundProducers, OffsetsPartition, ProducersPartition,
+    AppendPartition, AppendRequest, Appended, CoordinatorRequest, PartitionKey, PartitionOperation,
     Reply, Request,
 };
 
@@ -38,7 +37,7 @@ pub(super) trait Part: Sized + 'static {
 
 /// Implements [`Part`] for a pair of `Request` and `Reply` variants.
 macro_rules! part {
-    ($part:ty => $outcome:ty, $kind:ident $(, $timed_out:expr)?) => {
+    ($part:ty => $outcome:ty, $kind:ident) => {
         impl Part for $part {
             type Outcome = $outcome;
 
@@ -50,20 +49,29 @@ macro_rules! part {
                 let Reply::$kind(outcomes) = reply else { unreachable!("unexpected {reply:?}") };
                 outcomes
             }
-
-            $(fn timed_out() -> $outcome {
-                $timed_out
-            })?
         }
     };
 }
 
-part!(OffsetsPartition => FoundOffset, Offsets);
-part!(EpochEndPartition => EpochEnd, EpochEnds);
-part!(ProducersPartition => FoundProducers, Producers);
-part!(DeletePartition => Deleted, DeleteRecords, Deleted::refused(ErrorCode::REQUEST_TIMED_OUT));
 part!(CoordinatorRequest<group::GroupCall> => GroupReply, Group);
 part!(CoordinatorRequest<txn::Request> => txn::Response, Transaction);
+
+impl<O: PartitionOperation> Part for (PartitionKey, O) {
+    type Outcome = Result<O::Output, ErrorCode>;
+
+    fn request(parts: Vec<Self>) -> Request {
+        Request::Partitions(parts.into_iter().map(|(key, it)| (key, it.into())).collect())
+    }
+
+    fn outcomes(reply: Reply) -> Vec<Self::Outcome> {
+        let Reply::Partitions(results) = reply else { unreachable!("unexpected {reply:?}") };
+        results.into_iter().map(|result| result.map(O::output)).collect()
+    }
+
+    fn timed_out() -> Self::Outcome {
+        Err(ErrorCode::REQUEST_TIMED_OUT)
+    }
+}
 
 impl Part for AppendPartition {
     type Outcome = Appended;
@@ -78,7 +86,7 @@ impl Part for AppendPartition {
     }
 
     fn timed_out() -> Appended {
-        Appended::refused(ErrorCode::REQUEST_TIMED_OUT, None)
+        Appended::rejected(ErrorCode::REQUEST_TIMED_OUT, None)
     }
 }
 
@@ -288,15 +296,17 @@ where
 mod tests {
     use super::*;
     use base::{Offset, PartitionIndex, TopicId};
-    use intercom::PartitionKey;
+    use intercom::DeleteRecords;
+
+    type DeletePartition = (PartitionKey, DeleteRecords);
 
     fn part(offset: i64) -> DeletePartition {
         let key = PartitionKey { topic: TopicId::ZERO, partition: PartitionIndex(0) };
-        DeletePartition { key, before: Offset(offset) }
+        (key, DeleteRecords { before: Offset(offset) })
     }
 
-    fn deleted(part: &DeletePartition) -> Deleted {
-        Deleted { error: ErrorCode::NONE, low_watermark: part.before }
+    fn deleted(part: &DeletePartition) -> Result<Offset, ErrorCode> {
+        Ok(part.1.before)
     }
 
     #[test]
@@ -306,7 +316,7 @@ mod tests {
             routed.add(index as i32, Ok((ShardId(owner), part(index as i64 * 10))));
         }
         let error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-        routed.add(7, Err(Deleted::refused(error)));
+        routed.add(7, Err(Err(error)));
         let owners_left = routed.by_owner.len();
         let mut replies = Replies::<i32, DeletePartition> { slots: routed.slots, owners_left };
         for (owner, parts) in routed.by_owner.into_iter().rev() {
@@ -316,7 +326,7 @@ mod tests {
         let names = vec![("a", 2), ("b", 0), ("c", 2)];
         let outcomes = TopicOutcomes { names, outcomes: replies.into_outcomes() };
         let rows = outcomes.into_topics(
-            |index, deleted| (index, deleted.low_watermark.0),
+            |index, deleted| (index, deleted.map_or(-1, |offset| offset.0)),
             |name, rows| (name, rows),
         );
         let expected = [("a", vec![(0, 0), (1, 10)]), ("b", vec![]), ("c", vec![(2, 20), (7, -1)])];

@@ -144,7 +144,7 @@ impl Handlers {
         from: ShardId,
         updates: Vec<PartitionUpdate>,
     ) {
-        for PartitionUpdate { call: id, partitions } in updates {
+        for PartitionUpdate { request: id, partitions } in updates {
             if let Some(continuation) = self.requests.take_continuation(id) {
                 continuation.on_update(&mut self.exchange(cx, node, id), from, partitions);
             }

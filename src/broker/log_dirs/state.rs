@@ -8,7 +8,7 @@ use commitlog::Checkpoints;
 use config::BrokerConfig;
 use intercom::{FoundLog, LogDirectory};
 
-use crate::owner::Found;
+use crate::logs::StoredLog;
 use crate::setup::{LogDirectorySetup, Setup};
 
 /// Partitions whose preferred directory is remembered until they exist. Further ones are ignored.
@@ -118,16 +118,16 @@ impl LogDirs {
         &self,
         name: &TopicPartition,
         assigned: Option<Uuid>,
-    ) -> Option<(u16, Found)> {
+    ) -> Option<(u16, StoredLog)> {
         if let Some(existing) = self.existing_log(name) {
             return Some(existing);
         }
         let preferred = self.preferred.get(name).copied().filter(|it| !self.is_offline(*it));
         match (preferred.or_else(|| self.index_of(assigned?)), self.offline().next()) {
-            (Some(index), _) if self.is_offline(index) => Some((index, Found::Offline)),
-            (_, Some(index)) if self.has_copy(name) => Some((index, Found::Offline)),
-            (None, Some(index)) if !self.has_opened_logs => Some((index, Found::Offline)),
-            (index, _) => index.map(|index| (index, Found::Nothing)),
+            (Some(index), _) if self.is_offline(index) => Some((index, StoredLog::Offline)),
+            (_, Some(index)) if self.has_copy(name) => Some((index, StoredLog::Offline)),
+            (None, Some(index)) if !self.has_opened_logs => Some((index, StoredLog::Offline)),
+            (index, _) => index.map(|index| (index, StoredLog::Absent)),
         }
     }
 
@@ -160,12 +160,14 @@ impl LogDirs {
         })
     }
 
-    fn existing_log(&self, name: &TopicPartition) -> Option<(u16, Found)> {
+    fn existing_log(&self, name: &TopicPartition) -> Option<(u16, StoredLog)> {
         (0..).zip(self.found.iter()).find_map(|(index, directory)| {
             let log = directory.logs.get(name).filter(|log| !log.is_provisional)?;
             Some(match directory.offline {
-                Some(_) => (index, Found::Offline),
-                None => (index, Found::Log(checkpoints(directory, log), log.high_watermark)),
+                Some(_) => (index, StoredLog::Offline),
+                None => {
+                    (index, StoredLog::Existing(checkpoints(directory, log), log.high_watermark))
+                }
             })
         })
     }
@@ -227,19 +229,19 @@ mod tests {
     #[test]
     fn a_log_that_may_be_in_an_offline_directory_is_not_recreated() {
         let mut dirs = log_dirs("", [false, true]);
-        assert_eq!(dirs.locate(&name(0), None), Some((1, Found::Offline)));
-        assert_eq!(dirs.locate(&name(0), Some(DIRECTORY_IDS[0])), Some((0, Found::Nothing)));
+        assert_eq!(dirs.locate(&name(0), None), Some((1, StoredLog::Offline)));
+        assert_eq!(dirs.locate(&name(0), Some(DIRECTORY_IDS[0])), Some((0, StoredLog::Absent)));
         dirs.on_logs_opened();
         assert_eq!(dirs.locate(&name(0), None), None);
-        assert_eq!(dirs.locate(&name(0), Some(DIRECTORY_IDS[1])), Some((1, Found::Offline)));
+        assert_eq!(dirs.locate(&name(0), Some(DIRECTORY_IDS[1])), Some((1, StoredLog::Offline)));
     }
 
     #[test]
     fn preferences_override_the_assignment_up_to_a_limit() {
         let (mut dirs, last) = (log_dirs("", [false; 2]), PREFERRED_DIRS_MAX as i32);
         (0..=last).for_each(|index| dirs.prefer(&name(index), 1));
-        assert_eq!(dirs.locate(&name(0), Some(DIRECTORY_IDS[0])), Some((1, Found::Nothing)));
-        assert_eq!(dirs.locate(&name(last), Some(DIRECTORY_IDS[0])), Some((0, Found::Nothing)));
+        assert_eq!(dirs.locate(&name(0), Some(DIRECTORY_IDS[0])), Some((1, StoredLog::Absent)));
+        assert_eq!(dirs.locate(&name(last), Some(DIRECTORY_IDS[0])), Some((0, StoredLog::Absent)));
     }
 
     #[test]

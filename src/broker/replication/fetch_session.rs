@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use intercom::PartitionKey;
 
-use crate::owner::Position;
+use crate::replicas::FetchPosition;
 
 /// The session id of a leader that has no free session slot.
 const NO_SESSION: i32 = 0;
@@ -16,7 +16,7 @@ const INITIAL_EPOCH: i32 = 0;
 pub(super) struct SessionUpdate {
     pub(super) id: i32,
     pub(super) epoch: i32,
-    pub(super) changed: Vec<(PartitionKey, Position)>,
+    pub(super) changed: Vec<(PartitionKey, FetchPosition)>,
     pub(super) forgotten: Vec<PartitionKey>,
 }
 
@@ -25,12 +25,12 @@ pub(super) struct SessionUpdate {
 pub(super) struct FetchSession {
     id: i32,
     next_epoch: i32,
-    positions: BTreeMap<PartitionKey, Position>,
+    positions: BTreeMap<PartitionKey, FetchPosition>,
 }
 
 impl FetchSession {
     /// Makes `wanted` the content of the session and returns the difference to send.
-    pub(super) fn update(&mut self, wanted: &[(PartitionKey, Position)]) -> SessionUpdate {
+    pub(super) fn update(&mut self, wanted: &[(PartitionKey, FetchPosition)]) -> SessionUpdate {
         if self.next_epoch == INITIAL_EPOCH {
             self.positions.clear();
         }
@@ -50,7 +50,7 @@ impl FetchSession {
     }
 
     /// The position from which a partition was last requested.
-    pub(super) fn position(&self, key: PartitionKey) -> Option<Position> {
+    pub(super) fn position(&self, key: PartitionKey) -> Option<FetchPosition> {
         self.positions.get(&key).copied()
     }
 

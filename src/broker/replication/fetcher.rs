@@ -18,7 +18,7 @@ use super::follower_logs::FollowerLogs;
 use super::wire;
 use crate::cluster::{Channel, Completion, InterBrokerClient, RequestId};
 use crate::context::Context;
-use crate::owner::Position;
+use crate::replicas::FetchPosition;
 use crate::setup::Setup;
 use crate::throttle::{Quota, Throttle};
 
@@ -56,7 +56,7 @@ struct Leader {
 #[derive(Clone, Copy, Debug)]
 struct RangeLookup {
     key: PartitionKey,
-    position: Position,
+    position: FetchPosition,
     end: Option<Offset>,
 }
 
@@ -142,7 +142,7 @@ impl ReplicaFetcher {
                 leader.backoff_until = now + IDLE_BACKOFF;
                 continue;
             };
-            let wanted: Vec<(PartitionKey, Position)> = leader
+            let wanted: Vec<(PartitionKey, FetchPosition)> = leader
                 .fetchable(now)
                 // A replica that has caught up needs one more fetch to join the ISR.
                 .filter(|key| !self.throttle.is_exceeded(now, *key) || logs.is_caught_up(*key))
@@ -304,7 +304,7 @@ mod tests {
 
     use super::*;
     use crate::fixture::{Fixture, Network, SentRequest, TOPIC, key, position};
-    use crate::owner::FromLeader;
+    use crate::replicas::LeaderData;
 
     #[derive(Default)]
     struct Logs {
@@ -313,7 +313,7 @@ mod tests {
     }
 
     impl FollowerLogs for Logs {
-        fn position(&self, _: PartitionKey) -> Option<Position> {
+        fn position(&self, _: PartitionKey) -> Option<FetchPosition> {
             Some(position(0))
         }
 
@@ -329,8 +329,8 @@ mod tests {
             &mut self,
             _: &mut Context<'_>,
             _: PartitionKey,
-            _: Position,
-            _: &FromLeader,
+            _: FetchPosition,
+            _: &LeaderData,
         ) -> Result<(), String> {
             self.is_flushing = true;
             Ok(())
@@ -340,7 +340,7 @@ mod tests {
             &mut self,
             _: &mut Context<'_>,
             _: PartitionKey,
-            _: Position,
+            _: FetchPosition,
             range: (Offset, Offset),
         ) {
             self.leader_range = Some(range);

@@ -4,12 +4,12 @@ use base::Offset;
 use intercom::PartitionKey;
 
 use crate::context::Context;
-use crate::owner::{FromLeader, Owner, Position};
+use crate::replicas::{FetchPosition, LeaderData, ReplicaManager};
 
 /// The logs of the partitions that this shard follows.
 pub(crate) trait FollowerLogs {
     /// Where to fetch from; none while the log cannot take records.
-    fn position(&self, key: PartitionKey) -> Option<Position>;
+    fn position(&self, key: PartitionKey) -> Option<FetchPosition>;
 
     /// Whether an append or truncation is not yet as durable as the topic requires.
     fn is_busy(&self, key: PartitionKey) -> bool;
@@ -22,8 +22,8 @@ pub(crate) trait FollowerLogs {
         &mut self,
         cx: &mut Context<'_>,
         key: PartitionKey,
-        position: Position,
-        data: &FromLeader,
+        position: FetchPosition,
+        data: &LeaderData,
     ) -> Result<(), String>;
 
     /// `position` is outside the leader's log, whose start and end offsets are `range`.
@@ -31,18 +31,18 @@ pub(crate) trait FollowerLogs {
         &mut self,
         cx: &mut Context<'_>,
         key: PartitionKey,
-        position: Position,
+        position: FetchPosition,
         range: (Offset, Offset),
     );
 }
 
-impl FollowerLogs for Owner {
-    fn position(&self, key: PartitionKey) -> Option<Position> {
-        self.position_of(key)
+impl FollowerLogs for ReplicaManager {
+    fn position(&self, key: PartitionKey) -> Option<FetchPosition> {
+        self.fetch_position(key)
     }
 
     fn is_busy(&self, key: PartitionKey) -> bool {
-        self.is_settling(key)
+        self.is_flushing(key)
     }
 
     fn is_caught_up(&self, key: PartitionKey) -> bool {
@@ -53,19 +53,19 @@ impl FollowerLogs for Owner {
         &mut self,
         cx: &mut Context<'_>,
         key: PartitionKey,
-        position: Position,
-        data: &FromLeader,
+        position: FetchPosition,
+        data: &LeaderData,
     ) -> Result<(), String> {
-        self.take_from_leader(cx, key, position, data)
+        self.append_from_leader(cx, key, position, data)
     }
 
     fn on_out_of_range(
         &mut self,
         cx: &mut Context<'_>,
         key: PartitionKey,
-        position: Position,
+        position: FetchPosition,
         range: (Offset, Offset),
     ) {
-        self.leader_reaches(cx, key, position, range);
+        self.handle_out_of_range(cx, key, position, range);
     }
 }

@@ -9,7 +9,7 @@ use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::{ErrorCode, FetchRequest, ListOffsetsRequest, Records};
 
 use super::fetch_session::SessionUpdate;
-use crate::owner::FromLeader;
+use crate::replicas::LeaderData;
 use crate::setup::Setup;
 
 /// The ListOffsets timestamp that gives a follower the log end offset.
@@ -73,9 +73,9 @@ pub(super) fn is_session_error(error: ErrorCode) -> bool {
     )
 }
 
-pub(super) fn leader_data(data: PartitionData) -> FromLeader {
+pub(super) fn leader_data(data: PartitionData) -> LeaderData {
     let diverging = data.diverging_epoch;
-    FromLeader {
+    LeaderData {
         records: match data.records {
             Some(Records::Bytes(records)) => records,
             _ => Bytes::new(),

@@ -1,7 +1,7 @@
 //! DeleteRecords: each partition's owner moves its log start offset.
 
 use base::{Offset, PartitionIndex};
-use intercom::{DeletePartition, Deleted};
+use intercom::DeleteRecords;
 use network::{RequestError, descriptor};
 use protocol::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use protocol::{DecodeError, DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, RequestFrame};
@@ -32,8 +32,8 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
                 false => exchange.cx.locate(topic, PartitionIndex(partition.partition_index)),
             };
             let before = Offset(partition.offset);
-            let part = route.map(|(key, owner)| (owner, DeletePartition { key, before }));
-            (partition.partition_index, part.map_err(Deleted::refused))
+            let part = route.map(|(key, owner)| (owner, (key, DeleteRecords { before })));
+            (partition.partition_index, part.map_err(Err))
         },
         |exchange, outcomes| {
             let topics = outcomes.into_topics(row, |name, partitions| DeleteRecordsTopicResult {
@@ -48,19 +48,18 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     Ok(())
 }
 
-fn row(partition_index: i32, deleted: Deleted) -> DeleteRecordsPartitionResult {
+fn row(partition_index: i32, result: Result<Offset, ErrorCode>) -> DeleteRecordsPartitionResult {
     DeleteRecordsPartitionResult {
         partition_index,
-        error_code: deleted.error,
-        low_watermark: deleted.low_watermark.0,
+        error_code: result.err().unwrap_or(ErrorCode::NONE),
+        low_watermark: result.map_or(-1, |offset| offset.0),
         ..Default::default()
     }
 }
 
 fn error_response(request: DeleteRecordsRequest, error: &RequestError) -> DeleteRecordsResponse {
     let topics = request.topics.into_iter().map(|topic| {
-        let rows =
-            topic.partitions.iter().map(|it| row(it.partition_index, Deleted::refused(error.code)));
+        let rows = topic.partitions.iter().map(|it| row(it.partition_index, Err(error.code)));
         DeleteRecordsTopicResult {
             name: topic.name,
             partitions: rows.collect(),

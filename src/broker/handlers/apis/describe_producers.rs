@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::PartitionIndex;
-use intercom::{ActiveProducer, FoundProducers, ProducersPartition};
+use intercom::{ActiveProducer, DescribeProducers};
 use network::{RequestError, descriptor};
 use protocol::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use protocol::{
@@ -41,8 +41,8 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
                 || exchange.cx.locate(name, PartitionIndex(index)),
                 |(code, _)| Err(*code),
             );
-            let part = route.map(|(key, owner)| (owner, ProducersPartition { key }));
-            (index, part.map_err(FoundProducers::refused))
+            let part = route.map(|(key, owner)| (owner, (key, DescribeProducers)));
+            (index, part.map_err(Err))
         },
         |exchange, outcomes| {
             let topics = outcomes.into_topics(row, |(name, error), mut partitions| {
@@ -70,11 +70,11 @@ fn topic_error(exchange: &Exchange<'_>, name: &str) -> Option<(ErrorCode, String
     (!is_known).then(|| (code, code.message().to_owned()))
 }
 
-fn row(partition_index: i32, found: FoundProducers) -> PartitionResponse {
+fn row(partition_index: i32, result: Result<Vec<ActiveProducer>, ErrorCode>) -> PartitionResponse {
     PartitionResponse {
         partition_index,
-        error_code: found.error,
-        active_producers: found.producers.iter().map(state).collect(),
+        active_producers: result.iter().flatten().map(state).collect(),
+        error_code: result.err().unwrap_or(ErrorCode::NONE),
         ..Default::default()
     }
 }
@@ -96,8 +96,7 @@ fn error_response(
     error: &RequestError,
 ) -> DescribeProducersResponse {
     let topics = request.topics.into_iter().map(|topic| {
-        let rows =
-            topic.partition_indexes.iter().map(|it| row(*it, FoundProducers::refused(error.code)));
+        let rows = topic.partition_indexes.iter().map(|it| row(*it, Err(error.code)));
         TopicResponse { name: topic.name, partitions: rows.collect(), ..Default::default() }
     });
     DescribeProducersResponse { topics: topics.collect(), ..Default::default() }

@@ -166,14 +166,14 @@ impl PendingFetch {
                     by_owner.entry(owner).or_default().push(part_of(key, &entry.position));
                 }
                 Ok(_) => is_shared = true,
-                Err(code) => entry.fetched = Some(Fetched::refused(code)),
+                Err(code) => entry.fetched = Some(Fetched::rejected(code)),
             }
         }
         is_shared |= by_owner.len() > 1;
         let PendingFetch { bytes_max, bytes_min, read_committed, follower, until, .. } = *self;
         let connection = (!self.timed_out).then(|| exchange.request().socket);
         let watch = connection.map(|connection| Watch {
-            call: exchange.id(),
+            request: exchange.id(),
             connection,
             bytes_min,
             is_shared,
@@ -256,7 +256,7 @@ fn apply_max_bytes(entries: &mut [Entry], bytes_max: u32) {
     let (mut left, mut is_first) = (bytes_max, true);
     for fetched in entries.iter_mut().filter_map(|entry| entry.fetched.as_mut()) {
         if !is_first {
-            fetched.cut_to(left);
+            fetched.truncate(left);
         }
         is_first &= fetched.bytes == 0;
         left = left.saturating_sub(fetched.bytes);
@@ -442,7 +442,7 @@ fn error_response(request: FetchRequest, error: &RequestError) -> FetchResponse 
         return response;
     }
     for (key, _) in positions_of(&request, false) {
-        let data = data_of(key.partition, Fetched::refused(error.code), false, &mut Vec::new());
+        let data = data_of(key.partition, Fetched::rejected(error.code), false, &mut Vec::new());
         push(&mut response, &key.topic, data);
     }
     response

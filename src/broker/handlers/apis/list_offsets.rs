@@ -1,7 +1,7 @@
 //! ListOffsets: each partition's owner searches its log.
 
 use base::{LeaderEpoch, PartitionIndex};
-use intercom::{FoundOffset, OffsetsPartition};
+use intercom::{FoundOffset, ListOffset};
 use network::{RequestError, descriptor};
 use protocol::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use protocol::{DecodeError, ErrorCode, ListOffsetsRequest, ListOffsetsResponse, RequestFrame};
@@ -46,11 +46,10 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             let part = route.map(|(key, owner)| {
                 let leader_epoch = LeaderEpoch(partition.current_leader_epoch);
                 let timestamp = partition.timestamp;
-                let part =
-                    OffsetsPartition { key, leader_epoch, timestamp, read_committed, is_follower };
-                (owner, part)
+                let part = ListOffset { leader_epoch, timestamp, read_committed, is_follower };
+                (owner, (key, part))
             });
-            (partition.partition_index, part.map_err(FoundOffset::refused))
+            (partition.partition_index, part.map_err(Err))
         },
         move |exchange, outcomes| {
             let topics = outcomes.into_topics(
@@ -68,11 +67,16 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     Ok(())
 }
 
-fn row(version: i16, partition_index: i32, found: FoundOffset) -> ListOffsetsPartitionResponse {
+fn row(
+    version: i16,
+    partition_index: i32,
+    result: Result<FoundOffset, ErrorCode>,
+) -> ListOffsetsPartitionResponse {
+    let found = result.unwrap_or(FoundOffset::NONE);
     let is_unknown = version < NOT_AVAILABLE_FIRST_VERSION;
     let mut row = ListOffsetsPartitionResponse {
         partition_index,
-        error_code: match found.error {
+        error_code: match result.err().unwrap_or(ErrorCode::NONE) {
             ErrorCode::OFFSET_NOT_AVAILABLE if is_unknown => ErrorCode::LEADER_NOT_AVAILABLE,
             error => error,
         },
@@ -98,7 +102,7 @@ fn error_response(request: ListOffsetsRequest, error: &RequestError) -> ListOffs
         let rows = topic
             .partitions
             .iter()
-            .map(|it| row(error.version, it.partition_index, FoundOffset::refused(error.code)));
+            .map(|it| row(error.version, it.partition_index, Err(error.code)));
         ListOffsetsTopicResponse {
             name: topic.name,
             partitions: rows.collect(),

@@ -1,11 +1,11 @@
 //! OffsetForLeaderEpoch: where an epoch ends in a partition's log (KIP-320).
 
 use base::{LeaderEpoch, PartitionIndex};
-use intercom::{EpochEnd, EpochEndPartition};
+use intercom::{EpochEnd, FindEpochEnd};
 use network::{RequestError, descriptor};
 use protocol::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use protocol::{
-    DecodeError, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, RequestFrame,
+    DecodeError, ErrorCode, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, RequestFrame,
 };
 
 use super::Api;
@@ -31,8 +31,8 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             let current_epoch = LeaderEpoch(requested.current_leader_epoch);
             let epoch = LeaderEpoch(requested.leader_epoch);
             let part =
-                route.map(|(key, owner)| (owner, EpochEndPartition { key, current_epoch, epoch }));
-            (requested.partition, part.map_err(EpochEnd::refused))
+                route.map(|(key, owner)| (owner, (key, FindEpochEnd { current_epoch, epoch })));
+            (requested.partition, part.map_err(Err))
         },
         |exchange, outcomes| {
             let topics = outcomes.into_topics(row, |topic, partitions| {
@@ -45,12 +45,12 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     Ok(())
 }
 
-fn row(partition: i32, end: EpochEnd) -> EpochEndOffset {
+fn row(partition: i32, result: Result<EpochEnd, ErrorCode>) -> EpochEndOffset {
     EpochEndOffset {
         partition,
-        error_code: end.error,
-        leader_epoch: end.epoch.0,
-        end_offset: end.end_offset.0,
+        error_code: result.err().unwrap_or(ErrorCode::NONE),
+        leader_epoch: result.map_or(-1, |end| end.epoch.0),
+        end_offset: result.map_or(-1, |end| end.end_offset.0),
         ..Default::default()
     }
 }
@@ -60,8 +60,7 @@ fn error_response(
     error: &RequestError,
 ) -> OffsetForLeaderEpochResponse {
     let topics = request.topics.into_iter().map(|topic| {
-        let rows =
-            topic.partitions.iter().map(|it| row(it.partition, EpochEnd::refused(error.code)));
+        let rows = topic.partitions.iter().map(|it| row(it.partition, Err(error.code)));
         OffsetForLeaderTopicResult {
             topic: topic.topic,
             partitions: rows.collect(),

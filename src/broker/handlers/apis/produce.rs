@@ -62,7 +62,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
                         exchange.cx.topic_name(key.topic).filter(|it| is_internal(it))
                 {
                     let message = format!("only the broker writes to the internal topic {name}");
-                    return Err(Appended::refused(
+                    return Err(Appended::rejected(
                         ErrorCode::INVALID_TOPIC_EXCEPTION,
                         Some(message),
                     ));
@@ -131,13 +131,13 @@ fn row(index: i32, appended: Appended) -> PartitionProduceResponse {
 }
 
 fn refusal(code: ErrorCode) -> Appended {
-    Appended::refused(code, None)
+    Appended::rejected(code, None)
 }
 
 /// Why the request as a whole is refused, if it is.
 fn refusal_of_request(request: &ProduceRequest) -> Option<Appended> {
     if !(-1..=1).contains(&request.acks) {
-        return Some(Appended::refused(ErrorCode::INVALID_REQUIRED_ACKS, None));
+        return Some(Appended::rejected(ErrorCode::INVALID_REQUIRED_ACKS, None));
     }
     // No transaction can have been begun: there is no transaction coordinator yet. The code is one
     // that a client does not try again; Kafka gives it to batches of a transaction without an id.
@@ -146,7 +146,7 @@ fn refusal_of_request(request: &ProduceRequest) -> Option<Appended> {
     let transactional = request.transactional_id.is_some() || records.any(is_transactional);
     transactional.then(|| {
         let message = "Transactions are not available on this broker.".to_owned();
-        Appended::refused(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, Some(message))
+        Appended::rejected(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, Some(message))
     })
 }
 
@@ -158,19 +158,19 @@ fn is_transactional(records: &Records) -> bool {
 fn records_of(records: Option<Records>, version: i16) -> Result<bytes::Bytes, Appended> {
     let Some(Records::Bytes(bytes)) = records else {
         let message = "the request has no records for this partition".to_owned();
-        return Err(Appended::refused(ErrorCode::INVALID_RECORD, Some(message)));
+        return Err(Appended::rejected(ErrorCode::INVALID_RECORD, Some(message)));
     };
     if version < ZSTD_FIRST_VERSION
         && let Ok(Some(batch)) = Batch::read(&bytes)
         && batch.header().codec() == Ok(Codec::Zstd)
     {
-        return Err(Appended::refused(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, None));
+        return Err(Appended::rejected(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, None));
     }
     Ok(bytes)
 }
 
 fn error_response(request: ProduceRequest, error: &RequestError) -> ProduceResponse {
-    let failed = Appended::refused(error.code, error.message.as_deref().map(str::to_owned));
+    let failed = Appended::rejected(error.code, error.message.as_deref().map(str::to_owned));
     let responses = request.topic_data.into_iter().map(|topic| {
         let rows = topic.partition_data.iter().map(|it| row(it.index, failed.clone()));
         TopicProduceResponse {

@@ -1,14 +1,13 @@
-//! What a topic's configuration demands, in the form in which a partition asks for it.
+//! A topic's configuration, in the form that its partitions use.
 
 use base::Duration;
 use commitlog::LogConfig;
 use config::{BrokerConfig, TopicConfig};
-use records::{Batch, Codec, Compression, ProduceRules, TimestampType};
+use records::{Compression, ProduceRules, TimestampType};
 
-/// The rules of one topic.
+/// Shared by the partitions of one topic.
 #[derive(Clone, Debug)]
-pub(crate) struct TopicRules {
-    /// Of its logs.
+pub(crate) struct PartitionConfig {
     pub(crate) log: LogConfig,
     /// `max.message.bytes`.
     pub(crate) batch_bytes_max: usize,
@@ -22,22 +21,21 @@ pub(crate) struct TopicRules {
     pub(crate) timestamp_before_max_ms: i64,
     /// `message.timestamp.after.max.ms`.
     pub(crate) timestamp_after_max_ms: i64,
-    /// The codec that batches are brought to; none where the producer's is kept.
+    /// `compression.type`; `None` keeps the producer's codec.
     pub(crate) compression: Option<Compression>,
     /// `min.insync.replicas`.
     pub(crate) isr_min: usize,
-    /// Records after which the log is synced before they are acknowledged (`flush.messages`).
+    /// `flush.messages`.
     pub(crate) flush_messages: i64,
-    /// Time after which appended records are synced (`flush.ms`); none where the kernel decides.
+    /// `flush.ms`; `None` leaves flushing to the kernel.
     pub(crate) flush_after: Option<Duration>,
 }
 
-impl TopicRules {
-    /// The rules that a configuration gives.
-    pub(crate) fn of(config: &TopicConfig, broker: &BrokerConfig) -> Self {
+impl PartitionConfig {
+    pub(crate) fn new(config: &TopicConfig, broker: &BrokerConfig) -> Self {
         let log = LogConfig {
             segment_bytes: unsigned(config.segment_bytes),
-            // What is not rolled is not cleaned (`LogConfig.maxSegmentMs`).
+            // The active segment is never compacted (`LogConfig.maxSegmentMs`).
             segment_ms: match config.compact {
                 true => config.segment_ms.min(config.max_compaction_lag_ms),
                 false => config.segment_ms,
@@ -74,7 +72,7 @@ impl TopicRules {
         }
     }
 
-    /// What a produced batch is checked against at this time.
+    /// The validation rules for a batch that is produced at `now_ms`.
     pub(crate) fn produce(&self, now_ms: i64) -> ProduceRules {
         ProduceRules {
             batch_bytes_max: self.batch_bytes_max,
@@ -85,11 +83,6 @@ impl TopicRules {
             timestamp_after_max_ms: self.timestamp_after_max_ms,
             now_ms,
         }
-    }
-
-    /// The compression that a batch is rebuilt with when it keeps its codec.
-    pub(crate) fn same_compression(&self, batch: &Batch) -> Compression {
-        batch.header().codec().unwrap_or(Codec::None).into()
     }
 }
 

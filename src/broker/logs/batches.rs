@@ -1,0 +1,59 @@
+//! Parsing of batches that are copied from another log: a leader's, or that of a moving replica.
+
+use base::Offset;
+use bytes::Bytes;
+use commitlog::AppendBatch;
+use records::{BatchError, HEADER_BYTES, StoredBatch};
+
+/// Why bytes cannot be appended.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidBatches {
+    #[error("a batch starts below the log end offset")]
+    BelowLogEnd,
+    #[error("{0}")]
+    Corrupt(String),
+}
+
+/// The complete batches at the start of a buffer.
+pub(crate) struct Batches {
+    pub(crate) batches: Vec<AppendBatch>,
+    /// Their size in the buffer.
+    pub(super) bytes: u32,
+    /// The size of the incomplete batch that follows, as far as it is known.
+    pub(super) next_bytes: u32,
+}
+
+impl Batches {
+    /// Checks CRCs, and that offsets rise from `log_end` on. Converts legacy messages to batches.
+    pub(crate) fn parse(bytes: &Bytes, log_end: Offset) -> Result<Self, InvalidBatches> {
+        let corrupt = |error: BatchError| InvalidBatches::Corrupt(error.to_string());
+        let mut parsed = Self { batches: Vec::new(), bytes: 0, next_bytes: 0 };
+        let mut next = log_end;
+        loop {
+            let rest = bytes.slice(parsed.bytes as usize..);
+            let Some(stored) = StoredBatch::read(&rest).map_err(corrupt)? else {
+                parsed.next_bytes = declared_size(&rest);
+                return Ok(parsed);
+            };
+            let batch = stored.batch;
+            batch.check_crc().map_err(corrupt)?;
+            if batch.header().base_offset < next {
+                return Err(match parsed.batches.is_empty() {
+                    true => InvalidBatches::BelowLogEnd,
+                    false => InvalidBatches::Corrupt("a batch overlaps the previous one".into()),
+                });
+            }
+            next = batch.header().next_offset();
+            let header = *batch.bytes().first_chunk::<HEADER_BYTES>().expect("it was parsed");
+            parsed.batches.push(AppendBatch { header, records: batch.record_bytes() });
+            parsed.bytes += u32::try_from(stored.bytes.len()).expect("a segment is below 2 GB");
+        }
+    }
+}
+
+fn declared_size(bytes: &Bytes) -> u32 {
+    const LENGTH_AT: usize = 8;
+    let length = bytes.get(LENGTH_AT..).and_then(|rest| rest.first_chunk::<4>());
+    let length = length.map_or(0, |length| u32::from_be_bytes(*length));
+    length.saturating_add(LENGTH_AT as u32 + 4)
+}

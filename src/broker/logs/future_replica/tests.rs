@@ -1,0 +1,53 @@
+use base::{Offset, Token, Uuid};
+use commitlog::Durability;
+
+use crate::logs::ReplicaEvent;
+use crate::logs::testing::{TestLogs, config, key};
+
+fn request(test: &mut TestLogs, target: u16) {
+    test.manager.take_events();
+    let (moves, logs) = test.manager.moves();
+    assert_eq!(moves.request(&mut test.shard.cx(), logs, key(0), target, true), Ok(()));
+    test.settle();
+    assert_eq!(test.manager.take_events(), [ReplicaEvent::AssignDirectory(key(0), target)]);
+}
+
+fn assign(test: &mut TestLogs, directory: u8) {
+    let (moves, logs) = test.manager.moves();
+    moves.on_assigned(&mut test.shard.cx(), logs, key(0), Uuid([directory; 16]));
+    test.settle();
+}
+
+/// A log of two records whose move to directory 1 waits for the controller.
+fn assigning() -> (TestLogs, Token) {
+    let mut test = TestLogs::new();
+    let token = test.open(0, config(&[]));
+    test.commit(token);
+    request(&mut test, 1);
+    test.commit(token);
+    (test, token)
+}
+
+#[test]
+fn the_future_replaces_the_log_only_after_the_assignment() {
+    let (mut test, token) = assigning();
+    assert_eq!(test.manager.logs()[token].directory(), 0);
+    assign(&mut test, 1);
+    assert_eq!(test.manager.settled_directory(key(0)), Some(1));
+    let log = &test.manager.logs()[token];
+    assert_eq!((log.flushed_end_offset(), log.is_loading()), (Offset(2), false));
+}
+
+#[test]
+fn a_cancelled_move_acknowledges_nothing_until_the_assignment_is_reverted() {
+    let (mut test, token) = assigning();
+    let may_acknowledge = |test: &TestLogs| {
+        test.manager.logs()[token].may_acknowledge(Durability::Written(Offset(2)))
+    };
+    assert!(may_acknowledge(&test));
+    request(&mut test, 0);
+    assign(&mut test, 1);
+    assert!(!may_acknowledge(&test));
+    assign(&mut test, 0);
+    assert!(may_acknowledge(&test));
+}

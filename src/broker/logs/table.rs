@@ -1,0 +1,66 @@
+//! Per-log state of a component, found without hashing.
+
+use base::Token;
+
+/// A dense map from the token of a log to a value.
+#[derive(Debug)]
+pub(crate) struct LogTable<T>(Vec<Option<(Token, T)>>);
+
+impl<T> Default for LogTable<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T> LogTable<T> {
+    pub(crate) fn get(&self, log: Token) -> Option<&T> {
+        let (token, value) = self.0.get(log.index())?.as_ref()?;
+        (*token == log).then_some(value)
+    }
+
+    pub(crate) fn get_mut(&mut self, log: Token) -> Option<&mut T> {
+        let (token, value) = self.0.get_mut(log.index())?.as_mut()?;
+        (*token == log).then_some(value)
+    }
+
+    /// `log` must exist: its entry replaces that of an earlier log with the same index.
+    pub(crate) fn get_or_default(&mut self, log: Token) -> &mut T
+    where
+        T: Default,
+    {
+        if self.0.len() <= log.index() {
+            self.0.resize_with(log.index() + 1, || None);
+        }
+        let entry = &mut self.0[log.index()];
+        entry.take_if(|(token, _)| *token != log);
+        &mut entry.get_or_insert_with(|| (log, T::default())).1
+    }
+
+    pub(crate) fn remove(&mut self, log: Token) -> Option<T> {
+        let entry = self.0.get_mut(log.index())?;
+        entry.take_if(|(token, _)| *token == log).map(|(_, value)| value)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Token, &T)> {
+        self.0.iter().flatten().map(|(token, value)| (*token, value))
+    }
+
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.0.iter_mut().flatten().map(|(_, value)| value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_does_not_inherit_the_entry_of_its_predecessor() {
+        let [old, new] = [0, 1].map(|generation| Token::from_bits(3 << 32 | generation));
+        let mut table = LogTable::<u8>::default();
+        *table.get_or_default(old) = 7;
+        assert_eq!((table.get(old), table.get(new)), (Some(&7), None));
+        assert_eq!(*table.get_or_default(new), 0);
+        assert_eq!((table.remove(old), table.remove(new)), (None, Some(0)));
+    }
+}

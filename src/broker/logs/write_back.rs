@@ -1,0 +1,195 @@
+//! Disk backpressure. Dirty bytes are capped per log directory: write-back starts at half the cap,
+//! and appends wait at the cap.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use base::Token;
+
+use super::table::LogTable;
+
+/// A shard's minimum share of `Setup::dirty_bytes_max`: a few of a log's own write-back ranges.
+const DIRTY_BYTES_PER_SHARD_MIN: u64 = 32 << 20;
+/// Concurrent write-backs per directory. Few, so that the disk gets long sequential runs.
+const WRITE_BACKS_MAX: usize = 4;
+
+/// The dirty-byte accounting of one shard.
+#[derive(Debug)]
+pub(crate) struct WriteBack {
+    disks: BTreeMap<u16, Disk>,
+    accounts: LogTable<Account>,
+    dirty_bytes_max: u64,
+    /// Whether any directory blocks producers. It keeps lookups off the fast path.
+    has_backlog: bool,
+}
+
+#[derive(Debug, Default)]
+struct Disk {
+    dirty_bytes: u64,
+    /// Dirty logs, oldest first.
+    dirty: VecDeque<Token>,
+    in_flight: BTreeSet<Token>,
+    /// Logs whose queued appends wait for this disk, in arrival order.
+    blocked: VecDeque<Token>,
+}
+
+#[derive(Debug, Default)]
+struct Account {
+    dirty_bytes: u64,
+    /// Whether the log is in [`Disk::dirty`].
+    is_listed: bool,
+}
+
+impl WriteBack {
+    pub(super) fn new(data_shards: u16, node_dirty_bytes_max: u64) -> Self {
+        let share = node_dirty_bytes_max / u64::from(data_shards);
+        Self {
+            disks: BTreeMap::new(),
+            accounts: LogTable::default(),
+            dirty_bytes_max: share.max(DIRTY_BYTES_PER_SHARD_MIN),
+            has_backlog: false,
+        }
+    }
+
+    pub(super) fn has_backlog(&self) -> bool {
+        self.has_backlog
+    }
+
+    /// Whether the directory has reached its cap.
+    pub(crate) fn is_full(&self, directory: u16) -> bool {
+        self.disks.get(&directory).is_some_and(|disk| disk.dirty_bytes >= self.dirty_bytes_max)
+    }
+
+    /// Whether a new append must wait, because the directory is full or earlier appends wait.
+    pub(crate) fn blocks_producers(&self, directory: u16) -> bool {
+        self.has_backlog && self.disks.get(&directory).is_some_and(|disk| self.is_behind(disk))
+    }
+
+    /// An in-sync follower may exceed the cap by a quarter, so that producers cannot starve it.
+    /// A follower that catches up must not starve producers.
+    pub(crate) fn blocks_follower(&self, directory: u16, is_in_sync: bool) -> bool {
+        if !is_in_sync {
+            return self.blocks_producers(directory);
+        }
+        let max = self.dirty_bytes_max.saturating_add(self.dirty_bytes_max / 4);
+        self.has_backlog && self.disks.get(&directory).is_some_and(|disk| disk.dirty_bytes >= max)
+    }
+
+    pub(super) fn block(&mut self, directory: u16, log: Token) {
+        self.disks.entry(directory).or_default().blocked.push_back(log);
+        self.has_backlog = true;
+    }
+
+    pub(super) fn unblock(&mut self, directory: u16, log: Token) {
+        if let Some(disk) = self.disks.get_mut(&directory) {
+            disk.blocked.retain(|other| *other != log);
+        }
+    }
+
+    /// The number of blocked logs in each directory.
+    pub(super) fn blocked_counts(&self) -> Vec<(u16, usize)> {
+        self.disks.iter().map(|(directory, disk)| (*directory, disk.blocked.len())).collect()
+    }
+
+    /// Takes the log that has waited longest, unless the directory is still full.
+    pub(super) fn next_unblocked(&mut self, directory: u16) -> Option<Token> {
+        if self.is_full(directory) {
+            return None;
+        }
+        self.disks.get_mut(&directory)?.blocked.pop_front()
+    }
+
+    pub(super) fn refresh_backlog(&mut self) {
+        self.has_backlog = self.disks.values().any(|disk| self.is_behind(disk));
+    }
+
+    /// Records how many dirty bytes a log has now.
+    pub(super) fn update(&mut self, directory: u16, log: Token, bytes: u64, is_in_flight: bool) {
+        let account = self.accounts.get_or_default(log);
+        let disk = self.disks.entry(directory).or_default();
+        disk.dirty_bytes = disk.dirty_bytes + bytes - account.dirty_bytes;
+        account.dirty_bytes = bytes;
+        if bytes == 0 || !is_in_flight {
+            disk.in_flight.remove(&log);
+        }
+        if bytes > 0 && !std::mem::replace(&mut account.is_listed, true) {
+            disk.dirty.push_back(log);
+        }
+        self.has_backlog |= disk.dirty_bytes >= self.dirty_bytes_max;
+    }
+
+    /// Closes the account of a log that moves to another directory.
+    pub(super) fn forget(&mut self, directory: u16, log: Token) {
+        self.update(directory, log, 0, false);
+        self.accounts.remove(log);
+        self.disks.entry(directory).or_default().dirty.retain(|other| *other != log);
+    }
+
+    /// Calls `start` for each log that is due. It returns whether a write-back is in flight.
+    pub(super) fn start_due(&mut self, mut start: impl FnMut(Token) -> bool) {
+        let threshold = self.dirty_bytes_max / 2;
+        for disk in self.disks.values_mut().filter(|disk| disk.dirty_bytes >= threshold) {
+            while disk.in_flight.len() < WRITE_BACKS_MAX
+                && let Some(log) = disk.dirty.pop_front()
+            {
+                let Some(account) = self.accounts.get_mut(log) else { continue };
+                account.is_listed = false;
+                if start(log) {
+                    disk.in_flight.insert(log);
+                }
+            }
+        }
+    }
+
+    fn is_behind(&self, disk: &Disk) -> bool {
+        disk.dirty_bytes >= self.dirty_bytes_max || !disk.blocked.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MAX: u64 = DIRTY_BYTES_PER_SHARD_MIN;
+
+    fn log(index: u64) -> Token {
+        Token::from_bits(index << 32)
+    }
+
+    #[test]
+    fn producers_block_at_the_cap_and_in_sync_followers_a_quarter_later() {
+        let mut disks = WriteBack::new(1, MAX);
+        for (bytes, expected) in
+            [(MAX - 1, [false; 3]), (MAX, [true, true, false]), (MAX + MAX / 4, [true; 3])]
+        {
+            disks.update(0, log(0), bytes, false);
+            let [lagging, in_sync] = [false, true].map(|it| disks.blocks_follower(0, it));
+            assert_eq!([disks.blocks_producers(0), lagging, in_sync], expected, "{bytes}");
+            assert!(!disks.blocks_producers(1));
+        }
+        disks.block(0, log(1));
+        assert_eq!(disks.next_unblocked(0), None);
+        disks.forget(0, log(0));
+        assert!(disks.blocks_producers(0), "new appends queue behind blocked ones");
+        assert_eq!(disks.next_unblocked(0), Some(log(1)));
+        assert!(!disks.blocks_producers(0));
+    }
+
+    #[test]
+    fn the_oldest_dirty_logs_are_written_back_a_few_at_a_time() {
+        let started = |disks: &mut WriteBack| {
+            let mut started = Vec::new();
+            disks.start_due(|log| {
+                started.push(log.index());
+                true
+            });
+            started
+        };
+        let mut disks = WriteBack::new(1, MAX);
+        (0..5).for_each(|index| disks.update(0, log(index), 1, false));
+        assert!(started(&mut disks).is_empty());
+        disks.update(0, log(5), MAX / 2, false);
+        assert_eq!(started(&mut disks), [0, 1, 2, 3]);
+        disks.update(0, log(2), 0, false);
+        assert_eq!(started(&mut disks), [4]);
+    }
+}

@@ -1,0 +1,93 @@
+//! The appends of one partition that are in the log but not yet acknowledged.
+
+use std::collections::VecDeque;
+
+use base::{Offset, Token};
+use commitlog::Durability;
+
+/// One partition of a parked request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Slot {
+    pub(super) request: Token,
+    pub(super) index: usize,
+}
+
+/// Who gets the result of an append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Waiter {
+    Produce(Slot),
+    Coordinator { tag: u64, last_offset: Offset },
+}
+
+#[derive(Debug)]
+pub(super) struct PendingAck {
+    pub(super) waiter: Waiter,
+    pub(super) base_offset: Offset,
+    /// Exclusive.
+    pub(super) end_offset: Offset,
+    pub(super) durability: Durability,
+    /// `acks=all`.
+    pub(super) needs_all: bool,
+    pub(super) log_append_time_ms: i64,
+}
+
+/// Two queues in offset order: appends wait for local storage first, then for the ISR.
+#[derive(Debug, Default)]
+pub(super) struct Acks {
+    storing: VecDeque<PendingAck>,
+    replicating: VecDeque<PendingAck>,
+}
+
+impl Acks {
+    pub(super) fn await_storage(&mut self, ack: PendingAck) {
+        insert_in_order(&mut self.storing, ack);
+    }
+
+    pub(super) fn await_replication(&mut self, ack: PendingAck) {
+        insert_in_order(&mut self.replicating, ack);
+    }
+
+    /// The base offset of the first append that waits for local storage.
+    pub(super) fn first_unstored(&self) -> Option<Offset> {
+        self.storing.front().map(|ack| ack.base_offset)
+    }
+
+    /// What the batch that ends at `end_offset` waits for, if it is not stored yet.
+    pub(super) fn durability_of(&self, end_offset: Offset) -> Option<Durability> {
+        let index = self.storing.binary_search_by_key(&end_offset, |ack| ack.end_offset).ok()?;
+        Some(self.storing[index].durability)
+    }
+
+    pub(super) fn pop_stored(&mut self, is_met: impl Fn(Durability) -> bool) -> Option<PendingAck> {
+        self.storing.pop_front_if(|ack| is_met(ack.durability))
+    }
+
+    pub(super) fn pop_replicated(&mut self, high_watermark: Offset) -> Option<PendingAck> {
+        self.replicating.pop_front_if(|ack| ack.end_offset <= high_watermark)
+    }
+
+    /// The partition has lost its followers, so local storage is enough.
+    pub(super) fn skip_replication(&mut self) {
+        self.replicating.drain(..).rev().for_each(|ack| self.storing.push_front(ack));
+    }
+
+    /// Removes the appends that start at `from` or later.
+    pub(super) fn drain_from(&mut self, from: Offset) -> impl Iterator<Item = Waiter> {
+        [&mut self.replicating, &mut self.storing].into_iter().flat_map(move |queue| {
+            let kept = queue.partition_point(|ack| ack.base_offset < from);
+            queue.drain(kept..).map(|ack| ack.waiter)
+        })
+    }
+
+    pub(super) fn retain_replicating(&mut self, is_waiting: impl Fn(Waiter) -> bool) {
+        self.replicating.retain(|ack| is_waiting(ack.waiter));
+    }
+}
+
+/// Only the retry of an earlier batch belongs anywhere but at the back.
+fn insert_in_order(queue: &mut VecDeque<PendingAck>, ack: PendingAck) {
+    if queue.back().is_none_or(|last| last.end_offset <= ack.end_offset) {
+        return queue.push_back(ack);
+    }
+    queue.insert(queue.partition_point(|other| other.end_offset <= ack.end_offset), ack);
+}

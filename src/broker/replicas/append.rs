@@ -1,0 +1,230 @@
+//! The path of a produced batch into the log. A batch is normally appended as it arrives. It
+//! queues, in order, while the log is loading, the disk is behind or a validation is unfinished.
+
+use std::collections::VecDeque;
+
+use base::{Map, Now, Token};
+use bytes::Bytes;
+use intercom::{AppendPartition, Appended};
+use protocol::ErrorCode;
+
+use super::acks::{Slot, Waiter};
+use super::partition::Partition;
+use super::partitions::Partitions;
+use super::produce_purgatory::{PartState, ProducePurgatory};
+use super::validation::{self, Validation};
+use crate::context::Context;
+use crate::logs::{BYTES_PER_TURN, LogSet, ManagedLog, Slice, SliceQueue, VALIDATIONS_MAX};
+
+/// Unwritten bytes of one log at which producers wait. The rest of the log's own limit is left for
+/// the batch in progress and for coordinators.
+const UNWRITTEN_BYTES_MAX: usize = commitlog::UNWRITTEN_BYTES_MAX / 2;
+
+/// Appends batches and reports their state to the [`ProducePurgatory`].
+#[derive(Debug)]
+pub(super) struct Appender {
+    /// Non-empty queues only. The home shards' memory budgets bound them: records stay charged
+    /// until they are written.
+    queues: Map<Token, Queue>,
+    /// Partitions whose first queued batch waits for validation time.
+    validating: SliceQueue<VALIDATIONS_MAX>,
+    /// Decompressed bytes that arriving requests may still use in this turn.
+    budget: usize,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    batches: VecDeque<(AppendPartition, Slot)>,
+    /// The suspended validation of the first batch.
+    validation: Option<Box<Validation>>,
+}
+
+impl Default for Appender {
+    fn default() -> Self {
+        Self { queues: Map::default(), validating: SliceQueue::default(), budget: BYTES_PER_TURN }
+    }
+}
+
+impl Appender {
+    /// Appends or queues a batch for a partition that this broker leads.
+    pub(super) fn append(
+        &mut self,
+        now: Now,
+        logs: &mut LogSet,
+        partitions: &mut Partitions,
+        token: Token,
+        batch: (AppendPartition, Slot),
+    ) -> PartState {
+        let log = &logs[token];
+        if log.is_loading() || self.queues.contains_key(&token) {
+            self.enqueue(token, batch);
+        } else if logs.write_back().blocks_producers(log.directory()) || is_congested(log) {
+            self.enqueue(token, batch);
+            logs.wait_for_disk(token);
+        } else {
+            let (partition, budget) = (&mut partitions[token], &mut self.budget);
+            match try_append(now, logs, partition, token, &batch, None, budget) {
+                Ok(state) => return state,
+                Err(validation) => {
+                    // Beyond the limit, the validation starts again when its turn comes.
+                    let kept = self.validating.has_capacity().then_some(validation);
+                    self.enqueue(token, batch).validation = kept;
+                    self.validating.push(token);
+                }
+            }
+        }
+        PartState::Queued
+    }
+
+    /// Appends a partition's queued batches, as far as possible.
+    pub(super) fn resume(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partitions: &mut Partitions,
+        purgatory: &mut ProducePurgatory,
+        token: Token,
+    ) {
+        let granted = if self.validating.has_capacity() { self.budget } else { 0 };
+        let mut left = granted;
+        let slice = self.drain(cx, logs, partitions, purgatory, token, &mut left, false);
+        self.budget -= granted - left;
+        if slice != Slice::Finished {
+            self.validating.push(token);
+        }
+    }
+
+    /// Keeps a partition's queue but stops working on it until [`Self::resume`].
+    pub(super) fn suspend(&mut self, logs: &mut LogSet, token: Token) {
+        if let Some(queue) = self.queues.get_mut(&token) {
+            queue.validation = None;
+            self.validating.remove(token);
+            logs.cancel_disk_wait(token);
+        }
+    }
+
+    /// Drops a partition's queued batches and returns their requests.
+    pub(super) fn discard(&mut self, logs: &mut LogSet, token: Token) -> Vec<Slot> {
+        self.suspend(logs, token);
+        let queue = self.queues.remove(&token).unwrap_or_default();
+        queue.batches.into_iter().map(|(_, slot)| slot).collect()
+    }
+
+    /// Resumes queues whose disk has caught up, and gives validations their slice of the turn.
+    pub(super) fn end_of_turn(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partitions: &mut Partitions,
+        purgatory: &mut ProducePurgatory,
+    ) {
+        logs.resume_blocked(|logs, token| self.resume(cx, logs, partitions, purgatory, token));
+        self.budget = BYTES_PER_TURN;
+        let mut validating = std::mem::take(&mut self.validating);
+        validating.run(|token, budget, is_contended| {
+            self.drain(cx, logs, partitions, purgatory, token, budget, is_contended)
+        });
+        self.validating = validating;
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        !self.validating.is_empty()
+    }
+
+    #[cfg(test)]
+    pub(super) fn decompression_windows(&self) -> usize {
+        let validations = self.queues.values().filter_map(|queue| queue.validation.as_ref());
+        validations.filter(|validation| validation.has_window()).count()
+    }
+
+    fn enqueue(&mut self, token: Token, (mut part, slot): (AppendPartition, Slot)) -> &mut Queue {
+        // The copy unpins the core's receive chunk.
+        part.records = Bytes::copy_from_slice(&part.records);
+        let queue = self.queues.entry(token).or_default();
+        queue.batches.push_back((part, slot));
+        queue
+    }
+
+    fn drain(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partitions: &mut Partitions,
+        purgatory: &mut ProducePurgatory,
+        token: Token,
+        budget: &mut usize,
+        is_contended: bool,
+    ) -> Slice {
+        let queue = self.queues.get_mut(&token).filter(|_| !logs[token].is_loading());
+        let Some(queue) = queue else { return Slice::Finished };
+        let granted = *budget;
+        while let Some(batch) = queue.batches.front() {
+            let (log, started) = (&logs[token], queue.validation.take());
+            if started.is_none() {
+                if is_contended && *budget < granted {
+                    return Slice::Yielded;
+                }
+                if logs.write_back().is_full(log.directory()) || is_congested(log) {
+                    logs.wait_for_disk(token);
+                    return Slice::Finished;
+                }
+            }
+            match try_append(cx.now, logs, &mut partitions[token], token, batch, started, budget) {
+                Ok(state) => purgatory.update(cx, batch.1, state),
+                Err(validation) => {
+                    queue.validation = Some(validation);
+                    return Slice::Suspended;
+                }
+            }
+            queue.batches.pop_front();
+            logs.count_dirty_bytes(token);
+        }
+        self.queues.remove(&token);
+        Slice::Finished
+    }
+}
+
+/// Validates and appends a batch. Returns the validation if the budget runs out.
+fn try_append(
+    now: Now,
+    logs: &mut LogSet,
+    partition: &mut Partition,
+    token: Token,
+    (part, slot): &(AppendPartition, Slot),
+    started: Option<Box<Validation>>,
+    budget: &mut usize,
+) -> Result<PartState, Box<Validation>> {
+    let log = &mut logs[token];
+    let invalid = |error| Ok(PartState::Done(validation::rejection(log.partition(), &error)));
+    let mut validation = match started {
+        Some(validation) => *validation,
+        None if part.needs_all && partition.is_under_min_isr(log) => {
+            return Ok(PartState::Done(not_enough_replicas(partition, log)));
+        }
+        None => match Validation::start(log.config(), now, &part.records) {
+            Ok(validation) => validation,
+            Err(error) => return invalid(error),
+        },
+    };
+    let batch = match validation.advance(log.config(), now, budget) {
+        Ok(Some(max_timestamp)) => (validation.batch(), max_timestamp),
+        Ok(None) => return Err(Box::new(validation)),
+        Err(error) => return invalid(error),
+    };
+    let waiter = Waiter::Produce(*slot);
+    let result = partition.append_from_client(now, log, batch, waiter, part.needs_all);
+    let state = result.map_or(PartState::InLog(token, log.end_offset()), PartState::Done);
+    logs.schedule_flush(token);
+    Ok(state)
+}
+
+fn is_congested(log: &ManagedLog) -> bool {
+    log.unwritten_bytes() >= UNWRITTEN_BYTES_MAX
+}
+
+fn not_enough_replicas(partition: &Partition, log: &ManagedLog) -> Appended {
+    let in_sync = partition.followers().map_or(1, |leader| leader.isr().len());
+    let (name, min) = (log.partition(), log.config().isr_min);
+    let message = format!("{name} has {in_sync} in-sync replicas, but min.insync.replicas={min}");
+    Appended::rejected(ErrorCode::NOT_ENOUGH_REPLICAS, Some(message))
+}

@@ -1,0 +1,114 @@
+//! What coordinators learn about the partitions of internal topics.
+
+use std::collections::VecDeque;
+
+use api::Part;
+use base::{LeaderEpoch, Offset, Token, TopicPartition};
+use intercom::PartitionKey;
+use protocol::ErrorCode;
+
+use super::partition::Partition;
+use crate::logs::{LogTable, ManagedLog};
+use crate::topics::{SHARE_TOPIC, TRANSACTIONS_TOPIC, is_internal};
+
+/// A change of an internal topic's partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum PartitionEvent {
+    /// This broker leads it and its log is open. Repeated whenever its metadata changes.
+    Elected {
+        name: TopicPartition,
+        epoch: LeaderEpoch,
+    },
+    Resigned,
+    /// A coordinator's batch is stored locally, with this last offset, or has failed.
+    Appended {
+        tag: u64,
+        result: Result<Offset, ErrorCode>,
+    },
+    HighWatermark(Offset),
+    /// A pending read can be retried, or a pause has ended.
+    Ready,
+}
+
+/// The offsets of a coordinator's log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CoordinatorLog {
+    pub(crate) start: Offset,
+    pub(crate) high_watermark: Offset,
+    /// How far it can be loaded now.
+    pub(crate) loadable_end: Offset,
+    pub(crate) end: Offset,
+    /// Whether appends must wait for [`PartitionEvent::Ready`].
+    pub(crate) is_paused: bool,
+}
+
+/// The result of a read for loading.
+#[derive(Debug)]
+pub(crate) enum LoadRead {
+    /// Empty at the loadable end.
+    Parts(Vec<Part>),
+    /// Retry at [`PartitionEvent::Ready`].
+    Pending,
+    Failed(String),
+}
+
+/// The queue of [`PartitionEvent`]s. The shard drains it in every step.
+#[derive(Debug, Default)]
+pub(super) struct CoordinatorFeed {
+    /// The partitions whose election was reported.
+    elected: LogTable<Option<PartitionKey>>,
+    events: VecDeque<(PartitionKey, PartitionEvent)>,
+}
+
+impl CoordinatorFeed {
+    /// Reports the current leadership.
+    pub(super) fn update(&mut self, token: Token, log: &ManagedLog, partition: &Partition) {
+        // A log that is about to be truncated has records that must not be loaded.
+        let is_usable = partition.is_leader() && log.is_open() && !log.is_truncating();
+        if !is_usable || !is_internal(&log.partition().topic) {
+            return self.resign(token);
+        }
+        let (key, epoch) = (log.key(), partition.leader_epoch());
+        *self.elected.get_or_default(token) = Some(key);
+        self.publish(token, PartitionEvent::Elected { name: log.partition().clone(), epoch });
+        // A change of the replica set can move the high watermark.
+        self.publish(token, PartitionEvent::HighWatermark(log.high_watermark()));
+    }
+
+    pub(super) fn is_elected(&self, token: Token) -> bool {
+        self.elected.get(token).is_some()
+    }
+
+    pub(super) fn resign(&mut self, token: Token) {
+        self.publish(token, PartitionEvent::Resigned);
+        self.elected.remove(token);
+    }
+
+    /// Queues the event if the partition has a coordinator.
+    pub(super) fn publish(&mut self, token: Token, event: PartitionEvent) {
+        if let Some(Some(key)) = self.elected.get(token) {
+            self.events.push_back((*key, event));
+        }
+    }
+
+    pub(super) fn next_event(&mut self) -> Option<(PartitionKey, PartitionEvent)> {
+        self.events.pop_front()
+    }
+}
+
+/// Warns of state in a newly opened log that no coordinator of this version serves.
+pub(super) fn warn_of_unserved(log: &ManagedLog) {
+    let (partition, offset) = (log.partition(), log.last_stable_offset());
+    if offset < log.high_watermark() {
+        tracing::warn!(%partition, %offset, "an open transaction blocks read_committed consumers");
+    }
+    let what = match &*partition.topic {
+        TRANSACTIONS_TOPIC => "transactions",
+        SHARE_TOPIC => "the state of share groups",
+        _ => return,
+    };
+    let records = log.end_offset().0 - log.log_start_offset().0;
+    if records > 0 {
+        tracing::warn!(%partition, records, "kept, but not served by this version: {what}");
+    }
+}

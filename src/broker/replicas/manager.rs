@@ -1,0 +1,723 @@
+//! Routes requests, metadata changes and log updates to the components that handle them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use api::FileOutcome;
+use base::{Instant, LeaderEpoch, NodeId, Now, Offset, Random, Token, Uuid};
+use bytes::Bytes;
+use commitlog::{Checkpoints, Read, ReadRequest};
+use intercom::{AppendRequest, Appended, FetchParams, Operation, PartitionKey, Reply, Request};
+use protocol::ErrorCode;
+use records::{Batch, MaxTimestamp};
+use replica::{Change, Refusal};
+
+use super::acks::{Slot, Waiter};
+use super::append::Appender;
+use super::coordinator_feed::{self, CoordinatorFeed, CoordinatorLog, LoadRead, PartitionEvent};
+use super::deferred::{Blocker, Deferred, Retry};
+use super::expiry::Expiry;
+use super::fetch_purgatory::FetchPurgatory;
+use super::follower::{self, FetchPosition, Followers, LeaderData};
+use super::isr::IsrChanges;
+use super::operations::Operations;
+use super::partitions::Partitions;
+use super::produce_purgatory::{PartState, ProducePurgatory};
+use super::read::Reader;
+use crate::context::Context;
+use crate::files::ReplicaStep;
+use crate::logs::{LogManager, LogSet, LogUpdate, NewLog, PartitionConfig, ReplicaEvent};
+use crate::mail::Requester;
+use crate::setup::Setup;
+use crate::throttle::Quota;
+
+/// The partitions of a shard. Every method applies the log updates that it causes before it
+/// returns.
+#[derive(Debug)]
+pub(crate) struct ReplicaManager {
+    storage: LogManager,
+    partitions: Partitions,
+    appender: Appender,
+    reader: Reader,
+    operations: Operations,
+    produces: ProducePurgatory,
+    fetches: FetchPurgatory,
+    deferred: Deferred,
+    expiry: Expiry,
+    isr_changes: IsrChanges,
+    followers: Followers,
+    feed: CoordinatorFeed,
+    /// Scratch buffer, empty between calls.
+    completed: Vec<(Waiter, Appended)>,
+}
+
+/// The shard's event loop.
+impl ReplicaManager {
+    pub(crate) fn new(setup: &Setup, random: &Random) -> Self {
+        Self {
+            storage: LogManager::new(setup, random),
+            partitions: Partitions::default(),
+            appender: Appender::default(),
+            reader: Reader::default(),
+            operations: Operations::default(),
+            produces: ProducePurgatory::default(),
+            fetches: FetchPurgatory::default(),
+            deferred: Deferred::default(),
+            expiry: Expiry::default(),
+            isr_changes: IsrChanges::default(),
+            followers: Followers::default(),
+            feed: CoordinatorFeed::default(),
+            completed: Vec::new(),
+        }
+    }
+
+    pub(crate) fn handle_request(&mut self, cx: &mut Context<'_>, from: Requester, body: Request) {
+        match body {
+            Request::Append(request) => self.append(cx, from, request),
+            Request::Fetch(params) => self.fetch(cx, from, params),
+            Request::Partitions(operations) => self.execute(cx, from, operations),
+            Request::Unwatch(connection) => self.fetches.cancel(from.shard, connection),
+            Request::Expire => self.expiry.expire(cx.now.mono, from),
+            Request::LogSizes => cx.reply(from, Reply::LogSizes(self.storage.sizes())),
+            other => unreachable!("{other:?} is not a request to partitions"),
+        }
+    }
+
+    pub(crate) fn on_file(&mut self, cx: &mut Context<'_>, step: ReplicaStep, done: FileOutcome) {
+        self.storage.on_file(cx, step, done);
+        self.apply_log_updates(cx);
+    }
+
+    pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {
+        self.fetches.expire(cx.now.mono);
+        self.storage.on_time(cx);
+        self.apply_log_updates(cx);
+        self.sweep(cx);
+    }
+
+    /// Runs background work, writes the turn's appends and completes delayed fetches.
+    pub(crate) fn end_of_turn(&mut self, cx: &mut Context<'_>) {
+        self.advance_moves(cx);
+        let logs = self.storage.logs_mut();
+        self.appender.end_of_turn(cx, logs, &mut self.partitions, &mut self.produces);
+        self.storage.advance_searches(cx);
+        self.apply_log_updates(cx);
+        let logs = self.storage.logs_mut();
+        logs.flush(cx);
+        self.fetches.complete_woken(cx, |cx, fetch, params| {
+            let read = self.reader.read(cx, logs, &self.partitions, params);
+            read.map_err(|on| self.deferred.add(cx, on, Retry::DelayedFetch(fetch))).ok()
+        });
+    }
+
+    /// Whether the next turn has work even if no event arrives.
+    pub(crate) fn has_work(&self) -> bool {
+        self.appender.has_work() || self.storage.has_work()
+    }
+
+    pub(crate) fn next_timer(&self) -> Option<Instant> {
+        let timers =
+            [self.storage.next_timer(), self.fetches.next_deadline(), self.expiry.next_sweep()];
+        timers.into_iter().flatten().min()
+    }
+
+    pub(crate) fn take_events(&mut self) -> Vec<ReplicaEvent> {
+        self.storage.take_events()
+    }
+
+    pub(crate) fn parked_requests(&self) -> usize {
+        self.produces.len() + self.operations.parked() + self.deferred.len()
+    }
+
+    #[cfg(test)]
+    pub(super) fn appender(&self) -> &Appender {
+        &self.appender
+    }
+}
+
+/// Requests.
+impl ReplicaManager {
+    fn append(&mut self, cx: &mut Context<'_>, from: Requester, append: AppendRequest) {
+        let Some(request) = self.produces.park(cx, from, &append) else { return };
+        self.expiry.schedule(cx.now.mono);
+        let (logs, partitions) = (self.storage.logs_mut(), &mut self.partitions);
+        for (index, part) in append.partitions.into_iter().enumerate() {
+            let slot = Slot { request, index };
+            let state = match partitions.leader(logs, part.key) {
+                Ok(token) => self.appender.append(cx.now, logs, partitions, token, (part, slot)),
+                Err(code) => PartState::Done(Appended::rejected(code, None)),
+            };
+            self.produces.update(cx, slot, state);
+        }
+    }
+
+    fn fetch(&mut self, cx: &mut Context<'_>, from: Requester, mut params: FetchParams) {
+        if let Some(on) = self.first_loading(params.partitions.iter().map(|part| part.key)) {
+            return self.deferred.add(cx, on, Retry::Fetch(from, params));
+        }
+        if let Some(watch) = params.watch {
+            self.fetches.cancel(from.shard, watch.connection);
+        }
+        if let Some(follower) = &mut params.follower
+            && !std::mem::replace(&mut follower.is_reread, true)
+        {
+            for part in &params.partitions {
+                let Ok(token) = self.partitions.leader(self.logs(), part.key) else { continue };
+                let (log, partition) = (&self.storage.logs()[token], &mut self.partitions[token]);
+                if self.isr_changes.on_follower_fetch(cx, log, partition, *follower, part) {
+                    self.check_followers(cx, token);
+                }
+            }
+        }
+        let data = match self.reader.read(cx, self.storage.logs_mut(), &self.partitions, &params) {
+            Ok(data) => data,
+            Err(on) => return self.deferred.add(cx, on, Retry::Fetch(from, params)),
+        };
+        cx.reply(from, Reply::Fetch(data.partitions));
+        if let Some(watch) = params.watch.filter(|watch| data.bytes_available < watch.bytes_min) {
+            let logs = params.partitions.iter().filter_map(|it| self.logs().find(it.key)).collect();
+            self.fetches.park(from.shard, watch, params, logs, data.bytes_available);
+        }
+    }
+
+    fn execute(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: Requester,
+        operations: Vec<(PartitionKey, Operation)>,
+    ) {
+        if let Some(on) = self.first_loading(operations.iter().map(|(key, _)| *key)) {
+            return self.deferred.add(cx, on, Retry::Operations(from, operations));
+        }
+        self.operations.handle(cx, self.storage.logs_mut(), &mut self.partitions, from, operations);
+    }
+
+    fn first_loading(&self, keys: impl Iterator<Item = PartitionKey>) -> Option<(Token, Blocker)> {
+        let logs = Some(self.logs()).filter(|logs| logs.is_any_loading())?;
+        let token = keys.filter_map(|key| logs.find(key)).find(|it| logs[*it].is_loading())?;
+        Some((token, Blocker::Loading))
+    }
+
+    fn retry(&mut self, cx: &mut Context<'_>, token: Token, is_gone: impl Fn(Blocker) -> bool) {
+        for retry in self.deferred.take(token, is_gone) {
+            match retry {
+                Retry::Fetch(from, params) => self.fetch(cx, from, params),
+                Retry::Operations(from, operations) => self.execute(cx, from, operations),
+                Retry::DelayedFetch(fetch) => self.fetches.wake(fetch),
+                Retry::CoordinatorLoad => self.feed.publish(token, PartitionEvent::Ready),
+            }
+        }
+    }
+
+    fn sweep(&mut self, cx: &mut Context<'_>) {
+        let Some(expired) = self.expiry.take_due(cx.now.mono) else { return };
+        let (parked, logs) = (self.parked_requests(), self.storage.logs());
+        self.produces.sweep(cx, &expired, &mut self.expiry, |token, end| {
+            self.partitions.get(token).is_none_or(|it| it.stored_end(&logs[token]) >= end)
+        });
+        self.operations.expire(cx, &expired);
+        self.deferred.expire(cx, &expired);
+        if self.parked_requests() < parked {
+            let is_waiting = |waiter| match waiter {
+                Waiter::Produce(slot) => self.produces.contains(slot),
+                Waiter::Coordinator { .. } => true,
+            };
+            self.partitions.values_mut().for_each(|it| it.retain_waiters(is_waiting));
+        }
+    }
+}
+
+/// Log updates.
+impl ReplicaManager {
+    fn apply_log_updates(&mut self, cx: &mut Context<'_>) {
+        while let Some((token, update)) = self.storage.next_update(cx) {
+            if self.partitions.get(token).is_some() {
+                self.on_log_update(cx, token, update);
+            }
+        }
+    }
+
+    fn on_log_update(&mut self, cx: &mut Context<'_>, token: Token, update: LogUpdate) {
+        let (logs, partition) = (self.storage.logs_mut(), &mut self.partitions[token]);
+        match update {
+            LogUpdate::Flushed => {
+                if partition.is_follower() {
+                    self.followers.advance_log_start(cx, logs, token);
+                }
+                // Followers read uncommitted records, and a follower may write committed ones.
+                if partition.is_replicated() {
+                    self.fetches.wake_log(token);
+                }
+                self.advance(cx, token);
+            }
+            LogUpdate::AckLimitRaised => self.advance(cx, token),
+            LogUpdate::Opened => {
+                partition.on_opened(&mut logs[token]);
+                coordinator_feed::warn_of_unserved(&logs[token]);
+                self.resume(cx, token);
+            }
+            LogUpdate::OpenDelayed => {
+                self.reject_queued(cx, token);
+                self.retry(cx, token, |_| true);
+            }
+            LogUpdate::RolledBack(from) => {
+                if partition.is_follower() {
+                    let event = ReplicaEvent::FollowerAppendFailed(logs[token].key());
+                    self.storage.report(event);
+                }
+                self.fail_appends(cx, token, from, ErrorCode::KAFKA_STORAGE_ERROR);
+            }
+            LogUpdate::Located(ticket) => {
+                self.retry(cx, token, |it| it == Blocker::Lookup(ticket));
+                self.retry(cx, token, |it| it == Blocker::Busy);
+            }
+            LogUpdate::Searched(ticket, result) => {
+                self.operations.on_searched(cx, &logs[token], partition, (token, ticket), result);
+            }
+            LogUpdate::Truncated => {
+                partition.reset_epoch_start(&logs[token]);
+                self.followers.on_truncated(cx.now, logs, partition, token);
+                // A truncation drops the log's searches.
+                self.operations.fail_searches(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                self.resume(cx, token);
+            }
+            LogUpdate::Paused => self.appender.suspend(logs, token),
+            LogUpdate::Resumed => {
+                self.feed.publish(token, PartitionEvent::Ready);
+                self.resume(cx, token);
+            }
+            LogUpdate::Closing => {
+                self.feed.resign(token);
+                self.reject_queued(cx, token);
+            }
+            LogUpdate::Closed => self.fail_writes(cx, token, ErrorCode::KAFKA_STORAGE_ERROR),
+            LogUpdate::Deleted => self.stop(cx, token, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+            LogUpdate::Offline => self.stop(cx, token, ErrorCode::KAFKA_STORAGE_ERROR),
+        }
+    }
+
+    /// Serves what has waited for a loading log. Leadership may have changed meanwhile.
+    fn resume(&mut self, cx: &mut Context<'_>, token: Token) {
+        self.start_epoch(cx, token);
+        let logs = self.storage.logs_mut();
+        self.feed.update(token, &logs[token], &self.partitions[token]);
+        self.appender.resume(cx, logs, &mut self.partitions, &mut self.produces, token);
+        self.retry(cx, token, |_| true);
+        self.fetches.wake_log(token);
+    }
+
+    /// Records the leader epoch in the log. Returns false unless this broker can lead now.
+    fn start_epoch(&mut self, cx: &mut Context<'_>, token: Token) -> bool {
+        let (logs, partition) = (self.storage.logs_mut(), &self.partitions[token]);
+        let can_lead = partition.is_leader() && logs[token].is_open() && !logs[token].is_loading();
+        if can_lead {
+            logs.run(cx, token, |log, now, effects, _| {
+                log.assign_leader_epoch(now, partition.leader_epoch(), effects);
+            });
+            self.advance(cx, token);
+        }
+        can_lead
+    }
+
+    /// Fails everything that waits for a deleted or offline log.
+    fn stop(&mut self, cx: &mut Context<'_>, token: Token, search_error: ErrorCode) {
+        self.feed.resign(token);
+        self.fail_writes(cx, token, ErrorCode::KAFKA_STORAGE_ERROR);
+        self.reject_queued(cx, token);
+        self.operations.fail_searches(cx, token, search_error);
+        self.retry(cx, token, |_| true);
+        self.fetches.wake_log(token);
+        self.followers.forget(token);
+        if !self.logs().is_current(token) {
+            self.partitions.remove(token);
+        }
+    }
+
+    /// Advances the high watermark and completes what has waited for it.
+    fn advance(&mut self, cx: &mut Context<'_>, token: Token) {
+        let log = &mut self.storage.logs_mut()[token];
+        let has_moved = self.partitions[token].advance(cx, log, &mut self.completed);
+        let high_watermark = log.high_watermark();
+        self.deliver_completed(cx, token);
+        if has_moved {
+            self.feed.publish(token, PartitionEvent::HighWatermark(high_watermark));
+            self.fetches.wake_log(token);
+        }
+    }
+
+    fn fail_writes(&mut self, cx: &mut Context<'_>, token: Token, error: ErrorCode) {
+        self.fail_appends(cx, token, Offset(0), error);
+        self.operations.fail_deletions(cx, token);
+    }
+
+    fn fail_appends(&mut self, cx: &mut Context<'_>, token: Token, from: Offset, error: ErrorCode) {
+        self.partitions[token].fail_appends(from, error, &mut self.completed);
+        self.deliver_completed(cx, token);
+    }
+
+    fn deliver_completed(&mut self, cx: &mut Context<'_>, token: Token) {
+        for (waiter, appended) in self.completed.drain(..) {
+            let result = if appended.error.is_error() { Err(appended.error) } else { Ok(()) };
+            match waiter {
+                Waiter::Produce(slot) => self.produces.update(cx, slot, PartState::Done(appended)),
+                Waiter::Coordinator { tag, last_offset } => {
+                    let result = result.map(|()| last_offset);
+                    self.feed.publish(token, PartitionEvent::Appended { tag, result });
+                }
+            }
+        }
+    }
+
+    fn reject_queued(&mut self, cx: &mut Context<'_>, token: Token) {
+        let logs = self.storage.logs_mut();
+        let error = self.partitions.leader(logs, logs[token].key()).err();
+        for slot in self.appender.discard(logs, token) {
+            self.produces.reject(cx, slot, error.unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        }
+    }
+}
+
+/// Metadata changes.
+impl ReplicaManager {
+    /// Adds a partition and starts to open or create its log.
+    pub(crate) fn add_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        log: NewLog,
+        state: &metadata::Partition,
+    ) {
+        let logs = self.storage.logs_mut();
+        let token = logs.open(cx, log);
+        self.partitions.add(token).update(cx, &mut logs[token], state);
+    }
+
+    /// Applies a change of the leader, the replicas or the ISR.
+    pub(crate) fn update_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        state: &metadata::Partition,
+    ) {
+        let Some(token) = self.logs().find(key) else { return };
+        let (log, partition) = (&mut self.storage.logs_mut()[token], &mut self.partitions[token]);
+        let before = (partition.leader_epoch(), log.high_watermark());
+        partition.update(cx, log, state);
+        if before != (partition.leader_epoch(), log.high_watermark()) {
+            self.fetches.wake_log(token);
+        }
+        if !partition.is_leader() {
+            self.feed.resign(token);
+            if partition.is_follower() {
+                self.fail_writes(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            }
+            return self.reject_queued(cx, token);
+        }
+        if self.start_epoch(cx, token) {
+            self.propose_isr(cx, token);
+        }
+        self.feed.update(token, &self.storage.logs()[token], &self.partitions[token]);
+    }
+
+    /// Deletes a replica, as the metadata at `offset` demands. `id` makes its new name unique.
+    pub(crate) fn delete_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        offset: Offset,
+        id: Uuid,
+    ) {
+        let Some(token) = self.logs().find(key) else { return };
+        self.storage.delete(cx, token, offset, id);
+        self.apply_log_updates(cx);
+    }
+
+    pub(crate) fn set_config(&mut self, key: PartitionKey, config: &Arc<PartitionConfig>) {
+        self.storage.set_config(key, config);
+    }
+
+    pub(crate) fn contains(&self, key: PartitionKey) -> bool {
+        self.logs().find(key).is_some()
+    }
+}
+
+/// Logs and log directories.
+impl ReplicaManager {
+    pub(crate) fn log_manager(&self) -> &LogManager {
+        &self.storage
+    }
+
+    pub(crate) fn logs(&self) -> &LogSet {
+        self.storage.logs()
+    }
+
+    /// Whether any partition would restart from its checkpointed high watermark.
+    pub(crate) fn needs_high_watermarks(&self) -> bool {
+        self.partitions.iter().any(|(_, partition)| partition.is_replicated())
+    }
+
+    pub(crate) fn apply_retention(&mut self) {
+        self.storage.apply_retention();
+    }
+
+    pub(crate) fn expire_producers(&mut self) {
+        self.storage.expire_producers();
+    }
+
+    pub(crate) fn start_cleaning(&mut self) {
+        self.storage.start_cleaning();
+    }
+
+    pub(crate) fn fail_directory(&mut self, cx: &mut Context<'_>, directory: u16) {
+        self.storage.fail_directory(cx, directory);
+        self.apply_log_updates(cx);
+    }
+
+    /// Closes every log. [`ReplicaEvent::AllClosed`] follows.
+    pub(crate) fn close_all(&mut self, cx: &mut Context<'_>) {
+        let (moves, logs) = self.storage.moves();
+        moves.stop(logs);
+        self.apply_log_updates(cx);
+        self.storage.close_all(cx);
+        self.apply_log_updates(cx);
+    }
+
+    /// AlterReplicaLogDirs for one replica. `may_start` is false while a directory is offline.
+    pub(crate) fn move_replica(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        target: u16,
+        may_start: bool,
+    ) -> ErrorCode {
+        let (moves, logs) = self.storage.moves();
+        let result = moves.request(cx, logs, key, target, may_start);
+        self.apply_log_updates(cx);
+        result.err().unwrap_or(ErrorCode::NONE)
+    }
+
+    /// Resumes the move whose future replica was found at startup.
+    pub(crate) fn resume_move(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        target: u16,
+        future: (&str, Checkpoints),
+        is_assigned: bool,
+    ) {
+        let (moves, logs) = self.storage.moves();
+        moves.recover(cx, logs, key, target, future, is_assigned);
+    }
+
+    /// The controller has assigned a replica to the log directory with this id.
+    pub(crate) fn directory_assigned(&mut self, cx: &mut Context<'_>, key: PartitionKey, id: Uuid) {
+        let (moves, logs) = self.storage.moves();
+        moves.on_assigned(cx, logs, key, id);
+        self.apply_log_updates(cx);
+    }
+
+    pub(crate) fn set_move_rate(&mut self, bytes_per_second: Option<u64>) {
+        self.storage.moves().0.set_rate(bytes_per_second);
+    }
+
+    fn advance_moves(&mut self, cx: &mut Context<'_>) {
+        let mut can_advance = !self.storage.moves().0.is_empty();
+        while can_advance {
+            let (moves, logs) = self.storage.moves();
+            moves.advance(cx, logs, |token| {
+                self.partitions.get(token).is_some_and(|it| it.has_unstored_appends())
+            });
+            self.apply_log_updates(cx);
+            can_advance = self.storage.moves().0.can_advance();
+        }
+    }
+}
+
+/// Replication as the leader.
+impl ReplicaManager {
+    /// Limits what is sent to followers outside the ISR.
+    pub(crate) fn set_leader_quota(&mut self, now: Now, quota: Quota) {
+        self.reader.set_quota(now.mono, quota);
+    }
+
+    /// Checks every partition for lagging followers.
+    pub(crate) fn shrink_isrs(&mut self, cx: &mut Context<'_>) {
+        let led = self.partitions.iter().filter(|(_, partition)| partition.followers().is_some());
+        for token in led.map(|(token, _)| token).collect::<Vec<Token>>() {
+            self.check_followers(cx, token);
+        }
+    }
+
+    pub(crate) fn has_isr_changes(&self) -> bool {
+        !self.isr_changes.is_empty()
+    }
+
+    pub(crate) fn take_isr_changes(&mut self) -> BTreeMap<PartitionKey, Change> {
+        self.isr_changes.take()
+    }
+
+    /// Proposes changes again that the controller may not have received.
+    pub(crate) fn retry_isr_changes(&mut self, cx: &Context<'_>, keys: &[PartitionKey]) {
+        for key in keys {
+            if let Some(token) = self.logs().find(*key) {
+                self.propose_isr(cx, token);
+            }
+        }
+    }
+
+    pub(crate) fn isr_change_accepted(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        (leader_epoch, partition_epoch): (LeaderEpoch, i32),
+        isr: &[NodeId],
+    ) {
+        let Some(token) = self.logs().find(key) else { return };
+        if let Some(leader) = self.partitions[token].followers_mut() {
+            leader.changed(leader_epoch, partition_epoch, isr);
+            self.advance(cx, token);
+        }
+    }
+
+    pub(crate) fn isr_change_rejected(&mut self, key: PartitionKey, epoch: i32, refusal: Refusal) {
+        let Some(token) = self.logs().find(key) else { return };
+        if let Some(leader) = self.partitions[token].followers_mut() {
+            leader.refused(epoch, refusal);
+        }
+    }
+
+    fn propose_isr(&mut self, cx: &Context<'_>, token: Token) {
+        let log = &self.storage.logs()[token];
+        self.isr_changes.propose(cx.now.mono, log, &mut self.partitions[token]);
+    }
+
+    fn check_followers(&mut self, cx: &mut Context<'_>, token: Token) {
+        self.propose_isr(cx, token);
+        self.advance(cx, token);
+        let log = &self.storage.logs()[token];
+        self.operations.complete_deletions(cx, log, &self.partitions[token], token);
+    }
+}
+
+/// Replication as a follower.
+impl ReplicaManager {
+    /// The position of the next fetch, or `None` while the log cannot take records.
+    pub(crate) fn fetch_position(&self, key: PartitionKey) -> Option<FetchPosition> {
+        let token = self.logs().find(key)?;
+        follower::fetch_position(self.logs(), &self.partitions[token], token)
+    }
+
+    /// Whether a follower is still storing fetched records, or truncating.
+    pub(crate) fn is_flushing(&self, key: PartitionKey) -> bool {
+        let logs = self.logs();
+        logs.find(key).is_some_and(|it| follower::is_flushing(&logs[it], &self.partitions[it]))
+    }
+
+    /// Whether a follower has everything that it knows to be committed.
+    pub(crate) fn has_caught_up(&self, key: PartitionKey) -> bool {
+        self.logs().find(key).is_some_and(|token| {
+            let committed = self.partitions[token].leader_high_watermark();
+            committed.is_some_and(|offset| offset <= self.logs()[token].end_offset())
+        })
+    }
+
+    /// Applies the response to a fetch from `position`, unless it is stale.
+    pub(crate) fn append_from_leader(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        position: FetchPosition,
+        data: &LeaderData,
+    ) -> Result<(), String> {
+        let Some(token) = self.follower_at(key, position) else { return Ok(()) };
+        let (logs, partition) = (self.storage.logs_mut(), &mut self.partitions[token]);
+        match self.followers.apply(cx, logs, partition, token, data).map_err(|it| it.to_string())? {
+            None => self.fetches.wake_log(token),
+            Some(restart) => self.storage.truncate(cx, token, restart),
+        }
+        self.apply_log_updates(cx);
+        Ok(())
+    }
+
+    /// `position` is outside the leader's log, which reaches from `start` to `end`.
+    pub(crate) fn handle_out_of_range(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        position: FetchPosition,
+        (start, end): (Offset, Offset),
+    ) {
+        let Some(token) = self.follower_at(key, position) else { return };
+        self.storage.truncate(cx, token, replica::restart_after(start, end, position.offset));
+        self.apply_log_updates(cx);
+    }
+
+    fn follower_at(&self, key: PartitionKey, sent: FetchPosition) -> Option<Token> {
+        let token = self.logs().find(key)?;
+        let now = follower::fetch_position(self.logs(), &self.partitions[token], token)?;
+        ((now.leader_epoch, now.offset) == (sent.leader_epoch, sent.offset)).then_some(token)
+    }
+}
+
+/// The port for coordinators.
+impl ReplicaManager {
+    pub(crate) fn next_partition_event(&mut self) -> Option<(PartitionKey, PartitionEvent)> {
+        self.feed.next_event()
+    }
+
+    pub(crate) fn is_partition_loading(&self, key: PartitionKey) -> bool {
+        let loading = self.first_loading([key].into_iter());
+        loading.is_some_and(|(token, _)| self.partitions[token].is_leader())
+    }
+
+    pub(crate) fn coordinator_log(&self, key: PartitionKey) -> Option<CoordinatorLog> {
+        let token = self.logs().find(key).filter(|token| self.feed.is_elected(*token))?;
+        let log = &self.logs()[token];
+        Some(CoordinatorLog {
+            start: log.log_start_offset(),
+            high_watermark: log.high_watermark(),
+            loadable_end: self.partitions[token].loadable_end(log),
+            end: log.end_offset(),
+            is_paused: log.is_paused(),
+        })
+    }
+
+    pub(crate) fn read_for_load(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        offset: Offset,
+        bytes_max: u32,
+    ) -> LoadRead {
+        let logs = self.storage.logs_mut();
+        let Some(token) = logs.find(key) else { return LoadRead::Failed("log deleted".into()) };
+        let up_to = self.partitions[token].loadable_end(&logs[token]);
+        let request = ReadRequest { offset, up_to, bytes_max, at_least_one: true };
+        let blocker = match logs.run(cx, token, |log, _, effects, _| log.read(request, effects)) {
+            Ok(Read::Plan(plan)) if plan.bytes == 0 => return LoadRead::Parts(Vec::new()),
+            Ok(Read::Plan(plan)) => return LoadRead::Parts(plan.parts),
+            Ok(Read::Locating(ticket)) => Blocker::Lookup(ticket),
+            Ok(Read::Busy) => Blocker::Busy,
+            Err(error) => return LoadRead::Failed(format!("{error:?}")),
+        };
+        self.deferred.add(cx, (token, blocker), Retry::CoordinatorLoad);
+        LoadRead::Pending
+    }
+
+    /// Appends a batch that this shard has built. [`PartitionEvent::Appended`] follows a success.
+    pub(crate) fn append_as_coordinator(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        batch: &Bytes,
+        tag: u64,
+    ) -> Result<(), ErrorCode> {
+        let logs = self.storage.logs_mut();
+        let token = self.partitions.leader(logs, key)?;
+        logs.schedule_flush(token);
+        let (log, partition) = (&mut logs[token], &mut self.partitions[token]);
+        let batch = Batch::read(batch).ok().flatten().expect("this shard built the batch");
+        let last_offset = log.end_offset().plus(batch.header().last_offset_delta.into());
+        let waiter = Waiter::Coordinator { tag, last_offset };
+        partition.append(cx.now, log, (&batch, MaxTimestamp::Keep), waiter, false)
+    }
+}

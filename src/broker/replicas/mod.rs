@@ -1,0 +1,30 @@
+//! The partitions that this shard owns, and the requests that they serve.
+//!
+//! [`ReplicaManager`] routes requests and log updates between the components of this module. A
+//! partition is identified by the token of its log in [`crate::logs::LogSet`].
+
+mod acks;
+mod append;
+mod coordinator_feed;
+mod deferred;
+mod expiry;
+mod fetch_purgatory;
+mod follower;
+mod isr;
+mod manager;
+mod operation_purgatory;
+mod operations;
+mod partition;
+mod partitions;
+mod produce_purgatory;
+mod read;
+#[cfg(test)]
+mod tests;
+mod validation;
+
+pub(crate) use coordinator_feed::{CoordinatorLog, LoadRead, PartitionEvent};
+pub(crate) use follower::{FetchPosition, LeaderData};
+pub(crate) use manager::ReplicaManager;
+
+/// Requests that each purgatory holds. The home shards' memory budgets keep the number far lower.
+const PARKED_MAX: usize = 1 << 24;

@@ -1,0 +1,234 @@
+//! Partition-level APIs other than Produce and Fetch. A new one is an arm of
+//! [`Operations::execute`].
+
+use base::{LeaderEpoch, Map, Offset, Set, Token};
+use commitlog::{FoundTimestamp, ProducerState, Ticket};
+use intercom::{
+    ActiveProducer, EpochEnd, FoundOffset, ListOffset, Operation, OperationOutput, PartitionKey,
+};
+use protocol::ErrorCode;
+
+use super::acks::Slot;
+use super::operation_purgatory::OperationPurgatory;
+use super::partition::Partition;
+use super::partitions::Partitions;
+use crate::context::Context;
+use crate::logs::{LogSet, ManagedLog};
+use crate::mail::Requester;
+
+// The special timestamps of ListOffsets (KIP-734, KIP-405, KIP-1005, KIP-1023).
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+const MAX_TIMESTAMP: i64 = -3;
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
+
+/// Executes operations and tracks those that finish later.
+#[derive(Debug, Default)]
+pub(super) struct Operations {
+    purgatory: OperationPurgatory,
+    /// Running timestamp searches.
+    searches: Map<(Token, Ticket), (Slot, ListOffset)>,
+    /// Deletions that wait until the low watermark reaches an offset.
+    deletions: Map<Token, Vec<(Slot, Offset)>>,
+}
+
+impl Operations {
+    /// None of the request's logs may be loading.
+    pub(super) fn handle(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partitions: &mut Partitions,
+        requester: Requester,
+        operations: Vec<(PartitionKey, Operation)>,
+    ) {
+        let Some(request) = self.purgatory.park(cx, requester, operations.len()) else { return };
+        for (index, operation) in operations.into_iter().enumerate() {
+            let slot = Slot { request, index };
+            if let Some(result) = self.execute(cx, logs, partitions, slot, operation).transpose() {
+                self.purgatory.complete(cx, slot, result);
+            }
+        }
+    }
+
+    pub(super) fn parked(&self) -> usize {
+        self.purgatory.len()
+    }
+
+    pub(super) fn expire(&mut self, cx: &mut Context<'_>, expired: &Set<Requester>) {
+        self.purgatory.expire(cx, expired);
+        self.searches.retain(|_, (slot, _)| self.purgatory.contains(*slot));
+        self.deletions.retain(|_, waiting| {
+            waiting.retain(|(slot, _)| self.purgatory.contains(*slot));
+            !waiting.is_empty()
+        });
+    }
+
+    /// Returns `None` if the operation completes its slot itself.
+    fn execute(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partitions: &mut Partitions,
+        slot: Slot,
+        (key, operation): (PartitionKey, Operation),
+    ) -> Result<Option<OperationOutput>, ErrorCode> {
+        Ok(match operation {
+            Operation::ListOffset(query) => {
+                let token = partitions.leader(logs, key)?;
+                let found = self.list_offset(cx, logs, &partitions[token], token, slot, query)?;
+                found.map(OperationOutput::ListOffset)
+            }
+            Operation::FindEpochEnd(query) => {
+                let token = partitions.leader(logs, key)?;
+                partitions[token].check_leader_epoch(query.current_epoch)?;
+                let (epoch, end_offset) = logs[token].end_offset_for_epoch(query.epoch);
+                Some(OperationOutput::FindEpochEnd(EpochEnd { epoch, end_offset }))
+            }
+            Operation::DescribeProducers(_) => {
+                let producers = logs[partitions.replica(logs, key)?].producers();
+                Some(OperationOutput::DescribeProducers(producers.map(describe).collect()))
+            }
+            Operation::DeleteRecords(deletion) => {
+                let token = partitions.leader(logs, key)?;
+                let start = delete_records(cx, logs, token, deletion.before)?;
+                self.deletions.entry(token).or_default().push((slot, start));
+                self.complete_deletions(cx, &logs[token], &partitions[token], token);
+                None
+            }
+        })
+    }
+}
+
+/// ListOffsets.
+impl Operations {
+    /// Completes a timestamp search. Records that the client may not read yet do not count.
+    pub(super) fn on_searched(
+        &mut self,
+        cx: &mut Context<'_>,
+        log: &ManagedLog,
+        partition: &Partition,
+        search: (Token, Ticket),
+        result: Result<Option<FoundTimestamp>, ErrorCode>,
+    ) {
+        // The log also searches for its own retention.
+        let Some((slot, query)) = self.searches.remove(&search) else { return };
+        let end = log.readable_end(query.read_committed);
+        let result = result.and_then(|found| match found.filter(|found| found.offset < end) {
+            Some(FoundTimestamp { offset, timestamp, leader_epoch }) => {
+                Ok(FoundOffset { offset, timestamp, leader_epoch })
+            }
+            None if !query.is_follower && partition.is_high_watermark_stale(log) => {
+                Err(ErrorCode::OFFSET_NOT_AVAILABLE)
+            }
+            None => Ok(FoundOffset::NONE),
+        });
+        self.purgatory.complete(cx, slot, result.map(OperationOutput::ListOffset));
+    }
+
+    pub(super) fn fail_searches(&mut self, cx: &mut Context<'_>, token: Token, error: ErrorCode) {
+        for (_, (slot, _)) in self.searches.extract_if(|(log, _), _| *log == token) {
+            self.purgatory.complete(cx, slot, Err(error));
+        }
+    }
+
+    fn list_offset(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partition: &Partition,
+        token: Token,
+        slot: Slot,
+        query: ListOffset,
+    ) -> Result<Option<FoundOffset>, ErrorCode> {
+        partition.check_leader_epoch(query.leader_epoch)?;
+        let log = &logs[token];
+        let (offset, leader_epoch) = match query.timestamp {
+            LATEST if query.is_follower => (log.written_end_offset(), partition.leader_epoch()),
+            LATEST if partition.is_high_watermark_stale(log) => {
+                return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
+            }
+            LATEST => (log.readable_end(query.read_committed), partition.leader_epoch()),
+            EARLIEST | EARLIEST_LOCAL => {
+                let start = log.log_start_offset();
+                (start, log.leader_epoch_at(start).unwrap_or(LeaderEpoch::NONE))
+            }
+            // There is no tiered storage.
+            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(Some(FoundOffset::NONE)),
+            MAX_TIMESTAMP | 0.. => {
+                let ticket = logs.run(cx, token, |log, _, effects, _| match query.timestamp {
+                    MAX_TIMESTAMP => log.find_max_timestamp(effects),
+                    timestamp => log.find_timestamp(timestamp, effects),
+                });
+                let ticket = ticket.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
+                self.searches.insert((token, ticket), (slot, query));
+                return Ok(None);
+            }
+            _ => return Err(ErrorCode::UNSUPPORTED_VERSION),
+        };
+        Ok(Some(FoundOffset { offset, timestamp: -1, leader_epoch }))
+    }
+}
+
+/// DeleteRecords.
+impl Operations {
+    /// Completes the deletions that every live replica has applied.
+    pub(super) fn complete_deletions(
+        &mut self,
+        cx: &mut Context<'_>,
+        log: &ManagedLog,
+        partition: &Partition,
+        token: Token,
+    ) {
+        let Some(waiting) = self.deletions.get_mut(&token) else { return };
+        let start = log.log_start_offset();
+        let is_alive = |node| cx.image.and_then(|it| it.broker(node)).is_some_and(|it| !it.fenced);
+        let low = partition.followers().map_or(start, |it| it.low_watermark(start, is_alive));
+        for (slot, _) in waiting.extract_if(.., |(_, offset)| *offset <= low) {
+            self.purgatory.complete(cx, slot, Ok(OperationOutput::DeleteRecords(low)));
+        }
+        if waiting.is_empty() {
+            self.deletions.remove(&token);
+        }
+    }
+
+    /// This broker no longer leads the partition.
+    pub(super) fn fail_deletions(&mut self, cx: &mut Context<'_>, token: Token) {
+        for (slot, _) in self.deletions.remove(&token).unwrap_or_default() {
+            self.purgatory.complete(cx, slot, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        }
+    }
+}
+
+/// Advances the log start offset, and returns the offset that the request stands for.
+fn delete_records(
+    cx: &mut Context<'_>,
+    logs: &mut LogSet,
+    token: Token,
+    before: Offset,
+) -> Result<Offset, ErrorCode> {
+    if !logs[token].config().log.delete_by_retention {
+        return Err(ErrorCode::POLICY_VIOLATION);
+    }
+    let high_watermark = logs[token].high_watermark();
+    let before = if before == Offset(-1) { high_watermark } else { before };
+    if before.0 < 0 || before > high_watermark {
+        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+    }
+    logs.run(cx, token, |log, now, effects, _| log.delete_records(now, before, effects))
+        .map_err(|_| ErrorCode::OFFSET_OUT_OF_RANGE)?;
+    Ok(before)
+}
+
+fn describe(state: ProducerState) -> ActiveProducer {
+    ActiveProducer {
+        producer_id: state.producer_id,
+        producer_epoch: state.producer_epoch,
+        last_sequence: state.last_sequence,
+        last_timestamp: state.last_timestamp,
+        coordinator_epoch: state.coordinator_epoch,
+        transaction_start: state.transaction_start,
+    }
+}

@@ -1,0 +1,62 @@
+//! The table of a shard's partitions.
+
+use std::ops::{Index, IndexMut};
+
+use base::Token;
+use intercom::PartitionKey;
+use protocol::ErrorCode;
+
+use super::partition::Partition;
+use crate::logs::{LogSet, LogTable};
+
+/// One [`Partition`] for each current log.
+#[derive(Debug, Default)]
+pub(super) struct Partitions(LogTable<Partition>);
+
+impl Partitions {
+    pub(super) fn add(&mut self, token: Token) -> &mut Partition {
+        self.0.get_or_default(token)
+    }
+
+    pub(super) fn remove(&mut self, token: Token) {
+        self.0.remove(token);
+    }
+
+    pub(super) fn get(&self, token: Token) -> Option<&Partition> {
+        self.0.get(token)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Token, &Partition)> {
+        self.0.iter()
+    }
+
+    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
+        self.0.values_mut()
+    }
+
+    /// Finds a partition that this broker leads.
+    pub(super) fn leader(&self, logs: &LogSet, key: PartitionKey) -> Result<Token, ErrorCode> {
+        let token = logs.find(key).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        self[token].check_leader(&logs[token]).map(|()| token)
+    }
+
+    /// Finds a partition that this broker leads or follows.
+    pub(super) fn replica(&self, logs: &LogSet, key: PartitionKey) -> Result<Token, ErrorCode> {
+        let is_open_follower = |token: &Token| self[*token].is_follower() && logs[*token].is_open();
+        self.leader(logs, key).or_else(|code| logs.find(key).filter(is_open_follower).ok_or(code))
+    }
+}
+
+impl Index<Token> for Partitions {
+    type Output = Partition;
+
+    fn index(&self, token: Token) -> &Partition {
+        self.0.get(token).expect("a current log has a partition")
+    }
+}
+
+impl IndexMut<Token> for Partitions {
+    fn index_mut(&mut self, token: Token) -> &mut Partition {
+        self.0.get_mut(token).expect("a current log has a partition")
+    }
+}

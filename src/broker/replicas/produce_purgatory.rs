@@ -1,0 +1,154 @@
+//! Append requests that wait for the results of their partitions (`DelayedProduce`).
+
+use base::{Offset, Set, Slab, Token};
+use intercom::{AppendRequest, AppendResult, Appended, Reply};
+use protocol::ErrorCode;
+
+use super::PARKED_MAX;
+use super::acks::Slot;
+use super::expiry::Expiry;
+use crate::context::Context;
+use crate::mail::Requester;
+
+/// The progress of one partition of a request.
+#[derive(Clone, Debug)]
+pub(super) enum PartState {
+    Queued,
+    /// This log has the batch, below this offset.
+    InLog(Token, Offset),
+    Done(Appended),
+}
+
+#[derive(Debug)]
+pub(super) struct ProducePurgatory {
+    requests: Slab<DelayedProduce>,
+}
+
+#[derive(Debug)]
+struct DelayedProduce {
+    requester: Requester,
+    parts: Vec<PartState>,
+    missing: usize,
+    /// Bytes of records that the home shard still charges to its memory budget.
+    charged_bytes: usize,
+}
+
+impl Default for ProducePurgatory {
+    fn default() -> Self {
+        Self { requests: Slab::new(PARKED_MAX) }
+    }
+}
+
+impl ProducePurgatory {
+    pub(super) fn len(&self) -> usize {
+        self.requests.len()
+    }
+
+    pub(super) fn contains(&self, slot: Slot) -> bool {
+        self.requests.get(slot.request).is_some()
+    }
+
+    /// Parks a request. Replies at once if it is empty or the purgatory is full.
+    pub(super) fn park(
+        &mut self,
+        cx: &mut Context<'_>,
+        requester: Requester,
+        request: &AppendRequest,
+    ) -> Option<Token> {
+        let missing = request.partitions.len();
+        let charged_bytes = request.partitions.iter().map(|part| part.records.len()).sum();
+        let parts = vec![PartState::Queued; missing];
+        let delayed = DelayedProduce { requester, parts, missing, charged_bytes };
+        let parked = if missing == 0 { Err(delayed) } else { self.requests.insert(delayed) };
+        parked.map_err(|delayed| delayed.reply(cx, ErrorCode::NOT_LEADER_OR_FOLLOWER)).ok()
+    }
+
+    /// Replies when the last partition is done. The request may have expired already.
+    pub(super) fn update(&mut self, cx: &mut Context<'_>, slot: Slot, state: PartState) {
+        let Some(delayed) = self.requests.get_mut(slot.request) else { return };
+        delayed.missing -= usize::from(matches!(state, PartState::Done(_)));
+        delayed.parts[slot.index] = state;
+        if delayed.missing == 0 {
+            self.complete(cx, slot.request);
+        }
+    }
+
+    pub(super) fn reject(&mut self, cx: &mut Context<'_>, slot: Slot, error: ErrorCode) {
+        self.update(cx, slot, PartState::Done(Appended::rejected(error, None)));
+    }
+
+    /// Releases the memory of requests that wait only for followers, and times out the expired
+    /// ones among them. Accepted records are never dropped, so the others stay charged and parked.
+    pub(super) fn sweep(
+        &mut self,
+        cx: &mut Context<'_>,
+        expired: &Set<Requester>,
+        expiry: &mut Expiry,
+        is_stored: impl Fn(Token, Offset) -> bool,
+    ) {
+        let mut timed_out = Vec::new();
+        for (token, delayed) in self.requests.iter_mut() {
+            let is_stored = delayed.parts.iter().all(|part| match part {
+                PartState::Queued => false,
+                PartState::InLog(log, end) => is_stored(*log, *end),
+                PartState::Done(_) => true,
+            });
+            if is_stored && delayed.charged_bytes > 0 {
+                let released_bytes = std::mem::take(&mut delayed.charged_bytes);
+                cx.reply(delayed.requester, Reply::Parked { released_bytes });
+            }
+            match (is_stored, expired.contains(&delayed.requester)) {
+                (true, true) => timed_out.push(token),
+                (true, false) => {}
+                (false, true) => expiry.expire(cx.now.mono, delayed.requester),
+                (false, false) => expiry.schedule(cx.now.mono),
+            }
+        }
+        timed_out.into_iter().for_each(|token| self.complete(cx, token));
+    }
+
+    fn complete(&mut self, cx: &mut Context<'_>, request: Token) {
+        let delayed = self.requests.remove(request).expect("the request is parked");
+        delayed.reply(cx, ErrorCode::REQUEST_TIMED_OUT);
+    }
+}
+
+impl DelayedProduce {
+    fn reply(self, cx: &mut Context<'_>, unfinished: ErrorCode) {
+        let partitions = self.parts.into_iter().map(|part| match part {
+            PartState::Done(appended) => appended,
+            _ => Appended::rejected(unfinished, None),
+        });
+        cx.reply(self.requester, Reply::Append(AppendResult { partitions: partitions.collect() }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base::Instant;
+
+    use super::*;
+    use crate::logs::testing::{TestShard, append_request, batch, requester};
+
+    #[test]
+    fn an_expired_request_stays_charged_until_its_records_are_stored() {
+        let (mut shard, mut expiry) = (TestShard::new(), Expiry::default());
+        let mut purgatory = ProducePurgatory { requests: Slab::new(1) };
+        let append = append_request(0, batch(b"value"));
+        let request = purgatory.park(&mut shard.cx(), requester(1), &append).unwrap();
+        assert_eq!(purgatory.park(&mut shard.cx(), requester(2), &append), None);
+        assert_eq!(shard.appended(), [(2, ErrorCode::NOT_LEADER_OR_FOLLOWER, -1)]);
+
+        let state = PartState::InLog(Token::NONE, Offset(1));
+        purgatory.update(&mut shard.cx(), Slot { request, index: 0 }, state);
+        expiry.expire(Instant::ZERO, requester(1));
+        for is_stored in [false, true] {
+            assert!(shard.reply().is_none());
+            let expired = expiry.take_due(Instant::FAR_FUTURE).unwrap();
+            purgatory.sweep(&mut shard.cx(), &expired, &mut expiry, |_, _| is_stored);
+        }
+        assert!(matches!(shard.reply(), Some((1, Reply::Parked { .. }))));
+        assert_eq!(shard.appended(), [(1, ErrorCode::REQUEST_TIMED_OUT, -1)]);
+        assert_eq!((purgatory.len(), expiry.next_sweep()), (0, None));
+    }
+}

@@ -1,0 +1,228 @@
+//! Reads for consumers and followers (`ReplicaManager.readFromLog`).
+
+use base::{Instant, LeaderEpoch, Offset, Token};
+use commitlog::{Log, Read, ReadError, ReadPlan, ReadRequest};
+use intercom::{ClientLocation, FetchParams, FetchPartition, FetchSource, Fetched};
+use protocol::ErrorCode;
+
+use super::deferred::Blocker;
+use super::partitions::Partitions;
+use crate::context::Context;
+use crate::logs::LogSet;
+use crate::throttle::{Quota, Throttle};
+
+/// What the partitions of a fetch have now.
+#[derive(Debug)]
+pub(super) struct FetchData {
+    pub(super) partitions: Vec<Fetched>,
+    /// What counts towards the request's minimum bytes.
+    pub(super) bytes_available: u32,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Reader {
+    /// Limits what followers outside the ISR are sent.
+    throttle: Throttle,
+}
+
+impl Reader {
+    pub(super) fn set_quota(&mut self, now: Instant, quota: Quota) {
+        self.throttle.set_quota(now, quota);
+    }
+
+    /// Reads the partitions in request order, up to the byte limit. If a log must look up an offset
+    /// first, the whole read is repeated later: it only plans file slices, so that is cheap.
+    pub(super) fn read(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partitions: &Partitions,
+        params: &FetchParams,
+    ) -> Result<FetchData, (Token, Blocker)> {
+        let mut budget = params.bytes_max;
+        let mut results = Vec::with_capacity(params.partitions.len());
+        let mut bytes_available = 0_u32;
+        for part in &params.partitions {
+            let fetched = self.read_partition(cx, logs, partitions, params, part, budget)?;
+            bytes_available = bytes_available.saturating_add(fetched.bytes_available);
+            budget = budget.saturating_sub(fetched.bytes);
+            results.push(fetched);
+        }
+        Ok(FetchData { partitions: results, bytes_available })
+    }
+
+    fn read_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partitions: &Partitions,
+        params: &FetchParams,
+        part: &FetchPartition,
+        budget: u32,
+    ) -> Result<Fetched, (Token, Blocker)> {
+        let (token, fetched) = match validate(cx, logs, partitions, params, part) {
+            Ok(valid) => valid,
+            Err(code) => return Ok(Fetched::rejected(code)),
+        };
+        if fetched.diverging.is_some() || fetched.preferred_replica.is_some() {
+            return Ok(fetched);
+        }
+        // The first batch of a response is returned however large it is.
+        let at_least_one = budget == params.bytes_max;
+        let (offset, bytes_max) = (part.offset, part.bytes_max.min(budget));
+        let request = |up_to| ReadRequest { offset, up_to, bytes_max, at_least_one };
+        let Some(follower) = params.follower else {
+            let request = request(logs[token].readable_end(params.read_committed));
+            return read_records(cx, logs, token, request, params.read_committed, fetched);
+        };
+        let (now, replica) = (cx.now.mono, (part.key, follower.node));
+        let end = logs[token].written_end_offset();
+        let leader = partitions[token].followers().expect("the fetch was validated");
+        let is_in_sync = leader.may_be_in_sync(follower.node);
+        // Delaying a follower for which the high watermark waits would delay producers.
+        let is_admitted = is_in_sync
+            || self.throttle.admits_read(now, replica, offset)
+            || leader.is_caught_up(now, follower.node, end);
+        // An empty read still reports an offset that is out of range.
+        let up_to = if is_admitted { end } else { offset };
+        let mut fetched = read_records(cx, logs, token, request(up_to), false, fetched)?;
+        if !is_in_sync {
+            self.throttle.record_read(now, replica, offset, fetched.bytes);
+        }
+        let is_stale = part.high_watermark < fetched.high_watermark.min(offset);
+        if is_stale && follower.awaits_high_watermark {
+            fetched.bytes_available = Fetched::ENOUGH;
+        }
+        Ok(fetched)
+    }
+}
+
+/// If the fetcher's log has diverged from this one: the last common epoch and its end offset.
+pub(super) fn diverging_epoch(
+    log: &Log,
+    part: &FetchPartition,
+) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
+    if part.last_epoch == LeaderEpoch::NONE {
+        return Ok(None);
+    }
+    let (epoch, end) = log.end_offset_for_epoch(part.last_epoch);
+    if epoch == LeaderEpoch::NONE {
+        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+    }
+    Ok((epoch < part.last_epoch || end < part.offset).then_some((epoch, end)))
+}
+
+/// Checks that this replica may serve the partition, and returns a result without records.
+fn validate(
+    cx: &Context<'_>,
+    logs: &LogSet,
+    partitions: &Partitions,
+    params: &FetchParams,
+    part: &FetchPartition,
+) -> Result<(Token, Fetched), ErrorCode> {
+    let token = match params.source {
+        FetchSource::Leader => partitions.leader(logs, part.key)?,
+        FetchSource::AnyReplica | FetchSource::Nearest(_) => partitions.replica(logs, part.key)?,
+    };
+    let (log, partition, offset) = (&logs[token], &partitions[token], part.offset);
+    partition.check_leader_epoch(part.leader_epoch)?;
+    if log.is_truncating() {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+    if let Some(follower) = params.follower
+        && !partition.followers().is_some_and(|leader| leader.has_follower(follower.node))
+    {
+        // The follower's metadata may be newer.
+        return Err(ErrorCode::UNKNOWN_LEADER_EPOCH);
+    }
+    if !partition.is_leader() && offset > log.written_end_offset() {
+        // An offset that is known to exist must not reset the consumer's position (KIP-392).
+        if offset <= log.end_offset() || Some(offset) <= partition.leader_high_watermark() {
+            return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
+        }
+        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+    }
+    let log_start_offset = log.log_start_offset();
+    let preferred_replica = match (&params.source, cx.image, partition.followers()) {
+        (FetchSource::Nearest(client), Some(image), Some(leader)) if offset >= log_start_offset => {
+            let ClientLocation { rack, listener } = &**client;
+            replica::preferred_read_replica(image, leader, rack, listener, offset)
+        }
+        _ => None,
+    };
+    let fetched = Fetched {
+        high_watermark: log.high_watermark(),
+        last_stable_offset: log.last_stable_offset(),
+        log_start_offset,
+        diverging: diverging_epoch(log, part)?,
+        preferred_replica,
+        ..Fetched::rejected(ErrorCode::NONE)
+    };
+    Ok((token, fetched))
+}
+
+/// Adds the records to `fetched`.
+fn read_records(
+    cx: &mut Context<'_>,
+    logs: &mut LogSet,
+    token: Token,
+    request: ReadRequest,
+    read_committed: bool,
+    mut fetched: Fetched,
+) -> Result<Fetched, (Token, Blocker)> {
+    match logs.run(cx, token, |log, _, effects, _| log.read(request, effects)) {
+        Ok(Read::Plan(plan)) => {
+            fetched.bytes_available = bytes_available(&plan, request.bytes_max);
+            fetched.parts = plan.parts;
+            fetched.bytes = plan.bytes;
+            fetched.first_batch_bytes = plan.first_bytes;
+            if read_committed {
+                let aborted = logs[token].aborted_transactions(request.offset, plan.below);
+                fetched.aborted = aborted.map(|it| (it.producer_id, it.first_offset)).collect();
+            }
+            Ok(fetched)
+        }
+        Ok(Read::Locating(ticket)) => Err((token, Blocker::Lookup(ticket))),
+        Ok(Read::Busy) => Err((token, Blocker::Busy)),
+        Err(error) => Ok(Fetched::rejected(match error {
+            ReadError::NotOpen => ErrorCode::KAFKA_STORAGE_ERROR,
+            ReadError::Corrupt => ErrorCode::CORRUPT_MESSAGE,
+            ReadError::OutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
+        })),
+    }
+}
+
+/// What a read counts towards the minimum bytes of its request (`DelayedFetch`).
+fn bytes_available(plan: &ReadPlan, bytes_max: u32) -> u32 {
+    if plan.has_later_segment {
+        // Waiting cannot make this read any larger.
+        Fetched::ENOUGH
+    } else if plan.is_limited {
+        plan.bytes.max(bytes_max)
+    } else {
+        plan.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::logs::testing::{TestLogs, config, fetch_params, state};
+
+    #[test]
+    fn only_the_first_batch_of_a_response_may_exceed_the_limit() {
+        let (mut test, mut partitions) = (TestLogs::new(), Partitions::default());
+        for index in 0..2 {
+            let token = test.open(index, config(&[]));
+            test.commit(token);
+            let log = &mut test.manager.logs_mut()[token];
+            partitions.add(token).update(&test.shard.cx(), log, &state(&[1], 1, 0));
+        }
+        let params = FetchParams { bytes_max: 1, ..fetch_params(3) };
+        let (cx, logs) = (&mut test.shard.cx(), test.manager.logs_mut());
+        let data = Reader::default().read(cx, logs, &partitions, &params).unwrap();
+        let found: Vec<_> = data.partitions.iter().map(|it| (it.error, it.bytes > 0)).collect();
+        let unknown = (ErrorCode::NOT_LEADER_OR_FOLLOWER, false);
+        assert_eq!(found, [(ErrorCode::NONE, true), (ErrorCode::NONE, false), unknown]);
+    }
+}

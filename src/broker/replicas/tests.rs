@@ -1,0 +1,299 @@
+//! Tests of the components together, through the replica manager.
+
+use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Random, Uuid};
+use bytes::Bytes;
+use intercom::{ListOffset, PartitionOperation, Request};
+use protocol::ErrorCode;
+use records::{BatchBuilder, Compression, NewRecord};
+
+use super::{PartitionEvent, ReplicaManager};
+use crate::context::Context;
+use crate::logs::testing::*;
+use crate::logs::{BYTES_PER_TURN, VALIDATIONS_MAX};
+
+const BOMB_BYTES: usize = 4 * BYTES_PER_TURN;
+const BOMB_RECORDS: i32 = 128;
+/// Only the last record of a [`bomb`] has this timestamp.
+const LAST_TIMESTAMP: i64 = 1_000;
+/// More partitions than can decompress at once.
+const MANY: i32 = (VALIDATIONS_MAX + SEARCHES_MAX) as i32 + 2;
+const OK: ErrorCode = ErrorCode::NONE;
+
+struct Fixture {
+    shard: TestShard,
+    replicas: ReplicaManager,
+}
+
+impl Fixture {
+    /// With open logs that this broker leads alone.
+    fn new(partitions: i32) -> Self {
+        let mut shard = TestShard::new();
+        let replicas = ReplicaManager::new(shard.cx().setup, &Random::new(1));
+        let mut test = Self { shard, replicas };
+        (0..partitions).for_each(|index| test.add("t", index));
+        test.finish_io();
+        test
+    }
+
+    fn with_bombs(partitions: i32) -> Self {
+        let mut test = Self::new(partitions);
+        (0..partitions).for_each(|index| test.produce(index, 1, bomb(0)));
+        test.run();
+        assert_eq!(test.shard.appended(), vec![(1, OK, 0); partitions as usize]);
+        test
+    }
+
+    fn add(&mut self, topic: &str, index: i32) {
+        let mut log = new_log(index, config(&[]));
+        log.name.topic = topic.into();
+        self.replicas.add_partition(&mut self.shard.cx(), log, &state(&[1], 1, 0));
+    }
+
+    fn set_leader(&mut self, replicas: &[i32], leader: i32, epoch: i32) {
+        let state = state(replicas, leader, epoch);
+        self.replicas.update_partition(&mut self.shard.cx(), key(0), &state);
+    }
+
+    fn request(&mut self, number: u64, request: Request) {
+        self.replicas.handle_request(&mut self.shard.cx(), requester(number), request);
+    }
+
+    fn produce(&mut self, index: i32, number: u64, records: Bytes) {
+        self.request(number, Request::Append(append_request(index, records)));
+    }
+
+    /// Searches each partition `times` times for the last record of a [`bomb`].
+    fn search(&mut self, partitions: i32, times: usize) {
+        let query = ListOffset {
+            leader_epoch: LeaderEpoch::NONE,
+            timestamp: LAST_TIMESTAMP,
+            read_committed: false,
+            is_follower: false,
+        };
+        let all = (0..partitions).flat_map(|index| vec![(key(index), query.into()); times]);
+        self.request(0, Request::Partitions(all.collect()));
+        self.finish_io();
+    }
+
+    fn complete(&mut self, completions: Completions) {
+        for (step, outcome) in completions {
+            self.replicas.on_file(&mut self.shard.cx(), step, outcome);
+        }
+    }
+
+    fn finish_io(&mut self) {
+        while let Some(completions) = Some(self.shard.perform_io()).filter(|it| !it.is_empty()) {
+            self.complete(completions);
+        }
+    }
+
+    /// Runs one turn and its I/O. Returns whether the turn left work.
+    fn turn(&mut self) -> bool {
+        self.replicas.end_of_turn(&mut self.shard.cx());
+        self.finish_io();
+        assert!(self.replicas.appender().decompression_windows() <= VALIDATIONS_MAX);
+        let searching = self.replicas.logs().iter().filter(|(_, log)| log.holds_batch());
+        assert!(searching.count() <= SEARCHES_MAX);
+        self.replicas.has_work()
+    }
+
+    /// Runs until there is no work. Returns the number of turns while requests were parked.
+    fn run(&mut self) -> usize {
+        let mut turns = 1;
+        while self.turn() {
+            turns += usize::from(self.replicas.parked_requests() > 0);
+        }
+        turns
+    }
+
+    /// The replies to appends, and how many requests are still parked.
+    fn results(&mut self) -> (Vec<(u64, ErrorCode, i64)>, usize) {
+        (self.shard.appended(), self.replicas.parked_requests())
+    }
+
+    fn events(&mut self) -> Vec<PartitionEvent> {
+        std::iter::from_fn(|| self.replicas.next_partition_event()).map(|it| it.1).collect()
+    }
+}
+
+/// A small idempotent batch that decompresses to [`BOMB_BYTES`].
+fn bomb(sequence: i32) -> Bytes {
+    let builder = BatchBuilder::new(Offset(0), Compression::Zstd { level: 1 });
+    let mut builder = builder.producer(ProducerId(5), ProducerEpoch(0), sequence);
+    for index in 1..=BOMB_RECORDS {
+        let value = Some(&[0; BOMB_BYTES / BOMB_RECORDS as usize][..]);
+        let timestamp = LAST_TIMESTAMP - i64::from(index < BOMB_RECORDS);
+        builder.append(&NewRecord { value, timestamp, ..NewRecord::default() });
+    }
+    builder.build().bytes().clone()
+}
+
+fn idempotent(sequence: i32) -> Bytes {
+    let builder = BatchBuilder::new(Offset(0), Compression::None);
+    let mut builder = builder.producer(ProducerId(5), ProducerEpoch(0), sequence);
+    builder.append(&NewRecord { timestamp: 1_000, ..NewRecord::default() });
+    builder.build().bytes().clone()
+}
+
+#[test]
+fn appends_to_an_opening_log_wait_without_pinning_receive_buffers() {
+    const BATCHES: usize = 34;
+    let mut test = Fixture::new(0);
+    test.add("t", 0);
+    let received = batch(&vec![7; 1 << 20]);
+    (0..BATCHES).for_each(|_| test.produce(0, 0, received.clone()));
+    assert!(received.is_unique());
+    assert_eq!(test.results(), (vec![], BATCHES));
+
+    test.replicas.delete_partition(&mut test.shard.cx(), key(0), Offset(1), Uuid([2; 16]));
+    assert_eq!(test.shard.appended(), [(0, ErrorCode::NOT_LEADER_OR_FOLLOWER, -1); BATCHES]);
+    test.add("t", 0);
+    test.produce(0, 0, received);
+    assert_eq!(test.results(), (vec![], 1));
+}
+
+#[test]
+fn a_burst_beyond_what_a_log_buffers_is_stored_in_order() {
+    const BYTES: usize = 1_000_000;
+    let batches = (commitlog::UNWRITTEN_BYTES_MAX / BYTES + 5) as u64;
+    let mut test = Fixture::new(1);
+    let records = batch(&vec![7; BYTES]);
+    (0..batches).for_each(|number| test.produce(0, number, records.clone()));
+    test.run();
+    assert_eq!(test.results(), ((0..batches).map(|it| (it, OK, it as i64)).collect(), 0));
+}
+
+#[test]
+fn a_long_validation_delays_only_its_own_partition() {
+    let mut test = Fixture::new(2);
+    test.produce(0, 1, bomb(0));
+    test.produce(0, 2, idempotent(BOMB_RECORDS));
+    test.produce(1, 3, batch(b"another partition"));
+    test.turn();
+    assert_eq!(test.results(), (vec![(3, OK, 0)], 2));
+    let (turns, expected) = (1 + test.run(), (BOMB_BYTES - BYTES_PER_TURN) / BYTES_PER_SLICE);
+    assert!((expected..expected + 3).contains(&turns), "{turns} turns");
+    assert_eq!(test.results(), (vec![(1, OK, 0), (2, OK, BOMB_RECORDS.into())], 0));
+}
+
+#[test]
+fn validations_share_a_fixed_budget_per_turn() {
+    let mut test = Fixture::new(MANY);
+    let mut expected = Vec::new();
+    for number in 0..2 * MANY {
+        let sequence = number % 2 * BOMB_RECORDS;
+        test.produce(number / 2, number as u64, bomb(sequence));
+        expected.push((number as u64, OK, i64::from(sequence)));
+    }
+    let turns = test.run();
+    let ideal = expected.len() * BOMB_BYTES / (VALIDATIONS_MAX * BYTES_PER_SLICE);
+    assert!((ideal - 1..ideal + ideal / 5).contains(&turns), "{turns} turns");
+    let mut results = test.shard.appended();
+    results.sort_by_key(|result| result.0);
+    assert_eq!(results, expected);
+    test.produce(0, 0, batch(b"small"));
+    assert!(!test.replicas.appender().has_work());
+}
+
+#[test]
+fn searches_decompress_one_at_a_time() {
+    let mut test = Fixture::with_bombs(MANY);
+    test.search(MANY, 2);
+    let (turns, searches) = (test.run(), 2 * MANY as usize);
+    let least = searches * BOMB_BYTES / BYTES_PER_SLICE;
+    assert!((least..least + 2 * searches).contains(&turns), "{turns} turns");
+    let found = test.shard.outputs().into_iter().map(|it| ListOffset::output(it.unwrap()).offset);
+    assert_eq!(found.collect::<Vec<_>>(), vec![Offset(i64::from(BOMB_RECORDS) - 1); searches]);
+}
+
+#[test]
+fn searches_do_not_delay_validations() {
+    let mut test = Fixture::with_bombs(MANY);
+    test.search(MANY, 2);
+    assert!((0..3).all(|_| test.turn()));
+    test.produce(0, 7, bomb(BOMB_RECORDS));
+    assert!((0..BOMB_BYTES / BYTES_PER_SLICE).all(|_| test.turn()));
+    assert_eq!(test.results(), (vec![(7, OK, BOMB_RECORDS.into())], 1));
+    test.run();
+    assert_eq!(test.shard.outputs().len(), 2 * MANY as usize);
+}
+
+#[test]
+fn a_core_may_sleep_while_the_batch_of_a_search_is_read() {
+    let mut test = Fixture::with_bombs(1);
+    test.search(1, 1);
+    assert!(test.replicas.has_work());
+    test.replicas.end_of_turn(&mut test.shard.cx());
+    assert!(!test.replicas.has_work());
+    test.finish_io();
+    test.replicas.end_of_turn(&mut test.shard.cx());
+    assert!(test.replicas.has_work());
+}
+
+#[test]
+fn appends_keep_their_order_when_a_log_opens_on_a_slow_disk() {
+    const BYTES: usize = 1 << 19;
+    const FILLING: i64 = DIRTY_BYTES_MAX as i64 / BYTES as i64;
+    let mut test = Fixture::new(1);
+    test.shard.stalled = Some(Vec::new());
+    test.add("t", 1);
+    let opening = test.shard.perform_io();
+    test.produce(1, 1, batch(b"first"));
+    for _ in 0..FILLING {
+        test.produce(0, 0, batch(&vec![7; BYTES]));
+        test.turn();
+    }
+    test.results();
+    test.produce(0, 2, batch(b"another log"));
+    test.produce(1, 3, batch(b"second"));
+    test.complete(opening);
+    test.turn();
+    test.produce(1, 4, batch(b"third"));
+    test.turn();
+    assert_eq!(test.results(), (vec![], 4), "the disk is behind");
+
+    let stalled = test.shard.stalled.take().unwrap();
+    test.complete(stalled);
+    test.run();
+    let mut results = test.shard.appended();
+    results.sort_by_key(|result| result.0);
+    assert_eq!(results, [(1, OK, 0), (2, OK, FILLING), (3, OK, 1), (4, OK, 2)]);
+}
+
+#[test]
+fn queued_appends_fail_when_the_partition_is_lost() {
+    let losses: [fn(&mut ReplicaManager, &mut Context<'_>); 3] = [
+        |replicas, cx| replicas.delete_partition(cx, key(0), Offset(1), Uuid([2; 16])),
+        |replicas, cx| replicas.close_all(cx),
+        |replicas, cx| replicas.update_partition(cx, key(0), &state(&[1], 2, 1)),
+    ];
+    for lose in losses {
+        let mut test = Fixture::new(1);
+        test.produce(0, 0, bomb(0));
+        test.produce(0, 0, batch(b"queued"));
+        test.turn();
+        assert_eq!(test.results(), (vec![], 2));
+        lose(&mut test.replicas, &mut test.shard.cx());
+        assert_eq!(test.results(), (vec![(0, ErrorCode::NOT_LEADER_OR_FOLLOWER, -1); 2], 0));
+        assert!(!test.replicas.has_work());
+    }
+}
+
+#[test]
+fn a_coordinator_gets_the_offset_of_each_append_before_the_high_watermark() {
+    use PartitionEvent::{Appended, Elected, HighWatermark, Resigned};
+    let mut test = Fixture::new(0);
+    test.add("__consumer_offsets", 0);
+    test.add("t", 1);
+    assert_eq!(test.events(), []);
+    test.finish_io();
+    assert!(matches!(test.events()[..], [Elected { .. }, HighWatermark(Offset(0))]));
+    for tag in [7, 8] {
+        let cx = &mut test.shard.cx();
+        assert_eq!(test.replicas.append_as_coordinator(cx, key(0), &batch(b"state"), tag), Ok(()));
+    }
+    test.turn();
+    test.set_leader(&[1, 2], 2, 1);
+    let appended = |tag, offset| Appended { tag, result: Ok(Offset(offset)) };
+    assert_eq!(test.events(), [appended(7, 0), appended(8, 1), HighWatermark(Offset(2)), Resigned]);
+}
