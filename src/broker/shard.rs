@@ -433,7 +433,9 @@ impl Router {
     fn reload_config(&mut self, cx: &mut Context<'_>, image: &Image) {
         self.config.reload(cx.setup, image);
         self.replicas.set_move_rate(self.config.move_rate());
-        self.fetcher.reconfigure(&self.config.current().simple);
+        let settings = &self.config.current().simple;
+        self.replicas.set_verification_enabled(settings.transaction_partition_verification_enable);
+        self.fetcher.reconfigure(settings);
         self.log_dirs.reconfigure(self.config.current());
         self.lifecycle.report_directories(cx, &self.log_dirs);
     }

@@ -161,6 +161,10 @@ impl Producers {
         self.entries.shrink_to(self.entries.len() * 2);
     }
 
+    pub(crate) fn state(&self, id: ProducerId) -> Option<ProducerState> {
+        self.entries.get(&id).map(|entry| entry.state(id))
+    }
+
     /// The producers, in no particular order.
     pub(crate) fn states(&self) -> impl Iterator<Item = ProducerState> {
         self.entries.iter().map(|(id, entry)| entry.state(*id))
@@ -231,7 +235,7 @@ impl Producers {
         let Some(last) = surplus.checked_sub(1) else { return };
         let (_, &mut newest, _) = ends.select_nth_unstable(last);
         self.entries.retain(|_, entry| entry.idle_since().is_none_or(|end| end > newest));
-        tracing::warn!(most, "too many producers: those that wrote longest ago are forgotten");
+        tracing::warn!(limit = most, "too many producers; evicting the least recently used");
     }
 }
 

@@ -27,6 +27,19 @@ pub struct AppendPartition {
     pub records: Bytes,
     /// `acks=all`.
     pub needs_all: bool,
+    /// Set if the request has a transactional id.
+    pub transaction: Option<Arc<Transaction>>,
+}
+
+/// The transaction of a Produce request (KIP-890).
+#[derive(Debug)]
+pub struct Transaction {
+    /// The transactional id.
+    pub id: Str,
+    /// Whether the leader adds the partition to the transaction, instead of only verifying it.
+    pub is_v2: bool,
+    /// Whether the client knows TRANSACTION_ABORTABLE.
+    pub supports_abortable: bool,
 }
 
 /// The reply to an [`AppendRequest`], sent once every partition has met its flush policy and acks.
@@ -277,6 +290,29 @@ operations! {
     FindEpochEnd => EpochEnd,
     DeleteRecords => Offset,
     DescribeProducers => Vec<ActiveProducer>,
+    WriteMarker => (),
+}
+
+/// Appends a commit or abort marker. It completes when the ISR has the marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WriteMarker {
+    /// The producer whose transaction ends.
+    pub producer_id: ProducerId,
+    /// Its epoch.
+    pub producer_epoch: ProducerEpoch,
+    /// The leader epoch of the coordinator's partition.
+    pub coordinator_epoch: i32,
+    /// Commit or abort.
+    pub is_commit: bool,
+    /// The transaction's version; 0 if the sender does not say.
+    pub transaction_version: i8,
+}
+
+impl WriteMarker {
+    /// Whether the marker's epoch is above that of the transaction's records (KIP-890).
+    pub fn has_bumped_epoch(&self) -> bool {
+        self.transaction_version >= 2
+    }
 }
 
 /// Finds an offset by timestamp (ListOffsets).

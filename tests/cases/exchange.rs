@@ -169,7 +169,6 @@ fn what_is_not_served_is_named_and_kept() {
         for (partition, kept) in [
             ("__consumer_offsets-0", "consumer groups: 1 (* records), share groups: 1 (* records)"),
             ("__share_group_state-0", "the state of share groups (* records)"),
-            ("__transaction_state-0", "transactions (* records)"),
         ] {
             let line = format!("*partition={partition}*");
             let words = format!("* WARN kept, but not served by this version: {kept}*");

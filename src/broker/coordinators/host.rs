@@ -141,6 +141,10 @@ impl<M: Hosted> Host<M> {
                 }
             }
             PartitionEvent::Appended { .. } => {}
+            PartitionEvent::MarkerWritten { producer_id, committed: is_commit, offset } => {
+                let marker = coordinator::Marker { offset, producer_id, is_commit };
+                instance.coordinator.on_marker(now, marker);
+            }
             PartitionEvent::HighWatermark(end) => instance.coordinator.on_high_watermark(now, end),
             PartitionEvent::Ready => instance.continue_load(now, logs, key),
         }

@@ -253,7 +253,7 @@ pub(crate) fn stamped(batch: &Bytes, offset: i64, epoch: i32) -> Bytes {
 }
 
 pub(crate) fn append_request(index: i32, records: Bytes) -> AppendRequest {
-    let part = AppendPartition { key: key(index), records, needs_all: true };
+    let part = AppendPartition { key: key(index), records, needs_all: true, transaction: None };
     AppendRequest { partitions: vec![part] }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use base::{Offset, Token};
+use base::{Offset, ProducerId, Token};
 use commitlog::Durability;
 
 /// One partition of a parked request.
@@ -16,7 +16,17 @@ pub(super) struct Slot {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Waiter {
     Produce(Slot),
-    Coordinator { tag: u64, last_offset: Offset },
+    /// The operation that writes a marker.
+    Marker(Slot),
+    /// The partition's coordinator, which applies a marker in log order.
+    MarkerListener {
+        producer_id: ProducerId,
+        committed: bool,
+    },
+    Coordinator {
+        tag: u64,
+        last_offset: Offset,
+    },
 }
 
 #[derive(Debug)]
@@ -41,6 +51,12 @@ pub(super) struct Acks {
 impl Acks {
     pub(super) fn await_storage(&mut self, ack: PendingAck) {
         insert_in_order(&mut self.storing, ack);
+    }
+
+    /// Adds a second waiter, for local storage only, to the append that was just added.
+    pub(super) fn listen_to_latest(&mut self, waiter: Waiter) {
+        let latest = self.storing.back().expect("an append was just added");
+        self.storing.push_back(PendingAck { waiter, needs_all: false, ..*latest });
     }
 
     pub(super) fn await_replication(&mut self, ack: PendingAck) {

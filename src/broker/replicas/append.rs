@@ -7,8 +7,10 @@ use base::{Map, Now, Token};
 use bytes::Bytes;
 use intercom::{AppendPartition, Appended};
 use protocol::ErrorCode;
+use records::BatchHeader;
 
 use super::acks::{Slot, Waiter};
+use super::guards::{VerificationGuard, Writer};
 use super::partition::Partition;
 use super::partitions::Partitions;
 use super::produce_purgatory::{PartState, ProducePurgatory};
@@ -19,6 +21,29 @@ use crate::logs::{BYTES_PER_TURN, LogSet, ManagedLog, Slice, SliceQueue, VALIDAT
 /// Unwritten bytes of one log at which producers wait. The rest of the log's own limit is left for
 /// the batch in progress and for coordinators.
 const UNWRITTEN_BYTES_MAX: usize = commitlog::UNWRITTEN_BYTES_MAX / 2;
+
+/// One partition of a Produce request.
+#[derive(Debug)]
+pub(super) struct ClientBatch {
+    pub(super) part: AppendPartition,
+    pub(super) slot: Slot,
+    /// Set if it may start a transaction in the log.
+    pub(super) guard: Option<VerificationGuard>,
+}
+
+impl ClientBatch {
+    /// The unvalidated header, if the batch belongs to a transaction.
+    pub(super) fn transactional_header(&self) -> Option<BatchHeader> {
+        self.part.transaction.as_ref()?;
+        self.part.records.first_chunk().map(BatchHeader::read).filter(is_transactional)
+    }
+
+    /// Copies the records, so that a waiting batch does not pin the core's receive chunk.
+    pub(super) fn unpinned(mut self) -> Self {
+        self.part.records = Bytes::copy_from_slice(&self.part.records);
+        self
+    }
+}
 
 /// Appends batches and reports their state to the [`ProducePurgatory`].
 #[derive(Debug)]
@@ -34,7 +59,7 @@ pub(super) struct Appender {
 
 #[derive(Debug, Default)]
 struct Queue {
-    batches: VecDeque<(AppendPartition, Slot)>,
+    batches: VecDeque<ClientBatch>,
     /// The suspended validation of the first batch.
     validation: Option<Box<Validation>>,
 }
@@ -53,7 +78,7 @@ impl Appender {
         logs: &mut LogSet,
         partitions: &mut Partitions,
         token: Token,
-        batch: (AppendPartition, Slot),
+        batch: ClientBatch,
     ) -> PartState {
         let log = &logs[token];
         if log.is_loading() || self.queues.contains_key(&token) {
@@ -62,8 +87,7 @@ impl Appender {
             self.enqueue(token, batch);
             logs.wait_for_disk(token);
         } else {
-            let (partition, budget) = (&mut partitions[token], &mut self.budget);
-            match try_append(now, logs, partition, token, &batch, None, budget) {
+            match try_append(now, logs, partitions, token, &batch, None, &mut self.budget) {
                 Ok(state) => return state,
                 Err(validation) => {
                     // Beyond the limit, the validation starts again when its turn comes.
@@ -107,7 +131,7 @@ impl Appender {
     pub(super) fn discard(&mut self, logs: &mut LogSet, token: Token) -> Vec<Slot> {
         self.suspend(logs, token);
         let queue = self.queues.remove(&token).unwrap_or_default();
-        queue.batches.into_iter().map(|(_, slot)| slot).collect()
+        queue.batches.into_iter().map(|batch| batch.slot).collect()
     }
 
     /// Resumes queues whose disk has caught up, and gives validations their slice of the turn.
@@ -137,11 +161,9 @@ impl Appender {
         validations.filter(|validation| validation.has_window()).count()
     }
 
-    fn enqueue(&mut self, token: Token, (mut part, slot): (AppendPartition, Slot)) -> &mut Queue {
-        // The copy unpins the core's receive chunk.
-        part.records = Bytes::copy_from_slice(&part.records);
+    fn enqueue(&mut self, token: Token, batch: ClientBatch) -> &mut Queue {
         let queue = self.queues.entry(token).or_default();
-        queue.batches.push_back((part, slot));
+        queue.batches.push_back(batch.unpinned());
         queue
     }
 
@@ -169,8 +191,8 @@ impl Appender {
                     return Slice::Finished;
                 }
             }
-            match try_append(cx.now, logs, &mut partitions[token], token, batch, started, budget) {
-                Ok(state) => purgatory.update(cx, batch.1, state),
+            match try_append(cx.now, logs, partitions, token, batch, started, budget) {
+                Ok(state) => purgatory.update(cx, batch.slot, state),
                 Err(validation) => {
                     queue.validation = Some(validation);
                     return Slice::Suspended;
@@ -188,13 +210,13 @@ impl Appender {
 fn try_append(
     now: Now,
     logs: &mut LogSet,
-    partition: &mut Partition,
+    partitions: &mut Partitions,
     token: Token,
-    (part, slot): &(AppendPartition, Slot),
+    ClientBatch { part, slot, guard }: &ClientBatch,
     started: Option<Box<Validation>>,
     budget: &mut usize,
 ) -> Result<PartState, Box<Validation>> {
-    let log = &mut logs[token];
+    let (log, partition) = (&mut logs[token], &partitions[token]);
     let invalid = |error| Ok(PartState::Done(validation::rejection(log.partition(), &error)));
     let mut validation = match started {
         Some(validation) => *validation,
@@ -211,11 +233,25 @@ fn try_append(
         Ok(None) => return Err(Box::new(validation)),
         Err(error) => return invalid(error),
     };
-    let waiter = Waiter::Produce(*slot);
-    let result = partition.append_from_client(now, log, batch, waiter, part.needs_all);
+    let header = validation.batch().header();
+    let writer = is_transactional(header).then(|| Writer::of(token, header));
+    if let Some(writer) = writer
+        && let Err(error) = partitions.guards().check(log, writer, header.base_sequence, *guard)
+    {
+        return Ok(PartState::Done(Appended::rejected(error, None)));
+    }
+    let (waiter, end_before) = (Waiter::Produce(*slot), log.end_offset());
+    let result = partitions[token].append_from_client(now, log, batch, waiter, part.needs_all);
+    if let Some(writer) = writer.filter(|_| log.end_offset() > end_before) {
+        partitions.guards_mut().release(writer);
+    }
     let state = result.map_or(PartState::InLog(token, log.end_offset()), PartState::Done);
     logs.schedule_flush(token);
     Ok(state)
+}
+
+fn is_transactional(header: &BatchHeader) -> bool {
+    header.is_transactional() && header.has_producer_id()
 }
 
 fn is_congested(log: &ManagedLog) -> bool {

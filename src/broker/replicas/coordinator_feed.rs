@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 
 use api::Part;
-use base::{LeaderEpoch, Offset, Token, TopicPartition};
+use base::{LeaderEpoch, Offset, ProducerId, Token, TopicPartition};
 use intercom::PartitionKey;
 use protocol::ErrorCode;
 
 use super::partition::Partition;
 use crate::logs::{LogTable, ManagedLog};
-use crate::topics::{SHARE_TOPIC, TRANSACTIONS_TOPIC, is_internal};
+use crate::topics::{SHARE_TOPIC, is_internal};
 
 /// A change of an internal topic's partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +24,12 @@ pub(crate) enum PartitionEvent {
     Appended {
         tag: u64,
         result: Result<Offset, ErrorCode>,
+    },
+    /// A transaction marker is stored locally. It is reported in log order with `Appended`.
+    MarkerWritten {
+        producer_id: ProducerId,
+        committed: bool,
+        offset: Offset,
     },
     HighWatermark(Offset),
     /// A pending read can be retried, or a pause has ended.
@@ -98,17 +104,9 @@ impl CoordinatorFeed {
 
 /// Warns of state in a newly opened log that no coordinator of this version serves.
 pub(super) fn warn_of_unserved(log: &ManagedLog) {
-    let (partition, offset) = (log.partition(), log.last_stable_offset());
-    if offset < log.high_watermark() {
-        tracing::warn!(%partition, %offset, "an open transaction blocks read_committed consumers");
-    }
-    let what = match &*partition.topic {
-        TRANSACTIONS_TOPIC => "transactions",
-        SHARE_TOPIC => "the state of share groups",
-        _ => return,
-    };
-    let records = log.end_offset().0 - log.log_start_offset().0;
-    if records > 0 {
-        tracing::warn!(%partition, records, "kept, but not served by this version: {what}");
+    let (partition, records) = (log.partition(), log.end_offset().0 - log.log_start_offset().0);
+    if &*partition.topic == SHARE_TOPIC && records > 0 {
+        let what = format!("the state of share groups ({records} records)");
+        tracing::warn!(%partition, "kept, but not served by this version: {what}");
     }
 }

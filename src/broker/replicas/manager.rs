@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::FileOutcome;
-use base::{Instant, LeaderEpoch, NodeId, Now, Offset, Random, Token, Uuid};
+use base::{
+    Instant, LeaderEpoch, NodeId, Now, Offset, ProducerEpoch, ProducerId, Random, Token, Uuid,
+};
 use bytes::Bytes;
 use commitlog::{Checkpoints, Read, ReadRequest};
 use intercom::{AppendRequest, Appended, FetchParams, Operation, PartitionKey, Reply, Request};
@@ -13,17 +15,19 @@ use records::{Batch, MaxTimestamp};
 use replica::{Change, Refusal};
 
 use super::acks::{Slot, Waiter};
-use super::append::Appender;
+use super::append::{Appender, ClientBatch};
 use super::coordinator_feed::{self, CoordinatorFeed, CoordinatorLog, LoadRead, PartitionEvent};
 use super::deferred::{Blocker, Deferred, Retry};
 use super::expiry::Expiry;
 use super::fetch_purgatory::FetchPurgatory;
 use super::follower::{self, FetchPosition, Followers, LeaderData};
+use super::guards::{VerificationGuard, Writer};
 use super::isr::IsrChanges;
 use super::operations::Operations;
 use super::partitions::Partitions;
 use super::produce_purgatory::{PartState, ProducePurgatory};
 use super::read::Reader;
+use super::verifier::{Verification, Verifier};
 use crate::context::Context;
 use crate::files::ReplicaStep;
 use crate::logs::{LogManager, LogSet, LogUpdate, NewLog, PartitionConfig, ReplicaEvent};
@@ -37,6 +41,7 @@ use crate::throttle::Quota;
 pub(crate) struct ReplicaManager {
     storage: LogManager,
     partitions: Partitions,
+    verifier: Verifier,
     appender: Appender,
     reader: Reader,
     operations: Operations,
@@ -57,6 +62,7 @@ impl ReplicaManager {
         Self {
             storage: LogManager::new(setup, random),
             partitions: Partitions::default(),
+            verifier: Verifier::default(),
             appender: Appender::default(),
             reader: Reader::default(),
             operations: Operations::default(),
@@ -92,6 +98,7 @@ impl ReplicaManager {
         self.fetches.expire(cx.now.mono);
         self.storage.on_time(cx);
         self.apply_log_updates(cx);
+        self.verifier.on_time(cx, &mut self.produces);
         self.sweep(cx);
     }
 
@@ -112,12 +119,16 @@ impl ReplicaManager {
 
     /// Whether the next turn has work even if no event arrives.
     pub(crate) fn has_work(&self) -> bool {
-        self.appender.has_work() || self.storage.has_work()
+        self.appender.has_work() || self.storage.has_work() || self.verifier.has_requests()
     }
 
     pub(crate) fn next_timer(&self) -> Option<Instant> {
-        let timers =
-            [self.storage.next_timer(), self.fetches.next_deadline(), self.expiry.next_sweep()];
+        let timers = [
+            self.storage.next_timer(),
+            self.fetches.next_deadline(),
+            self.expiry.next_sweep(),
+            self.verifier.next_timer(),
+        ];
         timers.into_iter().flatten().min()
     }
 
@@ -140,15 +151,23 @@ impl ReplicaManager {
     fn append(&mut self, cx: &mut Context<'_>, from: Requester, append: AppendRequest) {
         let Some(request) = self.produces.park(cx, from, &append) else { return };
         self.expiry.schedule(cx.now.mono);
-        let (logs, partitions) = (self.storage.logs_mut(), &mut self.partitions);
         for (index, part) in append.partitions.into_iter().enumerate() {
-            let slot = Slot { request, index };
-            let state = match partitions.leader(logs, part.key) {
-                Ok(token) => self.appender.append(cx.now, logs, partitions, token, (part, slot)),
-                Err(code) => PartState::Done(Appended::rejected(code, None)),
-            };
-            self.produces.update(cx, slot, state);
+            let batch = ClientBatch { part, slot: Slot { request, index }, guard: None };
+            let (logs, produces) = (self.storage.logs(), &mut self.produces);
+            let leader = self.partitions.leader(logs, batch.part.key);
+            let guards = self.partitions.guards_mut();
+            if let Ok(token) = leader.map_err(|error| produces.reject(cx, batch.slot, error))
+                && let Some(batch) = self.verifier.admit(cx, logs, guards, produces, token, batch)
+            {
+                self.append_batch(cx, token, batch);
+            }
         }
+    }
+
+    fn append_batch(&mut self, cx: &mut Context<'_>, token: Token, batch: ClientBatch) {
+        let (logs, slot) = (self.storage.logs_mut(), batch.slot);
+        let state = self.appender.append(cx.now, logs, &mut self.partitions, token, batch);
+        self.produces.update(cx, slot, state);
     }
 
     fn fetch(&mut self, cx: &mut Context<'_>, from: Requester, mut params: FetchParams) {
@@ -220,7 +239,8 @@ impl ReplicaManager {
         if self.parked_requests() < parked {
             let is_waiting = |waiter| match waiter {
                 Waiter::Produce(slot) => self.produces.contains(slot),
-                Waiter::Coordinator { .. } => true,
+                Waiter::Marker(slot) => self.operations.contains(slot),
+                Waiter::Coordinator { .. } | Waiter::MarkerListener { .. } => true,
             };
             self.partitions.values_mut().for_each(|it| it.retain_waiters(is_waiting));
         }
@@ -360,6 +380,13 @@ impl ReplicaManager {
             let result = if appended.error.is_error() { Err(appended.error) } else { Ok(()) };
             match waiter {
                 Waiter::Produce(slot) => self.produces.update(cx, slot, PartState::Done(appended)),
+                Waiter::Marker(slot) => self.operations.complete_marker(cx, slot, result),
+                Waiter::MarkerListener { producer_id, committed } if result.is_ok() => {
+                    let offset = appended.base_offset;
+                    let event = PartitionEvent::MarkerWritten { producer_id, committed, offset };
+                    self.feed.publish(token, event);
+                }
+                Waiter::MarkerListener { .. } => {}
                 Waiter::Coordinator { tag, last_offset } => {
                     let result = result.map(|()| last_offset);
                     self.feed.publish(token, PartitionEvent::Appended { tag, result });
@@ -371,7 +398,8 @@ impl ReplicaManager {
     fn reject_queued(&mut self, cx: &mut Context<'_>, token: Token) {
         let logs = self.storage.logs_mut();
         let error = self.partitions.leader(logs, logs[token].key()).err();
-        for slot in self.appender.discard(logs, token) {
+        self.partitions.guards_mut().on_resigned(token);
+        for slot in [self.appender.discard(logs, token), self.verifier.discard(token)].concat() {
             self.produces.reject(cx, slot, error.unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }
     }
@@ -714,10 +742,70 @@ impl ReplicaManager {
         let logs = self.storage.logs_mut();
         let token = self.partitions.leader(logs, key)?;
         logs.schedule_flush(token);
-        let (log, partition) = (&mut logs[token], &mut self.partitions[token]);
+        let log = &mut logs[token];
         let batch = Batch::read(batch).ok().flatten().expect("this shard built the batch");
+        let writer = Writer::of(token, batch.header());
+        if batch.header().is_transactional() {
+            // A marker may have arrived since the coordinator checked its guard.
+            let guards = self.partitions.guards();
+            guards.check(log, writer, 0, guards.current(writer))?;
+        }
         let last_offset = log.end_offset().plus(batch.header().last_offset_delta.into());
         let waiter = Waiter::Coordinator { tag, last_offset };
-        partition.append(cx.now, log, (&batch, MaxTimestamp::Keep), waiter, false)
+        self.partitions[token].append(cx.now, log, (&batch, MaxTimestamp::Keep), waiter, false)?;
+        self.partitions.guards_mut().release(writer);
+        Ok(())
+    }
+}
+
+/// Transaction verification (KIP-890).
+impl ReplicaManager {
+    pub(crate) fn set_verification_enabled(&mut self, is_enabled: bool) {
+        self.partitions.guards_mut().set_enabled(is_enabled);
+    }
+
+    /// The requests for transaction coordinators that produced batches wait for.
+    pub(crate) fn take_verifications(&mut self) -> Vec<Verification> {
+        self.verifier.take_requests(self.storage.logs())
+    }
+
+    /// Takes the error code of AddPartitionsToTxn. A late result is ignored.
+    pub(crate) fn verification_completed(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: Token,
+        error: ErrorCode,
+    ) {
+        let (logs, guards) = (self.storage.logs(), self.partitions.guards_mut());
+        let verified = self.verifier.complete(cx, logs, guards, &mut self.produces, (id, error));
+        if let Some((token, batches)) = verified {
+            batches.into_iter().for_each(|batch| self.append_batch(cx, token, batch));
+        }
+    }
+
+    /// For a coordinator's transactional write: returns a guard if it needs verification.
+    pub(crate) fn begin_verification(
+        &mut self,
+        cx: &Context<'_>,
+        key: PartitionKey,
+        producer_id: ProducerId,
+        epoch: ProducerEpoch,
+        is_v2: bool,
+    ) -> Result<Option<VerificationGuard>, ErrorCode> {
+        let logs = self.storage.logs();
+        let writer = Writer { log: self.partitions.leader(logs, key)?, producer_id, epoch };
+        self.partitions.guards_mut().begin(cx.now.mono, &logs[writer.log], writer, 0, is_v2)
+    }
+
+    /// Checks that the transaction has not ended since [`Self::begin_verification`].
+    pub(crate) fn check_verification(
+        &self,
+        key: PartitionKey,
+        producer_id: ProducerId,
+        epoch: ProducerEpoch,
+        guard: Option<VerificationGuard>,
+    ) -> Result<(), ErrorCode> {
+        let writer = Writer { log: self.partitions.leader(self.logs(), key)?, producer_id, epoch };
+        self.partitions.guards().check(&self.logs()[writer.log], writer, 0, guard)
     }
 }

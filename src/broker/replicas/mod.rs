@@ -10,8 +10,10 @@ mod deferred;
 mod expiry;
 mod fetch_purgatory;
 mod follower;
+mod guards;
 mod isr;
 mod manager;
+mod markers;
 mod operation_purgatory;
 mod operations;
 mod partition;
@@ -21,10 +23,13 @@ mod read;
 #[cfg(test)]
 mod tests;
 mod validation;
+mod verifier;
 
 pub(crate) use coordinator_feed::{CoordinatorLog, LoadRead, PartitionEvent};
 pub(crate) use follower::{FetchPosition, LeaderData};
+pub(crate) use guards::VerificationGuard;
 pub(crate) use manager::ReplicaManager;
+pub(crate) use verifier::Verification;
 
 /// Requests that each purgatory holds. The home shards' memory budgets keep the number far lower.
 const PARKED_MAX: usize = 1 << 24;

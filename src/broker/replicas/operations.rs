@@ -53,6 +53,20 @@ impl Operations {
         }
     }
 
+    /// A marker is replicated, or has failed.
+    pub(super) fn complete_marker(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Slot,
+        result: Result<(), ErrorCode>,
+    ) {
+        self.purgatory.complete(cx, slot, result.map(OperationOutput::WriteMarker));
+    }
+
+    pub(super) fn contains(&self, slot: Slot) -> bool {
+        self.purgatory.contains(slot)
+    }
+
     pub(super) fn parked(&self) -> usize {
         self.purgatory.len()
     }
@@ -96,6 +110,13 @@ impl Operations {
                 let start = delete_records(cx, logs, token, deletion.before)?;
                 self.deletions.entry(token).or_default().push((slot, start));
                 self.complete_deletions(cx, &logs[token], &partitions[token], token);
+                None
+            }
+            Operation::WriteMarker(marker) => {
+                let token = partitions.leader(logs, key)?;
+                partitions[token].append_marker(cx.now, &mut logs[token], &marker, slot)?;
+                partitions.guards_mut().on_marker(token, &marker);
+                logs.schedule_flush(token);
                 None
             }
         })

@@ -2,14 +2,16 @@
 
 use base::{Duration, LeaderEpoch, Now, Offset};
 use commitlog::{AppendBatch, AppendError, EarlierBatch, LogState, ProducerError};
-use intercom::Appended;
+use intercom::{Appended, WriteMarker};
 use protocol::ErrorCode;
-use records::{Batch, MaxTimestamp, Stamp};
+use records::{Batch, MaxTimestamp, Stamp, TimestampType};
 use replica::Leader;
 
-use super::acks::{Acks, PendingAck, Waiter};
+use super::acks::{Acks, PendingAck, Slot, Waiter};
+use super::markers;
 use crate::context::Context;
 use crate::logs::ManagedLog;
+use crate::topics::is_internal;
 
 /// One local replica. Its methods borrow its log.
 #[derive(Debug)]
@@ -202,6 +204,31 @@ impl Partition {
         }
     }
 
+    /// Appends a transaction marker with `acks=all`.
+    pub(super) fn append_marker(
+        &mut self,
+        now: Now,
+        log: &mut ManagedLog,
+        marker: &WriteMarker,
+        slot: Slot,
+    ) -> Result<(), ErrorCode> {
+        if self.is_under_min_isr(log) {
+            return Err(ErrorCode::NOT_ENOUGH_REPLICAS);
+        }
+        markers::check(marker, log.producer(marker.producer_id))?;
+        let timestamp = match log.config().timestamp_type {
+            TimestampType::CreateTime => MaxTimestamp::Keep,
+            TimestampType::LogAppendTime => MaxTimestamp::LogAppendTime(now.wall_ms),
+        };
+        let batch = markers::batch(marker, now.wall_ms);
+        self.append(now, log, (&batch, timestamp), Waiter::Marker(slot), true)?;
+        if is_internal(&log.partition().topic) {
+            let (producer_id, committed) = (marker.producer_id, marker.is_commit);
+            self.acks.listen_to_latest(Waiter::MarkerListener { producer_id, committed });
+        }
+        Ok(())
+    }
+
     /// Assigns offsets and appends, without checking producer state.
     pub(super) fn append(
         &mut self,
@@ -356,7 +383,6 @@ mod tests {
     use super::*;
     use crate::logs::testing::{TestLogs, config, state};
     use crate::logs::{LogUpdate, PartitionConfig};
-    use crate::replicas::acks::Slot;
 
     struct Fixture {
         logs: TestLogs,

@@ -6,32 +6,44 @@ use base::Token;
 use intercom::PartitionKey;
 use protocol::ErrorCode;
 
+use super::guards::Guards;
 use super::partition::Partition;
 use crate::logs::{LogSet, LogTable};
 
-/// One [`Partition`] for each current log.
+/// One [`Partition`] for each current log, and the verification guards of them all.
 #[derive(Debug, Default)]
-pub(super) struct Partitions(LogTable<Partition>);
+pub(super) struct Partitions {
+    table: LogTable<Partition>,
+    guards: Guards,
+}
 
 impl Partitions {
     pub(super) fn add(&mut self, token: Token) -> &mut Partition {
-        self.0.get_or_default(token)
+        self.table.get_or_default(token)
     }
 
     pub(super) fn remove(&mut self, token: Token) {
-        self.0.remove(token);
+        self.table.remove(token);
     }
 
     pub(super) fn get(&self, token: Token) -> Option<&Partition> {
-        self.0.get(token)
+        self.table.get(token)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (Token, &Partition)> {
-        self.0.iter()
+        self.table.iter()
     }
 
     pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
-        self.0.values_mut()
+        self.table.values_mut()
+    }
+
+    pub(super) fn guards(&self) -> &Guards {
+        &self.guards
+    }
+
+    pub(super) fn guards_mut(&mut self) -> &mut Guards {
+        &mut self.guards
     }
 
     /// Finds a partition that this broker leads.
@@ -51,12 +63,12 @@ impl Index<Token> for Partitions {
     type Output = Partition;
 
     fn index(&self, token: Token) -> &Partition {
-        self.0.get(token).expect("a current log has a partition")
+        self.table.get(token).expect("a current log has a partition")
     }
 }
 
 impl IndexMut<Token> for Partitions {
     fn index_mut(&mut self, token: Token) -> &mut Partition {
-        self.0.get_mut(token).expect("a current log has a partition")
+        self.table.get_mut(token).expect("a current log has a partition")
     }
 }

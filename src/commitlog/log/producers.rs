@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use api::IoResult;
-use base::{Now, Offset};
+use base::{Now, Offset, ProducerId};
 use records::BatchHeader;
 
 use super::{Log, LogEffects};
@@ -59,6 +59,11 @@ impl Log {
     /// The producers that have written and are remembered, in no particular order.
     pub fn producers(&self) -> impl Iterator<Item = ProducerState> {
         self.producers.states()
+    }
+
+    /// The state of one producer, including batches that are not written yet.
+    pub fn producer(&self, id: ProducerId) -> Option<ProducerState> {
+        self.producers.state(id)
     }
 
     /// Forgets the producers that have expired (`producer.id.expiration.ms`). Call it from time to

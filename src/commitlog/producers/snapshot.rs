@@ -17,10 +17,10 @@ const CRC_AT: std::ops::Range<usize> = 2..6;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadSnapshot {
     /// Another version, or none.
-    #[error("version {0} is not known")]
+    #[error("unsupported version {0}")]
     Version(i16),
     /// The CRC does not fit the bytes.
-    #[error("the CRC is {found:#010x} where {computed:#010x} belongs")]
+    #[error("CRC mismatch: stored {found:#010x}, computed {computed:#010x}")]
     Crc {
         /// What stands in the file.
         found: u32,
@@ -28,7 +28,7 @@ pub enum BadSnapshot {
         computed: u32,
     },
     /// The bytes end too early.
-    #[error("it is cut off: {0}")]
+    #[error("truncated: {0}")]
     Short(base::wire::DecodeError),
 }
 

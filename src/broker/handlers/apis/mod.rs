@@ -26,6 +26,7 @@ mod offset_for_leader_epoch;
 mod produce;
 mod transactions;
 mod unsecured;
+mod write_txn_markers;
 
 use network::ApiDescriptor;
 use protocol::{ApiKey, DecodeError, RequestFrame};
@@ -84,6 +85,7 @@ static APIS: &[Api] = &[
     unsecured::DESCRIBE_TOKEN,
     unsecured::EXPIRE_TOKEN,
     unsecured::RENEW_TOKEN,
+    write_txn_markers::API,
 ];
 
 /// The handler of an API that [`descriptors`] lists.

@@ -1,7 +1,9 @@
 //! Produce: each partition's batch goes to its owner. The response waits for all of them.
 
+use std::sync::Arc;
+
 use base::{PartitionIndex, TopicId};
-use intercom::{AppendPartition, Appended};
+use intercom::{AppendPartition, Appended, Transaction};
 use network::{RequestError, descriptor};
 use protocol::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
@@ -23,6 +25,10 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 const ALL_IN_SYNC: i16 = -1;
 /// The first version that may carry Zstandard (KIP-110).
 const ZSTD_FIRST_VERSION: i16 = 7;
+/// The first version whose clients know TRANSACTION_ABORTABLE (KIP-890).
+const ABORTABLE_FIRST_VERSION: i16 = 11;
+/// The first version that adds its partitions to the transaction (KIP-890).
+const TRANSACTION_V2_FIRST_VERSION: i16 = 12;
 /// The first version that names topics by id (KIP-516).
 const TOPIC_ID_FIRST_VERSION: i16 = 13;
 
@@ -40,6 +46,13 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let refused = refusal_of_request(&request);
     exchange.set_timeout(request.timeout_ms, acks == ALL_IN_SYNC);
     let may_write_internal = frame.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
+    let transaction = request.transactional_id.as_deref().map(|id| {
+        Arc::new(Transaction {
+            id: Str::from(id),
+            is_v2: version >= TRANSACTION_V2_FIRST_VERSION,
+            supports_abortable: version >= ABORTABLE_FIRST_VERSION,
+        })
+    });
     let topics = request.topic_data.into_iter();
     // A slice of the frame would keep the records in memory while the request is parked.
     let topics =
@@ -68,7 +81,8 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
                     ));
                 }
                 let records = records_of(data.records, version)?;
-                Ok((owner, AppendPartition { key, records, needs_all: acks == ALL_IN_SYNC }))
+                let (needs_all, transaction) = (acks == ALL_IN_SYNC, transaction.clone());
+                Ok((owner, AppendPartition { key, records, needs_all, transaction }))
             });
             (data.index, part)
         },
@@ -139,20 +153,24 @@ fn refusal_of_request(request: &ProduceRequest) -> Option<Appended> {
     if !(-1..=1).contains(&request.acks) {
         return Some(Appended::rejected(ErrorCode::INVALID_REQUIRED_ACKS, None));
     }
-    // No transaction can have been begun: there is no transaction coordinator yet. The code is one
-    // that a client does not try again; Kafka gives it to batches of a transaction without an id.
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
-    let mut records = partitions.filter_map(|partition| partition.records.as_ref());
-    let transactional = request.transactional_id.is_some() || records.any(is_transactional);
-    transactional.then(|| {
-        let message = "Transactions are not available on this broker.".to_owned();
-        Appended::rejected(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, Some(message))
-    })
+    let mut producers = partitions
+        .filter_map(|partition| transactional_header(partition.records.as_ref()?))
+        .map(|header| (header.producer_id, header.producer_epoch));
+    let first = producers.next()?;
+    let (code, message) = if request.transactional_id.is_none() {
+        (ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, "the transactional id is missing")
+    } else if producers.any(|producer| producer != first) {
+        (ErrorCode::INVALID_PRODUCER_ID_MAPPING, "the batches differ in producer id or epoch")
+    } else {
+        return None;
+    };
+    Some(Appended::rejected(code, Some(message.to_owned())))
 }
 
-fn is_transactional(records: &Records) -> bool {
-    let Records::Bytes(bytes) = records else { return false };
-    bytes.first_chunk().is_some_and(|header| BatchHeader::read(header).is_transactional())
+fn transactional_header(records: &Records) -> Option<BatchHeader> {
+    let Records::Bytes(bytes) = records else { return None };
+    bytes.first_chunk().map(BatchHeader::read).filter(|header| header.is_transactional())
 }
 
 fn records_of(records: Option<Records>, version: i16) -> Result<bytes::Bytes, Appended> {

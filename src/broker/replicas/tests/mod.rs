@@ -1,5 +1,7 @@
 //! Tests of the components together, through the replica manager.
 
+mod transactions;
+
 use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Random, Uuid};
 use bytes::Bytes;
 use intercom::{ListOffset, PartitionOperation, Request};
