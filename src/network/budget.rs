@@ -17,7 +17,7 @@ use crate::class::Class;
 
 const ACCOUNTS: usize = Tier::ALL.len() * Class::ALL.len();
 /// Light and bulk accounts of clients.
-const CLIENT_ACCOUNTS: usize = 2 * (Class::ALL.len() - 1);
+const CLIENT_ACCOUNTS: usize = 2 * Class::CLIENT_COUNT;
 /// The limit of a cluster account, at least. Nodes keep a few requests in flight each and stay far
 /// below it; it bounds a client that poses as a node.
 const CLUSTER_BYTES_MIN: usize = 32 << 20;
@@ -200,14 +200,14 @@ impl Budget {
     /// Charges memory that is already allocated. An overdrawn account admits nothing more.
     pub(crate) fn charge(&mut self, account: Account, bytes: usize) {
         self.ledgers[account.index()].used += bytes;
-        if account.class != Class::Cluster {
+        if !account.class.is_between_nodes() {
             self.client_bytes += bytes;
         }
     }
 
     pub(crate) fn release(&mut self, account: Account, bytes: usize) {
         self.ledgers[account.index()].used -= bytes;
-        if account.class != Class::Cluster {
+        if !account.class.is_between_nodes() {
             self.client_bytes -= bytes;
         }
     }
@@ -250,10 +250,10 @@ impl Budget {
         let (shared, reserves) = (self.limit / 2, self.limit / 8);
         let reserve = reserves / CLIENT_ACCOUNTS;
         let cluster_limit = reserves.max(CLUSTER_BYTES_MIN);
-        match (account.class, need) {
-            (Class::Cluster, Need::Memory(bytes)) => used == 0 || used + bytes <= cluster_limit,
-            (Class::Cluster, Need::Start) => used - reserved <= cluster_limit,
-            (_, Need::Memory(bytes)) => {
+        match (account.class.is_between_nodes(), need) {
+            (true, Need::Memory(bytes)) => used == 0 || used + bytes <= cluster_limit,
+            (true, Need::Start) => used - reserved <= cluster_limit,
+            (false, Need::Memory(bytes)) => {
                 // A request larger than the budget must still be served: one at a time.
                 let overdraft = CLIENT_ACCOUNTS * ORDINARY_REQUEST_BYTES_MAX;
                 let may_overdraw = bytes <= ORDINARY_REQUEST_BYTES_MAX
@@ -265,7 +265,7 @@ impl Budget {
                 has_room || used + bytes <= reserve || (used <= reserve && may_overdraw)
             }
             // Reservations do not count against the account: they end only by starting.
-            (_, Need::Start) => {
+            (false, Need::Start) => {
                 self.client_bytes <= shared + reserves || used - reserved <= reserve
             }
         }

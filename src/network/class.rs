@@ -14,11 +14,15 @@ pub enum Role {
     Controller,
 }
 
-/// What a request may have to wait for. No client class waits for itself while it holds memory.
+/// What a request may have to wait for. No class waits for itself while it holds memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// Between nodes: replication, raft, broker heartbeats, ISR changes, transaction markers.
+    /// Between nodes: replication, raft, broker heartbeats, ISR changes.
     Cluster,
+    /// Between nodes: transaction markers, which wait for replication.
+    Marker,
+    /// Between nodes: partitions to verify or add, which wait for replication and markers.
+    Verification,
     /// Answered at once with a small response.
     Handshake,
     /// Keeps a group member's session alive, so it must not queue behind offset commits.
@@ -36,8 +40,10 @@ pub enum Class {
 }
 
 impl Class {
-    pub(crate) const ALL: [Class; 8] = [
+    pub(crate) const ALL: [Class; 10] = [
         Class::Cluster,
+        Class::Marker,
+        Class::Verification,
         Class::Handshake,
         Class::Heartbeat,
         Class::Produce,
@@ -46,6 +52,13 @@ impl Class {
         Class::Query,
         Class::Controller,
     ];
+    /// How many classes are not [between nodes](Class::is_between_nodes).
+    pub(crate) const CLIENT_COUNT: usize = Self::ALL.len() - Class::Handshake as usize;
+
+    /// Whether its memory is apart from that of clients.
+    pub(crate) fn is_between_nodes(self) -> bool {
+        (self as usize) < Class::Handshake as usize
+    }
 }
 
 /// Whether the client id is that of an inter-broker client or a node's controller connection. A

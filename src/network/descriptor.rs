@@ -44,7 +44,7 @@ pub struct ApiDescriptor {
     pub class: Class,
     /// What a principal needs on each resource that a request names.
     pub authorization: &'static [Permission],
-    is_used_by_nodes: bool,
+    node_class: Option<Class>,
     response_bytes: usize,
     encode_error: EncodeError,
 }
@@ -118,13 +118,18 @@ impl ApiDescriptor {
         authorization: &'static [Permission],
         encode_error: EncodeError,
     ) -> Self {
-        let (is_used_by_nodes, response_bytes) = (false, 0);
-        Self { key, routing, class, authorization, is_used_by_nodes, response_bytes, encode_error }
+        let (node_class, response_bytes) = (None, 0);
+        Self { key, routing, class, authorization, node_class, response_bytes, encode_error }
     }
 
     /// Requests of other nodes count as cluster traffic.
     pub const fn used_by_nodes(self) -> Self {
-        Self { is_used_by_nodes: true, ..self }
+        self.with_node_class(Class::Cluster)
+    }
+
+    /// Requests of other nodes have this class instead.
+    pub const fn with_node_class(self, class: Class) -> Self {
+        Self { node_class: Some(class), ..self }
     }
 
     /// Admission reserves memory for the response.
@@ -164,9 +169,9 @@ impl ApiDescriptor {
 
     /// The class of a request and the memory to reserve for its response.
     pub(crate) fn admission(&self, is_from_node: impl FnOnce() -> bool) -> (Class, usize) {
-        match self.is_used_by_nodes && is_from_node() {
-            true => (Class::Cluster, 0),
-            false => (self.class, self.response_bytes),
+        match self.node_class {
+            Some(class) if is_from_node() => (class, 0),
+            _ => (self.class, self.response_bytes),
         }
     }
 

@@ -3,14 +3,17 @@ use std::collections::BTreeMap;
 use api::Effect;
 use base::Random;
 use protocol::{
-    ApiVersionsRequest, CreateTopicsRequest, CreateTopicsResponse, FetchRequest, MetadataRequest,
-    encode_request, encode_response,
+    AddPartitionsToTxnRequest, ApiVersionsRequest, CreateTopicsRequest, CreateTopicsResponse,
+    FetchRequest, MetadataRequest, WriteTxnMarkersRequest, encode_request, encode_response,
 };
 
 use super::*;
 
 const MB: usize = 1 << 20;
-const APIS: [&ApiDescriptor; 5] = [
+const APIS: [&ApiDescriptor; 7] = [
+    &crate::descriptor!(WriteTxnMarkersRequest, Partitions, Marker, [], |_, _| Default::default()),
+    &crate::descriptor!(AddPartitionsToTxnRequest, Coordinator, Group, [])
+        .with_node_class(Class::Verification),
     &crate::descriptor!(ProduceRequest, Partitions, Produce, [], |_, _| Default::default()),
     &crate::descriptor!(FetchRequest, Partitions, Fetch, []).used_by_nodes(),
     &crate::descriptor!(MetadataRequest, Local, Query, []),
@@ -488,4 +491,27 @@ fn the_context_names_the_client_of_each_request() {
     });
     assert!(std::rc::Rc::ptr_eq(&clients[0], &clients[1]), "an unchanged id is not copied");
     assert!(std::rc::Rc::ptr_eq(&clients[2], &clients[4]), "a long id is not kept");
+}
+
+#[test]
+fn parked_transaction_traffic_leaves_room_for_what_it_waits_for() {
+    let mut harness = Harness::new(16 * MB);
+    for (key, request) in [
+        (ApiKey::Produce, produce(-1, MB)),
+        (
+            ApiKey::AddPartitionsToTxn,
+            frame("broker-2-txn", &AddPartitionsToTxnRequest::default(), MB),
+        ),
+        (ApiKey::WriteTxnMarkers, frame("broker-2-txn", &WriteTxnMarkersRequest::default(), MB)),
+        (ApiKey::Fetch, frame("broker-2-fetcher", &FetchRequest::default(), MB)),
+    ] {
+        for _ in 0..40 {
+            harness.connect(std::slice::from_ref(&request));
+        }
+        harness.settle();
+        let started = harness.pending.iter().filter(|(_, it)| *it == key).count();
+        assert_eq!(started, if key == ApiKey::Produce { 7 } else { 31 }, "{key}");
+    }
+    harness.answer_everything();
+    harness.assert_nothing_held();
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base::{PartitionIndex, TopicPartition};
-use network::{RequestError, descriptor};
+use network::{Class, RequestError, descriptor};
 use protocol::add_partitions_to_txn_request::AddPartitionsToTxnTransaction as Transaction;
 use protocol::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
@@ -28,7 +28,7 @@ pub(super) const API: Api = Api {
         AddPartitionsToTxnRequest, Coordinator, Group,
         [Write on TransactionalId, Write on Topic], error_response
     )
-    .used_by_nodes(),
+    .with_node_class(Class::Verification),
     handle,
 };
 

@@ -18,7 +18,7 @@ use crate::handlers::fan_out::fan_out_topics;
 
 pub(super) const API: Api = Api {
     descriptor: descriptor!(
-        WriteTxnMarkersRequest, Partitions, Cluster, [ClusterAction on Cluster], error_response
+        WriteTxnMarkersRequest, Partitions, Marker, [ClusterAction on Cluster], error_response
     ),
     handle,
 };
