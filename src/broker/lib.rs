@@ -21,6 +21,7 @@ mod setup;
 mod shard;
 mod throttle;
 mod topics;
+mod transactions;
 
 pub use handlers::api_descriptors;
 pub use setup::{LogDirectorySetup, Setup};

@@ -19,7 +19,7 @@ use crate::cluster::{
     InterBrokerClient, Lifecycle, MetadataPublisher, ReplicaChange,
 };
 use crate::context::Context;
-use crate::coordinators::Coordinators;
+use crate::coordinators::{Coordinators, MarkerCommand};
 use crate::files::{FileStep, Files};
 use crate::handlers::{Handlers, NodeState};
 use crate::log_dirs::{LogDirEvent, LogDirManager, LogDirs};
@@ -30,6 +30,7 @@ use crate::replication::{AlterPartitionManager, IsrOutcome, ReplicaFetcher};
 use crate::scheduler::{Scheduler, Task};
 use crate::setup::Setup;
 use crate::throttle::{Quota, Side};
+use crate::transactions::{MarkerChannel, Origin, VerificationChannel};
 
 /// A data shard: client connections, replicas and coordinators on one core.
 #[derive(Debug)]
@@ -99,10 +100,12 @@ impl Machine for Shard {
     }
 
     fn held(&self) -> Vec<(&'static str, u64)> {
-        let Router { handlers, replicas, coordinators, .. } = &self.router;
+        let Router { handlers, replicas, coordinators, markers, verifications, .. } = &self.router;
         let mut held = handlers.held();
         held.push(("requests parked at partitions", replicas.parked_requests() as u64));
         held.push(("requests pending at coordinators", coordinators.pending_requests() as u64));
+        held.push(("unwritten transaction markers", markers.pending() as u64));
+        held.push(("pending transaction verifications", verifications.pending() as u64));
         held
     }
 }
@@ -113,6 +116,8 @@ struct Router {
     handlers: Handlers,
     replicas: ReplicaManager,
     coordinators: Coordinators,
+    markers: MarkerChannel,
+    verifications: VerificationChannel,
     fetcher: ReplicaFetcher,
     alter_partition: AlterPartitionManager,
     client: InterBrokerClient,
@@ -135,6 +140,8 @@ impl Router {
             handlers: Handlers::new(setup, &random),
             replicas: ReplicaManager::new(setup, &random.fork("groups")),
             coordinators: Coordinators::new(setup, random.fork("groups")),
+            markers: MarkerChannel::default(),
+            verifications: VerificationChannel::default(),
             fetcher: ReplicaFetcher::new(setup),
             alter_partition: AlterPartitionManager::default(),
             client: InterBrokerClient::new(setup.node, random.fork("fetchers")),
@@ -204,11 +211,13 @@ impl Router {
     }
 
     fn end_of_turn(&mut self, cx: &mut Context<'_>) {
-        // Fetched records and coordinator records are appended first, to be written in this turn.
+        // Everything that appends runs first, so that its records are written in this turn.
         self.fetcher.process_responses(cx, &mut self.client, &mut self.replicas);
+        self.route_transaction_results(cx);
         self.coordinators.end_of_turn(cx, &mut self.replicas);
         self.replicas.end_of_turn(cx);
         self.route_replica_events(cx);
+        self.send_transaction_requests(cx);
         if self.lifecycle.is_active() {
             self.assignments.flush(cx);
             self.fetcher.send_fetches(cx, &mut self.client, &self.replicas);
@@ -243,6 +252,8 @@ impl Router {
         handlers.on_time(cx, node);
         self.replicas.on_time(cx);
         self.coordinators.on_time(cx, &mut self.replicas);
+        self.markers.on_time(cx);
+        self.verifications.on_time(cx);
         self.client.on_time(cx);
         self.acceptor.on_time(cx);
         let retries = self.alter_partition.due_retries(cx.now.mono);
@@ -270,6 +281,8 @@ impl Router {
             self.handlers.next_timer(now),
             self.replicas.next_timer(),
             self.coordinators.next_timer(now),
+            self.markers.next_timer(now),
+            self.verifications.next_timer(now),
             self.fetcher.next_timer(),
             self.alter_partition.next_timer(),
             self.client.next_timer(),
@@ -305,6 +318,12 @@ impl Router {
                 self.publisher.on_checkpointed(offset);
                 self.add_deferred_replicas(cx);
                 self.advance_deletions(cx);
+            }
+            Message::Reply { id, body } if MarkerChannel::owns(id) => {
+                self.markers.on_reply(cx.now.mono, id, body);
+            }
+            Message::Reply { id, body } if VerificationChannel::owns(id) => {
+                self.verifications.on_reply(id, body);
             }
             Message::Reply { id, body } => {
                 let (handlers, node) = self.handlers();
@@ -396,6 +415,36 @@ impl Router {
     }
 }
 
+/// Transactions.
+impl Router {
+    fn send_transaction_requests(&mut self, cx: &mut Context<'_>) {
+        while let Some(command) = self.coordinators.next_marker_command() {
+            match command {
+                MarkerCommand::Write(source, action) => self.markers.write(cx, source, action),
+                MarkerCommand::Cancel(source) => self.markers.cancel(source),
+            }
+        }
+        for request in self.replicas.take_verifications() {
+            self.verifications.submit(cx, Origin::Produce, request);
+        }
+        self.markers.flush(cx, &mut self.client);
+        self.verifications.flush(cx, &mut self.client);
+    }
+
+    fn route_transaction_results(&mut self, cx: &mut Context<'_>) {
+        self.markers.process_responses(cx.now.mono, &mut self.client);
+        while let Some((source, written)) = self.markers.next_completed() {
+            self.coordinators.markers_written(cx.now, source, written);
+        }
+        self.verifications.process_responses(&mut self.client);
+        while let Some((origin, id, code)) = self.verifications.next_result() {
+            match origin {
+                Origin::Produce => self.replicas.verification_completed(cx, id, code),
+            }
+        }
+    }
+}
+
 /// Metadata.
 impl Router {
     fn on_metadata(&mut self, cx: &mut Context<'_>, old: Option<&Image>) {
@@ -407,6 +456,9 @@ impl Router {
             Some(old) if self.lifecycle.is_active() => self.apply_delta(cx, old, view),
             _ => self.start_when_loaded(cx),
         }
+        self.client.on_metadata(cx);
+        self.markers.on_metadata(cx);
+        self.verifications.on_metadata(cx);
         self.fetcher.close_idle(cx, &mut self.client);
         let Setup { node, shard, .. } = *cx.setup;
         let quota = |side| Quota::of(side, &view.image, &view.placement, node, shard);

@@ -21,15 +21,29 @@ use crate::context::Context;
 pub(crate) enum Channel {
     /// Replica fetches and their offset lookups.
     Fetcher,
+    /// WriteTxnMarkers.
+    Markers,
+    /// AddPartitionsToTxn, which may wait for markers.
+    Verification,
 }
 
 impl Channel {
-    const ALL: [Self; 1] = [Self::Fetcher];
+    const ALL: [Self; 3] = [Self::Fetcher, Self::Markers, Self::Verification];
+
+    /// Connections per broker. A transaction request waits for replication; with several
+    /// connections, the next one need not wait for it.
+    fn connections_max(self) -> u8 {
+        match self {
+            Self::Fetcher => 1,
+            Self::Markers | Self::Verification => 4,
+        }
+    }
 
     /// The receiver recognises cluster traffic by this id.
     fn client_id(self, node: NodeId) -> Str {
         match self {
             Self::Fetcher => format!("broker-{node}-fetcher").into(),
+            Self::Markers | Self::Verification => format!("broker-{node}-txn").into(),
         }
     }
 }
@@ -50,6 +64,7 @@ pub(crate) struct Completion {
 struct Connection {
     channel: Channel,
     broker: NodeId,
+    index: u8,
 }
 
 /// All outgoing connections of a data shard.
@@ -59,6 +74,7 @@ pub(crate) struct InterBrokerClient {
     client_ids: [Str; Channel::ALL.len()],
     completions: [VecDeque<Completion>; Channel::ALL.len()],
     next_id: u64,
+    is_closed: bool,
 }
 
 impl InterBrokerClient {
@@ -68,7 +84,13 @@ impl InterBrokerClient {
             client_ids: Channel::ALL.map(|channel| channel.client_id(node)),
             completions: Default::default(),
             next_id: 0,
+            is_closed: false,
         }
+    }
+
+    /// Whether a request would be sent without queueing behind another.
+    pub(crate) fn has_idle_connection(&self, channel: Channel, broker: NodeId) -> bool {
+        self.idle_connection(channel, broker).is_some()
     }
 
     /// Sends a request in the highest version that both brokers support.
@@ -80,9 +102,11 @@ impl InterBrokerClient {
         request: R,
         timeout: Duration,
     ) -> RequestId {
-        let connection = Connection { channel, broker };
+        let first = Connection { channel, broker, index: 0 };
+        let connection = self.idle_connection(channel, broker).unwrap_or(first);
         let (listener, _) = &cx.setup.config.inter_broker_listener;
-        if let Some(endpoint) = cx.image.and_then(|it| it.broker(broker)?.endpoint(listener)) {
+        let endpoint = cx.image.and_then(|image| image.broker(broker)?.endpoint(listener));
+        if let Some(endpoint) = endpoint.filter(|_| !self.is_closed) {
             let address = HostPort::new(Arc::clone(&endpoint.host), endpoint.port);
             self.peers.set_address(connection, address, cx.effects);
             self.peers.set_client_id(connection, &self.client_ids[channel as usize]);
@@ -97,7 +121,7 @@ impl InterBrokerClient {
     /// The oldest completion of a channel. The channel's user drains these in every turn.
     pub(crate) fn poll(&mut self, channel: Channel) -> Option<Completion> {
         while let Some(event) = self.peers.next_event() {
-            let (Connection { channel, broker }, id, result) = match event {
+            let (Connection { channel, broker, .. }, id, result) = match event {
                 PeerEvent::Response { peer, token, response } => (peer, token, Ok(response)),
                 PeerEvent::Failed { peer, token, error } => (peer, token, Err(error)),
                 _ => continue,
@@ -117,8 +141,17 @@ impl InterBrokerClient {
         self.peers.retain(|it| (it.channel, it.broker) != (channel, broker), cx.effects);
     }
 
-    /// Closes every connection and fails every request.
+    /// Fails the transaction requests to fenced brokers, so that they reach the new leaders without
+    /// waiting for a timeout.
+    pub(crate) fn on_metadata(&mut self, cx: &mut Context<'_>) {
+        let Some(image) = cx.image else { return };
+        let is_alive = |id| image.broker(id).is_some_and(|broker| !broker.fenced);
+        self.peers.retain(|it| it.channel == Channel::Fetcher || is_alive(it.broker), cx.effects);
+    }
+
+    /// Closes every connection and fails every request, including later ones.
     pub(crate) fn close(&mut self, cx: &mut Context<'_>) {
+        self.is_closed = true;
         self.peers.close(cx.effects);
     }
 
@@ -151,16 +184,59 @@ impl InterBrokerClient {
     pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {
         self.peers.on_time(cx.now.mono, cx.effects);
     }
+
+    fn idle_connection(&self, channel: Channel, broker: NodeId) -> Option<Connection> {
+        let mut all =
+            (0..channel.connections_max()).map(|index| Connection { channel, broker, index });
+        all.find(|connection| self.peers.pending(*connection) == 0)
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use protocol::FetchRequest;
+    use protocol::{AddPartitionsToTxnRequest, FetchRequest, WriteTxnMarkersRequest};
 
     use super::*;
     use crate::fixture::{Fixture, Network};
 
     const TIMEOUT: Duration = Duration::from_secs(1);
+
+    fn send<R: protocol::Request + Debug + Default + 'static>(
+        fixture: &mut Fixture,
+        network: &mut Network,
+        channel: Channel,
+    ) {
+        network.client.send(&mut fixture.cx(), channel, NodeId(2), R::default(), TIMEOUT);
+    }
+
+    #[test]
+    fn markers_do_not_queue_behind_fetches_or_verifications() {
+        let (fixture, network) = (&mut Fixture::new(""), &mut Network::new());
+        fixture.register_broker(2);
+        send::<FetchRequest>(fixture, network, Channel::Fetcher);
+        while network.client.has_idle_connection(Channel::Verification, NodeId(2)) {
+            send::<AddPartitionsToTxnRequest>(fixture, network, Channel::Verification);
+        }
+        let parked = network.requests(fixture);
+        send::<WriteTxnMarkersRequest>(fixture, network, Channel::Markers);
+        let sent = network.only_request(fixture);
+        assert_eq!(sent.frame.client_id.as_deref(), Some("broker-1-txn"));
+        assert_eq!(parked.iter().filter(|other| other.socket != sent.socket).count(), 5);
+    }
+
+    #[test]
+    fn requests_fail_when_their_broker_leaves_or_the_client_is_closed() {
+        let (fixture, network) = (&mut Fixture::new(""), &mut Network::new());
+        fixture.register_broker(2);
+        send::<WriteTxnMarkersRequest>(fixture, network, Channel::Markers);
+        network.client.on_metadata(&mut fixture.cx());
+        assert!(network.client.poll(Channel::Markers).is_none());
+        network.client.on_metadata(&mut Fixture::new("").cx());
+        assert!(network.client.poll(Channel::Markers).is_some_and(|it| it.result.is_err()));
+        network.client.close(&mut fixture.cx());
+        send::<WriteTxnMarkersRequest>(fixture, network, Channel::Markers);
+        assert!(network.client.poll(Channel::Markers).is_some_and(|it| it.result.is_err()));
+    }
 
     #[test]
     fn a_request_fails_at_once_without_an_address_and_otherwise_by_its_timeout() {

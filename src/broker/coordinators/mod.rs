@@ -32,7 +32,6 @@ const PENDING_PER_CALL_MAX: usize = 8;
 
 /// An instruction for the marker channel from the transaction coordinator on a partition.
 #[derive(Debug)]
-#[expect(dead_code, reason = "the marker channel is not connected")]
 pub(crate) enum MarkerCommand {
     Write(PartitionKey, WriteMarkers),
     /// Drops all of that coordinator's markers without reporting them.
@@ -90,13 +89,11 @@ impl Coordinators {
     }
 
     /// The shard drains these right after [`Self::end_of_turn`].
-    #[expect(dead_code, reason = "the marker channel is not connected")]
     pub(crate) fn next_marker_command(&mut self) -> Option<MarkerCommand> {
         self.marker_commands.pop_front()
     }
 
     /// Completes a [`MarkerCommand::Write`].
-    #[expect(dead_code, reason = "the marker channel is not connected")]
     pub(crate) fn markers_written(
         &mut self,
         now: Now,

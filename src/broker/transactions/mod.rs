@@ -1,0 +1,11 @@
+//! The traffic between transaction coordinators and partition leaders.
+//!
+//! A verification may wait at the coordinator for the previous transaction's markers, so the two
+//! channels share no queue, limit or connection.
+
+mod markers;
+mod outbox;
+mod verification;
+
+pub(crate) use markers::MarkerChannel;
+pub(crate) use verification::{Origin, VerificationChannel};
