@@ -3,6 +3,7 @@
 //! confirmation, so a writer takes a guard before it verifies, and a marker revokes the guard.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use base::{Duration, Instant, ProducerEpoch, ProducerId, Token};
 use intercom::WriteMarker;
@@ -32,6 +33,11 @@ pub(super) struct Writer {
 impl Writer {
     pub(super) fn of(log: Token, header: &BatchHeader) -> Self {
         Self { log, producer_id: header.producer_id, epoch: header.producer_epoch }
+    }
+
+    pub(super) fn all_of(log: Token) -> RangeInclusive<Self> {
+        let at = |id, epoch| Self { log, producer_id: ProducerId(id), epoch: ProducerEpoch(epoch) };
+        at(i64::MIN, i16::MIN)..=at(i64::MAX, i16::MAX)
     }
 
     /// Whether its transaction is open in the log. Fails if a later epoch has written.
@@ -142,21 +148,16 @@ impl Guards {
             producer_id: marker.producer_id,
             epoch: ProducerEpoch(it),
         });
-        self.revoke(first, last);
+        self.revoke(first..=last);
     }
 
     /// Revokes all guards of a partition, because another leader writes its markers now.
     pub(super) fn on_resigned(&mut self, log: Token) {
-        let [first, last] = [(i64::MIN, i16::MIN), (i64::MAX, i16::MAX)].map(|(id, it)| Writer {
-            log,
-            producer_id: ProducerId(id),
-            epoch: ProducerEpoch(it),
-        });
-        self.revoke(first, last);
+        self.revoke(Writer::all_of(log));
     }
 
-    fn revoke(&mut self, first: Writer, last: Writer) {
-        while let Some((&writer, _)) = self.entries.range(first..=last).next() {
+    fn revoke(&mut self, writers: RangeInclusive<Writer>) {
+        while let Some((&writer, _)) = self.entries.range(writers.clone()).next() {
             self.entries.remove(&writer);
         }
     }

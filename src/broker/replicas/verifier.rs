@@ -167,7 +167,7 @@ impl Verifier {
 
     /// Drops the batches held for a partition and returns their requests.
     pub(super) fn discard(&mut self, log: Token) -> Vec<Slot> {
-        let held = self.by_writer.iter().filter(|(writer, _)| writer.log == log);
+        let held = self.by_writer.range(Writer::all_of(log));
         let held: Vec<Token> = held.map(|(_, id)| *id).collect();
         held.into_iter().flat_map(|id| self.remove(id)).map(|batch| batch.slot).collect()
     }

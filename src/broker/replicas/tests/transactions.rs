@@ -324,3 +324,12 @@ fn a_coordinator_sees_markers_in_log_order_and_cannot_write_behind_one() {
     let late = test.replicas.append_as_coordinator(&mut test.shard.cx(), key(0), &offsets, 8);
     assert_eq!(late, Err(ErrorCode::INVALID_TXN_STATE));
 }
+
+#[test]
+fn a_marker_needs_the_minimum_isr() {
+    let mut test = Fixture::in_transaction(0);
+    test.replicas.set_config(key(0), &Arc::new(config(&[("min.insync.replicas", "2")])));
+    let shrunk = metadata::Partition { isr: [NodeId(1)].into(), ..state(&[1, 2], 1, 1) };
+    test.replicas.update_partition(&mut test.shard.cx(), key(0), &shrunk);
+    assert_eq!(test.mark(abort(2, 1)), ErrorCode::NOT_ENOUGH_REPLICAS);
+}
