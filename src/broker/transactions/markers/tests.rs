@@ -183,9 +183,10 @@ fn a_fenced_transaction_is_abandoned() {
         harness.write(8, &[0]);
         let sent = harness.turn();
         harness.respond(&sent[0], &[(7, 1, code), (8, 0, OK)]);
-        harness.await_timer();
+        assert_eq!(harness.completed(), [8]);
+        assert_eq!(harness.await_timer(), BACKOFF_MIN);
         assert!(harness.turn().is_empty());
-        assert_eq!((harness.completed(), harness.channel.pending()), (vec![8], 0));
+        assert_eq!((harness.completed(), harness.channel.pending()), (vec![], 0));
     }
 }
 
