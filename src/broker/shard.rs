@@ -427,6 +427,9 @@ impl Router {
         for request in self.replicas.take_verifications() {
             self.verifications.submit(cx, Origin::Produce, request);
         }
+        for request in self.coordinators.take_verifications() {
+            self.verifications.submit(cx, Origin::OffsetCommit, request);
+        }
         self.markers.flush(cx, &mut self.client);
         self.verifications.flush(cx, &mut self.client);
     }
@@ -440,6 +443,9 @@ impl Router {
         while let Some((origin, id, code)) = self.verifications.next_result() {
             match origin {
                 Origin::Produce => self.replicas.verification_completed(cx, id, code),
+                Origin::OffsetCommit => {
+                    self.coordinators.verification_completed(cx, &mut self.replicas, id, code);
+                }
             }
         }
     }

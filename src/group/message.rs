@@ -170,11 +170,15 @@ impl GroupReply {
     /// Replaces every success in the response with an error.
     pub(crate) fn into_error(self, failure: CoordinatorError) -> GroupReply {
         let error = error_code(failure);
+        let is_rejected = match failure {
+            CoordinatorError::AppendFailed(code) => !ErrorCode(code).is_retriable(),
+            _ => false,
+        };
         match self {
             GroupReply::Join(_) => GroupReply::Join(join_error(Str::new(), error)),
             GroupReply::Sync(_) => GroupReply::Sync(sync_error(error)),
             // A heartbeat may have waited behind another client's rejected batch.
-            GroupReply::Heartbeat(_) if !error.is_retriable() => self,
+            GroupReply::Heartbeat(_) if is_rejected => self,
             GroupReply::Heartbeat(_) => GroupReply::Heartbeat(heartbeat(error)),
             GroupReply::Leave(_) => {
                 GroupReply::Leave(LeaveGroupResponse { error_code: error, ..Default::default() })
@@ -225,6 +229,8 @@ fn error_code(failure: CoordinatorError) -> ErrorCode {
         ErrorCode::MESSAGE_TOO_LARGE
         | ErrorCode::RECORD_LIST_TOO_LARGE
         | ErrorCode::INVALID_FETCH_SIZE => ErrorCode::UNKNOWN_SERVER_ERROR,
+        // A marker revoked the verification guard. The retry is verified again.
+        ErrorCode::INVALID_TXN_STATE => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         other => other,
     }
 }

@@ -8,7 +8,7 @@ use protocol::ErrorCode;
 
 use crate::context::Context;
 use crate::files::FileStep;
-use crate::replicas::{CoordinatorLog, LoadRead, ReplicaManager};
+use crate::replicas::{CoordinatorLog, LoadRead, ReplicaManager, VerificationGuard};
 
 /// What a host needs from the replicas. A `tag` comes back with the operation's result.
 pub(super) trait Logs {
@@ -54,6 +54,10 @@ impl Logs for ReplicaLogs<'_, '_> {
     }
 
     fn append(&mut self, key: PartitionKey, append: &Append, tag: u64) -> Result<(), ErrorCode> {
+        if let Some(producer) = append.producer {
+            let guard = producer.guard.map(VerificationGuard);
+            self.replicas.check_verification(key, producer.id, producer.epoch, guard)?;
+        }
         self.replicas.append_as_coordinator(self.cx, key, &append.batch, tag)
     }
 }

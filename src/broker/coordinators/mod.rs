@@ -4,6 +4,7 @@ mod groups;
 mod host;
 mod loader;
 mod log;
+mod offset_verifier;
 mod routing;
 #[cfg(test)]
 mod tests;
@@ -13,17 +14,19 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::FileOutcome;
-use base::{Instant, Now, Random};
-use group::{GroupCall, GroupCoordinator};
+use base::{Instant, Now, Random, Token};
+use group::{GroupCall, GroupCoordinator, GroupRequest};
 use intercom::{CoordinatorRequest, PartitionKey, Reply};
 use metadata::Image;
+use protocol::ErrorCode;
 use txn::{MarkersWritten, TransactionCoordinator, WriteMarkers};
 
 use self::host::{Host, HostOutput};
 use self::log::ReplicaLogs;
+use self::offset_verifier::{Commit, OffsetVerifier};
 use crate::context::Context;
 use crate::mail::Requester;
-use crate::replicas::ReplicaManager;
+use crate::replicas::{ReplicaManager, Verification};
 use crate::setup::Setup;
 
 /// The limit on pending requests at one host, as a multiple of [`Setup::calls_max`]. A JoinGroup
@@ -42,6 +45,7 @@ pub(crate) enum MarkerCommand {
 #[derive(Debug)]
 pub(crate) struct Coordinators {
     groups: Host<GroupCoordinator>,
+    verifier: OffsetVerifier,
     transactions: Host<TransactionCoordinator>,
     marker_commands: VecDeque<MarkerCommand>,
 }
@@ -49,17 +53,21 @@ pub(crate) struct Coordinators {
 impl Coordinators {
     pub(crate) fn new(setup: &Setup, random: Random) -> Self {
         let pending_max = setup.calls_max * PENDING_PER_CALL_MAX;
+        let group_config = groups::config(&setup.config);
         let transactions =
             Host::new(transactions::config(&setup.config), random.fork("txn"), pending_max);
         Self {
-            groups: Host::new(groups::config(&setup.config), random, pending_max),
+            verifier: OffsetVerifier::new(setup.calls_max, group_config.write.commit_timeout),
+            groups: Host::new(group_config, random, pending_max),
             transactions,
             marker_commands: VecDeque::new(),
         }
     }
 
     pub(crate) fn pending_requests(&self) -> usize {
-        self.groups.pending_requests() + self.transactions.pending_requests()
+        self.groups.pending_requests()
+            + self.transactions.pending_requests()
+            + self.verifier.pending_requests()
     }
 
     pub(crate) fn handle_groups(
@@ -67,14 +75,47 @@ impl Coordinators {
         cx: &mut Context<'_>,
         replicas: &mut ReplicaManager,
         requester: Requester,
-        parts: Vec<CoordinatorRequest<GroupCall>>,
+        mut parts: Vec<CoordinatorRequest<GroupCall>>,
     ) {
         self.poll(cx, replicas);
+        // A TxnOffsetCommit has exactly one part.
+        if let Some(part) =
+            parts.pop_if(|it| matches!(it.request.request, GroupRequest::TxnCommit(..)))
+        {
+            let commit = Commit { requester, part };
+            let ready = self.verifier.admit(cx.now.mono, commit, |key, it, adds| {
+                replicas.begin_verification(cx, key, it.producer_id, it.producer_epoch, adds)
+            });
+            let Some(commit) = ready else { return };
+            parts.push(commit.part);
+        }
         if parts.iter().any(|part| groups::waits_for_members(&part.request)) {
             // The other members' requests need the same memory budget.
             cx.reply(requester, Reply::Parked { released_bytes: usize::MAX });
         }
         self.groups.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, parts);
+    }
+
+    /// The requests for transaction coordinators that offset commits wait for.
+    pub(crate) fn take_verifications(&mut self) -> Vec<Verification> {
+        self.verifier.take_requests()
+    }
+
+    /// Completes one of [`Self::take_verifications`].
+    pub(crate) fn verification_completed(
+        &mut self,
+        cx: &mut Context<'_>,
+        replicas: &mut ReplicaManager,
+        id: Token,
+        error: ErrorCode,
+    ) {
+        self.poll(cx, replicas);
+        let verified = self.verifier.complete(id, error, |key, it| {
+            replicas.cancel_verification(key, it.producer_id, it.producer_epoch);
+        });
+        if let Some(Commit { requester, part }) = verified {
+            self.groups.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, vec![part]);
+        }
     }
 
     pub(crate) fn handle_transactions(
@@ -133,12 +174,16 @@ impl Coordinators {
 
     /// When the coordinators need their next turn; `now` if they have unflushed work.
     pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {
-        self.groups.next_timer(now).into_iter().chain(self.transactions.next_timer(now)).min()
+        let hosts = [self.groups.next_timer(now), self.transactions.next_timer(now)];
+        hosts.into_iter().flatten().chain(self.verifier.next_timer(now)).min()
     }
 
     pub(crate) fn on_time(&mut self, cx: &mut Context<'_>, replicas: &mut ReplicaManager) {
         self.poll(cx, replicas);
         let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
+        while let Some(Commit { requester, part }) = self.verifier.pop_expired(now.mono) {
+            self.groups.handle(now, logs, requester, vec![part]);
+        }
         self.groups.on_time(now, logs);
         self.transactions.on_time(now, logs);
     }

@@ -797,6 +797,18 @@ impl ReplicaManager {
         self.partitions.guards_mut().begin(cx.now.mono, &logs[writer.log], writer, 0, is_v2)
     }
 
+    /// Drops the guard of a producer that the transaction coordinator has rejected.
+    pub(crate) fn cancel_verification(
+        &mut self,
+        key: PartitionKey,
+        producer_id: ProducerId,
+        epoch: ProducerEpoch,
+    ) {
+        if let Ok(log) = self.partitions.leader(self.logs(), key) {
+            self.partitions.guards_mut().release(Writer { log, producer_id, epoch });
+        }
+    }
+
     /// Checks that the transaction has not ended since [`Self::begin_verification`].
     pub(crate) fn check_verification(
         &self,

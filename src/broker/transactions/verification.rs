@@ -31,6 +31,7 @@ const ID_BYTES_PER_ITEM: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     Produce,
+    OffsetCommit,
 }
 
 /// The verifications of this shard's partition leaders and group coordinators.

@@ -11,6 +11,7 @@ fn a_failed_commit_is_rolled_back_and_its_error_is_translated() {
         (ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::NOT_COORDINATOR),
         (ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::NOT_COORDINATOR),
         (ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::UNKNOWN_SERVER_ERROR),
+        (ErrorCode::INVALID_TXN_STATE, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
     ];
     for (failure, expected) in cases {
         let mut world = world();

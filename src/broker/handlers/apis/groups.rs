@@ -82,7 +82,7 @@ const fn large(api: Api) -> Api {
     Api { descriptor: api.descriptor.with_large_response(), ..api }
 }
 
-fn error_reply(request: GroupRequest, error: &RequestError) -> GroupReply {
+pub(super) fn error_reply(request: GroupRequest, error: &RequestError) -> GroupReply {
     let (client_id, client_host) = Default::default();
     GroupCall { client_id, client_host, version: error.version, request }.refuse(error.code)
 }
@@ -170,7 +170,7 @@ fn delete(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 }
 
 /// Sends the parts, and responds with `response(version, replies)`.
-fn send_to_coordinators<R: protocol::Request>(
+pub(super) fn send_to_coordinators<R: protocol::Request>(
     exchange: &mut Exchange<'_>,
     parts: Vec<GroupRoute>,
     response: impl FnOnce(i16, &mut dyn Iterator<Item = GroupReply>) -> R::Response + 'static,
@@ -199,7 +199,7 @@ fn route_groups(
     parts.collect()
 }
 
-fn route_group(
+pub(super) fn route_group(
     exchange: &Exchange<'_>,
     frame: &RequestFrame,
     group: &str,

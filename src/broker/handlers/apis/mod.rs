@@ -25,6 +25,7 @@ mod metadata;
 mod offset_for_leader_epoch;
 mod produce;
 mod transactions;
+mod txn_offset_commit;
 mod unsecured;
 mod write_txn_markers;
 
@@ -81,6 +82,7 @@ static APIS: &[Api] = &[
     unsecured::CREATE_ACLS,
     unsecured::CREATE_TOKEN,
     unsecured::DELETE_ACLS,
+    txn_offset_commit::API,
     unsecured::DESCRIBE_ACLS,
     unsecured::DESCRIBE_TOKEN,
     unsecured::EXPIRE_TOKEN,

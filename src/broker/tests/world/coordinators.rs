@@ -1,5 +1,7 @@
 //! Group coordinators whose partition loses and regains its leader.
 
+mod transactional_offsets;
+
 use fakeworld::{Crash, Delay, FaultPlan};
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::{ErrorCode, OffsetCommitRequest, OffsetFetchRequest};
