@@ -10,6 +10,7 @@ mod directories;
 mod format;
 mod layout;
 mod listeners;
+mod loggers;
 mod memory;
 mod output;
 mod shell;

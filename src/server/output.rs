@@ -5,11 +5,12 @@ use std::sync::OnceLock;
 
 use base::{LogLevel, LogLevels};
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
-use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Registry, fmt, reload};
 use uring::Signals;
+
+use crate::loggers;
 
 /// The variable that chooses the log lines, such as `info` or `broker=debug`.
 const LOG_VARIABLE: &str = "CORELANE_LOG";
@@ -33,18 +34,18 @@ const LOGGERS: [&str; 10] = [
 ];
 
 /// What chooses the lines of this process. There is one log, and so one of it.
-static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
+static FILTER: OnceLock<reload::Handle<loggers::Filter, Registry>> = OnceLock::new();
 
 /// Log lines go to standard error from now on, from these levels on. A thread of its own writes
 /// them, since whoever reads them may stand still, and no core must wait for that; the last ones
 /// are written when the guard is dropped.
 pub(crate) fn start_logging() -> (LogLevels, WorkerGuard) {
     let wanted = std::env::var(LOG_VARIABLE).unwrap_or_default();
-    let levels = levels(&wanted).unwrap_or_else(|sentence| {
-        error(&sentence);
+    let levels = levels(&wanted).unwrap_or_else(|message| {
+        error(&message);
         all_from(DEFAULT_LEVEL)
     });
-    let (filter, handle) = reload::Layer::new(targets(&levels));
+    let (filter, handle) = reload::Layer::new(loggers::filter(&levels));
     // The thread inherits what is blocked. One that left SIGTERM its default would end the process.
     let signals = Signals::block();
     let builder = NonBlockingBuilder::default().buffered_lines_limit(WAITING_LINES_MAX);
@@ -67,25 +68,8 @@ pub(crate) fn start_logging() -> (LogLevels, WorkerGuard) {
 pub(crate) fn set_log_levels(levels: &LogLevels) {
     if let Some(filter) = FILTER.get() {
         // It fails only where the subscriber is gone, and its lines with it.
-        let _ = filter.reload(targets(levels));
+        let _ = filter.reload(loggers::filter(levels));
     }
-}
-
-fn targets(levels: &LogLevels) -> Targets {
-    levels.iter().fold(Targets::new(), |targets, (logger, level)| {
-        let level = match level {
-            LogLevel::Off | LogLevel::Fatal => LevelFilter::OFF,
-            LogLevel::Error => LevelFilter::ERROR,
-            LogLevel::Warn => LevelFilter::WARN,
-            LogLevel::Info => LevelFilter::INFO,
-            LogLevel::Debug => LevelFilter::DEBUG,
-            LogLevel::Trace => LevelFilter::TRACE,
-        };
-        match logger {
-            LogLevels::ROOT => targets.with_default(level),
-            logger => targets.with_target(logger, level),
-        }
-    })
 }
 
 /// All loggers, none of which has a level of its own.
@@ -107,8 +91,8 @@ fn levels(wanted: &str) -> Result<LogLevels, String> {
         let word = word.trim();
         let level = LogLevel::of_name(&word.to_ascii_uppercase()).ok_or_else(|| {
             format!(
-                "{LOG_VARIABLE}: `{word}` is no level (off, error, warn, info, debug, trace); log \
-                 lines from {} on follow",
+                "{LOG_VARIABLE}: invalid level `{word}` (expected off, error, warn, info, debug or \
+                 trace); using {}",
                 DEFAULT_LEVEL.name().to_ascii_lowercase()
             )
         })?;
@@ -123,8 +107,8 @@ pub(crate) fn say(line: &str) {
 }
 
 /// Why a command failed.
-pub(crate) fn error(sentence: &str) {
-    let _ = writeln!(std::io::stderr(), "corelane: {sentence}");
+pub(crate) fn error(message: &str) {
+    let _ = writeln!(std::io::stderr(), "corelane: {message}");
 }
 
 #[cfg(test)]
@@ -147,8 +131,8 @@ mod tests {
         for (wanted, word) in
             [("warning", "`warning`"), ("info,nonsense", "`nonsense`"), ("broker=loud", "`loud`")]
         {
-            let sentence = levels(wanted).expect_err("no level");
-            assert!(sentence.contains(word), "{sentence}");
+            let message = levels(wanted).expect_err("no level");
+            assert!(message.contains(word), "{message}");
         }
     }
 
