@@ -278,6 +278,11 @@ fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String
             ));
         }
     }
+    // The key's own rule allows 0, but Kafka rejects it as an update.
+    let rate = "max.connection.creation.rate";
+    if new.settings().integer(rate) == 0 && old.settings().integer(rate) != 0 {
+        return Err(value::invalid(rate, 0, "the minimum is 1"));
+    }
     check_reporters(old, new)?;
     for listener in &new.listeners {
         let before = old.listeners.iter().find(|one| one.name == listener.name);
