@@ -224,7 +224,7 @@ const OTHER_KEYS: &[&str] = &[
 
 /// Of the keys that are used, those of which the file alone counts, although Kafka lets them be
 /// altered.
-const OF_THE_FILE: &[&str] = &[
+const FILE_ONLY_KEYS: &[&str] = &[
     "advertised.listeners",
     "listener.security.protocol.map",
     "listeners",
@@ -257,9 +257,9 @@ pub fn is_used(name: &str) -> bool {
 }
 
 /// Whether altering a broker's key changes nothing; one that no Kafka knows is not ours to judge.
-pub(crate) fn is_altered_in_vain(name: &str) -> bool {
+pub(crate) fn ignores_updates(name: &str) -> bool {
     let is_known = key::BROKER.get(name).is_some() || key::BROKER_DYNAMIC.get(name).is_some();
-    is_known && (!is_used(name) || OF_THE_FILE.contains(&name))
+    is_known && (!is_used(name) || FILE_ONLY_KEYS.contains(&name))
 }
 
 /// The configuration of a node, whole and checked.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::broker::{BrokerConfig, is_altered_in_vain};
+use crate::broker::{BrokerConfig, ignores_updates};
 use crate::checks;
 use crate::key::{self, Type, Update};
 use crate::properties::Pairs;
@@ -96,9 +96,9 @@ impl Layers {
     /// The keys that were altered and change nothing, for a warning.
     pub fn altered_in_vain(&self) -> BTreeSet<&str> {
         let altered = self.cluster.keys().chain(self.broker.keys()).map(String::as_str);
-        let is_in_vain =
-            |name: &&str| is_altered_in_vain(settings::listener_base(name).unwrap_or(name));
-        altered.filter(is_in_vain).collect()
+        let is_ignored =
+            |name: &&str| ignores_updates(settings::listener_base(name).unwrap_or(name));
+        altered.filter(is_ignored).collect()
     }
 
     /// Takes out of what is cordoned the directories that this node does not have: one may have

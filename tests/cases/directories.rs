@@ -110,7 +110,7 @@ fn nothing_new_comes_into_a_directory_that_is_cordoned() {
     let cordon = |directories: &str| {
         broker.kafka(&format!("{configs} --add-config cordoned.log.dirs={directories}"))
     };
-    cordon("/nowhere").fails().says("Missing entries : /nowhere");
+    cordon("/nowhere").fails().says("InvalidRequestException").says(": /nowhere");
     cordon(&broker.path("more").display().to_string()).ok();
     broker.kafka("topics --create --topic filled --partitions 4").ok();
     for partition in 0..4 {

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use regex::Regex;
 
-use crate::broker::is_altered_in_vain;
+use crate::broker::{ignores_updates, is_used};
 use crate::key::{BROKER, BROKER_DYNAMIC, CORELANE, Default, Key, TOPIC, Table, Update};
 
 const BROKER_TABLES: [&Table; 3] = [&BROKER, &BROKER_DYNAMIC, &CORELANE];
@@ -55,6 +55,14 @@ fn the_reference_is_up_to_date() {
     }
     let stored = fs::read_to_string(&path).expect("the page exists");
     assert!(stored == page, "docs/configuration.md is stale: run `{UPDATE}`");
+}
+
+#[test]
+fn the_startup_warning_covers_exactly_the_keys_that_are_not_read() {
+    let honoured = honoured_keys();
+    let mut wrong: Vec<&str> = sorted(&BROKER_TABLES).iter().map(|key| key.name).collect();
+    wrong.retain(|name| is_used(name) != honoured.contains(name));
+    assert!(wrong.is_empty(), "`is_used` disagrees with what the code reads: {wrong:?}");
 }
 
 /// A line of `ignored_keys.txt`.
@@ -140,7 +148,7 @@ fn page(honoured: &BTreeSet<&'static str>) -> String {
     for key in sorted(&BROKER_TABLES).into_iter().filter(|key| honoured.contains(key.name)) {
         let scope = match key.update {
             Update::ReadOnly => "",
-            _ if is_altered_in_vain(key.name) => "stored but ignored",
+            _ if ignores_updates(key.name) => "stored but ignored",
             Update::PerBroker => "broker",
             Update::ClusterWide => "cluster",
         };
