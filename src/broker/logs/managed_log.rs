@@ -123,7 +123,7 @@ impl ManagedLog {
     /// Whether requests must wait: the log is opening, truncating or paused.
     pub(crate) fn is_loading(&self) -> bool {
         self.is_paused
-            || self.is_truncating
+            || (self.is_truncating && self.state() != LogState::Failed)
             || (self.state() == LogState::Opening && !self.waits_for_space())
     }
 

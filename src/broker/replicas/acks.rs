@@ -68,6 +68,10 @@ impl Acks {
         self.storing.front().map(|ack| ack.base_offset)
     }
 
+    pub(super) fn unstored_waiters(&self) -> impl Iterator<Item = Waiter> {
+        self.storing.iter().map(|ack| ack.waiter)
+    }
+
     /// What the batch that ends at `end_offset` waits for, if it is not stored yet.
     pub(super) fn durability_of(&self, end_offset: Offset) -> Option<Durability> {
         let index = self.storing.binary_search_by_key(&end_offset, |ack| ack.end_offset).ok()?;

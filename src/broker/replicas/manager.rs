@@ -286,6 +286,12 @@ impl ReplicaManager {
                     self.storage.report(event);
                 }
                 self.fail_appends(cx, token, from, ErrorCode::KAFKA_STORAGE_ERROR);
+                // A coordinator undoes all its pending appends when one fails. If an earlier one
+                // stays in the log, awaiting a sync or a future replica, it must reload instead.
+                if self.partitions[token].has_unstored_coordinator_appends() {
+                    self.feed.resign(token);
+                    self.feed.update(token, &self.storage.logs()[token], &self.partitions[token]);
+                }
             }
             LogUpdate::Located(ticket) => {
                 self.retry(cx, token, |it| it == Blocker::Lookup(ticket));

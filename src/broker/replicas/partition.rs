@@ -318,6 +318,10 @@ impl Partition {
         self.acks.first_unstored().is_some()
     }
 
+    pub(super) fn has_unstored_coordinator_appends(&self) -> bool {
+        self.acks.unstored_waiters().any(|waiter| matches!(waiter, Waiter::Coordinator { .. }))
+    }
+
     /// Stops waiting for followers on behalf of expired requests.
     pub(super) fn retain_waiters(&mut self, is_waiting: impl Fn(Waiter) -> bool) {
         self.acks.retain_replicating(is_waiting);

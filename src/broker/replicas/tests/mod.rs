@@ -2,9 +2,10 @@
 
 mod transactions;
 
+use api::IoErrorKind;
 use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Random, Uuid};
 use bytes::Bytes;
-use intercom::{ListOffset, PartitionOperation, Request};
+use intercom::{ListOffset, PartitionOperation, Reply, Request};
 use protocol::ErrorCode;
 use records::{BatchBuilder, Compression, NewRecord};
 
@@ -298,4 +299,52 @@ fn a_coordinator_gets_the_offset_of_each_append_before_the_high_watermark() {
     test.set_leader(&[1, 2], 2, 1);
     let appended = |tag, offset| Appended { tag, result: Ok(Offset(offset)) };
     assert_eq!(test.events(), [appended(7, 0), appended(8, 1), HighWatermark(Offset(2)), Resigned]);
+}
+
+#[test]
+fn a_coordinator_reloads_only_if_a_rollback_keeps_an_unreported_append() {
+    use PartitionEvent::{Appended, Elected, HighWatermark, Resigned};
+    for flush_messages in ["1", "100"] {
+        let mut test = Fixture::new(0);
+        test.add("__consumer_offsets", 0);
+        test.replicas.set_config(key(0), &config(&[("flush.messages", flush_messages)]).into());
+        test.run();
+        let write = |test: &mut Fixture, error| {
+            let cx = &mut test.shard.cx();
+            test.replicas.append_as_coordinator(cx, key(0), &batch(b"state"), 7).unwrap();
+            test.replicas.end_of_turn(cx);
+            test.shard.error = error;
+            let written = test.shard.perform_io();
+            test.complete(written);
+        };
+        write(&mut test, None);
+        let _sync_in_flight = test.shard.perform_io();
+        test.events();
+        write(&mut test, Some(IoErrorKind::NoSpace));
+        let events = test.events();
+        assert_eq!(events[0], Appended { tag: 7, result: Err(ErrorCode::KAFKA_STORAGE_ERROR) });
+        assert_eq!(test.replicas.coordinator_log(key(0)).unwrap().end, Offset(1));
+        let reloads = matches!(events[1..], [Resigned, Elected { .. }, HighWatermark(_)]);
+        assert_eq!(reloads, flush_messages == "1", "{events:?}");
+    }
+}
+
+#[test]
+fn a_log_that_fails_during_a_truncation_defers_no_request() {
+    let mut test = Fixture::new(1);
+    test.produce(0, 0, batch(b"diverged"));
+    test.run();
+    assert_eq!(test.results(), (vec![(0, OK, 0)], 0));
+    test.set_leader(&[1, 2], 2, 1);
+    let position = test.replicas.fetch_position(key(0)).unwrap();
+    let cx = &mut test.shard.cx();
+    test.replicas.handle_out_of_range(cx, key(0), position, (Offset(0), Offset(0)));
+    let mut opening = new_log(1, config(&[]));
+    opening.directory = 1;
+    test.replicas.add_partition(cx, opening, &state(&[1], 1, 0));
+    test.request(1, Request::Fetch(fetch_params(1)));
+    assert_eq!(test.replicas.parked_requests(), 1);
+    test.replicas.fail_directory(&mut test.shard.cx(), 0);
+    let Some((1, Reply::Fetch(fetched))) = test.shard.reply() else { panic!("no reply") };
+    assert_eq!(fetched[0].error, ErrorCode::KAFKA_STORAGE_ERROR);
 }
