@@ -281,6 +281,10 @@ pub struct Counts {
     pub compacted: u64,
     /// Partitions that were wanted in a log directory, and may have moved.
     pub moves: u64,
+    /// Transactions that were begun.
+    pub transactions: u64,
+    /// Transactions that were committed.
+    pub transactions_committed: u64,
 }
 
 impl Counts {
@@ -299,6 +303,8 @@ impl Counts {
         self.commits += other.commits;
         self.compacted += other.compacted;
         self.moves += other.moves;
+        self.transactions += other.transactions;
+        self.transactions_committed += other.transactions_committed;
     }
 }
 
@@ -307,12 +313,14 @@ impl fmt::Display for Counts {
         let Self { requests, acknowledged, read, crashes, power_losses, .. } = self;
         let Self { starts_moved, topics_deleted, session_answers, .. } = self;
         let Self { generations, commits, compacted, moves, snapshots, .. } = self;
+        let Self { transactions, transactions_committed, .. } = self;
         write!(
             formatter,
             "{requests} requests, {acknowledged} batches acknowledged, {read} records read, \
              {starts_moved} starts of logs moved, {topics_deleted} topics deleted, \
              {session_answers} answers in sessions, {generations} generations, {commits} commits, \
              {compacted} records compacted, {moves} moves between directories, \
+             {transactions_committed} of {transactions} transactions committed, \
              {snapshots} snapshots compared, {crashes} crashes, {power_losses} losses of power"
         )
     }

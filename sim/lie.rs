@@ -20,4 +20,10 @@ pub enum Lie {
     TombstoneIsGone,
     /// A tombstone is gone, and a record that it deleted is back.
     OldComesBack,
+    /// A Fetch response omits an aborted transaction.
+    AbortIsOmitted,
+    /// An acknowledged commit was executed as an abort.
+    CommitIsAborted,
+    /// The last stable offset never reaches the high watermark.
+    TransactionHangs,
 }

@@ -35,6 +35,9 @@ struct Arguments {
     /// Run clusters of several nodes.
     #[arg(long, conflicts_with = "boundaries")]
     cluster: bool,
+    /// Run clusters with transactional applications.
+    #[arg(long, conflicts_with_all = ["boundaries", "cluster", "focus"])]
+    transactions: bool,
     /// Run only the cluster seeds with this focus.
     #[arg(long, requires = "cluster", conflicts_with = "seed")]
     focus: Option<Focus>,
@@ -44,6 +47,17 @@ struct Arguments {
     /// How many lines of the trace to show of a run that failed.
     #[arg(long, value_name = "LINES", default_value_t = TAIL_LINES)]
     trace: usize,
+}
+
+impl Arguments {
+    /// `None` for a single node.
+    fn cluster_focus(&self, seed: u64) -> Option<Focus> {
+        if self.transactions {
+            Some(Focus::Transactions)
+        } else {
+            self.cluster.then(|| Focus::of(seed))
+        }
+    }
 }
 
 /// A fault of the driver, or a falsification of answers.
@@ -73,6 +87,12 @@ enum Plant {
     TombstoneIsGone,
     /// A tombstone is gone, and a record that it deleted is back.
     OldComesBack,
+    /// A Fetch response omits an aborted transaction.
+    AbortIsOmitted,
+    /// An acknowledged commit was executed as an abort.
+    CommitIsAborted,
+    /// The last stable offset never reaches the high watermark.
+    TransactionHangs,
 }
 
 impl Plant {
@@ -92,6 +112,9 @@ impl Plant {
             Plant::NewestIsGone => lie(Lie::NewestIsGone),
             Plant::TombstoneIsGone => lie(Lie::TombstoneIsGone),
             Plant::OldComesBack => lie(Lie::OldComesBack),
+            Plant::AbortIsOmitted => lie(Lie::AbortIsOmitted),
+            Plant::CommitIsAborted => lie(Lie::CommitIsAborted),
+            Plant::TransactionHangs => lie(Lie::TransactionHangs),
         }
     }
 }
@@ -201,7 +224,10 @@ fn survives(course: Course, point: CrashPoint, options: Options, trace: usize) -
 fn run_seed(seed: u64, arguments: &Arguments, trace_lines: usize) -> Report {
     let options = arguments.plant.map(Plant::options).unwrap_or_default();
     let options = Options { seed, trace_lines, ..options };
-    if arguments.cluster { cluster::run(options) } else { run(RealNode::new, options) }
+    match arguments.cluster_focus(seed) {
+        Some(focus) => cluster::run_with(focus, options),
+        None => run(RealNode::new, options),
+    }
 }
 
 /// Repeats a run that failed with its trace, and says how to do it again.
@@ -210,8 +236,8 @@ fn show(seed: u64, arguments: &Arguments) {
     for line in &report.lines {
         println!("{line}");
     }
-    if arguments.cluster {
-        println!("{}", cluster::describe(seed));
+    if let Some(focus) = arguments.cluster_focus(seed) {
+        println!("{}", cluster::describe(focus, seed));
     }
     match report.outcome {
         Ok(_) => println!("seed {seed}: passed when it was repeated: something is random"),
@@ -219,6 +245,10 @@ fn show(seed: u64, arguments: &Arguments) {
     }
     let plant = arguments.plant.and_then(|plant| plant.to_possible_value());
     let plant = plant.map(|value| format!(" --plant {}", value.get_name())).unwrap_or_default();
-    let cluster = if arguments.cluster { " --cluster" } else { "" };
+    let cluster = match arguments.cluster_focus(seed) {
+        Some(Focus::Transactions) => " --transactions",
+        Some(_) => " --cluster",
+        None => "",
+    };
     println!("replay it with: cargo xtask sim{cluster} --seed {seed}{plant} --trace 1000");
 }

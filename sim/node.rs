@@ -30,6 +30,8 @@ pub struct RealNode {
     data_shards: u16,
     cores: usize,
     limits: NodeLimits,
+    /// `--feature` of the format command.
+    features: Vec<(String, i16)>,
 }
 
 /// The limits that the server derives from its machine rather than from settings.
@@ -87,7 +89,19 @@ impl RealNode {
         let pairs: Pairs = settings.map(|(key, value)| (key.to_owned(), value)).collect();
         let config = BrokerConfig::from_pairs(pairs).expect("these settings are valid");
         let limits = NodeLimits::default();
-        Self { index, config: Arc::new(config), directories, data_shards, cores, limits }
+        Self {
+            index,
+            config: Arc::new(config),
+            directories,
+            data_shards,
+            cores,
+            limits,
+            features: Vec::new(),
+        }
+    }
+
+    pub(crate) fn with_features(self, features: Vec<(String, i16)>) -> Self {
+        Self { features, ..self }
     }
 
     pub(crate) fn with_limits(self, limits: NodeLimits) -> Self {
@@ -105,7 +119,7 @@ impl Node for RealNode {
             cluster_id: CLUSTER_ID,
             controllers: Controllers::Configured,
             release_version: None,
-            features: &[],
+            features: &self.features,
             credentials: &[],
             ignore_formatted: false,
             formatted: &[],

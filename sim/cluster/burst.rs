@@ -102,12 +102,18 @@ impl Burst {
             Mix::Data => read(id, place, book, dice),
             Mix::Groups => group(id, place, book, dice),
             Mix::Admin => admin(id, book, dice),
-            Mix::MoveLeader(order) if id == 0 => {
-                call(id, 0, &requests::reassign(book, place, &order), CONTROLLER_TIMEOUT)
-            }
-            Mix::MoveLeader(_) => {
-                call(id, 2, &requests::elect_preferred(book, place), CONTROLLER_TIMEOUT)
-            }
+            Mix::MoveLeader(order) if id == 0 => call(
+                id,
+                0,
+                &requests::reassign(&book.topics[place.0].name, place.1, &order),
+                CONTROLLER_TIMEOUT,
+            ),
+            Mix::MoveLeader(_) => call(
+                id,
+                2,
+                &requests::elect_preferred(&book.topics[place.0].name, place.1),
+                CONTROLLER_TIMEOUT,
+            ),
         }
     }
 

@@ -18,6 +18,7 @@ mod load;
 mod logs;
 mod plan;
 mod requests;
+mod transactions;
 mod worker;
 
 use std::cell::RefCell;
@@ -38,6 +39,7 @@ use self::incidents::{Action, Script};
 use self::load::Load;
 pub use self::plan::Focus;
 use self::plan::Plan;
+use self::transactions::{Phase, Transactions};
 use self::worker::Worker;
 use crate::history::{Counts, Violation, ensure};
 use crate::node::RealNode;
@@ -47,6 +49,8 @@ use crate::simulation::{Node, Options, Report, guarded};
 const CONVERGES_WITHIN: Duration = Duration::from_secs(120);
 /// How long an orderly stop may take.
 const STOPS_WITHIN: Duration = Duration::from_secs(90);
+/// The limit for each fault-free stage of the transactional workload.
+const TRANSACTION_STAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest time between two deeds of a worker, in microseconds.
 const PACE_US_MAX: u64 = 60_000;
 /// Events after which a run counts as a busy loop: several times those of the heaviest seeds.
@@ -69,6 +73,7 @@ struct ClusterRun {
     nodes: Vec<RealNode>,
     workers: Vec<Worker>,
     load: Load,
+    transactions: Transactions,
     book: Book,
     /// The newest committed metadata that any node has published.
     image: Rc<RefCell<Arc<Image>>>,
@@ -93,8 +98,13 @@ impl fmt::Debug for ClusterRun {
 
 /// Runs one seed. A panic of a machine is a violation like any other.
 pub fn run(options: Options) -> Report {
+    run_with(Focus::of(options.seed), options)
+}
+
+/// Runs one seed with the given focus.
+pub fn run_with(focus: Focus, options: Options) -> Report {
     let random = Random::new(options.seed);
-    let plan = Plan::draw(&random, Focus::of(options.seed));
+    let plan = Plan::draw(&random, focus);
     let mut run = ClusterRun::new(plan, &random, options);
     let outcome = guarded(|| run.run());
     let trace = run.world.trace();
@@ -106,14 +116,16 @@ pub fn run(options: Options) -> Report {
         crashes: run.crashes,
         power_losses: run.power_losses,
         snapshots: run.snapshots,
+        transactions: run.transactions.ledger().begun_count() as u64,
+        transactions_committed: run.transactions.ledger().committed_count() as u64,
         ..Counts::default()
     };
     Report { outcome: outcome.map(|()| counts), hash: trace.hash(), lines }
 }
 
 /// The nodes, topics, limits and settings of a seed.
-pub fn describe(seed: u64) -> String {
-    format!("{:?}", Plan::draw(&Random::new(seed), Focus::of(seed)))
+pub fn describe(focus: Focus, seed: u64) -> String {
+    format!("{:?}", Plan::draw(&Random::new(seed), focus))
 }
 
 impl ClusterRun {
@@ -148,6 +160,7 @@ impl ClusterRun {
             world,
             nodes: (0..plan.members.len()).map(|index| plan.node(index)).collect(),
             load: Load::new(&plan, random.fork("load")),
+            transactions: Transactions::new(random.fork("transactions"), options.lie),
             image,
             quiet: Quiet::new(plan.replica_lag_max),
             downtimes: vec![Duration::ZERO; plan.members.len()],
@@ -178,8 +191,12 @@ impl ClusterRun {
         if self.plan.focus != Focus::Faults {
             self.become_whole()?;
         }
-        self.run_incidents()?;
-        self.calm_down()?;
+        if self.plan.focus == Focus::Transactions {
+            self.run_transactions()?;
+        } else {
+            self.run_incidents()?;
+            self.calm_down()?;
+        }
         self.pump(Instant::FAR_FUTURE, |run| run.load.is_idle())?;
         self.become_whole()?;
         // Once more from the start, by whoever leads now.
@@ -187,7 +204,7 @@ impl ClusterRun {
         self.load.check_stored(&self.book)?;
         self.become_idle()?;
         let image = self.image();
-        replicas::check(&mut self.world, &image, &self.book)?;
+        replicas::check(&mut self.world, &image, &self.book, self.transactions.ledger())?;
         sends::check(&self.world, self.nodes.len())?;
         self.stop_in_order()?;
         logs::compare(&mut self.world, self.nodes.len())?;
@@ -216,6 +233,33 @@ impl ClusterRun {
             }
         }
         Ok(())
+    }
+
+    /// Runs the transactional workload through the faults, and audits the result.
+    fn run_transactions(&mut self) -> Result<(), Violation> {
+        self.transactions.create_topics(&self.plan);
+        self.await_transactions("topics are not created", Transactions::is_idle)?;
+        self.transactions.start(&self.plan);
+        self.run_incidents()?;
+        self.calm_down()?;
+        self.transactions.enter(Phase::Recovery);
+        let first = self.transactions.ledger().begun_count();
+        self.await_transactions("no progress", |it| it.ledger().have_all_committed(first))?;
+        self.transactions.enter(Phase::Shutdown);
+        self.await_transactions("a transaction cannot end", Transactions::is_idle)?;
+        self.transactions.audit(&self.plan);
+        self.await_transactions("hanging transaction", Transactions::is_idle)?;
+        self.transactions.ledger().check()
+    }
+
+    fn await_transactions(
+        &mut self,
+        failure: &str,
+        is_done: impl Fn(&Transactions) -> bool,
+    ) -> Result<(), Violation> {
+        let until = self.world.now() + TRANSACTION_STAGE_TIMEOUT;
+        let is_done = self.pump(until, |run| is_done(&run.transactions))?;
+        ensure(is_done, || format!("{failure}: {}", self.transactions.describe_clients()))
     }
 
     fn act(&mut self, action: Action) {
@@ -261,7 +305,10 @@ impl ClusterRun {
         let owner = |workers: &mut [Worker], socket| {
             workers.iter().position(|worker| worker.caller.owns(socket))
         };
-        if self.load.handle(&mut self.world, &mut self.book, &event)? {
+        let image = self.image();
+        if self.load.handle(&mut self.world, &mut self.book, &event)?
+            || self.transactions.handle(&mut self.world, &image, &event)?
+        {
             return Ok(());
         }
         match event {
@@ -315,7 +362,9 @@ impl ClusterRun {
                 self.set_timer_in(TICK, Timer::Tick);
                 let events = self.world.trace().count();
                 ensure(events < EVENTS_MAX, || format!("busy loop: no end after {events} events"))?;
-                self.quiet.observe(self.world.now(), self.image())?;
+                let image = self.image();
+                self.transactions.tick(&mut self.world, &image)?;
+                self.quiet.observe(self.world.now(), image)?;
                 self.load.tick(&mut self.world)
             }
             // One that was to start is not needed any more at the end.

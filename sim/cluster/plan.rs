@@ -10,6 +10,10 @@ use crate::node::{NodeLimits, RealNode};
 use crate::simulation::{CONTROLLER_PORT, PORT};
 use crate::terms::FIRST_DIRECTORY;
 
+/// The partitions of each topic that the transactional workload uses, internal ones included.
+pub(crate) const TRANSACTION_PARTITIONS: i32 = 3;
+pub(crate) const TRANSACTION_VERSION: &str = "transaction.version";
+
 /// What a seed concentrates on. Independent random faults almost never line up into the longer
 /// sequences, so a share of the seeds aims at each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -26,10 +30,13 @@ pub enum Focus {
     StalledFollowers,
     /// Admin requests pile up while a majority of the controllers is away.
     QuorumLoss,
+    /// Transactional applications under random faults. It has a seed space of its own.
+    #[value(skip)]
+    Transactions,
 }
 
 impl Focus {
-    /// The focus of a seed. Any ten consecutive seeds cover all of them.
+    /// The focus of a seed. Any ten consecutive seeds cover all but `Transactions`.
     pub fn of(seed: u64) -> Self {
         match seed % 10 {
             0..4 => Self::Faults,
@@ -42,7 +49,7 @@ impl Focus {
     }
 
     fn has_random_faults(self) -> bool {
-        matches!(self, Self::Faults | Self::FaultsUnderLoad)
+        matches!(self, Self::Faults | Self::FaultsUnderLoad | Self::Transactions)
     }
 }
 
@@ -83,6 +90,8 @@ pub(crate) struct Plan {
     pub(crate) replica_lag_max: Duration,
     /// Settings of every node.
     settings: Vec<(&'static str, String)>,
+    /// Feature levels at formatting that differ from the default.
+    features: Vec<(String, i16)>,
 }
 
 impl Plan {
@@ -108,13 +117,29 @@ impl Plan {
         };
         settings.extend([
             ("replica.lag.time.max.ms", lag_ms.to_string()),
-            ("offsets.topic.num.partitions", "1".to_owned()),
             ("offsets.topic.replication.factor", brokers.min(3).to_string()),
             ("min.insync.replicas", brokers.min(2).to_string()),
         ]);
+        let mut features = Vec::new();
+        if focus == Focus::Transactions {
+            settings.extend(transaction_settings(&mut dice, loses_power));
+            features.push((TRANSACTION_VERSION.to_owned(), pick(&mut dice, &[0, 1, 2, 2])));
+        } else {
+            settings.push(("offsets.topic.num.partitions", "1".to_owned()));
+        }
         let limits = limits::of_node(&mut random.fork("limits"));
         let replica_lag_max = Duration::from_millis(lag_ms);
-        Self { focus, members, topics, faults, loses_power, limits, replica_lag_max, settings }
+        Self {
+            focus,
+            members,
+            topics,
+            faults,
+            loses_power,
+            limits,
+            replica_lag_max,
+            settings,
+            features,
+        }
     }
 
     /// The node with this number.
@@ -141,6 +166,7 @@ impl Plan {
         let settings = own.into_iter().chain(self.settings.iter().cloned());
         RealNode::with(index, settings, &[FIRST_DIRECTORY], (member.data_shards, member.cores))
             .with_limits(self.limits)
+            .with_features(self.features.clone())
     }
 
     /// The numbers of the controllers.
@@ -174,7 +200,7 @@ fn members(dice: &mut Random, focus: Focus) -> Vec<Member> {
 
 fn topic(dice: &mut Random, focus: Focus, brokers: usize, loses_power: bool) -> TopicPlan {
     let replicas = match focus {
-        Focus::Failover => 3,
+        Focus::Failover | Focus::Transactions => 3,
         Focus::StalledFollowers => pick(dice, &[2, 3]),
         _ => pick(dice, &[1, 2, 3, 3]).min(brokers),
     };
@@ -210,4 +236,20 @@ fn timeouts(dice: &mut Random, focus: Focus) -> Vec<(&'static str, String)> {
         ("replica.fetch.wait.max.ms", pick(dice, &[100, 500, 500]).to_string()),
         ("replica.fetch.backoff.ms", pick(dice, &[50, 200, 1_000]).to_string()),
     ]
+}
+
+fn transaction_settings(dice: &mut Random, loses_power: bool) -> Vec<(&'static str, String)> {
+    let mut settings = vec![
+        ("offsets.topic.num.partitions", TRANSACTION_PARTITIONS),
+        ("transaction.state.log.num.partitions", TRANSACTION_PARTITIONS),
+        ("transaction.abort.timed.out.transaction.cleanup.interval.ms", pick(dice, &[100, 1_000])),
+    ];
+    if loses_power {
+        settings.push(("log.flush.interval.messages", 1));
+    }
+    if dice.chance(50) {
+        // Coordinators then reload from compacted logs.
+        settings.extend([("log.roll.ms", 1_500), ("log.cleaner.backoff.ms", 500)]);
+    }
+    settings.into_iter().map(|(name, value)| (name, value.to_string())).collect()
 }

@@ -140,22 +140,22 @@ pub(crate) fn describe_quorum() -> DescribeQuorumRequest {
 }
 
 pub(crate) fn reassign(
-    book: &Book,
-    place: Place,
+    topic: &str,
+    partition: usize,
     nodes: &[usize],
 ) -> AlterPartitionReassignmentsRequest {
     let partitions = vec![ReassignablePartition {
-        partition_index: place.1 as i32,
+        partition_index: partition as i32,
         replicas: Some(nodes.iter().map(|node| *node as i32 + 1).collect()),
         ..Default::default()
     }];
-    let name = book.topics[place.0].name.as_str().into();
+    let name = topic.into();
     let topics = vec![ReassignableTopic { name, partitions, ..Default::default() }];
     AlterPartitionReassignmentsRequest { topics, ..Default::default() }
 }
 
-pub(crate) fn elect_preferred(book: &Book, place: Place) -> ElectLeadersRequest {
-    let topic = book.topics[place.0].name.as_str().into();
-    let topic = TopicPartitions { topic, partitions: vec![place.1 as i32], ..Default::default() };
+pub(crate) fn elect_preferred(topic: &str, partition: usize) -> ElectLeadersRequest {
+    let topic = topic.into();
+    let topic = TopicPartitions { topic, partitions: vec![partition as i32], ..Default::default() };
     ElectLeadersRequest { topic_partitions: Some(vec![topic]), ..Default::default() }
 }

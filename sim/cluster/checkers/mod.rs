@@ -6,3 +6,4 @@ pub(crate) mod quiet;
 pub(crate) mod replicas;
 pub(crate) mod resources;
 pub(crate) mod sends;
+pub(crate) mod transactions;

@@ -8,6 +8,7 @@ use node::Message;
 use records::{Batch, Batches};
 
 use crate::cluster::book::Book;
+use crate::cluster::checkers::transactions::{INPUT, Ledger, OUTPUT};
 use crate::cluster::logs::partition_files;
 use crate::history::{Violation, ensure};
 
@@ -15,6 +16,7 @@ pub(crate) fn check(
     world: &mut World<Message>,
     image: &Image,
     book: &Book,
+    ledger: &Ledger,
 ) -> Result<(), Violation> {
     for known in &book.topics {
         let Some(topic) = image.topic_by_name(&known.name) else { continue };
@@ -24,6 +26,13 @@ pub(crate) fn check(
             if high_watermark > 0 {
                 compare(world, &format!("{}-{index}", topic.name), &partition.isr, high_watermark)?;
             }
+        }
+    }
+    for name in [INPUT, OUTPUT] {
+        let Some(topic) = image.topic_by_name(name) else { continue };
+        for (index, partition) in topic.partitions.iter() {
+            let end = ledger.end_offset((name, index.0));
+            compare(world, &format!("{name}-{index}"), &partition.isr, end)?;
         }
     }
     Ok(())

@@ -1,0 +1,40 @@
+//! Transactional applications on simulated clusters.
+
+use sim::cluster::{Focus, run_with};
+use sim::lie::Lie;
+use sim::simulation::Options;
+
+/// `cargo xtask sim --transactions` runs more.
+const SEEDS: u64 = 6;
+
+#[test]
+fn processing_is_exactly_once_under_faults() {
+    for seed in 0..SEEDS {
+        let report = run_with(Focus::Transactions, Options { seed, ..Options::default() });
+        if let Err(violation) = report.outcome {
+            panic!("{violation}\nreplay it with: cargo xtask sim --transactions --seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_seed_is_reproducible() {
+    let run = || run_with(Focus::Transactions, Options { trace_lines: 1, ..Options::default() });
+    assert_eq!(run(), run());
+}
+
+#[test]
+fn planted_faults_break_their_rules() {
+    for (lie, rule) in [
+        (Lie::AbortIsOmitted, "aborted read"),
+        (Lie::CommitIsAborted, "lost commit"),
+        (Lie::CommitGoesBack, "stale offset"),
+        (Lie::TransactionHangs, "hanging transaction"),
+    ] {
+        let options = |seed| Options { seed, lie: Some(lie), ..Options::default() };
+        let found =
+            (0..SEEDS).find_map(|seed| run_with(Focus::Transactions, options(seed)).outcome.err());
+        let violation = found.unwrap_or_else(|| panic!("{lie:?} is not found"));
+        assert!(violation.0.starts_with(rule), "{lie:?}: {violation}");
+    }
+}
