@@ -55,12 +55,7 @@ fn to_kafka_and_back_killed() {
 
 fn goes_and_returns(home: Target, guest: Target, end: End) {
     let mut exchange = Exchange::prepare(&[], home);
-    // Only Kafka can begin and end transactions.
-    let has_transactions = home == Target::Kafka;
-    let mut words = vec!["fill"];
-    if has_transactions {
-        words.push("transact");
-    }
+    let mut words = vec!["fill", "transact"];
     if let End::Stop = end {
         // Kafka writes down where a log starts once a minute: one that is killed forgets it.
         words.push("trim");
@@ -75,12 +70,7 @@ fn goes_and_returns(home: Target, guest: Target, end: End) {
 
     exchange.ends(end);
     exchange.starts_as(home);
-    let words: &[&str] = if has_transactions {
-        &["read", "finish", "last", "read"]
-    } else {
-        &["read", "last", "read"]
-    };
-    let seen_at_home = exchange.run(words);
+    let seen_at_home = exchange.run(&["read", "finish", "last", "read"]);
     assert_same(&seen_by_guest[1], &seen_at_home[0]);
 
     exchange.ends(end);
@@ -127,8 +117,8 @@ fn a_topic_in_a_tier_is_refused_and_nothing_is_changed() {
     Broker::fails_to_start(&exchange.broker, &settings).says("there is no tiered storage yet");
 }
 
-/// Groups of the new protocol, share groups and transactions outlive a time under a broker that
-/// does not serve them, through the compaction of their topic.
+/// Groups of the new protocol and share groups survive a broker that does not serve them, and its
+/// compaction of their topic.
 #[test]
 fn what_is_not_served_is_named_and_kept() {
     const CHECKPOINT: &str = "data/cleaner-offset-checkpoint";

@@ -1,6 +1,6 @@
 //! Apache Kafka's Java clients: scenarios of `tests/java/Scenarios.java`.
 
-use blackbox::{Broker, Running, Target, quick_java, target};
+use blackbox::{Broker, Running, quick_java};
 
 #[test]
 fn producing_and_consuming() {
@@ -15,14 +15,6 @@ fn administration() {
 #[test]
 fn groups() {
     run(&["cooperative", "eager", "static_members", "fenced_member", "group_offsets"]);
-}
-
-#[test]
-fn transactions_are_refused_for_good() {
-    // Apache Kafka has them.
-    if target() == Target::Corelane {
-        run(&["transactions_refused"]);
-    }
 }
 
 fn run(scenarios: &[&str]) {

@@ -40,4 +40,5 @@ mod soak;
 mod start;
 mod strangers;
 mod topics;
+mod transactions;
 mod upgrade;

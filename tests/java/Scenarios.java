@@ -49,7 +49,6 @@ public class Scenarios {
         scenarios.put("static_members", this::staticMembers);
         scenarios.put("fenced_member", this::fencedMember);
         scenarios.put("group_offsets", this::groupOffsets);
-        scenarios.put("transactions_refused", this::transactionsRefused);
     }
 
     public static void main(String[] arguments) {
@@ -623,19 +622,6 @@ public class Scenarios {
             admin.deleteConsumerGroups(List.of(group)).all().get();
             check(admin.listGroups().all().get().stream()
                 .noneMatch(listed -> listed.groupId().equals(group)), "it is gone");
-        }
-    }
-
-    /** For a broker without transactions: the answer must be final, not one to try again. */
-    void transactionsRefused() throws Exception {
-        try (KafkaProducer<String, String> producer =
-                producer("transactional.id", "java-transaction", "max.block.ms", 20000)) {
-            KafkaException error =
-                fails(KafkaException.class, () -> {
-                    producer.initTransactions();
-                    return null;
-                });
-            check(!(error instanceof org.apache.kafka.common.errors.TimeoutException), "" + error);
         }
     }
 

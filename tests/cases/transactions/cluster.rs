@@ -1,0 +1,80 @@
+//! Transactions on three nodes with three replicas.
+
+use std::fs;
+
+use blackbox::{Cluster, Running, await_that, kcat};
+use xtask::kafka;
+
+use super::extra_jars::java_with;
+
+const REPLICATED: [(&str, &str); 6] = [
+    ("default.replication.factor", "3"),
+    ("min.insync.replicas", "2"),
+    ("num.partitions", "6"),
+    ("offsets.topic.replication.factor", "3"),
+    ("transaction.state.log.replication.factor", "3"),
+    ("transaction.state.log.min.isr", "2"),
+];
+
+#[test]
+fn producer_perf_test() {
+    let mut cluster = Cluster::start_combined(3, &REPLICATED);
+    let node = cluster.node(1);
+    node.kafka(
+        "producer-perf-test --topic perf --num-records 5000 --record-size 1000 --throughput -1 \
+         --transactional-id perf --transaction-duration-ms 10",
+    )
+    .ok()
+    .says("5000 records sent");
+    await_that("the last commit completes", || {
+        node.kafka("transactions list").ok().stdout.contains("CompleteCommit")
+    });
+    let mut consume = kcat(node, "-C -e -t perf -X isolation.level=read_committed -f x");
+    assert_eq!(Running::start(&mut consume).finish().ok().stdout.len(), 5000);
+}
+
+#[test]
+fn kafka_streams_counts_exactly_while_processes_are_killed() {
+    let quick_failover = [
+        ("broker.session.timeout.ms", "3000"),
+        ("broker.heartbeat.interval.ms", "300"),
+        ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "500"),
+        ("transaction.state.log.num.partitions", "3"),
+    ];
+    let mut cluster = Cluster::start_combined(3, &[&REPLICATED[..], &quick_failover].concat());
+    let addresses = [1, 2, 3].map(|id| cluster.node(id).address()).join(",");
+    let directory = tempfile::TempDir::new().unwrap();
+    let start = |role: &str, file: &str| {
+        let mut command = java_with("kafka-streams", kafka::VERSION, "StreamsCount");
+        Running::start(command.args([&addresses, role]).arg(directory.path().join(file)))
+    };
+    let kill = |application: Running| {
+        application.signal("KILL");
+        // It prints only fatal errors.
+        application.finish().prints("");
+    };
+    let mut checker = start("check", "");
+    checker.wait_for("created");
+    let mut await_progress = || {
+        fs::write(directory.path().join("report"), "").unwrap();
+        checker.wait_for("counted");
+    };
+    let mut application = start("count", "state");
+    await_progress();
+    for id in 1..=3 {
+        cluster.node(id).kill();
+        if id == 2 {
+            kill(application);
+            application = start("count", "state");
+        }
+        await_progress();
+        cluster.node(id).start_again();
+        await_that("all replicas are in sync", || {
+            let lagging = "topics --describe --under-replicated-partitions";
+            cluster.node(id).kafka(lagging).ok().stdout.is_empty()
+        });
+    }
+    fs::write(directory.path().join("stop"), "").unwrap();
+    checker.finish().ok().says("exact");
+    kill(application);
+}
