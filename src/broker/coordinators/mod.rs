@@ -2,6 +2,8 @@
 
 mod groups;
 mod host;
+#[cfg(test)]
+mod leadership_tests;
 mod loader;
 mod log;
 mod offset_verifier;
@@ -48,6 +50,8 @@ pub(crate) struct Coordinators {
     verifier: OffsetVerifier,
     transactions: Host<TransactionCoordinator>,
     marker_commands: VecDeque<MarkerCommand>,
+    /// Set once an image has shown this process's registration.
+    has_registered: bool,
 }
 
 impl Coordinators {
@@ -61,6 +65,7 @@ impl Coordinators {
             groups: Host::new(group_config, random, pending_max),
             transactions,
             marker_commands: VecDeque::new(),
+            has_registered: false,
         }
     }
 
@@ -145,8 +150,15 @@ impl Coordinators {
     }
 
     /// Applies the pending events of the internal partitions.
+    ///
+    /// Until a restarted broker has registered, the image may show its previous process as the
+    /// leader of logs that have since lost their unsynced end. A coordinator on such a log would
+    /// repeat old markers, ending newer transactions, and reuse offsets within the leader epoch.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, replicas: &mut ReplicaManager) {
-        while let Some((key, event)) = replicas.next_partition_event() {
+        self.has_registered = self.has_registered || is_registered(cx);
+        while self.has_registered
+            && let Some((key, event)) = replicas.next_partition_event()
+        {
             let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
             self.groups.on_partition_event(now, logs, key, &event);
             self.transactions.on_partition_event(now, logs, key, &event);
@@ -211,4 +223,9 @@ impl Coordinators {
             }
         }
     }
+}
+
+fn is_registered(cx: &Context<'_>) -> bool {
+    let Some(epoch) = cx.view.and_then(|view| view.broker_epoch) else { return false };
+    cx.image.and_then(|image| image.broker(cx.setup.node)).is_some_and(|it| it.epoch >= epoch)
 }

@@ -62,7 +62,7 @@ pub(crate) enum LoadRead {
 #[derive(Debug, Default)]
 pub(super) struct CoordinatorFeed {
     /// The partitions whose election was reported.
-    elected: LogTable<Option<PartitionKey>>,
+    elected: LogTable<Option<(PartitionKey, LeaderEpoch)>>,
     events: VecDeque<(PartitionKey, PartitionEvent)>,
 }
 
@@ -75,7 +75,13 @@ impl CoordinatorFeed {
             return self.resign(token);
         }
         let (key, epoch) = (log.key(), partition.leader_epoch());
-        *self.elected.get_or_default(token) = Some(key);
+        // Another broker may have led in a skipped epoch, and fenced this coordinator's markers.
+        if let Some(Some((_, previous))) = self.elected.get(token)
+            && epoch.0 > previous.0.saturating_add(1)
+        {
+            self.resign(token);
+        }
+        *self.elected.get_or_default(token) = Some((key, epoch));
         self.publish(token, PartitionEvent::Elected { name: log.partition().clone(), epoch });
         // A change of the replica set can move the high watermark.
         self.publish(token, PartitionEvent::HighWatermark(log.high_watermark()));
@@ -92,7 +98,7 @@ impl CoordinatorFeed {
 
     /// Queues the event if the partition has a coordinator.
     pub(super) fn publish(&mut self, token: Token, event: PartitionEvent) {
-        if let Some(Some(key)) = self.elected.get(token) {
+        if let Some(Some((key, _))) = self.elected.get(token) {
             self.events.push_back((*key, event));
         }
     }
