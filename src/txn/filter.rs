@@ -9,6 +9,8 @@ use regex::bytes::{Regex, RegexBuilder};
 
 use crate::state::State;
 
+/// Parsing precedes the check of the compiled size, and can take kilobytes per pattern byte.
+const PATTERN_BYTES_MAX: usize = 2 << 10;
 /// Bounds the time to compile a pattern and to match it.
 const COMPILED_PATTERN_BYTES_MAX: usize = 128 << 10;
 
@@ -32,6 +34,9 @@ impl ListFilter {
         let named = request.state_filters.iter().filter_map(|name| State::from_name(name));
         let named = named.fold(0, |states, state| states | bit(state));
         let pattern = request.transactional_id_pattern.as_deref().filter(|text| !text.is_empty());
+        if pattern.is_some_and(|text| text.len() > PATTERN_BYTES_MAX) {
+            return Err(ErrorCode::INVALID_REGULAR_EXPRESSION);
+        }
         let pattern = pattern.map(compile).transpose();
         Ok(Self {
             states: if request.state_filters.is_empty() { u8::MAX } else { named },

@@ -205,7 +205,9 @@ fn list_filters() {
         assert_eq!(harness.call(Request::List(filter)), expected, "{request:?}");
     }
     assert_eq!(unknown_states(&state("empty")), ["empty"]);
-    for text in ["a)(b", "(a{1000}){1000}"] {
+    let class = |bytes: usize| format!("[{}]", "a".repeat(bytes - 2));
+    assert!(ListFilter::new(&pattern(&class(2_048))).is_ok());
+    for text in ["a)(b", "(a{1000}){1000}", &class(2_049)] {
         let error = ListFilter::new(&pattern(text)).unwrap_err();
         assert_eq!(error, ErrorCode::INVALID_REGULAR_EXPRESSION);
     }
