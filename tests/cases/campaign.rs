@@ -377,7 +377,8 @@ fn cluster() {
 fn soak() {
     let (seed, duration) = (seed(), Duration::from_secs(sized(600, 30)));
     say(&format!("soak, CORELANE_SEED={seed}"));
-    Soak::run(seed, duration, say);
+    // The short form shares the cores with other tests, where default batches fall behind.
+    Soak::run(seed, duration, sized("", "batch.size=262144"), say);
 }
 
 /// The same requests of administrators, right ones and wrong ones, sent to both brokers.

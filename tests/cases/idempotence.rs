@@ -114,6 +114,17 @@ fn the_last_five_batches_are_known_and_the_sixth_is_not() {
         ((0, 15, 3), (NONE, 15)),
     ]);
     broker.kafka("get-offsets --topic idem-five").ok().prints("idem-five:0:18");
+    let segment = broker.data().join(format!("idem-five-0/{:020}.log", 0));
+    let dump = broker.kafka(&format!("dump-log --files {}", segment.display())).ok().stdout;
+    let batches = dump.lines().filter_map(|line| Some(line.split_once(" producerId:")?.0));
+    let expected = [0, 3, 6, 9, 12, 15].map(|first| {
+        let last = first + 2;
+        format!(
+            "baseOffset: {first} lastOffset: {last} count: 3 baseSequence: {first} \
+             lastSequence: {last}"
+        )
+    });
+    assert_eq!(batches.collect::<Vec<_>>(), expected);
 }
 
 #[test]

@@ -53,9 +53,9 @@ pub(crate) struct Soak {
 
 impl Soak {
     /// Injects faults for `duration`, then checks the logs against what was acknowledged.
-    pub(crate) fn run(seed: u64, duration: Duration, report: fn(&str)) {
+    pub(crate) fn run(seed: u64, duration: Duration, producer_settings: &str, report: fn(&str)) {
         let mut soak = Soak::start(duration);
-        let perf = soak.start_perf_test();
+        let perf = soak.start_perf_test(producer_settings);
         soak.await_perf_records(1);
         soak.started = Instant::now();
         soak.await_pipeliners(1);
@@ -111,12 +111,12 @@ impl Soak {
         }
     }
 
-    fn start_perf_test(&mut self) -> Running {
+    fn start_perf_test(&mut self, settings: &str) -> Running {
         let (second, third) = (self.cluster.node(2).address(), self.cluster.node(3).address());
         Running::start(&mut self.cluster.node(1).kafka_command(&format!(
             "producer-perf-test --bootstrap-server {{}},{second},{third} --topic {PERF_TOPIC} \
              --num-records {} --record-size 1000 --throughput {PERF_RECORDS_PER_SECOND} \
-             --command-property acks=all enable.idempotence=true batch.size=262144",
+             --command-property acks=all enable.idempotence=true {settings}",
             self.perf_records
         )))
     }
