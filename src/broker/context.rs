@@ -81,6 +81,13 @@ impl Context<'_> {
         self.image?.topic_name(id).map(|name| &**name)
     }
 
+    /// The partitions of a topic that this broker leads.
+    pub(crate) fn led_partitions(&self, topic: &str) -> impl Iterator<Item = PartitionIndex> {
+        let topic = self.image.and_then(|image| image.topic_by_name(topic));
+        let partitions = topic.into_iter().flat_map(|topic| topic.partitions.iter());
+        partitions.filter(|(_, it)| it.leader == self.setup.node).map(|(index, _)| *index)
+    }
+
     /// The number of partitions of a topic; 0 if it does not exist.
     pub(crate) fn partition_count(&self, topic: &str) -> i32 {
         let topic = self.image.and_then(|image| image.topic_by_name(topic));

@@ -13,7 +13,7 @@ use protocol::{
 use txn::{Producer, Response};
 
 use super::*;
-use crate::fixture::{Fixture, TOPIC};
+use crate::fixture::{Fixture, TOPIC, key};
 use crate::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
 struct Harness {
@@ -178,12 +178,16 @@ fn one_invalid_partition_keeps_all_out_of_the_transaction() {
 }
 
 #[test]
-fn a_listing_skips_followed_partitions_and_reports_loading_ones() {
+fn a_listing_covers_every_led_partition_or_fails() {
     let mut harness = Harness::new();
     let loading = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
-    for (code, expected) in [(ErrorCode::NOT_COORDINATOR, ErrorCode::NONE), (loading, loading)] {
+    for code in [ErrorCode::NOT_COORDINATOR, loading] {
         harness.send(2, &ListTransactionsRequest::default());
         harness.reply(Reply::Transaction(vec![Response::List(Err(code))]));
-        assert_eq!(harness.response::<ListTransactionsRequest>().error_code, expected);
+        assert_eq!(harness.response::<ListTransactionsRequest>().error_code, loading);
     }
+    let followed = intercom::PartitionKey { topic: Uuid([2; 16]), ..key(0) };
+    harness.fixture.set_replicas(followed, &[2, 1]);
+    harness.send(2, &ListTransactionsRequest::default());
+    assert_eq!(harness.response::<ListTransactionsRequest>().error_code, ErrorCode::NONE);
 }

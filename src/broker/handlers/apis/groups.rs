@@ -117,11 +117,8 @@ fn fetch_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<()
 /// ListGroups: all groups of all coordinators of this broker.
 fn list(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request = group::reduce_list_filters(&frame.body()?);
-    let topic = exchange.cx.image.and_then(|image| image.topic_by_name(OFFSETS_TOPIC));
-    let partitions = topic.into_iter().flat_map(|topic| topic.partitions.iter());
-    let led = partitions.filter(|(_, partition)| partition.leader == exchange.cx.setup.node);
-    let parts =
-        led.map(|(index, _)| route(exchange, frame, *index, GroupRequest::List(request.clone())));
+    let led = exchange.cx.led_partitions(OFFSETS_TOPIC);
+    let parts = led.map(|index| route(exchange, frame, index, GroupRequest::List(request.clone())));
     let parts = parts.collect();
     send_to_coordinators::<ListGroupsRequest>(exchange, parts, |_, replies| {
         let mut response = ListGroupsResponse::default();

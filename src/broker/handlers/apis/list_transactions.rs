@@ -30,17 +30,19 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         }
     };
     let unknown_state_filters = txn::unknown_states(&request);
-    let parts: Vec<_> = (0..exchange.cx.partition_count(TRANSACTIONS_TOPIC))
-        .map(|index| ((), route_to(exchange, index, Request::List(filter.clone()))))
+    let parts: Vec<_> = exchange
+        .cx
+        .led_partitions(TRANSACTIONS_TOPIC)
+        .map(|index| ((), route_to(exchange, index.0, Request::List(filter.clone()))))
         .collect();
     fan_out(exchange, parts, |exchange, outcomes| {
         let mut response = ListTransactionsResponse { unknown_state_filters, ..Default::default() };
         for ((), outcome) in outcomes {
             match outcome {
                 Response::List(Ok(states)) => response.transaction_states.extend(states),
-                // The leader of that partition lists it.
-                Response::List(Err(ErrorCode::NOT_COORDINATOR)) => {}
-                Response::List(Err(error_code)) => {
+                Response::List(Err(_)) => {
+                    // The only code on which clients retry a listing.
+                    let error_code = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
                     response = ListTransactionsResponse { error_code, ..Default::default() };
                     break;
                 }
