@@ -220,8 +220,12 @@ fn classify_data(
 fn falsify(history: &mut History, place: Place, from: i64, found: &mut Vec<(i64, RecordId)>) {
     match history.lie {
         Some(Lie::NewestIsGone) => {
-            // A tombstone may be gone.
-            while found.pop().is_some_and(|(_, record)| record.is_tombstone()) {}
+            // Other rules cover tombstones and the first record of a response.
+            if let [_, .., (_, last)] = found[..]
+                && !last.is_tombstone()
+            {
+                found.pop();
+            }
         }
         Some(Lie::TombstoneIsGone) => found.retain(|(_, record)| !record.is_tombstone()),
         Some(Lie::OldComesBack) => {
