@@ -6,9 +6,13 @@ mod actor;
 mod auditor;
 mod client;
 mod consumer;
+mod deposed;
 mod operator;
 mod producer;
 mod requests;
+
+use std::cell::RefCell;
+use std::rc::Rc;
 
 use base::{Instant, Random};
 use fakeworld::{World, WorldEvent};
@@ -20,6 +24,7 @@ use self::actor::{Actor, Context};
 use self::auditor::Auditor;
 use self::client::Client;
 use self::consumer::Consumer;
+pub(crate) use self::deposed::DeposedCoordinators;
 use self::operator::{Operator, Setup};
 use self::producer::Producer;
 use crate::cluster::checkers::transactions::{Ledger, OUTPUT};
@@ -31,6 +36,7 @@ use crate::lie::Lie;
 pub(crate) struct Transactions {
     clients: Vec<Client>,
     ledger: Ledger,
+    deposed: Rc<RefCell<DeposedCoordinators>>,
     phase: Phase,
     random: Random,
     lie: Option<Lie>,
@@ -38,8 +44,19 @@ pub(crate) struct Transactions {
 
 impl Transactions {
     /// A workload without clients.
-    pub(crate) fn new(random: Random, lie: Option<Lie>) -> Self {
-        Self { clients: Vec::new(), ledger: Ledger::default(), phase: Phase::Faults, random, lie }
+    pub(crate) fn new(
+        random: Random,
+        lie: Option<Lie>,
+        deposed: Rc<RefCell<DeposedCoordinators>>,
+    ) -> Self {
+        Self {
+            clients: Vec::new(),
+            ledger: Ledger::default(),
+            deposed,
+            phase: Phase::Faults,
+            random,
+            lie,
+        }
     }
 
     pub(crate) fn ledger(&self) -> &Ledger {
@@ -110,10 +127,13 @@ impl Transactions {
         event: Option<(usize, &WorldEvent)>,
     ) -> Result<(), Violation> {
         let (now, mut spawned) = (world.now(), Vec::new());
+        let mut deposed = self.deposed.borrow_mut();
+        deposed.observe(now, image, |node| world.is_running(node));
         let mut cx = Context {
             now,
             phase: self.phase,
             image,
+            deposed: &deposed,
             ledger: &mut self.ledger,
             random: &mut self.random,
             lie: self.lie,
