@@ -39,7 +39,7 @@ use self::incidents::{Action, Script};
 use self::load::Load;
 pub use self::plan::Focus;
 use self::plan::Plan;
-use self::transactions::{DeposedCoordinators, Phase, Transactions};
+use self::transactions::{Phase, Transactions};
 use self::worker::Worker;
 use crate::history::{Counts, Violation, ensure};
 use crate::node::RealNode;
@@ -139,12 +139,11 @@ impl ClusterRun {
         });
         let image: Rc<RefCell<Arc<Image>>> = Rc::default();
         let newest = Rc::clone(&image);
-        let deposed: Rc<RefCell<DeposedCoordinators>> = Rc::default();
-        let views = Rc::clone(&deposed);
         world.observe_posts(move |message| {
-            let Message::Published(published) = message else { return };
-            views.borrow_mut().on_published(&published.image, published.broker_epoch);
-            if published.image.provenance().last_offset > newest.borrow().provenance().last_offset {
+            if let Message::Published(published) = message
+                && published.image.provenance().last_offset
+                    > newest.borrow().provenance().last_offset
+            {
                 newest.replace(Arc::clone(&published.image));
             }
         });
@@ -161,7 +160,7 @@ impl ClusterRun {
             world,
             nodes: (0..plan.members.len()).map(|index| plan.node(index)).collect(),
             load: Load::new(&plan, random.fork("load")),
-            transactions: Transactions::new(random.fork("transactions"), options.lie, deposed),
+            transactions: Transactions::new(random.fork("transactions"), options.lie),
             image,
             quiet: Quiet::new(plan.replica_lag_max),
             downtimes: vec![Duration::ZERO; plan.members.len()],

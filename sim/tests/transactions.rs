@@ -9,7 +9,8 @@ const SEEDS: u64 = 6;
 
 #[test]
 fn processing_is_exactly_once_under_faults() {
-    for seed in 0..SEEDS {
+    // In seed 133 a paused coordinator resumes after its successor has bumped an epoch.
+    for seed in (0..SEEDS).chain([133]) {
         let report = run_with(Focus::Transactions, Options { seed, ..Options::default() });
         if let Err(violation) = report.outcome {
             panic!("{violation}\nreplay it with: cargo xtask sim --transactions --seed {seed}");

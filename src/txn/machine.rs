@@ -86,6 +86,9 @@ impl TransactionCoordinator {
             Err(error) => Err(error),
         };
         let response = result.unwrap_or_else(|error| request.error_response(error));
+        if rules::may_be_stale_rejection(self.store.get(id), &request, &response) {
+            return respond_if_still_leader(turn, ticket, response);
+        }
         // Errors wait too: a producer must not be fenced by an epoch that may be rolled back.
         if self.store.has_uncommitted(id) {
             turn.respond(ticket, response);
@@ -325,6 +328,16 @@ impl StateMachine for TransactionCoordinator {
     fn fail_response(response: Response, error: CoordinatorError) -> Response {
         response.into_error(error_code(error))
     }
+}
+
+/// Responds after a write that only the current leader can commit. The record is a tombstone for
+/// the empty transactional id, which never exists.
+fn respond_if_still_leader(turn: &mut Turn<'_>, ticket: Token, response: Response) {
+    let barrier = record::encode(&Str::default(), None, cluster_version(turn));
+    if turn.is_full() || turn.write(&[barrier]).is_err() {
+        return turn.respond_now(ticket, response.into_error(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+    }
+    turn.respond(ticket, response);
 }
 
 fn cluster_version(turn: &Turn<'_>) -> TransactionVersion {

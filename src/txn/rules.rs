@@ -7,7 +7,7 @@ use metadata::Image;
 use protocol::ErrorCode;
 
 use crate::message::{
-    AddPartitions, EndTxn, InitProducerId, Producer, Response, TransactionVersion,
+    AddPartitions, EndTxn, InitProducerId, Producer, Request, Response, TransactionVersion,
 };
 use crate::state::State;
 use crate::transaction::{CLIENT_EPOCH_MAX, Transaction};
@@ -16,6 +16,14 @@ use crate::transaction::{CLIENT_EPOCH_MAX, Transaction};
 const ID_BYTES_MAX: usize = i16::MAX as usize;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// Errors that depend on the stored state and that clients do not retry.
+const STATE_ERRORS: [ErrorCode; 4] = [
+    ErrorCode::PRODUCER_FENCED,
+    ErrorCode::INVALID_PRODUCER_ID_MAPPING,
+    ErrorCode::INVALID_TXN_STATE,
+    ErrorCode::TRANSACTION_ABORTABLE,
+];
 
 /// What to do with a valid request.
 #[derive(Debug)]
@@ -177,6 +185,28 @@ fn end_with_epoch_bump(
         (next.next_id, next.last_epoch) = (id, request.producer.epoch);
     }
     Ok(write_and_identify(next))
+}
+
+/// Whether `response` fails a producer that a newer coordinator might accept. A deposed coordinator
+/// that was paused or partitioned has not seen the producer's latest state.
+pub(crate) fn may_be_stale_rejection(
+    current: Option<&Transaction>,
+    request: &Request,
+    response: &Response,
+) -> bool {
+    let (claimed, codes) = match (request, response) {
+        (
+            Request::InitProducerId(InitProducerId { producer, .. })
+            | Request::EndTxn(EndTxn { producer, .. }),
+            Response::Producer(Err(code)),
+        ) => (*producer, std::slice::from_ref(code)),
+        (Request::AddPartitions(add), Response::Partitions(codes)) => (add.producer, &codes[..]),
+        _ => return false,
+    };
+    // Epochs only grow, so every successor rejects an older one too.
+    let is_superseded =
+        current.is_some_and(|it| it.producer.id == claimed.id && it.producer.epoch > claimed.epoch);
+    !is_superseded && codes.iter().any(|code| STATE_ERRORS.contains(code))
 }
 
 /// Marker delivery takes a partition that this shard's image lacks for a deleted one, so a newer

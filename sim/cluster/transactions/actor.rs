@@ -7,7 +7,6 @@ use bytes::Bytes;
 use metadata::Image;
 use protocol::{ErrorCode, Request};
 
-use super::deposed::DeposedCoordinators;
 use crate::cluster::checkers::transactions::{Ledger, Partition};
 use crate::history::{Violation, ensure};
 use crate::lie::Lie;
@@ -39,7 +38,6 @@ pub(super) struct Context<'a> {
     pub(super) phase: Phase,
     /// The latest committed metadata.
     pub(super) image: &'a Image,
-    pub(super) deposed: &'a DeposedCoordinators,
     pub(super) ledger: &'a mut Ledger,
     pub(super) random: &'a mut Random,
     pub(super) lie: Option<Lie>,

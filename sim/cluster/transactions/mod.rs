@@ -6,13 +6,9 @@ mod actor;
 mod auditor;
 mod client;
 mod consumer;
-mod deposed;
 mod operator;
 mod producer;
 mod requests;
-
-use std::cell::RefCell;
-use std::rc::Rc;
 
 use base::{Instant, Random};
 use fakeworld::{World, WorldEvent};
@@ -24,7 +20,6 @@ use self::actor::{Actor, Context};
 use self::auditor::Auditor;
 use self::client::Client;
 use self::consumer::Consumer;
-pub(crate) use self::deposed::DeposedCoordinators;
 use self::operator::{Operator, Setup};
 use self::producer::Producer;
 use crate::cluster::checkers::transactions::{Ledger, OUTPUT};
@@ -36,7 +31,6 @@ use crate::lie::Lie;
 pub(crate) struct Transactions {
     clients: Vec<Client>,
     ledger: Ledger,
-    deposed: Rc<RefCell<DeposedCoordinators>>,
     phase: Phase,
     random: Random,
     lie: Option<Lie>,
@@ -44,19 +38,8 @@ pub(crate) struct Transactions {
 
 impl Transactions {
     /// A workload without clients.
-    pub(crate) fn new(
-        random: Random,
-        lie: Option<Lie>,
-        deposed: Rc<RefCell<DeposedCoordinators>>,
-    ) -> Self {
-        Self {
-            clients: Vec::new(),
-            ledger: Ledger::default(),
-            deposed,
-            phase: Phase::Faults,
-            random,
-            lie,
-        }
+    pub(crate) fn new(random: Random, lie: Option<Lie>) -> Self {
+        Self { clients: Vec::new(), ledger: Ledger::default(), phase: Phase::Faults, random, lie }
     }
 
     pub(crate) fn ledger(&self) -> &Ledger {
@@ -127,13 +110,10 @@ impl Transactions {
         event: Option<(usize, &WorldEvent)>,
     ) -> Result<(), Violation> {
         let (now, mut spawned) = (world.now(), Vec::new());
-        let mut deposed = self.deposed.borrow_mut();
-        deposed.observe(now, image, |node| world.is_running(node));
         let mut cx = Context {
             now,
             phase: self.phase,
             image,
-            deposed: &deposed,
             ledger: &mut self.ledger,
             random: &mut self.random,
             lie: self.lie,

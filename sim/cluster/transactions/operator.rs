@@ -6,8 +6,7 @@ use protocol::update_features_request::FeatureUpdateKey;
 use protocol::{ErrorCode, FindCoordinatorRequest, UpdateFeaturesRequest};
 
 use super::actor::{Actor, Call, Context, Next, Outcome, Phase, Progress, Target};
-use super::deposed::STATE_TOPIC;
-use super::requests::OFFSETS_TOPIC;
+use super::requests::{OFFSETS_TOPIC, STATE_TOPIC};
 use crate::cluster::checkers::transactions::{INPUT, OUTPUT};
 use crate::cluster::limits::pick;
 use crate::cluster::plan::{Plan, TRANSACTION_PARTITIONS, TRANSACTION_VERSION, TopicPlan};

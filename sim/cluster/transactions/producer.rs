@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use base::{Duration, Instant, Random};
+use base::{Duration, Random};
 use bytes::Bytes;
 use protocol::ErrorCode;
 
@@ -65,9 +65,6 @@ pub(super) struct Producer {
     has_stray_request: bool,
     /// Whether a timed-out InitProducerId may still fence it.
     has_stray_init: bool,
-    /// Whether a deposed coordinator may have rejected a request of this epoch.
-    was_wrongly_rejected: bool,
-    sent_at: Instant,
     /// Whether a successor has started.
     is_zombie: bool,
 }
@@ -91,7 +88,6 @@ impl Actor for Producer {
             return self.stall(cx);
         }
         let call = self.call(cx);
-        self.sent_at = cx.now;
         let may_be_late = !(self.is_steady() && matches!(self.steps[0], Step::Init));
         if cx.phase == Phase::Faults && may_be_late && cx.random.chance(4) {
             let delay_ms = pick(cx.random, &[1, 30, 300, 2_000]);
@@ -118,9 +114,11 @@ impl Actor for Producer {
             // A later batch of the pipeline got in first, or a restart kept only the last batch.
             self.give_up();
         } else {
-            self.was_wrongly_rejected |=
-                cx.deposed.existed_since(self.session.state_partition().1, self.sent_at);
-            ensure(self.is_explained(code), || format!("unexpected error {code}"))?;
+            let may_be_fenced =
+                !self.is_steady() || self.has_stray_init || matches!(self.steps[0], Step::Init);
+            ensure(may_be_fenced && FENCING_ERRORS.contains(&code), || {
+                format!("unexpected error {code}")
+            })?;
             self.on_fenced(cx);
         }
         Ok(Progress::Retry(code))
@@ -160,25 +158,13 @@ impl Producer {
             has_pipelined: false,
             has_stray_request: false,
             has_stray_init: false,
-            was_wrongly_rejected: false,
-            sent_at: Instant::ZERO,
             is_zombie: false,
         }
     }
 
-    /// A steady producer never stalls and has no successor.
+    /// A steady producer never stalls and has no successor, so no broker fault may fence it.
     fn is_steady(&self) -> bool {
         self.timeout_ms == STEADY_TIMEOUT_MS
-    }
-
-    /// Whether there is a known cause for a fatal or abortable error.
-    fn is_explained(&self, code: ErrorCode) -> bool {
-        let may_be_fenced =
-            !self.is_steady() || self.has_stray_init || matches!(self.steps[0], Step::Init);
-        match code {
-            ErrorCode::INVALID_PRODUCER_ID_MAPPING => self.was_wrongly_rejected,
-            _ => FENCING_ERRORS.contains(&code) && (may_be_fenced || self.was_wrongly_rejected),
-        }
     }
 
     fn best_protocol(&self, cx: &Context<'_>) -> Protocol {
@@ -336,7 +322,6 @@ impl Producer {
     fn set_identity(&mut self, identity: Identity) {
         self.session.identity = identity;
         self.sequences.clear();
-        self.was_wrongly_rejected = false;
         self.has_stray_request = false;
     }
 

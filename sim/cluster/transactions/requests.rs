@@ -16,13 +16,13 @@ use protocol::{
 use records::{BatchBuilder, Compression, NewRecord};
 
 use super::actor::{Call, Target};
-use super::deposed::STATE_TOPIC;
 use crate::cluster::checkers::transactions::{INPUT, Identity, Partition, RecordId};
 use crate::cluster::plan::TRANSACTION_PARTITIONS;
 use crate::history::Violation;
 use crate::operations::{frame, reply};
 
 pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
+pub(super) const STATE_TOPIC: &str = "__transaction_state";
 const GROUP: &str = "processors";
 const ADD_VERSION: i16 = 3;
 const INIT_VERSION: i16 = 4;
@@ -220,12 +220,8 @@ impl Session {
         )
     }
 
-    pub(super) fn state_partition(&self) -> Partition {
-        partition_of(STATE_TOPIC, &self.transactional_id)
-    }
-
     fn coordinator(&self) -> Target {
-        Target::Leader(self.state_partition())
+        Target::Leader(partition_of(STATE_TOPIC, &self.transactional_id))
     }
 }
 

@@ -212,3 +212,25 @@ fn list_filters() {
         assert_eq!(error, ErrorCode::INVALID_REGULAR_EXPRESSION);
     }
 }
+
+#[test]
+fn only_a_confirmed_leader_rejects_what_a_successor_might_accept() {
+    for (text, rejection) in [
+        ("add 0/1 1", "PRODUCER_FENCED"),
+        ("init 7/0", "PRODUCER_FENCED"),
+        ("commit 7/0", "INVALID_PRODUCER_ID_MAPPING"),
+        ("verify 0/0 0", "TRANSACTION_ABORTABLE"),
+    ] {
+        let mut harness = ongoing();
+        let ticket = harness.send(request(text));
+        harness.append(1);
+        harness.fail_over();
+        assert_eq!(harness.response(ticket), "NOT_COORDINATOR", "{text}");
+        assert_eq!(harness.call(request(text)), rejection, "{text}");
+        assert_eq!(harness.describe(), "Ongoing 0/0");
+    }
+    let mut harness = ongoing();
+    harness.call(request("commit 0/0"));
+    let zombie = harness.send(request("add 0/0 1"));
+    assert_eq!(harness.response(zombie), "PRODUCER_FENCED", "an older epoch costs no write");
+}

@@ -109,7 +109,12 @@ impl Run {
     fn check(&mut self) {
         let first_current = self.history.len() - 1;
         for offset in self.history.len()..self.harness.high_watermark {
-            let next = self.harness.record(offset).1.unwrap();
+            let (id, next) = self.harness.record(offset);
+            assert_eq!(id.is_empty(), next.is_none(), "only a leadership check is a tombstone");
+            let Some(next) = next else {
+                self.history.push(self.latest().clone());
+                continue;
+            };
             let previous = self.latest();
             assert!(previous.state.can_become(next.state) && previous.producer <= next.producer);
             if previous.state.is_prepared() {
