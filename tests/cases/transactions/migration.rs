@@ -7,6 +7,10 @@ use blackbox::wire::Rest;
 use blackbox::{Broker, CLUSTER_ID, Running, Target, segments, target};
 
 use super::scenario;
+use crate::load::Client;
+
+const END_TXN: i16 = 26;
+const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
 
 #[test]
 fn each_broker_finishes_the_transactions_of_the_other() {
@@ -36,6 +40,7 @@ fn each_broker_finishes_the_transactions_of_the_other() {
         }
         broker.set_program(program);
         broker.start_again();
+        reject_unknown_id(&broker);
         fs::write(broker.path(&format!("restarted-{round}")), "").unwrap();
     }
     client.finish().ok().prints(
@@ -50,6 +55,16 @@ fn each_broker_finishes_the_transactions_of_the_other() {
          read_committed: c0@0 p0@3 d0@5 c1@9 p1@12 d1@*\n\
          offset 11",
     );
+}
+
+/// Corelane writes a record before this rejection, and Kafka must be able to load it.
+fn reject_unknown_id(broker: &Broker) {
+    // Version 0: transactional id "?", producer 0, epoch 0, abort.
+    let request = [&b"\0\x01?"[..], &[0; 11]].concat();
+    Client::new(broker.port()).insist("reject an unknown id", |client| {
+        let response = client.call(END_TXN, 0, &request)?;
+        (Rest(&response[4..]).i16() == INVALID_PRODUCER_ID_MAPPING).then_some(())
+    });
 }
 
 fn remove_last_batch(partition: &Path) {
