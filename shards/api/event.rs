@@ -1,6 +1,7 @@
 //! What a driver tells a machine.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use base::{ShardId, Token};
 use bytes::Bytes;
@@ -38,6 +39,20 @@ pub enum Event<M> {
         listener: u16,
         /// Where it comes from.
         peer: SocketAddr,
+    },
+    /// An opened socket completed its TLS handshake. Nothing is received from it before this.
+    Secured {
+        /// Which socket.
+        socket: SocketId,
+        /// The user name that the client's certificate maps to, if it identifies the client.
+        principal: Option<Arc<str>>,
+    },
+    /// TLS settings were loaded or rejected.
+    TlsConfigured {
+        /// The token of the [`crate::SocketEffect::ConfigureTls`].
+        token: Token,
+        /// The error message names the listener and the cause. That listener is unchanged.
+        result: Result<(), String>,
     },
     /// A connection that this machine asked for is there, and read from now on, or failed.
     Connected {

@@ -19,6 +19,7 @@ mod event;
 mod file;
 mod machine;
 mod socket;
+mod tls;
 
 pub use effect::{Effect, Effects, Lane};
 pub use event::Event;
@@ -28,5 +29,6 @@ pub use file::{
 };
 pub use machine::Machine;
 pub use socket::{CloseReason, Part, SocketEffect, SocketId};
+pub use tls::{TlsListener, TlsUpdate, TlsUpdateMode};
 
 pub use base::{Instant, Now, ShardId, Token};

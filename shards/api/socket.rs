@@ -1,11 +1,12 @@
 //! Sockets as a machine sees them.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use base::{HostPort, ShardId, Token};
 use bytes::Bytes;
 
-use crate::{FileSlice, IoError};
+use crate::{FileSlice, IoError, TlsUpdate};
 
 /// Names one socket of one shard. Dense: [`SocketId::index`] can index a table of connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -65,6 +66,8 @@ pub enum SocketEffect {
         address: SocketAddr,
         /// Connections that wait to be accepted, at most.
         backlog: i32,
+        /// The listener whose TLS settings secure the connections; none for plaintext.
+        tls: Option<Arc<str>>,
     },
     /// Stops listening. Nothing answers it.
     StopListening {
@@ -87,6 +90,16 @@ pub enum SocketEffect {
         token: Token,
         /// Where to. Of a host with several addresses each is tried.
         to: HostPort,
+        /// The listener whose TLS settings secure the connection; none for plaintext. `Connected`
+        /// follows the handshake.
+        tls: Option<Arc<str>>,
+    },
+    /// Loads TLS settings for the whole node; answered by [`crate::Event::TlsConfigured`].
+    ConfigureTls {
+        /// Comes back with `TlsConfigured`.
+        token: Token,
+        /// What to load.
+        update: Box<TlsUpdate>,
     },
     /// Sends `parts`, behind everything that was sent on this socket before.
     Send {

@@ -114,7 +114,7 @@ impl Network {
         tools: &mut Tools<'_, M>,
     ) {
         match effect {
-            SocketEffect::Listen { token, address, backlog } => {
+            SocketEffect::Listen { token, address, backlog, .. } => {
                 let result = self.listen(seat, token, address, backlog, tools);
                 tools.next.push((seat, Event::Listening { token, result }));
             }
@@ -124,10 +124,14 @@ impl Network {
             SocketEffect::HandOver { .. } => {
                 unreachable!("the core hands connections over itself")
             }
-            SocketEffect::Connect { token, to } => match to.host.parse() {
+            SocketEffect::Connect { token, to, .. } => match to.host.parse() {
                 Ok(ip) => self.connect(seat, token, vec![SocketAddr::new(ip, to.port)], tools),
                 Err(_) => self.lookups.start(Wanted { seat, token, to }),
             },
+            SocketEffect::ConfigureTls { token, .. } => {
+                let result = Err("TLS is not supported".to_owned());
+                tools.next.push((seat, Event::TlsConfigured { token, result }));
+            }
             SocketEffect::Send { socket, parts } => self.queue(seat, socket, parts, files, tools),
             SocketEffect::Close { socket, flush } => self.close(seat, socket, flush, tools),
             SocketEffect::PauseRead { socket } => {

@@ -611,7 +611,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
     fn perform_socket(&mut self, from: Place, effect: SocketEffect) {
         let (now, network) = (self.now, &mut self.network);
         match effect {
-            SocketEffect::Listen { token, address, backlog: _ } => {
+            SocketEffect::Listen { token, address, backlog: _, .. } => {
                 let result = network.listen(now, from, token, address);
                 self.deliver(from, Waiting::Event(Event::Listening { token, result }));
             }
@@ -620,7 +620,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                 let to = Place { node: from.node, shard: to };
                 network.hand_over(now, from, socket, to, listener);
             }
-            SocketEffect::Connect { token, to } => network.connect(now, from, token, &to),
+            SocketEffect::Connect { token, to, .. } => network.connect(now, from, token, &to),
+            // The simulated network carries plaintext and has no stores to load.
+            SocketEffect::ConfigureTls { token, .. } => {
+                self.deliver(from, Waiting::Event(Event::TlsConfigured { token, result: Ok(()) }));
+            }
             SocketEffect::Send { socket, parts } => {
                 let requested = self.nodes[from.node].storage.truncations.mark();
                 network.send(now, from, socket, parts, requested);

@@ -67,6 +67,7 @@ impl Machine for Front {
                     token: Token::from_bits(1),
                     address: World::<Message>::address(0, PORT),
                     backlog: 9,
+                    tls: None,
                 });
             }
             Event::Closed { socket, .. } => {

@@ -223,7 +223,7 @@ impl Network {
         while !fixture.effects.is_empty() {
             for effect in fixture.effects.drain().collect::<Vec<_>>() {
                 match effect {
-                    Effect::Socket(SocketEffect::Connect { token, to }) => {
+                    Effect::Socket(SocketEffect::Connect { token, to, .. }) => {
                         let socket = SocketId(Token::from_bits(self.brokers.len() as u64));
                         self.brokers.push(to.port);
                         self.client.on_connected(&mut fixture.cx(), token, Ok(socket));

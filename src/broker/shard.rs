@@ -171,6 +171,7 @@ impl Router {
                 self.handlers.opened(cx.now.mono, socket, listener, peer);
                 self.acceptor.report_load(cx, self.handlers.connection_count());
             }
+            Event::Secured { .. } | Event::TlsConfigured { .. } => {}
             Event::Connected { token, result } => self.client.on_connected(cx, token, result),
             Event::Received { socket, bytes } if self.client.owns(socket) => {
                 self.client.on_received(cx, socket, bytes);

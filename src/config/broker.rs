@@ -359,6 +359,13 @@ impl BrokerConfig {
         &self.settings
     }
 
+    /// `listener.name.LISTENER.KEY`, or else `KEY`, as it was written. Defaults do not apply.
+    pub fn listener_setting(&self, listener: &str, key: &str) -> Option<&str> {
+        let originals = self.settings.originals();
+        let own = originals.get(&format!("listener.name.{}.{key}", listener.to_lowercase()));
+        own.or_else(|| originals.get(key)).map(String::as_str)
+    }
+
     /// The warning for a `replica.selector.class` that is set and not implemented.
     pub fn replica_selector_warning(&self) -> Option<String> {
         let class = self.settings.text("replica.selector.class")?;

@@ -38,6 +38,16 @@ impl SecurityProtocol {
         }
     }
 
+    /// Whether it is SSL or SASL_SSL.
+    pub fn uses_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    /// Whether it is SASL_PLAINTEXT or SASL_SSL.
+    pub fn uses_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+
     /// The number in registrations (`BrokerRegistrationRequest`, `RegisterBrokerRecord`).
     pub fn protocol_number(self) -> i16 {
         match self {

@@ -19,3 +19,10 @@ pub struct ListenerSetup {
     /// Its security protocol.
     pub security_protocol: SecurityProtocol,
 }
+
+impl ListenerSetup {
+    /// The `tls` of its [`api::SocketEffect::Listen`].
+    pub fn tls(&self) -> Option<Arc<str>> {
+        self.security_protocol.uses_tls().then(|| Arc::clone(&self.name))
+    }
+}

@@ -17,6 +17,16 @@ pub struct SecurityProtocol(pub i16);
 impl SecurityProtocol {
     /// Plain, without authentication.
     pub const PLAINTEXT: SecurityProtocol = SecurityProtocol(0);
+
+    /// Whether it is SSL or SASL_SSL.
+    pub fn uses_tls(self) -> bool {
+        matches!(self.0, 1 | 3)
+    }
+
+    /// Whether it is SASL_PLAINTEXT or SASL_SSL.
+    pub fn uses_sasl(self) -> bool {
+        matches!(self.0, 2 | 3)
+    }
 }
 
 /// One endpoint of a node.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Debug};
+use std::sync::Arc;
 
 use api::{Effects, IoErrorKind, IoResult, Part, SocketEffect, SocketId};
 use base::{Duration, HostPort, Instant, Random, Slab, Token};
@@ -261,6 +262,7 @@ pub struct Peers<P, T> {
     peers: BTreeMap<P, Peer<T>>,
     sockets: BTreeMap<SocketId, P>,
     connecting: Slab<P>,
+    tls: Option<Arc<str>>,
     events: VecDeque<PeerEvent<P, T>>,
 }
 
@@ -280,6 +282,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             peers: BTreeMap::new(),
             sockets: BTreeMap::new(),
             connecting: Slab::new(PEERS_MAX),
+            tls: None,
             events: VecDeque::new(),
         }
     }
@@ -292,6 +295,11 @@ impl<P: Copy + Ord, T> Peers<P, T> {
     /// Whether [`Peers::next_event`] would return an event.
     pub fn has_events(&self) -> bool {
         !self.events.is_empty()
+    }
+
+    /// Secures new connections with the TLS settings of this listener.
+    pub fn set_tls(&mut self, listener: Option<Arc<str>>) {
+        self.tls = listener;
     }
 
     /// Whether the socket is a connection to a peer.
@@ -532,7 +540,11 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             return;
         };
         known.link = Link::Connecting { token, deadline: now + self.settings.connect_timeout };
-        effects.socket(SocketEffect::Connect { token, to: known.address.clone() });
+        effects.socket(SocketEffect::Connect {
+            token,
+            to: known.address.clone(),
+            tls: self.tls.clone(),
+        });
     }
 
     fn handshake<M>(

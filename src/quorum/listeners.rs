@@ -66,7 +66,12 @@ impl Listeners {
 
     fn listen_at(&self, index: usize, effects: &mut Effects<Message>) {
         let (token, address) = (Token::from_bits(index as u64), self.listeners[index].address);
-        effects.socket(SocketEffect::Listen { token, address, backlog: self.backlog });
+        effects.socket(SocketEffect::Listen {
+            token,
+            address,
+            backlog: self.backlog,
+            tls: self.listeners[index].tls(),
+        });
     }
 
     fn stop_listening(&mut self, effects: &mut Effects<Message>) {

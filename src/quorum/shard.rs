@@ -144,6 +144,7 @@ impl Quorum {
                     }
                 }
             }
+            Event::Secured { .. } | Event::TlsConfigured { .. } => {}
             Event::Connected { token, result } => {
                 self.peers.on_connected(now.mono, token, result, effects);
             }

@@ -300,8 +300,8 @@ fn connecting_reaches_a_listener_and_says_why_not() {
     let tokens = (Token::from_bits(1), Token::from_bits(2));
     let (node, _, events) = node(Settings::default(), move |event, effects| match event {
         Event::Started => {
-            effects.socket(SocketEffect::Connect { token: tokens.0, to: at(address) });
-            effects.socket(SocketEffect::Connect { token: tokens.1, to: at(nobody) });
+            effects.socket(SocketEffect::Connect { token: tokens.0, to: at(address), tls: None });
+            effects.socket(SocketEffect::Connect { token: tokens.1, to: at(nobody), tls: None });
         }
         Event::Connected { result: Ok(socket), .. } => send(effects, *socket, "hello"),
         event => world::echo(event, effects),
@@ -335,10 +335,10 @@ fn hosts_are_found_by_their_names() {
     let (node, _, events) = node(Settings::default(), move |event, effects| {
         if let Event::Started = event {
             let to = HostPort::new("localhost", port);
-            effects.socket(SocketEffect::Connect { token: tokens.0, to });
+            effects.socket(SocketEffect::Connect { token: tokens.0, to, tls: None });
             // No name server is asked for what cannot be a name.
             let to = HostPort::new("no..such-host", port);
-            effects.socket(SocketEffect::Connect { token: tokens.1, to });
+            effects.socket(SocketEffect::Connect { token: tokens.1, to, tls: None });
         }
     });
     let mut results = [None, None];
@@ -361,11 +361,12 @@ fn a_port_in_use_is_said_and_a_listener_that_stopped_refuses() {
             token: LISTENER,
             address: "127.0.0.1:0".parse().expect("an address"),
             backlog: 10,
+            tls: None,
         }),
         Event::Listening { token: LISTENER, result } => {
             let address = result.expect("a free port");
             let token = Token::from_bits(9);
-            effects.socket(SocketEffect::Listen { token, address, backlog: 10 });
+            effects.socket(SocketEffect::Listen { token, address, backlog: 10, tls: None });
             tell.send(Ok(address)).expect("the test listens");
         }
         Event::Listening { result, .. } => {

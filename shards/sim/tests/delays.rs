@@ -29,11 +29,13 @@ impl Machine for Peer {
         }
         effects.socket(match event {
             Event::Started if self.node == SERVER => {
-                SocketEffect::Listen { token, address, backlog: 1 }
+                SocketEffect::Listen { token, address, backlog: 1, tls: None }
             }
-            Event::Started => {
-                SocketEffect::Connect { token, to: HostPort::new(address.ip().to_string(), PORT) }
-            }
+            Event::Started => SocketEffect::Connect {
+                token,
+                to: HostPort::new(address.ip().to_string(), PORT),
+                tls: None,
+            },
             Event::Accepted { socket, .. } => {
                 SocketEffect::HandOver { socket, to: ShardId(0), listener: 0 }
             }

@@ -50,6 +50,7 @@ impl Machine for Front {
                 token: LISTEN,
                 address: World::<Message>::address(0, PORT),
                 backlog: 8,
+                tls: None,
             }),
             Event::Listening { result: Ok(_), .. } => {}
             Event::Listening { result: Err(error), .. } => {

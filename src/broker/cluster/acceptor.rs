@@ -154,6 +154,7 @@ fn bind(cx: &mut Context<'_>, index: usize) {
         token: Token::from_bits(index as u64),
         address: cx.setup.listeners[index].address,
         backlog: cx.setup.config.simple.socket_listen_backlog_size,
+        tls: cx.setup.listeners[index].tls(),
     });
 }
 

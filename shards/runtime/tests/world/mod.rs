@@ -71,6 +71,7 @@ pub fn listener(shards: u16) -> (impl Script, Receiver<SocketAddr>) {
             token: LISTENER,
             address: "127.0.0.1:0".parse().expect("an address"),
             backlog: 1000,
+            tls: None,
         }),
         Event::Listening { token, result } => {
             assert_eq!(token, LISTENER);

@@ -1,0 +1,46 @@
+//! The TLS settings that machines pass to the driver.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+/// The TLS settings of one listener name.
+#[derive(Clone, PartialEq, Eq)]
+pub struct TlsListener {
+    /// The listener's name.
+    pub name: Arc<str>,
+    /// Whether this node accepts connections on it.
+    pub inbound: bool,
+    /// Whether this node connects to other nodes through it.
+    pub outbound: bool,
+    /// Whether a client's certificate determines its principal. With SASL it does not.
+    pub identifies_clients: bool,
+    /// The `ssl.*` settings that are set, without a listener prefix. They include secrets.
+    pub properties: BTreeMap<String, String>,
+}
+
+impl fmt::Debug for TlsListener {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("TlsListener").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// New TLS settings. Established connections are not affected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsUpdate {
+    /// The listeners whose stores are read.
+    pub listeners: Vec<TlsListener>,
+    /// What happens to those that are valid.
+    pub mode: TlsUpdateMode,
+}
+
+/// What a [`TlsUpdate`] does with valid settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsUpdateMode {
+    /// Only checks that they may replace the current ones.
+    Validate,
+    /// As `Validate`, but a listener whose settings are unchanged uses its files' new contents.
+    Refresh,
+    /// Uses them for new connections.
+    Apply,
+}
