@@ -178,7 +178,11 @@ impl<M: Send + 'static> Core<M> {
         self.handed_over = handed_over;
         // What completions led to is of this turn.
         self.events.append(&mut self.next);
+        let before = self.events.len();
         self.links.take_messages(&mut self.events);
+        let messages = (self.events.len() - before) as u64;
+        self.counters.mesh_messages.add(messages);
+        self.counters.mesh_bytes.add(messages * size_of::<M>() as u64);
         for (seat, seated) in self.seats.iter_mut().enumerate() {
             if seated.wake_at <= now.mono {
                 seated.wake_at = Instant::FAR_FUTURE;

@@ -38,6 +38,16 @@ macro_rules! counters {
                 CountersSnapshot { $($name: self.$name.read(),)* }
             }
         }
+
+        /// The totals of all threads, as `name=value` pairs.
+        pub(crate) fn summary(threads: &[(String, CountersSnapshot)]) -> String {
+            let mut pairs = vec![format!("threads={}", threads.len())];
+            $(
+                let total: u64 = threads.iter().map(|(_, counters)| counters.$name).sum();
+                pairs.push(format!("{}={total}", stringify!($name)));
+            )*
+            pairs.join(" ")
+        }
     };
 }
 
@@ -52,6 +62,10 @@ counters! {
     spins_won,
     /// Threads woken by this one.
     wakes_sent,
+    /// Messages received from other threads.
+    mesh_messages,
+    /// Bytes of lane slots that those messages took. Their payload is not copied.
+    mesh_bytes,
     /// Connections accepted.
     accepted,
     /// Connections that were opened or connected and are gone.

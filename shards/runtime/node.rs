@@ -9,7 +9,7 @@ use api::{Machine, ShardId};
 use uring::{Ring, Signals, Waited};
 
 use crate::core::Core;
-use crate::counters::CountersSnapshot;
+use crate::counters::{CountersSnapshot, summary};
 use crate::links::{Links, lay};
 use crate::settings::Settings;
 use crate::shared::{RunError, Shared};
@@ -65,7 +65,10 @@ pub fn run<M: Send + 'static>(spec: NodeSpec<M>) -> Result<(), RunError> {
             }
         }
     }
-    node.wait()
+    let shared = Arc::clone(&node.shared);
+    node.wait()?;
+    tracing::info!("runtime counters {}", summary(&shared.all_counters()));
+    Ok(())
 }
 
 impl Node {

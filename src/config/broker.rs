@@ -116,6 +116,7 @@ macro_rules! simple_settings {
 simple_settings! {
     corelane_cores: CountOrAuto = "corelane.cores",
     corelane_quorum_cores: CountOrAuto = "corelane.quorum.cores",
+    corelane_shards: CountOrAuto = "corelane.shards",
     broker_rack: Option<String> = "broker.rack",
     message_max_bytes: i32 = "message.max.bytes",
     num_partitions: i32 = "num.partitions",

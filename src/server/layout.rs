@@ -4,6 +4,8 @@ use config::{CountOrAuto, SimpleSettings};
 
 /// From this many cores on the quorum shard has one of its own, unless the settings say otherwise.
 const DEDICATED_QUORUM_CORES_MIN: usize = 4;
+/// The limit on `corelane.shards`. The memory of the mesh grows with its square.
+const SHARDS_MAX: u16 = 256;
 
 /// The cores of a node: one data shard on each of `data`, none where it is no broker, and the
 /// quorum shard on `quorum`.
@@ -16,7 +18,7 @@ pub(crate) struct Layout {
 }
 
 /// Distributes the machines over the cores that the process may use (`corelane.cores`,
-/// `corelane.quorum.cores`).
+/// `corelane.quorum.cores`, `corelane.shards`).
 ///
 /// # Errors
 /// A message, if the settings ask for cores that are not there.
@@ -55,7 +57,14 @@ pub(crate) fn layout(
     } else {
         (&cores[..wanted], cores[wanted - 1])
     };
-    Ok(Layout { data: data.to_vec(), quorum })
+    let shards = match settings.corelane_shards {
+        CountOrAuto::Auto => data.len(),
+        CountOrAuto::Count(count @ 1..=SHARDS_MAX) => usize::from(count),
+        CountOrAuto::Count(count) => {
+            return Err(format!("corelane.shards={count}: expected 1 to {SHARDS_MAX}, or auto"));
+        }
+    };
+    Ok(Layout { data: data.iter().copied().cycle().take(shards).collect(), quorum })
 }
 
 #[cfg(test)]
@@ -81,6 +90,9 @@ mod tests {
             (8, "corelane.cores=3", Ok((3, 2))),
             (8, "corelane.cores=2\ncorelane.quorum.cores=1", Ok((1, 1))),
             (3, "corelane.quorum.cores=1", Ok((2, 2))),
+            (2, "corelane.shards=64", Ok((64, 1))),
+            (4, "corelane.shards=1", Ok((1, 3))),
+            (2, "corelane.shards=257", Err("corelane.shards=257")),
             (2, "corelane.cores=3", Err("corelane.cores=3")),
             (1, "corelane.quorum.cores=1", Err("corelane.quorum.cores=1")),
         ];

@@ -107,7 +107,9 @@ fn threads(plan: &NodePlan, layout: &Layout) -> Result<Vec<ThreadSpec<node::Mess
             Role::Quorum => layout.quorum,
         };
         let entry = (machine.shard, machine.build);
-        match threads.iter_mut().find(|thread| thread.core == Some(core)) {
+        // Data shards never share a thread, even on one core.
+        let is_quorum = matches!(machine.role, Role::Quorum);
+        match threads.iter_mut().rfind(|thread| is_quorum && thread.core == Some(core)) {
             Some(thread) => thread.machines.push(entry),
             None => threads.push(ThreadSpec {
                 name: format!("core-{core}"),
