@@ -21,7 +21,7 @@ import org.apache.kafka.common.serialization.LongSerializer;
  *
  * <p>Arguments: ADDRESS TOPIC PRODUCERS SECONDS. Warms up for SECONDS, prints "start", measures
  * for SECONDS and prints "stop". Then prints a line per transaction: the nanoseconds from the call
- * of commitTransaction until the consumer had the record.
+ * of flush and commitTransaction until the consumer had the record.
  */
 public class TransactionLoad {
     private static final Map<Long, Long> COMMIT_TIMES = new ConcurrentHashMap<>();
@@ -65,6 +65,8 @@ public class TransactionLoad {
             producer.beginTransaction();
             producer.send(new ProducerRecord<>(to.topic(), to.partition(), key, new byte[100]));
             COMMIT_TIMES.put(key, System.nanoTime());
+            // Without the flush, the client's EndTxn can overtake the record (docs/transactions.md).
+            producer.flush();
             producer.commitTransaction();
         }
     }
