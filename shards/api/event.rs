@@ -1,5 +1,6 @@
 //! What a driver tells a machine.
 
+use std::any::Any;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -39,6 +40,13 @@ pub enum Event<M> {
         listener: u16,
         /// Where it comes from.
         peer: SocketAddr,
+    },
+    /// Another shard has moved a connection here. It is read from now on.
+    Moved {
+        /// Its id on this shard, or none if it was closed meanwhile.
+        socket: Option<SocketId>,
+        /// The state from [`crate::SocketEffect::Move`].
+        state: Box<dyn Any + Send>,
     },
     /// An opened socket completed its TLS handshake. Nothing is received from it before this.
     Secured {

@@ -1,5 +1,6 @@
 //! Sockets as a machine sees them.
 
+use std::any::Any;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -93,6 +94,16 @@ pub enum SocketEffect {
         /// The listener whose TLS settings secure the connection; none for plaintext. `Connected`
         /// follows the handshake.
         tls: Option<Arc<str>>,
+    },
+    /// Moves an opened socket, all of whose output is sent, to another shard. That shard always
+    /// gets [`crate::Event::Moved`]. Nothing more is received here, but a `Closed` may be pending.
+    Move {
+        /// Which socket.
+        socket: SocketId,
+        /// Its new shard.
+        to: ShardId,
+        /// The machine's state of the connection.
+        state: Box<dyn Any + Send>,
     },
     /// Loads TLS settings for the whole node; answered by [`crate::Event::TlsConfigured`].
     ConfigureTls {

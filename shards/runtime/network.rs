@@ -121,7 +121,7 @@ impl Network {
             SocketEffect::StopListening { token } => {
                 self.stop_listening(tools.ring, |other| other.seat == seat && other.token == token);
             }
-            SocketEffect::HandOver { .. } => {
+            SocketEffect::HandOver { .. } | SocketEffect::Move { .. } => {
                 unreachable!("the core hands connections over itself")
             }
             SocketEffect::Connect { token, to, .. } => match to.host.parse() {

@@ -3,6 +3,7 @@
 //! The kernel's part is played here: listening sockets, a bounded window between two ends, bytes
 //! that wait because their reader does. What an end is told comes out of [`Network::told`].
 
+use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -49,6 +50,7 @@ pub(crate) enum Told {
     Accepted { token: Token, socket: SocketId, peer: SocketAddr },
     Opened { socket: SocketId, listener: u16, peer: SocketAddr },
     Connected { token: Token, result: IoResult<SocketId> },
+    Moved { socket: Option<SocketId>, state: Box<dyn Any + Send> },
     ClientConnected,
     ClientReceived { bytes: Bytes },
     Readable { socket: SocketId },
@@ -89,6 +91,7 @@ enum Arrival {
     Refusal { connection: u64 },
     Welcome { connection: u64 },
     HandedOver { connection: u64, to: Place, listener: u16 },
+    Moved { connection: u64, to: Place, state: Box<dyn Any + Send> },
     Bytes { connection: u64, side: usize, bytes: Bytes, pages: Option<Pages> },
     End { connection: u64, side: usize, reason: CloseReason },
     Pump { connection: u64, side: usize },
@@ -248,7 +251,14 @@ impl Network {
             Arrival::Refusal { connection } => self.refuse(connection),
             Arrival::Welcome { connection } => self.welcome(now, connection),
             Arrival::HandedOver { connection, to, listener } => {
-                self.open(now, connection, to, listener);
+                self.open(now, connection, to, |socket, peer| Told::Opened {
+                    socket,
+                    listener,
+                    peer,
+                });
+            }
+            Arrival::Moved { connection, to, state } => {
+                self.open(now, connection, to, |it, _| Told::Moved { socket: Some(it), state });
             }
             Arrival::Bytes { connection, side, mut bytes, pages } => {
                 if let Some(pages) = pages {
@@ -338,6 +348,26 @@ impl Network {
         self.forget_socket(place, socket);
         let at = self.faults.latency.after(now, &mut self.random);
         self.arrivals.put(at, Arrival::HandedOver { connection, to, listener });
+    }
+
+    pub(crate) fn move_socket(
+        &mut self,
+        now: Instant,
+        place: Place,
+        socket: SocketId,
+        to: Place,
+        state: Box<dyn Any + Send>,
+    ) {
+        let Some((connection, side)) = self.end_of(place, socket) else {
+            return self.told.push_back((Listener::Shard(to), Told::Moved { socket: None, state }));
+        };
+        let end = self.side(connection, side).expect("an open socket has a connection");
+        assert!(side == 1 && end.outgoing.is_empty(), "{place:?} moves {socket:?}, which is busy");
+        end.owner = Owner::BetweenShards { node: place.node };
+        (end.paused, end.read_is_due) = (false, false);
+        self.forget_socket(place, socket);
+        let at = self.faults.latency.after(now, &mut self.random);
+        self.arrivals.put(at, Arrival::Moved { connection, to, state });
     }
 
     pub(crate) fn send(
@@ -574,7 +604,13 @@ impl Network {
         }
     }
 
-    fn open(&mut self, now: Instant, connection: u64, to: Place, listener: u16) {
+    fn open(
+        &mut self,
+        now: Instant,
+        connection: u64,
+        to: Place,
+        event: impl FnOnce(SocketId, SocketAddr) -> Told,
+    ) {
         let Some(end) = self.side(connection, 1) else { return };
         if !matches!(end.owner, Owner::BetweenShards { .. }) {
             return;
@@ -582,7 +618,7 @@ impl Network {
         let socket = self.new_socket(to, connection, 1);
         let Some([connector, end]) = self.connections.get_mut(&connection) else { return };
         end.owner = Owner::Shard { place: to, socket };
-        let told = Told::Opened { socket, listener, peer: connector.address };
+        let told = event(socket, connector.address);
         self.told.push_back((Listener::Shard(to), told));
         self.hand_up(now, connection, 1);
     }

@@ -620,6 +620,9 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                 let to = Place { node: from.node, shard: to };
                 network.hand_over(now, from, socket, to, listener);
             }
+            SocketEffect::Move { socket, to, state } => {
+                network.move_socket(now, from, socket, Place { node: from.node, shard: to }, state);
+            }
             SocketEffect::Connect { token, to, .. } => network.connect(now, from, token, &to),
             // The simulated network carries plaintext and has no stores to load.
             SocketEffect::ConfigureTls { token, .. } => {
@@ -648,6 +651,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                         Told::Opened { socket, listener, peer } => {
                             Event::Opened { socket, listener, peer }
                         }
+                        Told::Moved { socket, state } => Event::Moved { socket, state },
                         Told::Connected { token, result } => Event::Connected { token, result },
                         Told::Readable { socket } => {
                             self.deliver(to, Waiting::Readable(socket));

@@ -26,5 +26,5 @@ pub use log_levels::{LogLevel, LogLevels};
 pub use map::{Map, Set};
 pub use random::Random;
 pub use slab::{Slab, Token};
-pub use time::{Duration, Instant, Now};
+pub use time::{Duration, Instant, Now, millis};
 pub use timers::{TimerId, Timers};

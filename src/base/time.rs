@@ -2,6 +2,11 @@
 
 pub use std::time::Duration;
 
+/// A config value or request field in milliseconds. Negative values count as zero.
+pub fn millis(ms: impl Into<i64>) -> Duration {
+    Duration::from_millis(u64::try_from(ms.into()).unwrap_or(0))
+}
+
 /// Monotonic time of one process, in nanoseconds since a start that has no meaning outside of it.
 ///
 /// Timers use it. It never goes back, and it says nothing about the date.
@@ -22,6 +27,14 @@ impl Instant {
     /// Nanoseconds since the start of the clock.
     pub const fn as_nanos(self) -> u64 {
         self.0
+    }
+
+    /// The earliest of the timers that are set. Every turn calls this, and unlike
+    /// `flatten().min()` it compiles to a few comparisons.
+    #[inline]
+    pub fn earliest<const N: usize>(timers: [Option<Instant>; N]) -> Option<Instant> {
+        let at = timers.iter().fold(u64::MAX, |min, it| it.map_or(min, |it| it.0.min(min)));
+        (at != u64::MAX).then_some(Self(at))
     }
 
     /// The time from `earlier` to `self`, zero when `earlier` is the later one.
@@ -55,6 +68,12 @@ pub struct Now {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_earliest_timer_ignores_unset_ones() {
+        assert_eq!(Instant::earliest([Some(Instant(2)), None, Some(Instant(1))]), Some(Instant(1)));
+        assert_eq!(Instant::earliest([None, Some(Instant::FAR_FUTURE)]), None);
+    }
 
     #[test]
     fn adding_saturates_and_since_never_underflows() {

@@ -161,6 +161,7 @@ impl Router {
     fn on_event(&mut self, cx: &mut Context<'_>, event: Event<Message>) {
         match event {
             Event::Started => {}
+            Event::Moved { .. } => unreachable!("no shard moves connections"),
             Event::Listening { token, result } => {
                 if let Some(endpoints) = self.acceptor.on_listening(cx, token, result) {
                     self.lifecycle.register(cx, endpoints, &self.log_dirs);
@@ -290,7 +291,7 @@ impl Router {
             self.acceptor.next_timer(),
             self.scheduler.next_timer(),
         ];
-        timers.into_iter().flatten().min().unwrap_or(Instant::FAR_FUTURE)
+        Instant::earliest(timers).unwrap_or(Instant::FAR_FUTURE)
     }
 
     /// The handlers, and what they may read of the other components.

@@ -345,7 +345,7 @@ impl Log {
         let first_file = self.set_aside.front().filter(|_| !is_still).map(|(due, _)| *due);
         let folder = self.removing.as_ref().and_then(|removing| removing.due);
         let cleaning = self.cleaning_resumes_at();
-        [first_file, self.retry_at, folder, cleaning].into_iter().flatten().min()
+        Instant::earliest([first_file, self.retry_at, folder, cleaning])
     }
 
     /// Does what had to wait: old files go, a log is cleaned further, and what did not fit the disk

@@ -230,7 +230,7 @@ impl<M: StateMachine> Coordinator<M> {
         let queued = self.queued.front().map(|(deadline, ..)| *deadline);
         let timers =
             [self.machine.next_timer(), self.outbox.next_deadline(), queued, self.flush_at];
-        timers.into_iter().flatten().min()
+        Instant::earliest(timers)
     }
 
     /// Runs the timers that are due.

@@ -126,6 +126,7 @@ impl Quorum {
             Event::Accepted { token, socket, .. } => {
                 self.listeners.accepted(token, socket, effects);
             }
+            Event::Moved { .. } => unreachable!("connections move between data shards"),
             Event::Opened { socket, listener, peer } => {
                 self.listeners.opened(now, socket, listener, peer);
             }

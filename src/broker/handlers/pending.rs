@@ -170,7 +170,7 @@ impl<C> PendingRequests<C> {
 
     pub(super) fn next_timer(&self, now: Instant) -> Option<Instant> {
         let all = [self.timers.next_at(), self.next_deadline_check, self.server.next_timer(now)];
-        all.into_iter().flatten().min()
+        Instant::earliest(all)
     }
 
     /// The next request that is to send its timeout response.

@@ -129,7 +129,7 @@ impl ReplicaManager {
             self.expiry.next_sweep(),
             self.verifier.next_timer(),
         ];
-        timers.into_iter().flatten().min()
+        Instant::earliest(timers)
     }
 
     pub(crate) fn take_events(&mut self) -> Vec<ReplicaEvent> {
