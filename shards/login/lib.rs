@@ -1,0 +1,1 @@
+//! Builds SASL mechanisms from the configuration, and runs their blocking parts.
