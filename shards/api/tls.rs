@@ -39,8 +39,8 @@ pub struct TlsUpdate {
 pub enum TlsUpdateMode {
     /// Only checks that they may replace the current ones.
     Validate,
-    /// As `Validate`, but a listener whose settings are unchanged uses its files' new contents.
-    Refresh,
-    /// Uses them for new connections.
+    /// Checks the same, and uses them for new connections.
     Apply,
+    /// Uses them without a comparison to the current ones: they were in effect before a restart.
+    Restore,
 }

@@ -1,0 +1,1 @@
+//! TLS with Kafka's `ssl.*` settings.
