@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes, BytesMut};
 use uring::{Completion, Operation, Ring, Socket, Wait};
 
-use crate::latency::Latencies;
-use crate::schedule::Schedule;
+use crate::Latencies;
+use crate::Schedule;
 
 /// How long the answers to the last requests may take.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);

@@ -3,8 +3,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::Latencies;
 use crate::frames::BatchShape;
-use crate::latency::Latencies;
 use crate::load::{Load, Outcome, Pace, Plan};
 use crate::servers::{Server, Target};
 use crate::wire::{Client, Topic};

@@ -3,7 +3,7 @@
 use plotters::prelude::*;
 use plotters::style::FontTransform;
 
-use crate::latency::Latencies;
+use crate::Latencies;
 use crate::servers::Target;
 
 const WIDTH: u32 = 800;

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::Latencies;
 use crate::cluster::{self, Node, Roles, retry};
-use crate::latency::Latencies;
 use crate::load::{Load, Pace, Plan};
 use crate::measure::{self, Measured, Producing, Times};
 use crate::nominal;

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::latency::Latencies;
+use crate::Latencies;
 use crate::measure::Measured;
 use crate::scenario::{Aim, Bound, Figure, Scenario};
 use crate::servers::Target;

@@ -16,8 +16,8 @@ use protocol::{
 };
 use xtask::kafka;
 
+use crate::Latencies;
 use crate::cluster::{self, Node, Roles, retry};
-use crate::latency::Latencies;
 use crate::servers::{Place, Server, Target};
 use crate::wire::{Client, succeeded};
 
