@@ -9,6 +9,7 @@ mod double;
 mod ids;
 mod log_levels;
 mod map;
+mod principal;
 mod random;
 mod slab;
 mod time;
@@ -24,6 +25,7 @@ pub use ids::{
 };
 pub use log_levels::{LogLevel, LogLevels};
 pub use map::{Map, Set};
+pub use principal::{AUDIT_LOGGER, Principal};
 pub use random::Random;
 pub use slab::{Slab, Token};
 pub use time::{Duration, Instant, Now, millis};

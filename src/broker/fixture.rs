@@ -65,6 +65,7 @@ impl Fixture {
             setup: setup(settings),
             view: Published {
                 image: Arc::default(),
+                authorizer: Default::default(),
                 placement: Placement::new(2),
                 kraft_version: 0,
                 leader: NodeId::NONE,

@@ -52,6 +52,8 @@ pub enum Message {
 pub struct Published {
     /// The cluster.
     pub image: Arc<Image>,
+    /// Decides by the ACLs of `image`.
+    pub authorizer: acl::Authorizer,
     /// Which shard owns a partition of this node.
     pub placement: Placement,
     /// The finalised level of `kraft.version`, which is not in the image.

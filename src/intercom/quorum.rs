@@ -1,7 +1,6 @@
 //! Requests from a data shard to the quorum shard, and their replies.
 
-use std::net::IpAddr;
-
+use acl::Caller;
 use base::{ProducerId, Uuid};
 use bytes::Bytes;
 use metadata::Endpoint;
@@ -32,8 +31,8 @@ pub enum QuorumRequest {
     AssignDirectories(Vec<(PartitionKey, Uuid)>),
     /// Requests controlled shutdown.
     BrokerStopping,
-    /// A request to forward and its client's address. Automatic topic creation uses it too.
-    Api(RequestFrame, IpAddr),
+    /// A request to forward and its sender. Automatic topic creation uses it too.
+    Api(RequestFrame, Caller),
     /// A block of producer ids for this shard.
     AllocateProducerIds,
     /// ISR changes, in the latest version. The quorum shard sets the broker id and epoch.

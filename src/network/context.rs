@@ -4,9 +4,10 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use acl::Caller;
 use api::SocketId;
-use base::Instant;
-use protocol::{Str, static_str};
+use base::{Instant, Principal};
+use protocol::Str;
 
 use crate::descriptor::ApiDescriptor;
 
@@ -44,21 +45,12 @@ pub struct Client {
     pub id: Option<Str>,
 }
 
-/// A `User` principal.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Principal {
-    /// The user's name.
-    pub name: Str,
-}
-
-impl Principal {
-    /// The principal of a connection without authentication.
-    pub fn anonymous() -> Self {
-        Self { name: static_str("ANONYMOUS") }
-    }
-}
-
 impl Client {
+    /// What a forwarded request carries of it.
+    pub fn caller(&self) -> Caller {
+        Caller { principal: self.principal.clone(), address: self.address.ip() }
+    }
+
     /// The connection's client under the id of its next request. Allocates only if that changes.
     pub(crate) fn with_id(cached: &mut Rc<Self>, id: Option<&str>) -> Rc<Self> {
         if cached.id.as_deref() == id {

@@ -1,5 +1,6 @@
 //! Everything that the server needs to know about an API, in one value.
 
+use acl::{Access, Operation, Permission, Resource};
 use base::Duration;
 use bytes::Bytes;
 use protocol::{ApiKey, ErrorCode, Listener, Request, RequestFrame, Str};
@@ -10,24 +11,33 @@ use crate::peers::PeerResponse;
 /// Reserved for a response that is built later and whose size the request does not bound.
 const LARGE_RESPONSE_BYTES: usize = 256 << 10;
 
-/// Declares an [`ApiDescriptor`]: the request type, its [`Routing`], its [`Class`], the
-/// [`Permission`]s that it requires, and a function that builds its error response. Without that
-/// function, the error goes into the response's top-level `error_code`.
+/// Declares an [`ApiDescriptor`]: the request type, its [`Routing`], its [`Class`], its
+/// authorization rule, and a function that builds its error response. Without that function, the
+/// error goes into the response's top-level `error_code`.
+///
+/// The rule is `Anyone`, or a list of [`Permission`]s that must not be empty. If all of them are on
+/// the cluster, the dispatcher requires one of them ([`ApiDescriptor::admits`]). Otherwise the
+/// handler checks each resource that the request names.
 #[macro_export]
 macro_rules! descriptor {
+    (@rule Anyone) => {
+        &[]
+    };
+    (@rule [$($operation:ident on $resource:ident),+]) => {
+        &[$(($crate::Operation::$operation, $crate::Resource::$resource)),+]
+    };
     ($request:ty, $routing:ident, $class:ident, $permissions:tt) => {
         $crate::descriptor!($request, $routing, $class, $permissions, |_, error| {
             type Response = <$request as protocol::Request>::Response;
             Response { error_code: error.code, ..Default::default() }
         })
     };
-    ($request:ty, $routing:ident, $class:ident,
-        [$($operation:ident on $resource:ident),*], $error_response:expr $(,)?) => {
+    ($request:ty, $routing:ident, $class:ident, $permissions:tt, $error_response:expr $(,)?) => {
         $crate::ApiDescriptor::new(
             <$request as protocol::Request>::API_KEY,
             $crate::Routing::$routing,
             $crate::Class::$class,
-            &[$(($crate::Operation::$operation, $crate::Resource::$resource)),*],
+            $crate::descriptor!(@rule $permissions),
             |frame, error| error.encode::<$request>(frame, $error_response),
         )
     };
@@ -64,38 +74,6 @@ pub enum Routing {
     Controller,
     /// The receiving controller's raft replica.
     Raft,
-}
-
-/// An ACL operation on a resource type.
-pub type Permission = (Operation, Resource);
-
-/// Kafka's ACL operations.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub enum Operation {
-    Read,
-    Write,
-    Create,
-    Delete,
-    Alter,
-    Describe,
-    ClusterAction,
-    DescribeConfigs,
-    AlterConfigs,
-    IdempotentWrite,
-    CreateTokens,
-}
-
-/// Kafka's ACL resource types.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub enum Resource {
-    Topic,
-    Group,
-    Cluster,
-    TransactionalId,
-    DelegationToken,
-    User,
 }
 
 /// An error that fails a whole request.
@@ -135,6 +113,15 @@ impl ApiDescriptor {
     /// Admission reserves memory for the response.
     pub const fn with_large_response(self) -> Self {
         Self { response_bytes: LARGE_RESPONSE_BYTES, ..self }
+    }
+
+    /// Whether the client's request may reach the handler. If not, it fails as a whole with
+    /// CLUSTER_AUTHORIZATION_FAILED.
+    pub fn admits(&self, access: Access<'_>) -> bool {
+        let Some((last, others)) = self.authorization.split_last() else { return true };
+        self.authorization.iter().any(|(_, resource)| *resource != Resource::Cluster)
+            || others.iter().any(|(operation, _)| access.quiet().allows_cluster(*operation))
+            || access.allows_cluster(last.0)
     }
 
     /// Whether only cluster members may send it.

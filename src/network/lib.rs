@@ -4,7 +4,7 @@
 //! it splits streams into requests, admits them within a memory budget and sends responses in
 //! order. An [`ApiDescriptor`] tells it about each API. [`Peers`] are outbound connections.
 //!
-//! Depends on: `base`, `protocol`, `shards/api`. Deliberately absent: request handlers.
+//! Depends on: `base`, `protocol`, `acl`, `shards/api`. Deliberately absent: request handlers.
 
 pub mod apis;
 mod bind;
@@ -19,10 +19,12 @@ mod peers;
 mod server;
 mod table;
 
+pub use acl::{Operation, Permission, Resource};
+pub use base::Principal;
 pub use bind::{Bound, bound};
 pub use class::{Class, Role};
-pub use context::{Client, Principal, RequestContext};
-pub use descriptor::{ApiDescriptor, Operation, Permission, RequestError, Resource, Routing};
+pub use context::{Client, RequestContext};
+pub use descriptor::{ApiDescriptor, RequestError, Routing};
 pub use frames::{FrameError, Frames};
 pub use log_rate::LogRateLimiter;
 pub use peers::{

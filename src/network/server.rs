@@ -11,14 +11,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use api::{Effects, Part, SocketEffect, SocketId};
-use base::{Duration, Instant, Map, Slab, TimerId, Timers, Token};
+use base::{Duration, Instant, Map, Principal, Slab, TimerId, Timers, Token};
 use bytes::Bytes;
 use protocol::{ApiKey, ProduceRequest, RequestFrame};
 
 use crate::budget::{Account, Budget, ORDINARY_REQUEST_BYTES_MAX};
 use crate::class::{Class, Role};
 use crate::connection::{Claim, Connection, Poll, Stage};
-use crate::context::{Client, Principal, RequestContext};
+use crate::context::{Client, RequestContext};
 use crate::descriptor::ApiDescriptor;
 use crate::log_rate::LogRateLimiter;
 use crate::table::ApiTable;

@@ -55,7 +55,7 @@ mod tests {
     use crate::{apis, descriptor};
 
     const FETCH: ApiDescriptor =
-        descriptor!(protocol::FetchRequest, Partitions, Fetch, []).used_by_nodes();
+        descriptor!(protocol::FetchRequest, Partitions, Fetch, Anyone).used_by_nodes();
 
     #[test]
     fn nodes_are_told_from_clients_by_the_header() {

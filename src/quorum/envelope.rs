@@ -2,11 +2,12 @@
 
 use std::net::IpAddr;
 
+use acl::Caller;
+use base::Principal;
 use bytes::{BufMut, Bytes, BytesMut};
-use network::Principal;
 use protocol::{
     DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse, ErrorCode, Message as _, Reader,
-    RequestFrame, Writer, static_str,
+    RequestFrame, Writer,
 };
 
 use crate::request::{ResponseFrame, codec_error, decode, encode};
@@ -21,18 +22,14 @@ const OVERHEAD_BYTES_MAX: usize = 64;
 pub(crate) struct Forwarded {
     pub(crate) frame: RequestFrame,
     /// `None` if the client's principal or address is invalid.
-    pub(crate) principal: Option<Principal>,
+    pub(crate) caller: Option<Caller>,
 }
 
-pub(crate) fn wrap_request(
-    frame: &RequestFrame,
-    principal: &Principal,
-    client: IpAddr,
-) -> EnvelopeRequest {
+pub(crate) fn wrap_request(frame: &RequestFrame, caller: &Caller) -> EnvelopeRequest {
     EnvelopeRequest {
         request_data: frame.to_bytes(),
-        request_principal: Some(encode_principal(principal)),
-        client_host_address: match client {
+        request_principal: encode_principal(&caller.principal),
+        client_host_address: match caller.address {
             IpAddr::V4(address) => Bytes::copy_from_slice(&address.octets()),
             IpAddr::V6(address) => Bytes::copy_from_slice(&address.octets()),
         },
@@ -44,9 +41,10 @@ pub(crate) fn unwrap_request(envelope: &RequestFrame) -> Result<Forwarded, Strin
     let request: EnvelopeRequest = decode(envelope)?;
     let frame = RequestFrame::decode(request.request_data)
         .map_err(|error| codec_error::<EnvelopeRequest>(envelope, error))?;
-    let has_address = matches!(request.client_host_address.len(), 4 | 16);
-    let principal = request.request_principal.and_then(decode_principal).filter(|_| has_address);
-    Ok(Forwarded { frame, principal })
+    let address = decode_address(&request.client_host_address);
+    let principal = request.request_principal.and_then(decode_principal);
+    let caller = principal.zip(address).map(|(principal, address)| Caller { principal, address });
+    Ok(Forwarded { frame, caller })
 }
 
 /// The response to `envelope` that carries the length-prefixed `response`.
@@ -71,20 +69,29 @@ pub(crate) fn unwrap_response(response_data: &Bytes) -> Bytes {
     frame.freeze()
 }
 
-fn encode_principal(principal: &Principal) -> Bytes {
+/// `None` if the name is too long for the protocol. The controller then rejects the Envelope.
+fn encode_principal(principal: &Principal) -> Option<Bytes> {
     let principal = DefaultPrincipalData {
-        r#type: static_str("User"),
+        r#type: principal.kind.clone(),
+        token_authenticated: principal.is_token_authenticated,
         name: principal.name.clone(),
         ..DefaultPrincipalData::default()
     };
     let mut writer = Writer::with_capacity(32);
     writer.i16(PRINCIPAL_VERSION);
     principal.encode(&mut writer, PRINCIPAL_VERSION);
-    writer.finish().expect("user names are short").into_bytes()
+    Some(writer.finish().ok()?.into_bytes())
 }
 
 fn decode_principal(principal: Bytes) -> Option<Principal> {
     let mut reader = Reader::new(principal);
     let version = reader.i16().ok().filter(|version| *version == PRINCIPAL_VERSION)?;
-    Some(Principal { name: DefaultPrincipalData::decode(&mut reader, version).ok()?.name })
+    let data = DefaultPrincipalData::decode(&mut reader, version).ok()?;
+    let is_token_authenticated = data.token_authenticated;
+    Some(Principal { kind: data.r#type, name: data.name, is_token_authenticated })
+}
+
+fn decode_address(octets: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(octets).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from)).ok()
 }

@@ -156,6 +156,11 @@ impl Listeners {
         }
     }
 
+    /// The sender of a request that has no response yet.
+    pub(crate) fn caller(&self, id: Token) -> acl::Caller {
+        self.server.context(id).expect("the request is pending").client.caller()
+    }
+
     /// Keeps a request's memory charged until its response, even if its client disconnects.
     pub(crate) fn hold(&mut self, now: Now, id: Token, frame: RequestFrame) -> PendingRequest {
         self.server.hold(id);
@@ -163,8 +168,7 @@ impl Listeners {
         PendingRequest {
             received_at: now.mono,
             from: Requester::Client(id),
-            principal: client.principal.clone(),
-            body: Box::new(QuorumRequest::Api(frame, client.address.ip())),
+            body: Box::new(QuorumRequest::Api(frame, client.caller())),
         }
     }
 

@@ -31,6 +31,12 @@ pub struct QuorumParams {
 }
 
 impl QuorumParams {
+    /// The node's authorizer before it has any ACLs.
+    pub(crate) fn authorizer(&self) -> acl::Authorizer {
+        let authorizer = acl::Authorizer::new(self.config.settings().originals());
+        authorizer.expect("the settings were checked at startup")
+    }
+
     /// The part that the `controller` crate needs.
     pub(crate) fn controller(&self) -> controller::Params {
         controller::Params {

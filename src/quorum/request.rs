@@ -1,12 +1,12 @@
 //! Requests as they pass between the shard's components.
 
 use std::fmt::{Debug, Display};
-use std::net::Ipv4Addr;
 
+use acl::Caller;
 use base::{Duration, Instant, ShardId, Token};
 use bytes::Bytes;
 use intercom::QuorumRequest;
-use network::{PeerRequest, Principal};
+use network::PeerRequest;
 use protocol::{ApiKey, Request, RequestFrame, encode_response};
 
 /// How long a request waits for the active controller, retries included.
@@ -31,14 +31,13 @@ pub(crate) enum Requester {
 pub(crate) struct PendingRequest {
     pub(crate) received_at: Instant,
     pub(crate) from: Requester,
-    pub(crate) principal: Principal,
     pub(crate) body: Box<QuorumRequest>,
 }
 
 impl PendingRequest {
-    /// A request from within this process. These carry no principal.
+    /// A request from within this process.
     pub(crate) fn internal(now: Instant, from: Requester, body: Box<QuorumRequest>) -> Self {
-        Self { received_at: now, from, principal: Principal::anonymous(), body }
+        Self { received_at: now, from, body }
     }
 }
 
@@ -93,7 +92,7 @@ impl ControllerRequest {
     pub(crate) fn into_loopback(self, now: Instant) -> PendingRequest {
         let (api_key, frame) = self.body.to_frame();
         let from = Requester::Loopback { purpose: self.purpose, api_key, version: frame.version };
-        let body = QuorumRequest::Api(frame, Ipv4Addr::LOCALHOST.into());
+        let body = QuorumRequest::Api(frame, Caller::node());
         PendingRequest::internal(now, from, Box::new(body))
     }
 }

@@ -205,10 +205,10 @@ impl Quorum {
                 self.broker.shut_down(now.mono, from, self.driver.is_disk_full());
                 self.route_broker_events(now, effects);
             }
-            QuorumRequest::Api(frame, _)
+            QuorumRequest::Api(frame, caller)
                 if matches!(handlers::destination(&frame), Destination::ThisNode) =>
             {
-                self.handle_locally(now, from, &frame, effects);
+                self.handle_locally(now, from, &frame, &caller, effects);
             }
             _ => self.queue.push(PendingRequest::internal(now.mono, from, body)),
         }
@@ -223,7 +223,7 @@ impl Quorum {
                     self.queue.push(self.listeners.hold(now, id, frame));
                 }
                 Destination::Controller | Destination::ThisNode => {
-                    self.handle_locally(now, from, &frame, effects);
+                    self.handle_locally(now, from, &frame, &self.listeners.caller(id), effects);
                 }
             }
         }
@@ -252,10 +252,12 @@ impl Quorum {
         now: Now,
         from: Requester,
         frame: &RequestFrame,
+        caller: &acl::Caller,
         effects: &mut Effects<Message>,
     ) {
         let has_caught_up = self.publisher.image().is_some();
-        let response = self.handlers.handle_locally(now, &self.driver, has_caught_up, frame);
+        let response =
+            self.handlers.handle_locally(now, &self.driver, has_caught_up, frame, caller);
         self.publish_log_levels(effects);
         self.reply(now, from, QuorumReply::Api(response), effects);
     }
@@ -396,9 +398,9 @@ impl Quorum {
             match (request.from, &*request.body) {
                 (
                     Requester::Client(_) | Requester::Loopback { .. },
-                    QuorumRequest::Api(frame, _),
+                    QuorumRequest::Api(frame, caller),
                 ) => {
-                    self.handle_locally(now, request.from, frame, effects);
+                    self.handle_locally(now, request.from, frame, caller, effects);
                 }
                 _ => self.queue.push(request),
             }
@@ -421,6 +423,7 @@ impl Quorum {
                 return self.driver.fail(message, effects);
             }
             self.publisher.update(image, &self.broker.usable_directories(image));
+            self.handlers.set_authorizer(self.publisher.authorizer());
             self.post(effects);
         }
         while let Some(active) = &mut self.active

@@ -1,6 +1,5 @@
 //! Fixtures for the components' tests.
 
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use base::{Duration, Instant, Now, Random, ShardId, Token, Uuid};
@@ -97,7 +96,7 @@ pub(crate) fn frame<R: Request>(request: &R) -> RequestFrame {
 }
 
 pub(crate) fn api<R: Request>(request: &R) -> QuorumRequest {
-    QuorumRequest::Api(frame(request), Ipv4Addr::LOCALHOST.into())
+    QuorumRequest::Api(frame(request), acl::Caller::default())
 }
 
 pub(crate) fn pending(body: QuorumRequest) -> PendingRequest {

@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,7 +13,6 @@ use config::BrokerConfig;
 use fakeworld::{Crash, Exit, FaultPlan, Seat, Trouble, World, WorldEvent, WorldOptions};
 use intercom::{Endpoint, Message, Published, QuorumReply, QuorumRequest, Reply, Request};
 use metadata::{Record, SecurityProtocol, VersionedRecord};
-use network::Principal;
 use protocol::create_topics_request::CreatableTopic;
 use protocol::describe_quorum_request::{PartitionData, TopicData};
 use protocol::{
@@ -260,7 +258,7 @@ fn create(name: &str, num_partitions: i32) -> QuorumRequest {
 /// A request as a client sends it.
 fn api<R: protocol::Request>(request: &R, version: i16) -> QuorumRequest {
     let frame = RequestFrame::of(1, None, version, request).expect("it is carried");
-    QuorumRequest::Api(frame, Ipv4Addr::LOCALHOST.into())
+    QuorumRequest::Api(frame, acl::Caller::default())
 }
 
 fn response_of<R: protocol::Request>(reply: &QuorumReply, version: i16) -> R::Response {
@@ -692,8 +690,7 @@ fn voters_can_be_changed_through_a_broker() {
     };
     let asked = api(&remove, 0);
     let QuorumRequest::Api(frame, _) = &asked else { unreachable!("it is one") };
-    let envelope =
-        crate::envelope::wrap_request(frame, &Principal::anonymous(), Ipv4Addr::LOCALHOST.into());
+    let envelope = crate::envelope::wrap_request(frame, &acl::Caller::default());
     let envelope = api(&envelope, 0);
     let received = cluster.start(vec![ready(), asked, envelope]);
     cluster.run_until(&received, 3);

@@ -4,8 +4,8 @@
 //! that is dropped because of a limit is queued again when its client retries.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::net::IpAddr;
 
+use acl::Caller;
 use base::{Duration, Instant};
 
 use crate::topics;
@@ -17,12 +17,12 @@ const BATCH_TOPICS_MAX: usize = 100;
 /// A topic that stayed queued for this long is dropped, since its client may have left.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The client whose controller mutation quota a creation counts against.
+/// The client whose permissions and controller mutation quota apply to a creation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Requester {
     /// None for a topic that the broker itself needs.
     pub(crate) client_id: Option<String>,
-    pub(crate) address: IpAddr,
+    pub(crate) caller: Caller,
 }
 
 /// The topics of one CreateTopics request.
@@ -106,7 +106,7 @@ mod tests {
     const NOW: Instant = Instant::ZERO;
 
     fn client(id: &str) -> Requester {
-        Requester { client_id: Some(id.to_owned()), address: [127, 0, 0, 1].into() }
+        Requester { client_id: Some(id.to_owned()), caller: Caller::default() }
     }
 
     fn drain(creation: &mut CreationQueue, now: Instant) -> Vec<Vec<String>> {

@@ -2,6 +2,7 @@
 
 use std::fmt::Debug;
 
+use acl::{Access, AuditLog, Caller};
 use api::{FileEffect, Part, Space};
 use base::{Duration, Instant, ShardId, Token};
 use bytes::Bytes;
@@ -30,6 +31,7 @@ pub(crate) struct NodeState<'a> {
 /// State that handlers keep between requests.
 #[derive(Debug)]
 pub(super) struct Caches {
+    pub(super) audit: AuditLog,
     pub(super) sessions: Sessions,
     pub(super) producer_ids: ProducerIds,
     pub(super) topic_creator: TopicCreator,
@@ -110,6 +112,18 @@ impl<'a> Exchange<'a> {
         self.requests.server().context(self.id).expect("the request is pending")
     }
 
+    /// The client's permissions.
+    pub(super) fn access(&self) -> Access<'_> {
+        let view = self.cx.view.expect("there is an image before there are connections");
+        let RequestContext { client, api, .. } = self.request();
+        let access = Access::new(&view.authorizer, &client.principal, client.address.ip());
+        access.audited(&self.caches.audit, self.cx.now.mono, api.key)
+    }
+
+    pub(super) fn caller(&self) -> Caller {
+        self.request().client.caller()
+    }
+
     pub(super) fn listener(&self) -> &str {
         &self.request().client.listener
     }
@@ -180,14 +194,15 @@ impl Exchange<'_> {
         self.cx.files.file(self.cx.effects, effect, |id| FileStep::Space(id, directory));
     }
 
-    /// Creates topics in the background. They count against the quota of `client_id`.
+    /// Creates topics in the background, with the permissions and the quota of `caller`.
     pub(super) fn auto_create<'t>(
         &mut self,
+        caller: Caller,
         client_id: Option<&str>,
         topics: impl IntoIterator<Item = &'t str>,
     ) {
-        let (address, config) = (self.request().client.address.ip(), self.config());
-        self.caches.topic_creator.enqueue(self.cx.now.mono, client_id, address, topics);
+        let config = self.config();
+        self.caches.topic_creator.enqueue(self.cx.now.mono, client_id, caller, topics);
         if !self.node.is_stopping {
             self.caches.topic_creator.send_next(&mut self.cx, config);
         }

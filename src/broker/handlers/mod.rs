@@ -55,6 +55,7 @@ impl Handlers {
         let node_slots = setup.config.simple.max_incremental_fetch_session_cache_slots;
         let slots = usize::try_from(node_slots).unwrap_or(0).div_ceil(setup.data_shards.into());
         let caches = Caches {
+            audit: Default::default(),
             sessions: Sessions::new(slots, random.fork("sessions")),
             producer_ids: Default::default(),
             topic_creator: Default::default(),

@@ -1,8 +1,7 @@
 //! The CreateTopics requests of automatic topic creation. They belong to the shard and not to the
 //! client request that triggered them.
 
-use std::net::IpAddr;
-
+use acl::Caller;
 use base::Instant;
 use bytes::Bytes;
 use config::BrokerConfig;
@@ -32,11 +31,11 @@ impl TopicCreator {
         &mut self,
         now: Instant,
         client_id: Option<&str>,
-        address: IpAddr,
+        caller: Caller,
         topics: impl IntoIterator<Item = &'a str>,
     ) {
         let client_id = client_id.map(str::to_owned);
-        let requester = Requester { client_id, address };
+        let requester = Requester { client_id, caller };
         for topic in topics {
             self.queue.enqueue(now, &requester, topic);
         }
@@ -59,12 +58,12 @@ impl TopicCreator {
     /// Sends the next batch unless one is in flight.
     pub(super) fn send_next(&mut self, cx: &mut Context<'_>, config: &BrokerConfig) {
         let Some(batch) = self.queue.next_batch(cx.now.mono) else { return };
-        let Batch { requester: Requester { client_id, address }, topics, .. } = batch;
+        let Batch { requester: Requester { client_id, caller }, topics, .. } = batch;
         let topics = topics.iter().map(|name| new_topic(config, name)).collect();
         let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
         let frame = RequestFrame::of(0, client_id.map(Str::from), VERSION, &request);
         let frame = frame.expect("the newest version carries everything");
-        cx.request_quorum(QuorumRequest::Api(frame, address));
+        cx.request_quorum(QuorumRequest::Api(frame, caller));
     }
 }
 

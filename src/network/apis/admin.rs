@@ -9,9 +9,9 @@ use crate::descriptor;
 use crate::descriptor::{ApiDescriptor, RequestError};
 
 pub const API_VERSIONS: ApiDescriptor =
-    descriptor!(ApiVersionsRequest, Local, Handshake, []).used_by_nodes();
+    descriptor!(ApiVersionsRequest, Local, Handshake, Anyone).used_by_nodes();
 pub const DESCRIBE_CLUSTER: ApiDescriptor =
-    descriptor!(DescribeClusterRequest, Local, Query, [], describe_cluster_error);
+    descriptor!(DescribeClusterRequest, Local, Query, Anyone, describe_cluster_error);
 
 fn describe_cluster_error(
     _: DescribeClusterRequest,

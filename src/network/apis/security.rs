@@ -71,6 +71,6 @@ fn alter_user_scram_credentials_error(
 pub const CREATE_DELEGATION_TOKEN: ApiDescriptor =
     descriptor!(CreateDelegationTokenRequest, Controller, Controller, [CreateTokens on User]);
 pub const RENEW_DELEGATION_TOKEN: ApiDescriptor =
-    descriptor!(RenewDelegationTokenRequest, Controller, Controller, []);
+    descriptor!(RenewDelegationTokenRequest, Controller, Controller, Anyone);
 pub const EXPIRE_DELEGATION_TOKEN: ApiDescriptor =
-    descriptor!(ExpireDelegationTokenRequest, Controller, Controller, []);
+    descriptor!(ExpireDelegationTokenRequest, Controller, Controller, Anyone);

@@ -11,12 +11,14 @@ use super::*;
 
 const MB: usize = 1 << 20;
 const APIS: [&ApiDescriptor; 7] = [
-    &crate::descriptor!(WriteTxnMarkersRequest, Partitions, Marker, [], |_, _| Default::default()),
-    &crate::descriptor!(AddPartitionsToTxnRequest, Coordinator, Group, [])
+    &crate::descriptor!(WriteTxnMarkersRequest, Partitions, Marker, Anyone, |_, _| {
+        Default::default()
+    }),
+    &crate::descriptor!(AddPartitionsToTxnRequest, Coordinator, Group, Anyone)
         .with_node_class(Class::Verification),
-    &crate::descriptor!(ProduceRequest, Partitions, Produce, [], |_, _| Default::default()),
-    &crate::descriptor!(FetchRequest, Partitions, Fetch, []).used_by_nodes(),
-    &crate::descriptor!(MetadataRequest, Local, Query, []),
+    &crate::descriptor!(ProduceRequest, Partitions, Produce, Anyone, |_, _| Default::default()),
+    &crate::descriptor!(FetchRequest, Partitions, Fetch, Anyone).used_by_nodes(),
+    &crate::descriptor!(MetadataRequest, Local, Query, Anyone),
     &crate::apis::API_VERSIONS,
     &crate::apis::CREATE_TOPICS,
 ];

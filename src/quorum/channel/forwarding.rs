@@ -22,12 +22,12 @@ pub(crate) fn start(
     broker: NodeId,
     broker_epoch: Option<i64>,
 ) -> ControllerRequest {
-    let (body, principal) = (QuorumRequest::clone(&request.body), request.principal.clone());
+    let body = QuorumRequest::clone(&request.body);
     let purpose = queue.forward(request);
     let (broker_id, broker_epoch) = (broker.0, broker_epoch.unwrap_or(-1));
     match body {
-        QuorumRequest::Api(frame, client) => {
-            ControllerRequest::new(purpose, envelope::wrap_request(&frame, &principal, client))
+        QuorumRequest::Api(frame, caller) => {
+            ControllerRequest::new(purpose, envelope::wrap_request(&frame, &caller))
         }
         QuorumRequest::AllocateProducerIds => ControllerRequest::new(
             purpose,

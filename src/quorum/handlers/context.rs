@@ -1,11 +1,13 @@
 //! What each kind of handler may access.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
-use base::{LogLevels, Now, Random};
+use acl::{Access, AuditLog, Authorizer};
+use base::{LogLevels, Now, Principal, Random};
 use controller::{Params, Route};
 use metadata::Image;
-use network::Principal;
+use protocol::ApiKey;
 use raft::Raft;
 
 use crate::active::ActiveController;
@@ -14,6 +16,7 @@ use crate::raft_driver::RaftDriver;
 /// For handlers that any node may run. It gives no access to the metadata log.
 pub(super) struct LocalContext<'a> {
     pub(super) now: Now,
+    pub(super) access: Access<'a>,
     pub(super) params: &'a Params,
     pub(super) raft: &'a Raft,
     /// The committed image.
@@ -28,6 +31,10 @@ pub(super) struct WriteContext<'a> {
     pub(super) now: Now,
     /// The original client, also for a forwarded request.
     pub(super) principal: Principal,
+    pub(super) address: IpAddr,
+    pub(super) api: ApiKey,
+    pub(super) authorizer: &'a Authorizer,
+    pub(super) audit: &'a AuditLog,
     pub(super) route: Route,
     pub(super) params: &'a Params,
     pub(super) active: &'a mut ActiveController,
@@ -36,14 +43,29 @@ pub(super) struct WriteContext<'a> {
     pub(super) log_levels: &'a mut Arc<LogLevels>,
 }
 
+impl<'a> LocalContext<'a> {
+    /// The client's permissions.
+    pub(super) fn access(&self) -> Access<'a> {
+        self.access
+    }
+}
+
 impl WriteContext<'_> {
+    /// The original client's permissions, by the committed ACLs.
+    pub(super) fn access(&self) -> Access<'_> {
+        let access = Access::new(self.authorizer, &self.principal, self.address);
+        access.audited(self.audit, self.now.mono, self.api)
+    }
+
     /// The image including uncommitted records.
     pub(super) fn image(&self) -> &Image {
         self.driver.timeline().applied()
     }
 
     pub(super) fn local(&mut self) -> LocalContext<'_> {
+        let access = Access::new(self.authorizer, &self.principal, self.address);
         LocalContext {
+            access: access.audited(self.audit, self.now.mono, self.api),
             now: self.now,
             params: self.params,
             raft: self.driver.raft(),

@@ -12,6 +12,7 @@ mod tests;
 
 use std::sync::Arc;
 
+use acl::{Access, AuditLog, Authorizer, Caller};
 use base::{LogLevels, Now, Random};
 use bytes::Bytes;
 use controller::{Params, Proposal, Route};
@@ -66,13 +67,25 @@ pub(crate) fn error_response(
 #[derive(Debug)]
 pub(crate) struct Handlers {
     params: Params,
+    authorizer: Authorizer,
+    audit: AuditLog,
     random: Random,
     log_levels: Arc<LogLevels>,
 }
 
 impl Handlers {
     pub(crate) fn new(params: &QuorumParams, random: Random) -> Self {
-        Self { params: params.controller(), random, log_levels: Arc::clone(&params.log_levels) }
+        Self {
+            params: params.controller(),
+            authorizer: params.authorizer(),
+            audit: AuditLog::default(),
+            random,
+            log_levels: Arc::clone(&params.log_levels),
+        }
+    }
+
+    pub(crate) fn set_authorizer(&mut self, authorizer: &Authorizer) {
+        self.authorizer = authorizer.clone();
     }
 
     pub(crate) fn log_levels(&self) -> &Arc<LogLevels> {
@@ -86,10 +99,13 @@ impl Handlers {
         driver: &RaftDriver,
         has_caught_up: bool,
         frame: &RequestFrame,
+        caller: &Caller,
     ) -> ResponseFrame {
-        if let (_, Handler::Node(handle) | Handler::Read(handle)) = table::find(frame)? {
+        if let (api, Handler::Node(handle) | Handler::Read(handle)) = table::find(frame)? {
+            let access = Access::new(&self.authorizer, &caller.principal, caller.address);
             let mut cx = LocalContext {
                 now,
+                access: access.audited(&self.audit, now.mono, api.key),
                 params: &self.params,
                 raft: driver.raft(),
                 image: driver.timeline().stable(),
@@ -113,12 +129,16 @@ impl Handlers {
         driver: &mut RaftDriver,
         request: PendingRequest,
     ) {
-        let QuorumRequest::Api(frame, _) = &*request.body else {
+        let QuorumRequest::Api(frame, caller) = &*request.body else {
             unreachable!("{request:?} is not encoded")
         };
         let mut cx = WriteContext {
             now,
-            principal: request.principal.clone(),
+            principal: caller.principal.clone(),
+            address: caller.address,
+            api: frame.api_key.expect("the server accepted it"),
+            authorizer: &self.authorizer,
+            audit: &self.audit,
             // This node's own broker forwards without an Envelope.
             route: match request.from {
                 Requester::Shard { .. } => Route::Forwarded,
@@ -163,14 +183,16 @@ fn dispatch(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> Result<Outcome, 
 }
 
 fn dispatch_envelope(cx: &mut WriteContext<'_>, outer: &RequestFrame) -> Result<Outcome, String> {
-    let Forwarded { frame, principal } = envelope::unwrap_request(outer)?;
-    let outcome = match (principal, table::entry(&frame)) {
+    let Forwarded { frame, caller } = envelope::unwrap_request(outer)?;
+    let outcome = match (caller, table::entry(&frame)) {
         (None, _) => Err("the client's principal or address is invalid".to_owned()),
         (_, Ok((api, Handler::Envelope | Handler::Node(_)))) => {
             Err(format!("{} cannot be forwarded", api.key))
         }
-        (Some(principal), _) => {
-            (cx.principal, cx.route) = (principal, Route::Forwarded);
+        (_, Err(error)) => Err(error),
+        (Some(Caller { principal, address }), Ok((api, _))) => {
+            (cx.principal, cx.address) = (principal, address);
+            (cx.api, cx.route) = (api.key, Route::Forwarded);
             dispatch(cx, &frame)
         }
     };

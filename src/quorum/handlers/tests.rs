@@ -1,7 +1,5 @@
-use std::net::Ipv4Addr;
-
 use base::{Offset, Uuid};
-use network::{Principal, Routing};
+use network::Routing;
 use protocol::create_acls_request::AclCreation;
 use protocol::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use protocol::{
@@ -16,11 +14,17 @@ use crate::testing::{NOW, api, config, frame, params, pending, response_body};
 fn on_standby<R: Request>(request: &R) -> R::Response {
     let mut handlers = Handlers::new(&params(), Random::new(1));
     let driver = RaftDriver::new(&params());
-    response_body::<R>(handlers.handle_locally(NOW, &driver, true, &frame(request)))
+    response_body::<R>(handlers.handle_locally(
+        NOW,
+        &driver,
+        true,
+        &frame(request),
+        &Caller::default(),
+    ))
 }
 
 fn wrap<R: Request>(request: &R) -> EnvelopeRequest {
-    envelope::wrap_request(&frame(request), &Principal::anonymous(), Ipv4Addr::LOCALHOST.into())
+    envelope::wrap_request(&frame(request), &acl::Caller::default())
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod placement;
 
 use std::sync::Arc;
 
+use acl::Authorizer;
 use api::{Effect, Effects};
 use base::{LogLevels, NodeId, Offset, ShardId, Uuid};
 use intercom::{Message, Published};
@@ -21,6 +22,7 @@ pub(crate) struct Publisher {
     data_shards: u16,
     /// `None` until the node has caught up with the metadata log.
     image: Option<Arc<Image>>,
+    authorizer: Authorizer,
     placer: ShardPlacer,
     log_levels: Arc<LogLevels>,
 }
@@ -31,6 +33,7 @@ impl Publisher {
             node: params.config.node_id,
             data_shards: params.data_shards,
             image: None,
+            authorizer: params.authorizer(),
             placer: ShardPlacer::new(params.data_shards),
             log_levels: Arc::clone(&params.log_levels),
         }
@@ -40,6 +43,10 @@ impl Publisher {
         self.image.as_deref()
     }
 
+    pub(crate) fn authorizer(&self) -> &Authorizer {
+        &self.authorizer
+    }
+
     pub(crate) fn has_published(&self, image: &Arc<Image>) -> bool {
         self.image.as_ref().is_some_and(|published| Arc::ptr_eq(published, image))
     }
@@ -47,6 +54,7 @@ impl Publisher {
     /// Adopts a committed image: logs what changed, and assigns new replicas to shards and to
     /// `directories`.
     pub(crate) fn update(&mut self, image: &Arc<Image>, directories: &[Uuid]) {
+        self.authorizer.update(image.acls());
         let previous = self.image.replace(Arc::clone(image));
         let topics = image.topics_changed_since(&previous.clone().unwrap_or_default());
         changes::between(previous.as_deref(), image, &topics).iter().for_each(Event::log);
@@ -95,6 +103,7 @@ impl Publisher {
         let Some(image) = &self.image else { return };
         let published = Published {
             image: Arc::clone(image),
+            authorizer: self.authorizer.clone(),
             placement: self.placer.placement().clone(),
             kraft_version: raft.kraft_version(),
             leader: raft.election().leader,

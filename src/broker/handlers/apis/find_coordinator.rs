@@ -46,7 +46,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     if exchange.cx.partition_count(topic) > 0 {
         lookup.respond(exchange);
     } else {
-        exchange.auto_create(None, [topic]);
+        exchange.auto_create(acl::Caller::node(), None, [topic]);
         exchange.set_timer(exchange.cx.now.mono + CREATION_TIMEOUT);
         exchange.await_metadata();
         exchange.wait(Box::new(lookup));

@@ -9,14 +9,14 @@ use crate::handlers::exchange::Exchange;
 
 /// Forwards the request and its response without decoding either.
 pub(super) fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
-    let request = QuorumRequest::Api(frame.clone(), exchange.request().client.address.ip());
+    let request = QuorumRequest::Api(frame.clone(), exchange.caller());
     exchange.send_to_quorum(request, |exchange, reply| exchange.respond_encoded(frame_of(reply)));
     Ok(())
 }
 
 /// Forwards a part of a request. [`response`] decodes the reply.
 pub(super) fn send(exchange: &mut Exchange<'_>, part: RequestFrame) {
-    let request = QuorumRequest::Api(part, exchange.request().client.address.ip());
+    let request = QuorumRequest::Api(part, exchange.caller());
     exchange.send(exchange.cx.setup.quorum, Request::Quorum(Box::new(request)));
 }
 

@@ -34,7 +34,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             .iter()
             .filter(|topic| topic.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
             .filter_map(|topic| topic.name.as_deref());
-        exchange.auto_create(frame.client_id.as_deref(), missing);
+        exchange.auto_create(exchange.caller(), frame.client_id.as_deref(), missing);
     }
     exchange.respond::<MetadataRequest>(&response);
     Ok(())

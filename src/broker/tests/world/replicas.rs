@@ -171,6 +171,7 @@ impl Quorum {
             self.published = offset;
             let published = Published {
                 image: Arc::new(image),
+                authorizer: Default::default(),
                 placement: self.placement.clone(),
                 kraft_version: 1,
                 leader: NodeId(1),

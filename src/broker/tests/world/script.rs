@@ -83,6 +83,7 @@ impl Script {
         for to in (0..self.heard_by).map(ShardId) {
             let published = Published {
                 image: Arc::clone(&image),
+                authorizer: Default::default(),
                 placement: self.placement.clone(),
                 kraft_version: 1,
                 leader: NodeId(1),

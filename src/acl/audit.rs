@@ -1,0 +1,81 @@
+//! The audit log of authorization decisions.
+
+use std::cell::Cell;
+use std::net::IpAddr;
+
+use base::{AUDIT_LOGGER, Duration, Instant, Principal};
+use protocol::ApiKey;
+
+use crate::authorizer::Decision;
+use crate::permission::Permission;
+
+/// One request can name 200,000 resources, whose lines would displace the rest of the log.
+const DENIALS_PER_SECOND_MAX: u32 = 100;
+/// Longer resource names are truncated in the log.
+const NAME_BYTES_MAX: usize = 255;
+
+/// Logs one shard's decisions: denials at INFO with a rate limit, and grants at DEBUG.
+#[derive(Debug, Default)]
+pub struct AuditLog {
+    second_start: Cell<Option<Instant>>,
+    logged: Cell<u32>,
+    suppressed: Cell<u64>,
+}
+
+impl AuditLog {
+    pub(crate) fn record(
+        &self,
+        now: Instant,
+        api: ApiKey,
+        principal: &Principal,
+        address: IpAddr,
+        (operation, resource): Permission,
+        name: &str,
+        rule: Decision,
+    ) {
+        // Fields of type `&str` are quoted and escaped.
+        let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
+        if rule.is_allowed() {
+            tracing::debug!(
+                target: AUDIT_LOGGER,
+                principal = ?principal.to_string(), host = %address.to_canonical(),
+                ?operation, ?resource, name, %api, ?rule,
+                "access allowed"
+            );
+        } else if let Some(suppressed) = self.admit(now) {
+            tracing::info!(
+                target: AUDIT_LOGGER,
+                principal = ?principal.to_string(), host = %address.to_canonical(),
+                ?operation, ?resource, name, %api, ?rule, suppressed,
+                "access denied"
+            );
+        }
+    }
+
+    /// If a denial may be logged now, returns how many were suppressed since the last one.
+    fn admit(&self, now: Instant) -> Option<u64> {
+        if self.second_start.get().is_none_or(|start| now.since(start) >= Duration::from_secs(1)) {
+            self.second_start.set(Some(now));
+            self.logged.set(0);
+        }
+        if self.logged.get() == DENIALS_PER_SECOND_MAX {
+            self.suppressed.set(self.suppressed.get() + 1);
+            return None;
+        }
+        self.logged.set(self.logged.get() + 1);
+        Some(self.suppressed.take())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn denials_over_the_limit_are_counted_in_the_next_line() {
+        let log = AuditLog::default();
+        assert_eq!((0..130).filter_map(|_| log.admit(Instant::ZERO)).count(), 100);
+        let later = Instant::ZERO + Duration::from_secs(1);
+        assert_eq!([log.admit(later), log.admit(later)], [Some(30), Some(0)]);
+    }
+}
