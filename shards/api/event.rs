@@ -62,6 +62,13 @@ pub enum Event<M> {
         /// The error message names the listener and the cause. That listener is unchanged.
         result: Result<(), String>,
     },
+    /// A host name was looked up.
+    Resolved {
+        /// The token of the [`crate::SocketEffect::Resolve`].
+        token: Token,
+        /// At least one address, or why there is none.
+        result: IoResult<Vec<SocketAddr>>,
+    },
     /// A connection that this machine asked for is there, and read from now on, or failed.
     Connected {
         /// The token of the [`crate::SocketEffect::Connect`].

@@ -1,7 +1,7 @@
 //! What every shard is.
 
 use crate::{Effects, Event, SocketId};
-use base::Now;
+use base::{Duration, Now};
 
 /// A state machine: everything that Corelane decides, it decides inside one of these.
 ///
@@ -26,6 +26,17 @@ pub trait Machine {
     fn receive_window(&self, socket: SocketId) -> usize {
         let _ = socket;
         usize::MAX
+    }
+
+    /// Whether the driver is to call [`Machine::turn_took`], which costs a clock read per turn.
+    fn times_turns(&self) -> bool {
+        false
+    }
+
+    /// How long the core's last turn took, including its effects. The machine may have had no
+    /// event in it.
+    fn turn_took(&mut self, duration: Duration) {
+        let _ = duration;
     }
 
     /// Named gauges of what the machine holds for clients. Each returns to zero once the clients

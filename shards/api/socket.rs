@@ -85,6 +85,13 @@ pub enum SocketEffect {
         /// A number that is passed along: which listener it came by.
         listener: u16,
     },
+    /// Looks up a host name; answered by [`crate::Event::Resolved`].
+    Resolve {
+        /// Comes back with `Resolved`.
+        token: Token,
+        /// The host, and the port that the resulting addresses get.
+        name: HostPort,
+    },
     /// Opens a connection; answered by [`crate::Event::Connected`].
     Connect {
         /// Comes back with `Connected`.

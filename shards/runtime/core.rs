@@ -136,6 +136,7 @@ impl<M: Send + 'static> Core<M> {
     fn turn(&mut self) {
         self.counters.turns.add(1);
         let now = self.clock.now();
+        let started = now.mono;
         self.gather(now);
         let mut events = std::mem::take(&mut self.events);
         for (seat, event) in events.drain(..) {
@@ -155,6 +156,9 @@ impl<M: Send + 'static> Core<M> {
         }
         self.perform(now.mono);
         self.end_of_turn();
+        for seated in self.seats.iter_mut().filter(|seated| seated.machine.times_turns()) {
+            seated.machine.turn_took(self.clock.mono().since(started));
+        }
     }
 
     /// Gathers the events of this turn, but for what is received: that is stepped as it comes.

@@ -49,6 +49,8 @@ pub(crate) struct Network {
     listening: Vec<Listening>,
     listeners_so_far: u32,
     lookups: Lookups,
+    /// Lookups that no connection follows.
+    resolutions: Lookups,
     chunks: ChunkPool,
     to_receive: VecDeque<(Seat, SocketId)>,
     to_send: VecDeque<(Seat, SocketId)>,
@@ -82,6 +84,7 @@ impl Network {
             connections: (0..seats).map(|_| Slab::new(limit)).collect(),
             listening: Vec::new(),
             listeners_so_far: 0,
+            resolutions: Lookups::new(Arc::clone(&bell)),
             lookups: Lookups::new(bell),
             chunks: ChunkPool::new(settings.receive_chunk_bytes, settings.receive_bytes_max),
             to_receive: VecDeque::new(),
@@ -131,6 +134,9 @@ impl Network {
             SocketEffect::ConfigureTls { token, .. } => {
                 let result = Err("TLS is not supported".to_owned());
                 tools.next.push((seat, Event::TlsConfigured { token, result }));
+            }
+            SocketEffect::Resolve { token, name } => {
+                self.resolutions.start(Wanted { seat, token, to: name });
             }
             SocketEffect::Send { socket, parts } => self.queue(seat, socket, parts, files, tools),
             SocketEffect::Close { socket, flush } => self.close(seat, socket, flush, tools),
@@ -283,6 +289,10 @@ impl Network {
 
     /// Hosts were found that a machine wants to connect to.
     pub(crate) fn connect_to_found<M>(&mut self, tools: &mut Tools<'_, M>) {
+        while let Some((wanted, found)) = self.resolutions.next() {
+            let result = found.map_err(|error| io_error("resolve", &wanted.to.host, &error));
+            tools.next.push((wanted.seat, Event::Resolved { token: wanted.token, result }));
+        }
         while let Some((Wanted { seat, token, to }, found)) = self.lookups.next() {
             match found {
                 Ok(addresses) => self.connect(seat, token, addresses, tools),
@@ -662,6 +672,7 @@ impl Network {
     pub(crate) fn close_all<M>(&mut self, seat: Seat, tools: &mut Tools<'_, M>) {
         self.stop_listening(tools.ring, |listening| listening.seat == seat);
         self.lookups.forget(seat);
+        self.resolutions.forget(seat);
         let all: Vec<Token> =
             self.connections[usize::from(seat)].iter().map(|(token, _)| token).collect();
         for token in all {

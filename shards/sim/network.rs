@@ -51,6 +51,7 @@ pub(crate) enum Told {
     Opened { socket: SocketId, listener: u16, peer: SocketAddr },
     Connected { token: Token, result: IoResult<SocketId> },
     Moved { socket: Option<SocketId>, state: Box<dyn Any + Send> },
+    Resolved { token: Token, result: IoResult<Vec<SocketAddr>> },
     ClientConnected,
     ClientReceived { bytes: Bytes },
     Readable { socket: SocketId },
@@ -316,6 +317,11 @@ impl Network {
 
     pub(crate) fn stop_listening(&mut self, place: Place, token: Token) {
         self.listening.retain(|_, listening| listening.place != place || listening.token != token);
+    }
+
+    pub(crate) fn resolve(&mut self, place: Place, token: Token, name: &HostPort) {
+        let told = Told::Resolved { token, result: Err(unknown_host(name)) };
+        self.told.push_back((Listener::Shard(place), told));
     }
 
     /// Hosts have no names in this world: nobody is found by one.

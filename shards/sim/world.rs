@@ -615,6 +615,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                 let result = network.listen(now, from, token, address);
                 self.deliver(from, Waiting::Event(Event::Listening { token, result }));
             }
+            SocketEffect::Resolve { token, name } => network.resolve(from, token, &name),
             SocketEffect::StopListening { token } => network.stop_listening(from, token),
             SocketEffect::HandOver { socket, to, listener } => {
                 let to = Place { node: from.node, shard: to };
@@ -653,6 +654,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
                         }
                         Told::Moved { socket, state } => Event::Moved { socket, state },
                         Told::Connected { token, result } => Event::Connected { token, result },
+                        Told::Resolved { token, result } => Event::Resolved { token, result },
                         Told::Readable { socket } => {
                             self.deliver(to, Waiting::Readable(socket));
                             continue;

@@ -167,6 +167,7 @@ impl Router {
                     self.lifecycle.register(cx, endpoints, &self.log_dirs);
                 }
             }
+            Event::Resolved { .. } => unreachable!("no host name was looked up"),
             Event::Accepted { token, socket, .. } => self.acceptor.on_accepted(cx, token, socket),
             Event::Opened { socket, listener, peer } => {
                 self.handlers.opened(cx.now.mono, socket, listener, peer);

@@ -16,6 +16,7 @@ mod families;
 mod frame;
 mod messages;
 mod metadata;
+mod throttle;
 
 /// What the nodes of this software call themselves to each other (`client_software_name`), and the
 /// feature that they show to nobody else.
@@ -33,3 +34,4 @@ pub use families::{
 pub use frame::{RequestFrame, encode_request, encode_response};
 pub use messages::*;
 pub use metadata::VersionedRecord;
+pub use throttle::raise_throttle_time;

@@ -123,6 +123,7 @@ impl Quorum {
             Event::Listening { token, result } => {
                 self.listeners.listening(now, token, result, effects);
             }
+            Event::Resolved { .. } => unreachable!("no host name was looked up"),
             Event::Accepted { token, socket, .. } => {
                 self.listeners.accepted(token, socket, effects);
             }

@@ -35,6 +35,7 @@ pub fn generate_api_keys(files: &[SchemaFile]) -> String {
             );
         }
     }
+    links.push_str(&generate_reencode_throttled(files));
     format!(
         "/// Every API that Kafka 4.4.0 has or had, by its number.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -69,6 +70,33 @@ pub fn generate_errors(text: &str) -> Result<String, String> {
         "#[allow(missing_docs)]\nimpl ErrorCode {{ {constants} }}\n\
          const ERRORS: &[ErrorFacts] = &[ {rows} ];"
     ))
+}
+
+/// The Rust of a function that sets the throttle time of responses that do not start with it.
+fn generate_reencode_throttled(files: &[SchemaFile]) -> String {
+    let mut arms = String::new();
+    for schema in files.iter().flat_map(|file| &file.schemas) {
+        let mut later_fields = schema.structure.fields.iter().skip(1);
+        if schema.kind == Kind::Response
+            && !schema.versions.is_empty()
+            && later_fields.any(|it| crate::names::snake(&it.name) == "throttle_time_ms")
+            && let Some(name) = schema.name().strip_suffix("Response")
+        {
+            let _ = writeln!(
+                arms,
+                "ApiKey::{name} => {{
+                    let mut response = {name}Response::decode(body, version).ok()?;
+                    response.throttle_time_ms = response.throttle_time_ms.max(ms);
+                    response.to_bytes_after(header, version).ok()
+                }}"
+            );
+        }
+    }
+    format!(
+        "pub(crate) fn reencode_throttled(
+            key: ApiKey, version: i16, header: &[u8], body: &mut base::wire::Reader, ms: i32,
+        ) -> Option<bytes::Bytes> {{ match key {{ {arms} _ => None }} }}"
+    )
 }
 
 /// The first version of an API's response that starts with its throttle time.
