@@ -284,6 +284,12 @@ fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String
         return Err(value::invalid(rate, 0, "the minimum is 1"));
     }
     check_reporters(old, new)?;
+    for advertised in &old.advertised_listeners {
+        let name = &advertised.name;
+        if !new.listeners.iter().any(|listener| listener.name == *name) {
+            return Err(format!("listeners cannot drop {name} at runtime: it is advertised"));
+        }
+    }
     for listener in &new.listeners {
         let before = old.listeners.iter().find(|one| one.name == listener.name);
         if before.is_some_and(|before| before.protocol != listener.protocol) {

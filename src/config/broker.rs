@@ -167,6 +167,11 @@ simple_settings! {
     transaction_remove_expired_cleanup_interval_ms: i32 =
         "transaction.remove.expired.transaction.cleanup.interval.ms",
     transaction_partition_verification_enable: bool = "transaction.partition.verification.enable",
+    max_connections: i32 = "max.connections",
+    max_connections_per_ip: i32 = "max.connections.per.ip",
+    max_connection_creation_rate: i32 = "max.connection.creation.rate",
+    quota_window_num: i32 = "quota.window.num",
+    quota_window_size_seconds: i32 = "quota.window.size.seconds",
     controller_quota_window_num: i32 = "controller.quota.window.num",
     controller_quota_window_size_seconds: i32 = "controller.quota.window.size.seconds",
     controller_quorum_auto_join_enable: bool = "controller.quorum.auto.join.enable",
@@ -215,6 +220,7 @@ const OTHER_KEYS: &[&str] = &[
     "listeners",
     "log.dir",
     "log.dirs",
+    "max.connections.per.ip.overrides",
     "metadata.log.dir",
     "node.id",
     "process.roles",
@@ -227,8 +233,6 @@ const OTHER_KEYS: &[&str] = &[
 /// altered.
 const FILE_ONLY_KEYS: &[&str] = &[
     "advertised.listeners",
-    "listener.security.protocol.map",
-    "listeners",
     "log.cleaner.backoff.ms",
     "log.cleaner.dedupe.buffer.size",
     "log.cleaner.io.buffer.load.factor",
@@ -389,6 +393,16 @@ impl BrokerConfig {
         let named = value.split(',').map(|name| name.trim().to_owned());
         let named: Vec<String> = named.filter(|name| !name.is_empty()).collect();
         checks::check_cordoned(&self.log_dirs, &named)
+    }
+
+    /// A listener's own `max.connections` and `max.connection.creation.rate`. They apply in
+    /// addition to the node's, and default to `i32::MAX`.
+    pub fn listener_connection_limits(&self, listener: &str) -> [i32; 2] {
+        checks::LISTENER_LIMITS.map(|key| {
+            let name = format!("listener.name.{}.{key}", listener.to_lowercase());
+            let value = self.settings.originals().get(&name);
+            value.and_then(|text| text.trim().parse().ok()).unwrap_or(i32::MAX)
+        })
     }
 
     fn cordoned(&self) -> &[String] {

@@ -56,6 +56,7 @@ pub(crate) fn check(settings: &Settings) -> Result<Parts, String> {
     let node_id = check_node_id(settings)?;
     check_logs(settings)?;
     check_replication(settings)?;
+    check_quotas(settings)?;
     let roles = process_roles(settings);
     let listeners = listeners(settings)?;
     let inter_broker_listener = inter_broker_listener(settings, &listeners.protocols)?;
@@ -410,6 +411,25 @@ fn check_sasl(
         "the inter-broker listener uses SASL, but sasl.enabled.mechanisms lacks \
          sasl.mechanism.inter.broker.protocol",
     )
+}
+
+/// The connection limits that a listener can have of its own.
+pub(crate) const LISTENER_LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
+
+fn check_quotas(settings: &Settings) -> Result<(), String> {
+    const CALLBACK: &str = "client.quota.callback.class";
+    // Kafka has no public implementation, so every class is a custom one.
+    if let Some(class) = settings.text(CALLBACK) {
+        return Err(crate::value::invalid(CALLBACK, class, crate::value::NO_PLUGINS));
+    }
+    for (name, text) in settings.originals() {
+        if crate::settings::listener_base(name).is_some_and(|key| LISTENER_LIMITS.contains(&key))
+            && !text.trim().parse::<i32>().is_ok_and(|limit| limit >= 0)
+        {
+            return Err(crate::value::invalid(name, text, "expected a number of at least 0"));
+        }
+    }
+    Ok(())
 }
 
 fn check_connections(settings: &Settings) -> Result<Vec<ConnectionLimit>, String> {
