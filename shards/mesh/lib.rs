@@ -9,10 +9,12 @@
 //! Deliberately absent: threads, rings, messages, any policy.
 
 mod lane;
+mod senders;
 mod sleep;
 mod slot;
 mod sync;
 
 pub use lane::{Full, LaneReceiver, LaneSender, lane};
+pub use senders::Senders;
 pub use sleep::SleepFlag;
 pub use slot::{SlotReceiver, SlotSender, slot};

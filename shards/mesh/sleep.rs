@@ -94,7 +94,7 @@ mod tests {
 #[cfg(all(test, loom))]
 mod loom_tests {
     use super::*;
-    use crate::lane;
+    use crate::{Senders, lane};
     use loom::sync::Arc;
     use loom::sync::Notify;
 
@@ -105,9 +105,12 @@ mod loom_tests {
             let bell = Arc::new(Notify::new());
             let (mut sender, mut receiver) = lane(2);
             let (their_flag, their_bell) = (Arc::clone(&flag), Arc::clone(&bell));
+            let senders = Arc::new(Senders::new(1));
+            let their_senders = Arc::clone(&senders);
             let thread = loom::thread::spawn(move || {
                 for n in 0..2_u32 {
                     sender.put(n).expect("room");
+                    their_senders.mark(0);
                     if their_flag.must_wake() {
                         their_bell.notify();
                     }
@@ -115,14 +118,12 @@ mod loom_tests {
             });
             let mut taken = 0;
             while taken < 2 {
-                while receiver.take().is_some() {
-                    taken += 1;
-                }
+                senders.drain(|_| taken += std::iter::from_fn(|| receiver.take()).count());
                 if taken == 2 {
                     break;
                 }
                 flag.announce();
-                if receiver.is_empty() {
+                if senders.is_empty() {
                     // loom reports a deadlock if nobody rings.
                     bell.wait();
                 }

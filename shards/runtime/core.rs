@@ -7,10 +7,11 @@ use api::{Effect, Effects, Event, FileEffect, Instant, Lane, Machine, Now, Shard
 use base::{Duration, LogLevels};
 use uring::{Completion, Operation, Ring, Wait};
 
+use crate::affinity::Affinity;
 use crate::clock::Clock;
 use crate::counters::Counters;
 use crate::files::{self, Files};
-use crate::links::{HandedOver, Links};
+use crate::links::{HandedOver, Links, Moved, Transfer};
 use crate::network::{self, Network};
 use crate::purpose::{Next, Purpose, Seat};
 use crate::settings::Settings;
@@ -58,7 +59,7 @@ pub(crate) struct Core<M> {
     events: Next<M>,
     sorted: Sorted<M>,
     completions: Vec<Completion<Purpose>>,
-    handed_over: Vec<HandedOver>,
+    handed_over: Vec<Transfer>,
     clock: Clock,
     spinner: Spinner,
     shared: Arc<Shared>,
@@ -123,19 +124,22 @@ impl<M: Send + 'static> Core<M> {
     ///
     /// # Errors
     /// The ring is unusable.
-    pub(crate) fn run(&mut self) -> Result<(), RunError> {
+    pub(crate) fn run(&mut self, mut affinity: Option<Affinity>) -> Result<(), RunError> {
         let bell = Arc::clone(self.shared.bell(self.links.thread()));
         self.ring.start(Operation::WatchBell(bell), Purpose::Bell);
         while !self.shared.is_over() {
-            self.turn();
+            let now = self.clock.now();
+            self.turn(now);
+            if let Some(affinity) = &mut affinity {
+                affinity.adjust(now.mono);
+            }
             self.rest().map_err(|error| RunError::Ring { cause: error.to_string() })?;
         }
         Ok(())
     }
 
-    fn turn(&mut self) {
+    fn turn(&mut self, now: Now) {
         self.counters.turns.add(1);
-        let now = self.clock.now();
         let started = now.mono;
         self.gather(now);
         let mut events = std::mem::take(&mut self.events);
@@ -175,7 +179,7 @@ impl<M: Send + 'static> Core<M> {
             network::Tools { ring: &mut self.ring, next: &mut self.next, now: now.mono };
         self.network.connect_to_found(&mut tools);
         let mut handed_over = std::mem::take(&mut self.handed_over);
-        self.links.take_handed_over(&mut handed_over);
+        self.links.take_incoming(&mut self.next, &mut handed_over);
         for given in handed_over.drain(..) {
             self.take_over(given, now.mono);
         }
@@ -183,7 +187,6 @@ impl<M: Send + 'static> Core<M> {
         // What completions led to is of this turn.
         self.events.append(&mut self.next);
         let before = self.events.len();
-        self.links.take_messages(&mut self.events);
         let messages = (self.events.len() - before) as u64;
         self.counters.mesh_messages.add(messages);
         self.counters.mesh_bytes.add(messages * size_of::<M>() as u64);
@@ -226,10 +229,14 @@ impl<M: Send + 'static> Core<M> {
         }
     }
 
-    fn take_over(&mut self, given: HandedOver, now: Instant) {
-        if !self.seats[usize::from(given.seat)].stopped {
-            let mut tools = network::Tools { ring: &mut self.ring, next: &mut self.next, now };
-            self.network.take_over(given, &mut tools);
+    fn take_over(&mut self, transfer: Transfer, now: Instant) {
+        if self.seats[usize::from(transfer.seat())].stopped {
+            return;
+        }
+        let mut tools = network::Tools { ring: &mut self.ring, next: &mut self.next, now };
+        match transfer {
+            Transfer::Accepted(given) => self.network.take_over(given, &mut tools),
+            Transfer::Moved(moved) => self.network.attach(*moved, &mut tools),
         }
     }
 
@@ -292,11 +299,13 @@ impl<M: Send + 'static> Core<M> {
                     let Some(connection) = network.release(seat, socket) else { continue };
                     let (socket, peer) = (connection.socket, connection.peer);
                     let given = HandedOver { seat: place.seat, socket, listener, peer };
-                    if place.thread == links.thread() {
-                        self.handed_over.push(given);
-                    } else {
-                        links.hand_over(place.thread, given);
-                    }
+                    links.hand_over(place.thread, Transfer::Accepted(given), &mut self.handed_over);
+                }
+                SocketEffect::Move { socket, to, state } => {
+                    let (place, connection) =
+                        (links.place(to), network.detach(seat, socket, tools.ring));
+                    let moved = Box::new(Moved { seat: place.seat, connection, state });
+                    links.hand_over(place.thread, Transfer::Moved(moved), &mut self.handed_over);
                 }
                 effect => network.perform(seat, effect, files, &mut tools),
             }
@@ -374,11 +383,10 @@ impl<M: Send + 'static> Core<M> {
 
     /// When this core must be awake by itself.
     fn deadline(&self) -> Instant {
-        let now = self.clock.mono();
-        let retry = self.links.has_backlog().then(|| now + BACKLOG_RETRY);
+        let retry = self.links.has_backlog().then(|| self.clock.mono() + BACKLOG_RETRY);
         let wakes = self.seats.iter().map(|seated| seated.wake_at);
         let others = [self.network.look_again_at(), self.files.try_again_at()];
-        wakes.chain(retry).chain(others).min().unwrap_or(now)
+        wakes.chain(retry).chain(others).fold(Instant::FAR_FUTURE, Instant::min)
     }
 
     fn sleep(&mut self, deadline: Instant) -> std::io::Result<()> {

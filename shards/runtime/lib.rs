@@ -8,6 +8,7 @@
 //! Depends on: `api`, `base`, `uring` (the kernel), `mesh` (between cores). Deliberately absent:
 //! any decision, anything of Kafka, and `unsafe`.
 
+mod affinity;
 mod clock;
 mod connection;
 mod core;

@@ -1,18 +1,45 @@
 //! How the machines of one core reach those of the others, and the connections handed between.
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use api::{Event, Lane, ShardId};
-use mesh::{Full, LaneReceiver, LaneSender, SlotReceiver, SlotSender, lane, slot};
+use mesh::{Full, LaneReceiver, LaneSender, Senders, SlotReceiver, SlotSender, lane, slot};
 use uring::Socket;
 
+use crate::connection::Connection;
 use crate::purpose::Seat;
 use crate::settings::Settings;
 
 /// Connections under way from one core to another; more wait on the side that hands them over.
-const HAND_OVER_SLOTS: usize = 256;
+const HAND_OVER_SLOTS: usize = 32;
+/// Lanes grow with the square of the threads, so above this count each gets fewer slots.
+const FULL_LANE_THREADS_MAX: usize = 8;
+
+/// A connection between two cores.
+pub(crate) enum Transfer {
+    Accepted(HandedOver),
+    Moved(Box<Moved>),
+}
+
+impl Transfer {
+    pub(crate) fn seat(&self) -> Seat {
+        match self {
+            Self::Accepted(given) => given.seat,
+            Self::Moved(moved) => moved.seat,
+        }
+    }
+}
+
+/// An open connection with its machine's state.
+pub(crate) struct Moved {
+    pub(crate) seat: Seat,
+    /// None if it was closed before the move.
+    pub(crate) connection: Option<Connection>,
+    pub(crate) state: Box<dyn Any + Send>,
+}
 
 /// A connection on its way to the shard that will serve it.
 #[derive(Debug)]
@@ -50,7 +77,7 @@ struct Incoming<M> {
 /// The way that connections go from this core to another.
 struct HandOverLane {
     thread: usize,
-    lane: Outgoing<HandedOver>,
+    lane: Outgoing<Transfer>,
 }
 
 /// The sending end of a lane, with the backlog that did not fit into it.
@@ -103,11 +130,16 @@ pub(crate) struct Links<M> {
     has_backlog: bool,
     /// By seat, then by the shard that a message goes to.
     out: Vec<Vec<Link<M>>>,
-    incoming: Vec<Incoming<M>>,
+    /// By the sending thread.
+    incoming: Vec<Vec<Incoming<M>>>,
     hand_over: Vec<HandOverLane>,
-    handed_over: Vec<LaneReceiver<HandedOver>>,
-    /// The cores that were sent something in this turn.
-    touched: Vec<bool>,
+    /// By the sending thread.
+    handed_over: Vec<Option<LaneReceiver<Transfer>>>,
+    /// By the receiving thread.
+    senders: Arc<[Senders]>,
+    /// The cores that were sent something in this turn, with repetitions.
+    touched: Vec<usize>,
+    has_near_post: bool,
 }
 
 /// Lays the ways between all machines: one [`Links`] a core. `shards` are the machines of each.
@@ -116,6 +148,8 @@ pub(crate) struct Links<M> {
 /// If the shards are not numbered from 0 without a gap.
 pub(crate) fn lay<M: Send>(shards: &[Vec<ShardId>], settings: &Settings) -> Vec<Links<M>> {
     let places = places(shards);
+    let senders: Arc<[Senders]> = shards.iter().map(|_| Senders::new(shards.len())).collect();
+    let slots = settings.lane_slots.div_ceil(shards.len().div_ceil(FULL_LANE_THREADS_MAX).max(1));
     let mut all: Vec<Links<M>> = (0..shards.len())
         .map(|thread| Links {
             thread,
@@ -123,23 +157,25 @@ pub(crate) fn lay<M: Send>(shards: &[Vec<ShardId>], settings: &Settings) -> Vec<
             backlog_max: settings.lane_backlog_max,
             has_backlog: false,
             out: shards[thread].iter().map(|_| Vec::new()).collect(),
-            incoming: Vec::new(),
+            incoming: shards.iter().map(|_| Vec::new()).collect(),
             hand_over: Vec::new(),
-            handed_over: Vec::new(),
-            touched: vec![false; shards.len()],
+            handed_over: shards.iter().map(|_| None).collect(),
+            senders: Arc::clone(&senders),
+            touched: Vec::new(),
+            has_near_post: false,
         })
         .collect();
     for (thread, own) in shards.iter().enumerate() {
         for (seat, from) in own.iter().enumerate() {
             for to in places.iter() {
-                let link = link(&mut all, *from, thread, *to, settings.lane_slots);
+                let link = link(&mut all, *from, thread, *to, slots);
                 all[thread].out[seat].push(link);
             }
         }
         for other in (0..shards.len()).filter(|other| *other != thread) {
             let (sender, receiver) = lane(HAND_OVER_SLOTS);
             all[thread].hand_over.push(HandOverLane { thread: other, lane: Outgoing::new(sender) });
-            all[other].handed_over.push(receiver);
+            all[other].handed_over[thread] = Some(receiver);
         }
     }
     all
@@ -172,7 +208,7 @@ fn link<M: Send>(
     let (requests, requests_in) = lane(slots);
     let (replies, replies_in) = lane(slots);
     let (newest, newest_in) = slot();
-    all[to.thread].incoming.push(Incoming {
+    all[to.thread].incoming[thread].push(Incoming {
         seat: to.seat,
         from,
         requests: requests_in,
@@ -214,7 +250,8 @@ impl<M> Links<M> {
                     lane.backlog.len() <= self.backlog_max,
                     "the {which:?} lane from shard {from} to shard {to} overflows"
                 );
-                self.touched[*thread] = true;
+                self.has_backlog |= !lane.backlog.is_empty();
+                self.touched.push(*thread);
             }
         }
     }
@@ -222,19 +259,27 @@ impl<M> Links<M> {
     /// Puts a message into the latest-wins slot towards another machine.
     pub(crate) fn post(&mut self, seat: Seat, to: ShardId, message: M) {
         match &mut self.out[usize::from(seat)][usize::from(to.0)] {
-            Link::Near { posted, .. } => *posted = Some(message),
+            Link::Near { posted, .. } => (*posted, self.has_near_post) = (Some(message), true),
             Link::Far { thread, newest, .. } => {
                 newest.post(message);
-                self.touched[*thread] = true;
+                self.touched.push(*thread);
             }
         }
     }
 
-    /// Hands a connection to another core, behind those that wait for room.
-    pub(crate) fn hand_over(&mut self, thread: usize, handed_over: HandedOver) {
-        let lane = self.hand_over.iter_mut().find(|lane| lane.thread == thread);
-        lane.expect("there is one to each other core").lane.push(handed_over);
-        self.touched[thread] = true;
+    /// Hands a connection to a core. One for this core goes to `near`.
+    pub(crate) fn hand_over(
+        &mut self,
+        thread: usize,
+        transfer: Transfer,
+        near: &mut Vec<Transfer>,
+    ) {
+        let Some(far) = self.hand_over.iter_mut().find(|lane| lane.thread == thread) else {
+            return near.push(transfer);
+        };
+        far.lane.push(transfer);
+        self.has_backlog |= !far.lane.backlog.is_empty();
+        self.touched.push(thread);
     }
 
     /// Ends a turn: what was posted near is an event of the next one, backlogs move into their
@@ -245,7 +290,19 @@ impl<M> Links<M> {
         near: &mut Vec<(Seat, Event<M>)>,
         mut wake: impl FnMut(usize),
     ) {
-        self.has_backlog = false;
+        if self.has_backlog || self.has_near_post {
+            self.flush(shards, near);
+        }
+        self.touched.sort_unstable();
+        self.touched.dedup();
+        for thread in self.touched.drain(..) {
+            self.senders[thread].mark(self.thread);
+            wake(thread);
+        }
+    }
+
+    fn flush(&mut self, shards: &[ShardId], near: &mut Vec<(Seat, Event<M>)>) {
+        (self.has_backlog, self.has_near_post) = (false, false);
         for (links, from) in self.out.iter_mut().zip(shards) {
             for link in links {
                 match link {
@@ -255,7 +312,7 @@ impl<M> Links<M> {
                     }
                     Link::Far { thread, requests, replies, .. } => {
                         for lane in [requests, replies] {
-                            self.touched[*thread] |= lane.flush();
+                            self.touched.extend(lane.flush().then_some(*thread));
                             self.has_backlog |= !lane.backlog.is_empty();
                         }
                     }
@@ -263,13 +320,8 @@ impl<M> Links<M> {
             }
         }
         for HandOverLane { thread, lane } in &mut self.hand_over {
-            self.touched[*thread] |= lane.flush();
+            self.touched.extend(lane.flush().then_some(*thread));
             self.has_backlog |= !lane.backlog.is_empty();
-        }
-        for (thread, touched) in self.touched.iter_mut().enumerate() {
-            if std::mem::take(touched) {
-                wake(thread);
-            }
         }
     }
 
@@ -279,36 +331,29 @@ impl<M> Links<M> {
     }
 
     /// Whether nothing has come in.
-    pub(crate) fn is_empty(&mut self) -> bool {
-        self.handed_over.iter_mut().all(LaneReceiver::is_empty)
-            && self.incoming.iter_mut().all(|incoming| {
-                incoming.requests.is_empty()
-                    && incoming.replies.is_empty()
-                    && incoming.newest.is_empty()
-            })
+    pub(crate) fn is_empty(&self) -> bool {
+        self.senders[self.thread].is_empty()
     }
 
-    /// Takes the messages that are there now.
-    pub(crate) fn take_messages(&mut self, events: &mut Vec<(Seat, Event<M>)>) {
-        for Incoming { seat, from, requests, replies, newest } in &mut self.incoming {
-            let (seat, from) = (*seat, *from);
-            let mut arrived = |message| events.push((seat, Event::Mesh { from, message }));
-            for lane in [replies, requests] {
-                for _ in 0..lane.len() {
-                    lane.take().into_iter().for_each(&mut arrived);
+    /// Takes the messages and connections that are there now.
+    pub(crate) fn take_incoming(
+        &mut self,
+        events: &mut Vec<(Seat, Event<M>)>,
+        connections: &mut Vec<Transfer>,
+    ) {
+        self.senders[self.thread].drain(|thread| {
+            for Incoming { seat, from, requests, replies, newest } in &mut self.incoming[thread] {
+                let mut arrived =
+                    |message| events.push((*seat, Event::Mesh { from: *from, message }));
+                for lane in [replies, requests] {
+                    (0..lane.len()).filter_map(|_| lane.take()).for_each(&mut arrived);
                 }
+                newest.take().into_iter().for_each(&mut arrived);
             }
-            newest.take().into_iter().for_each(&mut arrived);
-        }
-    }
-
-    /// Takes the connections that were handed to this core.
-    pub(crate) fn take_handed_over(&mut self, list: &mut Vec<HandedOver>) {
-        for lane in &mut self.handed_over {
-            for _ in 0..lane.len() {
-                list.extend(lane.take());
+            if let Some(lane) = &mut self.handed_over[thread] {
+                connections.extend((0..lane.len()).filter_map(|_| lane.take()));
             }
-        }
+        });
     }
 
     /// The index of this core.

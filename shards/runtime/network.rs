@@ -16,7 +16,7 @@ use uring::{Bell, ChunkPool, Completion, Listener, Operation, OperationId, Ring,
 use crate::connection::{Connection, Sending, Stage};
 use crate::counters::Counters;
 use crate::files::{DESCRIPTOR_RETRY, Files};
-use crate::links::HandedOver;
+use crate::links::{HandedOver, Moved};
 use crate::lookups::{Lookups, Wanted};
 use crate::purpose::{Next, Purpose, Seat};
 use crate::sending::{Budget, Pending, Source, Stopped};
@@ -280,6 +280,41 @@ impl Network {
         }
     }
 
+    /// Takes a connection out of this core and its ring.
+    pub(crate) fn detach(
+        &mut self,
+        seat: Seat,
+        socket: SocketId,
+        ring: &mut Ring<Purpose>,
+    ) -> Option<Connection> {
+        let mut connection = self.connections[usize::from(seat)].remove(socket.0)?;
+        if let Some(watch) = connection.watch.take() {
+            ring.cancel(watch);
+        }
+        if let Sending::Blocked(wait) = connection.sending {
+            ring.cancel(wait);
+        }
+        Some(Connection {
+            sending: Sending::Ready,
+            listed_to_send: false,
+            listed_to_receive: false,
+            paused: false,
+            ..connection
+        })
+    }
+
+    /// Takes a connection that another shard has detached.
+    pub(crate) fn attach<M>(&mut self, moved: Moved, tools: &mut Tools<'_, M>) {
+        let Moved { seat, connection, state } = moved;
+        let socket = connection.and_then(|connection| self.insert(seat, connection));
+        tools.next.push((seat, Event::Moved { socket, state }));
+        if let Some(socket) = socket {
+            self.watch(seat, socket, tools.ring);
+            self.list_to_receive(seat, socket);
+            self.list_to_send(seat, socket);
+        }
+    }
+
     fn watch(&mut self, seat: Seat, socket: SocketId, ring: &mut Ring<Purpose>) {
         if let Some(connection) = self.connection(seat, socket) {
             let operation = Operation::WatchReadable(Arc::clone(&connection.socket));
@@ -395,16 +430,8 @@ impl Network {
         reason: CloseReason,
         tools: &mut Tools<'_, M>,
     ) {
-        let Some(connection) = self.connections[usize::from(seat)].remove(socket.0) else {
-            return;
-        };
+        let Some(connection) = self.detach(seat, socket, tools.ring) else { return };
         connection.socket.shut_down();
-        if let Some(watch) = connection.watch {
-            tools.ring.cancel(watch);
-        }
-        if let Sending::Blocked(wait) = connection.sending {
-            tools.ring.cancel(wait);
-        }
         match connection.stage {
             Stage::Open | Stage::Flushing => {
                 self.counters.closed.add(1);

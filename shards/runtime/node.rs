@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use api::{Machine, ShardId};
 use uring::{Ring, Signals, Waited};
 
+use crate::affinity::Affinity;
 use crate::core::Core;
 use crate::counters::{CountersSnapshot, summary};
 use crate::links::{Links, lay};
@@ -143,10 +144,11 @@ fn start<M: Send + 'static>(spec: NodeSpec<M>) -> Result<Node, RunError> {
     let files = usize::try_from(probe.open_files_max).unwrap_or(usize::MAX) / OPEN_FILES_SHARE;
     let names = spec.threads.iter().map(|thread| thread.name.clone()).collect();
     let shared = Arc::new(Shared::new(names, shards.iter().map(Vec::len).sum(), files)?);
+    let cpus: Vec<usize> = spec.threads.iter().filter_map(|thread| thread.core).collect();
     let mut threads = Vec::new();
     for (thread, links) in spec.threads.into_iter().zip(lay(&shards, &spec.settings)) {
         let name = thread.name.clone();
-        match spawn(thread, links, spec.settings.clone(), Arc::clone(&shared)) {
+        match spawn(thread, cpus.clone(), links, spec.settings.clone(), Arc::clone(&shared)) {
             Ok(handle) => threads.push(handle),
             Err(error) => {
                 let error = RunError::Thread { thread: name, cause: error.to_string() };
@@ -162,13 +164,14 @@ fn start<M: Send + 'static>(spec: NodeSpec<M>) -> Result<Node, RunError> {
 
 fn spawn<M: Send + 'static>(
     spec: ThreadSpec<M>,
+    node_cpus: Vec<usize>,
     links: Links<M>,
     settings: Settings,
     shared: Arc<Shared>,
 ) -> std::io::Result<JoinHandle<()>> {
     let name = spec.name.clone();
     std::thread::Builder::new().name(name.clone()).spawn(move || {
-        let body = AssertUnwindSafe(|| thread_main(spec, links, &settings, &shared));
+        let body = AssertUnwindSafe(|| thread_main(spec, node_cpus, links, &settings, &shared));
         let error = match catch_unwind(body) {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error,
@@ -180,19 +183,20 @@ fn spawn<M: Send + 'static>(
 
 fn thread_main<M: Send + 'static>(
     spec: ThreadSpec<M>,
+    node_cpus: Vec<usize>,
     links: Links<M>,
     settings: &Settings,
     shared: &Arc<Shared>,
 ) -> Result<(), RunError> {
-    if let Some(core) = spec.core
-        && !core_affinity::set_for_current(core_affinity::CoreId { id: core })
-    {
-        tracing::warn!(thread = %spec.name, cpu = core, "failed to set CPU affinity");
-    }
+    let affinity = spec.core.and_then(|cpu| {
+        let warn =
+            |error| tracing::warn!(thread = %spec.name, cpu, %error, "failed to set CPU affinity");
+        Affinity::pin(cpu, node_cpus).map_err(warn).ok()
+    });
     let ring = Ring::new().map_err(|error| RunError::Ring { cause: error.to_string() })?;
     shared.set_ring(links.thread(), ring.handle());
     let machines = spec.machines.into_iter().map(|(shard, make)| (shard, make())).collect();
-    Core::new(machines, ring, links, settings, Arc::clone(shared)).run()
+    Core::new(machines, ring, links, settings, Arc::clone(shared)).run(affinity)
 }
 
 fn message_of(panic: &(dyn std::any::Any + Send)) -> String {

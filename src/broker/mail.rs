@@ -56,6 +56,10 @@ impl Mail {
         }
     }
 
+    pub(crate) fn has_local(&self) -> bool {
+        !self.local.is_empty()
+    }
+
     /// The next message of the shard to itself.
     pub(crate) fn next_local(&mut self) -> Option<Message> {
         self.local.pop_front()

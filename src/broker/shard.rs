@@ -41,6 +41,8 @@ pub struct Shard {
     files: Files,
     /// The wake-up that the driver has been asked for.
     wake_at: Instant,
+    /// Whether this turn has done more than account for sent bytes.
+    has_turn_work: bool,
     router: Router,
 }
 
@@ -52,6 +54,7 @@ impl Shard {
             mail: Mail::new(setup.shard),
             files: Files::default(),
             wake_at: Instant::FAR_FUTURE,
+            has_turn_work: false,
             router: Router::new(&setup, random),
             setup,
         }
@@ -72,6 +75,12 @@ impl Machine for Shard {
     type Message = Message;
 
     fn step(&mut self, now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
+        if let Event::Sent { socket, bytes } = event
+            && !self.router.handlers.sent(now.mono, socket, bytes)
+        {
+            return;
+        }
+        self.has_turn_work = true;
         if let Event::Mesh { message: Message::Published(view), .. } = event {
             let old = self.view.replace(view);
             let (router, cx) = &mut self.split(now, effects);
@@ -87,9 +96,12 @@ impl Machine for Shard {
     }
 
     fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
+        if !std::mem::take(&mut self.has_turn_work) {
+            return;
+        }
         let (router, cx) = &mut self.split(now, effects);
         router.end_of_turn(cx);
-        let next = router.next_timer(now.mono);
+        let next = if cx.mail.has_local() { now.mono } else { router.next_timer(now.mono) };
         if std::mem::replace(&mut self.wake_at, next) != next {
             effects.push(Effect::WakeAt(next));
         }
@@ -160,8 +172,11 @@ impl Router {
 
     fn on_event(&mut self, cx: &mut Context<'_>, event: Event<Message>) {
         match event {
-            Event::Started => {}
-            Event::Moved { .. } => unreachable!("no shard moves connections"),
+            Event::Started | Event::Sent { .. } => {}
+            Event::Moved { socket, state } => {
+                self.handlers.moved(cx.now.mono, socket, state);
+                self.acceptor.report_load(cx, self.handlers.connection_count());
+            }
             Event::Listening { token, result } => {
                 if let Some(endpoints) = self.acceptor.on_listening(cx, token, result) {
                     self.lifecycle.register(cx, endpoints, &self.log_dirs);
@@ -179,7 +194,6 @@ impl Router {
                 self.client.on_received(cx, socket, bytes);
             }
             Event::Received { socket, bytes } => self.handlers.received(cx.now.mono, socket, bytes),
-            Event::Sent { socket, bytes } => self.handlers.sent(cx.now.mono, socket, bytes),
             Event::Closed { socket, .. } if self.client.owns(socket) => {
                 self.client.on_closed(cx, socket);
             }
@@ -230,6 +244,10 @@ impl Router {
         }
         self.drain(cx);
         self.handlers.end_of_turn(cx);
+        while let Some(socket) = self.handlers.next_departed() {
+            self.handlers.closed(cx, socket);
+            self.acceptor.report_load(cx, self.handlers.connection_count());
+        }
         self.coordinators.poll(cx, &mut self.replicas);
     }
 

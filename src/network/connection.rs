@@ -1,7 +1,7 @@
 //! One inbound connection: admission of its next request, and the order of its responses.
 
 use std::collections::VecDeque;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use api::{Effects, Part, SocketEffect, SocketId};
 use base::{Duration, Instant, Token};
@@ -11,6 +11,7 @@ use crate::budget::{Account, Budget, Need, ORDINARY_REQUEST_BYTES_MAX, Ticket, T
 use crate::class::{Class, HEADER_PREFIX_BYTES};
 use crate::context::Client;
 use crate::frames::{FrameError, Frames};
+use crate::locality::{Locality, Route};
 use crate::table::ApiTable;
 
 /// Pipelined Produce requests of one connection.
@@ -100,11 +101,12 @@ struct Unsent {
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) socket: SocketId,
-    pub(crate) client: Rc<Client>,
+    pub(crate) client: Arc<Client>,
     pub(crate) received_at: Instant,
     pub(crate) listener: u16,
     /// Whether a quota keeps its next request from starting.
     pub(crate) is_muted: bool,
+    pub(crate) locality: Locality,
     stage: Stage,
     frames: Frames,
     admission: Admission,
@@ -129,10 +131,11 @@ impl Connection {
     pub(crate) fn new(socket: SocketId, listener: u16, client: Client, now: Instant) -> Self {
         Self {
             socket,
-            client: Rc::new(client),
+            client: Arc::new(client),
             received_at: now,
             listener,
             is_muted: false,
+            locality: Locality::default(),
             stage: Stage::Open,
             frames: Frames::default(),
             admission: Admission::None,
@@ -238,6 +241,7 @@ impl Connection {
                 && self.in_flight.len() < IN_FLIGHT_MAX
                 && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX
         });
+        let may_start = may_start && !(self.locality.is_moving() && self.stage == Stage::Open);
         // A claimed length reserves nothing until the peer has filled its read-ahead.
         let reads_ahead = self.wants_bytes && self.frames.missing_bytes(length) > 0;
         if !may_start || reads_ahead || self.is_muted || self.unsent_bytes > UNSENT_BYTES_MAX {
@@ -364,7 +368,8 @@ impl Connection {
         if let Some(first) = self.unsent.front_mut() {
             first.wire_bytes -= bytes;
         }
-        (was_blocked && self.unsent_bytes <= UNSENT_BYTES_MAX)
+        self.locality.is_moving()
+            || (was_blocked && self.unsent_bytes <= UNSENT_BYTES_MAX)
             || matches!(self.admission, Admission::AwaitingMemory(..))
     }
 
@@ -397,6 +402,18 @@ impl Connection {
 impl Connection {
     pub(crate) fn stage(&self) -> Stage {
         self.stage
+    }
+
+    /// Once a moving connection has nothing in flight, releases its memory and returns its route.
+    pub(crate) fn detach(&mut self, budget: &mut Budget) -> Option<Route> {
+        let is_idle = self.in_flight.is_empty() && self.unsent.is_empty() && !self.is_muted;
+        if !is_idle || self.stage != Stage::Open {
+            return None;
+        }
+        let route = self.locality.take_route()?;
+        self.frames = self.take_input(budget);
+        self.is_paused = false;
+        Some(route)
     }
 
     /// Since when nothing has moved, unless a request is in flight.

@@ -1,7 +1,6 @@
 //! Who sent a request, how and when.
 
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use acl::Caller;
@@ -27,7 +26,7 @@ pub struct RequestContext {
     /// Its connection.
     pub socket: SocketId,
     /// Its sender.
-    pub client: Rc<Client>,
+    pub client: Arc<Client>,
     /// The connection's last read before the request was admitted.
     pub received_at: Instant,
 }
@@ -52,14 +51,14 @@ impl Client {
     }
 
     /// The connection's client under the id of its next request. Allocates only if that changes.
-    pub(crate) fn with_id(cached: &mut Rc<Self>, id: Option<&str>) -> Rc<Self> {
+    pub(crate) fn with_id(cached: &mut Arc<Self>, id: Option<&str>) -> Arc<Self> {
         if cached.id.as_deref() == id {
-            return Rc::clone(cached);
+            return Arc::clone(cached);
         }
         // A copy: a slice of the frame would keep its records in memory.
-        let client = Rc::new(Self { id: id.map(Str::from), ..Self::clone(cached) });
+        let client = Arc::new(Self { id: id.map(Str::from), ..Self::clone(cached) });
         if id.is_none_or(|id| id.len() <= CACHED_CLIENT_ID_BYTES_MAX) {
-            *cached = Rc::clone(&client);
+            *cached = Arc::clone(&client);
         }
         client
     }

@@ -14,6 +14,7 @@ mod connection;
 mod context;
 mod descriptor;
 mod frames;
+mod locality;
 mod log_rate;
 mod peers;
 mod server;

@@ -6,12 +6,13 @@
 #[cfg(test)]
 mod tests;
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use api::{Effects, Part, SocketEffect, SocketId};
-use base::{Duration, Instant, Map, Principal, Slab, TimerId, Timers, Token};
+use base::{Duration, Instant, Map, Principal, ShardId, Slab, TimerId, Timers, Token};
 use bytes::Bytes;
 use protocol::{ApiKey, ProduceRequest, RequestFrame};
 
@@ -20,6 +21,7 @@ use crate::class::{Class, Role};
 use crate::connection::{Claim, Connection, Poll, Stage};
 use crate::context::{Client, RequestContext};
 use crate::descriptor::ApiDescriptor;
+use crate::locality::Route;
 use crate::log_rate::LogRateLimiter;
 use crate::table::ApiTable;
 
@@ -78,6 +80,14 @@ enum Timer {
     StallCheck,
     Unmute(Token),
     Flush(SocketId),
+    CancelMove(Token),
+}
+
+/// A connection between two shards.
+struct InTransit {
+    connection: Connection,
+    /// Its previous shard and that shard's connection count, unless it was sent back.
+    source: Option<(ShardId, usize)>,
 }
 
 /// The inbound connections of one shard, and their requests.
@@ -94,6 +104,7 @@ pub struct Server<S> {
     next_turn: Vec<Token>,
     /// Connections that have something to do at the end of the turn.
     touched: Vec<Token>,
+    departed: Vec<SocketId>,
     timers: Timers<Timer>,
     /// The unmute or flush timer of a connection.
     connection_timers: Map<Token, TimerId>,
@@ -116,6 +127,7 @@ impl<S: Default> Server<S> {
             ready: VecDeque::new(),
             next_turn: Vec::new(),
             touched: Vec::new(),
+            departed: Vec::new(),
             timers: Timers::default(),
             connection_timers: Map::default(),
             has_idle_timer: false,
@@ -183,6 +195,56 @@ impl<S: Default> Server<S> {
             connection.closed(&mut self.budget, |frame| may_drain && expects_no_response(frame));
         self.ready.push_back(token);
         pending.into_iter().filter_map(|it| Some((it, self.complete(it)?))).collect()
+    }
+}
+
+/// Moving connections between shards.
+impl<S: Default> Server<S> {
+    /// Counts a part of a request that shard `from` sends to its owner `to`.
+    pub fn count_route(&mut self, now: Instant, request: Token, from: ShardId, to: ShardId) {
+        let Some(entry) = self.requests.get(request) else { return };
+        // A consumer stays: its home shard sends the records, whoever owns them.
+        if matches!(entry.account.class, Class::Produce | Class::Cluster)
+            && let Some(connection) = self.connections.get_mut(entry.connection)
+            && let Some(deadline) = connection.locality.count(now, from, to)
+            // A follower sends nothing behind its fetch, so it can wait for a long poll.
+            && entry.account.class == Class::Produce
+        {
+            self.timers.set(deadline, Timer::CancelMove(entry.connection));
+        }
+    }
+
+    /// A socket that [`Server::end_of_turn`] has moved to another shard.
+    pub fn next_departed(&mut self) -> Option<SocketId> {
+        self.departed.pop()
+    }
+
+    /// Takes a connection from another shard's server.
+    pub fn moved(&mut self, now: Instant, socket: Option<SocketId>, state: Box<dyn Any + Send>) {
+        let InTransit { mut connection, source } = *state.downcast().expect("a server sent it");
+        if let Some(source) = source {
+            connection.locality.return_if_crowded(now, source, self.connection_count());
+        }
+        let id = socket.unwrap_or(SocketId(Token::NONE));
+        connection.socket = id;
+        let token = self.connections.insert(connection).expect("the driver bounds connections");
+        self.by_socket.insert(id, token);
+        self.ready.push_back(token);
+        if socket.is_none() {
+            self.closed(id);
+        }
+    }
+
+    fn depart<M>(&mut self, token: Token, route: Route, effects: &mut Effects<M>) {
+        let connection = self.connections.remove(token).expect("it was just detached");
+        let socket = connection.socket;
+        self.by_socket.remove(&socket);
+        self.connection_timers.remove(&token).and_then(|timer| self.timers.cancel(timer));
+        self.departed.push(socket);
+        tracing::debug!(peer = %connection.client.address, to = %route.to, "moving a connection");
+        let source = route.from.map(|from| (from, self.connection_count()));
+        let state = Box::new(InTransit { connection, source });
+        effects.socket(SocketEffect::Move { socket, to: route.to, state });
     }
 }
 
@@ -413,6 +475,10 @@ impl<S: Default> Server<S> {
                 Timer::Flush(socket) => {
                     effects.socket(SocketEffect::Close { socket, flush: false });
                 }
+                Timer::CancelMove(token) => {
+                    self.connections.get_mut(token).and_then(|it| it.locality.take_route());
+                    self.ready.push_back(token);
+                }
                 Timer::Unmute(token) => {
                     self.connections.get_mut(token).expect("it is open").is_muted = false;
                     self.ready.push_back(token);
@@ -423,13 +489,17 @@ impl<S: Default> Server<S> {
 
     /// Sends once per connection, and pauses or resumes reading.
     pub fn end_of_turn<M>(&mut self, now: Instant, effects: &mut Effects<M>) {
-        for token in self.touched.drain(..) {
+        for index in 0..self.touched.len() {
+            let token = self.touched[index];
             let Some(connection) = self.connections.get_mut(token) else { continue };
             connection.end_of_turn(&mut self.budget, effects);
             if connection.is_drained() {
                 self.connections.remove(token);
+            } else if let Some(route) = connection.detach(&mut self.budget) {
+                self.depart(token, route, effects);
             }
         }
+        self.touched.clear();
         self.ready.extend(self.next_turn.drain(..));
         self.budget.end_of_turn();
         if self.budget.waiters() > 0 && !std::mem::replace(&mut self.has_stall_timer, true) {

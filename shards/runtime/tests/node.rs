@@ -144,6 +144,37 @@ fn a_machine_wakes_at_its_time_and_once() {
 }
 
 #[test]
+fn a_connection_that_moves_after_every_read_loses_no_byte() {
+    let (mut listen, address) = listener(1);
+    let (tell, ended) = told();
+    let mover = |to| {
+        let (tell, mut stream) = (tell.clone(), Vec::new());
+        move |event: &mut Event<u64>, effects: &mut api::Effects<u64>| match event {
+            Event::Received { socket, bytes } => {
+                stream.extend_from_slice(bytes);
+                let state = Box::new(std::mem::take(&mut stream));
+                effects.socket(api::SocketEffect::Move { socket: *socket, to: ShardId(to), state });
+            }
+            Event::Moved { state, .. } => stream.append(state.downcast_mut().unwrap()),
+            Event::Closed { .. } => tell.send(stream.clone()).unwrap(),
+            _ => {}
+        }
+    };
+    let [mut first, mut second, mut third] = [1, 2, 0].map(mover);
+    let first = machine(move |now, mut event, effects| {
+        first(&mut event, effects);
+        listen(now, event, effects);
+    });
+    let second = machine(move |_, mut event, effects| second(&mut event, effects));
+    let third = machine(move |_, mut event, effects| third(&mut event, effects));
+    let node = start(vec![vec![first], vec![second, third]], Settings::default());
+    let sent: Vec<u8> = (0..1_000_000_u32).flat_map(u32::to_be_bytes).collect();
+    TcpStream::connect(next(&address)).unwrap().write_all(&sent).unwrap();
+    assert!(next(&ended) == sent);
+    stop(node);
+}
+
+#[test]
 fn connections_are_handed_to_another_thread_and_stay_there() {
     let (mut listen, address) = listener(2);
     let (tell, opened) = told();

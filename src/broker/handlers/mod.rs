@@ -17,6 +17,7 @@ mod topic_creator;
 pub use apis::descriptors as api_descriptors;
 pub(crate) use exchange::NodeState;
 
+use std::any::Any;
 use std::net::SocketAddr;
 
 use api::{SocketId, Space};
@@ -73,12 +74,28 @@ impl Handlers {
         self.requests.server_mut().opened(now, socket, listener, peer);
     }
 
+    pub(crate) fn moved(
+        &mut self,
+        now: Instant,
+        socket: Option<SocketId>,
+        state: Box<dyn Any + Send>,
+    ) {
+        self.requests.server_mut().moved(now, socket, state);
+    }
+
+    /// A socket that has moved to another shard. [`Self::closed`] releases what it left here.
+    pub(crate) fn next_departed(&mut self) -> Option<SocketId> {
+        self.requests.server_mut().next_departed()
+    }
+
     pub(crate) fn received(&mut self, now: Instant, socket: SocketId, bytes: Bytes) {
         self.requests.server_mut().received(now, socket, bytes);
     }
 
-    pub(crate) fn sent(&mut self, now: Instant, socket: SocketId, bytes: u64) {
+    /// Returns whether that has unblocked a connection.
+    pub(crate) fn sent(&mut self, now: Instant, socket: SocketId, bytes: u64) -> bool {
         self.requests.server_mut().sent(now, socket, bytes);
+        self.requests.server().next_timer(now) == Some(now)
     }
 
     pub(crate) fn closed(&mut self, cx: &mut Context<'_>, socket: SocketId) {

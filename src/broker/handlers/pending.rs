@@ -137,6 +137,9 @@ impl<C> PendingRequests<C> {
                 self.delayed_fetches.entry(watch.connection).or_default().insert(to);
             }
         }
+        if to != cx.setup.quorum {
+            self.server.count_route(cx.now.mono, id, cx.setup.shard, to);
+        }
         self.server.hold(id);
         cx.request(to, id, body);
         self.next_deadline_check.get_or_insert(cx.now.mono + DEADLINE_CHECK_INTERVAL);

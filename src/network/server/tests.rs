@@ -1,3 +1,5 @@
+mod moving;
+
 use std::collections::BTreeMap;
 
 use api::Effect;
@@ -48,6 +50,7 @@ struct Client {
     is_paused: bool,
     never_reads: bool,
     is_closed: bool,
+    moved: Option<(ShardId, Box<dyn Any + Send>)>,
 }
 
 /// A server behind a driver that honours windows and pauses.
@@ -145,6 +148,9 @@ impl Harness {
 
     fn perform(&mut self, effect: SocketEffect) {
         match effect {
+            SocketEffect::Move { socket, to, state } => {
+                self.client(socket).moved = Some((to, state))
+            }
             SocketEffect::PauseRead { socket } => self.client(socket).is_paused = true,
             SocketEffect::ResumeRead { socket } => self.client(socket).is_paused = false,
             SocketEffect::Send { socket, .. } | SocketEffect::Close { socket, flush: true }
@@ -491,8 +497,8 @@ fn the_context_names_the_client_of_each_request() {
         assert_eq!(client.principal.name, "ANONYMOUS");
         client.clone()
     });
-    assert!(std::rc::Rc::ptr_eq(&clients[0], &clients[1]), "an unchanged id is not copied");
-    assert!(std::rc::Rc::ptr_eq(&clients[2], &clients[4]), "a long id is not kept");
+    assert!(Arc::ptr_eq(&clients[0], &clients[1]), "an unchanged id is not copied");
+    assert!(Arc::ptr_eq(&clients[2], &clients[4]), "a long id is not kept");
 }
 
 #[test]

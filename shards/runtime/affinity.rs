@@ -1,0 +1,108 @@
+//! Pins a thread to its CPU, unless other processes compete for that CPU.
+//!
+//! A pinned thread waits for its CPU even while another one is idle, and every request that
+//! crosses its shard waits with it.
+
+use std::os::fd::OwnedFd;
+
+use base::{Duration, Instant};
+use rustix::fs::{Mode, OFlags};
+use rustix::thread::{CpuSet, sched_setaffinity};
+
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+/// A CPU is contended if the thread waits for it for this fraction of the time.
+const CONTENDED_DIVISOR: u32 = 10;
+/// A thread is pinned again after so long without contention.
+const REPIN_AFTER: Duration = Duration::from_secs(60);
+
+/// The affinity of the current thread.
+pub(crate) struct Affinity {
+    own: usize,
+    /// The CPUs of all threads of the node.
+    node: Vec<usize>,
+    /// The kernel's scheduler statistics. Without them the thread stays pinned.
+    statistics: Option<OwnedFd>,
+    contention: Contention,
+}
+
+impl Affinity {
+    pub(crate) fn pin(own: usize, node: Vec<usize>) -> std::io::Result<Self> {
+        allow(&[own])?;
+        let open =
+            || rustix::fs::open("/proc/thread-self/schedstat", OFlags::CLOEXEC, Mode::empty());
+        let statistics = node.iter().any(|cpu| *cpu != own).then(open).and_then(Result::ok);
+        Ok(Self { own, node, statistics, contention: Contention::default() })
+    }
+
+    /// Called in every turn.
+    pub(crate) fn adjust(&mut self, now: Instant) {
+        if now < self.contention.sampled_at + SAMPLE_INTERVAL {
+            return;
+        }
+        let waited = self.statistics.as_ref().and_then(run_queue_time).unwrap_or_default();
+        if let Some(is_pinned) = self.contention.sample(now, waited) {
+            let result =
+                allow(if is_pinned { std::slice::from_ref(&self.own) } else { &self.node });
+            tracing::debug!(cpu = self.own, is_pinned, ?result, "changed CPU affinity");
+        }
+    }
+}
+
+fn allow(cpus: &[usize]) -> std::io::Result<()> {
+    let mut set = CpuSet::new();
+    cpus.iter().filter(|cpu| **cpu < CpuSet::MAX_CPU).for_each(|cpu| set.set(*cpu));
+    Ok(sched_setaffinity(None, &set)?)
+}
+
+/// How long the thread has been runnable without running.
+fn run_queue_time(statistics: &OwnedFd) -> Option<Duration> {
+    let mut buffer = [0; 64];
+    let length = rustix::io::pread(statistics, &mut buffer, 0).ok()?;
+    let nanos = str::from_utf8(&buffer[..length]).ok()?.split(' ').nth(1)?;
+    nanos.parse().ok().map(Duration::from_nanos)
+}
+
+#[derive(Default)]
+struct Contention {
+    sampled_at: Instant,
+    waited: Duration,
+    unpinned_until: Option<Instant>,
+}
+
+impl Contention {
+    /// Takes the total run queue time. Returns whether to pin the thread, if that changes.
+    fn sample(&mut self, now: Instant, waited: Duration) -> Option<bool> {
+        let elapsed = now.since(std::mem::replace(&mut self.sampled_at, now));
+        let waited = waited.saturating_sub(std::mem::replace(&mut self.waited, waited));
+        if waited >= elapsed / CONTENDED_DIVISOR {
+            self.unpinned_until.replace(now + REPIN_AFTER).is_none().then_some(false)
+        } else {
+            self.unpinned_until.take_if(|until| *until <= now).map(|_| true)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_is_unpinned_until_its_cpu_has_been_free_for_a_minute() {
+        let mut contention = Contention::default();
+        for (second, waited_ms, change) in [
+            (1, 99, None),
+            (2, 199, Some(false)),
+            (3, 500, None),
+            (62, 500, None),
+            (63, 500, Some(true)),
+            (64, 500, None),
+        ] {
+            let now = Instant::ZERO + Duration::from_secs(second);
+            assert_eq!(
+                contention.sample(now, Duration::from_millis(waited_ms)),
+                change,
+                "{second}"
+            );
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Decides when a connection moves to the shard that owns most of its traffic.
+
+use base::{Duration, Instant, ShardId};
+
+/// The lead at which a shard gets the connection.
+const SCORE_TO_MOVE: u8 = 48;
+/// What a part for another shard takes off the lead. Three quarters of the traffic break even.
+const MISS_PENALTY: u8 = 3;
+/// A move drains the connection's pipeline, so moves are rare.
+const MOVE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a connection stays after a crowded shard has sent it back.
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(60);
+/// A move is cancelled if the requests in flight take longer, because it delays the next ones.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(20);
+/// A shard accepts connections up to twice the sender's count plus this.
+const CROWDED_SLACK: usize = 16;
+
+/// Where the requests of one connection go.
+#[derive(Debug, Default)]
+pub(crate) struct Locality {
+    candidate: Option<ShardId>,
+    score: u8,
+    stays_until: Instant,
+    route: Option<Route>,
+}
+
+/// A move that waits for the requests in flight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Route {
+    /// None on the way back, which is never refused.
+    pub(crate) from: Option<ShardId>,
+    pub(crate) to: ShardId,
+}
+
+impl Locality {
+    /// Counts a part of a request. Returns the deadline of the move that it starts, if any.
+    pub(crate) fn count(&mut self, now: Instant, from: ShardId, to: ShardId) -> Option<Instant> {
+        if self.candidate == Some(to) {
+            self.score = (self.score + 1).min(SCORE_TO_MOVE);
+        } else if self.score > MISS_PENALTY {
+            self.score -= MISS_PENALTY;
+        } else {
+            (self.candidate, self.score) = (Some(to), 1);
+        }
+        if self.score < SCORE_TO_MOVE || from == to || now < self.stays_until {
+            return None;
+        }
+        (self.route, self.stays_until) =
+            (Some(Route { from: Some(from), to }), now + MOVE_INTERVAL);
+        Some(now + DRAIN_TIMEOUT)
+    }
+
+    pub(crate) fn is_moving(&self) -> bool {
+        self.route.is_some()
+    }
+
+    /// Ends the wait, to perform the move or to cancel it.
+    pub(crate) fn take_route(&mut self) -> Option<Route> {
+        self.route.take()
+    }
+
+    /// Sends an arriving connection back, by the two shards' connection counts. Otherwise all
+    /// producers of one hot partition would gather on its core and leave the others idle.
+    pub(crate) fn return_if_crowded(
+        &mut self,
+        now: Instant,
+        source: (ShardId, usize),
+        here: usize,
+    ) {
+        if here >= 2 * source.1 + CROWDED_SLACK {
+            self.route = Some(Route { from: None, to: source.0 });
+            self.stays_until = now + REFUSAL_BACKOFF;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_moves_once_if_another_shard_has_over_three_quarters_of_its_traffic() {
+        for (owners, expected) in [
+            (&[1][..], Some(1)),
+            (&[1, 2, 2, 2, 2, 2], Some(2)),
+            (&[1, 1, 1, 0], None),
+            (&[1, 2], None),
+            (&[0], None),
+        ] {
+            let mut locality = Locality::default();
+            let moves = owners
+                .iter()
+                .cycle()
+                .take(1000)
+                .filter_map(|owner| locality.count(Instant::ZERO, ShardId(0), ShardId(*owner)));
+            assert_eq!(moves.count(), expected.iter().count(), "{owners:?}");
+            assert_eq!(locality.take_route().map(|route| route.to.0), expected, "{owners:?}");
+        }
+    }
+}
