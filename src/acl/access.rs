@@ -82,6 +82,14 @@ impl<'a> Access<'a> {
         allowed.map(|operation| i32::from(operation.bit())).sum()
     }
 
+    /// [`Access::operations`] for the cluster: none without Describe.
+    pub fn cluster_operations(&self) -> i32 {
+        match self.allows_cluster(Operation::Describe) {
+            true => self.operations(Resource::Cluster, CLUSTER_NAME),
+            false => 0,
+        }
+    }
+
     /// The client's identity.
     pub fn principal(&self) -> &'a Principal {
         self.principal

@@ -13,6 +13,8 @@ mod caller;
 mod host;
 mod index;
 mod permission;
+#[cfg(test)]
+mod tests;
 
 pub use access::{Access, Grants};
 pub use audit::AuditLog;

@@ -207,11 +207,13 @@ simple_settings! {
 /// The keys that are used beside those of [`SimpleSettings`] and the defaults of topics.
 const OTHER_KEYS: &[&str] = &[
     "advertised.listeners",
+    "authorizer.class.name",
     "broker.id",
     "controller.listener.names",
     "controller.quorum.bootstrap.servers",
     "controller.quorum.voters",
     "cordoned.log.dirs",
+    "early.start.listeners",
     "follower.replication.throttled.rate",
     "inter.broker.listener.name",
     "internal.metadata.log.segment.bytes",
@@ -238,6 +240,9 @@ const FILE_ONLY_KEYS: &[&str] = &[
     "log.cleaner.io.buffer.load.factor",
     "log.cleaner.io.max.bytes.per.second",
 ];
+
+/// The authorizer's own settings, which are not in Kafka's table of broker configs.
+const AUTHORIZER_KEYS: &[&str] = &["allow.everyone.if.no.acl.found", "super.users"];
 
 /// Topic defaults that have no effect.
 const IGNORED_TOPIC_DEFAULTS: &[&str] = &[
@@ -405,6 +410,10 @@ impl BrokerConfig {
         })
     }
 
+    fn has_authorizer(&self) -> bool {
+        self.settings.text("authorizer.class.name").is_some_and(|name| !name.is_empty())
+    }
+
     fn cordoned(&self) -> &[String] {
         self.settings.list(checks::CORDONED_LOG_DIRS).unwrap_or(&[])
     }
@@ -442,6 +451,7 @@ impl BrokerConfig {
     /// plugin, and does not refuse them.
     pub fn unknown_keys(&self) -> Vec<&str> {
         let set = self.settings.originals().keys().map(String::as_str);
+        let set = set.filter(|name| !(self.has_authorizer() && AUTHORIZER_KEYS.contains(name)));
         set.filter(|name| self.settings.get(name).is_none()).collect()
     }
 }

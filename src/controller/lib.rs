@@ -5,13 +5,14 @@
 //! committed. It changes nothing. What the records do is [`metadata::Image::replay`], the same on
 //! every node. Each concern has one file, with Kafka's rules and error codes.
 //!
-//! Depends on: `base`, `config` (what a configuration may be), `metadata`, `protocol`. Deliberately
-//! absent: the log, its offsets and its leader (`raft`), waiting for a commit (`quorum`), and who
-//! may ask (the connection's shard authorises).
+//! Depends on: `base`, `acl`, `config`, `metadata`, `protocol`. Deliberately absent: the log, its
+//! offsets and its leader (`raft`), and waiting for a commit (`quorum`).
 
+mod acls;
 mod activation;
 mod alter_partition;
 mod assignment;
+mod authorization;
 mod brokers;
 mod configs;
 mod controllers;
@@ -38,8 +39,10 @@ mod unsecured;
 #[cfg(test)]
 mod tests;
 
+pub use acls::{AclRequest, NO_AUTHORIZER, create_acls, delete_acls, describe_acls};
 pub use activation::{Activation, activation_records};
 pub use alter_partition::alter_partition;
+pub use authorization::{Denied, PerResource, may_create_topic};
 pub use brokers::{fence_stale_broker, heartbeat, register_broker, unregister_broker};
 pub use configs::{
     Route, alter_broker, alter_configs, check_config_keys, incremental_alter_configs,

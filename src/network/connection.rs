@@ -230,7 +230,7 @@ impl Connection {
     /// What the next request needs, once only memory keeps it from starting or from being read on.
     fn next_claim(&mut self, apis: &ApiTable, limit: i32) -> Result<Option<Claim>, FrameError> {
         let (length, (class, response_bytes)) = match self.frames.peek(limit, HEADER_PREFIX_BYTES) {
-            Ok(Some((length, prefix))) => (length, apis.classify(prefix)),
+            Ok(Some((length, prefix))) => (length, apis.classify(prefix, &self.client)),
             Err(error) if self.in_flight.is_empty() => return Err(error),
             Ok(None) | Err(_) => return Ok(None),
         };

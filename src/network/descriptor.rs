@@ -115,13 +115,22 @@ impl ApiDescriptor {
         Self { response_bytes: LARGE_RESPONSE_BYTES, ..self }
     }
 
-    /// Whether the client's request may reach the handler. If not, it fails as a whole with
-    /// CLUSTER_AUTHORIZATION_FAILED.
+    /// Whether the client's request may reach the handler. If not, it gets a [`Self::denial`].
     pub fn admits(&self, access: Access<'_>) -> bool {
         let Some((last, others)) = self.authorization.split_last() else { return true };
         self.authorization.iter().any(|(_, resource)| *resource != Resource::Cluster)
             || others.iter().any(|(operation, _)| access.quiet().allows_cluster(*operation))
             || access.allows_cluster(last.0)
+    }
+
+    /// The response to a request that lacks its permission on the cluster.
+    ///
+    /// # Errors
+    /// As [`Self::error_response`].
+    pub fn denial(&self, frame: &RequestFrame) -> Result<Bytes, String> {
+        let needed: Vec<_> = self.authorization.iter().map(|(it, _)| format!("{it:?}")).collect();
+        let message = format!("{} requires {} on the cluster.", self.key, needed.join(" or "));
+        self.error_response(frame, ErrorCode::CLUSTER_AUTHORIZATION_FAILED, Some(&message))
     }
 
     /// Whether only cluster members may send it.

@@ -141,6 +141,11 @@ impl<S: Default> Server<S> {
         self.by_socket.len()
     }
 
+    /// Sets the authorizer that decides whose requests may count as cluster traffic.
+    pub fn set_authorizer(&mut self, authorizer: &acl::Authorizer) {
+        self.apis.set_authorizer(authorizer);
+    }
+
     /// For [`api::Machine::held`].
     pub fn held(&self) -> Vec<(&'static str, u64)> {
         let requests = self.requests.iter().filter(|(_, it)| it.account.class != Class::Cluster);

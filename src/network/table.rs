@@ -1,14 +1,17 @@
 //! The APIs that one server accepts.
 
+use acl::{Access, Authorizer, Operation};
 use protocol::{ApiKey, Listener, RequestFrame};
 
 use crate::class::{Class, Role, is_from_node};
+use crate::context::Client;
 use crate::descriptor::ApiDescriptor;
 
 /// Descriptors, indexed by API key.
 #[derive(Debug)]
 pub(crate) struct ApiTable {
     role: Role,
+    authorizer: Authorizer,
     by_key: Vec<Option<&'static ApiDescriptor>>,
 }
 
@@ -24,13 +27,26 @@ impl ApiTable {
             by_key.resize(by_key.len().max(index + 1), None);
             assert!(by_key[index].replace(*api).is_none(), "{} is listed twice", api.key);
         }
-        Self { role, by_key }
+        Self { role, authorizer: Authorizer::default(), by_key }
     }
 
-    /// The class of the frame that starts with `prefix`, and the memory for its response.
-    pub(crate) fn classify(&self, prefix: &[u8]) -> (Class, usize) {
+    pub(crate) fn set_authorizer(&mut self, authorizer: &Authorizer) {
+        self.authorizer = authorizer.clone();
+    }
+
+    /// The class of the frame that starts with `prefix`, and the memory for its response. Only
+    /// clients with ClusterAction get the memory and the limits of cluster traffic.
+    pub(crate) fn classify(&self, prefix: &[u8], client: &Client) -> (Class, usize) {
         let api = prefix.first_chunk().and_then(|code| self.get(i16::from_be_bytes(*code)));
-        api.map_or((Class::Query, 0), |api| api.admission(|| is_from_node(self.role, prefix)))
+        let Some(api) = api else { return (Class::Query, 0) };
+        let may_act_as_node = || {
+            let access = Access::new(&self.authorizer, &client.principal, client.address.ip());
+            access.allows_cluster(Operation::ClusterAction)
+        };
+        if api.class.is_between_nodes() && !may_act_as_node() {
+            return (Class::Controller, 0);
+        }
+        api.admission(|| is_from_node(self.role, prefix) && may_act_as_node())
     }
 
     /// The API of a request, or the reason to close its connection. ApiVersions accepts every
@@ -78,11 +94,39 @@ mod tests {
             (controller, ApiKey::BrokerHeartbeat, "", Class::Cluster),
             (controller, ApiKey::Envelope, "node-1", Class::Controller),
         ] {
-            let length = (client_id.len() as i16).to_be_bytes();
-            let header =
-                [&key.code().to_be_bytes()[..], &[0; 6], &length, client_id.as_bytes(), b"body"];
-            assert_eq!(table.classify(&header.concat()).0, expected, "{key} of {client_id}");
+            assert_eq!(class(table, key, client_id, "ANONYMOUS"), expected, "{key} of {client_id}");
         }
+    }
+
+    #[test]
+    fn cluster_classes_need_cluster_action() {
+        let settings = [
+            ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+            ("super.users", "User:node"),
+        ];
+        let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        for (role, api, demoted) in [
+            (Role::Broker, &FETCH, Class::Fetch),
+            (Role::Controller, &apis::VOTE, Class::Controller),
+        ] {
+            let mut table = ApiTable::new(role, &[api]);
+            table.set_authorizer(&Authorizer::new(&settings.clone().into()).unwrap());
+            assert_eq!(class(&table, api.key, "broker-2-fetcher", "node"), Class::Cluster);
+            assert_eq!(class(&table, api.key, "broker-2-fetcher", "alice"), demoted);
+        }
+    }
+
+    fn class(table: &ApiTable, key: ApiKey, client_id: &str, user: &str) -> Class {
+        let length = (client_id.len() as i16).to_be_bytes();
+        let header =
+            [&key.code().to_be_bytes()[..], &[0; 6], &length, client_id.as_bytes(), b"body"];
+        let client = Client {
+            principal: base::Principal::user(user),
+            listener: "".into(),
+            address: ([127, 0, 0, 1], 1).into(),
+            id: None,
+        };
+        table.classify(&header.concat(), &client).0
     }
 
     #[test]

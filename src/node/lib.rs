@@ -137,13 +137,7 @@ fn setup(plan: &NodePlan, shard: ShardId, quorum: ShardId) -> Setup {
 
 /// Refuses what would be started as something else than it was meant.
 fn check(config: &BrokerConfig) -> Result<(), String> {
-    if config.settings().originals().contains_key("authorizer.class.name") {
-        return Err(
-            "authorizer.class.name: ACLs are not supported, so every client would have full \
-             access. Remove the setting to start without them"
-                .to_owned(),
-        );
-    }
+    acl::Authorizer::new(config.settings().originals())?;
     let tiered = config.settings().get("remote.log.storage.system.enable");
     if tiered == Some(&Value::Boolean(true)) {
         return Err(

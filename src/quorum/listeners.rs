@@ -27,12 +27,14 @@ pub(crate) struct Listeners {
     /// Bind retries, by listener index.
     bind_retries: Timers<usize>,
     listening_since: Option<Instant>,
+    /// The listeners that open once the ACLs are loaded, by index.
+    awaiting_acls: Vec<usize>,
 }
 
 impl Listeners {
     pub(crate) fn new(params: &QuorumParams, apis: Vec<&'static ApiDescriptor>) -> Self {
         let (config, listeners) = (&params.config.simple, Arc::clone(&params.listeners));
-        let server = Server::new(ServerSettings {
+        let mut server = Server::new(ServerSettings {
             role: Role::Controller,
             apis,
             listeners: listeners.iter().map(|listener| Arc::clone(&listener.name)).collect(),
@@ -43,6 +45,7 @@ impl Listeners {
                 tracing::warn!(%peer, listener, suppressed, "{message}");
             },
         });
+        server.set_authorizer(&params.authorizer());
         Self {
             shard: ShardId(params.data_shards),
             listeners,
@@ -51,6 +54,7 @@ impl Listeners {
             foreign: BTreeSet::new(),
             bind_retries: Timers::default(),
             listening_since: None,
+            awaiting_acls: late_listeners(params),
         }
     }
 
@@ -58,10 +62,30 @@ impl Listeners {
         &self.server
     }
 
-    /// Opens the listeners.
+    /// Opens the listeners that do not wait for the ACLs.
     pub(crate) fn listen(&mut self, now: Now, effects: &mut Effects<Message>) {
         self.listening_since = Some(now.mono);
-        (0..self.listeners.len()).for_each(|index| self.listen_at(index, effects));
+        self.started().for_each(|index| self.listen_at(index, effects));
+    }
+
+    /// The ACLs are loaded or may have changed.
+    pub(crate) fn on_acls(
+        &mut self,
+        now: Now,
+        authorizer: &acl::Authorizer,
+        effects: &mut Effects<Message>,
+    ) {
+        self.server.set_authorizer(authorizer);
+        while self.listening_since.is_some()
+            && let Some(index) = self.awaiting_acls.pop()
+        {
+            self.listening_since = Some(now.mono);
+            self.listen_at(index, effects);
+        }
+    }
+
+    fn started(&self) -> impl Iterator<Item = usize> {
+        (0..self.listeners.len()).filter(|index| !self.awaiting_acls.contains(index))
     }
 
     fn listen_at(&self, index: usize, effects: &mut Effects<Message>) {
@@ -76,7 +100,7 @@ impl Listeners {
 
     fn stop_listening(&mut self, effects: &mut Effects<Message>) {
         if self.listening_since.take().is_some() {
-            for index in 0..self.listeners.len() {
+            for index in self.started() {
                 let token = Token::from_bits(index as u64);
                 effects.socket(SocketEffect::StopListening { token });
             }
@@ -156,9 +180,9 @@ impl Listeners {
         }
     }
 
-    /// The sender of a request that has no response yet.
-    pub(crate) fn caller(&self, id: Token) -> acl::Caller {
-        self.server.context(id).expect("the request is pending").client.caller()
+    /// The context of a request that has no response yet.
+    pub(crate) fn context(&self, id: Token) -> &network::RequestContext {
+        self.server.context(id).expect("the request is pending")
     }
 
     /// Keeps a request's memory charged until its response, even if its client disconnects.
@@ -215,4 +239,14 @@ impl Listeners {
     pub(crate) fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
         self.server.end_of_turn(now.mono, effects);
     }
+}
+
+/// The listeners that `early.start.listeners` omits. By default it names all controller listeners.
+fn late_listeners(params: &QuorumParams) -> Vec<usize> {
+    let early = match params.config.settings().get("early.start.listeners") {
+        Some(config::Value::List(names)) if params.authorizer().is_enforced() => names,
+        _ => return Vec::new(),
+    };
+    let is_early = |name: &str| early.iter().any(|early| early.eq_ignore_ascii_case(name));
+    (0..params.listeners.len()).filter(|index| !is_early(&params.listeners[*index].name)).collect()
 }

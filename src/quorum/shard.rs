@@ -206,10 +206,11 @@ impl Quorum {
                 self.broker.shut_down(now.mono, from, self.driver.is_disk_full());
                 self.route_broker_events(now, effects);
             }
-            QuorumRequest::Api(frame, caller)
+            QuorumRequest::Api(frame, _)
                 if matches!(handlers::destination(&frame), Destination::ThisNode) =>
             {
-                self.handle_locally(now, from, &frame, &caller, effects);
+                // The broker has authorized it.
+                self.handle_locally(now, from, &frame, &acl::Caller::node(), effects);
             }
             _ => self.queue.push(PendingRequest::internal(now.mono, from, body)),
         }
@@ -217,6 +218,10 @@ impl Quorum {
 
     fn poll_listeners(&mut self, now: Now, effects: &mut Effects<Message>) {
         while let Some((id, frame)) = self.listeners.next_request(now, effects) {
+            if let Some(response) = self.handlers.refusal(now, self.listeners.context(id), &frame) {
+                self.listeners.respond(now, id, response, effects);
+                continue;
+            }
             let from = Requester::Client(id);
             match handlers::destination(&frame) {
                 Destination::Raft(request) => self.driver.on_request(now, from, request),
@@ -224,7 +229,8 @@ impl Quorum {
                     self.queue.push(self.listeners.hold(now, id, frame));
                 }
                 Destination::Controller | Destination::ThisNode => {
-                    self.handle_locally(now, from, &frame, &self.listeners.caller(id), effects);
+                    let caller = self.listeners.context(id).client.caller();
+                    self.handle_locally(now, from, &frame, &caller, effects);
                 }
             }
         }
@@ -234,6 +240,7 @@ impl Quorum {
     fn poll_queue(&mut self, now: Now, effects: &mut Effects<Message>) {
         while self.is_controller_available()
             && !(self.is_active() && self.driver.is_congested())
+            && (self.publisher.authorizer().is_loaded() || !self.is_active())
             && let Some(request) = self.queue.pop(now.mono)
         {
             if self.is_active() && matches!(*request.body, QuorumRequest::Api(..)) {
@@ -425,6 +432,7 @@ impl Quorum {
             }
             self.publisher.update(image, &self.broker.usable_directories(image));
             self.handlers.set_authorizer(self.publisher.authorizer());
+            self.listeners.on_acls(now, self.publisher.authorizer(), effects);
             self.post(effects);
         }
         while let Some(active) = &mut self.active

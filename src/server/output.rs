@@ -19,8 +19,9 @@ const DEFAULT_LEVEL: LogLevel = LogLevel::Info;
 /// Lines that wait to be written; at the limit the next ones are lost.
 const WAITING_LINES_MAX: usize = 1 << 14;
 
-/// The crates that write log lines.
-const LOGGERS: [&str; 10] = [
+/// The audit log and the crates that write log lines.
+const LOGGERS: [&str; 11] = [
+    base::AUDIT_LOGGER,
     "broker",
     "commitlog",
     "controller",
@@ -149,7 +150,11 @@ mod tests {
                 if manifest.is_ok_and(|text| text.contains("\ntracing = ")) {
                     let name = path.file_name().expect("a crate").to_string_lossy().into_owned();
                     // The program is called otherwise than its crate.
-                    loggers.push(if name == "server" { "corelane".to_owned() } else { name });
+                    loggers.push(match &*name {
+                        "server" => "corelane".to_owned(),
+                        "acl" => base::AUDIT_LOGGER.to_owned(),
+                        _ => name,
+                    });
                 }
             }
         }

@@ -2,9 +2,9 @@
 
 use std::fmt::Debug;
 
-use acl::{Access, AuditLog, Caller};
+use acl::{Access, AuditLog, Caller, Operation, Resource};
 use api::{FileEffect, Part, Space};
-use base::{Duration, Instant, ShardId, Token};
+use base::{Duration, Instant, ShardId, Token, TopicId};
 use bytes::Bytes;
 use config::{BrokerConfig, Layers};
 use intercom::{Fetched, LogDirectory, QuorumReply, QuorumRequest, Reply, Request};
@@ -118,6 +118,25 @@ impl<'a> Exchange<'a> {
         let RequestContext { client, api, .. } = self.request();
         let access = Access::new(&view.authorizer, &client.principal, client.address.ip());
         access.audited(&self.caches.audit, self.cx.now.mono, api.key)
+    }
+
+    pub(super) fn has_authorizer(&self) -> bool {
+        self.cx.view.is_none_or(|view| view.authorizer.is_enforced())
+    }
+
+    /// Authorizes an operation on a topic that the request names by `id`, or by `name` if the id is
+    /// zero. An unknown id fails here, because another shard's image might already resolve it.
+    pub(super) fn check_topic(
+        &self,
+        operation: Operation,
+        name: &str,
+        id: TopicId,
+    ) -> Result<(), ErrorCode> {
+        if !self.has_authorizer() {
+            return Ok(());
+        }
+        let name = if id.is_zero() { Some(name) } else { self.cx.topic_name(id) };
+        self.access().check(operation, Resource::Topic, name.ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?)
     }
 
     pub(super) fn caller(&self) -> Caller {
@@ -244,6 +263,19 @@ impl Exchange<'_> {
     /// Fails the whole request with its API's error response.
     pub(super) fn fail(&mut self, frame: &RequestFrame, code: ErrorCode, message: Option<&str>) {
         self.respond_encoded(self.request().api.error_response(frame, code, message));
+    }
+
+    /// Fails the whole request and returns true unless the client has the permission.
+    #[must_use]
+    pub(super) fn denies(
+        &mut self,
+        frame: &RequestFrame,
+        operation: Operation,
+        resource: Resource,
+        name: &str,
+    ) -> bool {
+        let result = self.access().check(operation, resource, name);
+        result.inspect_err(|code| self.fail(frame, *code, None)).is_err()
     }
 
     /// Sends a length-prefixed response and applies its throttle time, or closes the connection.

@@ -132,8 +132,12 @@ impl Handlers {
         let next = self.requests.server_mut().next_request(cx.now.mono, cx.effects);
         let Some((id, frame)) = next else { return false };
         let exchange = &mut self.exchange(cx, node, id);
-        let key = exchange.request().api.key;
-        if let Err(error) = apis::handler(key)(exchange, &frame) {
+        let api = exchange.request().api;
+        let key = api.key;
+        // The controller authorizes forwarded requests, by ACLs that may be newer.
+        if exchange.has_authorizer() && !api.is_forwarded() && !api.admits(exchange.access()) {
+            exchange.respond_encoded(api.denial(&frame));
+        } else if let Err(error) = apis::handler(key)(exchange, &frame) {
             exchange.close(Some(&format!("{key} version {}: {error}", frame.version)));
         }
         self.requests.charge_decoded(id, frame.decoded_elements());
@@ -185,6 +189,9 @@ impl Handlers {
 
     /// There is a newer metadata image.
     pub(crate) fn on_metadata(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) {
+        if let Some(view) = cx.view {
+            self.requests.server_mut().set_authorizer(&view.authorizer);
+        }
         for id in self.requests.take_awaiting_metadata() {
             if let Some(continuation) = self.requests.take_continuation(id) {
                 continuation.on_metadata(&mut self.exchange(cx, node, id));

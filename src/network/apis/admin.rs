@@ -12,6 +12,8 @@ pub const API_VERSIONS: ApiDescriptor =
     descriptor!(ApiVersionsRequest, Local, Handshake, Anyone).used_by_nodes();
 pub const DESCRIBE_CLUSTER: ApiDescriptor =
     descriptor!(DescribeClusterRequest, Local, Query, Anyone, describe_cluster_error);
+pub const DESCRIBE_CONTROLLERS: ApiDescriptor =
+    descriptor!(DescribeClusterRequest, Local, Query, [Alter on Cluster], describe_cluster_error);
 
 fn describe_cluster_error(
     _: DescribeClusterRequest,

@@ -12,7 +12,8 @@ pub const DESCRIBE_ACLS: ApiDescriptor = descriptor!(
     DescribeAclsRequest, Local, Controller,
     [Describe on Cluster],
     describe_acls_error
-);
+)
+.with_large_response();
 
 fn describe_acls_error(_: DescribeAclsRequest, error: &RequestError) -> DescribeAclsResponse {
     DescribeAclsResponse {
@@ -35,7 +36,8 @@ fn create_acls_error(request: CreateAclsRequest, error: &RequestError) -> Create
 }
 
 pub const DELETE_ACLS: ApiDescriptor =
-    descriptor!(DeleteAclsRequest, Controller, Controller, [Alter on Cluster], delete_acls_error);
+    descriptor!(DeleteAclsRequest, Controller, Controller, [Alter on Cluster], delete_acls_error)
+        .with_large_response();
 
 fn delete_acls_error(request: DeleteAclsRequest, error: &RequestError) -> DeleteAclsResponse {
     let result = delete_acls_response::DeleteAclsFilterResult {

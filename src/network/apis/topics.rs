@@ -12,7 +12,7 @@ use crate::descriptor::{ApiDescriptor, RequestError};
 
 pub const CREATE_TOPICS: ApiDescriptor = descriptor!(
     CreateTopicsRequest, Controller, Controller,
-    [Create on Topic],
+    [Create on Topic, Create on Cluster],
     create_topics_error
 );
 
@@ -28,7 +28,7 @@ fn create_topics_error(request: CreateTopicsRequest, error: &RequestError) -> Cr
 
 pub const DELETE_TOPICS: ApiDescriptor = descriptor!(
     DeleteTopicsRequest, Controller, Controller,
-    [Delete on Topic],
+    [Delete on Topic, Delete on Cluster],
     delete_topics_error
 );
 

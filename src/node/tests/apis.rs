@@ -14,7 +14,9 @@ fn apis() -> Vec<(&'static ApiDescriptor, &'static str)> {
     let mut all: Vec<_> =
         broker::api_descriptors().into_iter().map(|api| (api, "broker")).collect();
     for &api in network::apis::CONTROLLER {
-        match all.iter_mut().find(|(it, _)| (it.key, it.routing) == (api.key, api.routing)) {
+        match all.iter_mut().find(|(it, _)| {
+            (it.key, it.authorization) == (api.key, api.authorization) && it.routing == api.routing
+        }) {
             Some((_, listeners)) => *listeners = "both",
             None => all.push((api, "controller")),
         }
@@ -66,8 +68,8 @@ fn every_version_of_every_api_has_an_error_response() {
 fn the_api_page_is_current() {
     let mut page = String::from(
         "# APIs\n\n\
-         The APIs that a node serves. **Permissions are declared but not enforced**: there is no\n\
-         authorizer, and ACL and delegation token requests are rejected. The class selects a\n\
+         The APIs that a node serves. With an authorizer it checks the listed permissions;\n\
+         [ACLs](acls.md#permissions) explains how they combine. The class selects a\n\
          request's [memory reserve](ARCHITECTURE.md#the-memory-budget). Produce also advertises\n\
          versions 0–2 for old librdkafka releases, and rejects them.\n\n\
          `UPDATE_DOCS=1 cargo test -p node --test apis` generates this page.\n\n\

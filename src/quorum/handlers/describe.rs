@@ -51,6 +51,10 @@ pub(super) fn cluster(
     DescribeClusterResponse {
         cluster_id: cx.params.cluster_id.as_str().into(),
         endpoint_type: CONTROLLERS,
+        cluster_authorized_operations: match request.include_cluster_authorized_operations {
+            true => cx.access().cluster_operations(),
+            false => i32::MIN,
+        },
         controller_id: cx.raft.election().leader.0,
         brokers: controllers.filter_map(|controller| described(controller)).collect(),
         ..DescribeClusterResponse::default()

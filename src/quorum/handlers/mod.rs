@@ -17,7 +17,7 @@ use base::{LogLevels, Now, Random};
 use bytes::Bytes;
 use controller::{Params, Proposal, Route};
 use intercom::QuorumRequest;
-use network::ApiDescriptor;
+use network::{ApiDescriptor, RequestContext};
 use protocol::{ErrorCode, RequestFrame};
 
 use crate::active::ActiveController;
@@ -92,6 +92,28 @@ impl Handlers {
         &self.log_levels
     }
 
+    /// The response to a request of a controller listener that must not reach its handler.
+    pub(crate) fn refusal(
+        &self,
+        now: Now,
+        context: &RequestContext,
+        frame: &RequestFrame,
+    ) -> Option<ResponseFrame> {
+        let RequestContext { api, client, .. } = context;
+        let is_decidable = self.authorizer.is_loaded()
+            || self.authorizer.is_super_user(&client.principal)
+            || api.authorization.is_empty();
+        if !is_decidable {
+            // Clients and nodes retry after a disconnect, but not after an authorization error.
+            let principal = client.principal.to_string();
+            return Some(Err(format!(
+                "ACLs are not loaded yet, and {principal:?} is not in super.users"
+            )));
+        }
+        let access = Access::new(&self.authorizer, &client.principal, client.address.ip());
+        (!api.admits(access.audited(&self.audit, now.mono, api.key))).then(|| api.denial(frame))
+    }
+
     /// Handles a request without the active controller. Writes get NOT_CONTROLLER.
     pub(crate) fn handle_locally(
         &mut self,
@@ -101,7 +123,8 @@ impl Handlers {
         frame: &RequestFrame,
         caller: &Caller,
     ) -> ResponseFrame {
-        if let (api, Handler::Node(handle) | Handler::Read(handle)) = table::find(frame)? {
+        let (api, handler) = table::find(frame)?;
+        if let Some(handle) = handler.local(self.authorizer.is_enforced()) {
             let access = Access::new(&self.authorizer, &caller.principal, caller.address);
             let mut cx = LocalContext {
                 now,
@@ -166,9 +189,19 @@ enum Outcome {
 
 fn dispatch(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> Result<Outcome, String> {
     match table::find(frame)? {
-        (_, Handler::Node(handle) | Handler::Read(handle)) => {
-            handle(&mut cx.local(), frame).map(Proposal::nothing).map(Outcome::Proposal)
+        // A direct request was checked when it arrived.
+        (api, _) if cx.route == Route::Forwarded && !api.admits(cx.access()) => {
+            api.denial(frame).map(Proposal::nothing).map(Outcome::Proposal)
         }
+        (_, Handler::WriteAcls { write, .. }) if cx.authorizer.is_enforced() => {
+            write(cx, frame).map(Outcome::Proposal)
+        }
+        (
+            _,
+            Handler::Node(handle)
+            | Handler::Read(handle)
+            | Handler::WriteAcls { disabled: handle, .. },
+        ) => handle(&mut cx.local(), frame).map(Proposal::nothing).map(Outcome::Proposal),
         (_, Handler::Write(handle) | Handler::WriteOrNode { write: handle, .. }) => {
             handle(cx, frame).map(Outcome::Proposal)
         }

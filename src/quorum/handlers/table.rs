@@ -1,15 +1,17 @@
 //! The controller's API table: one descriptor and one handler per API.
 
+use acl::Access;
 use base::Random;
 use bytes::Bytes;
 use controller::{
-    ApiError, MutationQuota, OwnConfig, Params, Proposal, QuorumVersion, Route, Unsecured,
+    AclRequest, ApiError, MutationQuota, OwnConfig, Params, PerResource, Proposal, QuorumVersion,
+    Route, Unsecured,
 };
 use metadata::{Answerer, Image, ResourceType};
 use network::{ApiDescriptor, apis};
 use protocol::{
     ApiVersionsRequest, CreateAclsRequest, CreateDelegationTokenRequest, DeleteAclsRequest,
-    DescribeAclsRequest, ExpireDelegationTokenRequest, IncrementalAlterConfigsRequest,
+    DescribeAclsRequest, ErrorCode, ExpireDelegationTokenRequest, IncrementalAlterConfigsRequest,
     RenewDelegationTokenRequest, Request, RequestFrame, encode_response,
 };
 
@@ -17,7 +19,7 @@ use super::context::{LocalContext, WriteContext};
 use super::describe;
 use crate::raft_driver::wire::{self, Codec};
 use crate::request::{ResponseFrame, codec_error, decode, encode};
-use Handler::{Envelope, Node, Raft, Read, Write, WriteOrNode};
+use Handler::{Envelope, Node, Raft, Read, Write, WriteAcls, WriteOrNode};
 
 type Entry = (&'static ApiDescriptor, Handler);
 type LocalFn = fn(&mut LocalContext<'_>, &RequestFrame) -> ResponseFrame;
@@ -35,10 +37,23 @@ pub(super) enum Handler {
     Write(WriteFn),
     /// `Node` for the requests that `is_for_node` selects, otherwise `Write`.
     WriteOrNode { write: WriteFn, node: LocalFn, is_for_node: fn(&RequestFrame) -> bool },
+    /// `Write` on a node with an authorizer, otherwise `Read`.
+    WriteAcls { write: WriteFn, disabled: LocalFn },
     /// Goes to the raft replica.
     Raft(Codec),
     /// Contains another request for the active controller.
     Envelope,
+}
+
+impl Handler {
+    /// The function to run if the request needs no active controller.
+    pub(super) fn local(self, has_authorizer: bool) -> Option<LocalFn> {
+        match self {
+            Node(handle) | Read(handle) => Some(handle),
+            WriteAcls { disabled, .. } if !has_authorizer => Some(disabled),
+            _ => None,
+        }
+    }
 }
 
 /// Ordered by API key.
@@ -54,14 +69,20 @@ pub(super) static APIS: &[Entry] = &[
             })
         }),
     ),
-    (&apis::DESCRIBE_ACLS, Read(security_disabled::<DescribeAclsRequest>)),
-    (&apis::CREATE_ACLS, Read(security_disabled::<CreateAclsRequest>)),
-    (&apis::DELETE_ACLS, Read(security_disabled::<DeleteAclsRequest>)),
+    (&apis::DESCRIBE_ACLS, Read(describe_acls)),
+    (
+        &apis::CREATE_ACLS,
+        WriteAcls { write: create_acls, disabled: no_authorizer::<CreateAclsRequest> },
+    ),
+    (
+        &apis::DELETE_ACLS,
+        WriteAcls { write: delete_acls, disabled: no_authorizer::<DeleteAclsRequest> },
+    ),
     (&apis::DESCRIBE_CONFIGS, Read(describe_configs)),
     (
         &apis::ALTER_CONFIGS,
         Write(|cx, frame| {
-            write(frame, |request| {
+            write_authorized(cx, frame, |cx, request| {
                 controller::alter_configs(cx.params, cx.image(), cx.route, request)
             })
         }),
@@ -134,7 +155,7 @@ pub(super) static APIS: &[Entry] = &[
     (&apis::ENVELOPE, Envelope),
     (&apis::FETCH_SNAPSHOT, Raft(wire::FETCH_SNAPSHOT)),
     (
-        &apis::DESCRIBE_CLUSTER,
+        &apis::DESCRIBE_CONTROLLERS,
         Read(|cx, frame| read(frame, |request| describe::cluster(cx, request, frame.version))),
     ),
     (&apis::BROKER_REGISTRATION, Write(register_broker)),
@@ -211,7 +232,40 @@ fn api_versions(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFram
 fn describe_configs(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFrame {
     let layers = &cx.params.layers(cx.image);
     let own = OwnConfig { node: cx.params.node, layers, log_levels: cx.log_levels };
-    read(frame, |request| controller::describe_configs(&own, cx.image, request))
+    read_authorized(cx.access(), cx.image, frame, |request| {
+        controller::describe_configs(&own, cx.image, request)
+    })
+}
+
+fn describe_acls(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFrame {
+    if !cx.access().is_enforced() {
+        return no_authorizer::<DescribeAclsRequest>(cx, frame);
+    }
+    encode::<DescribeAclsRequest>(frame, &controller::describe_acls(cx.image, &decode_acls(frame)?))
+}
+
+fn create_acls(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
+    let image = cx.driver.timeline().applied();
+    propose::<CreateAclsRequest>(
+        frame,
+        controller::create_acls(image, cx.random, &decode_acls(frame)?),
+    )
+}
+
+fn delete_acls(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
+    propose::<DeleteAclsRequest>(frame, controller::delete_acls(cx.image(), &decode_acls(frame)?))
+}
+
+fn no_authorizer<R: AclRequest>(_: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFrame {
+    decode_acls::<R>(frame)?;
+    let (api, _) = entry(frame)?;
+    api.error_response(frame, ErrorCode::SECURITY_DISABLED, Some(controller::NO_AUTHORIZER))
+}
+
+fn decode_acls<R: AclRequest>(frame: &RequestFrame) -> Result<R, String> {
+    let request: R = decode(frame)?;
+    request.check_codes().map_err(|error| codec_error::<R>(frame, error))?;
+    Ok(request)
 }
 
 /// Rejects an API that needs an authorizer or SASL.
@@ -230,7 +284,7 @@ fn names_only_loggers(frame: &RequestFrame) -> bool {
 }
 
 fn alter_log_levels(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFrame {
-    read(frame, |request| {
+    read_authorized(cx.access(), cx.image, frame, |request| {
         let Proposal { records, response } = controller::incremental_alter_configs(
             cx.params,
             cx.image,
@@ -244,8 +298,8 @@ fn alter_log_levels(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> Response
 }
 
 fn incremental_alter_configs(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
-    let image = cx.driver.timeline().applied();
-    write(frame, |request| {
+    write_authorized(cx, frame, |cx, request| {
+        let image = cx.driver.timeline().applied();
         controller::incremental_alter_configs(cx.params, image, cx.log_levels, cx.route, request)
     })
 }
@@ -286,7 +340,14 @@ fn try_write<R: Request>(
     frame: &RequestFrame,
     handle: impl FnOnce(&R) -> Result<Proposal<R::Response>, ApiError>,
 ) -> WriteResult {
-    match handle(&decode(frame)?) {
+    propose::<R>(frame, handle(&decode(frame)?))
+}
+
+fn propose<R: Request>(
+    frame: &RequestFrame,
+    result: Result<Proposal<R::Response>, ApiError>,
+) -> WriteResult {
+    match result {
         Ok(Proposal { records, response }) => {
             Ok(Proposal::new(records, encode::<R>(frame, &response)?))
         }
@@ -297,8 +358,35 @@ fn try_write<R: Request>(
     }
 }
 
-/// A write that is charged to the client's mutation quota (KIP-599).
-fn write_metered<R: Request>(
+/// A read whose handler gets only the resources that the client is authorized for.
+fn read_authorized<R: PerResource>(
+    access: Access<'_>,
+    image: &Image,
+    frame: &RequestFrame,
+    handle: impl FnOnce(&R) -> R::Response,
+) -> ResponseFrame {
+    let mut request: R = decode(frame)?;
+    let denied = request.take_denied(access, image);
+    let mut response = handle(&request);
+    R::complete(&mut response, denied, access);
+    encode::<R>(frame, &response)
+}
+
+/// The same for a write.
+fn write_authorized<R: PerResource>(
+    cx: &mut WriteContext<'_>,
+    frame: &RequestFrame,
+    handle: impl FnOnce(&mut WriteContext<'_>, &R) -> Proposal<R::Response>,
+) -> WriteResult {
+    let mut request: R = decode(frame)?;
+    let denied = request.take_denied(cx.access(), cx.image());
+    let mut proposal = handle(cx, &request);
+    R::complete(&mut proposal.response, denied, cx.access());
+    propose::<R>(frame, Ok(proposal))
+}
+
+/// An authorized write that is charged to the client's mutation quota (KIP-599).
+fn write_metered<R: PerResource>(
     cx: &mut WriteContext<'_>,
     frame: &RequestFrame,
     handle: impl FnOnce(
@@ -309,7 +397,7 @@ fn write_metered<R: Request>(
         &R,
     ) -> Proposal<R::Response>,
 ) -> WriteResult {
-    write(frame, |request| {
+    write_authorized(cx, frame, |cx, request| {
         let (image, user) = (cx.driver.timeline().applied(), &cx.principal.name);
         let mut quota = cx.active.mutation_quotas().quota_for(cx.now.mono, image, user, frame);
         handle(cx.params, image, cx.random, &mut quota, request)

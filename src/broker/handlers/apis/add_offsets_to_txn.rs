@@ -1,5 +1,7 @@
 //! AddOffsetsToTxn: adds a group's partition of the offsets topic to a transaction.
 
+use acl::Operation::{Read, Write};
+use acl::Resource::{Group, TransactionalId};
 use base::{PartitionIndex, TopicPartition};
 use network::descriptor;
 use protocol::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, DecodeError, RequestFrame};
@@ -22,6 +24,11 @@ pub(super) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: AddOffsetsToTxnRequest = frame.body()?;
+    if exchange.denies(frame, Write, TransactionalId, &request.transactional_id)
+        || exchange.denies(frame, Read, Group, &request.group_id)
+    {
+        return Ok(());
+    }
     let partitions = match exchange.cx.partition_count(OFFSETS_TOPIC) {
         // The client's next FindCoordinator creates the topic.
         0 => exchange.config().simple.offsets_topic_num_partitions,

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use acl::CLUSTER_NAME;
+use acl::Operation::{ClusterAction, Write};
+use acl::Resource::{Cluster, Topic, TransactionalId};
 use base::{PartitionIndex, TopicPartition};
 use network::{Class, RequestError, descriptor};
 use protocol::add_partitions_to_txn_request::AddPartitionsToTxnTransaction as Transaction;
@@ -26,7 +29,7 @@ const BATCHED_FIRST_VERSION: i16 = 4;
 pub(super) const API: Api = Api {
     descriptor: descriptor!(
         AddPartitionsToTxnRequest, Coordinator, Group,
-        [Write on TransactionalId, Write on Topic], error_response
+        [Write on TransactionalId, Write on Topic, ClusterAction on Cluster], error_response
     )
     .with_node_class(Class::Verification),
     handle,
@@ -34,7 +37,15 @@ pub(super) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let version = frame.version;
-    let transactions = transactions_of(frame.body()?, version);
+    let request: AddPartitionsToTxnRequest = frame.body()?;
+    let (operation, resource, name) = match version {
+        BATCHED_FIRST_VERSION.. => (ClusterAction, Cluster, CLUSTER_NAME),
+        _ => (Write, TransactionalId, &*request.v3_and_below_transactional_id),
+    };
+    if exchange.denies(frame, operation, resource, name) {
+        return Ok(());
+    }
+    let transactions = transactions_of(request, version);
     let routes: Vec<_> = transactions.iter().map(|it| route_valid(exchange, it, version)).collect();
     fan_out(exchange, transactions.into_iter().zip(routes), move |exchange, outcomes| {
         let results = outcomes.map(|(transaction, outcome)| {
@@ -68,7 +79,9 @@ fn route_valid(
 ) -> TransactionRoute {
     let (mut partitions, mut errors) = (Vec::new(), Vec::new());
     for requested in &transaction.topics {
-        let is_forbidden = version < BATCHED_FIRST_VERSION && is_internal(&requested.name);
+        let is_forbidden = version < BATCHED_FIRST_VERSION
+            && (is_internal(&requested.name)
+                || !exchange.access().allows(Write, Topic, &requested.name));
         let topic = exchange.cx.image.and_then(|image| image.topic_by_name(&requested.name));
         for partition in requested.partitions.iter().copied().map(PartitionIndex) {
             errors.push(match topic.filter(|topic| topic.partition(partition).is_some()) {

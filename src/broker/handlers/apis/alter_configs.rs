@@ -59,8 +59,9 @@ macro_rules! alters {
                     let alter = |image: &Image| {
                         $alter(Some(exchange.node.config), image, name, &resource.configs).map(drop)
                     };
-                    let refusal =
-                        is_well_formed.then(|| validate(exchange, code, name, alter)).flatten();
+                    let refusal = denial(exchange, code).or_else(|| {
+                        is_well_formed.then(|| validate(exchange, code, name, alter)).flatten()
+                    });
                     let Some(error) = refusal else {
                         let is_logger = code == ResourceType::BrokerLogger.code();
                         let (indexes, part) = if is_logger { &mut loggers } else { &mut others };
@@ -104,6 +105,16 @@ alters!(
     },
     controller::alter_broker
 );
+
+/// Authorizes the resources that this node validates or applies. The controller does the others.
+fn denial(exchange: &Exchange<'_>, code: i8) -> Option<ApiError> {
+    let is_local = matches!(
+        ResourceType::of_code(code),
+        Some(ResourceType::Broker | ResourceType::BrokerLogger)
+    );
+    (is_local && !exchange.access().allows_cluster(acl::Operation::AlterConfigs))
+        .then(|| ApiError::plain(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
+}
 
 /// The error of a broker resource that names another broker or that `alter` rejects.
 fn validate(

@@ -1,5 +1,7 @@
 //! DeleteRecords: each partition's owner moves its log start offset.
 
+use acl::Operation::Delete;
+use acl::Resource::Topic;
 use base::{Offset, PartitionIndex};
 use intercom::DeleteRecords;
 use network::{RequestError, descriptor};
@@ -27,6 +29,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         topics,
         |exchange, topic, partition| {
             let route = match is_internal(topic) {
+                _ if !exchange.access().allows(Delete, Topic, topic) => Err(Topic.error()),
                 // Only coordinators delete records of internal topics.
                 true => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
                 false => exchange.cx.locate(topic, PartitionIndex(partition.partition_index)),

@@ -52,6 +52,10 @@ fn response(exchange: &Exchange<'_>, request: &DescribeClusterRequest) -> Descri
     DescribeClusterResponse {
         cluster_id,
         endpoint_type: BROKERS,
+        cluster_authorized_operations: match request.include_cluster_authorized_operations {
+            true => exchange.access().cluster_operations(),
+            false => i32::MIN,
+        },
         controller_id: view.image.controller_for_clients().0,
         brokers: described.collect(),
         ..Default::default()

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use acl::Operation::Read;
+use acl::Resource::Topic;
 use base::PartitionIndex;
 use intercom::{ActiveProducer, DescribeProducers};
 use network::{RequestError, descriptor};
@@ -59,10 +61,13 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     Ok(())
 }
 
-/// The error of all partitions of an invalid or unknown topic.
+/// The error of all partitions of an invalid, unauthorized or unknown topic.
 fn topic_error(exchange: &Exchange<'_>, name: &str) -> Option<(ErrorCode, String)> {
     if let Some(message) = metadata::topic_name_error(name) {
         return Some((ErrorCode::INVALID_TOPIC_EXCEPTION, message));
+    }
+    if let Err(code) = exchange.access().check(Read, Topic, name) {
+        return Some((code, code.message().to_owned()));
     }
     let image = exchange.cx.image;
     let is_known = image.is_some_and(|image| image.topic_id(name).is_some());

@@ -1,6 +1,8 @@
 //! DescribeTopicPartitions: paginated topic metadata with eligible leader replicas (KIP-966).
 
 use ::metadata::{Image, Partition, Topic};
+use acl::Operation::Describe;
+use acl::{Access, Resource};
 use base::PartitionIndex;
 use network::{RequestError, descriptor};
 use protocol::describe_topic_partitions_response::{
@@ -34,7 +36,11 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let mut response = DescribeTopicPartitionsResponse::default();
     if let Some(view) = exchange.cx.view {
         let left = limit(exchange, request.response_partition_limit);
-        fill(&mut response, &view.image, &request, left);
+        fill(&mut response, &view.image, exchange.access(), &request, left);
+    }
+    for topic in response.topics.iter_mut().filter(|it| it.error_code != Resource::Topic.error()) {
+        let name = topic.name.as_deref().unwrap_or_default();
+        topic.topic_authorized_operations = exchange.access().operations(Resource::Topic, name);
     }
     exchange.respond::<DescribeTopicPartitionsRequest>(&response);
     Ok(())
@@ -43,6 +49,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 fn fill(
     response: &mut DescribeTopicPartitionsResponse,
     image: &Image,
+    access: Access<'_>,
     request: &DescribeTopicPartitionsRequest,
     mut left: usize,
 ) {
@@ -50,8 +57,20 @@ fn fill(
         Some(cursor) => (&*cursor.topic_name, cursor.partition_index.max(0)),
         None => ("", 0),
     };
+    let lists_all = request.topics.is_empty();
+    let access = if lists_all { access.quiet() } else { access };
     for name in names(image, request) {
         if &*name < from_topic {
+            continue;
+        }
+        if !access.allows(Describe, Resource::Topic, &name) {
+            if !lists_all {
+                response.topics.push(DescribeTopicPartitionsResponseTopic {
+                    error_code: Resource::Topic.error(),
+                    name: Some(name),
+                    ..Default::default()
+                });
+            }
             continue;
         }
         let first = if &*name == from_topic { from_partition } else { 0 };

@@ -1,5 +1,7 @@
 //! DescribeTransactions: the coordinator's state of transactional ids (KIP-664).
 
+use acl::Operation::Describe;
+use acl::Resource::{Topic, TransactionalId};
 use network::{RequestError, descriptor};
 use protocol::{
     DecodeError, DescribeTransactionsRequest, DescribeTransactionsResponse, RequestFrame,
@@ -15,7 +17,7 @@ use crate::topics::TRANSACTIONS_TOPIC;
 pub(super) const API: Api = Api {
     descriptor: descriptor!(
         DescribeTransactionsRequest, Coordinator, Query,
-        [Describe on TransactionalId], error_response
+        [Describe on TransactionalId, Describe on Topic], error_response
     )
     .with_large_response(),
     handle,
@@ -23,13 +25,23 @@ pub(super) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DescribeTransactionsRequest = frame.body()?;
+    let (allowed, denied): (Vec<_>, _) = request
+        .transactional_ids
+        .into_iter()
+        .partition(|id| exchange.access().allows(Describe, TransactionalId, id));
     let partitions = exchange.cx.partition_count(TRANSACTIONS_TOPIC).max(1);
-    let parts: Vec<_> = group::by_partition(&request.transactional_ids, partitions)
+    let parts: Vec<_> = group::by_partition(&allowed, partitions)
         .into_iter()
         .map(|(index, ids)| ((), route_to(exchange, index, Request::Describe(ids))))
+        .chain([((), Err(Request::Describe(denied).error_response(TransactionalId.error())))])
         .collect();
     fan_out(exchange, parts, |exchange, outcomes| {
-        exchange.respond::<DescribeTransactionsRequest>(&response(outcomes.map(|((), it)| it)));
+        let (mut response, access) =
+            (response(outcomes.map(|((), it)| it)), exchange.access().quiet());
+        for state in &mut response.transaction_states {
+            state.topics.retain(|it| access.allows(Describe, Topic, &it.topic));
+        }
+        exchange.respond::<DescribeTransactionsRequest>(&response);
     });
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! EndTxn: commits or aborts a transaction. The response does not wait for the markers.
 
+use acl::Operation::Write;
+use acl::Resource::TransactionalId;
 use network::descriptor;
 use protocol::{DecodeError, EndTxnRequest, EndTxnResponse, ErrorCode, RequestFrame};
 use txn::{EndTxn, Producer, Request, TransactionVersion};
@@ -17,6 +19,9 @@ pub(super) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: EndTxnRequest = frame.body()?;
+    if exchange.denies(frame, Write, TransactionalId, &request.transactional_id) {
+        return Ok(());
+    }
     let end = EndTxn {
         transactional_id: request.transactional_id.clone(),
         producer: Producer::new(request.producer_id, request.producer_epoch),

@@ -1,5 +1,7 @@
 //! FindCoordinator: the leader of the internal partition of a group or a transactional id.
 
+use acl::Operation::Describe;
+use acl::Resource;
 use base::{Duration, PartitionIndex};
 use network::descriptor;
 use protocol::find_coordinator_response::Coordinator;
@@ -33,17 +35,17 @@ pub(super) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: FindCoordinatorRequest = frame.body()?;
-    let topic = match request.key_type {
-        GROUP => OFFSETS_TOPIC,
-        TRANSACTION => TRANSACTIONS_TOPIC,
+    let (topic, resource) = match request.key_type {
+        GROUP => (OFFSETS_TOPIC, Resource::Group),
+        TRANSACTION => (TRANSACTIONS_TOPIC, Resource::TransactionalId),
         _ => {
             let message = "only group and transaction coordinators exist";
             exchange.fail(frame, ErrorCode::INVALID_REQUEST, Some(message));
             return Ok(());
         }
     };
-    let lookup = Lookup { request, topic };
-    if exchange.cx.partition_count(topic) > 0 {
+    let lookup = Lookup { request, topic, resource };
+    if exchange.cx.partition_count(topic) > 0 || lookup.is_denied(exchange) {
         lookup.respond(exchange);
     } else {
         exchange.auto_create(acl::Caller::node(), None, [topic]);
@@ -59,6 +61,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 struct Lookup {
     request: FindCoordinatorRequest,
     topic: &'static str,
+    resource: Resource,
 }
 
 impl Continuation for Lookup {
@@ -77,8 +80,20 @@ impl Continuation for Lookup {
 }
 
 impl Lookup {
+    /// Whether the client may describe none of its keys, and so causes no topic creation.
+    fn is_denied(&self, exchange: &Exchange<'_>) -> bool {
+        let keys = match exchange.request().version {
+            BATCHED_FIRST_VERSION.. => &self.request.coordinator_keys[..],
+            _ => std::slice::from_ref(&self.request.key),
+        };
+        !keys.iter().any(|key| exchange.access().quiet().allows(Describe, self.resource, key))
+    }
+
     fn respond(&self, exchange: &mut Exchange<'_>) {
         let response = response(&self.request, exchange.request().version, |key| {
+            if let Err(code) = exchange.access().check(Describe, self.resource, key) {
+                return failed(key, code, None);
+            }
             let unavailable = || failed(key, ErrorCode::COORDINATOR_NOT_AVAILABLE, None);
             self.leader(exchange, key).unwrap_or_else(unavailable)
         });

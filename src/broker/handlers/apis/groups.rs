@@ -2,6 +2,7 @@
 //! offsets topic.
 #![allow(clippy::result_large_err, reason = "an error is the whole response, moved once")]
 
+use acl::{Operation, Resource};
 use base::PartitionIndex;
 use group::{GroupCall, GroupReply, GroupRequest};
 use intercom::CoordinatorRequest;
@@ -14,6 +15,7 @@ use protocol::{
 };
 
 use super::Api;
+use super::offset_access::{hide_denied_offsets, take_denied_commits, take_denied_deletions};
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fan_out::{Route, fan_out};
 use crate::topics::OFFSETS_TOPIC;
@@ -31,12 +33,15 @@ macro_rules! replies_as {
 }
 
 /// Declares an API whose request is a [`GroupRequest`] variant. Without a handler, the request goes
-/// to the coordinator of its `group_id`.
+/// to the coordinator of its `group_id`, on which it needs the one permission.
 macro_rules! group_api {
-    ($request:ty, $variant:ident, $class:ident, $permissions:tt) => {
-        group_api!($request, $variant, $class, $permissions, |exchange, frame| {
+    ($request:ty, $variant:ident, $class:ident, [$operation:ident on Group]) => {
+        group_api!($request, $variant, $class, [$operation on Group], |exchange, frame| {
             let request: $request = frame.body()?;
             let group = request.group_id.clone();
+            if exchange.denies(frame, Operation::$operation, Resource::Group, &group) {
+                return Ok(());
+            }
             let part = route_group(exchange, frame, &group, GroupRequest::$variant(request));
             send_to_coordinators::<$request>(exchange, vec![part], |_, replies| {
                 replies_as!($variant, replies).next().expect("each part has a reply")
@@ -61,13 +66,15 @@ pub(super) const HEARTBEAT: Api =
     group_api!(HeartbeatRequest, Heartbeat, Heartbeat, [Read on Group]);
 pub(super) const LEAVE: Api = group_api!(LeaveGroupRequest, Leave, Group, [Read on Group]);
 pub(super) const COMMIT: Api =
-    group_api!(OffsetCommitRequest, Commit, Group, [Read on Group, Read on Topic]);
-pub(super) const DELETE_OFFSETS: Api =
-    group_api!(OffsetDeleteRequest, DeleteOffsets, Group, [Delete on Group, Read on Topic]);
+    group_api!(OffsetCommitRequest, Commit, Group, [Read on Group, Read on Topic], commit);
+pub(super) const DELETE_OFFSETS: Api = group_api!(
+    OffsetDeleteRequest, DeleteOffsets, Group, [Delete on Group, Read on Topic], delete_offsets
+);
 pub(super) const DELETE: Api =
     group_api!(DeleteGroupsRequest, Delete, Group, [Delete on Group], delete);
-pub(super) const LIST: Api =
-    large(group_api!(ListGroupsRequest, List, Query, [Describe on Group], list));
+pub(super) const LIST: Api = large(group_api!(
+    ListGroupsRequest, List, Query, [Describe on Group, Describe on Cluster], list
+));
 pub(super) const DESCRIBE: Api =
     large(group_api!(DescribeGroupsRequest, Describe, Query, [Describe on Group], describe));
 pub(super) const FETCH_OFFSETS: Api = large(Api {
@@ -97,19 +104,65 @@ fn fetch_offsets_error(
     group::join_offset_fetch(error.version, replies_as!(Fetch, replies).collect())
 }
 
+fn commit(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let mut request: OffsetCommitRequest = frame.body()?;
+    let group = request.group_id.clone();
+    if exchange.denies(frame, Operation::Read, Resource::Group, &group) {
+        return Ok(());
+    }
+    let denied = take_denied_commits(exchange, &mut request);
+    let part = route_group(exchange, frame, &group, GroupRequest::Commit(request));
+    send_to_coordinators::<OffsetCommitRequest>(exchange, vec![part], |_, replies| {
+        let mut response = replies_as!(Commit, replies).next().expect("each part has a reply");
+        response.topics.extend(denied);
+        response
+    });
+    Ok(())
+}
+
+fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let mut request: OffsetDeleteRequest = frame.body()?;
+    let group = request.group_id.clone();
+    if exchange.denies(frame, Operation::Delete, Resource::Group, &group) {
+        return Ok(());
+    }
+    let denied = take_denied_deletions(exchange, &mut request);
+    let part = route_group(exchange, frame, &group, GroupRequest::DeleteOffsets(request));
+    send_to_coordinators::<OffsetDeleteRequest>(exchange, vec![part], |_, replies| {
+        let mut response =
+            replies_as!(DeleteOffsets, replies).next().expect("each part has a reply");
+        if !response.error_code.is_error() {
+            response.topics.extend(denied);
+        }
+        response
+    });
+    Ok(())
+}
+
 /// OffsetFetch, of one group or several.
 fn fetch_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: OffsetFetchRequest = frame.body()?;
     let require_stable = request.require_stable;
     let groups = group::split_offset_fetch(request, frame.version).into_iter();
     let parts = groups.map(|group| {
-        let name = group.group_id.clone();
+        let (name, names_topics) = (group.group_id.clone(), group.topics.is_some());
         let request = GroupRequest::Fetch { group, require_stable };
-        route_group(exchange, frame, &name, request)
+        match exchange.access().check(Operation::Describe, Resource::Group, &name) {
+            Ok(()) => (Some(names_topics), route_group(exchange, frame, &name, request)),
+            Err(code) => (None, Err(group_call(exchange, frame, request).refuse(code))),
+        }
     });
-    let parts = parts.collect();
-    send_to_coordinators::<OffsetFetchRequest>(exchange, parts, |version, replies| {
-        group::join_offset_fetch(version, replies_as!(Fetch, replies).collect())
+    let parts: Vec<_> = parts.collect();
+    fan_out(exchange, parts, |exchange, outcomes| {
+        let groups = outcomes.map(|(names_topics, reply)| {
+            let GroupReply::Fetch(mut group) = reply else { unreachable!("Fetch got {reply:?}") };
+            if let Some(names_topics) = names_topics {
+                hide_denied_offsets(exchange, &mut group, names_topics);
+            }
+            group
+        });
+        let response = group::join_offset_fetch(exchange.request().version, groups.collect());
+        exchange.respond::<OffsetFetchRequest>(&response);
     });
     Ok(())
 }
@@ -120,7 +173,8 @@ fn list(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeE
     let led = exchange.cx.led_partitions(OFFSETS_TOPIC);
     let parts = led.map(|index| route(exchange, frame, index, GroupRequest::List(request.clone())));
     let parts = parts.collect();
-    send_to_coordinators::<ListGroupsRequest>(exchange, parts, |_, replies| {
+    let grants = exchange.access().grants();
+    send_to_coordinators::<ListGroupsRequest>(exchange, parts, move |_, replies| {
         let mut response = ListGroupsResponse::default();
         for list in replies_as!(List, replies) {
             if response.error_code == ErrorCode::NONE {
@@ -132,6 +186,11 @@ fn list(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeE
             }
             response.groups.extend(list.groups);
         }
+        if !grants.access().allows_cluster(Operation::Describe) {
+            response
+                .groups
+                .retain(|it| grants.allows(Operation::Describe, Resource::Group, &it.group_id));
+        }
         response
     });
     Ok(())
@@ -140,15 +199,23 @@ fn list(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeE
 fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DescribeGroupsRequest = frame.body()?;
     let include_authorized_operations = request.include_authorized_operations;
-    let parts = route_groups(exchange, frame, &request.groups, |groups| {
+    let parts = route_authorized(exchange, frame, Operation::Describe, request.groups, |groups| {
         GroupRequest::Describe(DescribeGroupsRequest {
             groups,
             include_authorized_operations,
             ..Default::default()
         })
     });
-    send_to_coordinators::<DescribeGroupsRequest>(exchange, parts, |_, replies| {
+    let grants = exchange.access().grants();
+    send_to_coordinators::<DescribeGroupsRequest>(exchange, parts, move |_, replies| {
         let groups = replies_as!(Describe, replies).flat_map(|described| described.groups);
+        let groups = groups.map(|mut group| {
+            if include_authorized_operations && !group.error_code.is_error() {
+                group.authorized_operations =
+                    grants.access().operations(Resource::Group, &group.group_id);
+            }
+            group
+        });
         DescribeGroupsResponse { groups: groups.collect(), ..Default::default() }
     });
     Ok(())
@@ -156,9 +223,15 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
 
 fn delete(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DeleteGroupsRequest = frame.body()?;
-    let parts = route_groups(exchange, frame, &request.groups_names, |groups_names| {
-        GroupRequest::Delete(DeleteGroupsRequest { groups_names, ..Default::default() })
-    });
+    let parts = route_authorized(
+        exchange,
+        frame,
+        Operation::Delete,
+        request.groups_names,
+        |groups_names| {
+            GroupRequest::Delete(DeleteGroupsRequest { groups_names, ..Default::default() })
+        },
+    );
     send_to_coordinators::<DeleteGroupsRequest>(exchange, parts, |_, replies| {
         let results = replies_as!(Delete, replies).flat_map(|deleted| deleted.results);
         DeleteGroupsResponse { results: results.collect(), ..Default::default() }
@@ -178,6 +251,21 @@ pub(super) fn send_to_coordinators<R: protocol::Request>(
         let response = response(version, &mut outcomes.map(|((), reply)| reply));
         exchange.respond::<R>(&response);
     });
+}
+
+/// [`route_groups`], with a failed part for the groups on which the client lacks `operation`.
+fn route_authorized(
+    exchange: &Exchange<'_>,
+    frame: &RequestFrame,
+    operation: Operation,
+    groups: Vec<Str>,
+    request: impl Fn(Vec<Str>) -> GroupRequest,
+) -> Vec<GroupRoute> {
+    let is_allowed = |group: &Str| exchange.access().allows(operation, Resource::Group, group);
+    let (allowed, denied): (Vec<_>, _) = groups.into_iter().partition(is_allowed);
+    let mut parts = route_groups(exchange, frame, &allowed, &request);
+    parts.push(Err(group_call(exchange, frame, request(denied)).refuse(Resource::Group.error())));
+    parts
 }
 
 /// One part for each coordinator of `groups`.

@@ -1,5 +1,8 @@
 //! InitProducerId: a new id for an idempotent producer, or a new session of a transactional id.
 
+use acl::Operation::{IdempotentWrite, Write};
+use acl::Resource::{Cluster, Topic, TransactionalId};
+use acl::{Access, CLUSTER_NAME};
 use network::descriptor;
 use protocol::{
     DecodeError, ErrorCode, InitProducerIdRequest, InitProducerIdResponse, RequestFrame,
@@ -15,7 +18,7 @@ const PRODUCER_FENCED_FIRST_VERSION: i16 = 4;
 pub(super) const API: Api = Api {
     descriptor: descriptor!(
         InitProducerIdRequest, Coordinator, Group,
-        [IdempotentWrite on Cluster, Write on TransactionalId],
+        [IdempotentWrite on Cluster, Write on Topic, Write on TransactionalId],
         |_, error| response(error.version, Err(error.code))
     ),
     handle,
@@ -23,6 +26,10 @@ pub(super) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: InitProducerIdRequest = frame.body()?;
+    if let Err(code) = authorize(exchange.access(), request.transactional_id.as_deref()) {
+        respond(exchange, Err(code));
+        return Ok(());
+    }
     match request.transactional_id {
         // An idempotent producer always gets a new id, whichever it had before.
         None => allocate_producer_id(exchange, |exchange, id| {
@@ -44,6 +51,14 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         }
     }
     Ok(())
+}
+
+fn authorize(access: Access<'_>, transactional_id: Option<&str>) -> Result<(), ErrorCode> {
+    match transactional_id {
+        Some(id) => access.check(Write, TransactionalId, id),
+        None if access.allows_any(Write, Topic) => Ok(()),
+        None => access.check(IdempotentWrite, Cluster, CLUSTER_NAME),
+    }
 }
 
 fn respond(exchange: &mut Exchange<'_>, result: Result<Producer, ErrorCode>) {

@@ -1,5 +1,7 @@
 //! ListOffsets: each partition's owner searches its log.
 
+use acl::Operation::{ClusterAction, Describe};
+use acl::Resource::Topic;
 use base::{LeaderEpoch, PartitionIndex};
 use intercom::{FoundOffset, ListOffset};
 use network::{RequestError, descriptor};
@@ -24,7 +26,8 @@ const NOT_AVAILABLE_FIRST_VERSION: i16 = 5;
 
 pub(super) const API: Api = Api {
     descriptor: descriptor!(
-        ListOffsetsRequest, Partitions, Query, [Describe on Topic], error_response
+        ListOffsetsRequest, Partitions, Query,
+        [Describe on Topic, ClusterAction on Cluster], error_response
     )
     .used_by_nodes(),
     handle,
@@ -35,12 +38,16 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let version = frame.version;
     let read_committed = request.isolation_level == READ_COMMITTED;
     let is_follower = request.replica_id >= 0;
+    let is_broker = is_follower && exchange.access().quiet().allows_cluster(ClusterAction);
     let topics = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
     fan_out_topics(
         exchange,
         topics,
         |exchange, topic, partition| {
-            let known = is_known(partition.timestamp, version);
+            let known = match is_broker || exchange.access().allows(Describe, Topic, topic) {
+                true => is_known(partition.timestamp, version),
+                false => Err(Topic.error()),
+            };
             let index = PartitionIndex(partition.partition_index);
             let route = known.and_then(|()| exchange.cx.locate(topic, index));
             let part = route.map(|(key, owner)| {

@@ -1,5 +1,7 @@
 //! ListTransactions: the transactional ids that this broker coordinates (KIP-664).
 
+use acl::Operation::Describe;
+use acl::Resource::TransactionalId;
 use network::descriptor;
 use protocol::{
     DecodeError, ErrorCode, ListTransactionsRequest, ListTransactionsResponse, RequestFrame,
@@ -49,6 +51,10 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
                 other => unreachable!("unexpected {other:?}"),
             }
         }
+        let access = exchange.access().quiet();
+        response
+            .transaction_states
+            .retain(|it| access.allows(Describe, TransactionalId, &it.transactional_id));
         exchange.respond::<ListTransactionsRequest>(&response);
     });
     Ok(())

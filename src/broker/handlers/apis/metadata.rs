@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use ::metadata::{Image, Partition, Topic};
+use acl::Operation::Describe;
+use acl::{Access, Resource};
 use base::{NodeId, PartitionIndex, TopicId};
 use network::{RequestError, descriptor};
 use protocol::metadata_request::MetadataRequestTopic;
@@ -21,14 +23,18 @@ const UNAVAILABLE_REPLICAS_FIRST_VERSION: i16 = 1;
 const LISTENER_NOT_FOUND_FIRST_VERSION: i16 = 6;
 
 pub(super) const API: Api = Api {
-    descriptor: descriptor!(MetadataRequest, Local, Query, [Describe on Topic], error_response),
+    descriptor: descriptor!(
+        MetadataRequest, Local, Query,
+        [Describe on Topic, Create on Topic, Create on Cluster], error_response
+    ),
     handle,
 };
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request = decoded(frame)?;
-    let response = response(exchange, &request);
+    let mut response = response(exchange, &request);
     if request.allow_auto_topic_creation && exchange.config().simple.auto_create_topics_enable {
+        deny_creations(exchange.access(), &mut response);
         let missing = response
             .topics
             .iter()
@@ -36,8 +42,40 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             .filter_map(|topic| topic.name.as_deref());
         exchange.auto_create(exchange.caller(), frame.client_id.as_deref(), missing);
     }
+    add_authorized_operations(exchange.access(), &request, &mut response);
     exchange.respond::<MetadataRequest>(&response);
     Ok(())
+}
+
+/// Fails the missing topics that the client may not create.
+fn deny_creations(access: Access<'_>, response: &mut MetadataResponse) {
+    for topic in &mut response.topics {
+        if topic.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+            && let Some(name) = &topic.name
+            && !controller::may_create_topic(access, name)
+        {
+            topic.error_code = Resource::Topic.error();
+        }
+    }
+}
+
+fn add_authorized_operations(
+    access: Access<'_>,
+    request: &MetadataRequest,
+    response: &mut MetadataResponse,
+) {
+    if request.include_cluster_authorized_operations {
+        response.cluster_authorized_operations = access.cluster_operations();
+    }
+    if request.include_topic_authorized_operations {
+        for topic in &mut response.topics {
+            if topic.error_code != Resource::Topic.error()
+                && let Some(name) = &topic.name
+            {
+                topic.topic_authorized_operations = access.operations(Resource::Topic, name);
+            }
+        }
+    }
 }
 
 fn decoded(frame: &RequestFrame) -> Result<MetadataRequest, DecodeError> {
@@ -71,9 +109,13 @@ fn response(exchange: &Exchange<'_>, request: &MetadataRequest) -> MetadataRespo
     response.topics = match &request.topics {
         None => {
             let ids = image.topic_ids().values();
-            ids.filter_map(|id| image.topic(*id)).map(|topic| described(image, topic)).collect()
+            let access = exchange.access().quiet();
+            ids.filter_map(|id| image.topic(*id))
+                .filter(|topic| access.allows(Describe, Resource::Topic, &topic.name))
+                .map(|topic| described(image, topic))
+                .collect()
         }
-        Some(topics) => requested_topics(image, topics),
+        Some(topics) => requested_topics(image, exchange.access(), topics),
     };
     let version = exchange.request().version;
     let reachable: BTreeSet<i32> = response.brokers.iter().map(|broker| broker.node_id).collect();
@@ -86,6 +128,7 @@ fn response(exchange: &Exchange<'_>, request: &MetadataRequest) -> MetadataRespo
 /// One entry per topic, however often the request names it, by name or by id.
 fn requested_topics(
     image: &Image,
+    access: Access<'_>,
     requested: &[MetadataRequestTopic],
 ) -> Vec<MetadataResponseTopic> {
     let mut seen = BTreeSet::new();
@@ -97,6 +140,19 @@ fn requested_topics(
             None => image.topic(requested.topic_id),
         };
         let id = requested.topic_id;
+        let subject = name.map(|name| &**name).or(found.map(|topic| &*topic.name));
+        if let Some(Err(error_code)) =
+            subject.map(|name| access.check(Describe, Resource::Topic, name))
+        {
+            // The entry repeats only what the client sent.
+            let denied = || MetadataResponseTopic {
+                error_code,
+                name: name.cloned(),
+                topic_id: id,
+                ..Default::default()
+            };
+            return seen.insert((name, id)).then(denied);
+        }
         match found {
             Some(topic) => seen.insert((None, topic.id)).then(|| described(image, topic)),
             None => seen.insert((name, id)).then(|| unknown(name.cloned(), id)),

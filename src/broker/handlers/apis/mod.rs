@@ -6,6 +6,7 @@ mod alter_configs;
 mod alter_replica_log_dirs;
 mod api_versions;
 mod delete_records;
+mod describe_acls;
 mod describe_cluster;
 mod describe_configs;
 mod describe_log_dirs;
@@ -22,6 +23,7 @@ mod init_producer_id;
 mod list_offsets;
 mod list_transactions;
 mod metadata;
+mod offset_access;
 mod offset_for_leader_epoch;
 mod produce;
 mod transactions;
@@ -53,6 +55,7 @@ static APIS: &[Api] = &[
     alter_replica_log_dirs::API,
     api_versions::API,
     delete_records::API,
+    describe_acls::API,
     describe_cluster::API,
     describe_configs::API,
     describe_log_dirs::API,
@@ -79,11 +82,8 @@ static APIS: &[Api] = &[
     list_transactions::API,
     metadata::API,
     offset_for_leader_epoch::API,
-    unsecured::CREATE_ACLS,
     unsecured::CREATE_TOKEN,
-    unsecured::DELETE_ACLS,
     txn_offset_commit::API,
-    unsecured::DESCRIBE_ACLS,
     unsecured::DESCRIBE_TOKEN,
     unsecured::EXPIRE_TOKEN,
     unsecured::RENEW_TOKEN,

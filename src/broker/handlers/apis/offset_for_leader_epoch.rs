@@ -1,5 +1,7 @@
 //! OffsetForLeaderEpoch: where an epoch ends in a partition's log (KIP-320).
 
+use acl::Operation::{ClusterAction, Describe};
+use acl::Resource::Topic;
 use base::{LeaderEpoch, PartitionIndex};
 use intercom::{EpochEnd, FindEpochEnd};
 use network::{RequestError, descriptor};
@@ -14,7 +16,8 @@ use crate::handlers::fan_out::fan_out_topics;
 
 pub(super) const API: Api = Api {
     descriptor: descriptor!(
-        OffsetForLeaderEpochRequest, Partitions, Query, [Describe on Topic], error_response
+        OffsetForLeaderEpochRequest, Partitions, Query,
+        [Describe on Topic, ClusterAction on Cluster], error_response
     )
     .used_by_nodes(),
     handle,
@@ -22,12 +25,16 @@ pub(super) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: OffsetForLeaderEpochRequest = frame.body()?;
+    let is_broker = exchange.access().quiet().allows_cluster(ClusterAction);
     let topics = request.topics.into_iter().map(|topic| (topic.topic, topic.partitions));
     fan_out_topics(
         exchange,
         topics,
         |exchange, topic, requested| {
-            let route = exchange.cx.locate(topic, PartitionIndex(requested.partition));
+            let route = match is_broker || exchange.access().allows(Describe, Topic, topic) {
+                true => exchange.cx.locate(topic, PartitionIndex(requested.partition)),
+                false => Err(Topic.error()),
+            };
             let current_epoch = LeaderEpoch(requested.current_leader_epoch);
             let epoch = LeaderEpoch(requested.leader_epoch);
             let part =

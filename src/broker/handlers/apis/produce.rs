@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use acl::Operation::Write;
+use acl::Resource::TransactionalId;
 use base::{PartitionIndex, TopicId};
 use intercom::{AppendPartition, Appended, Transaction};
 use network::{RequestError, descriptor};
@@ -43,7 +45,7 @@ pub(super) const API: Api = Api {
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: ProduceRequest = frame.body()?;
     let (version, acks) = (frame.version, request.acks);
-    let refused = refusal_of_request(&request);
+    let refused = refusal_of_request(exchange, &request);
     exchange.set_timeout(request.timeout_ms, acks == ALL_IN_SYNC);
     let may_write_internal = frame.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
     let transaction = request.transactional_id.as_deref().map(|id| {
@@ -64,6 +66,9 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             let index = PartitionIndex(data.index);
             let place = match &refused {
                 Some(refused) => Err(refused.clone()),
+                None if let Err(code) = exchange.check_topic(Write, name, *topic_id) => {
+                    Err(refusal(code))
+                }
                 None if version >= TOPIC_ID_FIRST_VERSION => {
                     exchange.cx.locate_by_id(*topic_id, index).map_err(refusal)
                 }
@@ -149,7 +154,7 @@ fn refusal(code: ErrorCode) -> Appended {
 }
 
 /// Why the request as a whole is refused, if it is.
-fn refusal_of_request(request: &ProduceRequest) -> Option<Appended> {
+fn refusal_of_request(exchange: &Exchange<'_>, request: &ProduceRequest) -> Option<Appended> {
     if !(-1..=1).contains(&request.acks) {
         return Some(Appended::rejected(ErrorCode::INVALID_REQUIRED_ACKS, None));
     }
@@ -160,6 +165,9 @@ fn refusal_of_request(request: &ProduceRequest) -> Option<Appended> {
     let first = producers.next()?;
     let (code, message) = if request.transactional_id.is_none() {
         (ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, "the transactional id is missing")
+    } else if !exchange.access().allows(Write, TransactionalId, request.transactional_id.as_ref()?)
+    {
+        (TransactionalId.error(), "the client has no Write permission on the transactional id")
     } else if producers.any(|producer| producer != first) {
         (ErrorCode::INVALID_PRODUCER_ID_MAPPING, "the batches differ in producer id or epoch")
     } else {

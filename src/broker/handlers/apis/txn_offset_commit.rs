@@ -1,9 +1,12 @@
 //! TxnOffsetCommit. The group coordinator handles it as an offset commit with a transaction.
 
+use acl::Operation::{Read, Write};
+use acl::Resource::{Group, TransactionalId};
 use base::{ProducerEpoch, ProducerId};
 use group::{GroupReply, GroupRequest, OffsetTransaction};
 use network::descriptor;
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use protocol::offset_commit_response::OffsetCommitResponseTopic;
 use protocol::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
@@ -14,28 +17,39 @@ use protocol::{
 
 use super::Api;
 use super::groups::{error_reply, route_group, send_to_coordinators};
+use super::offset_access::take_denied_commits;
 use crate::handlers::exchange::Exchange;
 
 pub(super) const API: Api = Api {
     descriptor: descriptor!(
         TxnOffsetCommitRequest, Coordinator, Group,
         [Write on TransactionalId, Read on Group, Read on Topic],
-        |request, error| response(error.version, error_reply(group_request(request), error))
+        |request, error| {
+            let (commit, _) = split(request);
+            response(error.version, error_reply(GroupRequest::Commit(commit), error), Vec::new())
+        }
     ),
     handle,
 };
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: TxnOffsetCommitRequest = frame.body()?;
+    if exchange.denies(frame, Write, TransactionalId, &request.transactional_id)
+        || exchange.denies(frame, Read, Group, &request.group_id)
+    {
+        return Ok(());
+    }
     let group = request.group_id.clone();
-    let part = route_group(exchange, frame, &group, group_request(request));
+    let (mut commit, transaction) = split(request);
+    let denied = take_denied_commits(exchange, &mut commit);
+    let part = route_group(exchange, frame, &group, GroupRequest::TxnCommit(commit, transaction));
     send_to_coordinators::<TxnOffsetCommitRequest>(exchange, vec![part], |version, replies| {
-        response(version, replies.next().expect("each part has a reply"))
+        response(version, replies.next().expect("each part has a reply"), denied)
     });
     Ok(())
 }
 
-fn group_request(request: TxnOffsetCommitRequest) -> GroupRequest {
+fn split(request: TxnOffsetCommitRequest) -> (OffsetCommitRequest, Box<OffsetTransaction>) {
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|it| OffsetCommitRequestPartition {
             partition_index: it.partition_index,
@@ -62,12 +76,16 @@ fn group_request(request: TxnOffsetCommitRequest) -> GroupRequest {
         // The coordinator's shard replaces this with the result of the verification.
         verification: Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
     };
-    GroupRequest::TxnCommit(commit, Box::new(transaction))
+    (commit, Box::new(transaction))
 }
 
-fn response(version: i16, reply: GroupReply) -> TxnOffsetCommitResponse {
+fn response(
+    version: i16,
+    reply: GroupReply,
+    denied: Vec<OffsetCommitResponseTopic>,
+) -> TxnOffsetCommitResponse {
     let GroupReply::Commit(commit) = reply else { unreachable!("TxnOffsetCommit got {reply:?}") };
-    let topics = commit.topics.into_iter().map(|topic| {
+    let topics = denied.into_iter().chain(commit.topics).map(|topic| {
         let partitions = topic.partitions.iter().map(|it| TxnOffsetCommitResponsePartition {
             partition_index: it.partition_index,
             error_code: error_for_version(it.error_code, version),

@@ -3,15 +3,12 @@
 use controller::Unsecured;
 use network::{ApiDescriptor, apis, descriptor};
 use protocol::{
-    CreateAclsRequest, CreateDelegationTokenRequest, DeleteAclsRequest, DescribeAclsRequest,
-    DescribeDelegationTokenRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest,
+    CreateDelegationTokenRequest, DescribeDelegationTokenRequest, ExpireDelegationTokenRequest,
+    RenewDelegationTokenRequest,
 };
 
 use super::Api;
 
-pub(super) const DESCRIBE_ACLS: Api = rejected::<DescribeAclsRequest>(apis::DESCRIBE_ACLS);
-pub(super) const CREATE_ACLS: Api = rejected::<CreateAclsRequest>(apis::CREATE_ACLS);
-pub(super) const DELETE_ACLS: Api = rejected::<DeleteAclsRequest>(apis::DELETE_ACLS);
 pub(super) const CREATE_TOKEN: Api =
     rejected::<CreateDelegationTokenRequest>(apis::CREATE_DELEGATION_TOKEN);
 pub(super) const RENEW_TOKEN: Api =

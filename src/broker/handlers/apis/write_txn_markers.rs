@@ -18,7 +18,8 @@ use crate::handlers::fan_out::fan_out_topics;
 
 pub(super) const API: Api = Api {
     descriptor: descriptor!(
-        WriteTxnMarkersRequest, Partitions, Marker, [ClusterAction on Cluster], error_response
+        WriteTxnMarkersRequest, Partitions, Marker,
+        [Alter on Cluster, ClusterAction on Cluster], error_response
     ),
     handle,
 };

@@ -1,0 +1,234 @@
+//! DescribeAcls, CreateAcls and DeleteAcls (`AclControlManager`).
+
+mod filter;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use acl::{CLUSTER_NAME, Resource, code};
+use base::{Random, Uuid};
+use metadata::{Acl, Image};
+use protocol::create_acls_request::AclCreation;
+use protocol::create_acls_response::AclCreationResult;
+use protocol::delete_acls_request::DeleteAclsFilter;
+use protocol::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
+use protocol::describe_acls_response::{AclDescription, DescribeAclsResource};
+use protocol::{
+    AccessControlEntryRecord, CreateAclsRequest, CreateAclsResponse, DecodeError,
+    DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse, ErrorCode,
+    RemoveAccessControlEntryRecord, Request,
+};
+
+use crate::outcome::{ApiError, Proposal, code_and_message, too_many_records, v0};
+use crate::params::RECORDS_PER_REQUEST_MAX;
+use filter::{Codes, Filter};
+
+/// The error message of SECURITY_DISABLED.
+pub const NO_AUTHORIZER: &str = "This node has no authorizer: authorizer.class.name is not set.";
+/// The level of metadata.version 4.4-IV1, which allows subnets as hosts (KIP-1276).
+const SUBNETS_FIRST_LEVEL: i16 = 32;
+/// Bounds the time for which one DeleteAcls holds the controller: filters times candidate ACLs.
+const COMPARISONS_MAX: usize = 10_000_000;
+
+/// A request of one of the three APIs.
+pub trait AclRequest: Request {
+    /// The resource type, pattern type, operation and permission type of each ACL or filter.
+    fn codes(&self) -> Vec<[i8; 4]>;
+
+    /// Checks that all codes exist.
+    ///
+    /// # Errors
+    /// The first unknown code. As in Kafka, the request then counts as malformed.
+    fn check_codes(&self) -> Result<(), DecodeError> {
+        let limits =
+            [("resource type", 7), ("pattern type", 4), ("operation", 15), ("permission type", 3)];
+        let mut all = self.codes().into_iter().flat_map(|codes| codes.into_iter().zip(limits));
+        match all.find(|(number, (_, max))| !(1..=*max).contains(number)) {
+            Some((number, (what, _))) => Err(DecodeError::UnknownElement { what, number }),
+            None => Ok(()),
+        }
+    }
+}
+
+impl AclRequest for DescribeAclsRequest {
+    fn codes(&self) -> Vec<Codes> {
+        vec![describe_filter(self).codes]
+    }
+}
+
+impl AclRequest for CreateAclsRequest {
+    fn codes(&self) -> Vec<Codes> {
+        self.creations.iter().map(|creation| binding(creation).0).collect()
+    }
+}
+
+impl AclRequest for DeleteAclsRequest {
+    fn codes(&self) -> Vec<Codes> {
+        self.filters.iter().map(|filter| delete_filter(filter).codes).collect()
+    }
+}
+
+/// The matching ACLs, grouped by resource pattern.
+pub fn describe_acls(image: &Image, request: &DescribeAclsRequest) -> DescribeAclsResponse {
+    let filter = describe_filter(request);
+    let mut by_pattern: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for acl in image.acls().values().filter(|acl| filter.matches(acl)) {
+        let pattern = (acl.resource_type, &*acl.resource_name, acl.pattern_type);
+        by_pattern.entry(pattern).or_default().push(AclDescription {
+            principal: (*acl.principal).into(),
+            host: (*acl.host).into(),
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+            ..Default::default()
+        });
+    }
+    let resources = by_pattern.into_iter().map(|((resource_type, name, pattern_type), acls)| {
+        let resource_name = name.into();
+        DescribeAclsResource {
+            resource_type,
+            resource_name,
+            pattern_type,
+            acls,
+            ..Default::default()
+        }
+    });
+    DescribeAclsResponse { resources: resources.collect(), ..Default::default() }
+}
+
+/// Creates the valid ACLs. One that exists already succeeds without a record.
+///
+/// # Errors
+/// If more ACLs are new than one batch can hold.
+pub fn create_acls(
+    image: &Image,
+    random: &mut Random,
+    request: &CreateAclsRequest,
+) -> Result<Proposal<CreateAclsResponse>, ApiError> {
+    let mut new = BTreeSet::new();
+    let results = request.creations.iter().map(|creation| {
+        let result = validate(image, creation);
+        new.extend(result.is_ok().then(|| binding(creation)));
+        let (error_code, error_message) = code_and_message(result);
+        AclCreationResult { error_code, error_message, ..Default::default() }
+    });
+    let response = CreateAclsResponse { results: results.collect(), ..Default::default() };
+    for acl in image.acls().values() {
+        let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
+        new.remove(&(codes, [&*acl.resource_name, &*acl.principal, &*acl.host]));
+    }
+    if new.len() > RECORDS_PER_REQUEST_MAX {
+        return Err(too_many_records());
+    }
+    let records = new.into_iter().map(|(codes, [name, principal, host])| {
+        let [resource_type, pattern_type, operation, permission_type] = codes;
+        v0(AccessControlEntryRecord {
+            id: Uuid::random(random),
+            resource_type,
+            resource_name: name.into(),
+            pattern_type,
+            principal: principal.into(),
+            host: host.into(),
+            operation,
+            permission_type,
+            ..Default::default()
+        })
+    });
+    Ok(Proposal::new(records.collect(), response))
+}
+
+/// Deletes the ACLs that match a filter.
+///
+/// # Errors
+/// If the filters match or scan too many ACLs. Nothing is deleted then.
+pub fn delete_acls(
+    image: &Image,
+    request: &DeleteAclsRequest,
+) -> Result<Proposal<DeleteAclsResponse>, ApiError> {
+    let filters: Vec<_> = request.filters.iter().map(delete_filter).collect();
+    let all: Vec<&Acl> = image.acls().values().map(|acl| &**acl).collect();
+    let mut by_name: BTreeMap<&str, Vec<&Acl>> =
+        filters.iter().filter_map(|filter| Some((filter.exact_name()?, Vec::new()))).collect();
+    for acl in &all {
+        by_name.entry(&acl.resource_name).and_modify(|acls| acls.push(acl));
+    }
+    let (mut deleted, mut comparisons) = (Vec::new(), 0);
+    let mut response = DeleteAclsResponse::default();
+    for filter in &filters {
+        let candidates = filter.exact_name().map_or(&all, |name| &by_name[name]);
+        let matching: Vec<_> = candidates.iter().filter(|acl| filter.matches(acl)).collect();
+        deleted.extend(matching.iter().map(|acl| acl.id));
+        comparisons += candidates.len();
+        if deleted.len() > RECORDS_PER_REQUEST_MAX || comparisons > COMPARISONS_MAX {
+            let message = "The filters cover too many ACLs; split the request or narrow them.";
+            return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+        }
+        response.filter_results.push(DeleteAclsFilterResult {
+            error_message: None,
+            matching_acls: matching.into_iter().map(|acl| deleted_acl(acl)).collect(),
+            ..Default::default()
+        });
+    }
+    let ids = BTreeSet::from_iter(deleted).into_iter();
+    let records = ids.map(|id| v0(RemoveAccessControlEntryRecord { id, ..Default::default() }));
+    Ok(Proposal::new(records.collect(), response))
+}
+
+fn validate(image: &Image, creation: &AclCreation) -> Result<(), ApiError> {
+    let (codes, [name, principal, host]) = binding(creation);
+    let message = if codes.contains(&code::ANY) || creation.resource_pattern_type == code::MATCH {
+        "ANY and MATCH are valid only in filters."
+    } else if creation.resource_type == Resource::Cluster as i8 && name != CLUSTER_NAME {
+        "The cluster resource is named kafka-cluster."
+    } else if name.is_empty() || host.is_empty() {
+        "An ACL needs a resource name and a host; * matches all."
+    } else if !principal.contains(':') {
+        "A principal has the form User:name."
+    } else if host.contains('/') && image.metadata_version().level() < SUBNETS_FIRST_LEVEL {
+        let message = "Subnets in ACLs need metadata.version 4.4-IV1.";
+        return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message));
+    } else if host.contains('/') && !acl::is_subnet(host) {
+        "The host is not a subnet such as 10.0.0.0/8."
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
+}
+
+/// What makes two ACLs equal.
+fn binding(it: &AclCreation) -> (Codes, [&str; 3]) {
+    let codes = [it.resource_type, it.resource_pattern_type, it.operation, it.permission_type];
+    (codes, [&it.resource_name, &it.principal, &it.host])
+}
+
+fn describe_filter(it: &DescribeAclsRequest) -> Filter<'_> {
+    Filter {
+        codes: [it.resource_type_filter, it.pattern_type_filter, it.operation, it.permission_type],
+        name: it.resource_name_filter.as_deref(),
+        principal: it.principal_filter.as_deref(),
+        host: it.host_filter.as_deref(),
+    }
+}
+
+fn delete_filter(it: &DeleteAclsFilter) -> Filter<'_> {
+    Filter {
+        codes: [it.resource_type_filter, it.pattern_type_filter, it.operation, it.permission_type],
+        name: it.resource_name_filter.as_deref(),
+        principal: it.principal_filter.as_deref(),
+        host: it.host_filter.as_deref(),
+    }
+}
+
+fn deleted_acl(acl: &Acl) -> DeleteAclsMatchingAcl {
+    DeleteAclsMatchingAcl {
+        error_message: None,
+        resource_type: acl.resource_type,
+        resource_name: (*acl.resource_name).into(),
+        pattern_type: acl.pattern_type,
+        principal: (*acl.principal).into(),
+        host: (*acl.host).into(),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+        ..Default::default()
+    }
+}

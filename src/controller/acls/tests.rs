@@ -1,0 +1,79 @@
+use acl::code::{ALL, ALLOW, ANY, LITERAL, MATCH, PREFIXED};
+
+use super::*;
+
+fn creation(name: &str, resource_pattern_type: i8) -> AclCreation {
+    AclCreation {
+        resource_type: Resource::Topic as i8,
+        resource_name: name.into(),
+        resource_pattern_type,
+        principal: "User:a".into(),
+        host: "*".into(),
+        operation: ALL,
+        permission_type: ALLOW,
+        ..Default::default()
+    }
+}
+
+fn create(image: &mut Image, creations: Vec<AclCreation>) -> Result<Vec<ErrorCode>, ApiError> {
+    let request = CreateAclsRequest { creations, ..Default::default() };
+    let proposal = create_acls(image, &mut Random::new(image.acls().len() as u64), &request)?;
+    proposal.records.iter().for_each(|it| image.replay(&it.record).unwrap());
+    Ok(proposal.response.results.iter().map(|it| it.error_code).collect())
+}
+
+/// The number of records for `count` equal filters.
+fn delete(
+    image: &Image,
+    name: Option<&str>,
+    pattern: i8,
+    count: usize,
+) -> Result<usize, ErrorCode> {
+    let filter = DeleteAclsFilter {
+        resource_type_filter: ANY,
+        resource_name_filter: name.map(Into::into),
+        pattern_type_filter: pattern,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+        ..Default::default()
+    };
+    let request = DeleteAclsRequest { filters: vec![filter; count], ..Default::default() };
+    delete_acls(image, &request).map(|it| it.records.len()).map_err(|error| error.code)
+}
+
+#[test]
+fn an_acl_is_stored_once_and_deleted_once() {
+    let mut image = Image::default();
+    let patterns =
+        [("ab", LITERAL), ("ab", PREFIXED), ("a", PREFIXED), ("a", LITERAL), ("*", LITERAL)];
+    for (name, pattern) in patterns.repeat(2) {
+        let codes = create(&mut image, vec![creation(name, pattern); 2]);
+        assert_eq!(codes.unwrap(), [ErrorCode::NONE; 2]);
+    }
+    assert_eq!(delete(&image, None, ANY, 2), Ok(5));
+    for (pattern, expected) in [(LITERAL, 1), (PREFIXED, 1), (ANY, 2), (MATCH, 4)] {
+        assert_eq!(delete(&image, Some("ab"), pattern, 2), Ok(expected), "{pattern}");
+    }
+}
+
+#[test]
+fn an_old_metadata_version_has_no_subnets() {
+    let subnet = AclCreation { host: "10.0.0.0/8".into(), ..creation("a", LITERAL) };
+    let codes = create(&mut Image::default(), vec![subnet]);
+    assert_eq!(codes.unwrap(), [ErrorCode::UNSUPPORTED_VERSION]);
+}
+
+#[test]
+fn a_request_over_a_limit_changes_nothing() {
+    let mut image = Image::default();
+    let many = |count| (0..count).map(|it: usize| creation(&it.to_string(), LITERAL)).collect();
+    assert_eq!(create(&mut image, many(10_001)), Err(too_many_records()));
+    create(&mut image, many(10_000)).unwrap();
+    assert_eq!(delete(&image, None, ANY, 1), Ok(10_000));
+    create(&mut image, many(10_001)).unwrap();
+    assert_eq!(delete(&image, None, ANY, 1), Err(ErrorCode::INVALID_REQUEST));
+    assert_eq!(delete(&image, Some("7"), LITERAL, 1_000), Ok(1));
+    assert_eq!(delete(&image, None, PREFIXED, 1_000), Err(ErrorCode::INVALID_REQUEST));
+}
