@@ -12,6 +12,7 @@
 
 mod batches;
 mod kinds;
+mod logins;
 mod logs;
 mod recovery;
 mod sample;
@@ -47,6 +48,8 @@ pub const TARGETS: &[Target] = &[
     Target { name: "batches", call: damaged_batch },
     Target { name: "producers", call: |random| producer_snapshot(&broken_snapshot(random)) },
     Target { name: "files", call: damaged_file },
+    Target { name: "logins", call: logins::damaged_login },
+    Target { name: "sasl-texts", call: logins::damaged_text },
     Target { name: "logs", call: damaged_log },
 ];
 

@@ -152,6 +152,7 @@ impl Node for RealNode {
             listeners.collect::<Arc<[ListenerSetup]>>()
         };
         let plan = NodePlan {
+            sasl: Default::default(),
             config: Arc::clone(&self.config),
             cluster_id: CLUSTER_ID.into(),
             dirty_bytes_max: self.limits.dirty_bytes_max,

@@ -172,6 +172,7 @@ fn setup(settings: &str) -> Setup {
     let directory =
         |(path, id): (&str, Uuid)| LogDirectorySetup { path: path.into(), id, offline: None };
     Setup {
+        sasl: Default::default(),
         shard: ShardId(0),
         data_shards: 2,
         quorum: ShardId(2),

@@ -35,6 +35,8 @@ pub struct Setup {
     pub cluster_id: Arc<str>,
     /// Its configuration.
     pub config: Arc<BrokerConfig>,
+    /// How connections are authenticated.
+    pub sasl: sasl::NodeSasl,
     /// Its log directories, in the order of `log.dirs`.
     pub log_directories: Arc<[LogDirectorySetup]>,
     /// The node's limit on dirty bytes per log directory. Without it, a slow disk would fill the

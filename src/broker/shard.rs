@@ -156,7 +156,8 @@ impl Router {
             verifications: VerificationChannel::default(),
             fetcher: ReplicaFetcher::new(setup),
             alter_partition: AlterPartitionManager::default(),
-            client: InterBrokerClient::new(setup.node, random.fork("fetchers")),
+            client: InterBrokerClient::new(setup.node, random.fork("fetchers"))
+                .with_sasl(&setup.sasl),
             lifecycle: Lifecycle::default(),
             acceptor: Acceptor::new(setup),
             publisher: MetadataPublisher::new(setup),

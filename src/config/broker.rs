@@ -7,6 +7,7 @@ use crate::key;
 use crate::listener::{Listener, SecurityProtocol};
 use crate::properties::{self, Pairs};
 use crate::quorum::Voter;
+use crate::sasl_keys::SASL_KEYS;
 use crate::settings::Settings;
 use crate::topic::{TopicConfig, TopicValues};
 use crate::value::Value;
@@ -118,6 +119,9 @@ simple_settings! {
     corelane_quorum_cores: CountOrAuto = "corelane.quorum.cores",
     corelane_shards: CountOrAuto = "corelane.shards",
     broker_rack: Option<String> = "broker.rack",
+    delegation_token_max_lifetime_ms: i64 = "delegation.token.max.lifetime.ms",
+    delegation_token_expiry_time_ms: i64 = "delegation.token.expiry.time.ms",
+    delegation_token_expiry_check_interval_ms: i64 = "delegation.token.expiry.check.interval.ms",
     message_max_bytes: i32 = "message.max.bytes",
     num_partitions: i32 = "num.partitions",
     replica_lag_time_max_ms: i64 = "replica.lag.time.max.ms",
@@ -262,6 +266,7 @@ pub fn is_used(name: &str) -> bool {
     let is_default_of_topics =
         || key::TOPIC.keys().iter().any(|key| key.synonyms.iter().any(|one| one.0 == name));
     SIMPLE_KEYS.contains(&name)
+        || SASL_KEYS.contains(&name)
         || OTHER_KEYS.contains(&name)
         || (is_default_of_topics() && !IGNORED_TOPIC_DEFAULTS.contains(&name))
 }
@@ -269,7 +274,7 @@ pub fn is_used(name: &str) -> bool {
 /// Whether altering a broker's key changes nothing; one that no Kafka knows is not ours to judge.
 pub(crate) fn ignores_updates(name: &str) -> bool {
     let is_known = key::BROKER.get(name).is_some() || key::BROKER_DYNAMIC.get(name).is_some();
-    is_known && (!is_used(name) || FILE_ONLY_KEYS.contains(&name))
+    is_known && (!is_used(name) || FILE_ONLY_KEYS.contains(&name) || SASL_KEYS.contains(&name))
 }
 
 /// The configuration of a node, whole and checked.

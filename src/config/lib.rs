@@ -22,6 +22,7 @@ mod listener;
 mod properties;
 mod quorum;
 mod resources;
+mod sasl_keys;
 mod settings;
 mod topic;
 mod value;

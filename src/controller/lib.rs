@@ -33,6 +33,7 @@ mod quotas;
 mod reassignments;
 mod scram;
 mod sessions;
+mod tokens;
 mod topics;
 mod unsecured;
 
@@ -61,9 +62,8 @@ pub use partitions::create_partitions;
 pub use producer_ids::allocate_producer_ids;
 pub use quotas::alter_client_quotas;
 pub use reassignments::{alter_partition_reassignments, list_partition_reassignments};
-pub use scram::{
-    SCRAM_ITERATIONS_MAX, SCRAM_ITERATIONS_MIN, ScramMechanism, alter_scram_credentials,
-};
+pub use scram::alter_scram_credentials;
 pub use sessions::Sessions;
+pub use tokens::{Tokens, may_manage_tokens, remove_expired_tokens};
 pub use topics::{create_topics, delete_topics, repeated};
 pub use unsecured::Unsecured;

@@ -1,12 +1,6 @@
-//! AlterUserScramCredentials (`ScramControlManager`, KIP-554), and what is kept of a password
-//! (RFC 5802).
+//! AlterUserScramCredentials (`ScramControlManager`, KIP-554).
 
 use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use hmac::{Hmac, KeyInit as _, Mac as _};
-use pbkdf2::pbkdf2_hmac_array;
-use sha2::{Digest as _, Sha256, Sha512};
 
 use metadata::{Image, ScramUser};
 use protocol::alter_user_scram_credentials_request::{
@@ -17,88 +11,11 @@ use protocol::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ErrorCode,
     RemoveUserScramCredentialRecord, Str, UserScramCredentialRecord,
 };
+use sasl::{SCRAM_ITERATIONS_MAX, SCRAM_ITERATIONS_MIN, ScramMechanism};
 
 use crate::outcome::{code_and_message, v0};
 use crate::params::RECORDS_PER_REQUEST_MAX;
 use crate::{ApiError, Proposal};
-
-/// The fewest rounds of the hash (`ScramMechanism.minIterations`).
-pub const SCRAM_ITERATIONS_MIN: i32 = 4_096;
-/// The most rounds of the hash (`ScramControlManager.MAX_ITERATIONS`).
-pub const SCRAM_ITERATIONS_MAX: i32 = 16_384;
-
-/// A mechanism of SCRAM.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ScramMechanism {
-    /// SCRAM-SHA-256.
-    Sha256,
-    /// SCRAM-SHA-512.
-    Sha512,
-}
-
-impl ScramMechanism {
-    /// The mechanism of a number of the protocol.
-    pub fn of_code(code: i8) -> Option<Self> {
-        match code {
-            1 => Some(Self::Sha256),
-            2 => Some(Self::Sha512),
-            _ => None,
-        }
-    }
-
-    /// The mechanism called `name`.
-    pub fn of_name(name: &str) -> Option<Self> {
-        match name {
-            "SCRAM-SHA-256" => Some(Self::Sha256),
-            "SCRAM-SHA-512" => Some(Self::Sha512),
-            _ => None,
-        }
-    }
-
-    /// Its number in the protocol.
-    pub fn code(self) -> i8 {
-        match self {
-            Self::Sha256 => 1,
-            Self::Sha512 => 2,
-        }
-    }
-
-    /// The keyed hash of some bytes (RFC 2104).
-    fn hmac(self, key: &[u8], text: &[u8]) -> Vec<u8> {
-        const ANY: &str = "a key may have any length";
-        match self {
-            Self::Sha256 => {
-                let mut mac = Hmac::<Sha256>::new_from_slice(key).expect(ANY);
-                mac.update(text);
-                mac.finalize().into_bytes().to_vec()
-            }
-            Self::Sha512 => {
-                let mut mac = Hmac::<Sha512>::new_from_slice(key).expect(ANY);
-                mac.update(text);
-                mac.finalize().into_bytes().to_vec()
-            }
-        }
-    }
-
-    /// What a password becomes with a salt after so many rounds: `Hi` of RFC 5802.
-    pub fn salted_password(self, password: &[u8], salt: &[u8], iterations: i32) -> Vec<u8> {
-        let rounds = u32::try_from(iterations).unwrap_or(1);
-        match self {
-            Self::Sha256 => pbkdf2_hmac_array::<Sha256, 32>(password, salt, rounds).to_vec(),
-            Self::Sha512 => pbkdf2_hmac_array::<Sha512, 64>(password, salt, rounds).to_vec(),
-        }
-    }
-
-    /// The keys that are kept: by which a client is known, and by which the server is.
-    pub fn keys(self, salted_password: &[u8]) -> (Bytes, Bytes) {
-        let client = self.hmac(salted_password, b"Client Key");
-        let stored = match self {
-            Self::Sha256 => Sha256::digest(&client).to_vec(),
-            Self::Sha512 => Sha512::digest(&client).to_vec(),
-        };
-        (stored.into(), self.hmac(salted_password, b"Server Key").into())
-    }
-}
 
 /// What becomes of a user whom a request names.
 enum Outcome<'a> {
@@ -219,6 +136,8 @@ fn credential(asked: &ScramCredentialUpsertion) -> Result<UserScramCredentialRec
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
     use crate::tests::harness::{after, image_with_brokers};
 
@@ -309,28 +228,5 @@ mod tests {
         }
         let left: Vec<_> = image.credentials().keys().map(|user| &*user.name).collect();
         assert_eq!(left, ["b"]);
-    }
-
-    /// The example of RFC 7677, whose signature of the server proves the server's key, and whose
-    /// proof of the client the stored one.
-    #[test]
-    fn keys_are_those_of_the_standard() {
-        let of = ScramMechanism::Sha256;
-        let salt = b"\x5b\x6d\x99\x68\x9d\x12\x35\x8e\xec\xa0\x4b\x14\x12\x36\xfa\x81";
-        let salted = of.salted_password(b"pencil", salt, 4096);
-        let (stored, server) = of.keys(&salted);
-        let said = b"n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)\
-            hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTC\
-            AfuxFIlj)hNlF$k0";
-        let signature = of.hmac(&server, said);
-        // "6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="
-        assert_eq!(signature.first_chunk(), Some(&[0xea, 0xba, 0xe2, 0x4d, 0x10, 0x62]));
-        // "dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="
-        let proof = [0x74, 0x7c, 0xdb, 0x65, 0xaa, 0x56];
-        let client = of.hmac(&salted, b"Client Key");
-        assert_eq!(Sha256::digest(&client).to_vec(), stored);
-        let of_client = of.hmac(&stored, said);
-        let sent: Vec<u8> = client.iter().zip(of_client).map(|(key, one)| key ^ one).collect();
-        assert_eq!(sent.first_chunk(), Some(&proof));
     }
 }

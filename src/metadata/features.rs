@@ -130,6 +130,11 @@ impl MetadataVersion {
         self.0 >= 13
     }
 
+    /// Whether the log can hold delegation tokens.
+    pub fn has_delegation_tokens(self) -> bool {
+        self.0 >= 14
+    }
+
     /// Whether controllers register (KIP-919).
     pub fn has_controller_registration(self) -> bool {
         self.0 >= 15

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use api::{Effects, Part, SocketEffect, SocketId};
 use base::{Duration, Instant, Token};
 use bytes::{BufMut, Bytes, BytesMut};
+use sasl::ServerSession;
 
 use crate::budget::{Account, Budget, Need, ORDINARY_REQUEST_BYTES_MAX, Ticket, Tier};
 use crate::class::{Class, HEADER_PREFIX_BYTES};
@@ -76,6 +77,8 @@ pub(crate) enum Stage {
 #[derive(Debug)]
 pub(crate) enum Poll {
     Request(Bytes, Claim),
+    /// A frame for the SASL session. Nothing follows until [`Connection::respond_to_login`].
+    Login(Bytes, Claim),
     /// Bytes, memory or a response must come first.
     Pending,
     /// It has had its share of this turn.
@@ -107,6 +110,9 @@ pub(crate) struct Connection {
     /// Whether a quota keeps its next request from starting.
     pub(crate) is_muted: bool,
     pub(crate) locality: Locality,
+    /// Set on a SASL listener.
+    pub(crate) session: Option<Box<ServerSession>>,
+    awaits_login: bool,
     stage: Stage,
     frames: Frames,
     admission: Admission,
@@ -136,6 +142,8 @@ impl Connection {
             listener,
             is_muted: false,
             locality: Locality::default(),
+            session: None,
+            awaits_login: false,
             stage: Stage::Open,
             frames: Frames::default(),
             admission: Admission::None,
@@ -221,7 +229,12 @@ impl Connection {
             let frame = self.frames.next(frame_bytes_max)?.expect("all of it has arrived");
             budget.commit(claim.account, claim.cost);
             self.admission = Admission::None;
-            poll = Poll::Request(frame, claim);
+            self.awaits_login = self.session.as_ref().is_some_and(|it| !it.admits(now, &frame));
+            poll = if self.awaits_login {
+                Poll::Login(frame, claim)
+            } else {
+                Poll::Request(frame, claim)
+            };
         }
         self.recount_read_ahead(budget);
         Ok(poll)
@@ -229,7 +242,13 @@ impl Connection {
 
     /// What the next request needs, once only memory keeps it from starting or from being read on.
     fn next_claim(&mut self, apis: &ApiTable, limit: i32) -> Result<Option<Claim>, FrameError> {
+        if self.awaits_login {
+            return Ok(None);
+        }
+        let login = self.session.as_ref().filter(|session| !session.is_authenticated());
+        let limit = login.map_or(limit, |login| limit.min(login.listener().frame_bytes_max));
         let (length, (class, response_bytes)) = match self.frames.peek(limit, HEADER_PREFIX_BYTES) {
+            Ok(Some((length, _))) if login.is_some() => (length, (Class::Handshake, 0)),
             Ok(Some((length, prefix))) => (length, apis.classify(prefix, &self.client)),
             Err(error) if self.in_flight.is_empty() => return Err(error),
             Ok(None) | Err(_) => return Ok(None),
@@ -355,6 +374,19 @@ impl Connection {
         }
     }
 
+    /// Answers [`Poll::Login`]. A SASL request starts only after all earlier responses.
+    pub(crate) fn respond_to_login(&mut self, response: Bytes, budget: &mut Budget) {
+        self.awaits_login = false;
+        if !response.is_empty() {
+            let account = Account { class: Class::Handshake, tier: Tier::Light };
+            let bytes = response.len();
+            budget.charge(account, bytes);
+            self.unsent_bytes += bytes;
+            self.unsent.push_back(Unsent { account, wire_bytes: bytes, memory_bytes: bytes });
+            self.outbox.push(Part::Bytes(response));
+        }
+    }
+
     /// The kernel has taken more. Returns whether that may unblock the next request.
     pub(crate) fn sent(&mut self, now: Instant, mut bytes: usize, budget: &mut Budget) -> bool {
         let was_blocked = self.unsent_bytes > UNSENT_BYTES_MAX;
@@ -407,7 +439,7 @@ impl Connection {
     /// Once a moving connection has nothing in flight, releases its memory and returns its route.
     pub(crate) fn detach(&mut self, budget: &mut Budget) -> Option<Route> {
         let is_idle = self.in_flight.is_empty() && self.unsent.is_empty() && !self.is_muted;
-        if !is_idle || self.stage != Stage::Open {
+        if !is_idle || self.awaits_login || self.stage != Stage::Open {
             return None;
         }
         let route = self.locality.take_route()?;
@@ -467,7 +499,7 @@ impl Connection {
     ) -> Vec<Token> {
         let (mut input, mut kept) = (self.take_input(budget), BytesMut::new());
         while let Ok(Some(frame)) = input.next(i32::MAX) {
-            if keep(&frame) {
+            if !self.awaits_login && keep(&frame) {
                 kept.put_u32(u32::try_from(frame.len()).expect("it had such a length"));
                 kept.put(frame);
             }

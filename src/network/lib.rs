@@ -7,6 +7,7 @@
 //! Depends on: `base`, `protocol`, `acl`, `shards/api`. Deliberately absent: request handlers.
 
 pub mod apis;
+mod authentication;
 mod bind;
 mod budget;
 mod class;

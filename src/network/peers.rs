@@ -11,6 +11,7 @@ use protocol::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, DecodeError, EncodeError, ErrorCode, Message,
     Reader, Request, ResponseHeader, SOFTWARE_NAME, Str, encode_request, static_str,
 };
+use sasl::{ClientLogin, ClientMechanism, LoginStep, POLL_INTERVAL};
 
 use crate::frames::Frames;
 
@@ -24,6 +25,8 @@ pub const RESPONSE_BYTES_MAX: i32 = 128 << 20;
 const HANDSHAKE_VERSION: i16 = 3;
 /// The random variation of a reconnect backoff.
 const JITTER_PERCENT: u64 = 20;
+/// The part of a SASL session after which the next request re-authenticates first.
+const SESSION_USED_PERCENT: u32 = 85;
 
 /// Connection timeouts and backoffs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +70,7 @@ pub enum PeerError {
     #[error("timed out")]
     TimedOut,
     /// The handshake failed, or the peer is not a Corelane node.
-    #[error("the peer is not a Corelane node")]
+    #[error("authentication failed, or the peer is not a Corelane node")]
     Incompatible,
     /// The nodes have no version of the API in common.
     #[error("the peer does not support the API")]
@@ -230,6 +233,8 @@ enum Link {
     Connecting { token: Token, deadline: Instant },
     /// The ApiVersions request is in flight.
     Handshaking { socket: SocketId, deadline: Instant, correlation_id: i32 },
+    /// A SASL login is running. `poll_at` is set while it waits for another thread.
+    Authenticating { socket: SocketId, deadline: Instant, poll_at: Option<Instant> },
     /// The handshake has completed.
     Open { socket: SocketId },
 }
@@ -239,6 +244,9 @@ struct Peer<T> {
     address: HostPort,
     client_id: Str,
     link: Link,
+    login: Option<ClientLogin>,
+    /// Set once the connection has a session that expires.
+    reauthenticate_at: Option<Instant>,
     frames: Frames,
     /// The supported version range of each API key.
     versions: BTreeMap<i16, (i16, i16)>,
@@ -263,6 +271,7 @@ pub struct Peers<P, T> {
     sockets: BTreeMap<SocketId, P>,
     connecting: Slab<P>,
     tls: Option<Arc<str>>,
+    sasl: Option<Arc<dyn ClientMechanism>>,
     events: VecDeque<PeerEvent<P, T>>,
 }
 
@@ -283,8 +292,14 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             sockets: BTreeMap::new(),
             connecting: Slab::new(PEERS_MAX),
             tls: None,
+            sasl: None,
             events: VecDeque::new(),
         }
+    }
+
+    /// Authenticates new connections with this mechanism.
+    pub fn set_sasl(&mut self, mechanism: Option<Arc<dyn ClientMechanism>>) {
+        self.sasl = mechanism;
     }
 
     /// Takes the oldest event.
@@ -338,6 +353,8 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             address,
             client_id: self.client_id.clone(),
             link: Link::None,
+            login: None,
+            reauthenticate_at: None,
             frames: Frames::default(),
             versions: BTreeMap::new(),
             next_correlation: 0,
@@ -403,6 +420,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             Link::Connecting { deadline, .. } | Link::Handshaking { deadline, .. } => {
                 Some(deadline)
             }
+            Link::Authenticating { deadline, poll_at, .. } => poll_at.or(Some(deadline)),
             Link::None | Link::BackingOff { .. } | Link::Open { .. } => None,
         });
         of_links.chain(self.peers.values().filter_map(Peer::next_deadline)).min()
@@ -420,8 +438,17 @@ impl<P: Copy + Ord, T> Peers<P, T> {
                     self.events.push_back(PeerEvent::Unreachable(peer));
                     continue;
                 }
-                Link::Handshaking { deadline, .. } if deadline <= now => {
+                Link::Handshaking { deadline, .. } | Link::Authenticating { deadline, .. }
+                    if deadline <= now =>
+                {
                     self.fail(now, peer, PeerError::TimedOut, effects);
+                    continue;
+                }
+                Link::Authenticating { poll_at: Some(at), .. } if at <= now => {
+                    match self.advance_login(now, peer, None, effects) {
+                        Ok(()) => self.flush(now, peer, effects),
+                        Err(reason) => self.reject(now, peer, &reason, effects),
+                    }
                     continue;
                 }
                 _ => {}
@@ -497,19 +524,11 @@ impl<P: Copy + Ord, T> Peers<P, T> {
                     self.flush(now, peer, effects);
                     return true;
                 }
-                Ok(Some(frame)) => self.take_frame(peer, frame),
+                Ok(Some(frame)) => self.take_frame(now, peer, frame, effects),
                 Err(error) => Err(error.to_string()),
             };
             if let Err(reason) = taken {
-                let known = self.peers.get_mut(&peer).expect("the peer is known");
-                let is_incompatible = matches!(known.link, Link::Handshaking { .. });
-                // Repeated handshake failures are logged once.
-                if !(is_incompatible && std::mem::replace(&mut known.is_incompatible, true)) {
-                    tracing::warn!(peer = %known.address, "closing a connection: {reason}");
-                }
-                let error =
-                    if is_incompatible { PeerError::Incompatible } else { PeerError::Disconnected };
-                self.fail(now, peer, error, effects);
+                self.reject(now, peer, &reason, effects);
                 return true;
             }
         }
@@ -576,7 +595,13 @@ impl<P: Copy + Ord, T> Peers<P, T> {
                     self.connect(now, peer, effects);
                 }
             }
-            Link::Connecting { .. } | Link::Handshaking { .. } => {}
+            Link::Connecting { .. } | Link::Handshaking { .. } | Link::Authenticating { .. } => {}
+            Link::Open { socket } if known.reauthenticate_at.is_some_and(|at| at <= now) => {
+                if known.sent.is_empty() && !known.unsent.is_empty() {
+                    let deadline = now + self.settings.connect_timeout;
+                    known.link = Link::Authenticating { socket, deadline, poll_at: Some(now) };
+                }
+            }
             Link::Open { socket } => {
                 let mut parts = Vec::new();
                 while let Some(unsent) = known.unsent.pop_front() {
@@ -595,16 +620,22 @@ impl<P: Copy + Ord, T> Peers<P, T> {
     }
 
     /// Takes one response, or returns why it is invalid.
-    fn take_frame(&mut self, peer: P, frame: Bytes) -> Result<(), String> {
+    fn take_frame<M>(
+        &mut self,
+        now: Instant,
+        peer: P,
+        frame: Bytes,
+        effects: &mut Effects<M>,
+    ) -> Result<(), String> {
         let known = self.peers.get_mut(&peer).expect("the peer is known");
+        if let Link::Authenticating { poll_at: None, .. } = known.link {
+            return self.advance_login(now, peer, Some(frame), effects);
+        }
         let mut body = Reader::new(frame);
-        if let Link::Handshaking { socket, correlation_id, .. } = known.link {
+        if let Link::Handshaking { socket, deadline, correlation_id } = known.link {
             known.versions = read_handshake(&mut body, correlation_id)?;
-            known.link = Link::Open { socket };
-            known.failures = 0;
-            known.is_incompatible = false;
-            self.events.push_back(PeerEvent::Connected(peer));
-            return Ok(());
+            known.link = Link::Authenticating { socket, deadline, poll_at: None };
+            return self.advance_login(now, peer, None, effects);
         }
         let sent = known.sent.front().ok_or("unsolicited response")?;
         let (api_key, version) = (sent.api_key, sent.version);
@@ -617,6 +648,58 @@ impl<P: Copy + Ord, T> Peers<P, T> {
         let response = PeerResponse { api_key, version, body };
         self.events.push_back(PeerEvent::Response { peer, token, response });
         Ok(())
+    }
+
+    /// Starts or continues a login. Without SASL, the connection opens at once.
+    fn advance_login<M>(
+        &mut self,
+        now: Instant,
+        peer: P,
+        response: Option<Bytes>,
+        effects: &mut Effects<M>,
+    ) -> Result<(), String> {
+        let known = self.peers.get_mut(&peer).expect("the peer is known");
+        let Link::Authenticating { socket, ref mut poll_at, .. } = known.link else {
+            unreachable!("no login is running")
+        };
+        let login = self.sasl.as_deref().map(|mechanism| {
+            let new = || ClientLogin::new(mechanism, &known.address.host, known.client_id.clone());
+            known.login.get_or_insert_with(new)
+        });
+        let step = match (login, response) {
+            (None, _) => LoginStep::Done { session_lifetime: None },
+            (Some(login), None) => login.poll()?,
+            (Some(login), Some(frame)) => login.on_response(frame)?,
+        };
+        match step {
+            LoginStep::Pending => *poll_at = Some(now + POLL_INTERVAL),
+            LoginStep::Send(frame) => {
+                *poll_at = None;
+                effects.socket(SocketEffect::Send { socket, parts: vec![Part::Bytes(frame)] });
+            }
+            LoginStep::Done { session_lifetime } => {
+                if known.reauthenticate_at.is_none() {
+                    self.events.push_back(PeerEvent::Connected(peer));
+                }
+                known.reauthenticate_at =
+                    session_lifetime.map(|lifetime| now + lifetime / 100 * SESSION_USED_PERCENT);
+                (known.link, known.login) = (Link::Open { socket }, None);
+                (known.failures, known.is_incompatible) = (0, false);
+            }
+        }
+        Ok(())
+    }
+
+    /// Closes a connection after an invalid response or a failed login.
+    fn reject<M>(&mut self, now: Instant, peer: P, reason: &str, effects: &mut Effects<M>) {
+        let known = self.peers.get_mut(&peer).expect("the peer is known");
+        let is_incompatible = !matches!(known.link, Link::Open { .. });
+        // Repeated handshake failures are logged once.
+        if !(is_incompatible && std::mem::replace(&mut known.is_incompatible, true)) {
+            tracing::warn!(peer = %known.address, "closing a connection: {reason}");
+        }
+        let error = if is_incompatible { PeerError::Incompatible } else { PeerError::Disconnected };
+        self.fail(now, peer, error, effects);
     }
 
     /// Closes a failed connection and starts the backoff.
@@ -632,7 +715,10 @@ impl<P: Copy + Ord, T> Peers<P, T> {
         known.link = Link::BackingOff { until: now + backoff * percent / 100 };
         if error == PeerError::Incompatible {
             self.events.push_back(PeerEvent::Unreachable(peer));
-        } else if matches!(link, Link::Handshaking { .. } | Link::Open { .. }) {
+        } else if matches!(
+            link,
+            Link::Handshaking { .. } | Link::Authenticating { .. } | Link::Open { .. }
+        ) {
             self.events.push_back(PeerEvent::Lost(peer));
         }
     }
@@ -644,12 +730,15 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             Link::None | Link::BackingOff { .. } => {}
             // `on_connected` closes the socket of an unknown token.
             Link::Connecting { token, .. } => drop(self.connecting.remove(token)),
-            Link::Handshaking { socket, .. } | Link::Open { socket } => {
+            Link::Handshaking { socket, .. }
+            | Link::Authenticating { socket, .. }
+            | Link::Open { socket } => {
                 self.sockets.remove(&socket);
                 effects.socket(SocketEffect::Close { socket, flush: false });
             }
         }
         known.frames = Frames::default();
+        (known.login, known.reauthenticate_at) = (None, None);
         let sent = std::mem::take(&mut known.sent).into_iter().map(|sent| sent.token);
         let unsent = std::mem::take(&mut known.unsent).into_iter().map(|unsent| unsent.token);
         let failed = sent.chain(unsent).map(|token| PeerEvent::Failed { peer, token, error });

@@ -12,10 +12,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use api::{Effects, Part, SocketEffect, SocketId};
-use base::{Duration, Instant, Map, Principal, ShardId, Slab, TimerId, Timers, Token};
+use base::{Duration, Instant, Map, Now, Principal, ShardId, Slab, TimerId, Timers, Token};
 use bytes::Bytes;
+use metadata::Image;
 use protocol::{ApiKey, ProduceRequest, RequestFrame};
+use sasl::NodeSasl;
 
+use crate::authentication::{Authenticator, Next};
 use crate::budget::{Account, Budget, ORDINARY_REQUEST_BYTES_MAX};
 use crate::class::{Class, Role};
 use crate::connection::{Claim, Connection, Poll, Stage};
@@ -34,6 +37,8 @@ const ELEMENT_BYTES: usize = 256;
 /// The work of one request and of one decoded element, in bytes of encoding.
 const REQUEST_WORK: usize = 128;
 const ELEMENT_WORK: usize = 32;
+/// SASL steps in one turn. Each may verify a signature.
+const LOGIN_STEPS_PER_TURN_MAX: usize = 16;
 /// How long the peer of a closed connection may take to read the remaining responses.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often slow and stalled peers are looked for while connections wait for memory.
@@ -95,6 +100,7 @@ struct InTransit {
 pub struct Server<S> {
     settings: ServerSettings,
     apis: ApiTable,
+    authenticator: Authenticator,
     budget: Budget,
     connections: Slab<Connection>,
     by_socket: Map<SocketId, Token>,
@@ -119,6 +125,7 @@ impl<S: Default> Server<S> {
     pub fn new(settings: ServerSettings) -> Self {
         Self {
             apis: ApiTable::new(settings.role, &settings.apis),
+            authenticator: Authenticator::default(),
             budget: Budget::new(settings.memory_bytes),
             settings,
             connections: Slab::new(TABLE_SLOTS),
@@ -134,6 +141,11 @@ impl<S: Default> Server<S> {
             has_stall_timer: false,
             warnings: LogRateLimiter::default(),
         }
+    }
+
+    /// Requires SASL of new connections on the listeners that `sasl` names.
+    pub fn set_sasl(&mut self, sasl: NodeSasl) {
+        self.authenticator.configure(sasl);
     }
 
     /// How many sockets are open.
@@ -172,6 +184,7 @@ impl<S: Default> Server<S> {
         let connection = Connection::new(socket, listener, client, now);
         let token = self.connections.insert(connection).expect("the driver bounds connections");
         assert!(self.by_socket.insert(socket, token).is_none(), "{socket:?} was opened twice");
+        self.authenticator.opened(now, token, self.connections.get_mut(token).expect("it is new"));
     }
 
     /// Bytes have arrived.
@@ -194,6 +207,7 @@ impl<S: Default> Server<S> {
     pub fn closed(&mut self, socket: SocketId) -> Vec<(Token, S)> {
         let Some(token) = self.by_socket.remove(&socket) else { return Vec::new() };
         self.connection_timers.remove(&token).and_then(|timer| self.timers.cancel(timer));
+        self.authenticator.cancel_timeout(token);
         let may_drain = self.connections.len() - self.by_socket.len() <= DRAINING_MAX;
         let connection = self.connections.get_mut(token).expect("it was open");
         let pending =
@@ -274,6 +288,7 @@ impl<S: Default> Server<S> {
             let limits = (&self.apis, self.settings.request_bytes_max);
             match connection.poll(now, token, limits, &mut self.budget) {
                 Ok(Poll::Pending) => {}
+                Ok(Poll::Login(frame, claim)) => self.authenticator.push(now, token, &frame, claim),
                 Ok(Poll::NextTurn) => self.next_turn.push(token),
                 Ok(Poll::Request(frame, claim)) => match self.start(token, frame, claim) {
                     Ok(started) => return Some(started),
@@ -465,7 +480,8 @@ impl<S: Default> Server<S> {
     /// When [`Server::on_time`] and [`Server::next_request`] are to be called.
     pub fn next_timer(&self, now: Instant) -> Option<Instant> {
         let has_work = !self.ready.is_empty() || self.budget.grantable().is_some();
-        if has_work { Some(now) } else { self.timers.next_at() }
+        let timers = [self.timers.next_at(), self.authenticator.next_timer(now)];
+        if has_work { Some(now) } else { Instant::earliest(timers) }
     }
 
     /// Runs the timers that are due.
@@ -487,6 +503,20 @@ impl<S: Default> Server<S> {
                 Timer::Unmute(token) => {
                     self.connections.get_mut(token).expect("it is open").is_muted = false;
                     self.ready.push_back(token);
+                }
+            }
+        }
+    }
+
+    /// Advances logins with the credentials in `image`. Call it before [`Server::end_of_turn`].
+    pub fn authenticate<M>(&mut self, now: Now, image: Option<&Image>, effects: &mut Effects<M>) {
+        for _ in 0..LOGIN_STEPS_PER_TURN_MAX {
+            match self.authenticator.run_next(now, image, &mut self.connections, &mut self.budget) {
+                None => break,
+                Some((token, Next::Close)) => self.close_connection(now.mono, token, effects),
+                Some((token, Next::Poll)) => {
+                    self.ready.push_back(token);
+                    self.touch(token);
                 }
             }
         }

@@ -25,6 +25,8 @@ pub use quorum::{OfflineLog, OfflineRead, SnapshotId, format};
 pub struct NodePlan {
     /// Its configuration.
     pub config: Arc<BrokerConfig>,
+    /// How connections are authenticated.
+    pub sasl: sasl::NodeSasl,
     /// Its cluster, as its directories say.
     pub cluster_id: Arc<str>,
     /// Its log directories, in the order of `log.dirs`.
@@ -96,6 +98,7 @@ pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
     let params = QuorumParams {
         cluster_id: plan.cluster_id.to_string(),
         config: Arc::clone(&plan.config),
+        sasl: plan.sasl.clone(),
         directory: plan.metadata_directory.clone(),
         directory_id: plan.metadata_directory_id,
         data_shards: plan.data_shards,
@@ -128,6 +131,7 @@ fn setup(plan: &NodePlan, shard: ShardId, quorum: ShardId) -> Setup {
         node: plan.config.node_id,
         cluster_id: Arc::clone(&plan.cluster_id),
         config: Arc::clone(&plan.config),
+        sasl: plan.sasl.clone(),
         log_directories: Arc::clone(&plan.log_directories),
         dirty_bytes_max: plan.dirty_bytes_max,
         calls_max: Setup::CALLS_MAX,

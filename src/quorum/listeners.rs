@@ -8,6 +8,7 @@ use api::{Effect, Effects, IoResult, SocketEffect, SocketId};
 use base::{Instant, Now, ShardId, Timers, Token};
 use bytes::Bytes;
 use intercom::{ListenerSetup, Message, QuorumRequest};
+use metadata::Image;
 use network::{ApiDescriptor, Bound, Role, Server, ServerSettings};
 use protocol::{ApiKey, ApiVersionsRequest, RequestFrame, SOFTWARE_NAME};
 
@@ -46,6 +47,7 @@ impl Listeners {
             },
         });
         server.set_authorizer(&params.authorizer());
+        server.set_sasl(params.sasl.clone());
         Self {
             shard: ShardId(params.data_shards),
             listeners,
@@ -234,6 +236,15 @@ impl Listeners {
     /// When [`Listeners::on_time`] is to be called.
     pub(crate) fn next_timer(&self, now: Now) -> Option<Instant> {
         self.server.next_timer(now.mono).into_iter().chain(self.bind_retries.next_at()).min()
+    }
+
+    pub(crate) fn authenticate(
+        &mut self,
+        now: Now,
+        image: Option<&Image>,
+        effects: &mut Effects<Message>,
+    ) {
+        self.server.authenticate(now, image, effects);
     }
 
     pub(crate) fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {

@@ -14,6 +14,8 @@ pub struct QuorumParams {
     pub cluster_id: String,
     /// The node's static configuration.
     pub config: Arc<BrokerConfig>,
+    /// How connections are authenticated.
+    pub sasl: sasl::NodeSasl,
     /// The log directory that contains `__cluster_metadata-0`.
     pub directory: PathBuf,
     /// The id of that directory.

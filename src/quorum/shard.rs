@@ -76,6 +76,7 @@ impl Machine for Quorum {
         }
         self.driver.end_of_turn(now, effects);
         self.poll_driver(now, effects);
+        self.listeners.authenticate(now, self.publisher.image(), effects);
         self.listeners.end_of_turn(now, effects);
         let timers = [
             self.driver.next_timer(now.mono),
@@ -98,7 +99,8 @@ impl Quorum {
         Self {
             params: params.controller(),
             listeners: Listeners::new(&params, handlers::descriptors().collect()),
-            peers: ControllerPeers::new(Arc::clone(&params.config), params.random.fork("peers")),
+            peers: ControllerPeers::new(Arc::clone(&params.config), params.random.fork("peers"))
+                .with_sasl(&params.sasl),
             driver: RaftDriver::new(&params),
             active: None,
             queue: RequestQueue::default(),

@@ -138,6 +138,7 @@ impl Cluster {
             stops: false,
         };
         let quorum = Quorum::new(QuorumParams {
+            sasl: Default::default(),
             listeners: Arc::new([]),
             cluster_id: CLUSTER.to_owned(),
             config: Arc::clone(&self.config),

@@ -30,7 +30,7 @@ pub(crate) fn listeners(config: &BrokerConfig) -> Result<Listeners, String> {
 /// Refuses links to other nodes that are configured as secure, since they would use plaintext.
 fn check_outbound_links(config: &BrokerConfig) -> Result<(), String> {
     let check = |link: &str, (name, protocol): &(String, SecurityProtocol), keys: &str| {
-        if *protocol == SecurityProtocol::Plaintext {
+        if !protocol.uses_tls() {
             return Ok(());
         }
         Err(format!(
@@ -50,7 +50,7 @@ fn check_outbound_links(config: &BrokerConfig) -> Result<(), String> {
 }
 
 fn setup(config: &BrokerConfig, listener: &Listener) -> Result<ListenerSetup, String> {
-    if listener.protocol != SecurityProtocol::Plaintext {
+    if listener.protocol.uses_tls() {
         return Err(format!(
             "listener {}: {} is not supported, only PLAINTEXT is: see \
              listener.security.protocol.map",
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn a_secure_controller_link_is_refused() {
-        for protocol in ["SSL", "SASL_PLAINTEXT", "SASL_SSL"] {
+        for protocol in ["SSL", "SASL_SSL"] {
             for (node, more) in
                 [(BROKER, ""), (BROKER, "controller.listener.names=c"), (CONTROLLER, "")]
             {

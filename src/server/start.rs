@@ -57,6 +57,7 @@ pub(crate) fn start(
     directories: Directories,
     log_levels: LogLevels,
 ) -> Result<(), String> {
+    let sasl = login::node(&config)?;
     warn_of_settings(&config);
     let layout = layout(&runtime::cores(), &config.simple, config.roles.broker)?;
     tracing::info!(
@@ -81,6 +82,7 @@ pub(crate) fn start(
         listeners: listeners.of_broker.into(),
         controller_listeners: listeners.of_controller.into(),
         log_levels: Arc::new(log_levels),
+        sasl,
         seed: seed()?,
         config: Arc::new(config),
     };

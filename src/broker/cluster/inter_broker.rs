@@ -88,6 +88,11 @@ impl InterBrokerClient {
         }
     }
 
+    pub(crate) fn with_sasl(mut self, sasl: &sasl::NodeSasl) -> Self {
+        self.peers.set_sasl(sasl.inter_broker.clone());
+        self
+    }
+
     /// Whether a request would be sent without queueing behind another.
     pub(crate) fn has_idle_connection(&self, channel: Channel, broker: NodeId) -> bool {
         self.idle_connection(channel, broker).is_some()

@@ -42,7 +42,7 @@ pub(crate) struct Handlers {
 /// Connections.
 impl Handlers {
     pub(crate) fn new(setup: &Setup, random: &Random) -> Self {
-        let requests = PendingRequests::new(ServerSettings {
+        let mut requests = PendingRequests::new(ServerSettings {
             role: Role::Broker,
             apis: apis::descriptors(),
             listeners: setup.listeners.iter().map(|listener| listener.name.clone()).collect(),
@@ -53,6 +53,7 @@ impl Handlers {
                 tracing::warn!(%peer, listener, suppressed, "{message}");
             },
         });
+        requests.server_mut().set_sasl(setup.sasl.clone());
         let node_slots = setup.config.simple.max_incremental_fetch_session_cache_slots;
         let slots = usize::try_from(node_slots).unwrap_or(0).div_ceil(setup.data_shards.into());
         let caches = Caches {
@@ -109,6 +110,7 @@ impl Handlers {
 
     /// Sends the responses of this turn.
     pub(crate) fn end_of_turn(&mut self, cx: &mut Context<'_>) {
+        self.requests.server_mut().authenticate(cx.now, cx.image, cx.effects);
         self.requests.server_mut().end_of_turn(cx.now.mono, cx.effects);
     }
 

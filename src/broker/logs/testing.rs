@@ -52,6 +52,7 @@ impl TestShard {
             offline: None,
         };
         let setup = Setup {
+            sasl: Default::default(),
             shard: ME,
             data_shards: 1,
             quorum: ShardId(1),

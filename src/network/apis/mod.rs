@@ -4,11 +4,13 @@
 
 mod admin;
 mod cluster;
+mod login;
 mod security;
 mod topics;
 
 pub use admin::*;
 pub use cluster::*;
+pub use login::*;
 pub use security::*;
 pub use topics::*;
 
@@ -24,6 +26,8 @@ pub const CONTROLLER: &[&ApiDescriptor] = &[
     &LIST_PARTITION_REASSIGNMENTS,
     &API_VERSIONS,
     &DESCRIBE_CONTROLLERS,
+    &SASL_HANDSHAKE,
+    &SASL_AUTHENTICATE,
     &DESCRIBE_CONFIGS,
     &ALTER_CONFIGS,
     &INCREMENTAL_ALTER_CONFIGS,

@@ -295,3 +295,56 @@ fn an_address_change_reconnects() {
     assert_eq!(address, Some(elsewhere));
     assert!(!harness.peers.on_closed(harness.now, SOCKET, &mut harness.effects));
 }
+
+impl Harness {
+    fn with_sasl() -> Self {
+        let mut harness = Self::new();
+        harness.peers.set_sasl(Some(sasl::plain::client("node", "secret")));
+        harness.send("first");
+        harness.connect();
+        harness.handshake(Some((0, 1)));
+        harness
+    }
+
+    fn answer_only<R: Request>(&mut self, response: R::Response) {
+        let [request] = &self.requests()[..] else { panic!("one request is sent") };
+        assert_eq!(request.api_key, Some(R::API_KEY));
+        let frame = encode_response::<R>(request.correlation_id, request.version, &response);
+        self.receive(&frame.unwrap().into_bytes());
+    }
+
+    fn answer_login(&mut self, error_code: ErrorCode) {
+        self.answer_only::<protocol::SaslHandshakeRequest>(Default::default());
+        self.answer_only::<protocol::SaslAuthenticateRequest>(protocol::SaslAuthenticateResponse {
+            error_code,
+            session_lifetime_ms: 100,
+            ..Default::default()
+        });
+    }
+}
+
+#[test]
+fn reauthentication_waits_for_responses_and_holds_requests_back() {
+    let mut harness = Harness::with_sasl();
+    harness.answer_login(ErrorCode::NONE);
+    harness.now = at(85);
+    harness.send("second");
+    harness.answer_only::<DescribeClusterRequest>(Default::default());
+    assert_eq!(harness.peers.next_timer(), Some(at(85)));
+    harness.peers.on_time(at(85), &mut harness.effects);
+    harness.answer_login(ErrorCode::NONE);
+    harness.answer_only::<DescribeClusterRequest>(Default::default());
+    assert_eq!(harness.events(), ["connected", "first: ", "second: "]);
+}
+
+#[test]
+fn a_rejected_or_unanswered_login_fails_the_requests() {
+    let mut harness = Harness::with_sasl();
+    harness.answer_login(ErrorCode::SASL_AUTHENTICATION_FAILED);
+    assert_eq!(harness.events(), ["first: Incompatible", "unreachable"]);
+    assert!(harness.requests().is_empty());
+
+    let mut harness = Harness::with_sasl();
+    harness.peers.on_time(at(10_000), &mut harness.effects);
+    assert_eq!(harness.events(), ["first: TimedOut", "lost"]);
+}

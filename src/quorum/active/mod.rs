@@ -134,7 +134,7 @@ impl ActiveController {
             }
             let mut has_more = false;
             if !driver.is_disk_full() {
-                let proposal = self.run(now.mono, task, params, driver.timeline().applied());
+                let proposal = self.run(now, task, params, driver.timeline().applied());
                 driver.append(now, &proposal.records);
                 has_more = proposal.response;
             }
@@ -143,15 +143,16 @@ impl ActiveController {
     }
 
     /// Returns the task's records, and whether it may have more work.
-    fn run(&mut self, now: Instant, task: Task, params: &Params, image: &Image) -> Proposal<bool> {
+    fn run(&mut self, now: Now, task: Task, params: &Params, image: &Image) -> Proposal<bool> {
         match task {
             Task::WriteNoOp => {
                 let record = VersionedRecord { record: NoOpRecord::default().into(), version: 0 };
                 Proposal::new(vec![record], false)
             }
-            Task::FenceStaleBroker => self.heartbeats.fence_stale_broker(now, params, image),
+            Task::FenceStaleBroker => self.heartbeats.fence_stale_broker(now.mono, params, image),
             Task::BalanceLeaders => controller::balance_leaders(params, image),
             Task::ElectUncleanLeaders => controller::elect_unclean_leaders(params, image),
+            Task::RemoveExpiredTokens => controller::remove_expired_tokens(image, now.wall_ms),
         }
     }
 }

@@ -18,6 +18,8 @@ pub(super) enum Task {
     BalanceLeaders,
     /// Elects leaders for offline partitions that allow unclean election.
     ElectUncleanLeaders,
+    /// Removes expired delegation tokens.
+    RemoveExpiredTokens,
 }
 
 #[derive(Debug)]
@@ -33,6 +35,7 @@ impl Schedule {
             (Task::WriteNoOp, millis(config.metadata_max_idle_interval_ms)),
             (Task::FenceStaleBroker, fencing_interval),
             (Task::ElectUncleanLeaders, millis(config.unclean_leader_election_interval_ms)),
+            (Task::RemoveExpiredTokens, millis(config.delegation_token_expiry_check_interval_ms)),
         ];
         if config.auto_leader_rebalance_enable {
             let seconds = config.leader_imbalance_check_interval_seconds;

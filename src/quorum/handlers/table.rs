@@ -59,6 +59,7 @@ impl Handler {
 /// Ordered by API key.
 pub(super) static APIS: &[Entry] = &[
     (&apis::RAFT_FETCH, Raft(wire::FETCH)),
+    (&apis::SASL_HANDSHAKE, Node(|_, frame| apis::unexpected_sasl_request(frame))),
     (&apis::API_VERSIONS, Node(api_versions)),
     (&apis::CREATE_TOPICS, Write(|cx, frame| write_metered(cx, frame, controller::create_topics))),
     (
@@ -87,6 +88,7 @@ pub(super) static APIS: &[Entry] = &[
             })
         }),
     ),
+    (&apis::SASL_AUTHENTICATE, Node(|_, frame| apis::unexpected_sasl_request(frame))),
     (
         &apis::CREATE_PARTITIONS,
         Write(|cx, frame| {

@@ -55,6 +55,11 @@ impl ControllerPeers {
         Self { listener: controller_listener(&config).into(), config, peers }
     }
 
+    pub(crate) fn with_sasl(mut self, sasl: &sasl::NodeSasl) -> Self {
+        self.peers.set_sasl(sasl.controller.clone());
+        self
+    }
+
     pub(crate) fn send_raft(
         &mut self,
         now: Instant,

@@ -5,6 +5,7 @@ mod add_partitions_to_txn;
 mod alter_configs;
 mod alter_replica_log_dirs;
 mod api_versions;
+mod authenticated;
 mod delete_records;
 mod describe_acls;
 mod describe_cluster;
@@ -54,6 +55,8 @@ static APIS: &[Api] = &[
     alter_configs::INCREMENTAL,
     alter_replica_log_dirs::API,
     api_versions::API,
+    authenticated::AUTHENTICATE,
+    authenticated::HANDSHAKE,
     delete_records::API,
     describe_acls::API,
     describe_cluster::API,

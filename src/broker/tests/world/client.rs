@@ -537,6 +537,7 @@ fn setup(
     );
     let address = Fake::<Message>::address(fakeworld::NodeId::default(), PORT);
     Setup {
+        sasl: Default::default(),
         shard: ShardId(shard),
         data_shards,
         quorum: ShardId(data_shards),

@@ -450,6 +450,7 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
     let directory = LogDirectorySetup { path: DATA.into(), id: Uuid([9; 16]), offline: None };
     let config = BrokerConfig::parse(text.as_bytes()).expect("valid");
     Setup {
+        sasl: Default::default(),
         shard: ShardId(0),
         data_shards: 1,
         quorum: ShardId(1),

@@ -1,0 +1,84 @@
+//! A `file:`, `http:` or `https:` URL of an identity provider.
+
+use std::fs::File;
+use std::io::Read;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sasl::jaas::Module;
+use ureq::Agent;
+use ureq::tls::{RootCerts, TlsConfig};
+
+use crate::settings::Settings;
+
+const BODY_BYTES_MAX: u64 = 1 << 20;
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Errors omit the URL and the response body, which may hold secrets.
+pub(super) enum Endpoint {
+    File(String),
+    Http(Agent, String),
+}
+
+/// The body and `Authorization` header of a POST request.
+pub(super) struct Form {
+    pub(super) authorization: String,
+    pub(super) body: String,
+}
+
+impl Endpoint {
+    /// The URL in `key`. As in Kafka, its trust store is given by JAAS options.
+    pub(super) fn new(settings: &Settings<'_>, key: &str, _: &Module) -> Result<Self, String> {
+        let url = settings.require(key)?;
+        let roots = match url.split_once(':') {
+            Some(("file", path)) => return Ok(Self::File(path.trim_start_matches("//").into())),
+            Some(("http", _)) => Vec::new(),
+            _ => return Err(format!("{key}: expected a file or http URL")),
+        };
+        #[allow(deprecated, reason = "ring has no post-quantum key exchange")]
+        let tls = TlsConfig::builder()
+            .root_certs(RootCerts::new_with_certs(&roots))
+            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let timeout = |key| match settings.get(key) {
+            Some(_) => settings.parse(key).map(Duration::from_millis),
+            None => Ok(DEFAULT_TIMEOUT),
+        };
+        let connect = timeout("sasl.login.connect.timeout.ms")?;
+        let config = Agent::config_builder()
+            .tls_config(tls.build())
+            .https_only(url.starts_with("https"))
+            .proxy(None)
+            .max_idle_connections(0)
+            .timeout_connect(Some(connect))
+            .timeout_global(Some(connect + timeout("sasl.login.read.timeout.ms")?));
+        Ok(Self::Http(config.build().into(), url.to_owned()))
+    }
+
+    /// Reads the file, or sends a GET request, or a POST request with `form`.
+    pub(super) fn read(&self, form: Option<&Form>) -> Result<String, String> {
+        let response = match (self, form) {
+            (Self::File(path), _) => {
+                return text(File::open(path).map_err(|error| format!("{path}: {error}"))?);
+            }
+            (Self::Http(agent, url), None) => agent.get(url).call(),
+            (Self::Http(agent, url), Some(form)) => agent
+                .post(url)
+                .header("Authorization", &form.authorization)
+                .header("Accept", "application/json")
+                .content_type("application/x-www-form-urlencoded")
+                .send(&form.body),
+        };
+        match response {
+            Ok(response) => text(response.into_body().into_reader()),
+            Err(ureq::Error::BadUri(_)) => Err("invalid URL".to_owned()),
+            Err(ureq::Error::RequireHttpsOnly(_)) => Err("redirected to plain HTTP".to_owned()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+}
+
+fn text(source: impl Read) -> Result<String, String> {
+    let mut source = source.take(BODY_BYTES_MAX);
+    let text = std::io::read_to_string(&mut source).map_err(|error| error.to_string())?;
+    if source.limit() == 0 { Err("the document exceeds 1 MiB".to_owned()) } else { Ok(text) }
+}

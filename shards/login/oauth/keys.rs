@@ -1,0 +1,96 @@
+//! A JSON Web Key Set, and `ring` as the signature provider of `jsonwebtoken`.
+
+use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::signature::{Error, Verifier};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Validation};
+use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use serde_json::Value;
+
+static PROVIDER: CryptoProvider = CryptoProvider {
+    signer_factory: |_, _| Err(ErrorKind::InvalidAlgorithm.into()),
+    verifier_factory: |algorithm, key| Ok(Box::new(RingVerifier(*algorithm, key.clone()))),
+    key_utils: KeyUtils::new_unimplemented(),
+};
+
+/// Public signature keys, each with its JSON form.
+pub(super) struct KeySet(Vec<(Value, DecodingKey)>);
+
+impl KeySet {
+    /// Skips encryption keys, symmetric keys and unknown types.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        // Only the first call has an effect.
+        PROVIDER.install_default().ok();
+        let document: Value = serde_json::from_str(text).map_err(|it| format!("not JSON: {it}"))?;
+        let keys = document["keys"].as_array().ok_or("not a JSON Web Key Set")?;
+        let usable = keys.iter().filter_map(|json| {
+            let key = DecodingKey::from_jwk(&serde_json::from_value(json.clone()).ok()?).ok()?;
+            let signs = json.get("use").is_none_or(|usage| usage == "sig");
+            (signs && key.family() != AlgorithmFamily::Hmac).then(|| (json.clone(), key))
+        });
+        Ok(Self(usable.collect()))
+    }
+
+    /// The claims of a correctly signed token; `None` if the set has no key for it.
+    pub(super) fn verify(&self, token: &str) -> Result<Option<Value>, &'static str> {
+        let header = jsonwebtoken::decode_header(token).map_err(|_| "not a signed JWT")?;
+        let algorithm = serde_json::json!(header.alg);
+        // `ClaimRules` checks the claims, against the shard's clock.
+        let mut validation = Validation::new(header.alg);
+        validation.required_spec_claims.clear();
+        (validation.validate_exp, validation.validate_aud) = (false, false);
+        let mut result = Ok(None);
+        for (json, key) in &self.0 {
+            if header.kid.as_ref().is_some_and(|id| json["kid"] != *id) {
+                continue;
+            }
+            if key.family() == header.alg.family()
+                && json.get("alg").is_none_or(|allowed| *allowed == algorithm)
+                && let Ok(verified) = jsonwebtoken::decode(token, key, &validation)
+            {
+                return Ok(Some(verified.claims));
+            }
+            result = Err("invalid token signature");
+        }
+        result
+    }
+}
+
+struct RingVerifier(Algorithm, DecodingKey);
+
+impl JwtVerifier for RingVerifier {
+    fn algorithm(&self) -> Algorithm {
+        self.0
+    }
+}
+
+impl Verifier<Vec<u8>> for RingVerifier {
+    fn verify(&self, message: &[u8], signed: &Vec<u8>) -> Result<(), Error> {
+        let verified = match self.1.kind() {
+            DecodingKeyKind::RsaModulusExponent { n, e } => {
+                let parameters = match self.0 {
+                    Algorithm::RS256 => &signature::RSA_PKCS1_2048_8192_SHA256,
+                    Algorithm::RS384 => &signature::RSA_PKCS1_2048_8192_SHA384,
+                    Algorithm::RS512 => &signature::RSA_PKCS1_2048_8192_SHA512,
+                    Algorithm::PS256 => &signature::RSA_PSS_2048_8192_SHA256,
+                    Algorithm::PS384 => &signature::RSA_PSS_2048_8192_SHA384,
+                    Algorithm::PS512 => &signature::RSA_PSS_2048_8192_SHA512,
+                    _ => return Err(Error::new()),
+                };
+                // Providers written in Java may prefix the modulus with a sign byte.
+                let n = n.strip_prefix(&[0]).unwrap_or(n);
+                RsaPublicKeyComponents { n, e: &e[..] }.verify(parameters, message, signed)
+            }
+            DecodingKeyKind::SecretOrDer(point) => {
+                let algorithm: &dyn signature::VerificationAlgorithm = match self.0 {
+                    Algorithm::ES256 => &signature::ECDSA_P256_SHA256_FIXED,
+                    Algorithm::ES384 => &signature::ECDSA_P384_SHA384_FIXED,
+                    Algorithm::EdDSA => &signature::ED25519,
+                    _ => return Err(Error::new()),
+                };
+                UnparsedPublicKey::new(algorithm, point).verify(message, signed)
+            }
+        };
+        verified.map_err(|_| Error::new())
+    }
+}

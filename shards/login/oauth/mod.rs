@@ -1,0 +1,11 @@
+//! OAUTHBEARER with JWTs (KIP-255, KIP-768).
+
+mod claims;
+mod endpoint;
+mod keys;
+mod refresh;
+mod tokens;
+mod validator;
+
+pub(crate) use tokens::{client, uses_token_endpoint};
+pub(crate) use validator::server;

@@ -1,0 +1,177 @@
+//! Runs the SASL sessions of a server's connections: their order, deadlines and audit log.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::Arc;
+
+use base::{AUDIT_LOGGER, Duration, Instant, Map, Now, Principal, Slab, TimerId, Timers, Token};
+use bytes::Bytes;
+use metadata::Image;
+use sasl::{Environment, Failure, NodeSasl, POLL_INTERVAL, Reply, ServerSession, TokenCredentials};
+
+use crate::budget::Budget;
+use crate::connection::{Claim, Connection, Stage};
+
+/// The time for a login, from the connection's start or the first frame of a re-authentication.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Logins that wait for another thread. Their frames are outside the memory budget.
+const PENDING_MAX: usize = 128;
+/// Characters of a user name or reason in the audit log.
+const LOGGED_CHARS_MAX: usize = 256;
+
+/// What the server does with a connection after a step.
+pub(crate) enum Next {
+    Poll,
+    Close,
+}
+
+enum Task {
+    /// A new frame, with its memory.
+    Frame(Bytes, Claim),
+    /// A frame whose step was pending.
+    Retry(Bytes),
+    /// The delayed response to a failed login.
+    Reject(Bytes),
+    Timeout,
+}
+
+/// A connection has at most one task besides its timeout, because it is not polled meanwhile.
+#[derive(Default)]
+pub(crate) struct Authenticator {
+    setup: NodeSasl,
+    queue: VecDeque<(Token, Task)>,
+    timers: Timers<(Token, Task)>,
+    timeouts: Map<Token, TimerId>,
+    pending: usize,
+    tokens: TokenCredentials,
+}
+
+impl Authenticator {
+    pub(crate) fn configure(&mut self, setup: NodeSasl) {
+        self.setup = setup;
+    }
+
+    /// Gives a new connection a session, if its listener uses SASL.
+    pub(crate) fn opened(&mut self, now: Instant, token: Token, connection: &mut Connection) {
+        if let Some(listener) = self.setup.listener(&connection.client.listener) {
+            connection.session = Some(Box::new(ServerSession::new(listener.clone())));
+            self.set_timeout(now, token);
+        }
+    }
+
+    /// Takes a frame that its session did not admit.
+    pub(crate) fn push(&mut self, now: Instant, token: Token, frame: &[u8], claim: Claim) {
+        self.set_timeout(now, token);
+        // A slice would pin the core's receive chunk.
+        self.queue.push_back((token, Task::Frame(Bytes::copy_from_slice(frame), claim)));
+    }
+
+    pub(crate) fn cancel_timeout(&mut self, token: Token) {
+        self.timeouts.remove(&token).and_then(|timer| self.timers.cancel(timer));
+    }
+
+    /// When [`Authenticator::run_next`] has work.
+    pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {
+        if self.queue.is_empty() { self.timers.next_at() } else { Some(now) }
+    }
+
+    /// Runs one task, if any is due.
+    pub(crate) fn run_next(
+        &mut self,
+        now: Now,
+        image: Option<&Image>,
+        connections: &mut Slab<Connection>,
+        budget: &mut Budget,
+    ) -> Option<(Token, Next)> {
+        self.queue.extend(std::iter::from_fn(|| self.timers.expired(now.mono)));
+        let (token, task) = self.queue.pop_front()?;
+        match task {
+            Task::Frame(_, claim) => budget.release(claim.account, claim.cost),
+            Task::Retry(_) => self.pending -= 1,
+            Task::Reject(_) | Task::Timeout => {}
+        }
+        let Some(connection) = connections.get_mut(token).filter(|it| it.stage() == Stage::Open)
+        else {
+            self.cancel_timeout(token);
+            return Some((token, Next::Close));
+        };
+        match task {
+            Task::Frame(frame, _) | Task::Retry(frame) => {
+                let next = self.step(now, image, (token, connection), frame, budget);
+                return Some((token, next));
+            }
+            Task::Reject(response) => connection.respond_to_login(response, budget),
+            Task::Timeout => audit(connection, &"timed out".into()),
+        }
+        Some((token, Next::Close))
+    }
+
+    fn step(
+        &mut self,
+        now: Now,
+        image: Option<&Image>,
+        (token, connection): (Token, &mut Connection),
+        frame: Bytes,
+        budget: &mut Budget,
+    ) -> Next {
+        let session = connection.session.as_mut().expect("its session held the frame back");
+        match session.on_frame(&mut Environment { now, image, tokens: &mut self.tokens }, &frame) {
+            Reply::Continue(response) => connection.respond_to_login(response, budget),
+            Reply::Authenticated(response, identity) => {
+                let (user, mechanism) = (&*identity.name, session.mechanism());
+                let client = Arc::make_mut(&mut connection.client);
+                let (peer, listener) = (client.address, &*client.listener);
+                tracing::debug!(target: AUDIT_LOGGER, user, mechanism, %peer, listener, "login");
+                client.principal = Principal {
+                    is_token_authenticated: identity.is_token,
+                    ..Principal::user(user)
+                };
+                connection.respond_to_login(response, budget);
+                self.cancel_timeout(token);
+            }
+            // Clients retry after a disconnect, but not after an authentication error.
+            Reply::Pending if self.pending >= PENDING_MAX => {
+                audit(connection, &"too many logins are waiting".into());
+                return Next::Close;
+            }
+            Reply::Pending => {
+                self.pending += 1;
+                self.timers.set(now.mono + POLL_INTERVAL, (token, Task::Retry(frame)));
+            }
+            Reply::Failed(response, failure) => {
+                let at = now.mono + session.listener().failure_delay;
+                self.timers.set(at, (token, Task::Reject(response)));
+                self.cancel_timeout(token);
+                audit(connection, &failure);
+            }
+        }
+        Next::Poll
+    }
+
+    fn set_timeout(&mut self, now: Instant, token: Token) {
+        let set = || self.timers.set(now + LOGIN_TIMEOUT, (token, Task::Timeout));
+        self.timeouts.entry(token).or_insert_with(set);
+    }
+}
+
+/// Omits the frames, which hold passwords.
+impl fmt::Debug for Authenticator {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Authenticator").field("logins", &self.timeouts.len()).finish()
+    }
+}
+
+fn audit(connection: &Connection, failure: &Failure) {
+    tracing::info!(
+        target: AUDIT_LOGGER,
+        user = ?format!("{:.LOGGED_CHARS_MAX$}", failure.user),
+        mechanism = connection.session.as_ref().map(|session| session.mechanism()),
+        peer = %connection.client.address,
+        listener = &*connection.client.listener,
+        reason = ?format!("{:.LOGGED_CHARS_MAX$}", failure.reason),
+        "login failed"
+    );
+}
+
+#[cfg(test)]
+mod tests;

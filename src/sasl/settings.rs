@@ -1,0 +1,68 @@
+//! The SASL setup of a node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base::Duration;
+
+use crate::mechanism::{ClientMechanism, ServerMechanism};
+
+/// Builds the named listener from a broker's properties, without I/O.
+pub type BuildListener = fn(&str, &BTreeMap<String, String>) -> Result<Arc<ListenerSasl>, String>;
+
+/// Inbound and outbound authentication. The default has neither.
+#[derive(Clone, Debug, Default)]
+pub struct NodeSasl {
+    /// The SASL listeners by name.
+    pub listeners: BTreeMap<String, Arc<ListenerSasl>>,
+    /// For connections to brokers.
+    pub inter_broker: Option<Arc<dyn ClientMechanism>>,
+    /// For connections to controllers.
+    pub controller: Option<Arc<dyn ClientMechanism>>,
+    /// Sets up a listener that is added at run time.
+    pub build_listener: Option<BuildListener>,
+}
+
+impl NodeSasl {
+    /// The setup of a listener. Without one, its connections are not authenticated.
+    pub fn listener(&self, name: &str) -> Option<&Arc<ListenerSasl>> {
+        self.listeners.get(name)
+    }
+
+    /// A copy that has the listener. One that was not prepared at startup is built from
+    /// `properties`, and is limited to PLAIN and SCRAM with inline JAAS.
+    pub fn with_listener(
+        &self,
+        name: &str,
+        properties: &BTreeMap<String, String>,
+    ) -> Result<Self, String> {
+        let mut extended = self.clone();
+        if self.listener(name).is_none() {
+            let build = self.build_listener.ok_or("this node cannot add SASL listeners")?;
+            extended.listeners.insert(name.to_owned(), build(name, properties)?);
+        }
+        Ok(extended)
+    }
+}
+
+/// The setup of one listener.
+#[derive(Debug)]
+pub struct ListenerSasl {
+    /// `sasl.enabled.mechanisms`.
+    pub mechanisms: Vec<EnabledMechanism>,
+    /// `sasl.server.max.receive.size`.
+    pub frame_bytes_max: i32,
+    /// `connection.failed.authentication.delay.ms`.
+    pub failure_delay: Duration,
+}
+
+/// A mechanism of a listener.
+#[derive(Debug)]
+pub struct EnabledMechanism {
+    /// Its name in SaslHandshake.
+    pub name: &'static str,
+    /// Its implementation.
+    pub server: Box<dyn ServerMechanism>,
+    /// `connections.max.reauth.ms`; no limit unless positive.
+    pub session_ms_max: i64,
+}
