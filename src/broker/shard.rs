@@ -341,6 +341,10 @@ impl Router {
                 self.add_deferred_replicas(cx);
                 self.advance_deletions(cx);
             }
+            Message::Reply { body: Reply::SessionUpdate(report), .. } => {
+                let (handlers, node) = self.handlers();
+                handlers.on_session_update(cx, node, from, report);
+            }
             Message::Reply { id, body } if MarkerChannel::owns(id) => {
                 self.markers.on_reply(cx.now.mono, id, body);
             }
@@ -595,6 +599,7 @@ impl Router {
                 }
                 ReplicaEvent::Moved => self.request_checkpoint(cx),
                 ReplicaEvent::Cleaned => self.scheduler.on_log_cleaned(cx.now.mono),
+                ReplicaEvent::FollowerChanged(key) => self.fetcher.refresh(key),
                 ReplicaEvent::FollowerAppendFailed(key) => self.fetcher.back_off(cx.now.mono, key),
                 ReplicaEvent::DirectoryFailed(directory, error) => {
                     let request = Request::DirectoryFailed { directory, error };

@@ -116,6 +116,11 @@ impl Throttle {
         self.quota = quota;
     }
 
+    /// The partitions that it limits.
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = PartitionKey> {
+        self.quota.partitions.iter().copied()
+    }
+
     /// Whether catch-up traffic of the partition has to wait.
     pub(crate) fn is_exceeded(&mut self, now: Instant, key: PartitionKey) -> bool {
         self.quota.partitions.contains(&key) && self.refill(now) < 0

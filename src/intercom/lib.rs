@@ -13,6 +13,7 @@ mod message;
 mod partition;
 mod placement;
 mod quorum;
+mod session;
 
 pub use listener::ListenerSetup;
 pub use message::{
@@ -23,3 +24,4 @@ pub use metadata::Endpoint;
 pub use partition::*;
 pub use placement::{PartitionKey, Placement};
 pub use quorum::{ProducerIdBlock, QuorumReply, QuorumRequest};
+pub use session::{SentOffsets, SessionFetch, SessionPartition, SessionReport, SessionSlot};

@@ -14,6 +14,7 @@ use crate::partition::{
 };
 use crate::placement::{PartitionKey, Placement};
 use crate::quorum::{QuorumReply, QuorumRequest};
+use crate::session::{SessionFetch, SessionReport};
 
 /// What one shard sends another.
 #[derive(Debug)]
@@ -77,6 +78,10 @@ pub enum Request {
     Append(AppendRequest),
     /// Read partitions.
     Fetch(FetchParams),
+    /// Reads the partitions of a fetch session that have changed.
+    Session(SessionFetch),
+    /// The sender has closed the fetch session with this id. A notification.
+    CloseSession(i32),
     /// Runs one operation on each partition.
     Partitions(Vec<(PartitionKey, Operation)>),
     /// Of the coordinators of groups.
@@ -117,6 +122,10 @@ pub enum Reply {
     Append(AppendResult),
     /// To a read, in its order.
     Fetch(Vec<Fetched>),
+    /// To [`Request::Session`]. `None` if the request has expired, or a later one has replaced it.
+    Session(Option<SessionReport>),
+    /// A notification, without a request id. It uses the lane of replies to keep its order.
+    SessionUpdate(SessionReport),
     /// The result of each operation, in request order.
     Partitions(Vec<Result<OperationOutput, ErrorCode>>),
     /// Of the coordinators, in the order of what they were asked.

@@ -80,11 +80,22 @@ impl Appended {
     }
 }
 
-/// One owner's part of a Fetch request.
+/// One owner's part of a full Fetch request.
 #[derive(Clone, Debug)]
 pub struct FetchParams {
     /// One entry per partition, in request order.
     pub partitions: Vec<FetchPartition>,
+    /// How to read.
+    pub mode: FetchMode,
+    /// Whether the request was read before. Only its arrival shows that a follower is alive.
+    pub is_reread: bool,
+    /// Set if the request waits when there is too little data.
+    pub watch: Option<Watch>,
+}
+
+/// The fields of a Fetch request that apply to all its partitions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FetchMode {
     /// The byte limit of the response.
     pub bytes_max: u32,
     /// Whether reads stop at the last stable offset.
@@ -93,8 +104,6 @@ pub struct FetchParams {
     pub follower: Option<Follower>,
     /// Which replicas may serve the request.
     pub source: FetchSource,
-    /// Set if the request waits when there is too little data.
-    pub watch: Option<Watch>,
 }
 
 /// Which replicas may serve a fetch (KIP-392).
@@ -124,8 +133,6 @@ pub struct Follower {
     pub node: NodeId,
     /// Its broker epoch, or −1.
     pub broker_epoch: i64,
-    /// Whether the request was read before. Only its arrival shows that the follower is alive.
-    pub is_reread: bool,
     /// Whether a new high watermark completes its fetch, because it may have consumers.
     pub awaits_high_watermark: bool,
 }

@@ -96,6 +96,12 @@ impl Follower {
         }
     }
 
+    /// Whether this is its last recorded Fetch, and the leader's log ended there at that time.
+    fn reached_end_with(&self, fetched: Fetched) -> bool {
+        (self.end, self.leader_end) == (fetched.offset, fetched.offset)
+            && (self.log_start, self.broker_epoch) == (fetched.log_start, fetched.broker_epoch)
+    }
+
     /// Whether it has all that the leader has, or had a moment ago.
     fn is_caught_up(&self, now: Instant, leader_end: Offset, lag_max: Duration) -> bool {
         let recently = self.caught_up_at.is_some_and(|at| now.since(at) <= lag_max);
@@ -189,6 +195,11 @@ impl Leader {
         self.followers.contains_key(&node)
     }
 
+    /// The fetch offset and log start offset of a follower's last Fetch.
+    pub fn position_of(&self, node: NodeId) -> Option<(Offset, Offset)> {
+        self.followers.get(&node).map(|follower| (follower.end, follower.log_start))
+    }
+
     /// The node that leads.
     pub(crate) fn node(&self) -> NodeId {
         self.node
@@ -257,6 +268,27 @@ impl Leader {
             caught_up_at: caught_up_at.max(follower.caught_up_at),
         };
         Ok(())
+    }
+
+    /// Whether repeating this Fetch at the log end can change nothing but the follower's times:
+    /// it is recorded, the whole ISR has reached its offset, and no change is under way.
+    pub fn is_settled(&self, fetched: Fetched) -> bool {
+        let is_level = |node| self.followers.get(node).is_none_or(|it| it.end == fetched.offset);
+        self.pending.is_none()
+            && self.isr.contains(&fetched.node)
+            && self.isr.iter().all(is_level)
+            && self.followers.get(&fetched.node).is_some_and(|it| it.reached_end_with(fetched))
+    }
+
+    /// Records afterwards that a follower kept repeating a Fetch at the log end until `last_at`.
+    /// Does nothing if another Fetch, or its removal from the ISR, was recorded since.
+    pub fn fetched_again(&mut self, last_at: Instant, fetched: Fetched) {
+        if let Some(follower) = self.followers.get_mut(&fetched.node)
+            && follower.reached_end_with(fetched)
+        {
+            follower.fetched_at = follower.fetched_at.max(last_at);
+            follower.caught_up_at = follower.caught_up_at.max(Some(last_at));
+        }
     }
 
     /// How far the high watermark may go, if it may at all: up to what every member of the ISR has,

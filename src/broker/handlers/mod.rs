@@ -25,7 +25,7 @@ use base::{Instant, Random, ShardId, Token};
 use bytes::Bytes;
 use exchange::{Caches, Continuation, Exchange};
 use fetch_sessions::Sessions;
-use intercom::{PartitionUpdate, Reply};
+use intercom::{PartitionUpdate, Reply, SessionReport};
 use network::{Role, ServerSettings};
 use pending::PendingRequests;
 
@@ -172,6 +172,22 @@ impl Handlers {
             if let Some(continuation) = self.requests.take_continuation(id) {
                 continuation.on_update(&mut self.exchange(cx, node, id), from, partitions);
             }
+        }
+    }
+
+    /// Partitions of a fetch session have changed. It may have no pending request.
+    pub(crate) fn on_session_update(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeState<'_>,
+        from: ShardId,
+        report: SessionReport,
+    ) {
+        if let Some(id) = self.caches.sessions.on_update(report.session, from)
+            && let Some(continuation) = self.requests.take_continuation(id)
+        {
+            let update = Reply::SessionUpdate(report);
+            continuation.on_reply(&mut self.exchange(cx, node, id), from, update);
         }
     }
 

@@ -131,7 +131,9 @@ impl<C> PendingRequests<C> {
         let state = self.server.state_mut(id).expect("the request is pending");
         state.shards.insert(to);
         state.deadline = state.deadline.max(Some(cx.now.mono + REQUEST_TIMEOUT));
-        if let Request::Fetch(fetch) = &body {
+        if let Request::Session(fetch) = &body {
+            state.fetch_partitions += fetch.changes.len();
+        } else if let Request::Fetch(fetch) = &body {
             state.fetch_partitions += fetch.partitions.len();
             if let Some(watch) = &fetch.watch {
                 self.delayed_fetches.entry(watch.connection).or_default().insert(to);

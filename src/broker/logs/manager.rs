@@ -41,6 +41,8 @@ pub(crate) enum LogUpdate {
     /// A timestamp search has finished.
     Searched(Ticket, Result<Option<FoundTimestamp>, ErrorCode>),
     Truncated,
+    /// Retention has advanced the log start offset.
+    StartMoved,
     /// Requests wait while a future replica replaces the log.
     Paused,
     Resumed,
@@ -67,6 +69,8 @@ pub(crate) enum ReplicaEvent {
     Cleaned,
     /// The disk had no space for records from the leader.
     FollowerAppendFailed(PartitionKey),
+    /// A follower's fetch position may have changed for another reason than an append.
+    FollowerChanged(PartitionKey),
     /// Every log has closed or failed to close.
     AllClosed,
     /// A log directory has failed, with the error message.
@@ -434,8 +438,8 @@ impl LogManager {
                 self.unclean_directories.insert(directory);
                 self.take_offline(cx, token);
             }
-            LogEvent::Truncated { .. } | LogEvent::StartMoved { .. } | LogEvent::Cleaned { .. } => {
-            }
+            LogEvent::StartMoved { .. } => return Some(LogUpdate::StartMoved),
+            LogEvent::Truncated { .. } | LogEvent::Cleaned { .. } => {}
         }
         None
     }

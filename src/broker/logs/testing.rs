@@ -12,7 +12,7 @@ use base::{
 use bytes::Bytes;
 use config::BrokerConfig;
 use intercom::{
-    AppendPartition, AppendRequest, FetchParams, FetchPartition, FetchSource, Message,
+    AppendPartition, AppendRequest, FetchMode, FetchParams, FetchPartition, FetchSource, Message,
     OperationOutput, PartitionKey, Reply,
 };
 use protocol::ErrorCode;
@@ -271,10 +271,13 @@ pub(crate) fn fetch_params(partitions: i32) -> FetchParams {
     };
     FetchParams {
         partitions: (0..partitions).map(part).collect(),
-        bytes_max: 1 << 20,
-        read_committed: false,
-        follower: None,
-        source: FetchSource::AnyReplica,
+        mode: FetchMode {
+            bytes_max: 1 << 20,
+            read_committed: false,
+            follower: None,
+            source: FetchSource::AnyReplica,
+        },
+        is_reread: false,
         watch: None,
     }
 }

@@ -9,7 +9,10 @@ use base::{
 };
 use bytes::Bytes;
 use commitlog::{Checkpoints, Read, ReadRequest};
-use intercom::{AppendRequest, Appended, FetchParams, Operation, PartitionKey, Reply, Request};
+use intercom::{
+    AppendRequest, Appended, FetchParams, FetchPartition, Follower, Operation, PartitionKey, Reply,
+    Request,
+};
 use protocol::ErrorCode;
 use records::{Batch, MaxTimestamp};
 use replica::{Change, Refusal};
@@ -27,6 +30,7 @@ use super::operations::Operations;
 use super::partitions::Partitions;
 use super::produce_purgatory::{PartState, ProducePurgatory};
 use super::read::Reader;
+use super::subscriptions::{SubscriptionId, Subscriptions};
 use super::verifier::{Verification, Verifier};
 use crate::context::Context;
 use crate::files::ReplicaStep;
@@ -47,12 +51,14 @@ pub(crate) struct ReplicaManager {
     operations: Operations,
     produces: ProducePurgatory,
     fetches: FetchPurgatory,
+    subscriptions: Subscriptions,
     deferred: Deferred,
     expiry: Expiry,
     isr_changes: IsrChanges,
     followers: Followers,
     feed: CoordinatorFeed,
-    /// Scratch buffer, empty between calls.
+    /// Scratch buffers, empty between calls.
+    positions: Vec<FetchPartition>,
     completed: Vec<(Waiter, Appended)>,
 }
 
@@ -68,11 +74,13 @@ impl ReplicaManager {
             operations: Operations::default(),
             produces: ProducePurgatory::default(),
             fetches: FetchPurgatory::default(),
+            subscriptions: Subscriptions::default(),
             deferred: Deferred::default(),
             expiry: Expiry::default(),
             isr_changes: IsrChanges::default(),
             followers: Followers::default(),
             feed: CoordinatorFeed::default(),
+            positions: Vec::new(),
             completed: Vec::new(),
         }
     }
@@ -81,6 +89,13 @@ impl ReplicaManager {
         match body {
             Request::Append(request) => self.append(cx, from, request),
             Request::Fetch(params) => self.fetch(cx, from, params),
+            Request::Session(fetch) => {
+                let id = self.subscriptions.update(cx, &mut self.partitions, from, fetch);
+                self.serve_session(cx, id);
+            }
+            Request::CloseSession(session) => {
+                self.subscriptions.close(cx, &mut self.partitions, from.shard, session);
+            }
             Request::Partitions(operations) => self.execute(cx, from, operations),
             Request::Unwatch(connection) => self.fetches.cancel(from.shard, connection),
             Request::Expire => self.expiry.expire(cx.now.mono, from),
@@ -115,6 +130,9 @@ impl ReplicaManager {
             let read = self.reader.read(cx, logs, &self.partitions, params);
             read.map_err(|on| self.deferred.add(cx, on, Retry::DelayedFetch(fetch))).ok()
         });
+        while let Some(id) = self.subscriptions.next_woken() {
+            self.serve_session(cx, id);
+        }
     }
 
     /// Whether the next turn has work even if no event arrives.
@@ -137,12 +155,20 @@ impl ReplicaManager {
     }
 
     pub(crate) fn parked_requests(&self) -> usize {
-        self.produces.len() + self.operations.parked() + self.deferred.len()
+        self.produces.len()
+            + self.operations.parked()
+            + self.deferred.len()
+            + self.subscriptions.blocked()
     }
 
     #[cfg(test)]
     pub(super) fn appender(&self) -> &Appender {
         &self.appender
+    }
+
+    #[cfg(test)]
+    pub(super) fn subscriptions(&self) -> &Subscriptions {
+        &self.subscriptions
     }
 }
 
@@ -177,16 +203,10 @@ impl ReplicaManager {
         if let Some(watch) = params.watch {
             self.fetches.cancel(from.shard, watch.connection);
         }
-        if let Some(follower) = &mut params.follower
-            && !std::mem::replace(&mut follower.is_reread, true)
+        if let Some(follower) = params.mode.follower
+            && !std::mem::replace(&mut params.is_reread, true)
         {
-            for part in &params.partitions {
-                let Ok(token) = self.partitions.leader(self.logs(), part.key) else { continue };
-                let (log, partition) = (&self.storage.logs()[token], &mut self.partitions[token]);
-                if self.isr_changes.on_follower_fetch(cx, log, partition, *follower, part) {
-                    self.check_followers(cx, token);
-                }
-            }
+            self.record_progress(cx, follower, &params.partitions);
         }
         let data = match self.reader.read(cx, self.storage.logs_mut(), &self.partitions, &params) {
             Ok(data) => data,
@@ -199,6 +219,28 @@ impl ReplicaManager {
         }
     }
 
+    fn serve_session(&mut self, cx: &mut Context<'_>, id: SubscriptionId) {
+        if let Some(on) = self.first_loading(self.subscriptions.active(id).map(|part| part.key)) {
+            return self.subscriptions.block(id, on);
+        }
+        if let Some(follower) = self.subscriptions.take_arrival(cx.now.mono, id) {
+            let mut positions = std::mem::take(&mut self.positions);
+            positions.extend(self.subscriptions.active(id));
+            self.record_progress(cx, follower, &positions);
+            positions.clear();
+            self.positions = positions;
+            // A deletion in an idle partition may wait for a broker that is fenced by now.
+            self.operations.deleting().into_iter().for_each(|it| self.check_followers(cx, it));
+        }
+        let logs = self.storage.logs_mut();
+        self.subscriptions.report(cx, &mut self.reader, logs, &self.partitions, id);
+    }
+
+    fn wake_fetches(&mut self, token: Token) {
+        self.fetches.wake_log(token);
+        self.subscriptions.wake_log(&mut self.partitions, token);
+    }
+
     fn execute(
         &mut self,
         cx: &mut Context<'_>,
@@ -207,6 +249,13 @@ impl ReplicaManager {
     ) {
         if let Some(on) = self.first_loading(operations.iter().map(|(key, _)| *key)) {
             return self.deferred.add(cx, on, Retry::Operations(from, operations));
+        }
+        for (key, operation) in &operations {
+            if matches!(operation, Operation::DeleteRecords(_))
+                && let Some(token) = self.logs().find(*key)
+            {
+                self.wake_fetches(token);
+            }
         }
         self.operations.handle(cx, self.storage.logs_mut(), &mut self.partitions, from, operations);
     }
@@ -218,6 +267,9 @@ impl ReplicaManager {
     }
 
     fn retry(&mut self, cx: &mut Context<'_>, token: Token, is_gone: impl Fn(Blocker) -> bool) {
+        for id in self.subscriptions.unblock(token, &is_gone) {
+            self.serve_session(cx, id);
+        }
         for retry in self.deferred.take(token, is_gone) {
             match retry {
                 Retry::Fetch(from, params) => self.fetch(cx, from, params),
@@ -236,6 +288,7 @@ impl ReplicaManager {
         });
         self.operations.expire(cx, &expired);
         self.deferred.expire(cx, &expired);
+        self.subscriptions.expire(cx, &expired);
         if self.parked_requests() < parked {
             let is_waiting = |waiter| match waiter {
                 Waiter::Produce(slot) => self.produces.contains(slot),
@@ -252,8 +305,20 @@ impl ReplicaManager {
     fn apply_log_updates(&mut self, cx: &mut Context<'_>) {
         while let Some((token, update)) = self.storage.next_update(cx) {
             if self.partitions.get(token).is_some() {
+                self.notify_sessions(token, update);
                 self.on_log_update(cx, token, update);
             }
+        }
+    }
+
+    /// Fetch sessions do not poll their partitions, neither on a leader nor on a follower.
+    fn notify_sessions(&mut self, token: Token, update: LogUpdate) {
+        if matches!(update, LogUpdate::Flushed | LogUpdate::Located(_) | LogUpdate::Searched(..)) {
+            return;
+        }
+        self.subscriptions.wake_log(&mut self.partitions, token);
+        if self.partitions[token].is_follower() {
+            self.storage.report(ReplicaEvent::FollowerChanged(self.logs()[token].key()));
         }
     }
 
@@ -266,7 +331,7 @@ impl ReplicaManager {
                 }
                 // Followers read uncommitted records, and a follower may write committed ones.
                 if partition.is_replicated() {
-                    self.fetches.wake_log(token);
+                    self.wake_fetches(token);
                 }
                 self.advance(cx, token);
             }
@@ -307,6 +372,7 @@ impl ReplicaManager {
                 self.operations.fail_searches(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
                 self.resume(cx, token);
             }
+            LogUpdate::StartMoved => {}
             LogUpdate::Paused => self.appender.suspend(logs, token),
             LogUpdate::Resumed => {
                 self.feed.publish(token, PartitionEvent::Ready);
@@ -329,7 +395,7 @@ impl ReplicaManager {
         self.feed.update(token, &logs[token], &self.partitions[token]);
         self.appender.resume(cx, logs, &mut self.partitions, &mut self.produces, token);
         self.retry(cx, token, |_| true);
-        self.fetches.wake_log(token);
+        self.wake_fetches(token);
     }
 
     /// Records the leader epoch in the log. Returns false unless this broker can lead now.
@@ -352,7 +418,7 @@ impl ReplicaManager {
         self.reject_queued(cx, token);
         self.operations.fail_searches(cx, token, search_error);
         self.retry(cx, token, |_| true);
-        self.fetches.wake_log(token);
+        self.wake_fetches(token);
         self.followers.forget(token);
         if !self.logs().is_current(token) {
             self.partitions.remove(token);
@@ -367,7 +433,7 @@ impl ReplicaManager {
         self.deliver_completed(cx, token);
         if has_moved {
             self.feed.publish(token, PartitionEvent::HighWatermark(high_watermark));
-            self.fetches.wake_log(token);
+            self.wake_fetches(token);
         }
     }
 
@@ -433,6 +499,7 @@ impl ReplicaManager {
         state: &metadata::Partition,
     ) {
         let Some(token) = self.logs().find(key) else { return };
+        self.subscriptions.wake_log(&mut self.partitions, token);
         let (log, partition) = (&mut self.storage.logs_mut()[token], &mut self.partitions[token]);
         let before = (partition.leader_epoch(), log.high_watermark());
         partition.update(cx, log, state);
@@ -619,6 +686,22 @@ impl ReplicaManager {
         }
     }
 
+    fn record_progress(&mut self, cx: &mut Context<'_>, by: Follower, parts: &[FetchPartition]) {
+        for part in parts {
+            let Ok(token) = self.partitions.leader(self.logs(), part.key) else { continue };
+            let (log, partition) = (&self.storage.logs()[token], &mut self.partitions[token]);
+            let before = partition.followers().and_then(|it| it.position_of(by.node));
+            if !self.isr_changes.on_follower_fetch(cx, log, partition, by, part) {
+                continue;
+            }
+            if before.is_some_and(|(end, start)| part.offset < end || part.log_start < start) {
+                // A late request from a closed connection. The follower's session corrects it.
+                self.subscriptions.wake_log(&mut self.partitions, token);
+            }
+            self.check_followers(cx, token);
+        }
+    }
+
     fn propose_isr(&mut self, cx: &Context<'_>, token: Token) {
         let log = &self.storage.logs()[token];
         self.isr_changes.propose(cx.now.mono, log, &mut self.partitions[token]);
@@ -665,7 +748,7 @@ impl ReplicaManager {
         let Some(token) = self.follower_at(key, position) else { return Ok(()) };
         let (logs, partition) = (self.storage.logs_mut(), &mut self.partitions[token]);
         match self.followers.apply(cx, logs, partition, token, data).map_err(|it| it.to_string())? {
-            None => self.fetches.wake_log(token),
+            None => self.wake_fetches(token),
             Some(restart) => self.storage.truncate(cx, token, restart),
         }
         self.apply_log_updates(cx);

@@ -20,6 +20,7 @@ mod partition;
 mod partitions;
 mod produce_purgatory;
 mod read;
+mod subscriptions;
 #[cfg(test)]
 mod tests;
 mod validation;

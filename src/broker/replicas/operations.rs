@@ -215,6 +215,11 @@ impl Operations {
         }
     }
 
+    /// The logs with deletions that wait for followers.
+    pub(super) fn deleting(&self) -> Vec<Token> {
+        self.deletions.keys().copied().collect()
+    }
+
     /// This broker no longer leads the partition.
     pub(super) fn fail_deletions(&mut self, cx: &mut Context<'_>, token: Token) {
         for (slot, _) in self.deletions.remove(&token).unwrap_or_default() {

@@ -2,7 +2,7 @@
 
 use base::{Instant, LeaderEpoch, Offset, Token};
 use commitlog::{Log, Read, ReadError, ReadPlan, ReadRequest};
-use intercom::{ClientLocation, FetchParams, FetchPartition, FetchSource, Fetched};
+use intercom::{ClientLocation, FetchMode, FetchParams, FetchPartition, FetchSource, Fetched};
 use protocol::ErrorCode;
 
 use super::deferred::Blocker;
@@ -39,11 +39,12 @@ impl Reader {
         partitions: &Partitions,
         params: &FetchParams,
     ) -> Result<FetchData, (Token, Blocker)> {
-        let mut budget = params.bytes_max;
+        let mode = &params.mode;
+        let mut budget = mode.bytes_max;
         let mut results = Vec::with_capacity(params.partitions.len());
         let mut bytes_available = 0_u32;
         for part in &params.partitions {
-            let fetched = self.read_partition(cx, logs, partitions, params, part, budget)?;
+            let fetched = self.read_partition(cx, logs, partitions, mode, part, budget)?;
             bytes_available = bytes_available.saturating_add(fetched.bytes_available);
             budget = budget.saturating_sub(fetched.bytes);
             results.push(fetched);
@@ -51,16 +52,17 @@ impl Reader {
         Ok(FetchData { partitions: results, bytes_available })
     }
 
-    fn read_partition(
+    /// `budget` is what earlier partitions have left of the byte limit.
+    pub(super) fn read_partition(
         &mut self,
         cx: &mut Context<'_>,
         logs: &mut LogSet,
         partitions: &Partitions,
-        params: &FetchParams,
+        mode: &FetchMode,
         part: &FetchPartition,
         budget: u32,
     ) -> Result<Fetched, (Token, Blocker)> {
-        let (token, fetched) = match validate(cx, logs, partitions, params, part) {
+        let (token, fetched) = match validate(cx, logs, partitions, mode, part) {
             Ok(valid) => valid,
             Err(code) => return Ok(Fetched::rejected(code)),
         };
@@ -68,12 +70,12 @@ impl Reader {
             return Ok(fetched);
         }
         // The first batch of a response is returned however large it is.
-        let at_least_one = budget == params.bytes_max;
+        let at_least_one = budget == mode.bytes_max;
         let (offset, bytes_max) = (part.offset, part.bytes_max.min(budget));
         let request = |up_to| ReadRequest { offset, up_to, bytes_max, at_least_one };
-        let Some(follower) = params.follower else {
-            let request = request(logs[token].readable_end(params.read_committed));
-            return read_records(cx, logs, token, request, params.read_committed, fetched);
+        let Some(follower) = mode.follower else {
+            let request = request(logs[token].readable_end(mode.read_committed));
+            return read_records(cx, logs, token, request, mode.read_committed, fetched);
         };
         let (now, replica) = (cx.now.mono, (part.key, follower.node));
         let end = logs[token].written_end_offset();
@@ -117,10 +119,10 @@ fn validate(
     cx: &Context<'_>,
     logs: &LogSet,
     partitions: &Partitions,
-    params: &FetchParams,
+    mode: &FetchMode,
     part: &FetchPartition,
 ) -> Result<(Token, Fetched), ErrorCode> {
-    let token = match params.source {
+    let token = match mode.source {
         FetchSource::Leader => partitions.leader(logs, part.key)?,
         FetchSource::AnyReplica | FetchSource::Nearest(_) => partitions.replica(logs, part.key)?,
     };
@@ -129,7 +131,7 @@ fn validate(
     if log.is_truncating() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    if let Some(follower) = params.follower
+    if let Some(follower) = mode.follower
         && !partition.followers().is_some_and(|leader| leader.has_follower(follower.node))
     {
         // The follower's metadata may be newer.
@@ -143,7 +145,7 @@ fn validate(
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
     let log_start_offset = log.log_start_offset();
-    let preferred_replica = match (&params.source, cx.image, partition.followers()) {
+    let preferred_replica = match (&mode.source, cx.image, partition.followers()) {
         (FetchSource::Nearest(client), Some(image), Some(leader)) if offset >= log_start_offset => {
             let ClientLocation { rack, listener } = &**client;
             replica::preferred_read_replica(image, leader, rack, listener, offset)
@@ -218,7 +220,8 @@ mod tests {
             let log = &mut test.manager.logs_mut()[token];
             partitions.add(token).update(&test.shard.cx(), log, &state(&[1], 1, 0));
         }
-        let params = FetchParams { bytes_max: 1, ..fetch_params(3) };
+        let mut params = fetch_params(3);
+        params.mode.bytes_max = 1;
         let (cx, logs) = (&mut test.shard.cx(), test.manager.logs_mut());
         let data = Reader::default().read(cx, logs, &partitions, &params).unwrap();
         let found: Vec<_> = data.partitions.iter().map(|it| (it.error, it.bytes > 0)).collect();

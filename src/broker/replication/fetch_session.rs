@@ -1,7 +1,6 @@
 //! The follower's side of an incremental fetch session (KIP-227, `FetchSessionHandler`).
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use base::Map;
 use intercom::PartitionKey;
 
 use crate::replicas::FetchPosition;
@@ -25,28 +24,39 @@ pub(super) struct SessionUpdate {
 pub(super) struct FetchSession {
     id: i32,
     next_epoch: i32,
-    positions: BTreeMap<PartitionKey, FetchPosition>,
+    positions: Map<PartitionKey, FetchPosition>,
 }
 
 impl FetchSession {
-    /// Makes `wanted` the content of the session and returns the difference to send.
-    pub(super) fn update(&mut self, wanted: &[(PartitionKey, FetchPosition)]) -> SessionUpdate {
-        if self.next_epoch == INITIAL_EPOCH {
+    /// Whether the next request must list every partition.
+    pub(super) fn is_full(&self) -> bool {
+        self.next_epoch == INITIAL_EPOCH
+    }
+
+    /// Sets the positions of these partitions, or removes those without one, and returns the
+    /// difference to send. Returns `None` if there is nothing to fetch.
+    pub(super) fn update(
+        &mut self,
+        wanted: impl IntoIterator<Item = (PartitionKey, Option<FetchPosition>)>,
+    ) -> Option<SessionUpdate> {
+        if self.is_full() {
             self.positions.clear();
         }
-        let mut changed = Vec::new();
-        for &(key, position) in wanted {
+        let (mut changed, mut forgotten) = (Vec::new(), Vec::new());
+        for (key, position) in wanted {
+            let Some(position) = position else {
+                forgotten.extend(self.positions.remove(&key).map(|_| key));
+                continue;
+            };
             if self.positions.insert(key, position) != Some(position) {
                 changed.push((key, position));
             }
         }
-        let mut forgotten = Vec::new();
-        if self.positions.len() > wanted.len() {
-            let wanted: BTreeSet<PartitionKey> = wanted.iter().map(|(key, _)| *key).collect();
-            let removed = self.positions.extract_if(.., |key, _| !wanted.contains(key));
-            forgotten.extend(removed.map(|(key, _)| key));
+        if self.positions.is_empty() {
+            self.reset();
+            return None;
         }
-        SessionUpdate { id: self.id, epoch: self.next_epoch, changed, forgotten }
+        Some(SessionUpdate { id: self.id, epoch: self.next_epoch, changed, forgotten })
     }
 
     /// The position from which a partition was last requested.
@@ -77,23 +87,30 @@ mod tests {
     #[test]
     fn a_request_carries_only_what_the_leader_has_not_cached() {
         let at = |index, offset| (key(index), position(offset));
-        let update = |id, epoch, changed: &[_], forgotten: &[_]| SessionUpdate {
-            id,
-            epoch,
-            changed: changed.to_vec(),
-            forgotten: forgotten.to_vec(),
+        let update = |id, epoch, changed: &[_], forgotten: &[_]| {
+            Some(SessionUpdate {
+                id,
+                epoch,
+                changed: changed.to_vec(),
+                forgotten: forgotten.to_vec(),
+            })
         };
+        let set = |(key, position)| (key, Some(position));
         let (mut session, all) = (FetchSession::default(), [at(0, 5), at(1, 5), at(2, 5)]);
         for id in [NO_SESSION, NO_SESSION, 7] {
-            assert_eq!(session.update(&all), update(NO_SESSION, 0, &all, &[]));
+            assert_eq!(session.update(all.map(set)), update(NO_SESSION, 0, &all, &[]));
             session.on_response(id);
         }
-        assert_eq!(session.update(&all), update(7, 1, &[], &[]));
+        assert_eq!(session.update(all.map(set)), update(7, 1, &[], &[]));
         session.on_response(7);
         let next = [at(2, 5), at(3, 0), at(0, 6)];
-        assert_eq!(session.update(&next), update(7, 2, &next[1..], &[key(1)]));
+        let wanted = next.map(set).into_iter().chain([(key(1), None), (key(9), None)]);
+        assert_eq!(session.update(wanted), update(7, 2, &next[1..], &[key(1)]));
         assert_eq!((session.position(key(0)), session.position(key(1))), (Some(position(6)), None));
         session.reset();
-        assert_eq!(session.update(&next[..2]), update(7, 0, &next[..2], &[]));
+        assert_eq!(session.update([next[0], next[1]].map(set)), update(7, 0, &next[..2], &[]));
+        session.on_response(7);
+        assert_eq!(session.update([(key(2), None), (key(3), None)]), None);
+        assert!(session.is_full(), "the leader was not told to forget them");
     }
 }

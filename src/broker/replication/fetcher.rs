@@ -4,7 +4,7 @@
 //! acknowledges everything below it, so the next Fetch waits until the previous records are as
 //! durable as their topics require.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::{Duration, Instant, Map, NodeId, Offset, PartitionIndex};
 use config::SimpleSettings;
@@ -13,7 +13,7 @@ use network::{PeerError, PeerResponse};
 use protocol::fetch_response::PartitionData;
 use protocol::{ErrorCode, FetchRequest, FetchResponse};
 
-use super::fetch_session::FetchSession;
+use super::fetch_session::{FetchSession, SessionUpdate};
 use super::follower_logs::FollowerLogs;
 use super::wire;
 use crate::cluster::{Channel, Completion, InterBrokerClient, RequestId};
@@ -24,6 +24,8 @@ use crate::throttle::{Quota, Throttle};
 
 /// How soon a leader is checked again when none of its partitions can be fetched.
 const IDLE_BACKOFF: Duration = Duration::from_millis(50);
+/// The first backoff after an error that newer metadata resolves. It doubles with each repetition.
+const METADATA_BACKOFF_MIN: Duration = Duration::from_millis(5);
 
 /// The fetch state of every leader that this shard follows.
 #[derive(Debug)]
@@ -32,6 +34,8 @@ pub(crate) struct ReplicaFetcher {
     leaders: BTreeMap<NodeId, Leader>,
     leader_of: Map<PartitionKey, NodeId>,
     lookups: BTreeMap<RequestId, RangeLookup>,
+    /// The last backoff of partitions about which this broker and the leader disagree.
+    metadata_backoffs: Map<PartitionKey, Duration>,
     throttle: Throttle,
     /// `replica.fetch.backoff.ms`.
     backoff: Duration,
@@ -42,7 +46,11 @@ pub(crate) struct ReplicaFetcher {
 #[derive(Debug, Default)]
 struct Leader {
     /// Each partition, with the end of its backoff.
-    partitions: BTreeMap<PartitionKey, Instant>,
+    partitions: Map<PartitionKey, Instant>,
+    /// The backoffs whose end no request has seen yet.
+    delayed: BTreeSet<(Instant, PartitionKey)>,
+    /// Partitions whose position may differ from that in the session.
+    stale: BTreeSet<PartitionKey>,
     in_flight: Option<RequestId>,
     session: FetchSession,
     /// Partitions of the last response that are not durable yet.
@@ -67,6 +75,7 @@ impl ReplicaFetcher {
             leaders: BTreeMap::new(),
             leader_of: Map::default(),
             lookups: BTreeMap::new(),
+            metadata_backoffs: Map::default(),
             throttle: Throttle::default(),
             backoff: millis(setup.config.simple.replica_fetch_backoff_ms),
             timeout: millis(setup.config.simple.replica_socket_timeout_ms),
@@ -88,15 +97,24 @@ impl ReplicaFetcher {
         if leader != self.node && leader != NodeId::NONE {
             self.leader_of.insert(key, leader);
             let leader = self.leaders.entry(leader).or_default();
-            leader.partitions.insert(key, Instant::ZERO);
+            leader.set(key, Some(Instant::ZERO));
             leader.backoff_until = Instant::ZERO;
         }
     }
 
     /// Stops fetching a partition.
     pub(crate) fn remove(&mut self, key: PartitionKey) {
+        self.metadata_backoffs.remove(&key);
         if let Some(leader) = self.leader_of.remove(&key).and_then(|it| self.leaders.get_mut(&it)) {
-            leader.partitions.remove(&key);
+            leader.set(key, None);
+        }
+    }
+
+    /// A partition's log has changed, so the next request reads its position again.
+    pub(crate) fn refresh(&mut self, key: PartitionKey) {
+        if let Some(leader) = self.leader_of.get(&key).and_then(|it| self.leaders.get_mut(it)) {
+            leader.stale.insert(key);
+            leader.backoff_until = Instant::ZERO;
         }
     }
 
@@ -142,18 +160,12 @@ impl ReplicaFetcher {
                 leader.backoff_until = now + IDLE_BACKOFF;
                 continue;
             };
-            let wanted: Vec<(PartitionKey, FetchPosition)> = leader
-                .fetchable(now)
-                // A replica that has caught up needs one more fetch to join the ISR.
-                .filter(|key| !self.throttle.is_exceeded(now, *key) || logs.is_caught_up(*key))
-                .filter_map(|key| Some((key, logs.position(key)?)))
-                .collect();
-            if wanted.is_empty() {
-                leader.backoff_until = now + IDLE_BACKOFF;
+            let Some(update) = leader.next_request(now, &mut self.throttle, logs) else {
+                let retry_at = leader.delayed.first().map_or(Instant::FAR_FUTURE, |(at, _)| *at);
+                leader.backoff_until = retry_at.min(now + IDLE_BACKOFF);
                 continue;
-            }
-            leader.first = wanted.get(1).map(|(key, _)| *key);
-            let fetch = wire::fetch_request(cx.setup, broker_epoch, leader.session.update(&wanted));
+            };
+            let fetch = wire::fetch_request(cx.setup, broker_epoch, update);
             leader.in_flight = Some(client.send(cx, Channel::Fetcher, broker, fetch, self.timeout));
         }
     }
@@ -232,7 +244,13 @@ impl ReplicaFetcher {
     ) {
         let leader = self.leaders.get_mut(&broker).expect("its fetch has just completed");
         let Some(position) = leader.session.position(key) else { return };
+        if !leader.partitions.contains_key(&key) {
+            // An error from the previous leader must not delay fetches from the new one.
+            return;
+        }
+        let last_backoff = self.metadata_backoffs.remove(&key).unwrap_or_default();
         leader.flushing.push(key);
+        leader.stale.insert(key);
         match data.error_code {
             ErrorCode::NONE => {
                 let data = wire::leader_data(data);
@@ -246,6 +264,12 @@ impl ReplicaFetcher {
             }
             ErrorCode::OFFSET_OUT_OF_RANGE => {
                 self.look_up(cx, client, broker, RangeLookup { key, position, end: None });
+            }
+            error if wire::is_metadata_error(error) => {
+                tracing::debug!(leader = %broker, ?key, ?error, "partition fetch failed");
+                let backoff = (2 * last_backoff).max(METADATA_BACKOFF_MIN).min(self.backoff);
+                self.metadata_backoffs.insert(key, backoff);
+                return self.delay(key, cx.now.mono + backoff);
             }
             error => tracing::debug!(leader = %broker, ?key, ?error, "partition fetch failed"),
         }
@@ -272,7 +296,7 @@ impl ReplicaFetcher {
 
     fn delay(&mut self, key: PartitionKey, until: Instant) {
         if let Some(leader) = self.leader_of.get(&key).and_then(|it| self.leaders.get_mut(it)) {
-            leader.partitions.insert(key, until);
+            leader.set(key, Some(until));
         }
     }
 }
@@ -282,13 +306,52 @@ impl Leader {
         self.in_flight.is_none() && self.flushing.is_empty()
     }
 
-    /// The partitions that are not backing off, in request order.
-    fn fetchable(&self, now: Instant) -> impl Iterator<Item = PartitionKey> {
-        let (head, tail) = match self.first {
-            Some(first) => (self.partitions.range(first..), self.partitions.range(..first)),
-            None => (self.partitions.range(..), Default::default()),
-        };
-        head.chain(tail).filter(move |(_, until)| **until <= now).map(|(key, _)| *key)
+    /// Adds a partition that is not fetched before `until`, or removes it.
+    fn set(&mut self, key: PartitionKey, until: Option<Instant>) {
+        if let Some(old) = self.partitions.remove(&key) {
+            self.delayed.remove(&(old, key));
+        }
+        if let Some(until) = until {
+            self.partitions.insert(key, until);
+            self.delayed.insert((until, key));
+        }
+        self.stale.insert(key);
+    }
+
+    /// Updates the session. Unless the request is a full one, it visits only stale partitions.
+    fn next_request(
+        &mut self,
+        now: Instant,
+        throttle: &mut Throttle,
+        logs: &impl FollowerLogs,
+    ) -> Option<SessionUpdate> {
+        while self.delayed.first().is_some_and(|(until, _)| *until <= now) {
+            self.stale.extend(self.delayed.pop_first().map(|(_, key)| key));
+        }
+        match self.session.is_full() {
+            true => self.stale.extend(self.partitions.keys()),
+            false => self.stale.extend(throttle.partitions()),
+        }
+        let mut blocked = Vec::new();
+        let wanted = std::iter::from_fn(|| self.stale.pop_first()).map(|key| {
+            if self.partitions.get(&key).is_none_or(|until| *until > now) {
+                return (key, None);
+            }
+            // A replica that has caught up needs one more fetch to join the ISR.
+            let is_admitted = !throttle.is_exceeded(now, key) || logs.is_caught_up(key);
+            let position = is_admitted.then(|| logs.position(key)).flatten();
+            if position.is_none() && logs.is_open(key) {
+                blocked.push(key);
+            }
+            (key, position)
+        });
+        let update = self.session.update(wanted);
+        self.stale.extend(blocked);
+        let mut update = update?;
+        let first = update.changed.partition_point(|(key, _)| Some(*key) < self.first);
+        update.changed.rotate_left(first);
+        self.first = update.changed.get(1).map(|(key, _)| *key).or(self.first);
+        Some(update)
     }
 }
 
@@ -308,13 +371,19 @@ mod tests {
 
     #[derive(Default)]
     struct Logs {
+        visits: std::cell::Cell<usize>,
         is_flushing: bool,
         leader_range: Option<(Offset, Offset)>,
     }
 
     impl FollowerLogs for Logs {
         fn position(&self, _: PartitionKey) -> Option<FetchPosition> {
+            self.visits.set(self.visits.get() + 1);
             Some(position(0))
+        }
+
+        fn is_open(&self, _: PartitionKey) -> bool {
+            true
         }
 
         fn is_busy(&self, _: PartitionKey) -> bool {
@@ -352,6 +421,7 @@ mod tests {
         network: Network,
         fetcher: ReplicaFetcher,
         logs: Logs,
+        session_id: i32,
     }
 
     impl Harness {
@@ -361,7 +431,7 @@ mod tests {
             fixture.register_broker(2);
             let mut fetcher = ReplicaFetcher::new(&fixture.setup);
             (0..partitions).for_each(|index| fetcher.set_leader(key(index), NodeId(2)));
-            Self { fixture, network: Network::new(), fetcher, logs: Logs::default() }
+            Self { fixture, network: Network::new(), fetcher, logs: Logs::default(), session_id: 0 }
         }
 
         fn turn(&mut self) -> Vec<SentRequest> {
@@ -372,13 +442,18 @@ mod tests {
         }
 
         /// Responds to the next Fetch with this code for partition 0.
-        fn serve_fetch(&mut self, error_code: ErrorCode) {
+        fn serve_fetch(&mut self, error_code: ErrorCode) -> FetchRequest {
             let sent = self.turn().remove(0);
             let partitions = vec![PartitionData { error_code, ..Default::default() }];
             let topic =
                 FetchableTopicResponse { topic_id: TOPIC, partitions, ..Default::default() };
-            let response = FetchResponse { responses: vec![topic], ..Default::default() };
+            let response = FetchResponse {
+                session_id: self.session_id,
+                responses: vec![topic],
+                ..Default::default()
+            };
             self.network.respond::<FetchRequest>(&mut self.fixture, &sent, &response);
+            sent.body()
         }
     }
 
@@ -399,6 +474,41 @@ mod tests {
         let request: FetchRequest = harness.turn()[0].body();
         let order: Vec<i32> = request.topics[0].partitions.iter().map(|it| it.partition).collect();
         assert_eq!(order, [1, 2, 0]);
+    }
+
+    #[test]
+    fn an_incremental_fetch_visits_only_the_partitions_that_changed() {
+        let mut harness = Harness { session_id: 7, ..Harness::new(1_000) };
+        // The partitions that the next request visits, lists and forgets.
+        let next = |harness: &mut Harness| {
+            let request = harness.serve_fetch(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            let listed: usize = request.topics.iter().map(|it| it.partitions.len()).sum();
+            (harness.logs.visits.take(), listed, request.forgotten_topics_data.len())
+        };
+        assert_eq!(next(&mut harness), (1_000, 1_000, 0));
+        assert_eq!(next(&mut harness), (0, 0, 1), "partition 0 backs off");
+        assert_eq!(next(&mut harness), (0, 0, 0));
+        harness.fetcher.refresh(key(5));
+        harness.fetcher.remove(key(6));
+        assert_eq!(next(&mut harness), (1, 0, 1));
+        harness.fixture.advance(Duration::from_secs(1));
+        assert_eq!(next(&mut harness), (1, 1, 0), "the backoff has ended");
+    }
+
+    #[test]
+    fn the_backoff_for_outdated_metadata_starts_small_and_doubles() {
+        let mut harness = Harness::new(1);
+        for ms in [5, 10, 20, 40, 80, 160, 320, 640, 1_000, 1_000] {
+            harness.serve_fetch(ErrorCode::UNKNOWN_LEADER_EPOCH);
+            for step in [ms - 1, 1] {
+                assert!(harness.turn().is_empty(), "within {ms} ms");
+                harness.fixture.advance(Duration::from_millis(step));
+            }
+        }
+        harness.serve_fetch(ErrorCode::KAFKA_STORAGE_ERROR);
+        harness.fixture.register_broker(3);
+        harness.fetcher.set_leader(key(0), NodeId(3));
+        assert_eq!(harness.turn()[0].broker, 3);
     }
 
     #[test]

@@ -11,6 +11,9 @@ pub(crate) trait FollowerLogs {
     /// Where to fetch from; none while the log cannot take records.
     fn position(&self, key: PartitionKey) -> Option<FetchPosition>;
 
+    /// Whether the log is open. The fetcher is told when that changes.
+    fn is_open(&self, key: PartitionKey) -> bool;
+
     /// Whether an append or truncation is not yet as durable as the topic requires.
     fn is_busy(&self, key: PartitionKey) -> bool;
 
@@ -39,6 +42,10 @@ pub(crate) trait FollowerLogs {
 impl FollowerLogs for ReplicaManager {
     fn position(&self, key: PartitionKey) -> Option<FetchPosition> {
         self.fetch_position(key)
+    }
+
+    fn is_open(&self, key: PartitionKey) -> bool {
+        self.logs().find(key).is_some_and(|token| self.logs()[token].is_open())
     }
 
     fn is_busy(&self, key: PartitionKey) -> bool {

@@ -73,6 +73,18 @@ pub(super) fn is_session_error(error: ErrorCode) -> bool {
     )
 }
 
+/// Whether a partition's error means that one of the two brokers has older metadata.
+pub(super) fn is_metadata_error(error: ErrorCode) -> bool {
+    matches!(
+        error,
+        ErrorCode::NOT_LEADER_OR_FOLLOWER
+            | ErrorCode::UNKNOWN_LEADER_EPOCH
+            | ErrorCode::FENCED_LEADER_EPOCH
+            | ErrorCode::UNKNOWN_TOPIC_ID
+            | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+    )
+}
+
 pub(super) fn leader_data(data: PartitionData) -> LeaderData {
     let diverging = data.diverging_epoch;
     LeaderData {

@@ -91,7 +91,8 @@ impl Fixture {
     }
 
     fn read_committed(&mut self, watch: Option<Watch>) -> Fetched {
-        let params = FetchParams { read_committed: true, watch, ..fetch_params(1) };
+        let mut params = FetchParams { watch, ..fetch_params(1) };
+        params.mode.read_committed = true;
         self.request(0, Request::Fetch(params));
         let Some((_, Reply::Fetch(mut partitions))) = self.shard.reply() else { panic!() };
         partitions.remove(0)
@@ -255,9 +256,9 @@ fn a_marker_is_acknowledged_and_wakes_consumers_once_it_is_replicated() {
     test.run();
     assert!(test.shard.mail.next_local().is_none());
 
-    let (node, is_reread) = (NodeId(2), false);
-    let follower = Follower { node, broker_epoch: -1, is_reread, awaits_high_watermark: false };
-    let mut params = FetchParams { follower: Some(follower), ..fetch_params(1) };
+    let follower = Follower { node: NodeId(2), broker_epoch: -1, awaits_high_watermark: false };
+    let mut params = fetch_params(1);
+    params.mode.follower = Some(follower);
     params.partitions[0].offset = Offset(2);
     test.request(0, Request::Fetch(params));
     assert_eq!(test.shard.outputs(), [Ok(OperationOutput::WriteMarker(()))]);

@@ -10,6 +10,7 @@ mod moves;
 mod recreated;
 mod replicas;
 mod script;
+mod sessions;
 mod transactions;
 
 use base::Duration;

@@ -1,0 +1,181 @@
+//! A Fetch that lists all its partitions. It may create a session.
+
+use std::collections::BTreeMap;
+
+use base::ShardId;
+use intercom::{FetchMode, FetchParams, FetchPartition, Fetched, Reply, Request, Watch};
+
+use super::response::{Response, apply_max_bytes};
+use super::{TOPIC_ID_FIRST_VERSION, Wait, close_subscriptions, locate};
+use crate::handlers::exchange::{Continuation, Exchange};
+use crate::handlers::fetch_sessions::{
+    FetchContext, FetchKey, FetchPosition, NO_SESSION, Priority, Route,
+};
+
+/// One partition of the request, and where it is.
+#[derive(Debug)]
+struct Entry {
+    key: FetchKey,
+    position: FetchPosition,
+    route: Route,
+    fetched: Option<Fetched>,
+}
+
+impl Entry {
+    fn owner(&self) -> Option<ShardId> {
+        self.route.as_ref().ok().map(|(_, owner)| *owner)
+    }
+}
+
+#[derive(Debug)]
+struct FullFetch {
+    context: FetchContext,
+    entries: Vec<Entry>,
+    mode: FetchMode,
+    wait: Wait,
+    is_reread: bool,
+    /// Owners whose reply is outstanding.
+    awaited: Vec<ShardId>,
+    /// Owners that have sent an update, which ends their delayed fetch.
+    updated: Vec<ShardId>,
+}
+
+pub(super) fn start(
+    exchange: &mut Exchange<'_>,
+    context: FetchContext,
+    positions: impl Iterator<Item = (FetchKey, FetchPosition)>,
+    mode: FetchMode,
+    wait: Wait,
+) {
+    let entries = positions.map(|(key, position)| {
+        let route = locate(&exchange.cx, &key);
+        Entry { key, position, route, fetched: None }
+    });
+    let (entries, awaited, updated) = (entries.collect(), Vec::new(), Vec::new());
+    let fetch = FullFetch { context, entries, mode, wait, is_reread: false, awaited, updated };
+    Box::new(fetch).send(exchange, |_| true);
+}
+
+impl Continuation for FullFetch {
+    fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, from: ShardId, reply: Reply) {
+        let Reply::Fetch(fetched) = reply else { unreachable!("unexpected {reply:?}") };
+        self.awaited.retain(|owner| *owner != from);
+        // Updates and replies use different lanes. An update that overtook the reply is newer.
+        if !self.updated.contains(&from) {
+            self.take(from, fetched);
+        }
+        self.complete_or_wait(exchange);
+    }
+
+    fn on_update(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        from: ShardId,
+        fetched: Vec<Fetched>,
+    ) {
+        self.updated.push(from);
+        self.take(from, fetched);
+        self.complete_or_wait(exchange);
+    }
+
+    fn on_timeout(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
+        let bytes_min = std::mem::take(&mut self.wait.bytes_min);
+        // Read again: owners send no update for less than `min_bytes`, and a follower needs the
+        // high watermark and log start offset even without records.
+        if self.awaited.is_empty() && (bytes_min > 1 || self.mode.follower.is_some()) {
+            return self.send(exchange, |_| true);
+        }
+        self.complete_or_wait(exchange);
+    }
+}
+
+impl FullFetch {
+    /// Sends each selected owner its partitions.
+    fn send(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        is_selected: impl Fn(ShardId) -> bool,
+    ) {
+        let mut by_owner: BTreeMap<ShardId, Vec<FetchPartition>> = BTreeMap::new();
+        let mut is_shared = false;
+        for entry in &mut self.entries {
+            match entry.route {
+                Ok((key, owner)) if is_selected(owner) => {
+                    by_owner.entry(owner).or_default().push(entry.position.of(key));
+                }
+                Ok(_) => is_shared = true,
+                Err(code) => entry.fetched = Some(Fetched::rejected(code)),
+            }
+        }
+        is_shared |= by_owner.len() > 1;
+        let Wait { bytes_min, until } = self.wait;
+        let is_reread = std::mem::replace(&mut self.is_reread, true);
+        let connection = (bytes_min > 0).then(|| exchange.request().socket);
+        let watch = connection.map(|connection| Watch {
+            request: exchange.id(),
+            connection,
+            bytes_min,
+            is_shared,
+            until,
+        });
+        self.updated.retain(|owner| !by_owner.contains_key(owner));
+        for (owner, partitions) in by_owner {
+            self.awaited.push(owner);
+            let params = FetchParams { partitions, mode: self.mode.clone(), is_reread, watch };
+            exchange.send(owner, Request::Fetch(params));
+        }
+        if self.awaited.is_empty() {
+            return (*self).finish(exchange);
+        }
+        exchange.wait(self);
+    }
+
+    fn take(&mut self, from: ShardId, fetched: Vec<Fetched>) {
+        let entries = self.entries.iter_mut().filter(|entry| entry.owner() == Some(from));
+        for (entry, fetched) in entries.zip(fetched) {
+            entry.fetched = Some(fetched);
+        }
+    }
+
+    fn complete_or_wait(self: Box<Self>, exchange: &mut Exchange<'_>) {
+        if !self.awaited.is_empty() {
+            return exchange.wait(self);
+        }
+        let fetched = self.entries.iter().filter_map(|entry| entry.fetched.as_ref());
+        let bytes: u64 = fetched.map(|fetched| u64::from(fetched.bytes_available)).sum();
+        if bytes >= u64::from(self.wait.bytes_min) {
+            return (*self).finish(exchange);
+        }
+        exchange.set_timer(self.wait.until);
+        if self.updated.is_empty() {
+            return exchange.wait(self);
+        }
+        let updated = self.updated.clone();
+        self.send(exchange, |owner| updated.contains(&owner));
+    }
+
+    fn finish(mut self, exchange: &mut Exchange<'_>) {
+        let results = self.entries.iter_mut().filter_map(|entry| entry.fetched.as_mut());
+        apply_max_bytes(results, self.mode.bytes_max);
+        let mut response = Response::new(self.create_session(exchange), self.mode.read_committed);
+        for entry in self.entries {
+            response.add(&entry.key, entry.fetched.expect("every owner has replied"));
+        }
+        response.send(exchange);
+    }
+
+    fn create_session(&self, exchange: &mut Exchange<'_>) -> i32 {
+        if self.context != FetchContext::Full {
+            return NO_SESSION;
+        }
+        let by_id = exchange.request().version >= TOPIC_ID_FIRST_VERSION;
+        let priority = self.mode.follower.map_or(Priority::Consumer, |_| Priority::Follower);
+        let partitions = self.entries.iter().map(|entry| {
+            (entry.key.clone(), entry.position, entry.fetched.as_ref().and_then(Fetched::offsets))
+        });
+        let now = exchange.cx.now.mono;
+        let id = exchange.caches.sessions.create(by_id, priority, partitions.collect(), now);
+        close_subscriptions(exchange);
+        id
+    }
+}

@@ -1,0 +1,175 @@
+//! A Fetch within a session. It involves only the partitions that changed, and their owners.
+
+use base::{Duration, ShardId};
+use intercom::{FetchMode, Fetched, Reply, Request, SessionFetch, SessionSlot};
+use protocol::{FetchRequest, FetchResponse};
+
+use super::response::{Response, apply_max_bytes};
+use super::{Wait, code_of, locate};
+use crate::handlers::exchange::{Continuation, Exchange};
+use crate::handlers::fetch_sessions::{Session, SessionError};
+
+/// How often per `replica.lag.time.max.ms` a quiet owner is told that a follower still fetches.
+const NOTIFICATIONS_PER_LAG_TIME: u32 = 100;
+
+type Results = Vec<(SessionSlot, Fetched)>;
+
+#[derive(Debug)]
+struct IncrementalFetch {
+    session: i32,
+    mode: FetchMode,
+    wait: Wait,
+    /// Partitions without a route.
+    rejected: Results,
+    /// The latest report of each owner, unless it is empty.
+    reports: Vec<(ShardId, Results)>,
+    /// Owners whose reply is outstanding.
+    awaited: Vec<ShardId>,
+    /// Owners that have sent an update. They send no other until they get a request.
+    updated: Vec<ShardId>,
+}
+
+pub(super) fn start(exchange: &mut Exchange<'_>, id: i32, mode: FetchMode, wait: Wait) {
+    let interval = notification_interval(exchange, &mode, wait);
+    let request = exchange.id();
+    let session = exchange.caches.sessions.get(id).expect("it was just opened");
+    session.begin(request, &mode);
+    let rejected = session.route(|key| locate(&exchange.cx, key));
+    let awaited = session.owners_due(exchange.cx.now.mono, interval);
+    let (reports, updated) = (Vec::new(), Vec::new());
+    let fetch = IncrementalFetch { session: id, mode, wait, rejected, reports, awaited, updated };
+    Box::new(fetch).send(exchange, false);
+}
+
+/// For how long requests may skip a quiet owner.
+fn notification_interval(exchange: &Exchange<'_>, mode: &FetchMode, wait: Wait) -> Duration {
+    if wait.bytes_min == 0 {
+        // The update about an acknowledged record may still be on its way.
+        Duration::ZERO
+    } else if mode.follower.is_some() {
+        let lag_ms = u64::try_from(exchange.cx.setup.config.simple.replica_lag_time_max_ms);
+        let interval = Duration::from_millis(lag_ms.unwrap_or(0)) / NOTIFICATIONS_PER_LAG_TIME;
+        // Quiet owners also hold back a follower's new offsets.
+        interval.min(wait.until.since(exchange.cx.now.mono))
+    } else {
+        Duration::MAX
+    }
+}
+
+impl Continuation for IncrementalFetch {
+    fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, from: ShardId, reply: Reply) {
+        let session = match self.session(exchange) {
+            Ok(session) => session,
+            Err(error) => return fail(exchange, error),
+        };
+        let report = match reply {
+            Reply::Session(Some(report)) => {
+                self.awaited.retain(|owner| *owner != from);
+                session.set_quiet(from, report.is_quiet);
+                report
+            }
+            Reply::Session(None) => return fail(exchange, SessionError::NotFound),
+            // It was read at earlier positions.
+            Reply::SessionUpdate(_) if self.awaited.contains(&from) => return exchange.wait(self),
+            Reply::SessionUpdate(report) => {
+                self.updated.push(from);
+                report
+            }
+            other => unreachable!("unexpected {other:?}"),
+        };
+        self.reports.retain(|(owner, _)| *owner != from);
+        if !report.partitions.is_empty() {
+            self.reports.push((from, report.partitions));
+        }
+        self.complete_or_wait(exchange);
+    }
+
+    fn on_timeout(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
+        self.wait.bytes_min = 0;
+        if !self.awaited.is_empty() {
+            return exchange.wait(self);
+        }
+        // Owners send no update for less than `min_bytes`, or for a follower's new offsets.
+        self.awaited = match self.session(exchange) {
+            Ok(session) if self.mode.follower.is_some() => session.owners().collect(),
+            Ok(session) => session.busy_owners(),
+            Err(error) => return fail(exchange, error),
+        };
+        self.send(exchange, true);
+    }
+}
+
+impl IncrementalFetch {
+    /// While the request waits, the session can be closed, or continued on another connection.
+    fn session<'a>(&self, exchange: &'a mut Exchange<'_>) -> Result<&'a mut Session, SessionError> {
+        let request = Some(exchange.id());
+        let session = exchange.caches.sessions.get(self.session).ok_or(SessionError::NotFound)?;
+        (session.request() == request).then_some(session).ok_or(SessionError::InvalidEpoch)
+    }
+
+    /// Sends a request to each awaited owner.
+    fn send(self: Box<Self>, exchange: &mut Exchange<'_>, is_reread: bool) {
+        for owner in &self.awaited {
+            let session = self.session(exchange).expect("it was checked in this step");
+            let fetch = SessionFetch {
+                session: self.session,
+                changes: session.take_changes(*owner),
+                mode: self.mode.clone(),
+                is_reread,
+                bytes_min: self.wait.bytes_min,
+                is_shared: session.owners().len() > 1,
+                until: self.wait.until,
+            };
+            exchange.send(*owner, Request::Session(fetch));
+        }
+        self.complete_or_wait(exchange);
+    }
+
+    fn complete_or_wait(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
+        if !self.awaited.is_empty() {
+            return exchange.wait(self);
+        }
+        let results = self.reports.iter().flat_map(|(_, results)| results).chain(&self.rejected);
+        let bytes: u64 = results.map(|(_, fetched)| u64::from(fetched.bytes_available)).sum();
+        if bytes >= u64::from(self.wait.bytes_min) {
+            return (*self).finish(exchange);
+        }
+        exchange.set_timer(self.wait.until);
+        if self.updated.is_empty() {
+            return exchange.wait(self);
+        }
+        std::mem::swap(&mut self.awaited, &mut self.updated);
+        self.send(exchange, true);
+    }
+
+    fn finish(mut self, exchange: &mut Exchange<'_>) {
+        let mut response = Response::new(self.session, self.mode.read_committed);
+        let session = exchange.caches.sessions.get(self.session).expect("checked in this step");
+        let mut results = self.reports.pop().map(|(_, results)| results).unwrap_or_default();
+        // One report is in order already.
+        let sorted = results.len();
+        results.extend(self.reports.into_iter().flat_map(|(_, results)| results));
+        for (slot, fetched) in results.iter_mut().filter(|(_, it)| it.error.is_error()) {
+            // An owner does not know why a partition has left it.
+            if let Some(Err(code)) = session.key(*slot).map(|key| locate(&exchange.cx, key)) {
+                fetched.error = code;
+            }
+        }
+        results.extend(self.rejected);
+        if results.len() > sorted {
+            results.sort_by_cached_key(|(slot, _)| session.rank(*slot));
+        }
+        apply_max_bytes(results.iter_mut().map(|(_, fetched)| fetched), self.mode.bytes_max);
+        for (slot, fetched) in results {
+            if let Some(key) = session.include(slot, &fetched) {
+                response.add(key, fetched);
+            }
+        }
+        response.send(exchange);
+    }
+}
+
+fn fail(exchange: &mut Exchange<'_>, error: SessionError) {
+    let response = FetchResponse { error_code: code_of(error), ..Default::default() };
+    exchange.respond::<FetchRequest>(&response);
+}

@@ -1,0 +1,109 @@
+//! Builds a Fetch response from the owners' results.
+
+use api::Part;
+use base::NodeId;
+use intercom::Fetched;
+use protocol::fetch_response::{
+    AbortedTransaction, EpochEndOffset, FetchableTopicResponse, PartitionData,
+};
+use protocol::{FetchRequest, FetchResponse, Records, Str};
+
+use crate::handlers::exchange::Exchange;
+use crate::handlers::fetch_sessions::{FetchKey, TopicKey};
+use crate::handlers::leader_hints;
+
+pub(super) struct Response {
+    body: FetchResponse,
+    /// The records, which are not copied into the encoded body.
+    gaps: Vec<Vec<Part>>,
+    read_committed: bool,
+}
+
+impl Response {
+    pub(super) fn new(session_id: i32, read_committed: bool) -> Self {
+        let body = FetchResponse { session_id, ..Default::default() };
+        Self { body, gaps: Vec::new(), read_committed }
+    }
+
+    pub(super) fn add(&mut self, key: &FetchKey, fetched: Fetched) {
+        let data = data_of(key.partition, fetched, self.read_committed, &mut self.gaps);
+        push(&mut self.body, &key.topic, data);
+    }
+
+    pub(super) fn send(mut self, exchange: &mut Exchange<'_>) {
+        leader_hints::add_to_fetch(exchange, &mut self.body);
+        exchange.respond_with_gaps::<FetchRequest>(&self.body, self.gaps);
+    }
+
+    /// For a response without records.
+    pub(super) fn into_body(self) -> FetchResponse {
+        self.body
+    }
+}
+
+/// Applies the limit in the given order. The first partition with records keeps its first batch
+/// whatever its size (KIP-74).
+pub(super) fn apply_max_bytes<'a>(results: impl Iterator<Item = &'a mut Fetched>, bytes_max: u32) {
+    let (mut left, mut is_first) = (bytes_max, true);
+    for fetched in results {
+        if !is_first {
+            fetched.truncate(left);
+        }
+        is_first &= fetched.bytes == 0;
+        left = left.saturating_sub(fetched.bytes);
+    }
+}
+
+fn data_of(
+    partition_index: i32,
+    fetched: Fetched,
+    read_committed: bool,
+    gaps: &mut Vec<Vec<Part>>,
+) -> PartitionData {
+    let records = if fetched.bytes == 0 {
+        Records::Bytes(bytes::Bytes::new())
+    } else {
+        let slot = u32::try_from(gaps.len()).expect("a request has fewer partitions");
+        gaps.push(fetched.parts);
+        Records::Elsewhere { length: fetched.bytes, slot }
+    };
+    let aborted = fetched.aborted.into_iter().map(|(producer_id, first_offset)| {
+        let (producer_id, first_offset) = (producer_id.0, first_offset.0);
+        AbortedTransaction { producer_id, first_offset, ..Default::default() }
+    });
+    let diverging = fetched.diverging.map(|(epoch, end_offset)| {
+        let (epoch, end_offset) = (epoch.0, end_offset.0);
+        EpochEndOffset { epoch, end_offset, ..Default::default() }
+    });
+    PartitionData {
+        partition_index,
+        error_code: fetched.error,
+        high_watermark: fetched.high_watermark.0,
+        last_stable_offset: fetched.last_stable_offset.0,
+        log_start_offset: fetched.log_start_offset.0,
+        aborted_transactions: read_committed.then(|| aborted.collect()),
+        preferred_read_replica: fetched.preferred_replica.unwrap_or(NodeId::NONE).0,
+        records: Some(records),
+        diverging_epoch: diverging.unwrap_or_default(),
+        ..Default::default()
+    }
+}
+
+fn push(response: &mut FetchResponse, topic: &TopicKey, data: PartitionData) {
+    let (name, topic_id) = match topic {
+        TopicKey::Name(name) => (Str::from(name.as_ref()), base::Uuid::ZERO),
+        TopicKey::Id(id) => (Str::default(), *id),
+    };
+    if let Some(last) = response.responses.last_mut()
+        && last.topic == name
+        && last.topic_id == topic_id
+    {
+        return last.partitions.push(data);
+    }
+    response.responses.push(FetchableTopicResponse {
+        topic: name,
+        topic_id,
+        partitions: vec![data],
+        ..Default::default()
+    });
+}

@@ -1,0 +1,158 @@
+//! Incremental fetch sessions across shards.
+
+use std::collections::BTreeMap;
+
+use base::Random;
+use protocol::FetchResponse;
+use protocol::fetch_request::ForgottenTopic;
+use protocol::fetch_response::PartitionData;
+
+use super::*;
+
+const PARTITIONS: i32 = 8;
+const LONG_POLL_MS: i32 = 60_000;
+
+struct Consumer {
+    id: i32,
+    epoch: i32,
+}
+
+impl Consumer {
+    /// A session at the end of partitions that have one record each. The world opens a connection
+    /// for each request, and each goes to the same shard while no other is open.
+    fn start(seed: u64) -> (World, Self) {
+        let mut world = World::new(seed, 4, FaultPlan::calm());
+        world.create_topic("t", PARTITIONS);
+        let all =
+            (0..PARTITIONS).map(|index| (index, produced(&mut world, "t", index, &["a"]) + 1));
+        let (all, mut consumer) = (all.collect::<Vec<_>>(), Self { id: 0, epoch: 0 });
+        consumer.id = consumer.call(&mut world, client::fetch_all("t", &all, 0)).session_id;
+        assert_eq!(consumer.call(&mut world, poll(1)).responses, []);
+        (world, consumer)
+    }
+
+    fn begin(&mut self, world: &mut World, request: FetchRequest) -> client::Begun {
+        world.pause();
+        let request = FetchRequest { session_id: self.id, session_epoch: self.epoch, ..request };
+        self.epoch += 1;
+        world.begin(12, &request)
+    }
+
+    fn call(&mut self, world: &mut World, request: FetchRequest) -> FetchResponse {
+        let begun = self.begin(world, request);
+        let response = world.end::<FetchRequest>(12, begun);
+        assert_eq!(response.error_code, ErrorCode::NONE);
+        response
+    }
+}
+
+fn poll(max_wait_ms: i32) -> FetchRequest {
+    client::fetch_all("t", &[], max_wait_ms)
+}
+
+fn rows(response: FetchResponse) -> BTreeMap<i32, PartitionData> {
+    let rows = response.responses.into_iter().flat_map(|topic| topic.partitions);
+    rows.map(|row| (row.partition_index, row)).collect()
+}
+
+#[test]
+fn an_incremental_response_is_a_full_one_without_the_unchanged_partitions() {
+    for seed in 0..4 {
+        let ((mut world, mut consumer), mut random) = (Consumer::start(seed), Random::new(seed));
+        let mut ends = [1; PARTITIONS as usize];
+        let mut offsets: BTreeMap<i32, i64> = (0..PARTITIONS).map(|index| (index, 1)).collect();
+        let mut known: BTreeMap<_, _> = (0..PARTITIONS).map(|index| (index, (1, 0))).collect();
+        for step in 0..100 {
+            let index = random.below(PARTITIONS as u64) as i32;
+            let (end, mut request) = (&mut ends[index as usize], poll(0));
+            match random.below(10) {
+                0..=2 => *end = produced(&mut world, "t", index, &["b"]) + 1,
+                3 => world.delete_records("t", index, *end),
+                4 if offsets.len() > 1 => {
+                    (_, _) = (offsets.remove(&index), known.remove(&index));
+                    let (topic, partitions) = ("t".into(), vec![index]);
+                    let forgotten = ForgottenTopic { topic, partitions, ..Default::default() };
+                    request.forgotten_topics_data.push(forgotten);
+                }
+                choice => {
+                    let offset =
+                        if choice == 5 { random.below(*end as u64 + 2) as i64 } else { *end };
+                    offsets.insert(index, offset);
+                    request = client::fetch("t", index, offset, 0);
+                }
+            }
+            request.max_wait_ms = [0, 10, 10][random.below(3) as usize];
+            request.min_bytes = [1, 1, 10_000][random.below(3) as usize];
+            let found = rows(consumer.call(&mut world, request));
+            let all: Vec<_> = offsets.clone().into_iter().collect();
+            let mut expected = rows(world.call(12, &client::fetch_all("t", &all, 0)));
+            expected.retain(|index, row| {
+                let now = (row.high_watermark, row.log_start_offset);
+                let has_changed = known.insert(*index, now) != Some(now);
+                has_changed || row.error_code.is_error() || client::bytes(row) > 0
+            });
+            assert_eq!(found, expected, "seed {seed}, step {step}");
+        }
+    }
+}
+
+#[test]
+fn only_the_owner_of_a_changed_partition_is_involved() {
+    let (mut world, mut consumer) = Consumer::start(1);
+    let (before, start) = (world.sent("Session"), world.now());
+    for index in 0..PARTITIONS {
+        let waiting = consumer.begin(&mut world, poll(LONG_POLL_MS));
+        world.pause();
+        produced(&mut world, "t", index, &["b"]);
+        assert_eq!(client::values(&rows(world.end::<FetchRequest>(12, waiting))[&index]), ["b"]);
+        assert_eq!(consumer.call(&mut world, client::fetch("t", index, 2, 10)).responses, []);
+    }
+    assert!(world.now().since(start) < Duration::from_secs(10));
+    // Six partitions are on other shards. Each costs an update, then a request and its reply.
+    assert_eq!((world.sent("SessionUpdate"), world.sent("Session") - before), (6, 12));
+    consumer.epoch = -1;
+    consumer.call(&mut world, poll(0));
+    assert_eq!(world.sent("CloseSession"), 3);
+}
+
+#[test]
+fn a_session_waits_for_the_minimum_bytes_of_all_owners() {
+    let (mut world, mut consumer) = Consumer::start(2);
+    let (min_bytes, start) = (4 * batch(&["b"]).len() as i32, world.now());
+    let waiting = consumer.begin(&mut world, FetchRequest { min_bytes, ..poll(LONG_POLL_MS) });
+    for index in [0, 1, 1, 0] {
+        produced(&mut world, "t", index, &["b"]);
+    }
+    let found = rows(world.end::<FetchRequest>(12, waiting));
+    assert_eq!(found.values().flat_map(client::values).count(), 4);
+    assert!(world.now().since(start) < Duration::from_secs(10));
+}
+
+#[test]
+fn partitions_that_exceed_the_byte_limit_take_turns() {
+    let (mut world, mut consumer) = Consumer::start(3);
+    for index in 0..PARTITIONS {
+        produced(&mut world, "t", index, &["b"]);
+    }
+    for turn in 0..2 * PARTITIONS {
+        let mut found = rows(consumer.call(&mut world, FetchRequest { max_bytes: 1, ..poll(10) }));
+        found.retain(|_, row| client::bytes(row) > 0);
+        assert_eq!(found.into_keys().collect::<Vec<_>>(), [turn % PARTITIONS]);
+    }
+}
+
+#[test]
+fn a_session_follows_a_topic_name_through_deletion_and_recreation() {
+    let (mut world, mut consumer) = Consumer::start(4);
+    world.delete_topic("t");
+    for _ in 0..2 {
+        let errors =
+            rows(consumer.call(&mut world, poll(10))).into_values().map(|it| it.error_code);
+        assert!(errors.eq([ErrorCode::UNKNOWN_TOPIC_OR_PARTITION; PARTITIONS as usize]));
+    }
+    world.create_topic("t", PARTITIONS);
+    for value in ["c", "d"] {
+        produced(&mut world, "t", 5, &[value]);
+    }
+    assert_eq!(client::values(&rows(consumer.call(&mut world, poll(10)))[&5]), ["d"]);
+}

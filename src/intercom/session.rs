@@ -1,0 +1,81 @@
+//! Incremental fetches between a session's home shard and the owners of its partitions.
+//!
+//! Each owner keeps a copy of its partitions of the session, the *subscription*. The home shard
+//! sends changes, and the owner reports the partitions that a response would have to include. A
+//! report consumes nothing, so the home shard may drop it. Replies and updates share one lane, so
+//! the latest report of an owner replaces its earlier ones.
+
+use base::{Instant, Offset};
+
+use crate::partition::{FetchMode, FetchPartition, Fetched};
+
+/// Identifies a partition within its session. It is never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SessionSlot(pub u64);
+
+/// Creates or updates a subscription, and requests a [`SessionReport`].
+#[derive(Debug)]
+pub struct SessionFetch {
+    /// The session id, which is unique on the home shard.
+    pub session: i32,
+    /// New and changed partitions. `None` removes one.
+    pub changes: Vec<(SessionSlot, Option<SessionPartition>)>,
+    /// How to read.
+    pub mode: FetchMode,
+    /// Whether the request arrived earlier. Only its arrival shows that a follower is alive.
+    pub is_reread: bool,
+    /// The request's minimum bytes; 0 if it does not wait.
+    pub bytes_min: u32,
+    /// Whether the session spans several owners, which then report any new data.
+    pub is_shared: bool,
+    /// When the request stops waiting.
+    pub until: Instant,
+}
+
+/// One partition of a subscription.
+#[derive(Clone, Copy, Debug)]
+pub struct SessionPartition {
+    /// The client's position.
+    pub part: FetchPartition,
+    /// Partitions are served in ascending order of rank.
+    pub rank: u64,
+    /// The offsets that the client has, if any.
+    pub known: Option<SentOffsets>,
+}
+
+/// The offsets of a partition in a Fetch response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SentOffsets {
+    /// The high watermark.
+    pub high_watermark: Offset,
+    /// The log start offset.
+    pub log_start: Offset,
+}
+
+/// The current state of a subscription.
+#[derive(Debug)]
+pub struct SessionReport {
+    /// The session id.
+    pub session: i32,
+    /// The partitions that have records, an error or new offsets.
+    pub partitions: Vec<(SessionSlot, Fetched)>,
+    /// Whether later requests may skip this owner. It sends one update when that ends.
+    pub is_quiet: bool,
+}
+
+impl Fetched {
+    /// `None` with an error.
+    pub fn offsets(&self) -> Option<SentOffsets> {
+        let (high_watermark, log_start) = (self.high_watermark, self.log_start_offset);
+        (!self.error.is_error()).then_some(SentOffsets { high_watermark, log_start })
+    }
+
+    /// Whether an incremental response must include this result for a client that has `known`.
+    pub fn must_be_sent(&self, known: Option<SentOffsets>) -> bool {
+        self.bytes > 0
+            || known.is_none()
+            || known != self.offsets()
+            || self.diverging.is_some()
+            || self.preferred_replica.is_some()
+    }
+}
