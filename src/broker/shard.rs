@@ -504,6 +504,7 @@ impl Router {
     }
 
     fn apply_delta(&mut self, cx: &mut Context<'_>, old: &Image, view: &Published) {
+        self.handlers.on_elections(cx, old, &view.image);
         let configs = view.image.configs_changed_since(old);
         if configs.iter().any(|resource| resource.resource_type == ResourceType::Broker) {
             self.reload_config(cx, &view.image);

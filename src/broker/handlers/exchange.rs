@@ -13,6 +13,7 @@ use protocol::{ErrorCode, RequestFrame};
 
 use super::fetch_sessions::Sessions;
 use super::pending::PendingRequests;
+use super::replica_polls::ReplicaPolls;
 use super::topic_creator::TopicCreator;
 use crate::context::Context;
 use crate::files::FileStep;
@@ -34,6 +35,7 @@ pub(super) struct Caches {
     pub(super) audit: AuditLog,
     pub(super) sessions: Sessions,
     pub(super) producer_ids: ProducerIds,
+    pub(super) replica_polls: ReplicaPolls,
     pub(super) topic_creator: TopicCreator,
 }
 
@@ -185,6 +187,11 @@ impl Exchange<'_> {
     /// Replaces the request's timer.
     pub(super) fn set_timer(&mut self, at: Instant) {
         self.requests.set_timer(self.id, at);
+    }
+
+    /// Sets the request's timer unless it has one.
+    pub(super) fn ensure_timer(&mut self, at: Instant) {
+        self.requests.ensure_timer(self.id, at);
     }
 
     /// Applies a request's `timeout_ms`. It bounds the wait for followers exactly. A request that

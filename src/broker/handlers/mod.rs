@@ -10,6 +10,7 @@ mod fan_out;
 mod fetch_sessions;
 mod leader_hints;
 mod pending;
+mod replica_polls;
 #[cfg(test)]
 mod tests;
 mod topic_creator;
@@ -26,6 +27,7 @@ use bytes::Bytes;
 use exchange::{Caches, Continuation, Exchange};
 use fetch_sessions::Sessions;
 use intercom::{PartitionUpdate, Reply, SessionReport};
+use metadata::Image;
 use network::{Role, ServerSettings};
 use pending::PendingRequests;
 
@@ -60,6 +62,7 @@ impl Handlers {
             audit: Default::default(),
             sessions: Sessions::new(slots, random.fork("sessions")),
             producer_ids: Default::default(),
+            replica_polls: Default::default(),
             topic_creator: Default::default(),
         };
         Self { requests, caches }
@@ -202,6 +205,13 @@ impl Handlers {
     ) {
         if let Some(continuation) = self.requests.take_continuation(id) {
             continuation.on_disk_space(&mut self.exchange(cx, node, id), directory, space);
+        }
+    }
+
+    /// Ends the followers' long polls if this broker has become a leader since `old`.
+    pub(crate) fn on_elections(&mut self, cx: &Context<'_>, old: &Image, new: &Image) {
+        for id in self.caches.replica_polls.on_metadata(cx.now.mono, cx.setup.node, old, new) {
+            self.requests.set_timer(id, cx.now.mono);
         }
     }
 

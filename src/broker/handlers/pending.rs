@@ -166,6 +166,12 @@ impl<C> PendingRequests<C> {
         replaced.and_then(|timer| self.timers.cancel(timer));
     }
 
+    pub(super) fn ensure_timer(&mut self, id: Token, at: Instant) {
+        if let Some(state) = self.server.state_mut(id) {
+            state.timer.get_or_insert_with(|| self.timers.set(at, id));
+        }
+    }
+
     /// Sending a part extends the deadline to at least [`REQUEST_TIMEOUT`].
     pub(super) fn set_deadline(&mut self, id: Token, at: Instant) {
         if let Some(state) = self.server.state_mut(id) {

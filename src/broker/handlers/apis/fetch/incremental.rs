@@ -134,7 +134,7 @@ impl IncrementalFetch {
         if bytes >= u64::from(self.wait.bytes_min) {
             return (*self).finish(exchange);
         }
-        exchange.set_timer(self.wait.until);
+        exchange.ensure_timer(self.wait.until);
         if self.updated.is_empty() {
             return exchange.wait(self);
         }

@@ -17,7 +17,7 @@ use super::Api;
 use crate::context::Context;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fetch_sessions::{
-    FetchContext, FetchKey, FetchPosition, NO_SESSION, Route, SessionError, TopicKey,
+    FINAL_EPOCH, FetchContext, FetchKey, FetchPosition, NO_SESSION, Route, SessionError, TopicKey,
 };
 
 /// The first version with sessions and a top-level error (KIP-227).
@@ -61,7 +61,10 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         follower: follower_of(exchange, &request),
         source: source_of(exchange, &request, frame.version),
     };
-    let until = now + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    let mut until = now + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    if mode.follower.is_some() && epoch != FINAL_EPOCH {
+        until = exchange.caches.replica_polls.add(now, exchange.id(), until);
+    }
     let bytes_min = u32::try_from(request.min_bytes).unwrap_or(0).min(mode.bytes_max.max(1));
     let wait = Wait { bytes_min: if until > now { bytes_min } else { 0 }, until };
     match opened {

@@ -62,6 +62,21 @@ fn errors_about_leadership_name_the_leader_and_its_endpoint() {
 }
 
 #[test]
+fn a_new_leader_does_not_wait_for_the_long_polls_of_its_followers() {
+    let (mut world, _, [leader, _]) = Brokers::running("");
+    change(&world.cluster, OFFSETS, |record| record.leader = id_of(leader));
+    for (offset, idle_ms) in (1..).zip([2_000, 2_150, 2_300]) {
+        world.pause(Duration::from_millis(idle_ms));
+        change(&world.cluster, TOPIC, |record| record.leader = id_of(leader));
+        world.pause(2 * NEWS_AFTER);
+        let before = world.fake.now();
+        assert_eq!(world.produce("next"), Some(offset));
+        assert!(world.fake.now().since(before) < Duration::from_millis(50));
+        change(&world.cluster, TOPIC, |record| record.leader = id_of((leader + 1) % NODES));
+    }
+}
+
+#[test]
 fn min_bytes_is_compared_with_the_backlog_of_all_owners() {
     // Small batches are read from memory, large ones from the file.
     for value_bytes in [1_000, 10_000] {
