@@ -305,6 +305,24 @@ mod tests {
     }
 
     #[test]
+    fn other_acls_or_another_client_authorize_every_partition_again() {
+        let ((mut sessions, id), mode) =
+            (with_session(1), crate::logs::testing::fetch_params(0).mode);
+        let session = sessions.get(id).unwrap();
+        let begin = |session: &mut Session, user, version| {
+            let (principal, address) = (base::Principal::user(user), [127, 0, 0, 1].into());
+            session.begin(Token::NONE, &mode, Some((acl::Caller { principal, address }, version)));
+        };
+        for (user, version, routed) in [("a", 1, 2), ("a", 1, 0), ("a", 2, 2), ("b", 2, 2)] {
+            begin(session, user, version);
+            assert_eq!(changes(session).len(), routed);
+        }
+        begin(session, "b", 3);
+        assert_eq!(session.route(|_| Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)).len(), 2);
+        assert!(matches!(session.take_changes(ShardId(0))[..], [(_, None), (_, None)]));
+    }
+
+    #[test]
     fn a_full_cache_gives_way_only_when_somebody_is_idle() {
         let (mut sessions, _) = with_session(1);
         let one = || vec![(key(0), position(0), sent(0))];

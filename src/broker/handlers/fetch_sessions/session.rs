@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use acl::Caller;
 use base::{Duration, Instant, LeaderEpoch, Map, Offset, ShardId, Token, Uuid};
 use intercom::{
     FetchMode, FetchPartition, Fetched, PartitionKey, SentOffsets, SessionPartition, SessionSlot,
@@ -82,6 +83,8 @@ pub(crate) struct Session {
     /// The latest request, which may have ended.
     request: Option<Token>,
     mode: Option<FetchMode>,
+    /// With an authorizer: the client and the version of the ACLs for which the routes are valid.
+    authority: Option<(Caller, u64)>,
 }
 
 #[derive(Debug)]
@@ -172,10 +175,15 @@ impl Session {
 /// Owners.
 impl Session {
     /// Starts a request, which supersedes the previous one.
-    pub(crate) fn begin(&mut self, request: Token, mode: &FetchMode) {
+    pub(crate) fn begin(
+        &mut self,
+        request: Token,
+        mode: &FetchMode,
+        authority: Option<(Caller, u64)>,
+    ) {
         self.request = Some(request);
-        if self.mode.as_ref() != Some(mode) {
-            self.mode = Some(mode.clone());
+        if self.mode.as_ref() != Some(mode) || self.authority != authority {
+            (self.mode, self.authority) = (Some(mode.clone()), authority);
             for (slot, entry) in &mut self.entries {
                 entry.mark_changed(*slot, &mut self.changed);
             }

@@ -48,7 +48,7 @@ pub(super) fn start(
     wait: Wait,
 ) {
     let entries = positions.map(|(key, position)| {
-        let route = locate(&exchange.cx, &key);
+        let route = locate(exchange, &mode, &key);
         Entry { key, position, route, fetched: None }
     });
     let (entries, awaited, updated) = (entries.collect(), Vec::new(), Vec::new());

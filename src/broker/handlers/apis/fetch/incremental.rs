@@ -31,11 +31,14 @@ struct IncrementalFetch {
 
 pub(super) fn start(exchange: &mut Exchange<'_>, id: i32, mode: FetchMode, wait: Wait) {
     let interval = notification_interval(exchange, &mode, wait);
-    let request = exchange.id();
-    let session = exchange.caches.sessions.get(id).expect("it was just opened");
-    session.begin(request, &mode);
-    let rejected = session.route(|key| locate(&exchange.cx, key));
+    let access = exchange.access();
+    let authority = access.is_enforced().then(|| (exchange.caller(), access.version()));
+    // Routing borrows the whole exchange.
+    let mut session = std::mem::take(current(exchange, id));
+    session.begin(exchange.id(), &mode, authority);
+    let rejected = session.route(|key| locate(exchange, &mode, key));
     let awaited = session.owners_due(exchange.cx.now.mono, interval);
+    *current(exchange, id) = session;
     let (reports, updated) = (Vec::new(), Vec::new());
     let fetch = IncrementalFetch { session: id, mode, wait, rejected, reports, awaited, updated };
     Box::new(fetch).send(exchange, false);
@@ -110,7 +113,7 @@ impl IncrementalFetch {
     /// Sends a request to each awaited owner.
     fn send(self: Box<Self>, exchange: &mut Exchange<'_>, is_reread: bool) {
         for owner in &self.awaited {
-            let session = self.session(exchange).expect("it was checked in this step");
+            let session = current(exchange, self.session);
             let fetch = SessionFetch {
                 session: self.session,
                 changes: session.take_changes(*owner),
@@ -144,18 +147,19 @@ impl IncrementalFetch {
 
     fn finish(mut self, exchange: &mut Exchange<'_>) {
         let mut response = Response::new(self.session, self.mode.read_committed);
-        let session = exchange.caches.sessions.get(self.session).expect("checked in this step");
         let mut results = self.reports.pop().map(|(_, results)| results).unwrap_or_default();
         // One report is in order already.
         let sorted = results.len();
         results.extend(self.reports.into_iter().flat_map(|(_, results)| results));
         for (slot, fetched) in results.iter_mut().filter(|(_, it)| it.error.is_error()) {
             // An owner does not know why a partition has left it.
-            if let Some(Err(code)) = session.key(*slot).map(|key| locate(&exchange.cx, key)) {
+            let key = current(exchange, self.session).key(*slot).cloned();
+            if let Some(Err(code)) = key.map(|key| locate(exchange, &self.mode, &key)) {
                 fetched.error = code;
             }
         }
         results.extend(self.rejected);
+        let session = current(exchange, self.session);
         if results.len() > sorted {
             results.sort_by_cached_key(|(slot, _)| session.rank(*slot));
         }
@@ -167,6 +171,10 @@ impl IncrementalFetch {
         }
         response.send(exchange);
     }
+}
+
+fn current<'a>(exchange: &'a mut Exchange<'_>, id: i32) -> &'a mut Session {
+    exchange.caches.sessions.get(id).expect("the session was found earlier in this step")
 }
 
 fn fail(exchange: &mut Exchange<'_>, error: SessionError) {

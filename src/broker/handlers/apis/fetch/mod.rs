@@ -7,6 +7,7 @@ mod response;
 
 use std::sync::Arc;
 
+use acl::{Operation, Resource};
 use base::{Duration, Instant, NodeId, PartitionIndex, Token};
 use intercom::{ClientLocation, FetchMode, FetchSource, Fetched, Follower, Request};
 use network::{RequestError, descriptor};
@@ -14,7 +15,6 @@ use protocol::{DecodeError, ErrorCode, FetchRequest, FetchResponse, RequestFrame
 use response::Response;
 
 use super::Api;
-use crate::context::Context;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fetch_sessions::{
     FINAL_EPOCH, FetchContext, FetchKey, FetchPosition, NO_SESSION, Route, SessionError, TopicKey,
@@ -49,6 +49,11 @@ pub(super) const API: Api = Api {
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: FetchRequest = frame.body()?;
     let by_id = frame.version >= TOPIC_ID_FIRST_VERSION;
+    let follower = follower_of(exchange, &request);
+    if follower.is_some() && !exchange.access().allows_cluster(Operation::ClusterAction) {
+        reject_all(&request, by_id, ErrorCode::TOPIC_AUTHORIZATION_FAILED).send(exchange);
+        return Ok(());
+    }
     let (changed, forgotten) = (positions_of(&request, by_id), forgotten_of(&request, by_id));
     let (id, epoch) = (request.session_id, request.session_epoch);
     let now = exchange.cx.now.mono;
@@ -58,7 +63,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let mode = FetchMode {
         bytes_max: u32::try_from(bytes_max).unwrap_or(0),
         read_committed: request.isolation_level == READ_COMMITTED,
-        follower: follower_of(exchange, &request),
+        follower,
         source: source_of(exchange, &request, frame.version),
     };
     let mut until = now + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
@@ -82,8 +87,16 @@ fn close_subscriptions(exchange: &mut Exchange<'_>) {
     }
 }
 
-fn locate(cx: &Context<'_>, key: &FetchKey) -> Route {
-    let index = PartitionIndex(key.partition);
+/// Authorizes a consumer and finds the owner. A follower is authorized for the whole request.
+fn locate(exchange: &Exchange<'_>, mode: &FetchMode, key: &FetchKey) -> Route {
+    let (cx, access, index) = (&exchange.cx, exchange.access(), PartitionIndex(key.partition));
+    if access.is_enforced() && mode.follower.is_none() {
+        let name = match &key.topic {
+            TopicKey::Name(name) => name,
+            TopicKey::Id(id) => cx.topic_name(*id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?,
+        };
+        access.check(Operation::Read, Resource::Topic, name)?;
+    }
     match &key.topic {
         TopicKey::Name(name) => cx.locate(name, index),
         TopicKey::Id(id) => cx.locate_by_id(*id, index),
@@ -161,9 +174,13 @@ fn error_response(request: FetchRequest, error: &RequestError) -> FetchResponse 
     if error.version >= SESSIONS_FIRST_VERSION {
         return FetchResponse { error_code: error.code, ..Default::default() };
     }
+    reject_all(&request, false, error.code).into_body()
+}
+
+fn reject_all(request: &FetchRequest, by_id: bool, code: ErrorCode) -> Response {
     let mut response = Response::new(NO_SESSION, false);
-    for (key, _) in positions_of(&request, false) {
-        response.add(&key, Fetched::rejected(error.code));
+    for (key, _) in positions_of(request, by_id) {
+        response.add(&key, Fetched::rejected(code));
     }
-    response.into_body()
+    response
 }
