@@ -83,3 +83,17 @@ pub(crate) fn damaged_text(random: &mut Random) -> bool {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damaged_input_is_accepted_or_rejected_without_a_panic() {
+        for target in [damaged_login, damaged_text] {
+            let random = &mut Random::new(1);
+            let accepted = (0..2_000).filter(|_| target(random)).count();
+            assert!((100..1_900).contains(&accepted), "{accepted} were accepted");
+        }
+    }
+}

@@ -172,6 +172,11 @@ impl Broker {
         self.arguments = start_of(program, &self.settings());
     }
 
+    /// Sets an environment variable for its later starts.
+    pub fn set_env(&mut self, name: &str, value: &str) {
+        self.wrapper.extend(["env".into(), format!("{name}={value}").into()]);
+    }
+
     /// Runs `format` with the broker's settings and these options.
     pub fn format(&self, options: &str) -> Finished {
         let command = match self.program {

@@ -17,6 +17,8 @@ pub enum Prerequisite {
     Python,
     /// The command line of librdkafka.
     Kcat,
+    /// MIT's KDC, tools and headers.
+    Kerberos,
     /// The kernel's end of a file system in a process: has the disk that loses its power.
     Fuse,
     /// A folder of mounts for a process and those that it starts: has every disk of the tests.
@@ -29,6 +31,7 @@ pub const ALL: &[Prerequisite] = &[
     Prerequisite::Maven,
     Prerequisite::Python,
     Prerequisite::Kcat,
+    Prerequisite::Kerberos,
     Prerequisite::Fuse,
     Prerequisite::Namespaces,
 ];
@@ -48,6 +51,9 @@ pub fn require(prerequisite: Prerequisite) -> Result<(), String> {
         Prerequisite::Maven => succeeds("mvn", &["--version"]),
         Prerequisite::Python => succeeds("python3", &["-c", "import venv, ensurepip"]),
         Prerequisite::Kcat => succeeds("kcat", &["-V"]),
+        Prerequisite::Kerberos => {
+            succeeds("krb5-config", &["gssapi"]) && File::open("/usr/sbin/kadmin.local").is_ok()
+        }
         Prerequisite::Fuse => File::options().read(true).write(true).open(FUSE_DEVICE).is_ok(),
         Prerequisite::Namespaces => {
             let line = "mount -t tmpfs none /tmp && umount --lazy /tmp && nsenter --version";
@@ -96,6 +102,12 @@ fn how_to_install(prerequisite: Prerequisite) -> String {
         Prerequisite::Maven => ("Maven", "maven", "maven", "maven"),
         Prerequisite::Python => ("Python 3 with venv", "python3-venv", "python3", "python"),
         Prerequisite::Kcat => ("kcat", "kcat", "kcat", "kcat"),
+        Prerequisite::Kerberos => (
+            "MIT Kerberos",
+            "krb5-admin-server libkrb5-dev libclang-dev pkg-config libsasl2-modules-gssapi-mit",
+            "krb5-server krb5-workstation krb5-devel clang-devel cyrus-sasl-gssapi",
+            "krb5",
+        ),
         Prerequisite::Fuse => {
             return format!(
                 "{FUSE_DEVICE} is missing or inaccessible; load it with `modprobe fuse`, \

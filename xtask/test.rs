@@ -216,7 +216,7 @@ fn python(root: &Path) -> Result<(), String> {
 }
 
 fn build(root: &Path) -> Result<(), String> {
-    cargo(root, &["build", "--release", "--bin", "corelane"])
+    cargo(root, &["build", "--release", "--bin", "corelane", "--features", "gssapi"])
 }
 
 /// Runs the tests that mostly wait with more threads, then all others two at a time.

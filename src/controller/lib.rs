@@ -35,7 +35,6 @@ mod scram;
 mod sessions;
 mod tokens;
 mod topics;
-mod unsecured;
 
 #[cfg(test)]
 mod tests;
@@ -66,4 +65,3 @@ pub use scram::alter_scram_credentials;
 pub use sessions::Sessions;
 pub use tokens::{Tokens, may_manage_tokens, remove_expired_tokens};
 pub use topics::{create_topics, delete_topics, repeated};
-pub use unsecured::Unsecured;

@@ -136,7 +136,7 @@ impl Tokens<'_> {
         let access = self.access.quiet();
         let visible = self.image.tokens().values().filter(|token| {
             wanted.as_ref().is_none_or(|wanted| parties(token).any(|it| wanted.contains(it)))
-                && (self.is_party(token)
+                && (self.is_among(parties(token))
                     || access.allows(
                         Operation::Describe,
                         Resource::DelegationToken,
@@ -193,7 +193,9 @@ impl Tokens<'_> {
         let error = match self.key().map(|key| tokens.find(|it| key.matches(&it.token_id, hmac))) {
             Err(error) => error,
             Ok(None) => ErrorCode::DELEGATION_TOKEN_NOT_FOUND,
-            Ok(Some(token)) if !self.is_party(token) => ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH,
+            Ok(Some(token)) if !self.is_among(parties(token).skip(1)) => {
+                ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH
+            }
             Ok(Some(token)) if period_ms < 0 => {
                 return Proposal::new(vec![removal(token)], (ErrorCode::NONE, self.now_ms));
             }
@@ -217,9 +219,9 @@ impl Tokens<'_> {
         key.ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)
     }
 
-    fn is_party(&self, token: &DelegationToken) -> bool {
+    fn is_among<'a>(&self, mut parties: impl Iterator<Item = &'a str>) -> bool {
         let Principal { kind, name, .. } = self.access.principal();
-        parties(token).any(|party| party.split_once(':') == Some((kind, name)))
+        parties.any(|party| party.split_once(':') == Some((kind, name)))
     }
 
     fn requester(&self, principal: &str) -> (Str, Str) {
@@ -248,9 +250,9 @@ impl Tokens<'_> {
     }
 }
 
-/// The owner, the requester and the renewers.
+/// The requester, then those who may renew: the owner and the renewers.
 fn parties(token: &DelegationToken) -> impl Iterator<Item = &str> {
-    [&token.owner, &token.requester].into_iter().chain(&token.renewers).map(|it| &**it)
+    [&token.requester, &token.owner].into_iter().chain(&token.renewers).map(|it| &**it)
 }
 
 fn split(principal: &str) -> (Str, Str) {

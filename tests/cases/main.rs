@@ -34,6 +34,7 @@ mod quorum;
 mod rebuild;
 mod rejection;
 mod replication;
+mod sasl;
 mod separate_roles;
 mod smoke;
 mod soak;

@@ -75,7 +75,7 @@ fn creation_is_checked() {
 #[test]
 fn a_token_is_renewed_up_to_its_lifetime_and_then_rejected_and_removed() {
     let mut cluster = Cluster::new("key");
-    let CreateDelegationTokenResponse { hmac, token_id, .. } = cluster.create("ann", "User:bob");
+    let CreateDelegationTokenResponse { hmac, token_id, .. } = cluster.create("admin", "User:bob");
     let request = RenewDelegationTokenRequest { hmac, renew_period_ms: 999, ..Default::default() };
     for (user, now_ms, expected) in [
         ("admin", 0, (ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH, -1)),

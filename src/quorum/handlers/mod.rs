@@ -137,6 +137,15 @@ impl Handlers {
             };
             return handle(&mut cx, frame);
         }
+        if matches!(handler, Handler::WriteTokens(_))
+            && !controller::may_manage_tokens(&caller.principal)
+        {
+            return api.error_response(
+                frame,
+                ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED,
+                None,
+            );
+        }
         let message = match driver.remote_leader() {
             Some(leader) => format!("This controller is a standby; node {leader} is active."),
             None => "The metadata quorum has no known leader.".to_owned(),
@@ -202,9 +211,12 @@ fn dispatch(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> Result<Outcome, 
             | Handler::Read(handle)
             | Handler::WriteAcls { disabled: handle, .. },
         ) => handle(&mut cx.local(), frame).map(Proposal::nothing).map(Outcome::Proposal),
-        (_, Handler::Write(handle) | Handler::WriteOrNode { write: handle, .. }) => {
-            handle(cx, frame).map(Outcome::Proposal)
-        }
+        (
+            _,
+            Handler::Write(handle)
+            | Handler::WriteTokens(handle)
+            | Handler::WriteOrNode { write: handle, .. },
+        ) => handle(cx, frame).map(Outcome::Proposal),
         (api, Handler::Raft(codec)) if api.is_forwarded() => {
             // Reject a malformed request here, where the error cannot close a broker's connection.
             let _ = (codec.decode_request)(frame)?;

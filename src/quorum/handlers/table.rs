@@ -1,25 +1,24 @@
 //! The controller's API table: one descriptor and one handler per API.
 
 use acl::Access;
-use base::Random;
+use base::{Random, Uuid};
 use bytes::Bytes;
 use controller::{
     AclRequest, ApiError, MutationQuota, OwnConfig, Params, PerResource, Proposal, QuorumVersion,
-    Route, Unsecured,
+    Route, Tokens,
 };
 use metadata::{Answerer, Image, ResourceType};
 use network::{ApiDescriptor, apis};
 use protocol::{
-    ApiVersionsRequest, CreateAclsRequest, CreateDelegationTokenRequest, DeleteAclsRequest,
-    DescribeAclsRequest, ErrorCode, ExpireDelegationTokenRequest, IncrementalAlterConfigsRequest,
-    RenewDelegationTokenRequest, Request, RequestFrame, encode_response,
+    ApiVersionsRequest, CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, ErrorCode,
+    IncrementalAlterConfigsRequest, Request, RequestFrame, encode_response,
 };
 
 use super::context::{LocalContext, WriteContext};
 use super::describe;
 use crate::raft_driver::wire::{self, Codec};
 use crate::request::{ResponseFrame, codec_error, decode, encode};
-use Handler::{Envelope, Node, Raft, Read, Write, WriteAcls, WriteOrNode};
+use Handler::{Envelope, Node, Raft, Read, Write, WriteAcls, WriteOrNode, WriteTokens};
 
 type Entry = (&'static ApiDescriptor, Handler);
 type LocalFn = fn(&mut LocalContext<'_>, &RequestFrame) -> ResponseFrame;
@@ -39,6 +38,8 @@ pub(super) enum Handler {
     WriteOrNode { write: WriteFn, node: LocalFn, is_for_node: fn(&RequestFrame) -> bool },
     /// `Write` on a node with an authorizer, otherwise `Read`.
     WriteAcls { write: WriteFn, disabled: LocalFn },
+    /// `Write`, but a standby also rejects a client that may not manage delegation tokens.
+    WriteTokens(WriteFn),
     /// Goes to the raft replica.
     Raft(Codec),
     /// Contains another request for the active controller.
@@ -97,9 +98,21 @@ pub(super) static APIS: &[Entry] = &[
             })
         }),
     ),
-    (&apis::CREATE_DELEGATION_TOKEN, Read(security_disabled::<CreateDelegationTokenRequest>)),
-    (&apis::RENEW_DELEGATION_TOKEN, Read(security_disabled::<RenewDelegationTokenRequest>)),
-    (&apis::EXPIRE_DELEGATION_TOKEN, Read(security_disabled::<ExpireDelegationTokenRequest>)),
+    (
+        &apis::CREATE_DELEGATION_TOKEN,
+        WriteTokens(|cx, frame| {
+            let id = Uuid::random(cx.random);
+            write(frame, |request| tokens(cx, frame).create(id, request))
+        }),
+    ),
+    (
+        &apis::RENEW_DELEGATION_TOKEN,
+        WriteTokens(|cx, frame| write(frame, |request| tokens(cx, frame).renew(request))),
+    ),
+    (
+        &apis::EXPIRE_DELEGATION_TOKEN,
+        WriteTokens(|cx, frame| write(frame, |request| tokens(cx, frame).expire(request))),
+    ),
     (
         &apis::ELECT_LEADERS,
         Write(|cx, frame| {
@@ -270,13 +283,14 @@ fn decode_acls<R: AclRequest>(frame: &RequestFrame) -> Result<R, String> {
     Ok(request)
 }
 
-/// Rejects an API that needs an authorizer or SASL.
-fn security_disabled<R: Unsecured>(
-    _: &mut LocalContext<'_>,
-    frame: &RequestFrame,
-) -> ResponseFrame {
-    let response = decode::<R>(frame)?.answer(frame.version);
-    encode::<R>(frame, &response.map_err(|error| codec_error::<R>(frame, error))?)
+fn tokens<'a>(cx: &'a WriteContext<'_>, frame: &RequestFrame) -> Tokens<'a> {
+    Tokens {
+        config: &cx.params.config,
+        image: cx.image(),
+        access: cx.access(),
+        now_ms: cx.now.wall_ms,
+        version: frame.version,
+    }
 }
 
 fn names_only_loggers(frame: &RequestFrame) -> bool {

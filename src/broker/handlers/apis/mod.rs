@@ -10,6 +10,7 @@ mod delete_records;
 mod describe_acls;
 mod describe_cluster;
 mod describe_configs;
+mod describe_delegation_token;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_topic_partitions;
@@ -29,7 +30,6 @@ mod offset_for_leader_epoch;
 mod produce;
 mod transactions;
 mod txn_offset_commit;
-mod unsecured;
 mod write_txn_markers;
 
 use network::ApiDescriptor;
@@ -61,6 +61,7 @@ static APIS: &[Api] = &[
     describe_acls::API,
     describe_cluster::API,
     describe_configs::API,
+    describe_delegation_token::API,
     describe_log_dirs::API,
     describe_producers::API,
     describe_topic_partitions::API,
@@ -85,11 +86,7 @@ static APIS: &[Api] = &[
     list_transactions::API,
     metadata::API,
     offset_for_leader_epoch::API,
-    unsecured::CREATE_TOKEN,
     txn_offset_commit::API,
-    unsecured::DESCRIBE_TOKEN,
-    unsecured::EXPIRE_TOKEN,
-    unsecured::RENEW_TOKEN,
     write_txn_markers::API,
 ];
 
