@@ -33,6 +33,13 @@ impl Cluster {
     /// # Panics
     /// When one of them doesn't come up; its log is shown.
     pub fn start_combined(count: i32, settings: &[(&str, &str)]) -> Cluster {
+        let mut cluster = Cluster::prepare_combined(count, settings);
+        cluster.start_all();
+        cluster
+    }
+
+    /// Writes the settings of such nodes, without formatting or starting them.
+    pub fn prepare_combined(count: i32, settings: &[(&str, &str)]) -> Cluster {
         let ports: Vec<_> = (1..=count).map(|id| (id, (free_port(), free_port()))).collect();
         let voters = ports.iter().map(|(id, (_, port))| format!("{id}@127.0.0.1:{port}"));
         let voters = voters.collect::<Vec<_>>().join(",");
@@ -40,9 +47,7 @@ impl Cluster {
             let own = [("node.id", &*id.to_string()), ("controller.quorum.voters", &voters)];
             (id, Broker::prepare_at(ports, &[&own, settings].concat()))
         };
-        let mut cluster = Cluster { nodes: ports.into_iter().map(node).collect() };
-        cluster.start_all();
-        cluster
+        Cluster { nodes: ports.into_iter().map(node).collect() }
     }
 
     /// Formats and starts the nodes of a cluster that was only prepared.

@@ -12,15 +12,17 @@
 #![allow(clippy::print_stderr, reason = "what a failed test shows")]
 
 mod broker;
+mod certificates;
 mod cluster;
 mod process;
 mod tools;
 pub mod wire;
 
 pub use broker::{Broker, CLUSTER_ID, Target, corelane, free_port, free_ports, target};
+pub use certificates::{Certificates, STORE_PASSWORD};
 pub use cluster::{Cluster, segments};
 pub use process::{Finished, PAUSE, Running, TIME_MAX, allow_open_files, await_that, signal};
-pub use tools::{compiled, kcat, python, quick_java};
+pub use tools::{compiled, kcat, python, quick_java, tool_at};
 
 /// Whether each line of `text` fits the line of `expected` in its place; `*` stands for any
 /// characters. Empty lines at the end don't count.

@@ -58,6 +58,14 @@ impl Broker {
     }
 }
 
+/// The command of one of Kafka's tools, with the address of this local port in place of `{}`.
+pub fn tool_at(line: &str, port: u16) -> Command {
+    let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
+    let mut command = jvm::tool(name, &[]);
+    command.args(arguments.replace("{}", &format!("127.0.0.1:{port}")).split_whitespace());
+    command
+}
+
 /// The command for a class of our own, compiled from `tests/java`.
 ///
 /// # Panics

@@ -19,6 +19,8 @@ pub enum Prerequisite {
     Kcat,
     /// MIT's KDC, tools and headers.
     Kerberos,
+    /// Makes the certificates of the TLS tests.
+    OpenSsl,
     /// The kernel's end of a file system in a process: has the disk that loses its power.
     Fuse,
     /// A folder of mounts for a process and those that it starts: has every disk of the tests.
@@ -32,6 +34,7 @@ pub const ALL: &[Prerequisite] = &[
     Prerequisite::Python,
     Prerequisite::Kcat,
     Prerequisite::Kerberos,
+    Prerequisite::OpenSsl,
     Prerequisite::Fuse,
     Prerequisite::Namespaces,
 ];
@@ -54,6 +57,7 @@ pub fn require(prerequisite: Prerequisite) -> Result<(), String> {
         Prerequisite::Kerberos => {
             succeeds("krb5-config", &["gssapi"]) && File::open("/usr/sbin/kadmin.local").is_ok()
         }
+        Prerequisite::OpenSsl => succeeds("openssl", &["version"]),
         Prerequisite::Fuse => File::options().read(true).write(true).open(FUSE_DEVICE).is_ok(),
         Prerequisite::Namespaces => {
             let line = "mount -t tmpfs none /tmp && umount --lazy /tmp && nsenter --version";
@@ -108,6 +112,7 @@ fn how_to_install(prerequisite: Prerequisite) -> String {
             "krb5-server krb5-workstation krb5-devel clang-devel cyrus-sasl-gssapi",
             "krb5",
         ),
+        Prerequisite::OpenSsl => ("OpenSSL", "openssl", "openssl", "openssl"),
         Prerequisite::Fuse => {
             return format!(
                 "{FUSE_DEVICE} is missing or inaccessible; load it with `modprobe fuse`, \

@@ -16,6 +16,8 @@ pub(crate) enum Stage {
     Accepted,
     /// This side opens it; the token is that of the effect.
     Connecting(Token),
+    /// This side has opened it and awaits the end of the TLS handshake.
+    Securing(Token),
     /// It is read and written.
     Open,
     /// It closes when everything has been sent, and is not read any more.
@@ -81,7 +83,7 @@ impl Connection {
 
     /// Whether it is to be received from now.
     pub(crate) fn wants_to_receive(&self) -> bool {
-        self.stage == Stage::Open && self.readable && !self.paused
+        matches!(self.stage, Stage::Open | Stage::Securing(_)) && self.readable && !self.paused
     }
 
     /// Whether everything that was to be sent has left.

@@ -178,6 +178,7 @@ impl<M: Send + 'static> Core<M> {
         let mut tools =
             network::Tools { ring: &mut self.ring, next: &mut self.next, now: now.mono };
         self.network.connect_to_found(&mut tools);
+        self.network.poll_tls(&mut tools);
         let mut handed_over = std::mem::take(&mut self.handed_over);
         self.links.take_incoming(&mut self.next, &mut handed_over);
         for given in handed_over.drain(..) {
@@ -298,7 +299,8 @@ impl<M: Send + 'static> Core<M> {
                     let place = links.place(to);
                     let Some(connection) = network.release(seat, socket) else { continue };
                     let (socket, peer) = (connection.socket, connection.peer);
-                    let given = HandedOver { seat: place.seat, socket, listener, peer };
+                    let transport = connection.transport;
+                    let given = HandedOver { seat: place.seat, socket, listener, peer, transport };
                     links.hand_over(place.thread, Transfer::Accepted(given), &mut self.handed_over);
                 }
                 SocketEffect::Move { socket, to, state } => {

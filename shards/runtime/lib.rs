@@ -5,8 +5,8 @@
 //! effects that this crate performs, each in the way that was measured to be the cheapest: what
 //! the page cache has is read, appended and sent inline, the disk is waited for in the ring.
 //!
-//! Depends on: `api`, `base`, `uring` (the kernel), `mesh` (between cores). Deliberately absent:
-//! any decision, anything of Kafka, and `unsafe`.
+//! Depends on: `api`, `base`, `uring` (the kernel), `mesh` (between cores), `tls`. Deliberately
+//! absent: any decision, anything of Kafka, and `unsafe`.
 
 mod affinity;
 mod clock;
@@ -14,6 +14,7 @@ mod connection;
 mod core;
 mod counters;
 mod files;
+mod handshake;
 mod links;
 mod lookups;
 mod network;
@@ -23,11 +24,14 @@ mod sending;
 mod settings;
 mod shared;
 mod spin;
+mod tls_offload;
+mod tls_stream;
+mod tls_workers;
 mod transport;
 
 pub use counters::{Counters, CountersSnapshot};
 pub use node::{MachineFactory, Node, NodeSpec, ThreadSpec, cores, run};
-pub use settings::{Settings, TransportChoice};
+pub use settings::Settings;
 pub use shared::RunError;
 pub use spin::Spin;
-pub use transport::{BadTransport, Transform};
+pub use tls_workers::TlsWorkers;

@@ -12,6 +12,7 @@ use uring::Socket;
 use crate::connection::Connection;
 use crate::purpose::Seat;
 use crate::settings::Settings;
+use crate::transport::Transport;
 
 /// Connections under way from one core to another; more wait on the side that hands them over.
 const HAND_OVER_SLOTS: usize = 32;
@@ -48,6 +49,7 @@ pub(crate) struct HandedOver {
     pub(crate) socket: Arc<Socket>,
     pub(crate) listener: u16,
     pub(crate) peer: SocketAddr,
+    pub(crate) transport: Transport,
 }
 
 /// The way from one machine to another.

@@ -11,6 +11,7 @@ use base::HostPort;
 use uring::Bell;
 
 use crate::purpose::Seat;
+use crate::transport::Transport;
 
 /// Searches of one core at once.
 const LOOKUPS_MAX: usize = 64;
@@ -21,6 +22,7 @@ pub(crate) struct Wanted {
     pub(crate) seat: Seat,
     pub(crate) token: Token,
     pub(crate) to: HostPort,
+    pub(crate) transport: Transport,
 }
 
 /// What the operating system says: addresses, at least one.

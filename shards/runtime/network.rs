@@ -1,5 +1,7 @@
 //! The sockets of one core.
 
+mod securing;
+
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
@@ -21,6 +23,8 @@ use crate::lookups::{Lookups, Wanted};
 use crate::purpose::{Next, Purpose, Seat};
 use crate::sending::{Budget, Pending, Source, Stopped};
 use crate::settings::Settings;
+use crate::tls_offload::TlsOffload;
+use crate::tls_stream::{Receipt, TlsBuffers};
 use crate::transport::Transport;
 
 /// How long accepting pauses when the kernel cannot, as when no file descriptor is left.
@@ -33,6 +37,7 @@ struct Listening {
     seat: Seat,
     token: Token,
     listener: Arc<Listener>,
+    tls: Option<Arc<str>>,
     /// There while it accepts.
     accept: Option<OperationId>,
     /// When it tries again, if it could not.
@@ -51,6 +56,8 @@ pub(crate) struct Network {
     lookups: Lookups,
     /// Lookups that no connection follows.
     resolutions: Lookups,
+    tls: TlsOffload,
+    tls_buffers: TlsBuffers,
     chunks: ChunkPool,
     to_receive: VecDeque<(Seat, SocketId)>,
     to_send: VecDeque<(Seat, SocketId)>,
@@ -84,6 +91,8 @@ impl Network {
             connections: (0..seats).map(|_| Slab::new(limit)).collect(),
             listening: Vec::new(),
             listeners_so_far: 0,
+            tls: TlsOffload::new(settings, Arc::clone(&bell)),
+            tls_buffers: TlsBuffers::default(),
             resolutions: Lookups::new(Arc::clone(&bell)),
             lookups: Lookups::new(bell),
             chunks: ChunkPool::new(settings.receive_chunk_bytes, settings.receive_bytes_max),
@@ -105,7 +114,12 @@ impl Network {
     pub(crate) fn look_again_at(&self) -> Instant {
         let paused = self.listening.iter().filter_map(|listening| listening.paused_until).min();
         let reopen = self.to_reopen.front().map(|(at, ..)| *at);
-        paused.into_iter().chain(reopen).min().unwrap_or(Instant::FAR_FUTURE)
+        paused
+            .into_iter()
+            .chain(reopen)
+            .chain(self.tls.next_deadline())
+            .min()
+            .unwrap_or(Instant::FAR_FUTURE)
     }
 
     /// Performs an effect of the machine at `seat`, but for handing over, which crosses cores.
@@ -117,8 +131,8 @@ impl Network {
         tools: &mut Tools<'_, M>,
     ) {
         match effect {
-            SocketEffect::Listen { token, address, backlog, .. } => {
-                let result = self.listen(seat, token, address, backlog, tools);
+            SocketEffect::Listen { token, address, backlog, tls } => {
+                let result = self.listen(seat, token, address, backlog, tls, tools);
                 tools.next.push((seat, Event::Listening { token, result }));
             }
             SocketEffect::StopListening { token } => {
@@ -127,16 +141,23 @@ impl Network {
             SocketEffect::HandOver { .. } | SocketEffect::Move { .. } => {
                 unreachable!("the core hands connections over itself")
             }
-            SocketEffect::Connect { token, to, .. } => match to.host.parse() {
-                Ok(ip) => self.connect(seat, token, vec![SocketAddr::new(ip, to.port)], tools),
-                Err(_) => self.lookups.start(Wanted { seat, token, to }),
-            },
-            SocketEffect::ConfigureTls { token, .. } => {
-                let result = Err("TLS is not supported".to_owned());
-                tools.next.push((seat, Event::TlsConfigured { token, result }));
+            SocketEffect::Connect { token, to, tls } => {
+                let transport = Transport::new(tls, Some(Arc::clone(&to.host)));
+                match to.host.parse().map(|ip| SocketAddr::new(ip, to.port)) {
+                    Ok(address) => self.connect(seat, token, vec![address], transport, tools),
+                    Err(_) => self.lookups.start(Wanted { seat, token, to, transport }),
+                }
+            }
+            SocketEffect::ConfigureTls { token, update } => {
+                self.tls.submit_update(seat, token, update)
             }
             SocketEffect::Resolve { token, name } => {
-                self.resolutions.start(Wanted { seat, token, to: name });
+                self.resolutions.start(Wanted {
+                    seat,
+                    token,
+                    to: name,
+                    transport: Transport::Plain,
+                });
             }
             SocketEffect::Send { socket, parts } => self.queue(seat, socket, parts, files, tools),
             SocketEffect::Close { socket, flush } => self.close(seat, socket, flush, tools),
@@ -164,6 +185,7 @@ impl Network {
         token: Token,
         address: SocketAddr,
         backlog: i32,
+        tls: Option<Arc<str>>,
         tools: &mut Tools<'_, M>,
     ) -> Result<SocketAddr, IoError> {
         let refused = |error: io::Error| io_error("listen on", address, &error);
@@ -178,6 +200,7 @@ impl Network {
             seat,
             token,
             listener,
+            tls,
             accept,
             paused_until: None,
             pause_is_told: false,
@@ -206,6 +229,7 @@ impl Network {
             return; // It was stopped meanwhile; the connection is dropped.
         };
         let (seat, token) = (listening.seat, listening.token);
+        let transport = Transport::new(listening.tls.clone(), None);
         if !completion.more {
             listening.accept = None;
             listening.paused_until = Some(tools.now);
@@ -221,18 +245,22 @@ impl Network {
             }
         }
         if let Some(descriptor) = completion.accepted
-            && let Some((socket, peer)) = self.adopt(seat, descriptor)
+            && let Some((socket, peer)) = self.adopt(seat, descriptor, transport)
         {
             tools.next.push((seat, Event::Accepted { token, socket, peer }));
         }
     }
 
     /// Takes an accepted descriptor; `None` if the peer is gone already, or there are too many.
-    fn adopt(&mut self, seat: Seat, descriptor: OwnedFd) -> Option<(SocketId, SocketAddr)> {
+    fn adopt(
+        &mut self,
+        seat: Seat,
+        descriptor: OwnedFd,
+        transport: Transport,
+    ) -> Option<(SocketId, SocketAddr)> {
         let socket = Socket::accepted(descriptor).ok()?;
         let peer = socket.peer().ok()?;
-        let connection =
-            Connection::new(Arc::new(socket), peer, Stage::Accepted, Transport::new(None));
+        let connection = Connection::new(Arc::new(socket), peer, Stage::Accepted, transport);
         let socket = self.insert(seat, connection)?;
         self.counters.accepted.add(1);
         Some((socket, peer))
@@ -271,11 +299,14 @@ impl Network {
 
     /// Takes a connection that was handed to the machine at its seat: it is read from now on.
     pub(crate) fn take_over<M>(&mut self, given: HandedOver, tools: &mut Tools<'_, M>) {
-        let HandedOver { seat, socket, listener, peer } = given;
-        let transport = Transport::new(self.settings.transport.make(listener));
+        let HandedOver { seat, socket, listener, peer, transport } = given;
+        let is_handshaking = transport.is_handshaking();
         let connection = Connection::new(socket, peer, Stage::Open, transport);
         if let Some(socket) = self.insert(seat, connection) {
             tools.next.push((seat, Event::Opened { socket, listener, peer }));
+            if is_handshaking {
+                self.tls.set_deadline(tools.now, seat, socket);
+            }
             self.watch(seat, socket, tools.ring);
         }
     }
@@ -328,9 +359,9 @@ impl Network {
             let result = found.map_err(|error| io_error("resolve", &wanted.to.host, &error));
             tools.next.push((wanted.seat, Event::Resolved { token: wanted.token, result }));
         }
-        while let Some((Wanted { seat, token, to }, found)) = self.lookups.next() {
+        while let Some((Wanted { seat, token, to, transport }, found)) = self.lookups.next() {
             match found {
-                Ok(addresses) => self.connect(seat, token, addresses, tools),
+                Ok(addresses) => self.connect(seat, token, addresses, transport, tools),
                 Err(error) => {
                     let result = Err(io_error("resolve", to, &error));
                     tools.next.push((seat, Event::Connected { token, result }));
@@ -346,6 +377,7 @@ impl Network {
         seat: Seat,
         token: Token,
         mut addresses: Vec<SocketAddr>,
+        transport: Transport,
         tools: &mut Tools<'_, M>,
     ) {
         let address = addresses.remove(0);
@@ -353,7 +385,7 @@ impl Network {
             .map(|socket| {
                 let stage = Stage::Connecting(token);
                 let socket = Arc::new(socket);
-                let connection = Connection::new(socket, address, stage, Transport::new(None));
+                let connection = Connection::new(socket, address, stage, Transport::Plain);
                 Connection { others: std::mem::take(&mut addresses), ..connection }
             })
             .map_err(|error| io_error("connect to", address, &error));
@@ -372,10 +404,13 @@ impl Network {
                 let operation = Operation::AwaitWritable(socket);
                 let wait = tools.ring.start(operation, Purpose::Writable(seat, id));
                 if let Some(connection) = self.connection(seat, id) {
+                    connection.transport = transport;
                     connection.sending = Sending::Blocked(wait);
                 }
             }
-            Err(_) if !addresses.is_empty() => self.connect(seat, token, addresses, tools),
+            Err(_) if !addresses.is_empty() => {
+                self.connect(seat, token, addresses, transport, tools)
+            }
             Err(error) => {
                 tools.next.push((seat, Event::Connected { token, result: Err(error) }));
             }
@@ -430,12 +465,22 @@ impl Network {
         reason: CloseReason,
         tools: &mut Tools<'_, M>,
     ) {
-        let Some(connection) = self.detach(seat, socket, tools.ring) else { return };
+        let Some(mut connection) = self.detach(seat, socket, tools.ring) else { return };
+        if let Transport::Tls(_, stream) = &mut connection.transport
+            && !matches!(reason, CloseReason::Failed(_))
+        {
+            stream.close(&connection.socket);
+        }
         connection.socket.shut_down();
         match connection.stage {
             Stage::Open | Stage::Flushing => {
                 self.counters.closed.add(1);
                 tools.next.push((seat, Event::Closed { socket, reason }));
+            }
+            Stage::Securing(token) => {
+                if let CloseReason::Failed(error) = reason {
+                    tools.next.push((seat, Event::Connected { token, result: Err(error) }));
+                }
             }
             Stage::Accepted | Stage::Connecting(_) => {}
         }
@@ -449,7 +494,12 @@ impl Network {
         error: &io::Error,
         tools: &mut Tools<'_, M>,
     ) {
-        let Some(connection) = self.connection(seat, socket) else { return };
+        let Some(connection) = self.connections[usize::from(seat)].get(socket.0) else { return };
+        if let Some(listener) = connection.transport.tls_listener()
+            && (connection.transport.is_handshaking() || error.kind() == io::ErrorKind::InvalidData)
+        {
+            self.tls.log_failure(tools.now, listener, connection.peer, error);
+        }
         let mut told = io_error(action, connection.peer, error);
         if told.kind == IoErrorKind::NotFound {
             told.kind = IoErrorKind::Other;
@@ -518,34 +568,36 @@ impl Network {
             return None;
         }
         let window = window(seat, socket).max(1);
-        let (wanted, received) = if let Some(room) = self.chunks.room() {
-            let wanted = window.min(room.capacity());
-            (wanted, connection.socket.receive_up_to(room, wanted).map(|_| room.split().freeze()))
-        } else {
+        let room = self.chunks.room();
+        if room.is_none() {
             self.counters.receive_budget_reached.add(1);
-            let wanted = window.min(self.settings.receive_chunk_bytes);
-            self.scratch.clear();
-            self.scratch.reserve(wanted);
-            let received = connection.socket.receive_up_to(&mut self.scratch, wanted);
-            (wanted, received.map(|_| Bytes::copy_from_slice(&self.scratch)))
+        }
+        let receipt = match &mut connection.transport {
+            Transport::Plain => {
+                let window = window.min(self.settings.receive_chunk_bytes);
+                receive_plain(&connection.socket, window, room, &mut self.scratch)
+            }
+            Transport::Tls(_, stream) => {
+                stream.receive(&connection.socket, window, room, &mut self.tls_buffers)
+            }
+            Transport::Handshaking(..) => {
+                self.continue_handshake(seat, socket);
+                return None;
+            }
         };
-        match received {
-            Ok(bytes) if bytes.is_empty() => self.end(seat, socket, CloseReason::PeerClosed, tools),
-            Ok(bytes) => {
+        match receipt {
+            Ok(Receipt { bytes, wire_bytes, is_full, is_last }) => {
                 // A receive that filled less than its room took everything: what comes later is a
                 // new edge. The end of the stream that came before is not.
-                connection.readable = bytes.len() == wanted || connection.ended;
-                self.counters.received_bytes.add(bytes.len() as u64);
-                let opened = connection.transport.open(bytes);
-                self.list_to_receive(seat, socket);
-                match opened {
-                    Ok(bytes) if bytes.is_empty() => {}
-                    Ok(bytes) => return Some((seat, Event::Received { socket, bytes })),
-                    Err(error) => {
-                        let error = io::Error::new(io::ErrorKind::InvalidData, error);
-                        self.fail(seat, socket, "read from", &error, tools);
-                    }
+                connection.readable = is_full || connection.ended;
+                self.counters.received_bytes.add(wire_bytes as u64);
+                if is_last {
+                    self.end(seat, socket, CloseReason::PeerClosed, tools);
+                } else if !connection.transport.is_drained() {
+                    self.list_to_send(seat, socket);
                 }
+                self.list_to_receive(seat, socket);
+                return (!bytes.is_empty()).then(|| (seat, Event::Received { socket, bytes }));
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => connection.readable = false,
             Err(error) => self.fail(seat, socket, "read from", &error, tools),
@@ -574,9 +626,16 @@ impl Network {
             return self.fail(seat, socket, "write to", error, tools);
         }
         let Stage::Connecting(token) = connection.stage else {
+            self.continue_handshake(seat, socket);
             return self.list_to_send(seat, socket);
         };
         match connection.socket.connect_result() {
+            Ok(()) if connection.transport.is_handshaking() => {
+                connection.stage = Stage::Securing(token);
+                self.tls.set_deadline(tools.now, seat, socket);
+                self.continue_handshake(seat, socket);
+                self.watch(seat, socket, tools.ring);
+            }
             Ok(()) => {
                 connection.stage = Stage::Open;
                 tools.next.push((seat, Event::Connected { token, result: Ok(socket) }));
@@ -585,11 +644,12 @@ impl Network {
             Err(error) => {
                 let error = io_error("connect to", connection.peer, &error);
                 let others = std::mem::take(&mut connection.others);
+                let transport = std::mem::take(&mut connection.transport);
                 self.end(seat, socket, CloseReason::Asked, tools);
                 if others.is_empty() {
                     tools.next.push((seat, Event::Connected { token, result: Err(error) }));
                 } else {
-                    self.connect(seat, token, others, tools);
+                    self.connect(seat, token, others, transport, tools);
                 }
             }
         }
@@ -605,10 +665,8 @@ impl Network {
         let Some(connection) = self.connection(seat, socket) else { return };
         connection.sending = Sending::Ready;
         let buffer = completion.buffer.unwrap_or_default();
-        let read = completion.result.and_then(|_| {
-            let transport = &mut connection.transport;
-            connection.queue.warmed(transport, buffer)
-        });
+        let read =
+            completion.result.and_then(|_| connection.queue.warmed(&connection.transport, buffer));
         match read {
             Ok(()) => self.list_to_send(seat, socket),
             Err(error) => self.fail(seat, socket, "read a file for", &error, tools),
@@ -653,8 +711,12 @@ impl Network {
         }
         let (counters, now) = (&*self.counters, tools.now);
         let mut budget = Budget { file_bytes, sent_bytes: 0, counters, files, now };
-        let result =
-            connection.queue.send(&connection.socket, &mut connection.transport, &mut budget);
+        let result = connection.queue.send(
+            &connection.socket,
+            &mut connection.transport,
+            &mut self.tls_buffers,
+            &mut budget,
+        );
         let used = file_bytes - budget.file_bytes;
         if budget.sent_bytes > 0 {
             tools.next.push((seat, Event::Sent { socket, bytes: budget.sent_bytes }));
@@ -706,6 +768,27 @@ impl Network {
             self.end(seat, SocketId(token), CloseReason::Asked, tools);
         }
     }
+}
+
+/// Receives into `room`, or without one through `scratch`.
+fn receive_plain(
+    socket: &Socket,
+    window: usize,
+    room: Option<&mut BytesMut>,
+    scratch: &mut BytesMut,
+) -> io::Result<Receipt> {
+    let wanted = room.as_ref().map_or(window, |room| window.min(room.capacity()));
+    let bytes = if let Some(room) = room {
+        socket.receive_up_to(room, wanted)?;
+        room.split().freeze()
+    } else {
+        scratch.clear();
+        scratch.reserve(wanted);
+        socket.receive_up_to(scratch, wanted)?;
+        Bytes::copy_from_slice(scratch)
+    };
+    let wire_bytes = bytes.len();
+    Ok(Receipt { bytes, wire_bytes, is_full: wire_bytes == wanted, is_last: wire_bytes == 0 })
 }
 
 fn advice(error: &io::Error) -> &'static str {

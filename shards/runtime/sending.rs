@@ -10,15 +10,18 @@ use uring::{OpenFile, Operation, Residency, Socket};
 
 use crate::counters::Counters;
 use crate::files::Files;
-use crate::transport::{Transforming, Transport};
+use crate::tls_stream::{BATCH_BYTES, Batch, RECORD_BYTES, TlsBuffers, TlsStream};
+use crate::transport::Transport;
 
 /// How far ahead the page cache is asked about at once.
 const RESIDENT_WINDOW_BYTES: u64 = 1 << 20;
-/// How much of a file a ring read warms, or a transforming transport reads, at once.
+/// How much of a file a ring read warms at once.
 const READ_BYTES_MAX: usize = 128 << 10;
 /// How far ahead of the next byte the disk is asked to read, once something was not in the page
 /// cache: what keeps it busy, and no more, since others' requests wait behind these.
 const AHEAD_BYTES: u64 = 2 << 20;
+/// What a TLS connection may encrypt at once. The rest waits for a share of a turn, as files do.
+const IMMEDIATE_TLS_BYTES: usize = 2 * RECORD_BYTES;
 
 /// One part of what is to be sent.
 pub(crate) enum Pending {
@@ -65,7 +68,7 @@ pub(crate) enum Stopped {
     Empty,
     /// The kernel takes no more now.
     Blocked,
-    /// The next part is a file, and this turn has no bytes left for files.
+    /// This turn has no bytes left for files and encryption.
     FileTurn,
     /// The next part is a file, and the process has no descriptor left to open it.
     NoDescriptor,
@@ -107,12 +110,18 @@ impl SendQueue {
         &mut self,
         socket: &Socket,
         transport: &mut Transport,
+        buffers: &mut TlsBuffers,
         budget: &mut Budget<'_>,
     ) -> io::Result<Stopped> {
         match transport {
             Transport::Plain => self.send_plain(socket, budget),
-            Transport::Transforming(transforming) => {
-                self.send_transformed(socket, transforming, budget)
+            Transport::Handshaking(..) => Ok(Stopped::Empty),
+            Transport::Tls(_, stream) => {
+                let stopped = self.send_tls(socket, stream, buffers, budget);
+                let sent = stream.take_sent_bytes() as u64;
+                budget.sent_bytes += sent;
+                budget.counters.sent_bytes.add(sent);
+                stopped
             }
         }
     }
@@ -217,7 +226,7 @@ impl SendQueue {
     ///
     /// # Errors
     /// The file has fewer bytes than it was said to have.
-    pub(crate) fn warmed(&mut self, transport: &mut Transport, buffer: BytesMut) -> io::Result<()> {
+    pub(crate) fn warmed(&mut self, transport: &Transport, buffer: BytesMut) -> io::Result<()> {
         let Some(Pending::File { position, .. }) = self.parts.front() else { return Ok(()) };
         if buffer.is_empty() {
             return Err(shrunk());
@@ -226,90 +235,88 @@ impl SendQueue {
             // Once it was read it is sent without a further look: if memory is so short that it is
             // gone again, then sending waits for the disk, but goes on.
             Transport::Plain => self.resident_until = *position + buffer.len() as u64,
-            Transport::Transforming(transforming) => self.seal_file(transforming, &buffer),
+            Transport::Handshaking(..) | Transport::Tls(..) => {
+                self.advance(buffer.len());
+                self.parts.push_front(Pending::Bytes(buffer.freeze()));
+            }
         }
         Ok(())
     }
 
-    fn send_transformed(
+    fn send_tls(
         &mut self,
         socket: &Socket,
-        transforming: &mut Transforming,
+        stream: &mut TlsStream,
+        buffers: &mut TlsBuffers,
         budget: &mut Budget<'_>,
     ) -> io::Result<Stopped> {
-        loop {
-            if transforming.sealed.is_empty()
-                && let Some(stopped) = self.seal_next(transforming, budget)?
-            {
-                return Ok(stopped);
-            }
-            let taken = match socket.send(std::iter::once(&transforming.sealed[..])) {
-                Ok(taken) => taken,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    return Ok(Stopped::Blocked);
-                }
-                Err(error) => return Err(error),
-            };
-            budget.counters.sent_bytes.add(taken as u64);
-            transforming.sealed.advance(taken);
-            if !transforming.sealed.is_empty() {
+        if !stream.flush(socket)? {
+            return Ok(Stopped::Blocked);
+        }
+        while !self.parts.is_empty() {
+            let mut batch = stream.batch(buffers);
+            let stopped = self.fill(&mut batch, budget)?;
+            if !batch.send(socket)? {
                 return Ok(Stopped::Blocked);
             }
-            budget.sent_bytes += std::mem::take(&mut transforming.plain_bytes);
+            if let Some(stopped) = stopped {
+                return Ok(stopped);
+            }
         }
+        Ok(Stopped::Empty)
     }
 
-    /// Seals what comes next.
-    fn seal_next(
+    /// Moves parts into a batch. Returns why no further batch can follow now, if so.
+    fn fill(
         &mut self,
-        transforming: &mut Transforming,
+        batch: &mut Batch<'_>,
         budget: &mut Budget<'_>,
     ) -> io::Result<Option<Stopped>> {
-        match self.parts.front_mut() {
-            None => Ok(Some(Stopped::Empty)),
-            Some(Pending::Bytes(bytes)) => {
-                let plain = bytes.split_to(bytes.len().min(READ_BYTES_MAX));
-                if bytes.is_empty() {
-                    self.parts.pop_front();
+        let mut room = budget.file_bytes.clamp(IMMEDIATE_TLS_BYTES, BATCH_BYTES);
+        while let Some(part) = self.parts.front() {
+            let taken = match part {
+                _ if room == 0 => return Ok((budget.file_bytes == 0).then_some(Stopped::FileTurn)),
+                Pending::Bytes(bytes) => {
+                    let length = bytes.len().min(room);
+                    batch.push(&bytes[..length])?;
+                    length
                 }
-                transforming.plain_bytes = plain.len() as u64;
-                transforming.sealed = transforming.transform.seal(&plain);
-                Ok(None)
-            }
-            Some(Pending::File { .. }) if budget.file_bytes == 0 => Ok(Some(Stopped::FileTurn)),
-            Some(Pending::File { file, position, left }) => {
-                let Some(file) = &file.open(budget)? else {
-                    return Ok(Some(Stopped::NoDescriptor));
-                };
-                let wanted = usize::try_from(*left).unwrap_or(usize::MAX);
-                let wanted = wanted.min(READ_BYTES_MAX).min(budget.file_bytes);
-                let mut plain = BytesMut::with_capacity(wanted);
-                match file.read_cached(&mut plain, *position, wanted) {
-                    Ok(0) => return Err(shrunk()),
-                    Ok(_) => {}
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                        budget.counters.cold_ranges.add(1);
-                        let ahead = read_ahead(file, *position, &mut self.asked_until);
-                        return Ok(Some(Stopped::Cold(read(file, *position, wanted), ahead)));
+                Pending::File { file, position, left } => {
+                    let Some(file) = &file.open(budget)? else {
+                        return Ok(Some(Stopped::NoDescriptor));
+                    };
+                    let left = usize::try_from(*left).unwrap_or(usize::MAX);
+                    match file.read_cached(batch.gathered(), *position, left.min(room)) {
+                        Ok(0) => return Err(shrunk()),
+                        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                            budget.counters.cold_ranges.add(1);
+                            let ahead = read_ahead(file, *position, &mut self.asked_until);
+                            return Ok(Some(Stopped::Cold(read(file, *position, left), ahead)));
+                        }
+                        length => length?,
                     }
-                    Err(error) => return Err(error),
                 }
-                budget.file_bytes -= plain.len();
-                self.seal_file(transforming, &plain);
-                Ok(None)
-            }
+            };
+            self.advance(taken);
+            room -= taken;
+            budget.file_bytes = budget.file_bytes.saturating_sub(taken);
         }
+        Ok(None)
     }
 
-    fn seal_file(&mut self, transforming: &mut Transforming, plain: &[u8]) {
-        let Some(Pending::File { position, left, .. }) = self.parts.front_mut() else { return };
-        *position += plain.len() as u64;
-        *left -= plain.len() as u64;
-        if *left == 0 {
-            self.parts.pop_front();
-        }
-        transforming.plain_bytes = plain.len() as u64;
-        transforming.sealed = transforming.transform.seal(plain);
+    /// Drops the first `count` bytes of the part in front.
+    fn advance(&mut self, count: usize) {
+        self.parts.pop_front_if(|part| match part {
+            Pending::Bytes(bytes) => {
+                bytes.advance(count);
+                bytes.is_empty()
+            }
+            Pending::File { position, left, .. } => {
+                *position += count as u64;
+                *left -= count as u64;
+                *left == 0
+            }
+        });
     }
 }
 

@@ -1,12 +1,9 @@
 //! Limits and modes of a node.
 
-use std::fmt;
-use std::sync::Arc;
-
-use base::LogLevels;
+use base::{Duration, LogLevels};
 
 use crate::spin::Spin;
-use crate::transport::Transform;
+use crate::tls_workers::TlsWorkers;
 
 /// Limits and modes of a node.
 #[derive(Clone, Debug)]
@@ -27,8 +24,10 @@ pub struct Settings {
     pub send_file_turn_bytes: usize,
     /// What a core does when it has nothing to do.
     pub spin: Spin,
-    /// What stands between the machines' bytes and the wire.
-    pub transport: TransportChoice,
+    /// Without them, every TLS connection fails.
+    pub tls: Option<TlsWorkers>,
+    /// A connection whose TLS handshake takes longer is closed.
+    pub handshake_timeout: Duration,
     /// What gives the log of the process other levels, when a machine asks for it.
     pub set_log_levels: fn(&LogLevels),
 }
@@ -43,38 +42,9 @@ impl Default for Settings {
             receive_bytes_max: 16 << 20,
             send_file_turn_bytes: 256 << 10,
             spin: Spin::Adaptive,
-            transport: TransportChoice::Plain,
+            tls: None,
+            handshake_timeout: Duration::from_secs(10),
             set_log_levels: |_| {},
         }
-    }
-}
-
-type TransformFactory = Arc<dyn Fn(u16) -> Option<Box<dyn Transform>> + Send + Sync>;
-
-/// The transport of the connections that clients open.
-#[derive(Clone, Default)]
-pub enum TransportChoice {
-    /// Bytes go as they are.
-    #[default]
-    Plain,
-    /// By the number of the listener (see [`api::SocketEffect::HandOver`]); `None` is plain.
-    ByListener(TransformFactory),
-}
-
-impl TransportChoice {
-    pub(crate) fn make(&self, listener: u16) -> Option<Box<dyn Transform>> {
-        match self {
-            Self::Plain => None,
-            Self::ByListener(factory) => factory(listener),
-        }
-    }
-}
-
-impl fmt::Debug for TransportChoice {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(match self {
-            Self::Plain => "Plain",
-            Self::ByListener(_) => "ByListener",
-        })
     }
 }

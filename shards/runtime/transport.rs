@@ -1,63 +1,43 @@
-//! What stands between what a machine sends and what the wire carries.
+//! What stands between a machine's bytes and the wire.
 
-use bytes::Bytes;
+use std::sync::Arc;
 
-/// Turns plain bytes into what goes over the wire and back, as TLS does.
-///
-/// One belongs to one connection. A plain connection has none: its file slices go from the page
-/// cache to the socket; a transforming one reads them into memory first.
-pub trait Transform: Send {
-    /// What goes over the wire for `plain`, behind everything sealed before.
-    fn seal(&mut self, plain: &[u8]) -> Bytes;
-
-    /// The plain bytes that `received` completes; none if more must arrive first.
-    ///
-    /// # Errors
-    /// What arrived cannot be what a peer that keeps the rules sends: the connection is closed.
-    fn open(&mut self, received: Bytes) -> Result<Bytes, BadTransport>;
-}
-
-/// Why what arrived cannot be opened.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct BadTransport(pub String);
+use crate::handshake::Handshake;
+use crate::tls_stream::TlsStream;
 
 /// The transport of one connection.
+#[derive(Debug, Default)]
 pub(crate) enum Transport {
+    #[default]
     Plain,
-    Transforming(Transforming),
-}
-
-pub(crate) struct Transforming {
-    pub(crate) transform: Box<dyn Transform>,
-    /// What is sealed and has not left yet.
-    pub(crate) sealed: Bytes,
-    /// How many plain bytes that stands for: they count as sent when all of it has left.
-    pub(crate) plain_bytes: u64,
+    /// The handshake is absent while a worker has it.
+    Handshaking(Arc<str>, Option<Box<Handshake>>),
+    Tls(Arc<str>, Box<TlsStream>),
 }
 
 impl Transport {
-    pub(crate) fn new(transform: Option<Box<dyn Transform>>) -> Self {
-        match transform {
-            None => Self::Plain,
-            Some(transform) => {
-                Self::Transforming(Transforming { transform, sealed: Bytes::new(), plain_bytes: 0 })
-            }
+    /// The transport for a listener's TLS settings, if any. `host` makes it the client side.
+    pub(crate) fn new(tls: Option<Arc<str>>, host: Option<Arc<str>>) -> Self {
+        tls.map_or(Self::Plain, |it| Self::Handshaking(it, Some(Box::new(Handshake::new(host)))))
+    }
+
+    /// The listener whose TLS settings it uses.
+    pub(crate) fn tls_listener(&self) -> Option<&Arc<str>> {
+        match self {
+            Self::Plain => None,
+            Self::Handshaking(listener, _) | Self::Tls(listener, _) => Some(listener),
         }
     }
 
-    pub(crate) fn open(&mut self, received: Bytes) -> Result<Bytes, BadTransport> {
-        match self {
-            Self::Plain => Ok(received),
-            Self::Transforming(transforming) => transforming.transform.open(received),
-        }
+    pub(crate) fn is_handshaking(&self) -> bool {
+        matches!(self, Self::Handshaking(..))
     }
 
     /// Whether everything that was given to it has left.
     pub(crate) fn is_drained(&self) -> bool {
         match self {
-            Self::Plain => true,
-            Self::Transforming(transforming) => transforming.sealed.is_empty(),
+            Self::Plain | Self::Handshaking(..) => true,
+            Self::Tls(_, stream) => stream.is_drained(),
         }
     }
 }

@@ -611,7 +611,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
     fn perform_socket(&mut self, from: Place, effect: SocketEffect) {
         let (now, network) = (self.now, &mut self.network);
         match effect {
-            SocketEffect::Listen { token, address, backlog: _, .. } => {
+            SocketEffect::Listen { token, address, .. } => {
                 let result = network.listen(now, from, token, address);
                 self.deliver(from, Waiting::Event(Event::Listening { token, result }));
             }

@@ -157,7 +157,8 @@ impl Router {
             fetcher: ReplicaFetcher::new(setup),
             alter_partition: AlterPartitionManager::default(),
             client: InterBrokerClient::new(setup.node, random.fork("fetchers"))
-                .with_sasl(&setup.sasl),
+                .with_sasl(&setup.sasl)
+                .with_tls(&setup.config),
             lifecycle: Lifecycle::default(),
             acceptor: Acceptor::new(setup),
             publisher: MetadataPublisher::new(setup),
@@ -189,7 +190,13 @@ impl Router {
                 self.handlers.opened(cx.now.mono, socket, listener, peer);
                 self.acceptor.report_load(cx, self.handlers.connection_count());
             }
-            Event::Secured { .. } | Event::TlsConfigured { .. } => {}
+            Event::Secured { socket, principal } => {
+                self.handlers.secured(socket, principal.as_deref())
+            }
+            Event::TlsConfigured { token, result } => {
+                let (handlers, node) = self.handlers();
+                handlers.on_tls_validated(cx, node, token, result);
+            }
             Event::Connected { token, result } => self.client.on_connected(cx, token, result),
             Event::Received { socket, bytes } if self.client.owns(socket) => {
                 self.client.on_received(cx, socket, bytes);

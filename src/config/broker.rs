@@ -213,6 +213,7 @@ const OTHER_KEYS: &[&str] = &[
     "advertised.listeners",
     "authorizer.class.name",
     "broker.id",
+    "config.providers",
     "controller.listener.names",
     "controller.quorum.bootstrap.servers",
     "controller.quorum.voters",
@@ -239,6 +240,7 @@ const OTHER_KEYS: &[&str] = &[
 /// altered.
 const FILE_ONLY_KEYS: &[&str] = &[
     "advertised.listeners",
+    "config.providers",
     "log.cleaner.backoff.ms",
     "log.cleaner.dedupe.buffer.size",
     "log.cleaner.io.buffer.load.factor",
@@ -268,6 +270,7 @@ pub fn is_used(name: &str) -> bool {
     SIMPLE_KEYS.contains(&name)
         || SASL_KEYS.contains(&name)
         || OTHER_KEYS.contains(&name)
+        || name.starts_with("ssl.")
         || (is_default_of_topics() && !IGNORED_TOPIC_DEFAULTS.contains(&name))
 }
 
@@ -457,7 +460,15 @@ impl BrokerConfig {
     pub fn unknown_keys(&self) -> Vec<&str> {
         let set = self.settings.originals().keys().map(String::as_str);
         let set = set.filter(|name| !(self.has_authorizer() && AUTHORIZER_KEYS.contains(name)));
-        set.filter(|name| self.settings.get(name).is_none()).collect()
+        let is_prefixed = |name: &str| {
+            let base = crate::settings::listener_base(name).unwrap_or_default();
+            let without_mechanism = base.split_once('.').map_or("", |(_, key)| key);
+            [base, without_mechanism]
+                .iter()
+                .any(|key| key::BROKER.get(key).is_some() && is_used(key))
+                || name.starts_with("config.providers.")
+        };
+        set.filter(|name| self.settings.get(name).is_none() && !is_prefixed(name)).collect()
     }
 }
 

@@ -179,6 +179,7 @@ pub(crate) fn is_per_broker(name: &str) -> bool {
 /// Checks the value of a key that can be altered; a key that is not known may have any.
 pub(crate) fn check_value(name: &str, text: &str) -> Result<(), String> {
     let base = settings::listener_base(name).unwrap_or(name);
+    value::check_security_plugin(name, base, text)?;
     let key = key::BROKER_DYNAMIC
         .get(base)
         .or_else(|| key::BROKER.get(base).filter(|key| key.update != Update::ReadOnly));

@@ -2,7 +2,7 @@
 //! altered while it runs, and what is told of it: every key of Apache Kafka 4.4.0 is known, with
 //! its type, default and rules.
 //!
-//! Depends on: `base`. Deliberately absent: files and their paths (callers hand in the bytes), the
+//! Depends on: `base`, `api`. Deliberately absent: files and paths (callers hand in the bytes), the
 //! wire types of the requests that describe and alter, which topics and brokers exist, the
 //! documentation that Kafka has of its keys, and Java classes: a key that names one beside Kafka's
 //! own is rejected.
@@ -24,6 +24,7 @@ mod quorum;
 mod resources;
 mod sasl_keys;
 mod settings;
+mod tls;
 mod topic;
 mod value;
 
@@ -44,6 +45,10 @@ pub use properties::{Pairs, PropertiesError, parse as parse_properties};
 pub use quorum::Voter;
 pub use resources::{apply_to_values, replace_client_metrics, replace_group};
 pub use settings::Settings;
+pub use tls::{
+    altered_tls_listeners, changed_tls_listeners, check_security_settings, outbound_tls,
+    tls_listeners,
+};
 pub use topic::{Compression, TimestampType, TopicConfig, TopicValues};
 pub use value::Value;
 

@@ -106,6 +106,18 @@ pub(crate) fn parse(name: &str, kind: Type, text: &str) -> Result<Value, String>
     }
 }
 
+/// Rejects a class that would decide who a peer is. `base` is `name` without a listener prefix.
+pub(crate) fn check_security_plugin(name: &str, base: &str, text: &str) -> Result<(), String> {
+    let built_in = match base {
+        "principal.builder.class" => {
+            "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"
+        }
+        "security.providers" => "",
+        _ => return Ok(()),
+    };
+    if java_trim(text) == built_in { Ok(()) } else { Err(invalid(name, text, NO_PLUGINS)) }
+}
+
 /// No Java class can be loaded here. Those of Apache Kafka itself are let through, so that their
 /// keys are named as not used; any other is not found.
 fn is_known_class(name: &str) -> bool {

@@ -187,6 +187,15 @@ impl<S: Default> Server<S> {
         self.authenticator.opened(now, token, self.connections.get_mut(token).expect("it is new"));
     }
 
+    /// A connection has completed its TLS handshake, with a certificate for `user` if any.
+    pub fn secured(&mut self, socket: SocketId, user: Option<&str>) {
+        if let (Some(&token), Some(user)) = (self.by_socket.get(&socket), user) {
+            let connection = self.connections.get_mut(token).expect("it is open");
+            let principal = Principal::user(user);
+            connection.client = Client { principal, ..Client::clone(&connection.client) }.into();
+        }
+    }
+
     /// Bytes have arrived.
     pub fn received(&mut self, now: Instant, socket: SocketId, bytes: Bytes) {
         let Some(&token) = self.by_socket.get(&socket) else { return };

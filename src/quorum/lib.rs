@@ -19,6 +19,7 @@ mod publisher;
 mod raft_driver;
 mod request;
 mod shard;
+mod tls_reloader;
 
 #[cfg(test)]
 mod testing;

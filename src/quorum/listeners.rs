@@ -142,6 +142,10 @@ impl Listeners {
         self.server.opened(now.mono, socket, listener, peer);
     }
 
+    pub(crate) fn secured(&mut self, socket: SocketId, principal: Option<Arc<str>>) {
+        self.server.secured(socket, principal.as_deref());
+    }
+
     pub(crate) fn received(&mut self, now: Now, socket: SocketId, bytes: Bytes) {
         self.server.received(now.mono, socket, bytes);
     }

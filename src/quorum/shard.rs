@@ -23,6 +23,7 @@ use crate::publisher::Publisher;
 use crate::raft_driver::peers::{ControllerPeers, PeerUpdate};
 use crate::raft_driver::{RaftDriver, RaftEvent};
 use crate::request::{ControllerRequest, PendingRequest, Purpose, Requester};
+use crate::tls_reloader::TlsReloader;
 
 /// The quorum shard.
 #[derive(Debug)]
@@ -38,6 +39,7 @@ pub struct Quorum {
     broker: BrokerLifecycle,
     registration: ControllerRegistration,
     publisher: Publisher,
+    tls: TlsReloader,
 }
 
 impl Machine for Quorum {
@@ -108,6 +110,7 @@ impl Quorum {
             registration: ControllerRegistration::new(&params.config, Uuid::random(&mut random)),
             handlers: Handlers::new(&params, random),
             publisher: Publisher::new(&params),
+            tls: TlsReloader::new(&params.config),
         }
     }
 
@@ -148,7 +151,8 @@ impl Quorum {
                     }
                 }
             }
-            Event::Secured { .. } | Event::TlsConfigured { .. } => {}
+            Event::Secured { socket, principal } => self.listeners.secured(socket, principal),
+            Event::TlsConfigured { result, .. } => TlsReloader::on_configured(result),
             Event::Connected { token, result } => {
                 self.peers.on_connected(now.mono, token, result, effects);
             }
@@ -432,6 +436,7 @@ impl Quorum {
             if let Err(message) = self.broker.check_not_replaced(image) {
                 return self.driver.fail(message, effects);
             }
+            self.tls.on_image(&self.params, image, effects);
             self.publisher.update(image, &self.broker.usable_directories(image));
             self.handlers.set_authorizer(self.publisher.authorizer());
             self.listeners.on_acls(now, self.publisher.authorizer(), effects);

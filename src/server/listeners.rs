@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
-use config::{BrokerConfig, Listener, SecurityProtocol};
+use config::{BrokerConfig, Listener};
 use node::ListenerSetup;
 
 /// The listeners of a node.
@@ -14,9 +14,9 @@ pub(crate) struct Listeners {
 /// Finds the addresses of all listeners.
 ///
 /// # Errors
-/// A message, for a protocol that is not spoken yet or a host that is not found.
+/// A message, for a security setting that cannot be honoured or a host that is not found.
 pub(crate) fn listeners(config: &BrokerConfig) -> Result<Listeners, String> {
-    check_outbound_links(config)?;
+    config::check_security_settings(config)?;
     let is_controllers =
         |listener: &&Listener| config.controller_listener_names.contains(&listener.name);
     let (of_controller, of_broker): (Vec<_>, Vec<_>) =
@@ -27,37 +27,7 @@ pub(crate) fn listeners(config: &BrokerConfig) -> Result<Listeners, String> {
     Ok(Listeners { of_broker: set_up(of_broker)?, of_controller: set_up(of_controller)? })
 }
 
-/// Refuses links to other nodes that are configured as secure, since they would use plaintext.
-fn check_outbound_links(config: &BrokerConfig) -> Result<(), String> {
-    let check = |link: &str, (name, protocol): &(String, SecurityProtocol), keys: &str| {
-        if !protocol.uses_tls() {
-            return Ok(());
-        }
-        Err(format!(
-            "the {link} listener {name} is configured as {}, but only PLAINTEXT is supported: \
-             refusing to connect without that protection. Check {keys} and \
-             listener.security.protocol.map",
-            protocol.name()
-        ))
-    };
-    check("controller", &config.controller_listener, "controller.listener.names")?;
-    // A node that is only a controller never connects to a broker.
-    if config.roles.broker {
-        let keys = "inter.broker.listener.name, security.inter.broker.protocol";
-        check("inter-broker", &config.inter_broker_listener, keys)?;
-    }
-    Ok(())
-}
-
 fn setup(config: &BrokerConfig, listener: &Listener) -> Result<ListenerSetup, String> {
-    if listener.protocol.uses_tls() {
-        return Err(format!(
-            "listener {}: {} is not supported, only PLAINTEXT is: see \
-             listener.security.protocol.map",
-            listener.name,
-            listener.protocol.name()
-        ));
-    }
     let address = resolve(listener)?;
     let advertised = config.advertised_listeners.iter();
     let advertised = advertised.chain(&config.advertised_controller_listeners);
@@ -131,28 +101,10 @@ mod tests {
     }
 
     #[test]
-    fn a_secure_controller_link_is_refused() {
-        for protocol in ["SSL", "SASL_SSL"] {
-            for (node, more) in
-                [(BROKER, ""), (BROKER, "controller.listener.names=c"), (CONTROLLER, "")]
-            {
-                let message = refusal(node, &format!("C:{protocol}"), more).expect("is refused");
-                let expected = format!("the controller listener C is configured as {protocol},");
-                assert!(message.starts_with(&expected), "{message}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_secure_inter_broker_link_is_refused() {
-        for (protocols, selection) in [
-            ("C:PLAINTEXT,SSL:SSL", "inter.broker.listener.name=SSL"),
-            ("C:PLAINTEXT,SSL:PLAINTEXT", "security.inter.broker.protocol=SSL"),
-        ] {
-            let more = format!("listeners=SSL://127.0.0.1:9092\n{selection}");
-            let message = refusal(BROKER, protocols, &more).expect("is refused");
-            assert!(message.starts_with("the inter-broker listener SSL is"), "{message}");
-        }
+    fn contradictory_inter_broker_protocols_are_refused() {
+        let more = "listeners=SSL://127.0.0.1:9092\nsecurity.inter.broker.protocol=SSL";
+        let message = refusal(BROKER, "C:PLAINTEXT,SSL:PLAINTEXT", more).expect("is refused");
+        assert!(message.starts_with("the inter-broker listener SSL is"), "{message}");
     }
 
     #[test]

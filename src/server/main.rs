@@ -13,6 +13,7 @@ mod listeners;
 mod loggers;
 mod memory;
 mod output;
+mod providers;
 mod shell;
 mod start;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use base::LogLevels;
 use config::{BrokerConfig, ConfigError, Pairs};
 use node::{LogDirectorySetup, NodePlan, Role};
-use runtime::{NodeSpec, Settings, ThreadSpec};
+use runtime::{NodeSpec, Settings, ThreadSpec, TlsWorkers};
 
 use crate::cli::StartOptions;
 use crate::directories::{self, Directories};
@@ -29,6 +29,7 @@ pub(crate) fn configuration(file: &Path, settings: &[String]) -> Result<BrokerCo
     let mut pairs =
         config::parse_properties(&text).map_err(|error| format!("{}: {error}", file.display()))?;
     pairs.extend(overrides(settings)?);
+    let pairs = crate::providers::resolve(pairs)?;
     checked(pairs).map_err(|error| format!("{}: {error}", file.display()))
 }
 
@@ -68,7 +69,8 @@ pub(crate) fn start(
         version = env!("CARGO_PKG_VERSION"),
         "starting"
     );
-    let settings = Settings { set_log_levels: output::set_log_levels, ..Settings::default() };
+    let tls = Some(tls_workers(&config, &layout)?);
+    let settings = Settings { tls, set_log_levels: output::set_log_levels, ..Settings::default() };
     let listeners = listeners(&config)?;
     let plan = NodePlan {
         data_shards: u16::try_from(layout.data.len())
@@ -94,6 +96,13 @@ pub(crate) fn start(
         tracing::info!("stopped");
     }
     ended
+}
+
+/// Loads the stores. The workers also start without a TLS listener, since one can be added later.
+fn tls_workers(config: &BrokerConfig, layout: &Layout) -> Result<TlsWorkers, String> {
+    let registry = tls::Registry::load(config::tls_listeners(config))?;
+    TlsWorkers::start(registry, layout.data.len().div_ceil(2).max(1))
+        .map_err(|error| format!("cannot start the TLS threads: {error}"))
 }
 
 fn log_directory(directory: &directories::DataDirectory) -> LogDirectorySetup {

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use blackbox::{Broker, CLUSTER_ID, Cluster, Target, await_that, target, wire};
+use blackbox::{Broker, Cluster, await_that, wire};
 
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 
@@ -56,18 +56,4 @@ fn directories_are_cordoned_through_the_broker_only() {
     let direct = cluster.node(1).kafka(&format!("{cordon} --bootstrap-controller {{controller}}"));
     direct.fails().says("InvalidConfigurationException");
     cluster.node(1).kafka(cordon).ok();
-}
-
-#[test]
-fn a_broker_with_a_secure_controller_link_refuses_to_start() {
-    // Kafka supports such a link.
-    if target() == Target::Kafka {
-        return;
-    }
-    let protocols = ("listener.security.protocol.map", "CONTROLLER:SASL_SSL,PLAINTEXT:PLAINTEXT");
-    let mut broker = Broker::prepare_member(1, blackbox::free_port(), &[protocols]);
-    broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-    broker.launch();
-    broker.logs("the controller listener CONTROLLER is configured as SASL_SSL");
-    broker.ends();
 }

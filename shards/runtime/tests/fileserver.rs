@@ -1,4 +1,4 @@
-//! Slices of files sent to real sockets: cached and cold, plain and through a transform.
+//! Slices of files sent to real sockets: cached and cold, plain and through TLS.
 
 #![allow(clippy::disallowed_methods)] // A test is the world around the machines.
 
@@ -8,63 +8,15 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::thread;
 
 use api::{CloseReason, Event, FileRef, FileSlice, Part, SocketEffect};
-use bytes::{Bytes, BytesMut};
-use runtime::{BadTransport, Node, Settings, Transform, TransportChoice};
-use world::{PATIENCE, listener, machine, next, start, stop, told};
+use bytes::Bytes;
+use runtime::{Node, Settings};
+use world::{PATIENCE, listener_with, machine, next, secure, start, stop, told};
 
 const FILE_BYTES: usize = 24 << 20;
-
-/// Flips every bit, and frames what it sends: one byte of a mark before each piece.
-struct Flip;
-
-const MARK: u8 = 0xA5;
-
-impl Transform for Flip {
-    fn seal(&mut self, plain: &[u8]) -> Bytes {
-        let mut sealed = BytesMut::with_capacity(plain.len() + 5);
-        sealed.extend_from_slice(&[MARK]);
-        sealed.extend_from_slice(&(plain.len() as u32).to_be_bytes());
-        sealed.extend(plain.iter().map(|byte| !byte));
-        sealed.freeze()
-    }
-
-    fn open(&mut self, received: Bytes) -> Result<Bytes, BadTransport> {
-        if received.contains(&0) {
-            return Err(BadTransport("a zero arrived".to_owned()));
-        }
-        Ok(received.iter().map(|byte| !byte).collect())
-    }
-}
-
-/// What the client of a flipping server reads as plain bytes.
-struct Unflip {
-    stream: TcpStream,
-    left: usize,
-}
-
-impl Read for Unflip {
-    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        if self.left == 0 {
-            let mut header = [0; 5];
-            self.stream.read_exact(&mut header)?;
-            assert_eq!(header[0], MARK);
-            let length = u32::from_be_bytes(header[1..].try_into().expect("four bytes"));
-            self.left = length as usize;
-        }
-        let room = buffer.len().min(self.left);
-        let count = self.stream.read(&mut buffer[..room])?;
-        for byte in &mut buffer[..count] {
-            *byte = !*byte;
-        }
-        self.left -= count;
-        Ok(count)
-    }
-}
 
 fn content() -> Vec<u8> {
     (0..FILE_BYTES).map(|n| ((n * 7) ^ (n >> 9) ^ (n >> 17)) as u8).collect()
@@ -96,8 +48,8 @@ fn ranges(request: u8) -> ((usize, usize), (usize, usize)) {
     ((n * 1_111, 1 + n * 20_021), (FILE_BYTES - 1 - n * 3_001, n * 3_001))
 }
 
-fn server(path: &Path, transport: TransportChoice) -> (Node, SocketAddr, Receiver<Event<u64>>) {
-    let (mut listen, address) = listener(2);
+fn server(path: &Path, tls: bool) -> (Node, SocketAddr, Receiver<Event<u64>>) {
+    let (mut listen, address) = listener_with(2, tls.then_some(secure::LISTENER));
     let file = FileRef::new(path);
     let (tell, events) = told();
     let serve = {
@@ -125,7 +77,7 @@ fn server(path: &Path, transport: TransportChoice) -> (Node, SocketAddr, Receive
             drop(tell_too.send(event));
         }
     });
-    let settings = Settings { transport, ..Settings::default() };
+    let settings = if tls { secure::settings() } else { Settings::default() };
     let node = start(vec![vec![first], vec![second]], settings);
     let address = next(&address);
     (node, address, events)
@@ -135,6 +87,11 @@ fn connect(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).expect("connects");
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     stream
+}
+
+fn request(mut stream: impl Read + Write + 'static, requests: &[u8]) -> Box<dyn Read> {
+    stream.write_all(requests).expect("writes");
+    Box::new(stream)
 }
 
 fn expect_answer(stream: &mut impl Read, request: u8, content: &[u8]) -> usize {
@@ -157,30 +114,28 @@ fn forget(path: &Path) {
 }
 
 /// Asks from many connections at once, some of which read slowly, with requests in a row.
-fn check(transport: TransportChoice, flips: bool) -> Node {
+fn check(tls: bool) -> Node {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let path = folder.path().join("a.log");
     let content = content();
     std::fs::write(&path, &content).expect("writes");
     forget(&path);
-    let (node, address, events) = server(&path, transport);
+    let (node, address, events) = server(&path, tls);
     let sent: usize = thread::scope(|scope| {
         let clients: Vec<_> = (0..8_u8)
             .map(|client| {
                 let content = &content;
                 scope.spawn(move || {
-                    let mut stream = connect(address);
-                    let count = if flips { 5 } else { 20 };
-                    let requests: Vec<u8> = (1..=count).map(|n| n * 5 + client).collect();
-                    let sent: Vec<u8> =
-                        requests.iter().map(|n| if flips { !n } else { *n }).collect();
-                    stream.write_all(&sent).expect("writes");
+                    let requests: Vec<u8> = (1..=20).map(|n| n * 5 + client).collect();
+                    let mut reader = match tls {
+                        true => request(secure::client(connect(address)), &requests),
+                        false => request(connect(address), &requests),
+                    };
                     if client % 4 == 0 {
                         // The server's side fills up first.
                         thread::sleep(std::time::Duration::from_millis(100));
                     }
-                    let mut reader: Box<dyn Read> =
-                        if flips { Box::new(Unflip { stream, left: 0 }) } else { Box::new(stream) };
+
                     requests.iter().map(|n| expect_answer(&mut reader, *n, content)).sum::<usize>()
                 })
             })
@@ -205,38 +160,17 @@ fn counted(node: &Node, what: impl Fn(&runtime::CountersSnapshot) -> u64) -> u64
 
 #[test]
 fn slices_go_from_the_page_cache_to_the_socket_and_cold_ones_are_warmed_first() {
-    let node = check(TransportChoice::Plain, false);
+    let node = check(false);
     assert!(counted(&node, |counters| counters.cold_ranges) > 0);
     assert!(counted(&node, |counters| counters.sent_file_bytes) > 100_000_000);
     stop(node);
 }
 
 #[test]
-fn the_same_answers_come_through_a_transforming_transport() {
-    let factory = Arc::new(|listener| {
-        assert_eq!(listener, 3);
-        Some(Box::new(Flip) as Box<dyn Transform>)
-    });
-    let node = check(TransportChoice::ByListener(factory), true);
+fn the_same_answers_come_through_tls() {
+    let node = check(true);
     assert!(counted(&node, |counters| counters.cold_ranges) > 0);
     assert_eq!(counted(&node, |counters| counters.sent_file_bytes), 0);
-    stop(node);
-}
-
-#[test]
-fn what_cannot_be_opened_closes_the_connection() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let factory = Arc::new(|_| Some(Box::new(Flip) as Box<dyn Transform>));
-    let (node, address, events) =
-        server(&folder.path().join("f"), TransportChoice::ByListener(factory));
-    let mut stream = connect(address);
-    stream.write_all(&[0]).expect("writes");
-    match next(&events) {
-        Event::Closed { reason: CloseReason::Failed(error), .. } => {
-            assert_eq!(error.cause, "a zero arrived");
-        }
-        other => panic!("unexpected {other:?}"),
-    }
     stop(node);
 }
 
@@ -244,7 +178,7 @@ fn what_cannot_be_opened_closes_the_connection() {
 fn a_slice_of_a_file_that_is_gone_or_too_short_closes_the_connection() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("a.log");
-    let (node, address, events) = server(&path, TransportChoice::Plain);
+    let (node, address, events) = server(&path, false);
     for short in [false, true] {
         if short {
             std::fs::write(&path, vec![1; 60_000]).expect("writes");

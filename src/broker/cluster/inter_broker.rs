@@ -93,6 +93,12 @@ impl InterBrokerClient {
         self
     }
 
+    /// Uses TLS if the inter-broker listener does.
+    pub(crate) fn with_tls(mut self, config: &config::BrokerConfig) -> Self {
+        self.peers.set_tls(config::outbound_tls(&config.inter_broker_listener));
+        self
+    }
+
     /// Whether a request would be sent without queueing behind another.
     pub(crate) fn has_idle_connection(&self, channel: Channel, broker: NodeId) -> bool {
         self.idle_connection(channel, broker).is_some()

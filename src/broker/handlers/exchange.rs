@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 use acl::{Access, AuditLog, Caller, Operation, Resource};
-use api::{FileEffect, Part, Space};
+use api::{FileEffect, Part, SocketEffect, Space, TlsListener, TlsUpdate, TlsUpdateMode};
 use base::{Duration, Instant, ShardId, Token, TopicId};
 use bytes::Bytes;
 use config::{BrokerConfig, Layers};
@@ -65,6 +65,11 @@ pub(super) trait Continuation: Debug {
     /// The result of [`Exchange::measure_disk_space`].
     fn on_disk_space(self: Box<Self>, _: &mut Exchange<'_>, _directory: u16, _: Option<Space>) {
         unreachable!("{self:?} measured no directory");
+    }
+
+    /// The result of [`Exchange::validate_tls`].
+    fn on_tls_validated(self: Box<Self>, _: &mut Exchange<'_>, _: Result<(), String>) {
+        unreachable!("{self:?} validated no TLS settings");
     }
 }
 
@@ -212,6 +217,12 @@ impl Exchange<'_> {
 
     pub(super) fn await_metadata(&mut self) {
         self.requests.await_metadata(self.id);
+    }
+
+    /// Has the driver read the listeners' stores and check that they may replace the current ones.
+    pub(super) fn validate_tls(&mut self, listeners: Vec<TlsListener>) {
+        let update = Box::new(TlsUpdate { listeners, mode: TlsUpdateMode::Validate });
+        self.cx.effects.socket(SocketEffect::ConfigureTls { token: self.id, update });
     }
 
     pub(super) fn measure_disk_space(&mut self, directory: u16) {

@@ -92,6 +92,10 @@ impl Handlers {
         self.requests.server_mut().next_departed()
     }
 
+    pub(crate) fn secured(&mut self, socket: SocketId, user: Option<&str>) {
+        self.requests.server_mut().secured(socket, user);
+    }
+
     pub(crate) fn received(&mut self, now: Instant, socket: SocketId, bytes: Bytes) {
         self.requests.server_mut().received(now, socket, bytes);
     }
@@ -212,6 +216,18 @@ impl Handlers {
     pub(crate) fn on_elections(&mut self, cx: &Context<'_>, old: &Image, new: &Image) {
         for id in self.caches.replica_polls.on_metadata(cx.now.mono, cx.setup.node, old, new) {
             self.requests.set_timer(id, cx.now.mono);
+        }
+    }
+
+    pub(crate) fn on_tls_validated(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeState<'_>,
+        id: Token,
+        result: Result<(), String>,
+    ) {
+        if let Some(continuation) = self.requests.take_continuation(id) {
+            continuation.on_tls_validated(&mut self.exchange(cx, node, id), result);
         }
     }
 

@@ -93,6 +93,7 @@ fn honoured_keys() -> BTreeSet<&'static str> {
     let mut words = BTreeSet::new();
     collect_words(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut words);
     collect_words(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shards/login"), &mut words);
+    collect_words(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shards/tls"), &mut words);
     let mut fields: Vec<(&str, &str)> = Vec::new();
     for (source, declaration) in [
         (include_str!("../broker.rs"), r#"(?<field>\w+): \S+ =\s+"(?<key>[^"]+)","#),

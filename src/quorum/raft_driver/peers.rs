@@ -51,7 +51,8 @@ pub(crate) struct ControllerPeers {
 impl ControllerPeers {
     pub(crate) fn new(config: Arc<BrokerConfig>, random: Random) -> Self {
         let settings = PeerSettings { backoff_max: RECONNECT_BACKOFF_MAX, ..Default::default() };
-        let peers = Peers::new(format!("node-{}", config.node_id).into(), settings, random);
+        let mut peers = Peers::new(format!("node-{}", config.node_id).into(), settings, random);
+        peers.set_tls(config::outbound_tls(&config.controller_listener));
         Self { listener: controller_listener(&config).into(), config, peers }
     }
 

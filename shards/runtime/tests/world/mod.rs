@@ -2,6 +2,8 @@
 
 #![allow(dead_code, unreachable_pub)] // Every test file uses a part of it.
 
+pub mod secure;
+
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
@@ -64,6 +66,14 @@ pub const LISTENER: Token = Token::from_bits(7 << 32);
 
 /// Listens on a free port, tells which, and hands connections to the shards in turn.
 pub fn listener(shards: u16) -> (impl Script, Receiver<SocketAddr>) {
+    listener_with(shards, None)
+}
+
+/// The same with the TLS settings of this name, if any.
+pub fn listener_with(
+    shards: u16,
+    tls: Option<&'static str>,
+) -> (impl Script, Receiver<SocketAddr>) {
     let (told, address) = channel();
     let mut accepted = 0;
     let script = move |_now: Now, event: Event<u64>, effects: &mut Effects<u64>| match event {
@@ -71,7 +81,7 @@ pub fn listener(shards: u16) -> (impl Script, Receiver<SocketAddr>) {
             token: LISTENER,
             address: "127.0.0.1:0".parse().expect("an address"),
             backlog: 1000,
-            tls: None,
+            tls: tls.map(Into::into),
         }),
         Event::Listening { token, result } => {
             assert_eq!(token, LISTENER);

@@ -4,7 +4,8 @@
 use std::fmt::Debug;
 
 use ::metadata::{Image, ResourceType};
-use base::ShardId;
+use api::TlsListener;
+use base::{Duration, ShardId};
 use config::Operation;
 use controller::ApiError;
 use intercom::Reply;
@@ -24,6 +25,9 @@ pub(super) const INCREMENTAL: Api = Api {
     handle: handle::<IncrementalAlterConfigsRequest>,
 };
 
+/// For reading TLS stores and then forwarding the request.
+const TLS_UPDATE_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// A request that alters the configuration of resources.
 trait AlterRequest: protocol::Request<Response: Default> + Debug + 'static {
     /// The result of one resource.
@@ -31,6 +35,9 @@ trait AlterRequest: protocol::Request<Response: Default> + Debug + 'static {
 
     /// Rejects invalid resources and separates loggers from those to forward.
     fn split(self, exchange: &Exchange<'_>) -> PendingAlter<Self>;
+
+    /// The result that rejects the only resource of this request.
+    fn rejection(self, error: ApiError) -> Self::Result;
 
     /// The results, in request order.
     fn results(response: &mut Self::Response) -> &mut Vec<Self::Result>;
@@ -42,7 +49,7 @@ macro_rules! alters {
             type Result = $module::AlterConfigsResourceResponse;
 
             fn split(self, exchange: &Exchange<'_>) -> PendingAlter<Self> {
-                let mut results = Vec::new();
+                let (mut results, mut unvalidated) = (Vec::new(), Vec::new());
                 let named = self.resources.iter();
                 let named = named.map(|one| (one.resource_type, one.resource_name.clone()));
                 let repeated = controller::repeated(named);
@@ -56,31 +63,41 @@ macro_rules! alters {
                     let is_well_formed = controller::check_config_keys(keys).is_ok()
                         && !repeated.contains(&(code, resource.resource_name.clone()));
                     let name = &*resource.resource_name;
+                    let (layers, mut listeners) = (exchange.node.config, Vec::new());
                     let alter = |image: &Image| {
-                        $alter(Some(exchange.node.config), image, name, &resource.configs).map(drop)
+                        let altered = $alter(Some(layers), image, name, &resource.configs)?;
+                        listeners = config::altered_tls_listeners(layers, &altered);
+                        Ok(())
                     };
                     let refusal = denial(exchange, code).or_else(|| {
                         is_well_formed.then(|| validate(exchange, code, name, alter)).flatten()
                     });
-                    let Some(error) = refusal else {
+                    let alone = |resource| Self { resources: vec![resource], ..empty() };
+                    if let Some(error) = refusal {
+                        results.push((index, alone(resource).rejection(error)));
+                    } else if !listeners.is_empty() {
+                        unvalidated.push((index, alone(resource), listeners));
+                    } else {
                         let is_logger = code == ResourceType::BrokerLogger.code();
                         let (indexes, part) = if is_logger { &mut loggers } else { &mut others };
                         indexes.push(index);
                         part.resources.push(resource);
-                        continue;
-                    };
-                    let result = $module::AlterConfigsResourceResponse {
-                        error_code: error.code,
-                        error_message: error.message.map(Into::into),
-                        resource_type: code,
-                        resource_name: resource.resource_name,
-                        ..Default::default()
-                    };
-                    results.push((index, result));
+                    }
                 }
                 let mut parts = vec![others, loggers];
                 parts.retain(|(indexes, _)| !indexes.is_empty());
-                PendingAlter { results, parts }
+                PendingAlter { results, unvalidated, parts }
+            }
+
+            fn rejection(mut self, error: ApiError) -> Self::Result {
+                let resource = self.resources.remove(0);
+                $module::AlterConfigsResourceResponse {
+                    error_code: error.code,
+                    error_message: error.message.map(Into::into),
+                    resource_type: resource.resource_type,
+                    resource_name: resource.resource_name,
+                    ..Default::default()
+                }
             }
 
             fn results(response: &mut Self::Response) -> &mut Vec<Self::Result> {
@@ -143,7 +160,7 @@ fn handle<R: AlterRequest>(
     frame: &RequestFrame,
 ) -> Result<(), DecodeError> {
     let pending = frame.body::<R>()?.split(exchange);
-    if pending.results.is_empty() && pending.parts.len() <= 1 {
+    if pending.results.is_empty() && pending.unvalidated.is_empty() && pending.parts.len() <= 1 {
         return forwarded::handle(exchange, frame);
     }
     Box::new(pending).advance(exchange);
@@ -155,13 +172,20 @@ fn handle<R: AlterRequest>(
 struct PendingAlter<R: AlterRequest> {
     /// Results so far, with their indexes in the request.
     results: Vec<(usize, R::Result)>,
+    /// Resources that are forwarded only if the stores of these listeners are valid.
+    unvalidated: Vec<(usize, R, Vec<TlsListener>)>,
     /// The remaining parts with their indexes. The last is sent first.
     parts: Vec<(Vec<usize>, R)>,
 }
 
 impl<R: AlterRequest> PendingAlter<R> {
-    /// Sends the next part, or responds.
+    /// Validates or sends the next part, or responds.
     fn advance(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
+        if let Some((_, _, listeners)) = self.unvalidated.last_mut() {
+            exchange.validate_tls(std::mem::take(listeners));
+            exchange.set_timer(exchange.request().received_at + TLS_UPDATE_TIMEOUT);
+            return exchange.wait(self);
+        }
         let Some((_, part)) = self.parts.last() else {
             self.results.sort_by_key(|(index, _)| *index);
             let mut response = R::Response::default();
@@ -176,6 +200,23 @@ impl<R: AlterRequest> PendingAlter<R> {
 }
 
 impl<R: AlterRequest> Continuation for PendingAlter<R> {
+    fn on_tls_validated(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        result: Result<(), String>,
+    ) {
+        let (index, part, _) = self.unvalidated.pop().expect("it was submitted");
+        match result.map_err(|message| ApiError::new(ErrorCode::INVALID_REQUEST, message)) {
+            Ok(()) => self.parts.push((vec![index], part)),
+            Err(error) => self.results.push((index, part.rejection(error))),
+        }
+        self.advance(exchange);
+    }
+
+    fn on_timeout(self: Box<Self>, exchange: &mut Exchange<'_>) {
+        exchange.close(Some("timed out reading TLS stores"));
+    }
+
     fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {
         match forwarded::response::<R>(reply, exchange.request().version) {
             Ok(mut response) => {

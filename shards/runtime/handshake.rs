@@ -1,0 +1,87 @@
+//! One TLS handshake. Its steps run on a worker thread and never block on the socket.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use tls::Context;
+use uring::Socket;
+
+use crate::tls_stream::{RECORD_BYTES, TlsBuffers, TlsStream, tls_error};
+
+#[derive(Debug)]
+pub(crate) struct Handshake {
+    /// The name that the server must prove; none on the server side.
+    host: Option<Arc<str>>,
+    stream: Option<Box<TlsStream>>,
+    has_received: bool,
+}
+
+pub(crate) enum Step {
+    /// It continues when the socket is readable, or at once if `has_more`.
+    Read { handshake: Box<Handshake>, has_more: bool },
+    /// It continues when the socket is writable.
+    Write(Box<Handshake>),
+    /// `early` is application data that came with the peer's last message.
+    Done { stream: Box<TlsStream>, principal: Option<Arc<str>>, early: Bytes },
+    /// A client disconnected before its first byte, as health checks do.
+    Abandoned,
+}
+
+impl Handshake {
+    pub(crate) fn new(host: Option<Arc<str>>) -> Self {
+        Self { host, stream: None, has_received: false }
+    }
+
+    /// Whether it is a client's and has cost nothing yet.
+    pub(crate) fn is_new_inbound(&self) -> bool {
+        self.host.is_none() && !self.has_received
+    }
+
+    /// Reads once and responds.
+    pub(crate) fn step(
+        mut self: Box<Self>,
+        socket: &Socket,
+        context: Option<&Context>,
+        buffers: &mut TlsBuffers,
+    ) -> io::Result<Step> {
+        let mut stream = match self.stream.take() {
+            Some(stream) => stream,
+            None => self.start(context).map_err(tls_error)?,
+        };
+        let has_more = match stream.receive(socket, RECORD_BYTES, None, buffers) {
+            Ok(receipt) if !stream.session().is_handshaking() => {
+                let principal = stream.session().principal().map_err(tls_error)?;
+                return Ok(Step::Done { stream, principal, early: receipt.bytes });
+            }
+            Ok(receipt) if receipt.is_last && self.is_new_inbound() => return Ok(Step::Abandoned),
+            Ok(receipt) if receipt.is_last => {
+                return Err(tls_error("the peer disconnected; check its log and its protocol"));
+            }
+            Ok(receipt) => {
+                self.has_received = true;
+                receipt.is_full
+            }
+            Err(error) => match error.kind() {
+                io::ErrorKind::WouldBlock => false,
+                io::ErrorKind::ConnectionReset if self.is_new_inbound() => {
+                    return Ok(Step::Abandoned);
+                }
+                _ => return Err(error),
+            },
+        };
+        let is_flushed = stream.flush(socket)?;
+        self.stream = Some(stream);
+        Ok(if is_flushed { Step::Read { handshake: self, has_more } } else { Step::Write(self) })
+    }
+
+    fn start(&self, context: Option<&Context>) -> Result<Box<TlsStream>, String> {
+        let context = context.ok_or("the listener's TLS settings are not loaded")?;
+        let mut session = match &self.host {
+            Some(host) => context.connect(host)?,
+            None => context.accept()?,
+        };
+        session.receive(&mut [], &mut BytesMut::new())?;
+        Ok(Box::new(TlsStream::new(session)))
+    }
+}

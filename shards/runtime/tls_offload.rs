@@ -1,0 +1,154 @@
+//! A core's side of the TLS workers: submits work, collects results and keeps the deadlines.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use api::{Instant, SocketId, TlsUpdate, Token};
+use base::Duration;
+use tls::Registry;
+use uring::{Bell, Socket};
+
+use crate::handshake::{Handshake, Step};
+use crate::purpose::Seat;
+use crate::settings::Settings;
+use crate::tls_stream::{TlsBuffers, tls_error};
+use crate::tls_workers::{Job, Lane, TlsWorkers};
+
+/// Failures that a core logs per listener in one [`LOG_INTERVAL`].
+const LOG_LINES_MAX: u32 = 10;
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(crate) enum Outcome {
+    Step(SocketId, io::Result<Step>),
+    Update(Token, Result<(), String>),
+}
+
+pub(crate) struct TlsOffload {
+    workers: Option<TlsWorkers>,
+    bell: Arc<Bell>,
+    sender: Sender<(Seat, Outcome)>,
+    outcomes: Receiver<(Seat, Outcome)>,
+    outstanding: usize,
+    timeout: Duration,
+    deadlines: VecDeque<(Instant, Seat, SocketId)>,
+    /// The start of each listener's log interval, and its failures since.
+    failures: BTreeMap<Arc<str>, (Instant, u32)>,
+}
+
+impl TlsOffload {
+    pub(crate) fn new(settings: &Settings, bell: Arc<Bell>) -> Self {
+        let (sender, outcomes) = channel();
+        Self {
+            workers: settings.tls.clone(),
+            bell,
+            sender,
+            outcomes,
+            outstanding: 0,
+            timeout: settings.handshake_timeout,
+            deadlines: VecDeque::new(),
+            failures: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn submit_step(
+        &mut self,
+        (seat, id): (Seat, SocketId),
+        socket: &Arc<Socket>,
+        listener: Arc<str>,
+        handshake: Box<Handshake>,
+    ) {
+        let lane = Lane { listener: listener.clone(), is_new_inbound: handshake.is_new_inbound() };
+        // A connection that closes meanwhile frees its descriptor and costs no signature.
+        let socket = Arc::downgrade(socket);
+        let job = self.job(seat, move |registry| {
+            let step = match (registry, socket.upgrade()) {
+                (None, _) => Err(tls_error("too many pending handshakes")),
+                (_, None) => Ok(Step::Abandoned),
+                (Some(registry), Some(socket)) => {
+                    let context = registry.get(&listener);
+                    handshake.step(&socket, context.as_deref(), &mut TlsBuffers::default())
+                }
+            };
+            Outcome::Step(id, step)
+        });
+        match &self.workers {
+            Some(workers) => workers.run_step(lane, job),
+            None => job(None),
+        }
+    }
+
+    pub(crate) fn submit_update(&mut self, seat: Seat, token: Token, update: Box<TlsUpdate>) {
+        let job = self.job(seat, move |registry| {
+            let registry = registry.ok_or_else(|| "too many pending TLS updates".to_owned());
+            Outcome::Update(token, registry.and_then(|registry| registry.update(&update)))
+        });
+        match &self.workers {
+            Some(workers) => workers.run_update(job),
+            None => job(None),
+        }
+    }
+
+    pub(crate) fn next_outcome(&mut self) -> Option<(Seat, Outcome)> {
+        if self.outstanding == 0 {
+            return None;
+        }
+        self.outcomes.try_recv().ok().inspect(|_| self.outstanding -= 1)
+    }
+
+    pub(crate) fn set_deadline(&mut self, now: Instant, seat: Seat, socket: SocketId) {
+        self.deadlines.push_back((now + self.timeout, seat, socket));
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.deadlines.front().map(|(at, ..)| *at)
+    }
+
+    /// The next handshake that is overdue and still `is_pending`.
+    pub(crate) fn next_expired(
+        &mut self,
+        now: Instant,
+        is_pending: impl Fn(Seat, SocketId) -> bool,
+    ) -> Option<(Seat, SocketId)> {
+        while self.deadlines.pop_front_if(|(_, seat, id)| !is_pending(*seat, *id)).is_some() {}
+        self.deadlines.pop_front_if(|(at, ..)| *at <= now).map(|(_, seat, id)| (seat, id))
+    }
+
+    pub(crate) fn log_failure(
+        &mut self,
+        now: Instant,
+        listener: &Arc<str>,
+        peer: SocketAddr,
+        error: &io::Error,
+    ) {
+        let (since, count) = self.failures.entry(Arc::clone(listener)).or_insert((now, 0));
+        let mut suppressed = 0;
+        if now.since(*since) >= LOG_INTERVAL {
+            suppressed = count.saturating_sub(LOG_LINES_MAX);
+            (*since, *count) = (now, 0);
+        }
+        *count += 1;
+        if *count <= LOG_LINES_MAX {
+            let listener = &**listener;
+            tracing::warn!(
+                target: base::AUDIT_LOGGER, %peer, listener, suppressed, "TLS failed: {error}"
+            );
+        }
+    }
+
+    fn job(
+        &mut self,
+        seat: Seat,
+        work: impl FnOnce(Option<&Registry>) -> Outcome + Send + 'static,
+    ) -> Job {
+        self.outstanding += 1;
+        let (sender, bell) = (self.sender.clone(), Arc::clone(&self.bell));
+        Box::new(move |registry| {
+            // The core may have stopped.
+            let _ = sender.send((seat, work(registry)));
+            bell.ring();
+        })
+    }
+}

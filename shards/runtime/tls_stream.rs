@@ -1,0 +1,190 @@
+//! A TLS session on a socket.
+
+use std::io;
+
+use bytes::{Buf, Bytes, BytesMut};
+use tls::Session;
+use uring::Socket;
+
+/// Plaintext that is encrypted for one system call. It is also the most ciphertext that a blocked
+/// connection holds.
+pub(crate) const BATCH_BYTES: usize = 128 << 10;
+/// The most plaintext in one TLS record.
+pub(crate) const RECORD_BYTES: usize = 16 << 10;
+/// Room for a batch's record headers and tags, and for a key update.
+const BATCH_OVERHEAD_BYTES: usize = 4 << 10;
+/// Ciphertext that one connection decrypts in one turn.
+const RECEIVE_BYTES_MAX: usize = 256 << 10;
+
+/// Working memory that the TLS connections of a core share. It is allocated on first use.
+#[derive(Default)]
+pub(crate) struct TlsBuffers {
+    received: BytesMut,
+    /// Small parts and file contents that are encrypted together.
+    gathered: BytesMut,
+    encrypted: Vec<u8>,
+}
+
+/// A TLS session and the ciphertext that the kernel has not taken yet.
+#[derive(Debug)]
+pub(crate) struct TlsStream {
+    session: Session,
+    unsent: Bytes,
+    /// Plaintext that is encrypted and not yet reported as sent.
+    unreported_bytes: usize,
+}
+
+/// The result of one read from a socket.
+pub(crate) struct Receipt {
+    /// For the machine; empty if no record is complete.
+    pub(crate) bytes: Bytes,
+    pub(crate) wire_bytes: usize,
+    /// The read filled its buffer, so the kernel may have more.
+    pub(crate) is_full: bool,
+    /// The peer sends nothing after this.
+    pub(crate) is_last: bool,
+}
+
+impl TlsStream {
+    pub(crate) fn new(session: Session) -> Self {
+        Self { session, unsent: Bytes::new(), unreported_bytes: 0 }
+    }
+
+    pub(crate) fn session(&self) -> &Session {
+        &self.session
+    }
+
+    pub(crate) fn is_drained(&self) -> bool {
+        self.unsent.is_empty() && !self.session.has_output()
+    }
+
+    /// Reads up to `window` bytes and decrypts every complete record, into `room` if there is one.
+    /// A TLS error has the kind `InvalidData`.
+    pub(crate) fn receive(
+        &mut self,
+        socket: &Socket,
+        window: usize,
+        room: Option<&mut BytesMut>,
+        buffers: &mut TlsBuffers,
+    ) -> io::Result<Receipt> {
+        let wire = &mut buffers.received;
+        wire.clear();
+        wire.extend_from_slice(self.session.incomplete());
+        let room = room.filter(|room| room.capacity() > wire.len());
+        let space = room.as_ref().map_or(usize::MAX, |room| room.capacity() - wire.len());
+        let wanted = window.min(space).min(RECEIVE_BYTES_MAX);
+        wire.reserve(wanted);
+        let wire_bytes = socket.receive_up_to(wire, wanted)?;
+        let plain = match room {
+            Some(room) => room,
+            None => &mut BytesMut::with_capacity(wire.len()),
+        };
+        let result = self.session.receive(wire, plain);
+        let bytes = plain.split().freeze();
+        if let Err(cause) = result {
+            // The alert tells the peer why.
+            let _ = self.flush(socket);
+            return Err(tls_error(cause));
+        }
+        let is_last = wire_bytes == 0 || self.session.is_peer_closed();
+        Ok(Receipt { bytes, wire_bytes, is_full: wire_bytes == wanted, is_last })
+    }
+
+    /// Sends pending ciphertext. Returns whether all of it has left.
+    pub(crate) fn flush(&mut self, socket: &Socket) -> io::Result<bool> {
+        while !self.is_drained() {
+            if self.unsent.is_empty() {
+                self.unsent = self.session.take_output().into();
+            }
+            let taken = send(socket, &self.unsent)?;
+            if taken < self.unsent.len() {
+                self.unsent.advance(taken);
+                return Ok(false);
+            }
+            self.unsent = Bytes::new();
+        }
+        Ok(true)
+    }
+
+    /// Starts a batch. The stream must be drained.
+    pub(crate) fn batch<'a>(&'a mut self, buffers: &'a mut TlsBuffers) -> Batch<'a> {
+        assert!(self.is_drained(), "records leave in order");
+        buffers.gathered.clear();
+        buffers.gathered.reserve(BATCH_BYTES);
+        buffers.encrypted.resize(BATCH_BYTES + BATCH_OVERHEAD_BYTES, 0);
+        Batch { stream: self, buffers, encrypted_bytes: 0 }
+    }
+
+    /// The plaintext that has left since the last call. It is exact once the stream is drained.
+    pub(crate) fn take_sent_bytes(&mut self) -> usize {
+        let sent = self.unreported_bytes.saturating_sub(self.unsent.len());
+        self.unreported_bytes -= sent;
+        sent
+    }
+
+    /// Sends `close_notify` if the socket takes it at once.
+    pub(crate) fn close(&mut self, socket: &Socket) {
+        let mut alert = [0; 128];
+        if self.is_drained()
+            && let Some(length) = self.session.close(&mut alert)
+        {
+            let _ = send(socket, &alert[..length]);
+        }
+    }
+}
+
+/// Up to [`BATCH_BYTES`] of plaintext on their way into one system call.
+pub(crate) struct Batch<'a> {
+    stream: &'a mut TlsStream,
+    buffers: &'a mut TlsBuffers,
+    encrypted_bytes: usize,
+}
+
+impl Batch<'_> {
+    /// Small parts share a record. Large ones are encrypted from where they are.
+    pub(crate) fn push(&mut self, plain: &[u8]) -> io::Result<()> {
+        if plain.len() < RECORD_BYTES / 2 {
+            self.buffers.gathered.extend_from_slice(plain);
+            return Ok(());
+        }
+        self.encrypt(plain)
+    }
+
+    /// The buffer to which file contents are appended.
+    pub(crate) fn gathered(&mut self) -> &mut BytesMut {
+        &mut self.buffers.gathered
+    }
+
+    /// Returns whether the kernel took all of it. The stream keeps the rest.
+    pub(crate) fn send(mut self, socket: &Socket) -> io::Result<bool> {
+        self.encrypt(&[])?;
+        let wire = &self.buffers.encrypted[..self.encrypted_bytes];
+        if !wire.is_empty() {
+            self.stream.unsent = Bytes::copy_from_slice(&wire[send(socket, wire)?..]);
+        }
+        Ok(self.stream.unsent.is_empty())
+    }
+
+    /// Encrypts what was gathered, then `last`.
+    fn encrypt(&mut self, last: &[u8]) -> io::Result<()> {
+        let TlsBuffers { gathered, encrypted, .. } = self.buffers;
+        for plain in [&gathered[..], last].into_iter().filter(|plain| !plain.is_empty()) {
+            let wire = &mut encrypted[self.encrypted_bytes..];
+            self.encrypted_bytes += self.stream.session.encrypt(plain, wire).map_err(tls_error)?;
+            self.stream.unreported_bytes += plain.len();
+        }
+        gathered.clear();
+        Ok(())
+    }
+}
+
+pub(crate) fn tls_error(cause: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, cause.into())
+}
+
+fn send(socket: &Socket, wire: &[u8]) -> io::Result<usize> {
+    match socket.send(std::iter::once(wire)) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
+        result => result,
+    }
+}

@@ -1,0 +1,144 @@
+//! Threads for the TLS work that would stall a core: an RSA signature takes about a millisecond,
+//! and loading a store waits for the disk.
+#![allow(clippy::disallowed_types)] // The lock is among the workers. Cores only send.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
+use std::sync::{Arc, Mutex};
+use std::thread::Builder;
+
+use tls::Registry;
+
+/// Handshake steps that wait for a worker, per [`Lane`]. A connection beyond is closed.
+const LANE_STEPS_MAX: usize = 1 << 14;
+/// The same over all lanes, including steps that no worker has sorted into a lane yet.
+const STEPS_MAX: usize = 1 << 17;
+/// Updates that wait to be loaded. One beyond is rejected.
+const UPDATES_MAX: usize = 256;
+/// A worker gets about a tenth of a CPU that a shard keeps busy, and all of an idle one.
+const NICENESS: i32 = 10;
+
+/// Work for a thread. It gets no registry if it is rejected because a queue is full.
+pub(crate) type Job = Box<dyn FnOnce(Option<&Registry>) + Send>;
+
+/// Lanes take turns, so a flood of new clients delays neither other listeners nor the handshakes
+/// that are under way.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Lane {
+    pub(crate) listener: Arc<str>,
+    pub(crate) is_new_inbound: bool,
+}
+
+/// A node's TLS threads. They end when the last clone is dropped.
+#[derive(Clone, Debug)]
+pub struct TlsWorkers {
+    steps: Sender<(Lane, Job)>,
+    queued_steps: Arc<AtomicUsize>,
+    updates: SyncSender<Job>,
+}
+
+impl TlsWorkers {
+    /// Starts `count` handshake threads and one that loads stores. They inherit the caller's CPU
+    /// affinity and signal mask.
+    ///
+    /// # Errors
+    /// If a thread cannot be started.
+    pub fn start(registry: Registry, count: usize) -> io::Result<Self> {
+        let (registry, queued_steps) = (Arc::new(registry), Arc::<AtomicUsize>::default());
+        let (steps, arrivals) = channel();
+        let queue = FairQueue { arrivals, lanes: VecDeque::new(), len: Arc::clone(&queued_steps) };
+        let queue = Arc::new(Mutex::new(queue));
+        for _ in 0..count {
+            let (registry, queue) = (Arc::clone(&registry), Arc::clone(&queue));
+            Builder::new().name("tls-handshake".to_owned()).spawn(move || {
+                // On Linux this applies to the calling thread.
+                let _ = rustix::process::nice(NICENESS);
+                let next = || queue.lock().ok()?.next();
+                std::iter::from_fn(next).for_each(|job| job(Some(&registry)));
+            })?;
+        }
+        let (updates, pending) = sync_channel::<Job>(UPDATES_MAX);
+        let load = move || pending.into_iter().for_each(|job| job(Some(&registry)));
+        Builder::new().name("tls-stores".to_owned()).spawn(load)?;
+        Ok(Self { steps, queued_steps, updates })
+    }
+
+    pub(crate) fn run_step(&self, lane: Lane, job: Job) {
+        if self.queued_steps.load(Ordering::Relaxed) >= STEPS_MAX {
+            return job(None);
+        }
+        self.queued_steps.fetch_add(1, Ordering::Relaxed);
+        self.steps.send((lane, job)).expect("the workers outlive their handles");
+    }
+
+    /// Updates run one at a time, in order.
+    pub(crate) fn run_update(&self, job: Job) {
+        use std::sync::mpsc::TrySendError::{Disconnected, Full};
+        if let Err(Full(job) | Disconnected(job)) = self.updates.try_send(job) {
+            job(None);
+        }
+    }
+}
+
+struct FairQueue {
+    arrivals: Receiver<(Lane, Job)>,
+    /// None is empty. The first one is served next.
+    lanes: VecDeque<(Lane, VecDeque<Job>)>,
+    len: Arc<AtomicUsize>,
+}
+
+impl FairQueue {
+    /// Waits for a job. Returns none once all senders are gone.
+    fn next(&mut self) -> Option<Job> {
+        if self.lanes.is_empty() {
+            self.sort(self.arrivals.recv().ok()?);
+        }
+        while let Ok(arrival) = self.arrivals.try_recv() {
+            self.sort(arrival);
+        }
+        let (lane, mut jobs) = self.lanes.pop_front()?;
+        let job = jobs.pop_front();
+        if !jobs.is_empty() {
+            self.lanes.push_back((lane, jobs));
+        }
+        self.len.fetch_sub(1, Ordering::Relaxed);
+        job
+    }
+
+    fn sort(&mut self, (lane, job): (Lane, Job)) {
+        match self.lanes.iter_mut().find(|(other, _)| *other == lane) {
+            Some((_, jobs)) if jobs.len() < LANE_STEPS_MAX => jobs.push_back(job),
+            Some(_) => {
+                self.len.fetch_sub(1, Ordering::Relaxed);
+                job(None);
+            }
+            None => self.lanes.push_back((lane, VecDeque::from([job]))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flooded_lane_is_limited_and_does_not_delay_the_others() {
+        let workers = TlsWorkers::start(Registry::default(), 1).unwrap();
+        let lane = |name: &str| Lane { listener: name.into(), is_new_inbound: true };
+        let ((done, results), (release, released)) = (channel(), sync_channel(0));
+        workers.run_step(lane("busy"), Box::new(move |_| released.iter().for_each(drop)));
+        release.send(()).unwrap();
+        for name in std::iter::repeat_n("flood", LANE_STEPS_MAX + 1).chain(["nodes"]) {
+            let done = done.clone();
+            let job: Job = Box::new(move |registry| done.send((name, registry.is_some())).unwrap());
+            workers.run_step(lane(name), job);
+        }
+        drop((release, done));
+        let results: Vec<_> = results.iter().collect();
+        assert_eq!(results[..3], [("flood", false), ("flood", true), ("nodes", true)]);
+        assert_eq!(results.len(), LANE_STEPS_MAX + 2);
+        assert_eq!(workers.queued_steps.load(Ordering::Relaxed), 0);
+    }
+}

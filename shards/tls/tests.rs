@@ -1,0 +1,293 @@
+//! Handshakes in memory. Stores written by keytool and OpenSSL are in the black-box tests.
+
+use api::{TlsListener, TlsUpdate, TlsUpdateMode};
+use bytes::BytesMut;
+use rcgen::{
+    BasicConstraints, CertificateParams, CustomExtension, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    NameConstraints, date_time_ymd,
+};
+use rustls::Side;
+use rustls::pki_types::UnixTime;
+
+use crate::properties::Properties;
+use crate::trust::Verifier;
+use crate::{Context, Registry, Session};
+
+type Edit = fn(&mut CertificateParams);
+const LEAF: Edit = |_| {};
+const CA: Edit = |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+const EXPIRED: Edit = |params| params.not_after = date_time_ymd(2001, 1, 1);
+const CONSTRAINED: Edit = |params| {
+    let permitted_subtrees = vec![GeneralSubtree::DnsName("other".into())];
+    params.name_constraints =
+        Some(NameConstraints { permitted_subtrees, excluded_subtrees: vec![] });
+};
+const REQUIRED: (&str, &str) = ("ssl.client.auth", "required");
+
+struct Identity {
+    issuer: Issuer<'static, KeyPair>,
+    certificate: rcgen::Certificate,
+}
+
+/// `names` is a common name, followed by alternative names.
+fn identity(names: &str, signer: Option<&Identity>, edits: &[Edit]) -> Identity {
+    let names: Vec<String> = names.split(' ').map(Into::into).collect();
+    let mut params = CertificateParams::new(&names[1..]).unwrap();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, &names[0]);
+    edits.iter().for_each(|edit| edit(&mut params));
+    let issuer = Issuer::new(params.clone(), KeyPair::generate().unwrap());
+    let certificate = params.signed_by(issuer.key(), signer.map_or(&issuer, |it| &it.issuer));
+    Identity { certificate: certificate.unwrap(), issuer }
+}
+
+fn listener(own: Option<&Identity>, trusted: &[&Identity], more: &[(&str, &str)]) -> TlsListener {
+    let trusted = trusted.iter().map(|it| it.certificate.pem()).collect();
+    let mut properties = Properties::from([("ssl.truststore.certificates".into(), trusted)]);
+    if let Some(Identity { issuer, certificate }) = own {
+        properties
+            .insert("ssl.keystore.key".into(), issuer.key().serialize_pem().replace('\n', " "));
+        properties.insert("ssl.keystore.certificate.chain".into(), certificate.pem());
+    }
+    properties.extend(more.iter().map(|&(key, value)| (key.into(), value.into())));
+    let inbound = own.is_some();
+    TlsListener { name: "L".into(), inbound, outbound: true, identifies_clients: true, properties }
+}
+
+/// Delivers `wire` in pieces that split every record.
+fn deliver(wire: &[u8], to: &mut Session) -> Result<BytesMut, String> {
+    let mut plain = BytesMut::new();
+    for piece in wire.chunks(3) {
+        to.receive(&mut [to.incomplete(), piece].concat(), &mut plain)?;
+    }
+    Ok(plain)
+}
+
+/// The client's principal, once a request has arrived.
+fn connect(client: &TlsListener, server: &Context, host: &str) -> Result<String, String> {
+    let (mut client, mut server) = (Context::load(client)?.connect(host)?, server.accept()?);
+    client.receive(&mut [], &mut BytesMut::new())?;
+    while client.has_output() {
+        deliver(&client.take_output(), &mut server)?;
+        deliver(&server.take_output(), &mut client)?;
+    }
+    let mut wire = [0; 100];
+    let length = client.encrypt(b"request", &mut wire)?;
+    assert_eq!(deliver(&wire[..length], &mut server)?, "request");
+    assert!(server.incomplete().is_empty());
+    Ok(server.principal()?.as_deref().unwrap_or("ANONYMOUS").to_owned())
+}
+
+#[track_caller]
+fn assert_fails<T: std::fmt::Debug>(result: Result<T, String>, cause: &str) {
+    let error = result.expect_err(cause);
+    assert!(error.contains(cause) && !error.contains('\n'), "{error}");
+}
+
+#[test]
+fn client_certificates_follow_ssl_client_auth() {
+    let ca = identity("ca", None, &[CA]);
+    let [broker, alice] = ["broker", "alice"].map(|name| identity(name, Some(&ca), &[]));
+    let stranger = identity("forged\nline", None, &[]);
+    for version in ["TLSv1.2", "TLSv1.3"] {
+        let login = |mode, rules, own| {
+            let more = [("ssl.client.auth", mode), ("ssl.principal.mapping.rules", rules)];
+            let server = Context::load(&listener(Some(&broker), &[&ca], &more)).unwrap();
+            connect(
+                &listener(own, &[&ca], &[("ssl.enabled.protocols", version)]),
+                &server,
+                "broker",
+            )
+        };
+        assert_eq!(login("required", "RULE:^CN=(.*)$/$1/U", Some(&alice)).unwrap(), "ALICE");
+        assert_eq!(login("requested", "DEFAULT", Some(&alice)).unwrap(), "CN=alice");
+        assert_eq!(login("requested", "DEFAULT", None).unwrap(), "ANONYMOUS");
+        assert_eq!(login("none", "DEFAULT", Some(&alice)).unwrap(), "ANONYMOUS");
+        assert_fails(login("required", "DEFAULT", None), "no certificate");
+        assert_fails(login("requested", "DEFAULT", Some(&stranger)), "is not trusted");
+        assert_fails(login("required", "RULE:^CN=bob$/bob/", Some(&alice)), "no rule");
+    }
+}
+
+#[test]
+fn a_certificate_without_its_private_key_is_rejected() {
+    use rustls::sign::{CertifiedKey, SingleCertAndKey};
+    use std::sync::Arc;
+    let [broker, other] = ["broker", "other"].map(|name| identity(name, None, &[]));
+    let context = Context::load(&listener(Some(&broker), &[&broker], &[REQUIRED])).unwrap();
+    for version in ["TLSv1.2", "TLSv1.3"] {
+        let own = listener(Some(&other), &[&broker], &[("ssl.enabled.protocols", version)]);
+        let key = crate::stores::key_store(&own.properties).unwrap().unwrap().key;
+        let copied = CertifiedKey::new(vec![broker.certificate.der().clone()], key);
+        let mut config = crate::client_config(&own.properties).unwrap();
+        Arc::make_mut(&mut config).client_auth_cert_resolver =
+            Arc::new(SingleCertAndKey::from(copied));
+        let name = "broker".try_into().unwrap();
+        let client = rustls::client::UnbufferedClientConnection::new(config, name).unwrap();
+        let (mut client, mut server) = (Session::client(client), context.accept().unwrap());
+        client.receive(&mut [], &mut BytesMut::new()).unwrap();
+        deliver(&client.take_output(), &mut server).unwrap();
+        deliver(&server.take_output(), &mut client).unwrap();
+        assert_fails(deliver(&client.take_output(), &mut server), "BadSignature");
+        assert_fails(deliver(&server.take_output(), &mut client), "the peer rejected");
+    }
+}
+
+#[test]
+fn host_names_are_verified_unless_that_is_turned_off() {
+    for (names, host, authority, matches) in [
+        ("broker", "BROKER", CA, true),
+        ("broker", "broker", CONSTRAINED, false),
+        ("broker 127.0.0.1", "broker", CA, true),
+        ("broker other", "broker", CA, false),
+        ("127.0.0.1", "127.0.0.1", CA, false),
+        ("x 127.0.0.1 ::1", "::1", CA, true),
+        ("x *.kafka.test", "a.kafka.test", CA, true),
+        ("x *.kafka.test", "a.b.kafka.test", CA, false),
+        ("x *.kafka.test", "kafka.test", CA, false),
+        ("b*.kafka.test", "c1.kafka.test", CA, false),
+    ] {
+        let ca = identity("ca", None, &[CA, authority]);
+        let broker = identity(names, Some(&ca), &[]);
+        let server = Context::load(&listener(Some(&broker), &[&ca], &[])).unwrap();
+        let result = connect(&listener(None, &[&ca], &[]), &server, host);
+        assert_eq!(result.is_ok(), matches, "{names} as {host}: {result:?}");
+        let off = [("ssl.endpoint.identification.algorithm", "")];
+        connect(&listener(None, &[&ca], &off), &server, host).unwrap();
+    }
+}
+
+#[test]
+fn both_path_validators_reject_the_same_chains() {
+    let not_ca: Edit = |it| it.is_ca = IsCa::ExplicitNoCa;
+    let last_ca: Edit = |it| it.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    let no_signing: Edit = |it| it.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    let server: Edit = |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let critical: Edit = |it| {
+        it.custom_extensions = vec![CustomExtension::from_oid_content(&[1, 2, 3], vec![5, 0])];
+        it.custom_extensions[0].set_criticality(true);
+    };
+    // The position in the chain root, upper, lower, leaf; and what is wrong there.
+    let faults = [
+        (0, not_ca),
+        (0, CONSTRAINED),
+        (1, last_ca),
+        (1, EXPIRED),
+        (2, not_ca),
+        (2, no_signing),
+        (2, CONSTRAINED),
+        (2, critical),
+        (3, EXPIRED),
+        (3, server),
+        (3, critical),
+    ];
+    for kind in [LEAF, CA] {
+        for (case, (place, fault)) in [(0, LEAF)].into_iter().chain(faults).enumerate() {
+            let mut chain: Vec<Identity> = Vec::new();
+            for (index, kind) in [CA, CA, CA, kind].into_iter().enumerate() {
+                let edits = [kind, if index == place { fault } else { LEAF }];
+                chain.push(identity(&format!("n{index} host"), chain.last(), &edits));
+            }
+            let ders: Vec<_> = chain.iter().map(|it| it.certificate.der().clone()).collect();
+            let verify = |root: &Identity| {
+                let verifier =
+                    Verifier::new(&Properties::new(), vec![root.certificate.der().clone()]);
+                verifier.verify_chain(&ders[3], &ders[..3], Side::Client, UnixTime::now())
+            };
+            assert_eq!(verify(&chain[0]).is_ok(), case == 0, "case {case}");
+            assert!(verify(&identity("n0", None, &[CA])).is_err(), "a root with the same name");
+        }
+    }
+}
+
+#[test]
+fn the_principal_is_the_subject_as_java_prints_it() {
+    let subject: Edit = |params| {
+        params.distinguished_name.push(DnType::OrganizationName, " Müller, A+B=\"C\"#1 ");
+        let email = DnType::CustomDnType(vec![1, 2, 840, 113_549, 1, 9, 1]);
+        params.distinguished_name.push(email, rcgen::DnValue::Ia5String("a@b".try_into().unwrap()));
+    };
+    let own = identity("broker", None, &[subject]);
+    let both = listener(Some(&own), &[&own], &[REQUIRED]);
+    assert_eq!(
+        connect(&both, &Context::load(&both).unwrap(), "broker").unwrap(),
+        r#"1.2.840.113549.1.9.1=#1603614062,O=\ Müller\, A\+B\=\"C\"\#1\ ,CN=broker"#
+    );
+}
+
+#[test]
+fn settings_that_cannot_be_honoured_are_named() {
+    let own = identity("broker", None, &[]);
+    let load = |own, more| Registry::load(vec![listener(Some(own), &[own], &[more])]);
+    for setting in [
+        ("ssl.engine.factory.class", "my.Factory"),
+        ("ssl.provider", "BCJSSE"),
+        ("ssl.trustmanager.algorithm", "Spiffe"),
+        ("ssl.client.auth", "true"),
+        ("ssl.enabled.protocols", "TLSv1.1"),
+        ("ssl.cipher.suites", "TLS_RSA_WITH_AES_128_CBC_SHA"),
+        ("ssl.principal.mapping.rules", "RULE:"),
+        ("ssl.keystore.location", "both"),
+        ("ssl.truststore.certificates", "none"),
+    ] {
+        assert_fails(load(&own, setting), setting.0);
+    }
+    let expired = identity("broker", None, &[EXPIRED]);
+    assert_fails(load(&expired, REQUIRED), "expired on Jan  1 00:00:00 2001");
+    let other_key = expired.issuer.key().serialize_pem();
+    assert_fails(load(&own, ("ssl.keystore.key", &other_key)), "does not match");
+}
+
+#[test]
+fn only_enabled_protocols_and_suites_are_negotiated() {
+    let own = identity("broker", None, &[]);
+    for (key, enabled, other) in [
+        ("ssl.enabled.protocols", "TLSv1.3", "TLSv1.2,TLSv1"),
+        ("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384", "TLS_AES_128_GCM_SHA256"),
+        ("ssl.cipher.suites", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", "TLS_AES_128_GCM_SHA256"),
+    ] {
+        let server = Context::load(&listener(Some(&own), &[&own], &[(key, enabled)])).unwrap();
+        connect(&listener(None, &[&own], &[]), &server, "broker").unwrap();
+        let result = connect(&listener(None, &[&own], &[(key, other)]), &server, "broker");
+        assert_fails(result, "incompatible");
+    }
+}
+
+#[test]
+fn an_update_that_would_lock_peers_out_keeps_the_old_settings() {
+    let [ca, new_ca] = ["ca", "new"].map(|name| identity(name, None, &[CA]));
+    let node = |names, signer, trusted: &[&Identity], flag| {
+        listener(Some(&identity(names, Some(signer), &[])), trusted, &[(flag, "true")])
+    };
+    let registry = Registry::load(vec![node("b h", &ca, &[&ca], "")]).unwrap();
+    let update = |mode, listener| registry.update(&TlsUpdate { listeners: vec![listener], mode });
+    let apply = |listener| update(TlsUpdateMode::Apply, listener);
+    let serves = |ca, host| connect(&listener(None, &[ca], &[]), &registry.get("L").unwrap(), host);
+    for (names, flag) in [("c h i", "ssl.allow.dn.changes"), ("b i", "ssl.allow.san.changes")] {
+        assert_fails(apply(node(names, &ca, &[&ca], "")), flag);
+        update(TlsUpdateMode::Validate, node(names, &ca, &[&ca], flag)).unwrap();
+        assert_fails(serves(&ca, "i"), "not valid for the host");
+    }
+    assert_fails(apply(node("b h", &new_ca, &[&ca, &new_ca], "")), "between nodes");
+    assert_fails(apply(node("b h", &ca, &[&new_ca], "")), "between nodes");
+    serves(&ca, "h").unwrap();
+    apply(node("b h", &ca, &[&ca, &new_ca], "")).unwrap();
+    apply(node("b h i", &new_ca, &[&ca, &new_ca], "")).unwrap();
+    serves(&new_ca, "i").unwrap();
+    apply(TlsListener { outbound: false, ..listener(None, &[], &[]) }).unwrap();
+    assert!(registry.get("L").is_none());
+}
+
+proptest::proptest! {
+    #[test]
+    fn a_damaged_legacy_certificate_is_rejected(place: proptest::sample::Index, flip in 1_u8..) {
+        let ca = identity("ca", None, &[CA]);
+        let mut der = identity("leaf host", Some(&ca), &[CA]).certificate.der().to_vec();
+        let signed = crate::certificate::Certificate::parse(&der).unwrap().tbs_certificate.clone();
+        let place = 4 + place.index(signed.as_ref().len());
+        der[place] ^= flip;
+        let verifier = Verifier::new(&Properties::new(), vec![ca.certificate.der().clone()]);
+        assert_fails(verifier.verify_chain(&der.into(), &[], Side::Client, UnixTime::now()), "");
+    }
+}

@@ -1,0 +1,167 @@
+//! The TLS settings of each listener, and the security plugins that cannot be loaded.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use api::TlsListener;
+
+use crate::alter::{self, Altered, Scope};
+use crate::broker::BrokerConfig;
+use crate::key;
+use crate::layers::Layers;
+use crate::listener::SecurityProtocol;
+use crate::settings::listener_base;
+use crate::value;
+
+const CLIENT_AUTH: &str = "ssl.client.auth";
+
+/// The listeners on which the node accepts or opens TLS connections.
+pub fn tls_listeners(config: &BrokerConfig) -> Vec<TlsListener> {
+    // A node that is only a controller sends no requests to brokers.
+    let inter_broker = config.roles.broker.then_some(&config.inter_broker_listener);
+    let outbound = inter_broker.into_iter().chain([&config.controller_listener]);
+    let outbound = outbound.map(|(name, protocol)| (name, *protocol, false));
+    let inbound = config.listeners.iter().map(|it| (&it.name, it.protocol, true));
+    let mut listeners = BTreeMap::new();
+    for (name, protocol, is_inbound) in inbound.chain(outbound).filter(|it| it.1.uses_tls()) {
+        let listener = listeners.entry(name).or_insert_with(|| settings(config, name, protocol));
+        listener.inbound |= is_inbound;
+        listener.outbound |= !is_inbound;
+    }
+    listeners.into_values().collect()
+}
+
+/// The `tls` of [`api::SocketEffect::Connect`] for the controller or inter-broker listener.
+pub fn outbound_tls((name, protocol): &(String, SecurityProtocol)) -> Option<Arc<str>> {
+    protocol.uses_tls().then(|| name.as_str().into())
+}
+
+/// The listeners of `new` whose stores must be read: those that differ from `old`, and those with
+/// a key among `written`. Setting a store's location to its current value reloads the file.
+pub fn changed_tls_listeners(
+    old: &[TlsListener],
+    new: &[TlsListener],
+    written: &[&str],
+) -> Vec<TlsListener> {
+    let is_changed = |listener: &&TlsListener| {
+        let prefix = prefixed(&listener.name, "ssl.");
+        !old.contains(listener) || written.iter().any(|key| key.starts_with(&prefix))
+    };
+    new.iter().filter(is_changed).cloned().collect()
+}
+
+/// The listeners that a valid change of this broker's configs would reload.
+pub fn altered_tls_listeners(layers: &Layers, altered: &Altered) -> Vec<TlsListener> {
+    let mut pairs = layers.broker().clone();
+    for (name, value) in altered {
+        match value {
+            Some(value) => pairs.insert(name.clone(), value.clone()),
+            None => pairs.remove(name),
+        };
+    }
+    let Ok(new) = alter::with_altered(layers, Scope::ThisBroker, &pairs) else { return Vec::new() };
+    let written: Vec<&str> = altered.iter().map(|(name, _)| name.as_str()).collect();
+    changed_tls_listeners(&tls_listeners(layers.current()), &tls_listeners(&new), &written)
+}
+
+/// Rejects security settings that would otherwise be ignored.
+pub fn check_security_settings(config: &BrokerConfig) -> Result<(), String> {
+    for (name, text) in config.settings().originals() {
+        value::check_security_plugin(name, listener_base(name).unwrap_or(name), text)?;
+    }
+    let (name, protocol) = &config.inter_broker_listener;
+    match config.listeners.iter().find(|listener| listener.name == *name) {
+        Some(listener) if config.roles.broker && listener.protocol != *protocol => Err(format!(
+            "the inter-broker listener {name} is {} in listener.security.protocol.map, but \
+             security.inter.broker.protocol is {}",
+            listener.protocol.name(),
+            protocol.name()
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn settings(config: &BrokerConfig, name: &str, protocol: SecurityProtocol) -> TlsListener {
+    let keys = key::BROKER.keys().iter().map(|key| key.name).filter(|key| key.starts_with("ssl."));
+    let pair = |key: &str| Some((key.to_owned(), config.listener_setting(name, key)?.to_owned()));
+    let mut properties: BTreeMap<_, _> = keys.filter_map(pair).collect();
+    // KIP-684: only the listener's own setting turns on client certificates with SASL.
+    if protocol.uses_sasl()
+        && !config.settings().originals().contains_key(&prefixed(name, CLIENT_AUTH))
+    {
+        properties.remove(CLIENT_AUTH);
+    }
+    let identifies_clients = !protocol.uses_sasl();
+    TlsListener {
+        name: name.into(),
+        inbound: false,
+        outbound: false,
+        identifies_clients,
+        properties,
+    }
+}
+
+fn prefixed(listener: &str, key: &str) -> String {
+    format!("listener.name.{}.{key}", listener.to_lowercase())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(more: &str) -> BrokerConfig {
+        let file = format!(
+            "process.roles=broker\nnode.id=1\ncontroller.quorum.voters=9@h:9\n\
+             controller.listener.names=C\nlisteners=A://:1,B://:2,P://:3\n\
+             listener.security.protocol.map=A:SSL,B:SASL_SSL,C:SSL,P:PLAINTEXT,UNUSED:SSL\n\
+             inter.broker.listener.name=A\n{more}"
+        );
+        BrokerConfig::parse(file.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn every_secured_link_has_settings() {
+        let all = tls_listeners(&config(""));
+        let uses = all.iter().map(|it| (&*it.name, it.inbound, it.outbound, it.identifies_clients));
+        let expected =
+            [("A", true, true, true), ("B", true, false, false), ("C", false, true, true)];
+        assert_eq!(uses.collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn a_sasl_listener_takes_client_auth_only_from_its_own_prefix() {
+        for (listener, expected) in [
+            ("a", [Some("requested"), None, Some("required")]),
+            ("b", [Some("required"), Some("requested"), Some("required")]),
+        ] {
+            let own = prefixed(listener, CLIENT_AUTH);
+            let all = tls_listeners(&config(&format!("{CLIENT_AUTH}=required\n{own}=requested")));
+            let modes = all.iter().map(|it| it.properties.get(CLIENT_AUTH).map(String::as_str));
+            assert_eq!(modes.collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
+    fn rewriting_a_location_reloads_only_its_listener() {
+        let layers = Layers::new(config("ssl.keystore.location=2"));
+        for (key, expected) in
+            [("listener.name.b.ssl.keystore.location", &["B"][..]), ("log.retention.ms", &[])]
+        {
+            let all = altered_tls_listeners(&layers, &vec![(key.into(), Some("2".into()))]);
+            assert_eq!(all.iter().map(|it| &*it.name).collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
+    fn security_plugins_are_rejected_by_name() {
+        assert_eq!(check_security_settings(&config("security.providers=")), Ok(()));
+        for key in [
+            "principal.builder.class",
+            "listener.name.p.principal.builder.class",
+            "security.providers",
+        ] {
+            let result = check_security_settings(&config(&format!("{key}=org.apache.kafka.X")));
+            assert!(result.unwrap_err().contains(key));
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Three nodes with TLS, authentication and ACLs on every link.
+
+use blackbox::{CLUSTER_ID, Certificates, Cluster, Finished, Running, await_that, python, tool_at};
+
+const NODES: [i32; 3] = [1, 2, 3];
+
+const SETTINGS: &str = "\
+listener.security.protocol.map=SASL_SSL:SASL_SSL,CONTROLLER:SSL
+inter.broker.listener.name=SASL_SSL
+sasl.enabled.mechanisms=SCRAM-SHA-256
+sasl.mechanism.inter.broker.protocol=SCRAM-SHA-256
+ssl.client.auth=required
+ssl.principal.mapping.rules=RULE:^CN=node[0-9],O=Test$/node/
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:node
+default.replication.factor=3
+min.insync.replicas=2
+num.partitions=3
+offsets.topic.replication.factor=3
+transaction.state.log.replication.factor=3
+transaction.state.log.min.isr=2
+transaction.state.log.num.partitions=1
+broker.session.timeout.ms=3000
+broker.heartbeat.interval.ms=300
+corelane.shards=2
+";
+
+const LOGIN: &str = "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule \
+                     required username=\"node\" password=\"node-s3cret\";";
+
+fn start(files: &Certificates) -> Cluster {
+    let mut cluster = Cluster::prepare_combined(3, &[]);
+    let users = ["node", "app"]
+        .map(|name| format!("--add-scram SCRAM-SHA-256=[name={name},password={name}-s3cret]"));
+    for id in NODES {
+        let (node, name) = (cluster.node(id), format!("node{id}"));
+        files.issue(&name, "ca");
+        node.change_settings(|before| {
+            let (before, stores) =
+                (before.replace("PLAINTEXT", "SASL_SSL"), files.properties(&name));
+            format!("{before}{SETTINGS}{stores}listener.name.sasl_ssl.scram-sha-256.{LOGIN}")
+        });
+        node.format(&format!("--cluster-id {CLUSTER_ID} {}", users.join(" "))).ok();
+        node.launch();
+    }
+    cluster
+}
+
+fn admin(files: &Certificates, port: u16, line: &str) -> Finished {
+    let login = format!("security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\n{LOGIN}");
+    let config = files.write("admin", &(files.properties("node1") + &login));
+    let line = format!("{line} --bootstrap-server {{}} --command-config {config}");
+    Running::start(&mut tool_at(&line, port)).finish().ok()
+}
+
+#[test]
+fn no_record_is_lost_while_certificates_rotate_and_nodes_are_killed() {
+    let files = Certificates::generate();
+    let mut cluster = start(&files);
+    let grant = "acls --add --allow-principal User:app --operation All --topic app- --group app- \
+                 --transactional-id app- --resource-pattern-type prefixed";
+    admin(&files, cluster.node(1).port(), grant);
+    let addresses = NODES.map(|id| cluster.node(id).address()).join(",");
+    let mut load = Running::start(python("secured_load.py").args([addresses, files.path("")]));
+    let mut await_load = |condition: &str| {
+        files.write(condition, "");
+        load.wait_for(&format!("reached {condition}"));
+    };
+    await_load("in-sync");
+    for id in NODES {
+        let (node, name) = (cluster.node(id), format!("node{id}"));
+        files.issue(&name, "ca");
+        let store = format!("ssl.keystore.location={}.p12", files.path(&name));
+        let both = format!("listener.name.sasl_ssl.{store},listener.name.controller.{store}");
+        admin(&files, node.port(), &format!("configs --broker {id} --alter --add-config {both}"));
+        for port in [node.port(), node.controller_port()] {
+            await_that("the new certificate is served", || files.is_served(&name, port));
+        }
+        // After its restart, another node must connect to the new certificate.
+        let other = cluster.node(id % 3 + 1);
+        other.kill();
+        await_load("progress");
+        other.launch();
+        await_load("in-sync");
+    }
+    files.write("stop", "");
+    load.finish().ok().says("exact");
+    for partition in 0..3 {
+        assert!(cluster.assert_identical_replicas("app-records", partition) > 0);
+    }
+    assert!(NODES.iter().all(|id| !cluster.node(*id).log_text().contains("s3cret")));
+}
