@@ -14,6 +14,7 @@ mod partition;
 mod placement;
 mod quorum;
 mod session;
+mod shard_loads;
 
 pub use listener::ListenerSetup;
 pub use message::{

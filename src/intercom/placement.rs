@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::{NodeId, PartitionIndex, ShardId, TopicId, Uuid};
-use metadata::{DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, Image, Partition};
+use metadata::{DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, Image, Partition, SharedMap, Topic};
+
+use crate::shard_loads::{Load, ShardLoads};
 
 /// A partition by the id of its topic: what the image, the shards and the newer requests use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -22,10 +24,18 @@ pub struct PartitionKey {
 /// directory and not to a core.
 #[derive(Clone, Debug, Default)]
 pub struct Placement {
-    topics: Arc<BTreeMap<TopicId, Arc<[ShardId]>>>,
-    partitions_per_shard: Vec<u32>,
+    topics: SharedMap<TopicId, Arc<[Slot]>>,
+    loads: ShardLoads,
     /// The directories chosen for replicas that have none in the metadata yet.
     directories: Arc<BTreeMap<PartitionKey, Uuid>>,
+}
+
+/// One partition. A replica that is reassigned away keeps its owner, which may still be deleting
+/// the log when the replica returns, but no longer counts as load.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Slot {
+    owner: Option<ShardId>,
+    load: Load,
 }
 
 /// Replicas per log directory, in total and by shard.
@@ -51,40 +61,62 @@ impl DirectoryLoad {
 impl Placement {
     /// An empty table for a node whose data shards are `0..data_shards`.
     pub fn new(data_shards: u16) -> Self {
-        let partitions_per_shard = vec![0; usize::from(data_shards)];
-        Self { topics: Arc::default(), partitions_per_shard, directories: Arc::default() }
+        Self { loads: ShardLoads::new(data_shards), ..Self::default() }
     }
 
     /// The shard that owns the partition, if the table has it.
     pub fn owner(&self, key: PartitionKey) -> Option<ShardId> {
         let shards = self.topics.get(&key.topic)?;
-        shards.get(usize::try_from(key.partition.0).ok()?).copied()
+        shards.get(usize::try_from(key.partition.0).ok()?)?.owner
     }
 
-    /// Sees to it that partitions `0..partitions` of `topic` have an owner. Those that have one
-    /// keep it; the others go, one by one, to the shard that owns the fewest.
+    /// Gives an owner to each replica of `topic` on `node`. Owners never change.
+    ///
+    /// # Panics
+    /// If the node has no data shards.
+    pub fn place_replicas(&mut self, topic: &Topic, node: NodeId) {
+        let loads = topic.partitions.values().map(|partition| Load {
+            leaders: usize::from(partition.replicas.first() == Some(&node)),
+            replicas: usize::from(partition.has_replica(node)),
+        });
+        let known = self.topics.get(&topic.id).map_or(&[][..], |slots| slots);
+        let known = known.iter().map(|slot| slot.load).chain(std::iter::repeat(Load::default()));
+        if loads.clone().zip(known).any(|(new, old)| new != old) {
+            let wanted: Vec<_> = loads.zip(self.loads.preferences(topic)).collect();
+            self.assign(topic.id, &wanted);
+        }
+    }
+
+    /// The same for a topic whose partitions `0..partitions` have their only replica here.
     ///
     /// # Panics
     /// If the node has no data shards.
     pub fn place(&mut self, topic: TopicId, partitions: usize) {
-        let known = self.topics.get(&topic).map_or(0, |shards| shards.len());
-        if known >= partitions {
-            return;
+        self.assign(topic, &vec![(Load { leaders: 1, replicas: 1 }, None); partitions]);
+    }
+
+    /// `wanted` has the load and the preferred shard of each partition.
+    fn assign(&mut self, topic: TopicId, wanted: &[(Load, Option<usize>)]) {
+        let mut slots = self.topics.get(&topic).map_or_else(Vec::new, |slots| slots.to_vec());
+        slots.resize(wanted.len().max(slots.len()), Slot::default());
+        let new = slots.iter().zip(wanted).filter(|(slot, _)| slot.owner.is_none());
+        let limit = self.loads.limit(new.map(|(_, (load, _))| *load));
+        for (slot, &(load, preferred)) in slots.iter_mut().zip(wanted) {
+            if slot.load != load {
+                let owner =
+                    *slot.owner.get_or_insert_with(|| self.loads.choose(preferred, load, limit));
+                self.loads.replace(owner, std::mem::replace(&mut slot.load, load), load);
+            }
         }
-        let mut shards = self.topics.get(&topic).map_or_else(Vec::new, |shards| shards.to_vec());
-        while shards.len() < partitions {
-            let least = self.least_loaded();
-            self.partitions_per_shard[least] += 1;
-            shards.push(ShardId(u16::try_from(least).expect("shards are counted by a u16")));
-        }
-        Arc::make_mut(&mut self.topics).insert(topic, shards.into());
+        self.topics.insert(topic, slots.into());
     }
 
     /// Forgets a topic that was deleted.
     pub fn remove(&mut self, topic: TopicId) {
-        let Some(shards) = Arc::make_mut(&mut self.topics).remove(&topic) else { return };
-        for shard in shards.iter() {
-            self.partitions_per_shard[usize::from(shard.0)] -= 1;
+        for slot in self.topics.remove(&topic).unwrap_or_default().iter() {
+            if let Some(owner) = slot.owner {
+                self.loads.replace(owner, slot.load, Load::default());
+            }
         }
     }
 
@@ -129,11 +161,6 @@ impl Placement {
             chosen.insert(key, directory);
         }
         self.directories = Arc::new(chosen);
-    }
-
-    fn least_loaded(&self) -> usize {
-        let counts = self.partitions_per_shard.iter().enumerate();
-        counts.min_by_key(|(_, count)| **count).map_or(0, |(shard, _)| shard)
     }
 }
 
@@ -191,6 +218,65 @@ mod tests {
         assert_eq!(add_topic(&mut placement, &mut image, 8, &[NEW; 2]), [B, B]);
         assert_eq!(add_topic(&mut placement, &mut image, 7, &[NEW]), [A]);
         assert_eq!(add_topic(&mut placement, &mut image, 6, &[NEW]), [B]);
+    }
+
+    fn topic(id: [u8; 16], partitions: i32, replicas: impl Fn(i32) -> Vec<i32>) -> Arc<Topic> {
+        let (mut image, topic_id) = (Image::default(), Uuid(id));
+        let topic = TopicRecord { name: "t".into(), topic_id, ..Default::default() };
+        image.replay(&topic.into()).expect("is valid");
+        for partition_id in 0..partitions {
+            let replicas = replicas(partition_id);
+            let record = PartitionRecord { topic_id, partition_id, replicas, ..Default::default() };
+            image.replay(&record.into()).expect("is valid");
+        }
+        Arc::clone(image.topic(topic_id).expect("was created"))
+    }
+
+    fn owners(placement: &mut Placement, topic: &Topic, node: i32) -> Vec<Option<u16>> {
+        placement.place_replicas(topic, NodeId(node));
+        let keys =
+            topic.partitions.keys().map(|&partition| PartitionKey { topic: topic.id, partition });
+        keys.map(|key| placement.owner(key).map(|shard| shard.0)).collect()
+    }
+
+    #[test]
+    fn nodes_agree_on_shards_and_each_spreads_its_leaders() {
+        let striped = |index| (index..index + 3).map(|node| node % 3).collect();
+        for shards in [2, 3, 6, 64] {
+            let wide = topic([1; 16], 3 * i32::from(shards), striped);
+            let expected = owners(&mut Placement::new(shards), &wide, 0);
+            for node in 0..3 {
+                let mut placement = Placement::new(shards);
+                placement.place(Uuid([2; 16]), node as usize);
+                assert_eq!(owners(&mut placement, &wide, node), expected);
+                let mut led: Vec<_> = expected.iter().skip(node as usize).step_by(3).collect();
+                led.sort();
+                led.dedup();
+                assert_eq!(led.len(), usize::from(shards));
+            }
+        }
+    }
+
+    #[test]
+    fn balance_overrides_the_preferred_shard() {
+        let (mut placement, mut counts) = (Placement::new(4), [0; 4]);
+        for number in 1..=64 {
+            let mut id = [1; 16];
+            id[0] = number;
+            let owner = owners(&mut placement, &topic(id, 1, |_| vec![1, 2]), 1)[0];
+            counts[usize::from(owner.expect("is local"))] += 1;
+        }
+        assert_eq!(counts.iter().max(), Some(&21));
+    }
+
+    #[test]
+    fn only_local_replicas_count_and_one_that_returns_keeps_its_owner() {
+        let placement = &mut Placement::new(2);
+        let spread = topic([1; 16], 4, |index| vec![index % 2]);
+        assert_eq!(owners(placement, &spread, 1), [None, Some(0), None, Some(1)]);
+        owners(placement, &topic([1; 16], 4, |index| vec![i32::from(index == 1)]), 1);
+        assert_eq!(owners(placement, &topic([2; 16], 1, |_| vec![1]), 1), [Some(1)]);
+        assert_eq!(owners(placement, &spread, 1), [None, Some(0), None, Some(1)]);
     }
 
     #[test]

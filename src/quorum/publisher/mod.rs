@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use acl::Authorizer;
 use api::{Effect, Effects};
-use base::{LogLevels, NodeId, Offset, ShardId, Uuid};
+use base::{LogLevels, Offset, ShardId, Uuid};
 use intercom::{Message, Published};
 use metadata::{Image, TopicChange};
 use raft::Raft;
@@ -18,7 +18,6 @@ use placement::ShardPlacer;
 
 #[derive(Debug)]
 pub(crate) struct Publisher {
-    node: NodeId,
     data_shards: u16,
     /// `None` until the node has caught up with the metadata log.
     image: Option<Arc<Image>>,
@@ -30,11 +29,10 @@ pub(crate) struct Publisher {
 impl Publisher {
     pub(crate) fn new(params: &QuorumParams) -> Self {
         Self {
-            node: params.config.node_id,
             data_shards: params.data_shards,
             image: None,
             authorizer: params.authorizer(),
-            placer: ShardPlacer::new(params.data_shards),
+            placer: ShardPlacer::new(params.config.node_id, params.data_shards),
             log_levels: Arc::clone(&params.log_levels),
         }
     }
@@ -64,13 +62,11 @@ impl Publisher {
             }
         }
         for change in &topics {
-            if let TopicChange::Added(topic) | TopicChange::Changed { new: topic, .. } = change
-                && topic.partitions.values().any(|partition| partition.has_replica(self.node))
-            {
+            if let TopicChange::Added(topic) | TopicChange::Changed { new: topic, .. } = change {
                 self.placer.place(topic);
             }
         }
-        self.placer.choose_directories(image, &topics, self.node, directories);
+        self.placer.choose_directories(image, &topics, directories);
     }
 
     /// `shard` has renamed the directories of all topics deleted up to `offset`. Returns whether

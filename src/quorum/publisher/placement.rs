@@ -13,6 +13,7 @@ use metadata::{Image, Topic, TopicChange};
 
 #[derive(Debug)]
 pub(super) struct ShardPlacer {
+    node: NodeId,
     placement: Placement,
     /// Per data shard, the metadata offset up to which deleted topics have been renamed.
     settled: Vec<Offset>,
@@ -24,8 +25,9 @@ pub(super) struct ShardPlacer {
 
 impl ShardPlacer {
     /// A node without data shards is not a broker, and ignores topics.
-    pub(super) fn new(data_shards: u16) -> Self {
+    pub(super) fn new(node: NodeId, data_shards: u16) -> Self {
         Self {
+            node,
             placement: Placement::new(data_shards),
             settled: vec![Offset(-1); usize::from(data_shards)],
             deleting: BTreeMap::new(),
@@ -49,7 +51,7 @@ impl ShardPlacer {
         }
     }
 
-    /// Places a topic with local replicas as soon as its name is free.
+    /// Places the local replicas of a topic as soon as its name is free.
     pub(super) fn place(&mut self, topic: &Topic) {
         if self.settled.is_empty() {
             return;
@@ -57,26 +59,25 @@ impl ShardPlacer {
         if self.deleting.contains_key(&topic.name) {
             self.waiting.insert(topic.id);
         } else {
-            self.placement.place(topic.id, topic.partitions.len());
+            self.placement.place_replicas(topic, self.node);
         }
     }
 
-    /// Chooses among the `usable` log directories for the new replicas of `node`.
+    /// Chooses among the `usable` log directories for the new local replicas.
     pub(super) fn choose_directories(
         &mut self,
         image: &Image,
         changes: &[TopicChange],
-        node: NodeId,
         usable: &[Uuid],
     ) {
         let needs_directories = |change: &TopicChange| match change {
             TopicChange::Added(topic) | TopicChange::Changed { new: topic, .. } => {
-                self.placement.needs_directories(node, topic.partitions.values())
+                self.placement.needs_directories(self.node, topic.partitions.values())
             }
             TopicChange::Removed(_) => false,
         };
         if usable.len() > 1 && changes.iter().any(needs_directories) {
-            self.placement.choose_directories(image, node, usable);
+            self.placement.choose_directories(image, self.node, usable);
         }
     }
 
@@ -124,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_name_is_free_when_every_shard_has_renamed_its_directories() {
-        let (mut image, mut placer) = (Image::default(), ShardPlacer::new(2));
+        let (mut image, mut placer) = (Image::default(), ShardPlacer::new(NodeId(1), 2));
         let owner = |placer: &ShardPlacer, number| {
             let key = PartitionKey { topic: id(number), partition: PartitionIndex(0) };
             placer.placement().owner(key)
@@ -146,7 +147,7 @@ mod tests {
 
     #[test]
     fn deleting_an_unplaced_topic_does_not_block_its_name() {
-        let (mut image, mut placer) = (Image::default(), ShardPlacer::new(1));
+        let (mut image, mut placer) = (Image::default(), ShardPlacer::new(NodeId(1), 1));
         let first = created(&mut image, 1);
         placer.place(&first);
         removed(&mut image, 1);
