@@ -95,7 +95,12 @@ impl<M: Send + 'static> Core<M> {
         let next = (0..seats.len()).map(|seat| (seat as Seat, Event::Started)).collect();
         Self {
             network: Network::new(settings, seats.len(), Arc::clone(&counters), bell),
-            files: Files::new(shared.open_count(), shared.open_files_max(), Arc::clone(&counters)),
+            files: Files::new(
+                shared.open_count(),
+                shared.open_files_max(),
+                settings.disks.clone(),
+                Arc::clone(&counters),
+            ),
             seats,
             shards,
             ring,

@@ -16,6 +16,7 @@ use bytes::BytesMut;
 use uring::{Completion, OpenCount, OpenFile, Operation, Ring, io_error};
 
 use crate::counters::Counters;
+use crate::disk_queues::{DiskQueues, QueueId};
 use crate::purpose::{Next, Purpose, Seat};
 
 /// File operations that wait for the ring, over all machines of a core. A machine limits its own.
@@ -45,8 +46,10 @@ enum Kind {
     WriteBack { file: FileRef },
     Allocate { file: FileRef },
     Truncate { file: FileRef },
-    SyncDirectory { directory: String },
+    SyncDirectory { directory: PathBuf },
     Remove(Removal),
+    // Advice, or closing a replaced file. It has no outcome.
+    Background { path: Arc<Path> },
 }
 
 /// A file or a whole directory that is being removed, name by name.
@@ -109,7 +112,8 @@ struct Busy {
 
 /// Everything that the machines of one core do with files.
 pub(crate) struct Files {
-    operations: Slab<Waiting>,
+    operations: Slab<(QueueId, Waiting)>,
+    queues: DiskQueues<(Token, Operation)>,
     /// By the identity of the file.
     busy: Map<usize, Busy>,
     /// What waits for a descriptor, in the order it was asked for.
@@ -147,10 +151,12 @@ impl Files {
     pub(crate) fn new(
         open_count: OpenCount,
         open_files_max: usize,
+        disks: Vec<PathBuf>,
         counters: Arc<Counters>,
     ) -> Self {
         Self {
             operations: Slab::new(OPERATIONS_MAX),
+            queues: DiskQueues::new(disks),
             busy: Map::default(),
             starved: VecDeque::new(),
             try_again_at: Instant::FAR_FUTURE,
@@ -277,9 +283,10 @@ impl Files {
             }
             FileEffect::Advise { file, position, length, advice } => {
                 // A hint about a file that is not there helps nobody, and harms nobody.
+                let kind = Kind::Background { path: file.path() };
                 if let Ok(file) = self.open(&file, false, tools.now) {
                     let operation = Operation::Advise { file, position, length, advice };
-                    tools.ring.start(operation, Purpose::Nobody);
+                    self.start(seat, Token::NONE, kind, operation, tools.ring);
                 }
             }
             other => self.perform_on_path(seat, other, tools),
@@ -322,6 +329,8 @@ impl Files {
     ) {
         let fits = i64::try_from(length).is_ok();
         match self.open_to_resize(&file, TRUNCATE, tools.now) {
+            // Opening has just created the file, typically.
+            Ok(open) if length == 0 && open.is_unallocated() => tools.done(seat, token, Ok(())),
             Ok(open) if tools.ring.can_truncate() && fits => {
                 self.busy.entry(file.identity()).or_default().is_resizing = true;
                 let operation = Operation::Truncate { file: open, length };
@@ -378,15 +387,14 @@ impl Files {
     ) {
         match effect {
             FileEffect::SyncDirectory { token, directory } => {
-                let shown = directory.display().to_string();
                 match self.with_room(|| open_directory(&directory)) {
                     Ok(open) => {
-                        let kind = Kind::SyncDirectory { directory: shown };
+                        let kind = Kind::SyncDirectory { directory };
                         let operation = Operation::SyncDirectory(open);
                         self.start(seat, token, kind, operation, tools.ring);
                     }
                     Err(error) => {
-                        let result = Err(io_error("sync", shown, &error));
+                        let result = Err(io_error("sync", directory.display(), &error));
                         if is_starved(&result) {
                             let effect = FileEffect::SyncDirectory { token, directory };
                             return self.starve(seat, effect, tools);
@@ -401,7 +409,8 @@ impl Files {
                 let result = rename(&from, &to, &files)
                     .map_err(|error| io_error("rename", from.display(), &error));
                 if let Some(replaced) = replaced {
-                    tools.ring.start(Operation::close(replaced), Purpose::Nobody);
+                    let kind = Kind::Background { path: to.into() };
+                    self.start(seat, Token::NONE, kind, Operation::close(replaced), tools.ring);
                 }
                 tools.done(seat, token, result);
             }
@@ -553,9 +562,8 @@ impl Files {
         let operation =
             Operation::Read { file: Arc::clone(open), buffer, position: from, length: left };
         let range = from..from + u64::from(left);
-        let name = self.insert(waiting);
+        let name = self.submit(waiting, operation, ring);
         self.busy.entry(identity).or_default().reads.push((name, range));
-        ring.start(operation, Purpose::File(name));
     }
 
     fn start(
@@ -566,14 +574,34 @@ impl Files {
         operation: Operation,
         ring: &mut Ring<Purpose>,
     ) {
-        let name = self.insert(Waiting { seat, token, kind });
-        ring.start(operation, Purpose::File(name));
+        self.submit(Waiting { seat, token, kind }, operation, ring);
     }
 
-    fn insert(&mut self, waiting: Waiting) -> Token {
-        let Ok(name) = self.operations.insert(waiting) else {
+    /// Starts an operation as soon as its disk has a free worker.
+    fn submit(
+        &mut self,
+        waiting: Waiting,
+        operation: Operation,
+        ring: &mut Ring<Purpose>,
+    ) -> Token {
+        let path: &Path = match &waiting.kind {
+            Kind::Read { file, .. }
+            | Kind::Sync { file }
+            | Kind::WriteBack { file }
+            | Kind::Allocate { file }
+            | Kind::Truncate { file } => &file.path(),
+            Kind::SyncDirectory { directory } => directory,
+            Kind::Remove(removal) => &removal.path,
+            Kind::Background { path } => path,
+        };
+        let is_read = matches!(operation, Operation::Read { .. } | Operation::Advise { .. });
+        let queue = self.queues.queue_of(waiting.seat, path, is_read);
+        let Ok(name) = self.operations.insert((queue, waiting)) else {
             panic!("{OPERATIONS_MAX} file operations are queued: a machine exceeded its limit");
         };
+        if let Some((name, operation)) = self.queues.admit(queue, (name, operation)) {
+            ring.start(operation, Purpose::File(name));
+        }
         name
     }
 
@@ -628,7 +656,11 @@ impl Files {
         completion: Completion<Purpose>,
         tools: &mut Tools<'_, M>,
     ) {
-        let waiting = self.operations.remove(name).expect("it waits until it is completed");
+        let (queue, waiting) =
+            self.operations.remove(name).expect("it waits until it is completed");
+        if let Some((next, operation)) = self.queues.complete(queue) {
+            tools.ring.start(operation, Purpose::File(next));
+        }
         let (seat, token) = (waiting.seat, waiting.token);
         let waiting = match waiting.kind {
             Kind::Remove(removal) => {
@@ -660,7 +692,8 @@ impl Files {
                 ("sync", file.path().display().to_string())
             }
             Kind::WriteBack { file } => ("write back", file.path().display().to_string()),
-            Kind::SyncDirectory { directory } => ("sync", directory.clone()),
+            Kind::SyncDirectory { directory } => ("sync", directory.display().to_string()),
+            Kind::Background { .. } => return,
             Kind::Remove(_) | Kind::Allocate { .. } | Kind::Truncate { .. } => {
                 unreachable!("these were treated above")
             }

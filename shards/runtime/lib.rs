@@ -13,6 +13,7 @@ mod clock;
 mod connection;
 mod core;
 mod counters;
+mod disk_queues;
 mod files;
 mod handshake;
 mod links;

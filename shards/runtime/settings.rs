@@ -22,6 +22,8 @@ pub struct Settings {
     /// Bytes of files that a core sends in one turn, over all connections. More costs less CPU,
     /// and makes everything else of the core wait longer.
     pub send_file_turn_bytes: usize,
+    /// Directories that may be on disks of their own. A slow one does not delay the others.
+    pub disks: Vec<std::path::PathBuf>,
     /// What a core does when it has nothing to do.
     pub spin: Spin,
     /// Without them, every TLS connection fails.
@@ -41,6 +43,7 @@ impl Default for Settings {
             receive_chunk_bytes: 512 << 10,
             receive_bytes_max: 16 << 20,
             send_file_turn_bytes: 256 << 10,
+            disks: Vec::new(),
             spin: Spin::Adaptive,
             tls: None,
             handshake_timeout: Duration::from_secs(10),

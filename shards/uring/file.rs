@@ -3,6 +3,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -96,6 +97,11 @@ impl OpenFile {
     /// When the file system has failed.
     pub fn length(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
+    }
+
+    /// Whether it is known to have neither content nor preallocated space.
+    pub fn is_unallocated(&self) -> bool {
+        self.file.metadata().is_ok_and(|it| it.len() == 0 && it.blocks() == 0)
     }
 
     /// Appends to `buffer` what the page cache has from `position` on, at most `length` bytes and

@@ -19,7 +19,8 @@ const COMPLETIONS: u32 = 8192;
 /// Operations under way on one ring, at most: three for each of a million connections.
 const OPERATIONS_MAX: usize = 3_000_000;
 /// Kernel threads for operations that must block (of regular files, of everything else).
-const WORKERS_MAX: [u32; 2] = [4, 4];
+/// They start on demand. The caller limits each disk's share.
+const WORKERS_MAX: [u32; 2] = [256, 4];
 /// How long a ring waits at its end for what it cancelled.
 const END_WAIT_MAX: Duration = Duration::from_secs(2);
 

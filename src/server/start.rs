@@ -70,7 +70,12 @@ pub(crate) fn start(
         "starting"
     );
     let tls = Some(tls_workers(&config, &layout)?);
-    let settings = Settings { tls, set_log_levels: output::set_log_levels, ..Settings::default() };
+    let settings = Settings {
+        tls,
+        set_log_levels: output::set_log_levels,
+        disks: directories.logs.iter().map(|log| log.path.clone()).collect(),
+        ..Settings::default()
+    };
     let listeners = listeners(&config)?;
     let plan = NodePlan {
         data_shards: u16::try_from(layout.data.len())
