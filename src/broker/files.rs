@@ -24,7 +24,13 @@ pub(crate) enum FileStep {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReplicaStep {
     Log(Token, LogStep),
-    Move { source: Token, future: Token, step: MoveStep },
+    Move {
+        source: Token,
+        future: Token,
+        step: MoveStep,
+    },
+    /// Flushes the write cache of the disk of the log directory with this index.
+    CacheFlush(u16),
 }
 
 /// A file effect of a move between log directories.

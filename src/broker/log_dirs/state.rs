@@ -138,6 +138,10 @@ impl LogDirs {
         placed: Option<Uuid>,
         log_counts: impl FnOnce(usize) -> Vec<usize>,
     ) -> u16 {
+        // Counting visits every log.
+        if self.configured.len() == 1 {
+            return 0;
+        }
         let is_usable = |index: &u16| !self.is_offline(*index) && !self.cordoned.contains(index);
         placed.and_then(|id| self.index_of(id)).filter(is_usable).unwrap_or_else(|| {
             let counts = log_counts(self.configured.len());

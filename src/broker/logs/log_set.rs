@@ -5,11 +5,14 @@ use std::ops::{Index, IndexMut};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use api::FileEffect;
 use base::{Instant, Map, Now, Slab, Timers, Token, TopicPartition};
 use commitlog::{Log, LogEffects, LogEvent, LogParams, LogState};
 use intercom::PartitionKey;
 
+use super::cache_flush::CacheFlush;
 use super::config::PartitionConfig;
+use super::creations::Creations;
 use super::managed_log::{ManagedLog, StoredLog};
 use super::write_back::WriteBack;
 use crate::context::Context;
@@ -52,6 +55,8 @@ pub(crate) struct LogSet {
     /// Logs to flush at the end of the turn.
     unflushed: Vec<Token>,
     write_back: WriteBack,
+    cache_flush: Option<CacheFlush>,
+    creations: Creations<LogEffects>,
     timers: Timers<Timer>,
     /// The earliest [`Timer::Log`] of each log.
     deadlines: Map<Token, Instant>,
@@ -77,13 +82,15 @@ impl IndexMut<Token> for LogSet {
 
 /// Membership.
 impl LogSet {
-    pub(super) fn new(write_back: WriteBack) -> Self {
+    pub(super) fn new(write_back: WriteBack, cache_flush: Option<CacheFlush>) -> Self {
         Self {
             logs: Slab::new(PARTITIONS_MAX + EXTRA_LOGS_MAX),
             current: Map::default(),
             loading: BTreeSet::new(),
             unflushed: Vec::new(),
             write_back,
+            cache_flush,
+            creations: Creations::default(),
             timers: Timers::default(),
             deadlines: Map::default(),
             events: VecDeque::new(),
@@ -102,14 +109,20 @@ impl LogSet {
             sets_strays_aside: true,
             config: config.log.clone(),
         };
+        let mut creation = LogEffects::new();
         let token = self.insert(cx, |effects| {
             let log = match stored {
                 StoredLog::Existing(checkpoints, _) => Log::open(params, checkpoints, effects),
-                StoredLog::Absent => Log::create(params, effects),
+                StoredLog::Absent => Log::create(params, &mut creation),
                 StoredLog::Offline => Log::offline(params),
             };
             ManagedLog::new(log, key, directory, config, stored)
         });
+        if !creation.is_empty()
+            && let Some(mut effects) = self.creations.admit(directory, token, creation)
+        {
+            submit(cx, token, &mut effects);
+        }
         self.current.insert(key, token);
         self.set_loading(token, self[token].state() == LogState::Opening);
         token
@@ -264,6 +277,20 @@ impl LogSet {
             submit(cx, token, &mut self.new_effects);
             log.is_writing_back()
         });
+        self.creations.advance(
+            |token| self.logs.get(token).is_some_and(|log| !log.has_opened() && log.is_loading()),
+            |token, mut effects| submit(cx, token, &mut effects),
+        );
+        if let Some(flush) = &mut self.cache_flush
+            && let Some(file) = flush.poll(self.write_back.traffic_bytes(flush.directory()))
+        {
+            let token = ReplicaStep::CacheFlush(flush.directory());
+            cx.files.file(cx.effects, FileEffect::Sync { token, file }, FileStep::Replica);
+        }
+    }
+
+    pub(super) fn on_cache_flushed(&mut self) {
+        self.cache_flush.iter_mut().for_each(CacheFlush::on_flushed);
     }
 
     pub(super) fn needs_flush(&self) -> bool {

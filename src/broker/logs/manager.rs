@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use api::FileOutcome;
+use api::{FileOutcome, IoErrorKind};
 use base::{Instant, Map, Offset, Random, Token, Uuid};
 use commitlog::{Case, Cases, FoundTimestamp, LogEvent, LogState, Ticket};
 use intercom::{LogPosition, LogSize, PartitionKey};
@@ -12,6 +12,7 @@ use network::LogRateLimiter;
 use protocol::ErrorCode;
 use replica::Restart;
 
+use super::cache_flush::CacheFlush;
 use super::cleaner::Cleaner;
 use super::config::PartitionConfig;
 use super::future_replica::{FutureReplicas, MoveEvent};
@@ -105,7 +106,10 @@ pub(crate) struct LogManager {
 impl LogManager {
     pub(crate) fn new(setup: &Setup, random: &Random) -> Self {
         Self {
-            logs: LogSet::new(WriteBack::new(setup.data_shards, setup.dirty_bytes_max)),
+            logs: LogSet::new(
+                WriteBack::new(setup.data_shards, setup.dirty_bytes_max),
+                CacheFlush::of(setup),
+            ),
             cleaner: Cleaner::new(&setup.config, setup.data_shards, random.fork("cleaning")),
             retention: Retention::default(),
             futures: FutureReplicas::new(random.fork("moves")),
@@ -312,6 +316,13 @@ impl LogManager {
                 self.futures.wake(token);
             }
             ReplicaStep::Log(..) => {}
+            ReplicaStep::CacheFlush(directory) => match done.done() {
+                Err(error) if error.kind == IoErrorKind::Other => {
+                    self.on_directory_error(cx, directory, error.to_string());
+                }
+                // A file that cannot be opened says nothing about the records.
+                _ => self.logs.on_cache_flushed(),
+            },
             ReplicaStep::Move { source, future, step } => {
                 self.futures.on_file(cx, &mut self.logs, (source, future), step, done);
             }
@@ -490,6 +501,10 @@ impl LogManager {
         let (partition, directory) = (self.logs[token].partition(), self.logs[token].directory());
         tracing::error!(%partition, "the log is offline: {error}");
         self.take_offline(cx, token);
+        self.on_directory_error(cx, directory, error);
+    }
+
+    fn on_directory_error(&mut self, cx: &mut Context<'_>, directory: u16, error: String) {
         if !self.offline_directories.contains(&directory) {
             self.fail_directory(cx, directory);
             self.events.push(ReplicaEvent::DirectoryFailed(directory, error));
@@ -535,8 +550,6 @@ impl LogManager {
 
 #[cfg(test)]
 mod tests {
-    use api::IoErrorKind;
-
     use super::*;
     use crate::logs::testing::{TestLogs, config, key};
 

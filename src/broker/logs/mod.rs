@@ -4,8 +4,10 @@
 //! is what other components borrow to read and append. Nothing here knows of leaders or requests.
 
 mod batches;
+mod cache_flush;
 mod cleaner;
 mod config;
+mod creations;
 mod future_replica;
 mod log_set;
 mod managed_log;

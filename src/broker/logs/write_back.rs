@@ -25,6 +25,8 @@ pub(crate) struct WriteBack {
 #[derive(Debug, Default)]
 struct Disk {
     dirty_bytes: u64,
+    /// The running total of bytes that became dirty or clean.
+    traffic_bytes: u64,
     /// Dirty logs, oldest first.
     dirty: VecDeque<Token>,
     in_flight: BTreeSet<Token>,
@@ -52,6 +54,10 @@ impl WriteBack {
 
     pub(super) fn has_backlog(&self) -> bool {
         self.has_backlog
+    }
+
+    pub(super) fn traffic_bytes(&self, directory: u16) -> u64 {
+        self.disks.get(&directory).map_or(0, |disk| disk.traffic_bytes)
     }
 
     /// Whether the directory has reached its cap.
@@ -107,6 +113,7 @@ impl WriteBack {
         let account = self.accounts.get_or_default(log);
         let disk = self.disks.entry(directory).or_default();
         disk.dirty_bytes = disk.dirty_bytes + bytes - account.dirty_bytes;
+        disk.traffic_bytes += bytes.abs_diff(account.dirty_bytes);
         account.dirty_bytes = bytes;
         if bytes == 0 || !is_in_flight {
             disk.in_flight.remove(&log);
