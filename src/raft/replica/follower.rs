@@ -38,6 +38,8 @@ pub(crate) struct Follower {
     has_left: bool,
     /// Whether it is the latter: then it cannot vote either.
     is_gone: bool,
+    /// Whether it has let another voter stand first.
+    has_postponed: bool,
     /// The snapshot that is being fetched, and how much of it is there.
     fetching: Option<(SnapshotId, u64)>,
     /// When it looks next whether the leader has to be told what is true of this voter.
@@ -62,6 +64,7 @@ impl Follower {
             has_fetched: false,
             has_left: false,
             is_gone: false,
+            has_postponed: false,
             fetching: None,
             update_at,
             is_late: false,
@@ -81,6 +84,13 @@ impl Follower {
         self.fetch_until = self.fetch_until.min(at);
     }
 
+    /// Only once, so that a voter that cannot win does not hold this one back.
+    pub(super) fn postpone_once(&mut self, until: Instant) {
+        if !std::mem::replace(&mut self.has_postponed, true) {
+            self.fetch_until = self.fetch_until.max(until);
+        }
+    }
+
     pub(super) fn is_gone(&self) -> bool {
         self.is_gone
     }
@@ -89,6 +99,7 @@ impl Follower {
         self.has_fetched = true;
         self.has_left = false;
         self.is_gone = false;
+        self.has_postponed = false;
         self.fetch_until = fetch_until;
     }
 

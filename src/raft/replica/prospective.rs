@@ -1,7 +1,7 @@
 //! A voter that asks whether it would be elected (KIP-996; `ProspectiveState`). It stays in its
 //! epoch, and nothing of it is on disk: a voter that was cut off disturbs nobody when it is back.
 
-use base::{Instant, Now};
+use base::{Instant, NodeId, Now};
 
 use super::ballots::Ballots;
 use super::{LeaderAt, Raft, Role, is_due};
@@ -36,6 +36,20 @@ impl Raft {
         }
         self.ask_for_votes(now, true);
         false
+    }
+
+    /// After granting a PreVote, lets that voter go first. Two that stand at once split the vote,
+    /// which costs an election timeout.
+    pub(super) fn yield_to(&mut self, now: Now, other: NodeId) {
+        match &mut self.role {
+            Role::Follower(role) if role.is_gone() => {
+                role.postpone_once(now.mono + self.timing.election_timeout / 5);
+            }
+            Role::Prospective(role) if role.leader.is_some() && other < self.own.key.id => {
+                self.lose_prospect(now);
+            }
+            _ => {}
+        }
     }
 
     fn lose_prospect(&mut self, now: Now) {

@@ -10,6 +10,7 @@
 //! | follower | the fetch timeout is over, or the leader has gone, and it votes | prospective |
 //! | prospective | a majority would vote for it | candidate, of the next epoch |
 //! | prospective | it gets no majority, in time or at all | as before: follower or unattached |
+//! | prospective | it has lost a leader and grants a PreVote to a lower id | as before |
 //! | candidate | a majority has voted for it | leader |
 //! | candidate | the election timeout is over | prospective |
 //! | leader | no majority has fetched in time, it is asked to, or it votes no more | resigned |

@@ -52,6 +52,9 @@ impl Raft {
         }
         tracing::debug!(?vote, granted, "handled vote request");
         self.reply(id, Ok(ReplyBody::Vote { granted }));
+        if granted && vote.pre_vote {
+            self.yield_to(now, vote.candidate.id);
+        }
     }
 
     /// Whether this role grants the vote of its epoch (`EpochState.canGrantVote`).
