@@ -196,6 +196,8 @@ pub(crate) struct Network {
     cut_until: BTreeMap<usize, Instant>,
     paused_until: BTreeMap<usize, Instant>,
     delayed_until: BTreeMap<Route, Instant>,
+    /// By the node that connects and the node that listens.
+    rejected_until: BTreeMap<[Option<usize>; 2], Instant>,
     told: VecDeque<(Listener, Told)>,
 }
 
@@ -214,6 +216,7 @@ impl Network {
             cut_until: BTreeMap::new(),
             paused_until: BTreeMap::new(),
             delayed_until: BTreeMap::new(),
+            rejected_until: BTreeMap::new(),
             told: VecDeque::new(),
         }
     }
@@ -481,6 +484,19 @@ impl Network {
         self.cut_until.insert(node, until);
     }
 
+    /// Resets the connections from one node to another, and refuses new ones until then.
+    pub(crate) fn reject(&mut self, nodes: [usize; 2], until: Instant) {
+        let nodes = nodes.map(Some);
+        self.rejected_until.insert(nodes, until);
+        let mut connections: Vec<u64> = self.connections.keys().copied().collect();
+        connections.retain(|connection| self.nodes_of(*connection) == nodes);
+        connections.into_iter().for_each(|connection| self.reset(connection));
+    }
+
+    fn nodes_of(&self, connection: u64) -> [Option<usize>; 2] {
+        [0, 1].map(|side| Self::node_at(self.connections.get(&connection)?[side].address.ip()))
+    }
+
     /// The process of a node neither reads nor writes its sockets until then.
     pub(crate) fn pause(&mut self, node: usize, until: Instant) {
         let paused_until = self.paused_until.entry(node).or_default();
@@ -558,7 +574,9 @@ impl Network {
     }
 
     fn knock(&mut self, now: Instant, connection: u64, to: SocketAddr) {
+        let rejected_until = self.rejected_until.get(&self.nodes_of(connection));
         let listening = Self::node_at(to.ip())
+            .filter(|_| rejected_until.is_none_or(|until| *until <= now))
             .and_then(|node| self.listening.get(&(node, to.port())))
             .map(|listening| (listening.place, listening.token));
         let back_at = self.faults.latency.after(now, &mut self.random);

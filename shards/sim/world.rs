@@ -225,6 +225,14 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         self.network.cut(node, self.now + how_long);
     }
 
+    /// A firewall resets the connections that `client` has opened to `server`, and refuses new ones
+    /// for a while.
+    pub fn reject(&mut self, client: NodeId, server: NodeId, how_long: Duration) {
+        self.note(format_args!("n{client} is rejected by n{server} for {how_long:?}"), &[]);
+        self.network.reject([client, server], self.now + how_long);
+        self.hear_network();
+    }
+
     /// Pauses the process of a node, as SIGSTOP does: it takes no turns, and its socket buffers
     /// fill up. Its clocks keep running.
     pub fn pause(&mut self, node: NodeId, how_long: Duration) {

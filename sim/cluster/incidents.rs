@@ -26,6 +26,9 @@ pub(crate) enum Action {
     },
     /// Nothing reaches or leaves the node for a while.
     Cut(usize, Duration),
+    /// A firewall rejects connections between the node and the others, so it appears to have
+    /// exited. Clients still reach it.
+    Reject(usize, Duration),
     Pause(usize, Duration),
     /// The node's wall clock is skewed by so many milliseconds.
     Clock(usize, i64),
@@ -78,6 +81,7 @@ impl Script {
     fn add(&mut self, at_ms: u64, action: Action) {
         let lasts = match action {
             Action::Cut(_, lasts)
+            | Action::Reject(_, lasts)
             | Action::Pause(_, lasts)
             | Action::DelayRoute(_, lasts)
             | Action::DelayConnection(lasts) => lasts,
@@ -273,7 +277,7 @@ fn burst(mix: Mix, place: Place, clients: u64, dice: &mut Random) -> Burst {
 fn random_fault(plan: &Plan, dice: &mut Random) -> Action {
     let [node, server] = [(); 2].map(|()| dice.below(plan.members.len() as u64) as usize);
     let lasts = ms(10 + dice.below(6_000));
-    match dice.below(16) {
+    match dice.below(19) {
         0 | 1 => Action::Cut(node, lasts),
         2 | 3 => Action::Pause(node, lasts),
         4 | 5 => Action::DelayConnection(lasts),
@@ -282,6 +286,7 @@ fn random_fault(plan: &Plan, dice: &mut Random) -> Action {
             Action::DelayRoute(Route { client: node, server, port, direction }, lasts)
         }
         8 => Action::Clock(node, dice.below(1_200_000) as i64 - 600_000),
+        16.. => Action::Reject(node, lasts / pick(dice, &[1, 10])),
         _ => Action::Crash {
             node,
             after_effects: dice.below(200),

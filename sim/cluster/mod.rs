@@ -273,6 +273,12 @@ impl ClusterRun {
                 self.load.deadlines.unreachable(node, now + how_long);
                 self.world.cut(node, how_long);
             }
+            Action::Reject(node, how_long) => {
+                for other in (0..self.nodes.len()).filter(|other| *other != node) {
+                    self.world.reject(node, other, how_long);
+                    self.world.reject(other, node, how_long);
+                }
+            }
             Action::Pause(node, how_long) => {
                 self.load.deadlines.unreachable(node, now + how_long);
                 self.world.pause(node, how_long);

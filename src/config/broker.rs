@@ -116,6 +116,7 @@ macro_rules! simple_settings {
 
 simple_settings! {
     corelane_cores: CountOrAuto = "corelane.cores",
+    corelane_fast_fencing_enable: bool = "corelane.fast.fencing.enable",
     corelane_quorum_cores: CountOrAuto = "corelane.quorum.cores",
     corelane_shards: CountOrAuto = "corelane.shards",
     broker_rack: Option<String> = "broker.rack",

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
 
 use base::{Instant, NodeId, Uuid};
 use metadata::{
@@ -271,16 +270,35 @@ pub fn fence_stale_broker(
     now: Instant,
 ) -> Option<Vec<VersionedRecord>> {
     while let Some((id, epoch)) = sessions.take_expired(now) {
-        // It may have been unregistered, or have registered anew, or be fenced already.
-        let is_led = |broker: &&Arc<Broker>| broker.epoch == epoch && !broker.fenced;
-        let Some(broker) = image.broker(id).filter(is_led) else { continue };
-        let mut records = Vec::new();
-        write_transition(params, image, broker, State::Fenced, &mut records);
+        let Some(records) = fence(params, image, id, epoch) else { continue };
         let partitions = records.len() - 1;
         tracing::warn!(epoch, partitions, broker = %id, "fencing broker: session timed out");
         return Some(records);
     }
     None
+}
+
+/// Fences a broker whose process appears to have exited. Its session goes on, so that an unrelated
+/// process cannot take its id if it is still running.
+pub fn fence_exited_broker(
+    params: &Params,
+    image: &Image,
+    sessions: &mut Sessions,
+    (id, epoch): (NodeId, i64),
+) -> Vec<VersionedRecord> {
+    sessions.mark_exited(id, epoch);
+    let Some(records) = fence(params, image, id, epoch) else { return Vec::new() };
+    let partitions = records.len() - 1;
+    tracing::warn!(epoch, partitions, broker = %id, "fencing broker: process exited");
+    records
+}
+
+/// `None` if the broker was unregistered, has registered again or is fenced already.
+fn fence(params: &Params, image: &Image, id: NodeId, epoch: i64) -> Option<Vec<VersionedRecord>> {
+    let broker = image.broker(id).filter(|broker| broker.epoch == epoch && !broker.fenced)?;
+    let mut records = Vec::new();
+    write_transition(params, image, broker, State::Fenced, &mut records);
+    Some(records)
 }
 
 /// The log directories of a broker that have failed, as its heartbeat is the first to say.

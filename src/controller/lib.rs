@@ -43,7 +43,9 @@ pub use acls::{AclRequest, NO_AUTHORIZER, create_acls, delete_acls, describe_acl
 pub use activation::{Activation, activation_records};
 pub use alter_partition::alter_partition;
 pub use authorization::{Denied, PerResource, may_create_topic};
-pub use brokers::{fence_stale_broker, heartbeat, register_broker, unregister_broker};
+pub use brokers::{
+    fence_exited_broker, fence_stale_broker, heartbeat, register_broker, unregister_broker,
+};
 pub use configs::{
     Route, alter_broker, alter_configs, check_config_keys, incremental_alter_configs,
     replace_broker,

@@ -19,6 +19,8 @@ struct Session {
     /// The offset that everybody else has to have read before it may go down; none where it has
     /// not asked to.
     shutdown_offset: Option<i64>,
+    /// Whether the process appears to have exited since its last heartbeat.
+    has_exited: bool,
 }
 
 /// The brokers' sessions.
@@ -53,7 +55,8 @@ impl Sessions {
     pub fn hear(&mut self, now: Instant, broker: NodeId, epoch: i64, metadata_offset: i64) {
         let known = self.by_broker.get(&broker).filter(|session| session.epoch == epoch);
         let shutdown_offset = known.and_then(|session| session.shutdown_offset);
-        let session = Session { epoch, heard_at: now, metadata_offset, shutdown_offset };
+        let session =
+            Session { epoch, heard_at: now, metadata_offset, shutdown_offset, has_exited: false };
         self.by_broker.insert(broker, session);
     }
 
@@ -66,6 +69,17 @@ impl Sessions {
     pub fn is_alive(&self, now: Instant, broker: NodeId, epoch: i64) -> bool {
         let session = self.by_broker.get(&broker).filter(|session| session.epoch == epoch);
         session.is_some_and(|session| !self.is_over(session, now))
+    }
+
+    /// Whether the broker's process appears to have exited since its last heartbeat.
+    pub fn has_exited(&self, broker: NodeId) -> bool {
+        self.by_broker.get(&broker).is_some_and(|session| session.has_exited)
+    }
+
+    pub(crate) fn mark_exited(&mut self, broker: NodeId, epoch: i64) {
+        if let Some(session) = self.by_broker.get_mut(&broker) {
+            session.has_exited |= session.epoch == epoch;
+        }
     }
 
     /// A broker is on its way down: others may have to read up to `offset` before it goes, where

@@ -16,6 +16,7 @@ use crate::channel::forwarding;
 use crate::channel::lifecycle::{BrokerLifecycle, LifecycleEvent};
 use crate::channel::queue::RequestQueue;
 use crate::channel::registration::ControllerRegistration;
+use crate::exit_detector::ExitDetector;
 use crate::handlers::{self, Destination, Handlers};
 use crate::listeners::Listeners;
 use crate::params::QuorumParams;
@@ -35,6 +36,7 @@ pub struct Quorum {
     handlers: Handlers,
     /// Present from activation until the driver reports the loss of leadership.
     active: Option<ActiveController>,
+    exits: ExitDetector,
     queue: RequestQueue,
     broker: BrokerLifecycle,
     registration: ControllerRegistration,
@@ -76,6 +78,7 @@ impl Machine for Quorum {
         if self.driver.is_stopped() {
             return;
         }
+        self.poll_exits(now, effects);
         self.driver.end_of_turn(now, effects);
         self.poll_driver(now, effects);
         self.listeners.authenticate(now, self.publisher.image(), effects);
@@ -84,6 +87,7 @@ impl Machine for Quorum {
             self.driver.next_timer(now.mono),
             self.listeners.next_timer(now),
             self.peers.next_timer(),
+            self.exits.next_timer(self.can_fence()),
             self.registration.next_timer(now.mono),
             self.active.as_ref().and_then(ActiveController::next_timer),
             self.broker.next_timer(self.is_controller_available()),
@@ -105,6 +109,7 @@ impl Quorum {
                 .with_sasl(&params.sasl),
             driver: RaftDriver::new(&params),
             active: None,
+            exits: ExitDetector::new(&params.config),
             queue: RequestQueue::default(),
             broker: BrokerLifecycle::new(&params, Uuid::random(&mut random)),
             registration: ControllerRegistration::new(&params.config, Uuid::random(&mut random)),
@@ -143,6 +148,7 @@ impl Quorum {
             }
             Event::Sent { socket, bytes } => self.listeners.sent(now, socket, bytes),
             Event::Closed { socket, .. } => {
+                self.exits.on_closed(now.mono, socket);
                 self.peers.on_closed(now.mono, socket, effects);
                 for id in self.listeners.closed(socket) {
                     self.queue.cancel(Requester::Client(id));
@@ -153,6 +159,9 @@ impl Quorum {
             }
             Event::Secured { socket, principal } => self.listeners.secured(socket, principal),
             Event::TlsConfigured { result, .. } => TlsReloader::on_configured(result),
+            Event::Connected { token, result } if ExitDetector::is_probe(token) => {
+                self.exits.on_probed(now.mono, token, result, effects);
+            }
             Event::Connected { token, result } => {
                 self.peers.on_connected(now.mono, token, result, effects);
             }
@@ -283,7 +292,12 @@ impl Quorum {
         effects: &mut Effects<Message>,
     ) {
         let active = self.active.as_mut().expect("the caller checked `is_active`");
+        let from = request.from;
         self.handlers.handle_as_active(now, active, &mut self.driver, request);
+        if let (Some(contact), Requester::Client(id)) = (active.heartbeats().take_contact(), from) {
+            let socket = self.listeners.server().context(id).map(|context| context.socket);
+            self.exits.on_contact(now.mono, contact, socket);
+        }
         self.publish_log_levels(effects);
     }
 
@@ -364,6 +378,7 @@ impl Quorum {
                 PeerUpdate::Controller { purpose, response } => {
                     self.on_controller_response(now, purpose, response, effects);
                 }
+                PeerUpdate::HeartbeatConnectionLost => self.broker.on_disconnected(now.mono),
                 PeerUpdate::ConnectionRefused(node) => self.driver.on_connection_refused(now, node),
             }
         }
@@ -382,7 +397,9 @@ impl Quorum {
                 RaftEvent::Following(leader) => {
                     if let Some(leader) = leader {
                         self.peers.on_leader_change(leader, effects);
+                        self.broker.on_disconnected(now.mono);
                     }
+                    self.exits.on_standby(leader);
                     self.deactivate(now, effects);
                     self.post(effects);
                 }
@@ -401,6 +418,7 @@ impl Quorum {
             self.registration.request(),
             self.broker.incarnation(),
         ));
+        self.exits.on_active(now.mono, self.driver.timeline().applied());
         self.post(effects);
     }
 
@@ -437,6 +455,7 @@ impl Quorum {
                 return self.driver.fail(message, effects);
             }
             self.tls.on_image(&self.params, image, effects);
+            self.exits.update(image);
             self.publisher.update(image, &self.broker.usable_directories(image));
             self.handlers.set_authorizer(self.publisher.authorizer());
             self.listeners.on_acls(now, self.publisher.authorizer(), effects);
@@ -457,6 +476,22 @@ impl Quorum {
 
     fn post(&self, effects: &mut Effects<Message>) {
         self.publisher.post(self.driver.raft(), self.broker.valid_epoch(), effects);
+    }
+
+    /// Runs at the end of a turn, after the heartbeats that arrived in it.
+    fn poll_exits(&mut self, now: Now, effects: &mut Effects<Message>) {
+        self.exits.probe(now.mono, effects);
+        while self.can_fence()
+            && let Some(active) = &mut self.active
+            && let Some(broker) = self.exits.pop_exited(now.mono)
+        {
+            active.on_broker_exited(now, &self.params, &mut self.driver, broker);
+        }
+    }
+
+    /// False while heartbeats may be waiting for the disk.
+    fn can_fence(&self) -> bool {
+        self.is_active() && !self.driver.is_disk_full() && !self.driver.is_congested()
     }
 
     fn poll_registration(&mut self, now: Now, effects: &mut Effects<Message>) {

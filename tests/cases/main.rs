@@ -16,6 +16,7 @@ mod directories;
 mod disks;
 mod durability;
 mod exchange;
+mod failover;
 mod faults;
 mod fetch;
 mod flow_control;

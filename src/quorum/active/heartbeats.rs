@@ -2,11 +2,13 @@
 
 use base::{Duration, Instant, NodeId, Offset, Uuid};
 use controller::{Params, Proposal, Sessions};
-use metadata::Image;
+use metadata::{Broker, Image, VersionedRecord};
 use protocol::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
     BrokerRegistrationResponse, ErrorCode,
 };
+
+use crate::exit_detector::Contact;
 
 #[derive(Debug)]
 pub(crate) struct Heartbeats {
@@ -15,6 +17,7 @@ pub(crate) struct Heartbeats {
     local_broker: Uuid,
     /// The last rejected registration, so that its retries are not logged.
     last_rejection: Option<(NodeId, Uuid, ErrorCode)>,
+    contact: Option<Contact>,
 }
 
 impl Heartbeats {
@@ -27,7 +30,7 @@ impl Heartbeats {
     ) -> Self {
         let mut sessions = Sessions::new(session_timeout);
         sessions.begin(now, image);
-        Self { sessions, local_broker, last_rejection: None }
+        Self { sessions, local_broker, last_rejection: None, contact: None }
     }
 
     pub(crate) fn register(
@@ -39,8 +42,12 @@ impl Heartbeats {
         request: &BrokerRegistrationRequest,
     ) -> Proposal<BrokerRegistrationResponse> {
         let id = NodeId(request.broker_id);
+        let predecessor = image.broker(id).filter(|broker| is_successor(request, broker));
+        self.contact = predecessor.map(|broker| Contact::Successor(id, broker.epoch));
+        let is_restart = predecessor.is_some() && self.sessions.has_exited(id);
         // This process holds the directory lock, so its broker's previous incarnation has exited.
         let has_session = request.incarnation_id != self.local_broker
+            && !is_restart
             && image.broker(id).is_some_and(|broker| self.sessions.is_alive(now, id, broker.epoch));
         match controller::register_broker(params, image, request, log_end.0, has_session) {
             Ok(proposal) => proposal.map(|broker_epoch| BrokerRegistrationResponse {
@@ -82,12 +89,27 @@ impl Heartbeats {
             sessions.end(id);
             return proposal;
         }
+        self.contact = Some(Contact::Heartbeat(id, request.broker_epoch));
         sessions.hear(now, id, request.broker_epoch, request.current_metadata_offset);
         if request.want_shut_down {
             let records = i64::try_from(proposal.records.len()).expect("a batch fits in memory");
             sessions.goes_down(id, log_end.0 + records - 1);
         }
         proposal
+    }
+
+    /// What the request that was just handled has revealed.
+    pub(crate) fn take_contact(&mut self) -> Option<Contact> {
+        self.contact.take()
+    }
+
+    pub(super) fn fence_exited_broker(
+        &mut self,
+        params: &Params,
+        image: &Image,
+        broker: (NodeId, i64),
+    ) -> Vec<VersionedRecord> {
+        controller::fence_exited_broker(params, image, &mut self.sessions, broker)
     }
 
     pub(super) fn check_interval(&self) -> Duration {
@@ -104,6 +126,15 @@ impl Heartbeats {
         let records = controller::fence_stale_broker(params, image, &mut self.sessions, now);
         records.map_or(Proposal::nothing(false), |records| Proposal::new(records, true))
     }
+}
+
+/// Whether a new process has the broker's addresses and one of its log directories. Both are
+/// exclusive, unless the disk and the configuration were cloned.
+fn is_successor(request: &BrokerRegistrationRequest, broker: &Broker) -> bool {
+    let addresses = request.listeners.iter().map(|it| (&*it.host, it.port));
+    request.incarnation_id != broker.incarnation
+        && addresses.eq(broker.endpoints.iter().map(|it| (&*it.host, it.port)))
+        && request.log_dirs.iter().any(|directory| broker.directories.contains(directory))
 }
 
 #[cfg(test)]
@@ -132,5 +163,37 @@ mod tests {
         assert!(is_duplicate(1, remote));
         assert!(!is_duplicate(1, local));
         assert!(!is_duplicate(9_001, remote));
+    }
+
+    #[test]
+    fn only_a_successor_may_replace_an_exited_broker() {
+        let log_dirs = vec![Uuid([5; 16])];
+        let record =
+            RegisterBrokerRecord { broker_id: 2, fenced: false, log_dirs, ..Default::default() };
+        let (image, params) = (image_of([record.into()]), params().controller());
+        for case @ (has_exited, directory, listeners) in
+            [(true, 5, 0), (false, 5, 0), (true, 6, 0), (true, 5, 1)]
+        {
+            let mut heartbeats =
+                Heartbeats::new(at_ms(0), Duration::from_secs(9), &image, Uuid([1; 16]));
+            if has_exited {
+                assert_eq!(
+                    heartbeats.fence_exited_broker(&params, &image, (NodeId(2), 0)).len(),
+                    1
+                );
+            }
+            let request = BrokerRegistrationRequest {
+                broker_id: 2,
+                cluster_id: CLUSTER.into(),
+                incarnation_id: Uuid([2; 16]),
+                log_dirs: vec![Uuid([directory; 16])],
+                listeners: vec![Default::default(); listeners],
+                ..Default::default()
+            };
+            let proposal = heartbeats.register(at_ms(1), &params, &image, Offset(9), &request);
+            let is_duplicate =
+                proposal.response.error_code == ErrorCode::DUPLICATE_BROKER_REGISTRATION;
+            assert_eq!(is_duplicate, case != (true, 5, 0), "{case:?}");
+        }
     }
 }

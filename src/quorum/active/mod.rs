@@ -4,7 +4,7 @@ mod commit_queue;
 pub(crate) mod heartbeats;
 mod periodic;
 
-use base::{Instant, Now, Offset, Uuid};
+use base::{Instant, NodeId, Now, Offset, Uuid};
 use bytes::Bytes;
 use config::BrokerConfig;
 use controller::{Activation, MutationQuotas, Params, Proposal};
@@ -92,6 +92,19 @@ impl ActiveController {
         let records = result.as_ref().map_or(&[][..], |proposal| &proposal.records);
         let end_offset = driver.append(now, records);
         self.commit_queue.push(end_offset, request, result.map(|proposal| proposal.response));
+    }
+
+    /// Fences the broker with this id and epoch, and lets its successor register.
+    pub(crate) fn on_broker_exited(
+        &mut self,
+        now: Now,
+        params: &Params,
+        driver: &mut RaftDriver,
+        broker: (NodeId, i64),
+    ) {
+        let records =
+            self.heartbeats.fence_exited_broker(params, driver.timeline().applied(), broker);
+        driver.append(now, &records);
     }
 
     pub(crate) fn pop_committed(

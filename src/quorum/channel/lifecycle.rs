@@ -28,8 +28,6 @@ use crate::params::{QuorumParams, millis};
 use crate::request::{ControllerRequest, Purpose, Requester};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// The backoff while another process has a session with this broker id.
-const DUPLICATE_ID_BACKOFF: Duration = Duration::from_secs(1);
 const SHUTDOWN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a controller outlasts its own broker while other brokers are in controlled shutdown.
 const LINGER_MAX: Duration = Duration::from_secs(1);
@@ -83,6 +81,8 @@ pub(crate) struct BrokerLifecycle {
     failed_directories: Vec<Uuid>,
     cordoned_directories: Vec<Uuid>,
     is_in_flight: bool,
+    /// Whether the next heartbeat waits for the regular interval rather than for a retry.
+    is_idle: bool,
     next_request_at: Instant,
     /// Whether the broker has shut down, or the node has no broker.
     has_left: bool,
@@ -120,6 +120,7 @@ impl BrokerLifecycle {
             failed_directories: Vec::new(),
             cordoned_directories: Vec::new(),
             is_in_flight: false,
+            is_idle: false,
             next_request_at: Instant::ZERO,
             has_left: !config.roles.broker,
             node_stop: NodeStop::NotRequested,
@@ -220,6 +221,14 @@ impl BrokerLifecycle {
         self.has_unreported_directories = true;
     }
 
+    /// The heartbeat connection was lost, or the controller has changed. An immediate heartbeat
+    /// shows that this process has not exited.
+    pub(crate) fn on_disconnected(&mut self, now: Instant) {
+        if self.is_idle {
+            self.next_request_at = now;
+        }
+    }
+
     /// Starts controlled shutdown. `from` gets a reply when the broker may stop. Shutdown does not
     /// wait for space on the metadata log's disk.
     pub(crate) fn shut_down(&mut self, now: Instant, from: Requester, is_disk_full: bool) {
@@ -233,7 +242,7 @@ impl BrokerLifecycle {
         }
         if !self.config.simple.controlled_shutdown_enable {
             tracing::info!(
-                "controlled shutdown is disabled: leaders move when the session expires"
+                "controlled shutdown is disabled: leaders move once the broker is fenced"
             );
             return self.leave(now);
         }
@@ -257,6 +266,7 @@ impl BrokerLifecycle {
             return None;
         }
         self.is_in_flight = true;
+        self.is_idle = false;
         let Some(broker_epoch) = self.epoch else {
             return Some(ControllerRequest::new(
                 Purpose::RegisterBroker,
@@ -320,7 +330,6 @@ impl BrokerLifecycle {
             ErrorCode::NONE => self.on_registered(now, response.broker_epoch),
             // The session of this broker's previous process may not have expired yet.
             ErrorCode::DUPLICATE_BROKER_REGISTRATION => {
-                self.next_request_at = now + DUPLICATE_ID_BACKOFF;
                 self.log_retry(format!(
                     "{reason}. Unless this broker has just restarted, stop the other process or \
                      give this one a unique node.id."
@@ -362,6 +371,7 @@ impl BrokerLifecycle {
             self.report_ready();
         }
         if !is_stopping {
+            self.is_idle = true;
             self.next_request_at = now + self.heartbeat_interval();
         } else if response.should_shut_down {
             self.leave(now);

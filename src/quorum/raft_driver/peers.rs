@@ -22,11 +22,19 @@ const RECONNECT_BACKOFF_MAX: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) enum PeerUpdate {
     /// A raft request has completed. `reply` is `None` if it failed.
-    Raft { from: Peer, id: RequestId, reply: Option<Reply> },
+    Raft {
+        from: Peer,
+        id: RequestId,
+        reply: Option<Reply>,
+    },
     /// A request to the active controller has completed.
-    Controller { purpose: Purpose, response: Result<PeerResponse, PeerError> },
+    Controller {
+        purpose: Purpose,
+        response: Result<PeerResponse, PeerError>,
+    },
     /// No process listens at this node's address.
     ConnectionRefused(NodeId),
+    HeartbeatConnectionLost,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,6 +97,10 @@ impl ControllerPeers {
         let to = Peer::Node(raft.election().leader);
         let connection = Connection { traffic: purpose.traffic(), to };
         self.update_address(raft, connection, effects);
+        // Heartbeats have their own backoff, and the controller expects one soon after a loss.
+        if purpose == Purpose::Heartbeat {
+            self.peers.probe(now, connection, effects);
+        }
         let request = (InFlight::Controller(purpose), request);
         self.peers.send(now, connection, request, REQUEST_TIMEOUT, effects);
     }
@@ -116,6 +128,9 @@ impl ControllerPeers {
                 // Reconnecting shows whether the process has exited.
                 PeerEvent::Lost(peer) if peer.traffic == Traffic::Raft => {
                     self.peers.probe(now, peer, effects);
+                }
+                PeerEvent::Lost(peer) if peer.traffic == Traffic::Lifecycle => {
+                    return Some(PeerUpdate::HeartbeatConnectionLost);
                 }
                 PeerEvent::Refused(Connection { traffic: Traffic::Raft, to: Peer::Node(node) }) => {
                     return Some(PeerUpdate::ConnectionRefused(node));

@@ -47,7 +47,7 @@ fn reply(broker: &mut BrokerLifecycle) -> Option<QuorumReply> {
 fn registration_backs_off_and_times_out_with_the_last_error() {
     assert_eq!(after_registration(ErrorCode::NOT_CONTROLLER).next_timer(true), Some(at_ms(100)));
     let mut broker = after_registration(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
-    assert_eq!(broker.next_timer(true), Some(at_ms(1_000)));
+    assert_eq!(broker.next_timer(true), Some(at_ms(100)));
     assert_eq!(broker.next_timer(false), Some(at_ms(60_000)));
     broker.check_deadline(at_ms(60_000), false, true);
     let Some(QuorumReply::BrokerReady(Err(message))) = reply(&mut broker) else { panic!() };

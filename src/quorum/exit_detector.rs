@@ -1,0 +1,269 @@
+//! Detects that a broker's process has exited, without waiting for its session to expire.
+//!
+//! A broker becomes a suspect when its heartbeat connection closes or this controller becomes
+//! active. A heartbeat ends the suspicion. Either kind of evidence confirms it:
+//!
+//! | Evidence | Counts only if | Grace period |
+//! |---|---|---|
+//! | its listener refuses a connection | it accepted one in this broker epoch | [`REFUSED_GRACE`] |
+//! | its successor tries to register | a connection to the broker was lost | [`SUCCESSOR_GRACE`] |
+//!
+//! A heartbeat after evidence shows that the evidence is unreliable, so it is ignored for
+//! [`DISTRUST_PERIOD`]. Standby controllers verify listeners too, to be ready when they take over.
+//! A probe sends no bytes, so it needs no credentials.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use api::{Effects, IoErrorKind, IoResult, SocketEffect, SocketId};
+use base::{Duration, HostPort, Instant, NodeId, Token};
+use config::BrokerConfig;
+use intercom::Message;
+use metadata::{Broker, Image};
+
+/// The time that a suspect has to reconnect and send a heartbeat, with one retry.
+const REFUSED_GRACE: Duration = Duration::from_millis(150);
+/// Longer, because a mistake ends the suspect's process.
+const SUCCESSOR_GRACE: Duration = Duration::from_millis(500);
+const DISTRUST_PERIOD: Duration = Duration::from_secs(600);
+/// Probes are repeated: the kernel closes a killed process's listener after a delay.
+const PROBE_BACKOFF_MIN: Duration = Duration::from_millis(20);
+const PROBE_BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// Connect tokens from here on are probes. Those of peer connections index a small slab.
+const FIRST_PROBE_TOKEN: u64 = 1 << 63;
+
+/// What an authorized request has revealed about a broker, given by id and epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Contact {
+    Heartbeat(NodeId, i64),
+    /// Another process has the broker's advertised listeners and one of its log directories.
+    Successor(NodeId, i64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// This controller is a standby, or the broker has not sent a heartbeat yet.
+    Unwatched,
+    /// The last heartbeat arrived on this connection.
+    Connected(SocketId),
+    Suspect {
+        since: Instant,
+        is_disconnected: bool,
+    },
+    Exited,
+}
+
+/// One broker epoch.
+#[derive(Debug)]
+struct Watch {
+    broker: Arc<Broker>,
+    state: State,
+    /// The index of the endpoint to probe.
+    endpoint: usize,
+    /// Whether that endpoint has accepted a connection.
+    is_verified: bool,
+    /// The probe in flight. The kernel's connect timeout ends it.
+    probe: Option<Token>,
+    probe_at: Instant,
+    backoff: Duration,
+    was_refused: bool,
+    has_successor: bool,
+    distrusted_until: Instant,
+}
+
+#[derive(Debug)]
+pub(crate) struct ExitDetector {
+    node: NodeId,
+    is_enabled: bool,
+    /// The listener that is tried first.
+    listener: String,
+    previous_leader: Option<NodeId>,
+    watches: BTreeMap<NodeId, Watch>,
+    next_token: u64,
+}
+
+impl ExitDetector {
+    pub(crate) fn new(config: &BrokerConfig) -> Self {
+        Self {
+            node: config.node_id,
+            is_enabled: config.roles.controller && config.simple.corelane_fast_fencing_enable,
+            listener: config.inter_broker_listener.0.clone(),
+            previous_leader: None,
+            watches: BTreeMap::new(),
+            next_token: FIRST_PROBE_TOKEN,
+        }
+    }
+
+    /// Adopts the registrations of `image`.
+    pub(crate) fn update(&mut self, image: &Image) {
+        if !self.is_enabled {
+            return;
+        }
+        self.watches
+            .retain(|id, watch| image.broker(*id).is_some_and(|it| it.epoch == watch.broker.epoch));
+        for broker in image.brokers().values().filter(|broker| broker.id != self.node) {
+            let new = || Watch::new(broker, &self.listener);
+            self.watches.entry(broker.id).or_insert_with(new).broker = Arc::clone(broker);
+        }
+    }
+
+    pub(crate) fn on_active(&mut self, now: Instant, image: &Image) {
+        self.update(image);
+        let previous_leader = self.previous_leader.take();
+        for (id, watch) in &mut self.watches {
+            watch.suspect(now, previous_leader == Some(*id));
+        }
+    }
+
+    pub(crate) fn on_standby(&mut self, leader: Option<NodeId>) {
+        self.previous_leader = leader.or(self.previous_leader);
+        self.watches.values_mut().for_each(|watch| watch.reset(State::Unwatched));
+    }
+
+    /// `socket` is the request's connection, unless that has closed.
+    pub(crate) fn on_contact(&mut self, now: Instant, contact: Contact, socket: Option<SocketId>) {
+        let (Contact::Heartbeat(id, epoch) | Contact::Successor(id, epoch)) = contact;
+        let Some(watch) = self.watches.get_mut(&id).filter(|it| it.broker.epoch == epoch) else {
+            return;
+        };
+        match contact {
+            Contact::Successor(..) => watch.has_successor = true,
+            Contact::Heartbeat(..) => watch.on_heartbeat(now, socket),
+        }
+    }
+
+    pub(crate) fn on_closed(&mut self, now: Instant, socket: SocketId) {
+        for watch in self.watches.values_mut().filter(|it| it.state == State::Connected(socket)) {
+            watch.suspect(now, true);
+        }
+    }
+
+    pub(crate) fn is_probe(token: Token) -> bool {
+        token.to_bits() >= FIRST_PROBE_TOKEN
+    }
+
+    pub(crate) fn on_probed(
+        &mut self,
+        now: Instant,
+        token: Token,
+        result: IoResult<SocketId>,
+        effects: &mut Effects<Message>,
+    ) {
+        if let Ok(socket) = result {
+            effects.socket(SocketEffect::Close { socket, flush: false });
+        }
+        if let Some(watch) = self.watches.values_mut().find(|watch| watch.probe == Some(token)) {
+            watch.on_probed(now, result.err().map(|error| error.kind));
+        }
+    }
+
+    /// Starts the probes that are due.
+    pub(crate) fn probe(&mut self, now: Instant, effects: &mut Effects<Message>) {
+        for watch in self.watches.values_mut() {
+            if watch.next_probe().is_some_and(|at| at <= now) {
+                let endpoint = &watch.broker.endpoints[watch.endpoint];
+                let to = HostPort::new(Arc::clone(&endpoint.host), endpoint.port);
+                let token = *watch.probe.insert(Token::from_bits(self.next_token));
+                self.next_token += 1;
+                effects.socket(SocketEffect::Connect { token, to, tls: None });
+            }
+        }
+    }
+
+    /// The id and epoch of a broker that has exited. Each is returned once.
+    pub(crate) fn pop_exited(&mut self, now: Instant) -> Option<(NodeId, i64)> {
+        let mut watches = self.watches.values_mut();
+        let watch = watches.find(|watch| watch.confirmed_at().is_some_and(|at| at <= now))?;
+        watch.state = State::Exited;
+        Some((watch.broker.id, watch.broker.epoch))
+    }
+
+    /// `can_fence` says whether the caller would call [`Self::pop_exited`].
+    pub(crate) fn next_timer(&self, can_fence: bool) -> Option<Instant> {
+        let timers = |it: &Watch| [it.next_probe(), it.confirmed_at().filter(|_| can_fence)];
+        self.watches.values().flat_map(timers).flatten().min()
+    }
+}
+
+impl Watch {
+    fn new(broker: &Arc<Broker>, listener: &str) -> Self {
+        Self {
+            broker: Arc::clone(broker),
+            state: State::Unwatched,
+            endpoint: broker.endpoints.iter().position(|it| *it.name == *listener).unwrap_or(0),
+            is_verified: false,
+            probe: None,
+            probe_at: Instant::ZERO,
+            backoff: PROBE_BACKOFF_MIN,
+            was_refused: false,
+            has_successor: false,
+            distrusted_until: Instant::ZERO,
+        }
+    }
+
+    fn reset(&mut self, state: State) {
+        (self.state, self.was_refused, self.has_successor) = (state, false, false);
+    }
+
+    fn suspect(&mut self, now: Instant, is_disconnected: bool) {
+        self.reset(State::Suspect { since: now, is_disconnected });
+        if self.is_verified {
+            (self.probe, self.probe_at, self.backoff) = (None, now, PROBE_BACKOFF_MIN);
+        }
+    }
+
+    fn on_heartbeat(&mut self, now: Instant, socket: Option<SocketId>) {
+        if self.was_refused || self.has_successor {
+            if self.distrusted_until <= now {
+                tracing::warn!(
+                    broker = %self.broker.id,
+                    seconds = DISTRUST_PERIOD.as_secs(),
+                    "suspending fast fencing: a broker that appeared to have exited is running"
+                );
+            }
+            self.distrusted_until = now + DISTRUST_PERIOD;
+        }
+        match socket {
+            Some(socket) => self.reset(State::Connected(socket)),
+            None => self.suspect(now, true),
+        }
+    }
+
+    fn on_probed(&mut self, now: Instant, error: Option<IoErrorKind>) {
+        self.probe = None;
+        self.probe_at = now + self.backoff;
+        self.backoff = PROBE_BACKOFF_MAX.min(self.backoff * 2);
+        match error {
+            None => self.is_verified = true,
+            Some(_) if !self.is_verified => {
+                self.endpoint = (self.endpoint + 1) % self.broker.endpoints.len().max(1);
+            }
+            Some(IoErrorKind::Refused) => self.was_refused |= self.is_suspect(),
+            Some(_) => {}
+        }
+    }
+
+    fn is_suspect(&self) -> bool {
+        matches!(self.state, State::Suspect { .. })
+    }
+
+    fn next_probe(&self) -> Option<Instant> {
+        let is_needed = !self.is_verified || (self.is_suspect() && !self.was_refused);
+        let is_possible = self.probe.is_none() && self.endpoint < self.broker.endpoints.len();
+        (is_needed && is_possible && !self.broker.fenced).then_some(self.probe_at)
+    }
+
+    fn confirmed_at(&self) -> Option<Instant> {
+        match self.state {
+            State::Suspect { since, .. } if since < self.distrusted_until => None,
+            State::Suspect { since, .. } if self.was_refused => Some(since + REFUSED_GRACE),
+            State::Suspect { since, is_disconnected: true } if self.has_successor => {
+                Some(since + SUCCESSOR_GRACE)
+            }
+            _ => None,
+        }
+    }
+}
