@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use api::{Effect, Effects, Event, FileOutcome, Machine, SocketId};
-use base::{Instant, Now, Offset, Random, ShardId, Token, Uuid};
+use base::{Duration, Instant, Now, Offset, Random, ShardId, Token, Uuid};
 use intercom::{
-    CheckpointReport, LogDirectory, Message, Published, QuorumReply, Reply, Request,
-    WantedDirectory,
+    CheckpointReport, ConnectionNotice, LogDirectory, Message, Published, QuorumReply, Reply,
+    Request, WantedDirectory,
 };
 use metadata::{Image, ResourceType};
 use protocol::AlterPartitionResponse;
@@ -91,6 +91,7 @@ impl Machine for Shard {
             self.wake_at = Instant::FAR_FUTURE;
         }
         let (router, cx) = &mut self.split(now, effects);
+        router.attribute_time(&event);
         router.on_event(cx, event);
         router.drain(cx);
     }
@@ -109,6 +110,16 @@ impl Machine for Shard {
 
     fn receive_window(&self, socket: SocketId) -> usize {
         self.router.handlers.receive_window(socket)
+    }
+
+    fn times_turns(&self) -> bool {
+        self.router.handlers.measures_time()
+    }
+
+    fn turn_took(&mut self, duration: Duration) {
+        if let Some(time) = self.router.handlers.core_time() {
+            time.turn_took(duration);
+        }
     }
 
     fn held(&self) -> Vec<(&'static str, u64)> {
@@ -176,7 +187,7 @@ impl Router {
         match event {
             Event::Started | Event::Sent { .. } => {}
             Event::Moved { socket, state } => {
-                self.handlers.moved(cx.now.mono, socket, state);
+                self.handlers.moved(cx, socket, state);
                 self.acceptor.report_load(cx, self.handlers.connection_count());
             }
             Event::Listening { token, result } => {
@@ -184,8 +195,10 @@ impl Router {
                     self.lifecycle.register(cx, endpoints, &self.log_dirs);
                 }
             }
-            Event::Resolved { .. } => unreachable!("no host name was looked up"),
-            Event::Accepted { token, socket, .. } => self.acceptor.on_accepted(cx, token, socket),
+            Event::Resolved { token, result } => self.acceptor.on_resolved(cx, token, result),
+            Event::Accepted { token, socket, peer } => {
+                self.acceptor.on_accepted(cx, token, socket, peer);
+            }
             Event::Opened { socket, listener, peer } => {
                 self.handlers.opened(cx.now.mono, socket, listener, peer);
                 self.acceptor.report_load(cx, self.handlers.connection_count());
@@ -218,6 +231,25 @@ impl Router {
                     self.close_logs(cx);
                 }
             }
+        }
+    }
+
+    /// Tells the request quotas whether the turn works for requests to this node.
+    fn attribute_time(&mut self, event: &Event<Message>) {
+        let Some(time) = self.handlers.core_time() else { return };
+        match event {
+            Event::Received { socket, .. } | Event::Sent { socket, .. }
+                if self.client.owns(*socket) =>
+            {
+                time.count_other_event()
+            }
+            Event::Mesh {
+                message: Message::Request { body: Request::Connections(_), .. }, ..
+            } => {}
+            Event::Received { .. } | Event::Sent { .. } | Event::Mesh { .. } => {
+                time.count_request_event()
+            }
+            _ => {}
         }
     }
 
@@ -388,6 +420,13 @@ impl Router {
                 let event = self.log_dir_manager.on_failure(cx, directory, &error);
                 self.route_log_dir_events(cx, event);
             }
+            Request::Connections(ConnectionNotice::Closed(listener, address)) => {
+                self.acceptor.on_closed(cx, listener, address);
+            }
+            Request::Connections(ConnectionNotice::ListenerKnown(listener)) => {
+                self.acceptor.on_listener_known(cx, listener);
+            }
+            Request::Connections(notice) => self.handlers.on_notice(cx, notice),
             Request::CloseLogs => self.close_logs(cx),
             Request::MoveReplicas(moves) => self.move_replicas(cx, requester, &moves),
             request => self.replicas.handle_request(cx, requester, request),
@@ -495,6 +534,7 @@ impl Router {
             Some(old) if self.lifecycle.is_active() => self.apply_delta(cx, old, view),
             _ => self.start_when_loaded(cx),
         }
+        self.acceptor.on_metadata(cx);
         self.client.on_metadata(cx);
         self.markers.on_metadata(cx);
         self.verifications.on_metadata(cx);
@@ -707,7 +747,7 @@ impl Router {
 
     fn close_logs(&mut self, cx: &mut Context<'_>) {
         if self.lifecycle.begin_closing(cx) {
-            self.acceptor.close();
+            self.acceptor.close(cx);
             self.log_dir_manager.begin_shutdown(self.lifecycle.broker_epoch());
             self.fetcher.stop();
             self.client.close(cx);

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use base::{Duration, Instant};
 use config::SimpleSettings;
-use metadata::{Image, QuotaEntity};
+use metadata::Image;
 use protocol::{ApiKey, ErrorCode, RequestFrame, Str};
+use quota::{Entity, Rules};
 
 use crate::ApiError;
 
@@ -25,15 +26,8 @@ const UNUSED_MAX: Duration = Duration::from_secs(3600);
 pub struct MutationQuotas {
     /// How many seconds' worth a full bucket holds.
     window_seconds: f64,
-    buckets: BTreeMap<Payer, Bucket>,
-}
-
-/// Whose mutations are counted together: all of a user, all with a client id, or those of a user
-/// with a client id.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Payer {
-    user: Option<Str>,
-    client_id: Option<Str>,
+    rules: Rules,
+    buckets: BTreeMap<Entity, Bucket>,
 }
 
 /// It fills up by the quota, and a request may take more than there is (`TokenBucket`).
@@ -69,7 +63,7 @@ impl MutationQuotas {
     pub fn new(config: &SimpleSettings) -> Self {
         let windows = f64::from(config.controller_quota_window_num);
         let window_seconds = windows * f64::from(config.controller_quota_window_size_seconds);
-        Self { window_seconds, buckets: BTreeMap::new() }
+        Self { window_seconds, rules: Rules::new(MUTATION_RATE), buckets: BTreeMap::new() }
     }
 
     /// What a request of this user may do.
@@ -80,9 +74,11 @@ impl MutationQuotas {
         user: &str,
         frame: &RequestFrame,
     ) -> MutationQuota<'_> {
-        let client_id = frame.client_id.as_deref().unwrap_or_default();
-        let bound = quota_of(image, user, client_id).map(|(payer, rate)| Bound {
-            bucket: self.bucket_of(now, payer, rate),
+        self.rules.update(image.quotas());
+        // A copy, so that the bucket does not keep the frame.
+        let client_id = Str::from(frame.client_id.as_deref().unwrap_or_default());
+        let bound = self.rules.find(&user.into(), &client_id).map(|(entity, rate)| Bound {
+            bucket: self.bucket_of(now, entity, rate),
             now,
             rate,
             is_strict: knows_the_error(frame),
@@ -90,15 +86,15 @@ impl MutationQuotas {
         MutationQuota { bound, throttle_time_ms: 0 }
     }
 
-    fn bucket_of(&mut self, now: Instant, payer: Payer, rate: f64) -> &mut Bucket {
+    fn bucket_of(&mut self, now: Instant, entity: Entity, rate: f64) -> &mut Bucket {
         let tokens_max = rate * self.window_seconds;
         let full = Bucket { tokens: tokens_max, filled_at: now, taken_at: now };
-        if self.buckets.len() >= BUCKETS_MAX && !self.buckets.contains_key(&payer) {
+        if self.buckets.len() >= BUCKETS_MAX && !self.buckets.contains_key(&entity) {
             let idlest = self.buckets.iter().min_by_key(|(_, bucket)| bucket.taken_at);
-            let idlest = idlest.map(|(payer, _)| payer.clone());
-            idlest.and_then(|payer| self.buckets.remove(&payer));
+            let idlest = idlest.map(|(entity, _)| entity.clone());
+            idlest.and_then(|entity| self.buckets.remove(&entity));
         }
-        let bucket = self.buckets.entry(payer).or_insert(full);
+        let bucket = self.buckets.entry(entity).or_insert(full);
         if now.since(bucket.taken_at) > UNUSED_MAX {
             *bucket = full;
         }
@@ -144,38 +140,6 @@ fn knows_the_error(frame: &RequestFrame) -> bool {
     frame.version >= first
 }
 
-/// The quota of a user with a client id, and who shares it: of several the one that says most about
-/// the user counts, and then the one that says most about the client id (`ClientQuotaManager`).
-fn quota_of(image: &Image, user: &str, client_id: &str) -> Option<(Payer, f64)> {
-    /// What an entity says: a name, the default for all names, or nothing.
-    type Part<'a> = Option<Option<&'a str>>;
-    const DEFAULT: Part<'_> = Some(None);
-    let (this_user, this_client): (Part<'_>, Part<'_>) = (Some(Some(user)), Some(Some(client_id)));
-    let by_precedence = [
-        (this_user, this_client),
-        (this_user, DEFAULT),
-        (this_user, None),
-        (DEFAULT, this_client),
-        (DEFAULT, DEFAULT),
-        (DEFAULT, None),
-        (None, this_client),
-        (None, DEFAULT),
-    ];
-    by_precedence.into_iter().find_map(|(user_part, client_part)| {
-        if client_part.is_some() && client_id.is_empty() {
-            return None;
-        }
-        let parts = [("client-id", client_part), ("user", user_part)].into_iter();
-        let parts = parts.filter_map(|(kind, part)| Some((kind.into(), part?.map(Into::into))));
-        let rate = *image.quotas().get(&QuotaEntity(parts.collect()))?.get(MUTATION_RATE)?;
-        let payer = Payer {
-            user: user_part.map(|_| user.into()),
-            client_id: client_part.map(|_| client_id.into()),
-        };
-        Some((payer, rate))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -219,38 +183,6 @@ mod tests {
 
     fn quotas() -> MutationQuotas {
         MutationQuotas::new(&params().config.simple)
-    }
-
-    #[test]
-    fn the_quota_that_says_most_counts() {
-        // From the last to the first: each one goes before all that were there already.
-        let quotas = [
-            (None, Some("*"), 1.0),
-            (None, Some("app"), 2.0),
-            (Some("*"), None, 3.0),
-            (Some("*"), Some("*"), 4.0),
-            (Some("*"), Some("app"), 5.0),
-            (Some("alice"), None, 6.0),
-            (Some("alice"), Some("*"), 7.0),
-            (Some("alice"), Some("app"), 8.0),
-        ];
-        assert_eq!(quota_of(&image_with(&[]), "alice", "app"), None);
-        for count in 1..=quotas.len() {
-            let image = image_with(&quotas[..count]);
-            let (user, client_id, rate) = quotas[count - 1];
-            let payer = Payer {
-                user: user.map(|_| "alice".into()),
-                client_id: client_id.map(|_| "app".into()),
-            };
-            assert_eq!(quota_of(&image, "alice", "app"), Some((payer, rate)));
-        }
-        let image = image_with(&quotas);
-        let rate = |user, client_id| quota_of(&image, user, client_id).map(|(_, rate)| rate);
-        assert_eq!(rate("alice", "other"), Some(7.0));
-        assert_eq!(rate("bob", "app"), Some(5.0));
-        assert_eq!(rate("bob", "other"), Some(4.0));
-        assert_eq!(rate("alice", ""), Some(6.0), "no client id is none that a default is for");
-        assert_eq!(quota_of(&image_with(&quotas[..2]), "alice", ""), None);
     }
 
     /// One partition a second, and eleven at once: the default windows.
@@ -359,8 +291,8 @@ mod tests {
             quotas.quota_for(now, &image, "alice", &frame).take(1).expect("it is full");
         }
         assert_eq!(quotas.buckets.len(), BUCKETS_MAX);
-        let payer = |id: &str| Payer { user: None, client_id: Some(id.into()) };
-        assert!(!quotas.buckets.contains_key(&payer("app-0")));
-        assert!(quotas.buckets.contains_key(&payer("app-1")));
+        let entity = |id: &str| Entity { user: None, client_id: Some(id.into()) };
+        assert!(!quotas.buckets.contains_key(&entity("app-0")));
+        assert!(quotas.buckets.contains_key(&entity("app-1")));
     }
 }

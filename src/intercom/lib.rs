@@ -8,6 +8,7 @@
 //! Depends on: `base`, `shards/api`, `metadata`, and `protocol` for the requests that are passed
 //! on whole. Deliberately absent: what is done with a message.
 
+mod connections;
 mod listener;
 mod message;
 mod partition;
@@ -16,6 +17,7 @@ mod quorum;
 mod session;
 mod shard_loads;
 
+pub use connections::ConnectionNotice;
 pub use listener::ListenerSetup;
 pub use message::{
     CheckpointReport, CoordinatorRequest, FoundFuture, FoundLog, LogDirectory, LogPosition,

@@ -8,6 +8,7 @@ use group::{GroupCall, GroupReply};
 use metadata::Image;
 use protocol::ErrorCode;
 
+use crate::connections::ConnectionNotice;
 use crate::partition::{
     AppendRequest, AppendResult, FetchParams, Fetched, LogSize, Operation, OperationOutput,
     PartitionUpdate, WantedDirectory,
@@ -88,6 +89,8 @@ pub enum Request {
     Group(Vec<CoordinatorRequest<GroupCall>>),
     /// Requests for transaction coordinators.
     Transaction(Vec<CoordinatorRequest<txn::Request>>),
+    /// About connections or client quotas. A notification.
+    Connections(ConnectionNotice),
     /// Sizes of all logs of the shard.
     LogSizes,
     /// Keep replicas in other log directories.

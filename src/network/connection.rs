@@ -448,6 +448,10 @@ impl Connection {
         Some(route)
     }
 
+    pub(crate) fn last_active(&self) -> Instant {
+        self.last_active
+    }
+
     /// Since when nothing has moved, unless a request is in flight.
     pub(crate) fn idle_since(&self) -> Option<Instant> {
         self.in_flight.is_empty().then_some(self.last_active)

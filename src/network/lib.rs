@@ -15,11 +15,14 @@ mod connection;
 mod context;
 mod descriptor;
 mod frames;
+mod gate;
+mod hosts;
 mod locality;
 mod log_rate;
 mod peers;
 mod server;
 mod table;
+mod throttling;
 
 pub use acl::{Operation, Permission, Resource};
 pub use base::Principal;
@@ -28,6 +31,8 @@ pub use class::{Class, Role};
 pub use context::{Client, RequestContext};
 pub use descriptor::{ApiDescriptor, RequestError, Routing};
 pub use frames::{FrameError, Frames};
+pub use gate::ConnectionGate;
+pub use hosts::HOST_LOOKUP;
 pub use log_rate::LogRateLimiter;
 pub use peers::{
     PEER_REQUESTS_MAX, PeerError, PeerEvent, PeerRequest, PeerResponse, PeerSettings, Peers,

@@ -8,7 +8,7 @@ mod tests;
 
 use std::any::Any;
 use std::collections::VecDeque;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use api::{Effects, Part, SocketEffect, SocketId};
@@ -16,6 +16,7 @@ use base::{Duration, Instant, Map, Now, Principal, ShardId, Slab, TimerId, Timer
 use bytes::Bytes;
 use metadata::Image;
 use protocol::{ApiKey, ProduceRequest, RequestFrame};
+use quota::{ClientQuotas, Window};
 use sasl::NodeSasl;
 
 use crate::authentication::{Authenticator, Next};
@@ -27,6 +28,7 @@ use crate::descriptor::ApiDescriptor;
 use crate::locality::Route;
 use crate::log_rate::LogRateLimiter;
 use crate::table::ApiTable;
+use crate::throttling::Metering;
 
 /// Size of the tables. The driver bounds connections, and the budget requests, far below it.
 const TABLE_SLOTS: usize = 1 << 30;
@@ -73,6 +75,7 @@ struct Entry<S> {
     connection: Token,
     account: Account,
     charged_bytes: usize,
+    metering: Metering,
     /// Parts of it that other shards still have.
     holds: u32,
     /// None once it is answered or its connection is gone.
@@ -102,6 +105,10 @@ pub struct Server<S> {
     apis: ApiTable,
     authenticator: Authenticator,
     budget: Budget,
+    quotas: ClientQuotas,
+    /// Their connections may still be on the way to this shard.
+    removed_listeners: Vec<u16>,
+    released: Vec<(u16, IpAddr)>,
     connections: Slab<Connection>,
     by_socket: Map<SocketId, Token>,
     requests: Slab<Entry<S>>,
@@ -127,6 +134,9 @@ impl<S: Default> Server<S> {
             apis: ApiTable::new(settings.role, &settings.apis),
             authenticator: Authenticator::default(),
             budget: Budget::new(settings.memory_bytes),
+            quotas: ClientQuotas::new(Window::default()),
+            removed_listeners: Vec::new(),
+            released: Vec::new(),
             settings,
             connections: Slab::new(TABLE_SLOTS),
             by_socket: Map::default(),
@@ -219,6 +229,7 @@ impl<S: Default> Server<S> {
         self.authenticator.cancel_timeout(token);
         let may_drain = self.connections.len() - self.by_socket.len() <= DRAINING_MAX;
         let connection = self.connections.get_mut(token).expect("it was open");
+        self.released.push((connection.listener, connection.client.address.ip()));
         let pending =
             connection.closed(&mut self.budget, |frame| may_drain && expects_no_response(frame));
         self.ready.push_back(token);
@@ -299,7 +310,7 @@ impl<S: Default> Server<S> {
                 Ok(Poll::Pending) => {}
                 Ok(Poll::Login(frame, claim)) => self.authenticator.push(now, token, &frame, claim),
                 Ok(Poll::NextTurn) => self.next_turn.push(token),
-                Ok(Poll::Request(frame, claim)) => match self.start(token, frame, claim) {
+                Ok(Poll::Request(frame, claim)) => match self.start(now, token, frame, claim) {
                     Ok(started) => return Some(started),
                     Err(reason) => {
                         self.budget.release(claim.account, claim.cost);
@@ -313,11 +324,13 @@ impl<S: Default> Server<S> {
 
     fn start(
         &mut self,
+        now: Instant,
         token: Token,
         mut frame: Bytes,
         claim: Claim,
     ) -> Result<(Token, RequestFrame), String> {
         let Claim { account, cost: charged_bytes, .. } = claim;
+        let metering = Metering::new(account.class, frame.len());
         self.budget.add_work(account, REQUEST_WORK);
         if account.class != Class::Produce {
             self.budget.add_work(account, frame.len());
@@ -337,10 +350,17 @@ impl<S: Default> Server<S> {
         let client = Client::with_id(&mut connection.client, frame.client_id.as_deref());
         let RequestFrame { version, correlation_id, .. } = frame;
         let context = RequestContext { api, version, correlation_id, socket, client, received_at };
+        if self.removed_listeners.contains(&connection.listener) {
+            return Err("its listener was removed".to_owned());
+        }
+        let has_quotas = !self.quotas.is_empty();
+        let throttle = has_quotas.then(|| metering.start(now, &mut self.quotas, &context));
         let state = Some(S::default());
-        let entry = Entry { context, connection: token, account, charged_bytes, holds: 0, state };
+        let entry =
+            Entry { context, connection: token, account, charged_bytes, metering, holds: 0, state };
         let request = self.requests.insert(entry).map_err(|_| "too many requests in flight")?;
         connection.started(request, claim);
+        self.mute(now, token, throttle.unwrap_or_default());
         self.ready.push_back(token);
         Ok((request, frame))
     }
@@ -422,13 +442,11 @@ impl<S: Default> Server<S> {
     pub fn respond_throttled(&mut self, now: Instant, request: Token, frame: Bytes) -> Option<S> {
         let context = self.context(request)?;
         let throttle = context.api.throttle_time(context.version, &frame);
-        let token = self.requests.get(request)?.connection;
-        let connection = self.connections.get_mut(token)?;
-        if !throttle.is_zero() && connection.stage() == Stage::Open {
-            connection.is_muted = true;
-            self.set_connection_timer(token, now + throttle, Timer::Unmute(token));
+        let mut parts = vec![Part::Bytes(frame)];
+        if self.apply_quotas(now, request, &mut parts) < throttle {
+            self.mute(now, self.requests.get(request)?.connection, throttle);
         }
-        self.respond(request, vec![Part::Bytes(frame)])
+        self.respond(request, parts)
     }
 
     fn complete(&mut self, request: Token) -> Option<S> {
@@ -448,6 +466,101 @@ impl<S: Default> Server<S> {
     fn touch(&mut self, token: Token) {
         if self.touched.last() != Some(&token) {
             self.touched.push(token);
+        }
+    }
+}
+
+/// Quotas, connection limits and listeners.
+impl<S: Default> Server<S> {
+    /// The client quotas that it enforces.
+    pub fn quotas(&self) -> &ClientQuotas {
+        &self.quotas
+    }
+
+    /// For configuring the quotas and for exchanging usage with other shards.
+    pub fn quotas_mut(&mut self) -> &mut ClientQuotas {
+        &mut self.quotas
+    }
+
+    /// Call before [`Server::respond`]. Counts the response against the client's quotas, and mutes
+    /// the connection for the throttle time, which it writes into the response and returns.
+    pub fn apply_quotas(
+        &mut self,
+        now: Instant,
+        request: Token,
+        response: &mut [Part],
+    ) -> Duration {
+        if self.quotas.is_empty() {
+            return Duration::ZERO;
+        }
+        let Some(entry) = self.requests.get(request) else { return Duration::ZERO };
+        let throttle = entry.metering.finish(now, &mut self.quotas, &entry.context, response);
+        self.mute(now, entry.connection, throttle);
+        throttle
+    }
+
+    /// Makes a Fetch subject to quotas. Returns the limit on its records, if it has one.
+    pub fn start_consumer_fetch(&mut self, request: Token) -> Option<u32> {
+        let entry = self.requests.get_mut(request)?;
+        entry.metering.start_fetch(&self.quotas, &entry.context)
+    }
+
+    /// Whether a consumer may have records now. If not, it is to get an empty response.
+    pub fn admit_fetch(&mut self, now: Instant, request: Token) -> bool {
+        let entry = self.requests.get_mut(request);
+        entry.is_none_or(|it| it.metering.admit_fetch(now, &mut self.quotas, &it.context))
+    }
+
+    fn mute(&mut self, now: Instant, token: Token, duration: Duration) {
+        if !duration.is_zero()
+            && let Some(connection) = self.connections.get_mut(token)
+            && connection.stage() == Stage::Open
+        {
+            connection.is_muted = true;
+            self.set_connection_timer(token, now + duration, Timer::Unmute(token));
+        }
+    }
+
+    /// The listener and client address of a connection that has closed, for its
+    /// [`crate::ConnectionGate`]. Take all after [`Server::closed`] and [`Server::moved`].
+    pub fn next_released(&mut self) -> Option<(u16, IpAddr)> {
+        self.released.pop()
+    }
+
+    /// Closes up to `count` of the least recently used connections, except those of the listener
+    /// `protected`. Returns how many it closed.
+    pub fn evict<M>(
+        &mut self,
+        now: Instant,
+        count: u32,
+        protected: Option<u16>,
+        effects: &mut Effects<M>,
+    ) -> u32 {
+        let all = self.connections.iter();
+        let all = all.filter(|(_, it)| it.stage() == Stage::Open && Some(it.listener) != protected);
+        let mut victims: Vec<_> =
+            all.map(|(token, it)| (it.last_active(), token, it.socket)).collect();
+        victims.sort_unstable();
+        victims.truncate(count as usize);
+        for &(_, token, socket) in &victims {
+            self.close_for(now, token, "the node is over max.connections", effects);
+            effects.socket(SocketEffect::Close { socket, flush: false });
+        }
+        victims.len() as u32
+    }
+
+    /// Names the listener with the next number.
+    pub fn add_listener(&mut self, number: u16, name: Arc<str>) {
+        assert_eq!(usize::from(number), self.settings.listeners.len(), "numbers are consecutive");
+        self.settings.listeners.push(name);
+    }
+
+    /// Closes the connections of a listener once their responses have left.
+    pub fn remove_listener<M>(&mut self, now: Instant, number: u16, effects: &mut Effects<M>) {
+        self.removed_listeners.push(number);
+        let own = self.connections.iter().filter(|(_, it)| it.listener == number);
+        for token in own.map(|(token, _)| token).collect::<Vec<Token>>() {
+            self.close_connection(now, token, effects);
         }
     }
 }
@@ -489,7 +602,8 @@ impl<S: Default> Server<S> {
     /// When [`Server::on_time`] and [`Server::next_request`] are to be called.
     pub fn next_timer(&self, now: Instant) -> Option<Instant> {
         let has_work = !self.ready.is_empty() || self.budget.grantable().is_some();
-        let timers = [self.timers.next_at(), self.authenticator.next_timer(now)];
+        let timers =
+            [self.timers.next_at(), self.authenticator.next_timer(now), self.quotas.next_timer()];
         if has_work { Some(now) } else { Instant::earliest(timers) }
     }
 

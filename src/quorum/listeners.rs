@@ -9,8 +9,9 @@ use base::{Instant, Now, ShardId, Timers, Token};
 use bytes::Bytes;
 use intercom::{ListenerSetup, Message, QuorumRequest};
 use metadata::Image;
-use network::{ApiDescriptor, Bound, Role, Server, ServerSettings};
+use network::{ApiDescriptor, Bound, ConnectionGate, Role, Server, ServerSettings};
 use protocol::{ApiKey, ApiVersionsRequest, RequestFrame, SOFTWARE_NAME};
+use quota::ConnectionConfig;
 
 use crate::params::QuorumParams;
 use crate::request::{PendingRequest, Requester, ResponseFrame};
@@ -23,6 +24,9 @@ pub(crate) struct Listeners {
     listeners: Arc<[ListenerSetup]>,
     backlog: i32,
     server: Server<()>,
+    /// As in Kafka, these listeners count apart from those of a broker in the same process.
+    gate: ConnectionGate,
+    limits: ConnectionConfig,
     /// Connections whose ApiVersions request named other software.
     foreign: BTreeSet<SocketId>,
     /// Bind retries, by listener index.
@@ -53,6 +57,8 @@ impl Listeners {
             listeners,
             backlog: config.socket_listen_backlog_size,
             server,
+            gate: ConnectionGate::default(),
+            limits: ConnectionConfig::new(&params.config),
             foreign: BTreeSet::new(),
             bind_retries: Timers::default(),
             listening_since: None,
@@ -67,6 +73,7 @@ impl Listeners {
     /// Opens the listeners that do not wait for the ACLs.
     pub(crate) fn listen(&mut self, now: Now, effects: &mut Effects<Message>) {
         self.listening_since = Some(now.mono);
+        self.configure_gate(now, effects);
         self.started().for_each(|index| self.listen_at(index, effects));
     }
 
@@ -112,6 +119,7 @@ impl Listeners {
     /// Stops listening, and closes each connection once its responses are sent.
     pub(crate) fn close(&mut self, now: Now, effects: &mut Effects<Message>) {
         self.stop_listening(effects);
+        self.gate.configure(now.mono, Default::default(), effects);
         self.server.close_all(now.mono, effects);
     }
 
@@ -132,10 +140,53 @@ impl Listeners {
         }
     }
 
-    /// Keeps the connection on this shard, away from the data shards' load.
-    pub(crate) fn accepted(&self, token: Token, socket: SocketId, effects: &mut Effects<Message>) {
+    /// Applies changes of the connection limits.
+    pub(crate) fn update_limits(
+        &mut self,
+        now: Now,
+        image: &Image,
+        effects: &mut Effects<Message>,
+    ) {
+        if self.listening_since.is_some() && self.limits.update(image) {
+            self.configure_gate(now, effects);
+        }
+    }
+
+    fn configure_gate(&mut self, now: Now, effects: &mut Effects<Message>) {
+        if !self.listeners.is_empty() {
+            let names = self.listeners.iter().map(|listener| Arc::clone(&listener.name));
+            self.gate.configure(now.mono, self.limits.limits((0..).zip(names)), effects);
+        }
+    }
+
+    pub(crate) fn resolved(&mut self, now: Now, result: IoResult<Vec<SocketAddr>>) {
+        self.gate.on_resolved(now.mono, result);
+    }
+
+    pub(crate) fn accepted(
+        &mut self,
+        now: Now,
+        token: Token,
+        socket: SocketId,
+        peer: SocketAddr,
+        effects: &mut Effects<Message>,
+    ) {
         let listener = u16::try_from(token.to_bits()).expect("listeners are few");
-        effects.socket(SocketEffect::HandOver { socket, to: self.shard, listener });
+        self.admit(now, effects);
+        self.gate.accepted(now.mono, listener, socket, peer, effects);
+    }
+
+    /// Keeps connections on this shard, away from the data shards' load.
+    fn admit(&mut self, now: Now, effects: &mut Effects<Message>) {
+        while let Some((listener, address)) = self.server.next_released() {
+            self.gate.release(listener, address);
+        }
+        while let Some((listener, socket)) = self.gate.next_admitted(now.mono, effects) {
+            effects.socket(SocketEffect::HandOver { socket, to: self.shard, listener });
+        }
+        if let Some((count, protected)) = self.gate.take_evictions(now.mono) {
+            self.server.evict(now.mono, count, protected, effects);
+        }
     }
 
     pub(crate) fn opened(&mut self, now: Now, socket: SocketId, listener: u16, peer: SocketAddr) {
@@ -239,7 +290,11 @@ impl Listeners {
 
     /// When [`Listeners::on_time`] is to be called.
     pub(crate) fn next_timer(&self, now: Now) -> Option<Instant> {
-        self.server.next_timer(now.mono).into_iter().chain(self.bind_retries.next_at()).min()
+        Instant::earliest([
+            self.server.next_timer(now.mono),
+            self.bind_retries.next_at(),
+            self.gate.next_timer(),
+        ])
     }
 
     pub(crate) fn authenticate(
@@ -252,6 +307,7 @@ impl Listeners {
     }
 
     pub(crate) fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
+        self.admit(now, effects);
         self.server.end_of_turn(now.mono, effects);
     }
 }

@@ -133,9 +133,9 @@ impl Quorum {
             Event::Listening { token, result } => {
                 self.listeners.listening(now, token, result, effects);
             }
-            Event::Resolved { .. } => unreachable!("no host name was looked up"),
-            Event::Accepted { token, socket, .. } => {
-                self.listeners.accepted(token, socket, effects);
+            Event::Resolved { result, .. } => self.listeners.resolved(now, result),
+            Event::Accepted { token, socket, peer } => {
+                self.listeners.accepted(now, token, socket, peer, effects);
             }
             Event::Moved { .. } => unreachable!("connections move between data shards"),
             Event::Opened { socket, listener, peer } => {
@@ -456,6 +456,7 @@ impl Quorum {
             }
             self.tls.on_image(&self.params, image, effects);
             self.exits.update(image);
+            self.listeners.update_limits(now, image, effects);
             self.publisher.update(image, &self.broker.usable_directories(image));
             self.handlers.set_authorizer(self.publisher.authorizer());
             self.listeners.on_acls(now, self.publisher.authorizer(), effects);

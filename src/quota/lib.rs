@@ -2,3 +2,19 @@
 //!
 //! Depends on: `base`, `config`, `metadata`, `protocol`. Deliberately absent: sockets and
 //! responses, which `network` delays, and replication throttles.
+
+mod addresses;
+mod client;
+mod core_time;
+mod limits;
+mod meter;
+mod rules;
+#[cfg(test)]
+mod testing;
+
+pub use addresses::{AddressQuotas, Rejection};
+pub use client::{ClientQuotas, Kind, UsageReport};
+pub use core_time::CoreTime;
+pub use limits::{AddressLimit, ConnectionConfig, ConnectionLimits, Limit};
+pub use meter::{Meter, Window};
+pub use rules::{Entity, Rules};

@@ -1,13 +1,14 @@
-//! Binds the broker's listeners and hands each new connection to the least loaded data shard.
+//! Admits new connections within the limits and hands each to the least loaded data shard.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::net::{IpAddr, SocketAddr};
 
 use api::{Effect, IoResult, SocketEffect, SocketId};
-use base::{Instant, ShardId, Timers, Token};
-use intercom::{Endpoint, Message};
-use network::Bound;
+use base::{Instant, ShardId, Token};
+use intercom::{ConnectionNotice, Endpoint, Message, Request};
+use network::ConnectionGate;
+use quota::ConnectionConfig;
 
+use super::listeners::{Listeners, number_of};
 use crate::context::Context;
 use crate::setup::Setup;
 
@@ -17,7 +18,7 @@ const HELD_CONNECTIONS_MAX: usize = 1 << 10;
 #[derive(Debug)]
 enum State {
     /// The broker is not running yet. Each connection is held with the token of its listener.
-    Holding(Vec<(Token, SocketId)>),
+    Holding(Vec<(Token, SocketId, SocketAddr)>),
     Open,
     Closed,
 }
@@ -26,12 +27,10 @@ enum State {
 #[derive(Debug)]
 pub(crate) struct Acceptor {
     state: State,
-    /// When binding was first attempted; none while the acceptor is not listening.
-    listening_since: Option<Instant>,
-    /// The advertised endpoint of each listener, once it is bound.
-    endpoints: Vec<Option<Endpoint>>,
-    /// Indexes of listeners whose address was in use.
-    retries: Timers<usize>,
+    /// Present while the acceptor is listening.
+    config: Option<ConnectionConfig>,
+    listeners: Listeners,
+    gate: ConnectionGate,
     /// The connection count of each data shard.
     loads: Vec<u32>,
 }
@@ -40,9 +39,9 @@ impl Acceptor {
     pub(crate) fn new(setup: &Setup) -> Self {
         Self {
             state: State::Holding(Vec::new()),
-            listening_since: None,
-            endpoints: vec![None; setup.listeners.len()],
-            retries: Timers::default(),
+            config: None,
+            listeners: Listeners::new(setup),
+            gate: ConnectionGate::default(),
             loads: vec![0; usize::from(setup.data_shards)],
         }
     }
@@ -50,9 +49,42 @@ impl Acceptor {
     /// Binds every listener, if this is the primary shard.
     pub(crate) fn listen(&mut self, cx: &mut Context<'_>) {
         if cx.setup.is_primary() {
-            self.listening_since = Some(cx.now.mono);
-            (0..self.endpoints.len()).for_each(|index| bind(cx, index));
+            let config = self.config.insert(ConnectionConfig::new(&cx.setup.config));
+            config.update(cx.image.expect("the metadata is loaded"));
+            self.reconfigure(cx);
         }
+    }
+
+    /// Applies changes of the listeners and the connection limits.
+    pub(crate) fn on_metadata(&mut self, cx: &mut Context<'_>) {
+        if self.config.as_mut().zip(cx.image).is_some_and(|(config, image)| config.update(image)) {
+            self.reconfigure(cx);
+        }
+    }
+
+    fn reconfigure(&mut self, cx: &mut Context<'_>) {
+        let Some(config) = &self.config else { return };
+        self.listeners.reconcile(cx, config.current());
+        self.gate.configure(cx.now.mono, config.limits(self.listeners.names()), cx.effects);
+        self.hand_over(cx);
+    }
+
+    /// A shard can serve a new listener.
+    pub(crate) fn on_listener_known(&mut self, cx: &mut Context<'_>, listener: u16) {
+        self.listeners.on_known(cx, listener);
+    }
+
+    pub(crate) fn on_resolved(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        result: IoResult<Vec<SocketAddr>>,
+    ) {
+        if token != network::HOST_LOOKUP {
+            return self.listeners.on_resolved(cx, number_of(token), result);
+        }
+        self.gate.on_resolved(cx.now.mono, result);
+        self.hand_over(cx);
     }
 
     /// Takes the result of a bind. Returns the endpoints when the last listener is bound.
@@ -62,48 +94,59 @@ impl Acceptor {
         token: Token,
         result: IoResult<SocketAddr>,
     ) -> Option<Vec<Endpoint>> {
-        let index = token.to_bits() as usize;
-        let listener = &cx.setup.listeners[index];
-        match network::bound(cx.now.mono, self.listening_since?, listener.address, result) {
-            Bound::At(address) => {
-                tracing::info!(listener = %listener.name, %address, "listening");
-                self.endpoints[index] = Some(Endpoint {
-                    name: Arc::clone(&listener.name),
-                    host: Arc::clone(&listener.advertised_host),
-                    port: listener.advertised_port.unwrap_or(address.port()),
-                    security_protocol: listener.security_protocol,
-                });
-            }
-            Bound::Again(at) => {
-                tracing::debug!(listener = %listener.name, "address in use; retrying");
-                self.retries.set(at, index);
-            }
-            Bound::Refused(message) => cx.fail(message),
-        }
-        self.endpoints.iter().cloned().collect()
+        self.listeners.on_listening(cx, number_of(token), result)
     }
 
     /// Starts handing over connections, beginning with the held ones.
     pub(crate) fn open(&mut self, cx: &mut Context<'_>) {
         if let State::Holding(held) = std::mem::replace(&mut self.state, State::Open) {
-            held.into_iter().for_each(|(token, socket)| self.on_accepted(cx, token, socket));
+            for (token, socket, peer) in held {
+                self.on_accepted(cx, token, socket, peer);
+            }
         }
     }
 
     /// Takes a new connection of the listener `token`.
-    pub(crate) fn on_accepted(&mut self, cx: &mut Context<'_>, token: Token, socket: SocketId) {
+    pub(crate) fn on_accepted(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        socket: SocketId,
+        peer: SocketAddr,
+    ) {
         match &mut self.state {
-            State::Holding(held) if held.len() < HELD_CONNECTIONS_MAX => held.push((token, socket)),
+            State::Holding(held) if held.len() < HELD_CONNECTIONS_MAX => {
+                held.push((token, socket, peer));
+            }
             State::Holding(_) | State::Closed => {
                 cx.effects.socket(SocketEffect::Close { socket, flush: false });
             }
             State::Open => {
-                let least = (0..).map(ShardId).zip(&mut self.loads).min_by_key(|(_, load)| **load);
-                let (to, load) = least.expect("a broker has a data shard");
-                *load += 1;
-                let listener = u16::try_from(token.to_bits()).expect("a listener index fits u16");
-                cx.effects.socket(SocketEffect::HandOver { socket, to, listener });
+                self.gate.accepted(cx.now.mono, number_of(token), socket, peer, cx.effects);
+                self.hand_over(cx);
             }
+        }
+    }
+
+    /// A connection has closed on any shard.
+    pub(crate) fn on_closed(&mut self, cx: &mut Context<'_>, listener: u16, address: IpAddr) {
+        self.gate.release(listener, address);
+        self.hand_over(cx);
+    }
+
+    fn hand_over(&mut self, cx: &mut Context<'_>) {
+        while let Some((listener, socket)) = self.gate.next_admitted(cx.now.mono, cx.effects) {
+            let least = (0..).map(ShardId).zip(&mut self.loads).min_by_key(|(_, load)| **load);
+            let (to, load) = least.expect("a broker has a data shard");
+            *load += 1;
+            cx.effects.socket(SocketEffect::HandOver { socket, to, listener });
+        }
+        if let Some((count, protected)) = self.gate.take_evictions(cx.now.mono) {
+            let most = (0..).map(ShardId).zip(&self.loads).max_by_key(|(_, load)| **load);
+            let (to, _) = most.expect("a broker has a data shard");
+            let shards_left = cx.setup.data_shards - 1;
+            let notice = ConnectionNotice::Evict { count, protected, shards_left };
+            cx.request(to, Token::NONE, Request::Connections(notice));
         }
     }
 
@@ -125,37 +168,27 @@ impl Acceptor {
 
     /// Closes the listeners. Connections that were already accepted are still handed over.
     pub(crate) fn stop_listening(&mut self, cx: &mut Context<'_>) {
-        self.retries = Timers::default();
-        if self.listening_since.take().is_some() {
-            for token in (0..self.endpoints.len() as u64).map(Token::from_bits) {
-                cx.effects.socket(SocketEffect::StopListening { token });
-            }
+        if self.config.take().is_some() {
+            self.listeners.stop(cx);
         }
     }
 
-    /// Rejects connections from now on.
-    pub(crate) fn close(&mut self) {
+    /// Rejects connections from now on, including those that wait for a limit.
+    pub(crate) fn close(&mut self, cx: &mut Context<'_>) {
         self.state = State::Closed;
+        self.gate.configure(cx.now.mono, Default::default(), cx.effects);
     }
 
     pub(crate) fn next_timer(&self) -> Option<Instant> {
-        self.retries.next_at()
+        Instant::earliest([self.listeners.next_timer(), self.gate.next_timer()])
     }
 
     pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {
-        while let Some(index) = self.retries.expired(cx.now.mono) {
-            bind(cx, index);
+        self.listeners.on_time(cx);
+        if self.gate.next_timer().is_some_and(|at| at <= cx.now.mono) {
+            self.hand_over(cx);
         }
     }
-}
-
-fn bind(cx: &mut Context<'_>, index: usize) {
-    cx.effects.socket(SocketEffect::Listen {
-        token: Token::from_bits(index as u64),
-        address: cx.setup.listeners[index].address,
-        backlog: cx.setup.config.simple.socket_listen_backlog_size,
-        tls: cx.setup.listeners[index].tls(),
-    });
 }
 
 #[cfg(test)]
@@ -169,8 +202,16 @@ mod tests {
     fn early_connections_are_held_up_to_a_limit_and_then_balanced() {
         let mut fixture = Fixture::new("");
         let mut acceptor = Acceptor::new(&fixture.setup);
+        acceptor.listen(&mut fixture.cx());
+        fixture.effects.drain();
+        let peer = ([127, 0, 0, 1], 1).into();
         for bits in 0..=HELD_CONNECTIONS_MAX as u64 {
-            acceptor.on_accepted(&mut fixture.cx(), LISTENER, SocketId(Token::from_bits(bits)));
+            acceptor.on_accepted(
+                &mut fixture.cx(),
+                LISTENER,
+                SocketId(Token::from_bits(bits)),
+                peer,
+            );
         }
         assert!(matches!(fixture.effects.as_slice(), [Effect::Socket(SocketEffect::Close { .. })]));
         acceptor.on_load(ShardId(1), 24);

@@ -6,6 +6,7 @@ mod deletions;
 mod dynamic_config;
 mod inter_broker;
 mod lifecycle;
+mod listeners;
 mod publisher;
 
 pub(crate) use acceptor::Acceptor;

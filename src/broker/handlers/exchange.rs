@@ -278,6 +278,16 @@ impl Exchange<'_> {
         self.requests.respond(&mut self.cx, self.id, parts);
     }
 
+    /// Makes a Fetch subject to quotas, and returns the limit on its records.
+    pub(super) fn consumer_bytes_max(&mut self) -> u32 {
+        self.requests.server_mut().start_consumer_fetch(self.id).unwrap_or(u32::MAX)
+    }
+
+    /// Whether a consumer is within its quota. If not, its response is to have no partitions.
+    pub(super) fn admit_fetch(&mut self) -> bool {
+        self.requests.server_mut().admit_fetch(self.cx.now.mono, self.id)
+    }
+
     /// Fails the whole request with its API's error response.
     pub(super) fn fail(&mut self, frame: &RequestFrame, code: ErrorCode, message: Option<&str>) {
         self.respond_encoded(self.request().api.error_response(frame, code, message));

@@ -4,6 +4,7 @@
 //! on its own shard.
 
 mod apis;
+mod connection_notices;
 mod creation_queue;
 mod exchange;
 mod fan_out;
@@ -26,10 +27,11 @@ use base::{Instant, Random, ShardId, Token};
 use bytes::Bytes;
 use exchange::{Caches, Continuation, Exchange};
 use fetch_sessions::Sessions;
-use intercom::{PartitionUpdate, Reply, SessionReport};
+use intercom::{ConnectionNotice, PartitionUpdate, Reply, SessionReport};
 use metadata::Image;
 use network::{Role, ServerSettings};
 use pending::PendingRequests;
+use quota::{ClientQuotas, CoreTime, Window};
 
 use crate::context::Context;
 use crate::setup::Setup;
@@ -56,6 +58,7 @@ impl Handlers {
             },
         });
         requests.server_mut().set_sasl(setup.sasl.clone());
+        *requests.server_mut().quotas_mut() = ClientQuotas::new(Window::new(&setup.config.simple));
         let node_slots = setup.config.simple.max_incremental_fetch_session_cache_slots;
         let slots = usize::try_from(node_slots).unwrap_or(0).div_ceil(setup.data_shards.into());
         let caches = Caches {
@@ -80,11 +83,12 @@ impl Handlers {
 
     pub(crate) fn moved(
         &mut self,
-        now: Instant,
+        cx: &mut Context<'_>,
         socket: Option<SocketId>,
         state: Box<dyn Any + Send>,
     ) {
-        self.requests.server_mut().moved(now, socket, state);
+        self.requests.server_mut().moved(cx.now.mono, socket, state);
+        connection_notices::report_closed(cx, self.requests.server_mut());
     }
 
     /// A socket that has moved to another shard. [`Self::closed`] releases what it left here.
@@ -108,6 +112,7 @@ impl Handlers {
 
     pub(crate) fn closed(&mut self, cx: &mut Context<'_>, socket: SocketId) {
         self.requests.disconnected(cx, socket);
+        connection_notices::report_closed(cx, self.requests.server_mut());
     }
 
     /// Closes every connection once its responses are sent.
@@ -118,7 +123,21 @@ impl Handlers {
     /// Sends the responses of this turn.
     pub(crate) fn end_of_turn(&mut self, cx: &mut Context<'_>) {
         self.requests.server_mut().authenticate(cx.now, cx.image, cx.effects);
+        connection_notices::report_usage(cx, self.requests.server_mut());
         self.requests.server_mut().end_of_turn(cx.now.mono, cx.effects);
+    }
+
+    pub(crate) fn on_notice(&mut self, cx: &mut Context<'_>, notice: ConnectionNotice) {
+        connection_notices::apply(cx, self.requests.server_mut(), notice);
+    }
+
+    pub(crate) fn measures_time(&self) -> bool {
+        self.requests.server().quotas().measures_time()
+    }
+
+    /// The measurement of core time, if a request quota needs it.
+    pub(crate) fn core_time(&mut self) -> Option<&mut CoreTime> {
+        self.requests.server_mut().quotas_mut().time()
     }
 
     pub(crate) fn connection_count(&self) -> usize {
@@ -235,6 +254,7 @@ impl Handlers {
     pub(crate) fn on_metadata(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) {
         if let Some(view) = cx.view {
             self.requests.server_mut().set_authorizer(&view.authorizer);
+            self.requests.server_mut().quotas_mut().update(view.image.quotas());
         }
         for id in self.requests.take_awaiting_metadata() {
             if let Some(continuation) = self.requests.take_continuation(id) {

@@ -237,7 +237,8 @@ impl<C> PendingRequests<C> {
 /// Ending.
 impl<C> PendingRequests<C> {
     /// Without parts, nothing is sent.
-    pub(super) fn respond(&mut self, cx: &mut Context<'_>, id: Token, parts: Vec<Part>) {
+    pub(super) fn respond(&mut self, cx: &mut Context<'_>, id: Token, mut parts: Vec<Part>) {
+        self.server.apply_quotas(cx.now.mono, id, &mut parts);
         if let Some(state) = self.server.respond(id, parts) {
             self.clean_up(cx, id, &state);
         }

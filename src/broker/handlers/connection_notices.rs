@@ -1,0 +1,59 @@
+//! Connects a shard's server to the node's quotas, connection counts and listeners.
+
+use std::sync::Arc;
+
+use base::{ShardId, Token};
+use intercom::{ConnectionNotice, Request};
+use network::Server;
+
+use crate::context::Context;
+use crate::setup::Setup;
+
+/// Handles a notice that is not for the acceptor.
+pub(super) fn apply<S: Default>(
+    cx: &mut Context<'_>,
+    server: &mut Server<S>,
+    notice: ConnectionNotice,
+) {
+    let now = cx.now.mono;
+    match notice {
+        ConnectionNotice::Usage(report) => server.quotas_mut().merge(now, &report),
+        ConnectionNotice::Evict { count, protected, shards_left } => {
+            let count = count - server.evict(now, count, protected, cx.effects);
+            if let Some(shards_left) = shards_left.checked_sub(1).filter(|_| count > 0) {
+                let next = ShardId((cx.setup.shard.0 + 1) % cx.setup.data_shards);
+                send(cx, next, ConnectionNotice::Evict { count, protected, shards_left });
+            }
+        }
+        ConnectionNotice::ListenerAdded(number, name) => {
+            server.add_listener(number, name);
+            send(cx, Setup::PRIMARY, ConnectionNotice::ListenerKnown(number));
+        }
+        ConnectionNotice::ListenerRemoved(number) => {
+            server.remove_listener(now, number, cx.effects)
+        }
+        ConnectionNotice::Closed(..) | ConnectionNotice::ListenerKnown(_) => {
+            unreachable!("{notice:?} is for the acceptor")
+        }
+    }
+}
+
+/// Releases the places of closed connections in the limits.
+pub(super) fn report_closed<S: Default>(cx: &mut Context<'_>, server: &mut Server<S>) {
+    while let Some((listener, address)) = server.next_released() {
+        send(cx, Setup::PRIMARY, ConnectionNotice::Closed(listener, address));
+    }
+}
+
+/// Tells the other shards of the usage of quotas, if a report is due.
+pub(super) fn report_usage<S: Default>(cx: &mut Context<'_>, server: &mut Server<S>) {
+    let Some(report) = server.quotas_mut().take_report(cx.now.mono) else { return };
+    let (report, own) = (Arc::new(report), cx.setup.shard);
+    for to in (0..cx.setup.data_shards).map(ShardId).filter(|to| *to != own) {
+        send(cx, to, ConnectionNotice::Usage(Arc::clone(&report)));
+    }
+}
+
+fn send(cx: &mut Context<'_>, to: ShardId, notice: ConnectionNotice) {
+    cx.request(to, Token::NONE, Request::Connections(notice));
+}

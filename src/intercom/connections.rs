@@ -1,0 +1,28 @@
+//! What data shards tell each other about connections and client quotas.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// A notification. Listeners are identified by the number that connections are handed over with.
+#[derive(Clone, Debug)]
+pub enum ConnectionNotice {
+    /// To all other shards: what the sender has counted against client quotas.
+    Usage(Arc<quota::UsageReport>),
+    /// To the primary shard: a connection of this listener and client address has closed.
+    Closed(u16, IpAddr),
+    /// Close the least recently used connections, and pass the rest of the count to the next shard.
+    Evict {
+        /// How many.
+        count: u32,
+        /// The listener whose connections stay.
+        protected: Option<u16>,
+        /// How many further shards have not seen this notice.
+        shards_left: u16,
+    },
+    /// From the primary shard: the number and name of a new listener.
+    ListenerAdded(u16, Arc<str>),
+    /// To the primary shard: the sender can serve connections of the new listener.
+    ListenerKnown(u16),
+    /// From the primary shard: close the connections of this listener.
+    ListenerRemoved(u16),
+}
