@@ -85,6 +85,7 @@ const MOSTLY_WAITING: &[&str] = &[
     "kcat::",
     "python::",
     "quorum::",
+    "quotas::",
     "separate_roles::",
     "smoke::",
     "strangers::",

@@ -80,9 +80,7 @@ pub fn alter_client_quotas(
     if request.validate_only {
         return Proposal::nothing(response);
     }
-    if records.iter().any(sets_what_is_not_enforced) {
-        tracing::warn!("client quotas other than {MUTATION_RATE} are stored but not enforced");
-    }
+    tracing::debug!(changes = records.len(), "altering client quotas");
     Proposal::new(records, response)
 }
 
@@ -227,11 +225,6 @@ fn names_key_twice(operations: &[OpData]) -> bool {
     let mut keys: Vec<&str> = operations.iter().map(|operation| &*operation.key).collect();
     keys.sort_unstable();
     !keys.is_sorted_by(|left, right| left < right)
-}
-
-fn sets_what_is_not_enforced(record: &VersionedRecord) -> bool {
-    let metadata::Record::ClientQuota(quota) = &record.record else { return false };
-    !quota.remove && &*quota.key != MUTATION_RATE
 }
 
 fn refuse<T>(message: String) -> Result<T, ApiError> {

@@ -32,6 +32,7 @@ mod min_isr_commits;
 mod perf;
 mod python;
 mod quorum;
+mod quotas;
 mod rebuild;
 mod rejection;
 mod replication;

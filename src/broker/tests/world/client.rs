@@ -177,6 +177,40 @@ impl World {
         self.call(7, &CreateTopicsRequest::default());
     }
 
+    /// Applies a metadata record and lets every shard see it.
+    pub(crate) fn publish(&mut self, record: impl Into<protocol::MetadataRecord>) {
+        replay(&self.cluster, record);
+        self.call(7, &CreateTopicsRequest::default());
+        self.pause();
+    }
+
+    /// Repeats a request on each connection as fast as the node responds. Returns their responses.
+    pub(crate) fn saturate<R: Request>(
+        &mut self,
+        sockets: &[ClientSocket],
+        version: i16,
+        request: &R,
+        duration: Duration,
+    ) -> Vec<Vec<R::Response>> {
+        let until = self.now() + duration;
+        let mut responses: Vec<_> = sockets.iter().map(|_| Vec::new()).collect();
+        for socket in sockets {
+            self.begin_on(*socket, version, request);
+        }
+        while let Some(event) = self.next_event(until) {
+            if let WorldEvent::Received(socket, _) = event
+                && let Some(index) = sockets.iter().position(|it| *it == socket)
+                && let Some(response) = self.answered::<R>(version, &Begun(socket))
+            {
+                responses[index].push(response);
+                assert!(responses[index].len() < 2_000, "nothing slows the client down");
+                self.inboxes.retain(|(known, _)| *known != socket);
+                self.begin_on(socket, version, request);
+            }
+        }
+        responses
+    }
+
     /// What the node says when it gives up.
     pub(crate) fn gives_up(&mut self) -> String {
         let until = self.now() + Duration::from_secs(60);

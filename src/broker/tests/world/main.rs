@@ -7,6 +7,7 @@ mod coordinators;
 mod directories;
 mod limits;
 mod moves;
+mod quotas;
 mod recreated;
 mod replicas;
 mod script;

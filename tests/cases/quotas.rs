@@ -1,0 +1,192 @@
+//! Client quotas, connection limits and listeners that change at run time.
+
+use std::io::{ErrorKind, Write};
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+use blackbox::wire::{self, Bytes, Rest};
+use blackbox::{Broker, Running, TIME_MAX, await_that, free_port, kcat};
+
+use crate::directories::create;
+
+const SHARDS: (&str, &str) = ("corelane.shards", "3");
+const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
+const INVALID_REQUEST: i16 = 42;
+
+fn served(port: u16) -> Option<TcpStream> {
+    let mut stream = wire::connect(port).ok()?;
+    wire::api_versions(&mut stream).ok().map(|_| stream)
+}
+
+#[track_caller]
+fn await_served(port: u16) -> TcpStream {
+    let mut stream = None;
+    await_that("a connection is served", || {
+        stream = served(port);
+        stream.is_some()
+    });
+    stream.expect("it was served")
+}
+
+/// A connection whose request gets no response for a while, and that is not closed.
+#[track_caller]
+fn waiting(port: u16) -> TcpStream {
+    let mut stream = wire::connect(port).expect("the listener accepts");
+    stream.set_read_timeout(Some(Duration::from_millis(200))).expect("the timeout is valid");
+    assert_eq!(
+        wire::api_versions(&mut stream).expect_err("it waits").kind(),
+        ErrorKind::WouldBlock
+    );
+    stream.set_read_timeout(Some(TIME_MAX)).expect("the timeout is valid");
+    stream
+}
+
+/// Sets dynamic configs of broker 1 without another connection. Returns the error code.
+fn set_configs(stream: &mut TcpStream, configs: &[(&str, &str)]) -> i16 {
+    let mut body = Bytes::default();
+    body.i32(1).i8(4).string("1").i32(configs.len() as i32);
+    for (name, value) in configs {
+        body.string(name).i8(0).string(value);
+    }
+    stream
+        .write_all(&wire::request(INCREMENTAL_ALTER_CONFIGS, 0, 1, &body.i8(0).0))
+        .expect("it is open");
+    Rest(&wire::answer(stream, 1).expect("a response")[8..]).i16()
+}
+
+/// Restarts the broker with an unadvertised listener EXTERNAL. Returns the old `listeners`.
+fn add_external_listener(broker: &mut Broker, port: u16) -> String {
+    let plain = format!("PLAINTEXT://{}", broker.address());
+    let listeners = format!("{plain},CONTROLLER://127.0.0.1:{}", broker.controller_port());
+    broker.stop();
+    broker.change_settings(|file| {
+        format!(
+            "{file}advertised.listeners={plain}\n\
+             listeners={listeners},EXTERNAL://127.0.0.1:{port}\n\
+             listener.security.protocol.map={PROTOCOLS}\n"
+        )
+    });
+    broker.start_again();
+    listeners
+}
+
+const PROTOCOLS: &str = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,EXTERNAL:PLAINTEXT,NEW:PLAINTEXT";
+
+/// A Java client's metric in the output of `--print-metrics`.
+fn metric(output: &str, name: &str) -> f64 {
+    let line = output.lines().find(|line| line.contains(name)).expect("the metric is printed");
+    line.rsplit(' ').next().expect("a value").parse().expect("a number")
+}
+
+#[test]
+fn java_and_librdkafka_clients_are_throttled_and_lose_nothing() {
+    let broker = Broker::start(&[SHARDS, ("quota.window.num", "2")]);
+    let rates = "producer_byte_rate=400000,consumer_byte_rate=400000";
+    broker.kafka(&format!("configs --alter --user-defaults --add-config {rates}")).ok();
+    create(&broker, "limited");
+    let sent = broker.kafka(
+        "producer-perf-test --topic limited --num-records 100 --record-size 10000 --throughput -1 \
+         --print-metrics",
+    );
+    let sent = sent.ok().says("100 records sent");
+    assert!(metric(&sent.stdout, "produce-throttle-time-max") > 0.0, "{sent}");
+
+    let started = Instant::now();
+    let line = "-C -t limited -c 100 -f %o\\n -X fetch.message.max.bytes=50000";
+    let offsets: String = (0..100).map(|offset| format!("{offset}\n")).collect();
+    Running::start(&mut kcat(&broker, line)).finish().ok().prints(&offsets);
+    assert!(started.elapsed() > Duration::from_millis(1_500), "{:?}", started.elapsed());
+
+    // Unlike librdkafka, the Java consumer has a fetch session, which must survive throttling.
+    let read =
+        broker.kafka("consumer-perf-test --topic limited --num-records 100 --print-metrics").ok();
+    assert_eq!(read.stdout.lines().nth(1).unwrap().split(", ").nth(4), Some("100"), "{read}");
+    assert!(metric(&read.stdout, "fetch-throttle-time-max") > 0.0, "{read}");
+}
+
+#[test]
+fn request_and_connection_rate_quotas_apply() {
+    let broker = Broker::start(&[SHARDS]);
+    broker.kafka("configs --alter --client blackbox --add-config request_percentage=0.001").ok();
+    let mut stream = broker.connect();
+    await_that("a response has a throttle time", || {
+        stream.write_all(&wire::request(wire::API_VERSIONS, 1, 1, &[])).unwrap();
+        !wire::answer(&mut stream, 1).unwrap().ends_with(&[0; 4])
+    });
+    broker.kafka("configs --alter --ip 127.0.0.1 --add-config connection_creation_rate=1").ok();
+    await_that("a connection is rejected", || served(broker.port()).is_none());
+}
+
+#[test]
+fn an_allow_list_limits_broker_and_controller_listeners() {
+    const OVERRIDES: &str = "max.connections.per.ip.overrides";
+    let broker =
+        Broker::start(&[SHARDS, ("max.connections.per.ip", "0"), (OVERRIDES, "localhost:8")]);
+    let mut open: Vec<_> = (0..8).map(|_| await_served(broker.port())).collect();
+    // Each shard gives back the places of its connections.
+    for _ in 0..3 {
+        assert!(served(broker.port()).is_none());
+        open.remove(0);
+        open.push(await_served(broker.port()));
+    }
+    assert_eq!(set_configs(&mut open[0], &[(OVERRIDES, "127.0.0.1:9")]), wire::NONE);
+    open.push(await_served(broker.port()));
+    assert!(served(broker.controller_port()).is_some());
+    assert_eq!(set_configs(&mut open[0], &[(OVERRIDES, "127.0.0.2:9")]), wire::NONE);
+    await_that("the controller rejects it too", || served(broker.controller_port()).is_none());
+    wire::api_versions(&mut open[0]).expect("open connections stay");
+}
+
+#[test]
+fn clients_wait_at_the_limits_and_make_room_for_brokers() {
+    let limits =
+        [SHARDS, ("max.connections", "8"), ("listener.name.external.max.connections", "2")];
+    let (mut broker, external) = (Broker::start(&limits), free_port());
+    add_external_listener(&mut broker, external);
+    let (first, mut second) = (await_served(external), await_served(external));
+    let mut third = waiting(external);
+    drop(first);
+    wire::answer(&mut third, 7).expect("it takes the free place");
+
+    let internal: Vec<_> =
+        (0..12).map(|_| served(broker.port()).expect("it is protected")).collect();
+    wire::assert_closed(&mut second);
+    wire::assert_closed(&mut third);
+    let mut fourth = waiting(external);
+    drop(internal);
+    wire::answer(&mut fourth, 7).expect("the node has room again");
+}
+
+#[test]
+fn listeners_are_added_and_removed_at_run_time() {
+    let (mut broker, external, new) = (Broker::start(&[SHARDS]), free_port(), free_port());
+    let listeners = add_external_listener(&mut broker, external);
+    let old: Vec<_> = (0..4).map(|_| await_served(external)).collect();
+    let change = format!("listeners=[{listeners},NEW://localhost:{new}]");
+    broker.kafka(&format!("configs --alter --broker 1 --add-config {change}")).ok();
+    old.into_iter().for_each(|mut stream| wire::assert_closed(&mut stream));
+    await_served(new);
+
+    broker.stop();
+    broker.start_again();
+    let added: Vec<_> = (0..4).map(|_| await_served(new)).collect();
+    await_that("the file's listener is closed", || wire::connect(external).is_err());
+    let admin = &mut broker.connect();
+    let (_, without_advertised) = listeners.split_once(',').unwrap();
+    assert_eq!(set_configs(admin, &[("listeners", without_advertised)]), INVALID_REQUEST);
+    assert_eq!(set_configs(admin, &[("listeners", &listeners)]), wire::NONE);
+    added.into_iter().for_each(|mut stream| wire::assert_closed(&mut stream));
+    await_that("the added listener is closed", || wire::connect(new).is_err());
+}
+
+#[test]
+fn limits_that_cannot_be_honoured_stop_the_start() {
+    let broker = Broker::prepare(&[]);
+    for (key, value) in [
+        ("client.quota.callback.class", "com.example.Quotas"),
+        ("client.quota.callback.class", "org.apache.kafka.example.Quotas"),
+        ("listener.name.plaintext.max.connections", "many"),
+    ] {
+        Broker::fails_to_start(&broker, &[(key, value)]).says(key).says(value);
+    }
+}
