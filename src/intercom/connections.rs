@@ -19,8 +19,8 @@ pub enum ConnectionNotice {
         /// How many further shards have not seen this notice.
         shards_left: u16,
     },
-    /// From the primary shard: the number and name of a new listener.
-    ListenerAdded(u16, Arc<str>),
+    /// From the primary shard: the number, name and SASL setup of a new listener.
+    ListenerAdded(u16, Arc<str>, Option<Arc<sasl::ListenerSasl>>),
     /// To the primary shard: the sender can serve connections of the new listener.
     ListenerKnown(u16),
     /// From the primary shard: close the connections of this listener.

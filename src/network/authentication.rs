@@ -51,6 +51,17 @@ impl Authenticator {
         self.setup = setup;
     }
 
+    pub(crate) fn configure_listener(
+        &mut self,
+        name: &str,
+        setup: Option<Arc<sasl::ListenerSasl>>,
+    ) {
+        match setup {
+            Some(setup) => self.setup.listeners.insert(name.to_owned(), setup),
+            None => self.setup.listeners.remove(name),
+        };
+    }
+
     /// Gives a new connection a session, if its listener uses SASL.
     pub(crate) fn opened(&mut self, now: Instant, token: Token, connection: &mut Connection) {
         if let Some(listener) = self.setup.listener(&connection.client.listener) {

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use metadata::Image;
 use protocol::{ApiKey, ProduceRequest, RequestFrame};
 use quota::{ClientQuotas, Window};
-use sasl::NodeSasl;
+use sasl::{ListenerSasl, NodeSasl};
 
 use crate::authentication::{Authenticator, Next};
 use crate::budget::{Account, Budget, ORDINARY_REQUEST_BYTES_MAX};
@@ -549,9 +549,10 @@ impl<S: Default> Server<S> {
         victims.len() as u32
     }
 
-    /// Names the listener with the next number.
-    pub fn add_listener(&mut self, number: u16, name: Arc<str>) {
+    /// Sets up the listener with the next number.
+    pub fn add_listener(&mut self, number: u16, name: Arc<str>, sasl: Option<Arc<ListenerSasl>>) {
         assert_eq!(usize::from(number), self.settings.listeners.len(), "numbers are consecutive");
+        self.authenticator.configure_listener(&name, sasl);
         self.settings.listeners.push(name);
     }
 

@@ -10,6 +10,7 @@ use config::{BrokerConfig, Listener};
 use intercom::{ConnectionNotice, Endpoint, Request};
 use metadata::SecurityProtocol;
 use network::Bound;
+use sasl::ListenerSasl;
 
 use crate::context::Context;
 use crate::setup::Setup;
@@ -73,17 +74,21 @@ impl Listeners {
         }
         for listener in wanted {
             if !self.slots.values().any(|slot| *slot.name == *listener.name)
-                && let Err(error) = self.add(cx, listener)
+                && let Err(error) = self.add(cx, config, listener)
             {
                 tracing::error!(listener = listener.name, error, "cannot add the listener");
             }
         }
     }
 
-    fn add(&mut self, cx: &mut Context<'_>, listener: &Listener) -> Result<(), String> {
-        if listener.protocol != config::SecurityProtocol::Plaintext {
-            return Err(format!("{} is not supported", listener.protocol.name()));
-        }
+    fn add(
+        &mut self,
+        cx: &mut Context<'_>,
+        config: &BrokerConfig,
+        listener: &Listener,
+    ) -> Result<(), String> {
+        let sasl = listener.protocol.uses_sasl().then(|| sasl_of(cx.setup, config, &listener.name));
+        let sasl = sasl.transpose()?;
         let number = self.numbers.next().ok_or("too many listener changes; restart the broker")?;
         let ip = match listener.host.as_str() {
             "" => Some(Ipv6Addr::UNSPECIFIED.into()),
@@ -95,7 +100,7 @@ impl Listeners {
         }
         let address = ip.map(|ip| SocketAddr::new(ip, listener.port));
         let slot = Slot::new(listener.name.as_str().into(), protocol_of(listener), address);
-        notify_all(cx, &ConnectionNotice::ListenerAdded(number, Arc::clone(&slot.name)));
+        notify_all(cx, &ConnectionNotice::ListenerAdded(number, Arc::clone(&slot.name), sasl));
         self.slots.insert(number, Slot { unaware_shards: cx.setup.data_shards, ..slot });
         Ok(())
     }
@@ -226,6 +231,20 @@ fn token_of(number: u16) -> Token {
 
 fn protocol_of(listener: &Listener) -> SecurityProtocol {
     SecurityProtocol(listener.protocol.protocol_number())
+}
+
+/// What was prepared from the file applies only if no dynamic SASL config overrides it.
+fn sasl_of(setup: &Setup, config: &BrokerConfig, name: &str) -> Result<Arc<ListenerSasl>, String> {
+    let (file, current) = (setup.config.settings().originals(), config.settings().originals());
+    let prefix = format!("listener.name.{}.", name.to_lowercase());
+    let applies = |key: &str| {
+        key.starts_with("sasl.") || key.strip_prefix(&prefix).is_some_and(|it| it.contains("sasl."))
+    };
+    let mut sasl = setup.sasl.clone();
+    if current.iter().any(|(key, value)| applies(key) && file.get(key) != Some(value)) {
+        sasl.listeners.remove(name);
+    }
+    Ok(sasl.with_listener(name, current)?.listeners.remove(name).expect("it was just added"))
 }
 
 fn notify_all(cx: &mut Context<'_>, notice: &ConnectionNotice) {

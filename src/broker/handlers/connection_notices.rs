@@ -25,8 +25,8 @@ pub(super) fn apply<S: Default>(
                 send(cx, next, ConnectionNotice::Evict { count, protected, shards_left });
             }
         }
-        ConnectionNotice::ListenerAdded(number, name) => {
-            server.add_listener(number, name);
+        ConnectionNotice::ListenerAdded(number, name, sasl) => {
+            server.add_listener(number, name, sasl);
             send(cx, Setup::PRIMARY, ConnectionNotice::ListenerKnown(number));
         }
         ConnectionNotice::ListenerRemoved(number) => {

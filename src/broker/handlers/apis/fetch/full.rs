@@ -155,6 +155,9 @@ impl FullFetch {
     }
 
     fn finish(mut self, exchange: &mut Exchange<'_>) {
+        if self.mode.follower.is_none() && !exchange.admit_fetch() {
+            return Response::new(NO_SESSION, false).send(exchange);
+        }
         let results = self.entries.iter_mut().filter_map(|entry| entry.fetched.as_mut());
         apply_max_bytes(results, self.mode.bytes_max);
         let mut response = Response::new(self.create_session(exchange), self.mode.read_committed);

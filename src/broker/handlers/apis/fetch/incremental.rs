@@ -146,6 +146,9 @@ impl IncrementalFetch {
     }
 
     fn finish(mut self, exchange: &mut Exchange<'_>) {
+        if self.mode.follower.is_none() && !exchange.admit_fetch() {
+            return Response::new(self.session, false).send(exchange);
+        }
         let mut response = Response::new(self.session, self.mode.read_committed);
         let mut results = self.reports.pop().map(|(_, results)| results).unwrap_or_default();
         // One report is in order already.

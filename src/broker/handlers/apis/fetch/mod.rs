@@ -50,7 +50,10 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let request: FetchRequest = frame.body()?;
     let by_id = frame.version >= TOPIC_ID_FIRST_VERSION;
     let follower = follower_of(exchange, &request);
-    if follower.is_some() && !exchange.access().allows_cluster(Operation::ClusterAction) {
+    let is_replica =
+        follower.is_some() && exchange.access().allows_cluster(Operation::ClusterAction);
+    let quota_bytes_max = if is_replica { u32::MAX } else { exchange.consumer_bytes_max() };
+    if follower.is_some() && !is_replica {
         reject_all(&request, by_id, ErrorCode::TOPIC_AUTHORIZATION_FAILED).send(exchange);
         return Ok(());
     }
@@ -61,7 +64,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     close_subscriptions(exchange);
     let bytes_max = request.max_bytes.min(exchange.config().simple.fetch_max_bytes);
     let mode = FetchMode {
-        bytes_max: u32::try_from(bytes_max).unwrap_or(0),
+        bytes_max: u32::try_from(bytes_max).unwrap_or(0).min(quota_bytes_max),
         read_committed: request.isolation_level == READ_COMMITTED,
         follower,
         source: source_of(exchange, &request, frame.version),
