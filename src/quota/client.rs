@@ -128,7 +128,7 @@ impl ClientQuotas {
             return None;
         }
         self.report_at.get_or_insert(now + REPORT_INTERVAL);
-        self.report_at.take_if(|at| *at <= now)?;
+        self.report_at.take_if(|at| *at <= now || self.time.is_report_urgent())?;
         Some(UsageReport { usage: std::mem::take(&mut self.unreported), time: self.time.report() })
     }
 

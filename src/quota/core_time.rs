@@ -61,6 +61,11 @@ impl CoreTime {
         self.unreported != Sample::default()
     }
 
+    /// Whether a report would change the node's history noticeably, as it does at first.
+    pub(crate) fn is_report_urgent(&self) -> bool {
+        self.unreported.measured > PRIOR_SECONDS + self.node.measured / 4.0
+    }
+
     /// The shard's own samples count from when they are reported, like those of the others.
     pub(crate) fn report(&mut self) -> Sample {
         let sample = std::mem::take(&mut self.unreported);
