@@ -1,12 +1,12 @@
 //! The ceiling: what any broker must pay at least, on the same frames and connections.
 //!
-//! One blocking thread a connection receives, checks the CRC of each batch, writes it with one
-//! `pwrite` into a file whose space is allocated, and sends a small valid answer. A fetch is
-//! answered with `sendfile` from the page cache. It keeps no offsets, no index and no state of
-//! topics, syncs nothing, and forgets all at its end.
+//! One thread serves all producers (`produce`). A connection that fetches moves to its own thread
+//! and gets `sendfile` from the page cache. There are no offsets, indexes, partitions or syncs.
 
-use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
+mod cursor;
+mod produce;
+
+use std::fs::{self, OpenOptions};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
@@ -14,33 +14,26 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread;
 
 use base::Uuid;
 use bytes::Bytes;
 use protocol::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode, FetchRequest, FetchResponse,
-    ListOffsetsRequest, ListOffsetsResponse, MetadataRequest, MetadataResponse, Part,
-    ProduceRequest, ProduceResponse, Records, Request, RequestFrame, Str, encode_response,
+    InitProducerIdRequest, InitProducerIdResponse, ListOffsetsRequest, ListOffsetsResponse,
+    MetadataRequest, MetadataResponse, Part, Records, Request, RequestFrame, Str, encode_response,
     static_str,
 };
 use protocol::{
     api_versions_response, create_topics_response, delete_topics_response, fetch_response,
-    list_offsets_response, metadata_response, produce_response,
+    list_offsets_response, metadata_response,
 };
 use uring::{OpenCount, OpenFile, Socket};
 
 use crate::beside::{OLD_BYTES, OLD_TOPIC};
-use crate::cursor::{self, Cursor};
 
-/// Bytes that one receive takes at most.
-const RECEIVE_BYTES: usize = 128 << 10;
 /// The largest request that is believed.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
-/// How much space a file takes ahead of what is written: as much again as it has, within these.
-const ALLOCATION_BYTES_MIN: u64 = 1 << 20;
-const ALLOCATION_BYTES_MAX: u64 = 64 << 20;
 /// Bytes of a `sendfile`, as a broker sends them so that other connections get their turn.
 const SEND_FILE_BYTES: usize = 256 << 10;
 /// The only version of Produce that is understood: that of Kafka's own client.
@@ -68,7 +61,6 @@ struct Fetchable {
 struct Shared {
     folder: PathBuf,
     port: u16,
-    files: AtomicU64,
     /// How many partitions a topic has that was created.
     partitions: AtomicU64,
 }
@@ -93,19 +85,9 @@ pub fn serve_on(listener: &TcpListener, folder: &Path) -> Result<(), String> {
     let shared = Arc::new(Shared {
         folder: folder.to_path_buf(),
         port: address.port(),
-        files: AtomicU64::new(0),
         partitions: AtomicU64::new(1),
     });
-    loop {
-        let (stream, _) = listener.accept().map_err(|error| format!("accepting: {error}"))?;
-        let shared = Arc::clone(&shared);
-        let serve = move || {
-            // A client that goes away is none of a ceiling's business.
-            let _ = Session::new(stream, shared).and_then(Session::serve);
-        };
-        let thread = thread::Builder::new().stack_size(128 << 10).spawn(serve);
-        thread.map_err(|error| format!("starting a thread: {error}"))?;
-    }
+    produce::serve(listener, &shared).map_err(|error| format!("serving: {error}"))
 }
 
 /// One connection.
@@ -115,63 +97,26 @@ struct Session {
     /// The same connection, for `sendfile`.
     socket: Socket,
     shared: Arc<Shared>,
-    log: Option<Log>,
     fetched: Option<OpenFile>,
-    answers: Answers,
     output: Vec<u8>,
-}
-
-/// A file that is appended to and removed at its end.
-#[derive(Debug)]
-struct Log {
-    path: PathBuf,
-    file: File,
-    space: OpenFile,
-    length: u64,
-    allocated: u64,
-}
-
-/// Answers to Produce by the partitions that were written, all but the correlation id.
-#[derive(Debug, Default)]
-struct Answers {
-    made: BTreeMap<Vec<i32>, Bytes>,
 }
 
 impl Session {
     fn new(stream: TcpStream, shared: Arc<Shared>) -> io::Result<Self> {
         let socket = Socket::accepted(OwnedFd::from(stream.try_clone()?))?;
-        let (log, fetched, answers) = (None, None, Answers::default());
-        Ok(Self { stream, socket, shared, log, fetched, answers, output: Vec::new() })
+        Ok(Self { stream, socket, shared, fetched: None, output: Vec::new() })
     }
 
-    fn serve(mut self) -> io::Result<()> {
-        let mut input = vec![0; RECEIVE_BYTES];
-        let mut end = 0;
+    /// Serves a consumer until it disconnects, starting with the bytes already `received`.
+    fn serve_fetches(mut self, received: &[u8]) -> io::Result<()> {
+        let mut input = io::BufReader::new(received.chain(self.stream.try_clone()?));
         loop {
-            let received = self.stream.read(&mut input[end..])?;
-            if received == 0 {
-                return Ok(());
-            }
-            end += received;
-            let mut begin = 0;
-            let missing = loop {
-                let Some(length) = input[begin..end].first_chunk::<4>() else { break 4 };
-                let length = u32::from_be_bytes(*length) as usize;
-                if length > REQUEST_BYTES_MAX {
-                    return Err(io::ErrorKind::InvalidData.into());
-                }
-                if end - begin < 4 + length {
-                    break 4 + length;
-                }
-                self.handle(&input[begin + 4..begin + 4 + length])?;
-                begin += 4 + length;
-            };
+            let mut prefix = [0; 4];
+            input.read_exact(&mut prefix)?;
+            let mut frame = vec![0; request_length(prefix)?];
+            input.read_exact(&mut frame)?;
+            self.handle_rare(&frame)?;
             self.flush()?;
-            input.copy_within(begin..end, 0);
-            end -= begin;
-            if missing > input.len() {
-                input.resize(missing.next_power_of_two(), 0);
-            }
         }
     }
 
@@ -183,36 +128,16 @@ impl Session {
         Ok(())
     }
 
-    fn handle(&mut self, frame: &[u8]) -> io::Result<()> {
-        let mut cursor = Cursor::new(frame);
-        let api = cursor.i16()?;
-        if api != ApiKey::Produce.code() {
-            return self.handle_rare(frame);
-        }
-        let produced = cursor::read_produce(cursor)?;
-        let log = match &mut self.log {
-            Some(log) => log,
-            None => self.log.insert(Log::create(&self.shared)?),
-        };
-        for (_, batch) in &produced.batches {
-            log.append(batch)?;
-        }
-        if produced.acks == 0 {
-            return Ok(());
-        }
-        let answer = self.answers.get(&produced)?;
-        self.output.extend_from_slice(&answer[..4]);
-        self.output.extend_from_slice(&produced.correlation_id.to_be_bytes());
-        self.output.extend_from_slice(&answer[8..]);
-        Ok(())
-    }
-
     fn handle_rare(&mut self, frame: &[u8]) -> io::Result<()> {
         let frame = RequestFrame::decode(Bytes::copy_from_slice(frame)).map_err(invalid)?;
         let shared = &self.shared;
         match frame.api_key {
             Some(ApiKey::ApiVersions) => {
                 self.answer::<ApiVersionsRequest>(&frame, &api_versions(), |_| Ok(()))
+            }
+            Some(ApiKey::InitProducerId) => {
+                let response = InitProducerIdResponse { producer_id: 1, ..Default::default() };
+                self.answer::<InitProducerIdRequest>(&frame, &response, |_| Ok(()))
             }
             Some(ApiKey::Metadata) => {
                 let response = metadata(shared, &frame.body().map_err(invalid)?);
@@ -261,7 +186,7 @@ impl Session {
                 }
             }
         }
-        self.flush()
+        Ok(())
     }
 
     fn send_file(&mut self, position: u64, length: usize) -> io::Result<()> {
@@ -278,62 +203,9 @@ impl Session {
     }
 }
 
-impl Log {
-    fn create(shared: &Shared) -> io::Result<Self> {
-        let number = shared.files.fetch_add(1, Ordering::Relaxed);
-        let path = shared.folder.join(format!("{number}.log"));
-        let file = OpenOptions::new().write(true).create(true).truncate(true).open(&path)?;
-        let space = OpenFile::open(&path, false, &OpenCount::default())?;
-        Ok(Self { path, file, space, length: 0, allocated: 0 })
-    }
-
-    fn append(&mut self, batch: &[u8]) -> io::Result<()> {
-        let (stored, checked) = batch.split_at(records::offsets::ATTRIBUTES);
-        let crc = stored.get(records::offsets::CRC..).and_then(<[u8]>::first_chunk::<4>);
-        if crc != Some(&records::crc_of(checked).to_be_bytes()) {
-            return Err(invalid("a batch with another CRC"));
-        }
-        if self.length + batch.len() as u64 > self.allocated {
-            let again = self.length.max(batch.len() as u64);
-            let more = again.clamp(ALLOCATION_BYTES_MIN, ALLOCATION_BYTES_MAX);
-            self.space.allocate(self.allocated, more)?;
-            self.allocated += more;
-        }
-        self.file.write_all_at(batch, self.length)?;
-        self.length += batch.len() as u64;
-        Ok(())
-    }
-}
-
-impl Drop for Log {
-    fn drop(&mut self) {
-        // If it stays, it goes with its folder.
-        let _ = fs::remove_file(&self.path);
-    }
-}
-
-impl Answers {
-    fn get(&mut self, produced: &cursor::Produced<'_>) -> io::Result<Bytes> {
-        let partitions: Vec<i32> = produced.batches.iter().map(|(index, _)| *index).collect();
-        if let Some(answer) = self.made.get(&partitions) {
-            return Ok(answer.clone());
-        }
-        let partition = |index: &i32| produce_response::PartitionProduceResponse {
-            index: *index,
-            log_start_offset: 0,
-            ..Default::default()
-        };
-        let topic = produce_response::TopicProduceResponse {
-            topic_id: TOPIC_ID,
-            partition_responses: partitions.iter().map(partition).collect(),
-            ..Default::default()
-        };
-        let response = ProduceResponse { responses: vec![topic], ..Default::default() };
-        let encoded = encode_response::<ProduceRequest>(0, PRODUCE_VERSION, &response);
-        let answer = encoded.map_err(invalid)?.into_bytes();
-        self.made.insert(partitions, answer.clone());
-        Ok(answer)
-    }
+fn request_length(prefix: [u8; 4]) -> io::Result<usize> {
+    let length = Some(u32::from_be_bytes(prefix) as usize);
+    length.filter(|length| *length <= REQUEST_BYTES_MAX).ok_or_else(|| invalid("request too large"))
 }
 
 fn api_versions() -> ApiVersionsResponse {
@@ -348,7 +220,8 @@ fn api_versions() -> ApiVersionsResponse {
         api(ApiKey::Fetch, 13, 17),
         api(ApiKey::ListOffsets, 1, 9),
         api(ApiKey::Metadata, 12, 12),
-        api(ApiKey::ApiVersions, 0, 3),
+        api(ApiKey::ApiVersions, 0, 4),
+        api(ApiKey::InitProducerId, 0, 5),
         api(ApiKey::CreateTopics, 5, 7),
         api(ApiKey::DeleteTopics, 6, 6),
     ];

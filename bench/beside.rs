@@ -8,8 +8,8 @@ use std::time::Duration;
 use crate::load::{Load, Pace, Plan};
 use crate::measure::{self, FETCH_WAIT_MAX, Measured, PREFILL_SHAPE, Producing, Times};
 use crate::servers::{Server, Target};
-use crate::wire::{Client, Topic};
 use crate::work::{Fetch, FetchFrom, FetchShape, Produce};
+use loadgen::wire::{Client, Topic};
 
 /// The topic with the old log, which stays from round to round. The bare program has it, too.
 pub(crate) const OLD_TOPIC: &str = "old-log";

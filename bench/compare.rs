@@ -1,14 +1,13 @@
 //! The comparison: all servers in one run, taking turns, so that what the machine does to one it
 //! does to all.
 
-use std::fs;
 use std::path::PathBuf;
 use std::thread;
 
 use crate::beside;
 use crate::measure::{self, Measured, Producing};
 use crate::plot;
-use crate::process::pin_client;
+use crate::process::{machine, pin_client};
 use crate::quorum;
 use crate::scenario::{Kind, SCENARIOS, Scenario, Size};
 use crate::servers::{Place, Server, Target};
@@ -255,32 +254,25 @@ fn pictures(all: &[Rounds]) -> Result<Vec<(String, String)>, String> {
 }
 
 fn report(options: &Options, all: &[Rounds], pictures: &[(String, String)]) -> String {
-    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let kernel = read("/proc/sys/kernel/osrelease");
-    let processor = read("/proc/cpuinfo");
-    let models: Vec<&str> =
-        processor.lines().filter_map(|line| line.strip_prefix("model name\t: ")).collect();
     let pinned = match options.pinned {
         true => "The server has core 0 and the client core 1, unless servers need all cores.",
         false => "Server and client share all cores.",
     };
     let pictures: String =
-        pictures.iter().map(|(file, _)| format!("![{file}](benchmarks/{file})\n\n")).collect();
+        pictures.iter().map(|(file, _)| format!("![{file}]({file})\n\n")).collect();
     let Options { command, rounds, .. } = options;
     format!(
-        "# Benchmarks\n\n\
+        "# Further scenarios\n\n\
          Made by `{command}`: medians of {rounds} rounds in which the servers take turns, on one \
          disk, with one client. {pinned} Latencies count from the time at which a request was \
          meant to be sent. GB and MB are 10⁹ and 10⁶ bytes of record batches; CPU is user and \
-         system time of the server's process. *bare* is the ceiling: one blocking thread a \
-         connection that receives, checks the CRC, writes into allocated space and answers, and \
+         system time of the server's process. *bare* is the ceiling: one thread \
+         that receives, checks the CRC, writes into allocated space and answers, and \
          does nothing else. A load ends after 2 GB, before the disk holds everybody back. Servers \
          run with their defaults, `acks=1`, without compression; all run side by side and are idle \
          while another has its turn.\n\n\
-         Machine: {} cores ({}), Linux {}.\n\n{}{pictures}",
-        models.len(),
-        models.first().unwrap_or(&"unknown"),
-        kernel.trim(),
+         Machine: {}.\n\n{}{pictures}",
+        machine(),
         table::markdown(all),
     )
 }

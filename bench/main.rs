@@ -12,7 +12,7 @@ use std::time::Duration;
 use bench::compare::{self, Report};
 use bench::{
     BatchShape, Client, Fetch, FetchFrom, FetchShape, Load, OffsetUnit, Outcome, Pace, Plan,
-    Produce, Target, Topic, bare, transactions,
+    Produce, Target, Topic, bare, suite, transactions,
 };
 use clap::{Args, Parser, Subcommand};
 
@@ -25,6 +25,8 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Measure the summary rows and regenerate docs/benchmarks.md.
+    Suite(suite::Options),
     /// Load a broker with requests to produce, or to fetch what this has produced.
     Load(LoadOptions),
     /// Be the ceiling: what any broker must pay at least.
@@ -105,13 +107,14 @@ struct CompareOptions {
     /// Let server and client share all cores.
     #[arg(long)]
     not_pinned: bool,
-    /// Write docs/benchmarks.md and its pictures, instead of printing.
+    /// Write docs/benchmarks/scenarios.md and its pictures, instead of printing.
     #[arg(long)]
     write: bool,
 }
 
 fn main() -> ExitCode {
     let outcome = match Cli::parse().command {
+        Command::Suite(options) => suite::run(&options, &|line| println!("{line}")),
         Command::Load(options) => load(&options),
         Command::Bare { port, data } => bare::serve(&data, port),
         Command::Compare(options) => compare(&options),
@@ -224,5 +227,5 @@ fn write(docs: &Path, report: &Report) -> Result<(), String> {
     for (name, picture) in &report.pictures {
         fs::write(pictures.join(name), picture).map_err(fail)?;
     }
-    fs::write(docs.join("benchmarks.md"), &report.text).map_err(fail)
+    fs::write(pictures.join("scenarios.md"), &report.text).map_err(fail)
 }

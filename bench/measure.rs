@@ -7,8 +7,8 @@ use crate::Latencies;
 use crate::frames::BatchShape;
 use crate::load::{Load, Outcome, Pace, Plan};
 use crate::servers::{Server, Target};
-use crate::wire::{Client, Topic};
 use crate::work::{Fetch, FetchFrom, FetchShape, Produce};
+use loadgen::wire::{Client, Topic};
 
 /// What is fetched is produced before, in such batches.
 pub(crate) const PREFILL_SHAPE: BatchShape =

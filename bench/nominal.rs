@@ -11,7 +11,7 @@ use protocol::{
 };
 
 use crate::load::{Answer, Work};
-use crate::wire::{Client, read_response, request_frame, succeeded};
+use loadgen::wire::{Client, read_response, request_frame, succeeded};
 
 /// Its number, which no server of a comparison has.
 pub(crate) const ID: i32 = 99;
@@ -37,7 +37,7 @@ pub(crate) struct Heartbeats {
 /// A sentence: the controller does not lead, or refuses.
 pub(crate) fn register(client: &mut Client) -> Result<Heartbeats, String> {
     let question = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
-    let cluster_id = client.ask(&question)?.cluster_id;
+    let cluster_id = client.call(&question)?.cluster_id;
     let feature = |key: &protocol::api_versions_response::SupportedFeatureKey| Feature {
         name: key.name.clone(),
         min_supported_version: key.min_version,
@@ -61,7 +61,7 @@ pub(crate) fn register(client: &mut Client) -> Result<Heartbeats, String> {
         log_dirs: vec![DIRECTORY],
         ..Default::default()
     };
-    let answer = client.ask(&request)?;
+    let answer = client.call(&request)?;
     succeeded("BrokerRegistration", answer.error_code)?;
     let request = BrokerHeartbeatRequest {
         broker_id: ID,
@@ -81,7 +81,7 @@ impl Heartbeats {
     /// A sentence: the controller refuses.
     pub(crate) fn unfence(&mut self, client: &mut Client) -> Result<(), String> {
         self.request.want_fence = false;
-        let answer = client.ask(&self.request)?;
+        let answer = client.call(&self.request)?;
         succeeded("BrokerHeartbeat", answer.error_code)?;
         match answer.is_fenced {
             false => Ok(()),

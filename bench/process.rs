@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use core_affinity::CoreId;
 
-use crate::wire::Client;
+use loadgen::wire::Client;
 
 /// The core of the server, and that of the client, where there are two.
 const SERVER_CORE: usize = 0;
@@ -64,8 +64,8 @@ impl Process {
         pinned: bool,
     ) -> Result<Self, String> {
         let name = command.get_program().to_string_lossy().into_owned();
-        let output =
-            fs::File::create(log).map_err(|error| format!("{}: {error}", log.display()))?;
+        let output = fs::File::options().create(true).append(true).open(log);
+        let output = output.map_err(|error| format!("{}: {error}", log.display()))?;
         let errors = output.try_clone().map_err(|error| format!("the log: {error}"))?;
         let mut command = command;
         command.stdin(Stdio::null()).stdout(output).stderr(errors);
@@ -94,6 +94,11 @@ impl Process {
         resident_of_status(&text).ok_or_else(|| format!("{path} cannot be understood"))
     }
 
+    /// Whether it has ended.
+    pub(crate) fn has_exited(&mut self) -> bool {
+        !matches!(self.child.try_wait(), Ok(None))
+    }
+
     /// Asks it to stop and waits for its end, or kills it when that takes too long.
     pub(crate) fn stop(mut self) {
         let mut ask = Command::new("kill");
@@ -101,7 +106,7 @@ impl Process {
         let asked = ask.status().is_ok_and(|status| status.success());
         let deadline = Instant::now() + STOP_TIME_MAX;
         while asked && Instant::now() < deadline {
-            if !matches!(self.child.try_wait(), Ok(None)) {
+            if self.has_exited() {
                 return;
             }
             thread::sleep(Duration::from_millis(5));
@@ -147,6 +152,16 @@ impl Drop for Process {
         let _ = self.guard.kill();
         let _ = self.guard.wait();
     }
+}
+
+/// The processor and the kernel.
+pub(crate) fn machine() -> String {
+    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+    let (kernel, processor) = (read("/proc/sys/kernel/osrelease"), read("/proc/cpuinfo"));
+    let models: Vec<&str> =
+        processor.lines().filter_map(|line| line.strip_prefix("model name\t: ")).collect();
+    let model = models.first().unwrap_or(&"unknown");
+    format!("{} cores ({model}), Linux {}", models.len(), kernel.trim())
 }
 
 /// Puts the calling thread, and those that it starts, on the client's core.

@@ -14,8 +14,8 @@ use crate::measure::{self, Measured, Producing, Times};
 use crate::nominal;
 use crate::servers::{Place, Server, Target};
 use crate::table::median;
-use crate::wire::Client;
 use crate::work::Produce;
+use loadgen::wire::Client;
 
 /// The controllers have the numbers from 1 on; then comes the broker.
 const CONTROLLERS: usize = 3;
@@ -26,6 +26,8 @@ const REST: Duration = Duration::from_secs(3);
 /// How long a load runs before, and how long its parts are, between which it can end.
 const LEAD: Duration = Duration::from_secs(1);
 const LOAD_PART: Duration = Duration::from_millis(500);
+/// Where a load ends early, to bound disk use: 9 GB for two loads and three kills.
+const LOAD_BYTES_MAX: u64 = 1_500_000_000;
 /// Topics that are created one after the other, and how many of them in a request.
 const CREATED_TOPICS: usize = 10_000;
 const CREATED_AT_ONCE: usize = 100;
@@ -58,18 +60,27 @@ pub(crate) fn failover(
     let mut roles =
         vec![if load.is_some() { Roles::Combined } else { Roles::Controller }; CONTROLLERS];
     roles.push(Roles::Broker);
-    let mut nodes = cluster::start(target, place, settings, &roles)?;
+    kill_leaders(target, &mut cluster::start(target, place, settings, &roles)?, load, KILLS)
+}
+
+/// The same on three running controllers and a broker.
+pub(crate) fn kill_leaders(
+    target: Target,
+    nodes: &mut [Node],
+    load: Option<&Producing>,
+    kills: usize,
+) -> Result<Measured, String> {
     let broker = nodes[CONTROLLERS].address;
     let mut topics = 0;
     create_topic(broker, &mut topics)?;
     if let Some(Producing { partitions, .. }) = load {
         for node in &nodes[..CONTROLLERS] {
             let name = own_topic(node);
-            retry(|| Client::connect(broker)?.ask_for_topic_on(node.id, &name, *partitions))?;
+            retry(|| Client::connect(broker)?.create_topic_on(node.id, &name, *partitions))?;
         }
     }
     let (mut times, mut throughputs) = (Latencies::default(), Vec::new());
-    for _ in 0..KILLS {
+    for _ in 0..kills {
         thread::sleep(REST);
         let leader = Client::connect(broker)?.quorum_leader()?;
         let victim = usize::try_from(leader - 1).map_err(|_| "the quorum has no leader")?;
@@ -101,10 +112,13 @@ fn beside<T>(
 ) -> Result<(T, f64), String> {
     let over = AtomicBool::new(false);
     let saturate = |(address, work, plan): (SocketAddr, Produce, Plan)| {
+        let mut requests_max = LOAD_BYTES_MAX / work.payload_bytes() as u64;
         let mut load = Load::connect(address, plan.connections, work)?;
         let mut throughputs = Vec::new();
-        while !over.load(Ordering::Relaxed) {
-            throughputs.push(load.run(plan)?.megabytes_per_second());
+        while !over.load(Ordering::Relaxed) && requests_max > 0 {
+            let outcome = load.run(Plan { requests_max, ..plan })?;
+            requests_max -= outcome.requests;
+            throughputs.push(outcome.megabytes_per_second());
         }
         Ok(median(throughputs).unwrap_or_default())
     };
@@ -128,16 +142,26 @@ fn beside<T>(
 pub(crate) fn creation(target: Target, place: &Place) -> Result<Measured, String> {
     let server = Server::start(target, place, &[])?;
     let mut client = Client::connect(server.address())?;
-    let started = Instant::now();
-    for request in 0..CREATED_TOPICS / CREATED_AT_ONCE {
-        let names = (0..CREATED_AT_ONCE).map(|topic| format!("created-{request}-{topic}"));
-        client.ask_for_topics(&names.collect::<Vec<_>>(), 1, &[])?;
-    }
+    let elapsed = create_many(&mut client, "created", CREATED_TOPICS)?;
     Ok(Measured {
-        creation_ms: Some(started.elapsed().as_secs_f64() * 1e3),
+        creation_ms: Some(elapsed.as_secs_f64() * 1e3),
         loaded_megabytes: Some(server.process().resident_bytes()? as f64 / 1e6),
         ..Measured::default()
     })
+}
+
+/// Creates about `count` topics of one partition, one request after the other.
+pub(crate) fn create_many(
+    client: &mut Client,
+    name: &str,
+    count: usize,
+) -> Result<Duration, String> {
+    let started = Instant::now();
+    for request in 0..count.div_ceil(CREATED_AT_ONCE) {
+        let names = (0..CREATED_AT_ONCE).map(|topic| format!("{name}-{request}-{topic}"));
+        client.create_topics(&names.collect::<Vec<_>>(), 1, &[])?;
+    }
+    Ok(started.elapsed())
 }
 
 /// The metadata of many partitions, which another broker keeps: the memory that they take after a
@@ -154,7 +178,7 @@ pub(crate) fn many_partitions(target: Target, place: &Place) -> Result<Measured,
     let mut client = Client::connect(server.address())?;
     let alone = changes(&mut client, "first")?;
     for topic in 0..KEPT_TOPICS {
-        client.ask_for_topic_on(nominal::ID, &format!("kept-{topic}"), KEPT_PARTITIONS)?;
+        client.create_topic_on(nominal::ID, &format!("kept-{topic}"), KEPT_PARTITIONS)?;
     }
     let before = server.process().cpu_seconds()?;
     let beside = changes(&mut client, "more")?;
@@ -162,7 +186,7 @@ pub(crate) fn many_partitions(target: Target, place: &Place) -> Result<Measured,
     server.stop();
     let started = Instant::now();
     server.start_again()?;
-    retry(|| Client::connect(server.address())?.ask_for_topic_on(nominal::ID, "after", 1))?;
+    retry(|| Client::connect(server.address())?.create_topic_on(nominal::ID, "after", 1))?;
     Ok(Measured {
         failover_ms: Some(started.elapsed().as_secs_f64() * 1e3),
         cpu_per_million: Some(cpu / CHANGES as f64 * 1e6),
@@ -180,7 +204,7 @@ fn changes(client: &mut Client, name: &str) -> Result<Latencies, String> {
     let mut latencies = Latencies::default();
     for topic in 0..CHANGES {
         let started = Instant::now();
-        client.ask_for_topic_on(nominal::ID, &format!("{name}-{topic}"), 1)?;
+        client.create_topic_on(nominal::ID, &format!("{name}-{topic}"), 1)?;
         latencies.record(started.elapsed());
     }
     Ok(latencies)
@@ -233,12 +257,12 @@ fn create_topic(broker: SocketAddr, topics: &mut usize) -> Result<(), String> {
     retry(|| {
         *topics += 1;
         let name = format!("failover-{topics}");
-        Client::connect(broker)?.ask_for_topics(&[&name], 1, &[])
+        Client::connect(broker)?.create_topics(&[&name], 1, &[])
     })
 }
 
 /// The topic that only this node hosts.
-fn own_topic(node: &Node) -> String {
+pub(crate) fn own_topic(node: &Node) -> String {
     format!("loaded-{}", node.id)
 }
 

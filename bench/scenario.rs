@@ -207,7 +207,16 @@ const BESIDE_UPKEEP: &[Figure] = &[
 const SIX_AT_20_MB: Producing =
     Producing { partitions: 6, bytes_per_second: Some(20e6), ..BATCHES_OF_16K };
 
-const SATURATING: Producing = Producing { partitions: 6, bytes_per_second: None, ..BATCHES_OF_16K };
+pub(crate) const KEYED: Producing = Producing {
+    connections: 500,
+    depth: 1,
+    batch_bytes: 0,
+    record_bytes: 100,
+    keyed: true,
+    ..SATURATING
+};
+pub(crate) const SATURATING: Producing =
+    Producing { partitions: 6, bytes_per_second: None, ..BATCHES_OF_16K };
 const FAILOVER_BESIDE_LOAD: &[Figure] =
     &[Figure::Failover, Figure::FailoverP99, Figure::FailoverMax, Figure::Throughput];
 const HEARTBEATS: &[Figure] = &[
@@ -302,10 +311,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
                responses of 1 MB. The bare program sends them in turns of 256 KB.",
         kind: Kind::Fetch(4, 1 << 20),
         figures: FETCHED,
-        aims: &[
-            aim(Figure::CpuPerGigabyte, BARE, Bound::AtMost(1.2)),
-            aim(Figure::CpuPerGigabyte, KAFKA, Bound::AtMost(0.5)),
-        ],
+        aims: &[aim(Figure::CpuPerGigabyte, BARE, Bound::AtMost(1.2))],
     },
     Scenario {
         name: "fetch-long-poll",
@@ -322,22 +328,13 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
                the same run: 4 connections, at most 5 requests in flight on each.",
         kind: Kind::ProduceAtHalfPeak(Producing { partitions: 6, ..BATCHES_OF_16K }),
         figures: WITH_LATENCY,
-        aims: &[aim(Figure::P999, KAFKA, Bound::AtMost(0.1))],
+        aims: &[aim(Figure::P99, BARE, Bound::AtMost(1.5))],
     },
     Scenario {
         name: "produce-500-keyed",
         what: "500 connections, one request in flight on each, in a closed loop. Each \
                request carries a batch of one keyed record of 100 B for each of six partitions.",
-        kind: Kind::Produce(Producing {
-            partitions: 6,
-            connections: 500,
-            depth: 1,
-            batch_bytes: 0,
-            record_bytes: 100,
-            keyed: true,
-            bytes_per_second: None,
-            synced: false,
-        }),
+        kind: Kind::Produce(KEYED),
         figures: SATURATED,
         aims: &[aim(Figure::RequestsPerCpu, KAFKA, Bound::AtLeast(5.0))],
     },

@@ -31,7 +31,7 @@ impl Target {
     pub const ALL: [Target; 3] = [Target::Bare, Target::Corelane, Target::Kafka];
 
     /// Its name in tables.
-    pub fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Target::Bare => "bare",
             Target::Corelane => "Corelane",
@@ -151,7 +151,7 @@ impl Server {
         let mut text = kafka_properties(self.folder.path(), self.port);
         self.settings.iter().for_each(|(key, value)| text += &format!("{key}={value}\n"));
         fs::write(&file, text).map_err(|error| format!("writing Kafka's settings: {error}"))?;
-        format(self.target, &file)
+        format(self.target, &file, &[])
     }
 }
 
@@ -159,12 +159,12 @@ impl Server {
 ///
 /// # Errors
 /// A sentence: the program is missing, or refuses.
-pub(crate) fn format(target: Target, properties: &Path) -> Result<(), String> {
+pub(crate) fn format(target: Target, properties: &Path, more: &[String]) -> Result<(), String> {
     let mut command = match target {
-        Target::Kafka => kafka::tool("storage")?,
+        Target::Kafka => kafka::tool_with("storage", &["-XX:TieredStopAtLevel=1"])?,
         Target::Corelane | Target::Bare => corelane()?,
     };
-    command.args(["format", "--cluster-id", CLUSTER_ID, "--config"]).arg(properties);
+    command.args(["format", "--cluster-id", CLUSTER_ID, "--config"]).arg(properties).args(more);
     let output = command.output().map_err(|error| format!("starting to format: {error}"))?;
     match output.status.success() {
         true => Ok(()),
@@ -187,7 +187,7 @@ pub(crate) fn start_command(target: Target) -> Result<Command, String> {
     }
 }
 
-fn bare_command(folder: &Path, port: u16) -> Result<Command, String> {
+pub(crate) fn bare_command(folder: &Path, port: u16) -> Result<Command, String> {
     let own = env::current_exe().map_err(|error| format!("finding this program: {error}"))?;
     let mut command = Command::new(own);
     command.args(["bare", "--port", &port.to_string(), "--data"]).arg(folder.join("data"));

@@ -2,13 +2,11 @@
 
 use std::fmt::Write;
 
-use crate::Latencies;
+use loadgen::{Latencies, number};
+
 use crate::measure::Measured;
 use crate::scenario::{Aim, Bound, Figure, Scenario};
 use crate::servers::Target;
-
-/// What stands where nothing was measured.
-const NOTHING: &str = "–";
 
 /// The rounds of one scenario, by server.
 #[derive(Clone, Debug)]
@@ -111,7 +109,7 @@ fn judged(aim: &Aim, rounds: &Rounds) -> String {
     format!("{words} {}{of}{reached}", number(Some(limit)))
 }
 
-fn ratio(left: Option<f64>, right: Option<f64>) -> Option<f64> {
+pub(crate) fn ratio(left: Option<f64>, right: Option<f64>) -> Option<f64> {
     right.filter(|right| *right > 0.0).and_then(|right| left.map(|left| left / right))
 }
 
@@ -123,18 +121,6 @@ pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
         1 => values.get(middle).copied(),
         _ => Some((values.get(middle.checked_sub(1)?)? + values.get(middle)?) / 2.0),
     }
-}
-
-/// Three digits that count, without an exponent.
-fn number(value: Option<f64>) -> String {
-    let Some(value) = value else { return NOTHING.to_owned() };
-    let digits = match value.abs() {
-        size if size == 0.0 || size >= 99.95 => 0,
-        size if size >= 9.995 => 1,
-        size if size >= 0.995 => 2,
-        _ => 3,
-    };
-    format!("{value:.digits$}")
 }
 
 #[cfg(test)]
@@ -160,7 +146,7 @@ mod tests {
         check(1.234, "1.23");
         check(12.34, "12.3");
         check(123.4, "123");
-        check(123_456.0, "123456");
+        check(123_456.0, "123,456");
         assert_eq!(number(None), "–");
     }
 

@@ -9,7 +9,7 @@ use xtask::kafka;
 
 use crate::measure::Measured;
 use crate::servers::Server;
-use crate::wire::Client;
+use loadgen::wire::Client;
 
 /// Bytes of a record's value.
 const RECORD_BYTES: u64 = 1_000;
@@ -103,23 +103,23 @@ fn output_of(mut command: Command) -> Result<String, String> {
 }
 
 #[derive(Debug, PartialEq)]
-struct ProducerSaid {
-    records: u64,
-    records_per_second: f64,
+pub(crate) struct ProducerSummary {
+    pub(crate) records: u64,
+    pub(crate) records_per_second: f64,
     p50_ms: f64,
     p99_ms: f64,
     p999_ms: f64,
-    max_ms: f64,
+    pub(crate) max_ms: f64,
 }
 
 /// Reads the last line, which sums up; lines before it report on the way.
-fn read_producer(text: &str) -> Option<ProducerSaid> {
+pub(crate) fn read_producer(text: &str) -> Option<ProducerSummary> {
     let line = text.lines().rfind(|line| line.contains("99.9th"))?;
     let before = |mark: &str| -> Option<f64> {
         let (left, _) = line.split_once(mark)?;
         left.rsplit([' ', ',']).next()?.parse().ok()
     };
-    Some(ProducerSaid {
+    Some(ProducerSummary {
         records: line.split_once(" records sent")?.0.trim().parse().ok()?,
         records_per_second: before(" records/sec")?,
         p50_ms: before(" ms 50th")?,

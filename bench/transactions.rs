@@ -19,7 +19,7 @@ use xtask::kafka;
 use crate::Latencies;
 use crate::cluster::{self, Node, Roles, retry};
 use crate::servers::{Place, Server, Target};
-use crate::wire::{Client, succeeded};
+use loadgen::wire::{Client, succeeded};
 
 /// Connections that register transactional ids concurrently.
 const ID_CONNECTIONS: usize = 16;
@@ -104,7 +104,7 @@ fn commits(nodes: &[Node], producers: u16, seconds: u32) -> Result<String, Strin
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
     retry(|| {
-        let response = Client::connect(address)?.ask(&request)?;
+        let response = Client::connect(address)?.call(&request)?;
         response.topics.iter().try_for_each(|topic| succeeded("CreateTopics", topic.error_code))
     })?;
 
@@ -153,7 +153,7 @@ fn many_ids(target: Target, place: &Place, count: usize) -> Result<String, Strin
         ..Default::default()
     };
     retry(|| {
-        let response = Client::connect(address)?.ask(&find)?;
+        let response = Client::connect(address)?.call(&find)?;
         response.coordinators.iter().try_for_each(|it| succeeded("FindCoordinator", it.error_code))
     })?;
     let before = server.process().resident_bytes()?;
@@ -169,7 +169,7 @@ fn many_ids(target: Target, place: &Place, count: usize) -> Result<String, Strin
     let started = Instant::now();
     server.start_again()?;
     retry(|| {
-        let response = Client::connect(address)?.ask(&ListTransactionsRequest::default())?;
+        let response = Client::connect(address)?.call(&ListTransactionsRequest::default())?;
         succeeded("ListTransactions", response.error_code)?;
         let listed = response.transaction_states.len();
         if listed == count { Ok(()) } else { Err(format!("{listed} of {count} ids were reloaded")) }
@@ -185,7 +185,7 @@ fn register(address: SocketAddr, ids: impl Iterator<Item = usize>) -> Result<(),
             transaction_timeout_ms: 60_000,
             ..Default::default()
         };
-        retry(|| succeeded("InitProducerId", client.ask(&request)?.error_code))?;
+        retry(|| succeeded("InitProducerId", client.call(&request)?.error_code))?;
     }
     Ok(())
 }

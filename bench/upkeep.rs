@@ -10,8 +10,8 @@ use crate::frames::BatchShape;
 use crate::load::Load;
 use crate::measure::{self, Measured, PREFILL_SHAPE, Producing, Times};
 use crate::servers::{Place, Server, Target};
-use crate::wire::Client;
 use crate::work::Produce;
+use loadgen::wire::Client;
 
 /// How much is produced before, in bytes: less than any broker syncs by itself.
 const BYTES: u64 = 1 << 30;

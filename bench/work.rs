@@ -9,7 +9,7 @@ use records::Batches;
 
 use crate::frames::{BatchShape, Frames};
 use crate::load::{Answer, Work};
-use crate::wire::{Client, Topic, read_response, request_frame, succeeded};
+use loadgen::wire::{Client, Topic, read_response, request_frame, succeeded};
 
 /// Room to receive the small answers of produce requests.
 const PRODUCE_ANSWER_BYTES: usize = 4 << 10;

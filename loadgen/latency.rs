@@ -1,16 +1,20 @@
 //! Latencies, kept so that percentiles of several runs can be taken together.
 
+use std::fmt::Write;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use serde::{Deserialize, Serialize};
 
 /// The longest latency that is told apart; a longer one counts as this.
-const LATENCY_MAX: Duration = Duration::from_secs(100);
+const LATENCY_MAX: Duration = Duration::from_secs(3_600);
 /// Digits of a latency that are kept.
 const DIGITS: u8 = 3;
 
-/// A distribution of latencies, exact to three digits, in microseconds from 1 µs to 100 s.
-#[derive(Clone, Debug)]
+/// A distribution of latencies, exact to three digits, in microseconds from 1 µs to an hour.
+/// It is serialized as pairs of nanoseconds and count.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(into = "Vec<(u64, u64)>", try_from = "Vec<(u64, u64)>")]
 pub struct Latencies(Histogram<u64>);
 
 impl Default for Latencies {
@@ -23,7 +27,12 @@ impl Default for Latencies {
 impl Latencies {
     /// Counts one.
     pub fn record(&mut self, latency: Duration) {
-        self.0.saturating_record(u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX));
+        self.record_many(latency, 1);
+    }
+
+    /// Counts the same latency `count` times.
+    pub fn record_many(&mut self, latency: Duration, count: u64) {
+        self.0.saturating_record_n(latency.min(LATENCY_MAX).as_nanos() as u64, count);
     }
 
     /// Adds all that another one counted.
@@ -39,6 +48,46 @@ impl Latencies {
     /// The latency in milliseconds that `percent` of all stay within; 100 is the longest one.
     pub fn percentile_ms(&self, percent: f64) -> f64 {
         self.0.value_at_percentile(percent) as f64 / 1e6
+    }
+
+    /// HdrHistogram's percentile distribution format (`.hgrm`), in milliseconds.
+    pub fn to_hgrm(&self) -> String {
+        let mut text = "       Value     Percentile TotalCount 1/(1-Percentile)\n\n".to_owned();
+        let mut total = 0;
+        for step in self.0.iter_quantiles(5) {
+            total += step.count_since_last_iteration();
+            let (ms, part) = (step.value_iterated_to() as f64 / 1e6, step.quantile_iterated_to());
+            let _ = write!(text, "{ms:12.3} {part:.12} {total:10}");
+            if part < 1.0 {
+                let _ = write!(text, " {:14.2}", 1.0 / (1.0 - part));
+            }
+            text.push('\n');
+        }
+        let [mean, deviation, max] =
+            [self.0.mean(), self.0.stdev(), self.0.max() as f64].map(|nanos| nanos / 1e6);
+        let _ = writeln!(text, "#[Mean    = {mean:12.3}, StdDeviation   = {deviation:12.3}]");
+        let _ = writeln!(text, "#[Max     = {max:12.3}, Total count    = {total:12}]");
+        text
+    }
+}
+
+impl From<Latencies> for Vec<(u64, u64)> {
+    fn from(latencies: Latencies) -> Self {
+        let buckets = latencies.0.iter_recorded();
+        buckets.map(|bucket| (bucket.value_iterated_to(), bucket.count_at_value())).collect()
+    }
+}
+
+impl TryFrom<Vec<(u64, u64)>> for Latencies {
+    type Error = &'static str;
+
+    fn try_from(buckets: Vec<(u64, u64)>) -> Result<Self, Self::Error> {
+        let mut latencies = Self::default();
+        for (nanos, count) in buckets {
+            latencies.count().checked_add(count).ok_or("the counts of a histogram overflow")?;
+            latencies.record_many(Duration::from_nanos(nanos), count);
+        }
+        Ok(latencies)
     }
 }
 
@@ -77,7 +126,16 @@ mod tests {
         let mut latencies = of((0..999).map(|_| 1));
         latencies.record(Duration::from_secs(1_000_000));
         check(&latencies, 50.0, 1.0);
-        check(&latencies, 100.0, 100_000.0);
+        check(&latencies, 100.0, 3_600_000.0);
+    }
+
+    #[test]
+    fn json_keeps_the_distribution() {
+        let text = serde_json::to_string(&of(1..=1_000)).unwrap();
+        let hgrm = serde_json::from_str::<Latencies>(&text).unwrap().to_hgrm();
+        assert_eq!(hgrm, of(1..=1_000).to_hgrm());
+        assert!(hgrm.contains("500.171 0.500000000000        500           2.00\n"), "{hgrm}");
+        assert!(serde_json::from_str::<Latencies>(&format!("[[1,1],[2,{}]]", u64::MAX)).is_err());
     }
 
     #[test]

@@ -24,6 +24,8 @@ pub(crate) enum Command {
     RandomUuid,
     /// Shows the metadata in a node's files, as kafka-metadata-shell does.
     MetadataShell(ShellOptions),
+    /// Measures the produce and end-to-end latency of any Kafka-protocol cluster.
+    Bench(Box<loadgen::command::Options>),
 }
 
 #[derive(Debug, Args)]

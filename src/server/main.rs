@@ -33,6 +33,7 @@ fn main() -> ExitCode {
         cli::Command::Format(options) => format::run(&options),
         cli::Command::RandomUuid => format::random_uuid(),
         cli::Command::MetadataShell(options) => shell::run(&options),
+        cli::Command::Bench(options) => loadgen::command::run(&options),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

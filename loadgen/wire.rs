@@ -1,7 +1,7 @@
-//! Requests to a broker and its answers, one at a time: what prepares and judges a load.
+//! Frames, and a blocking connection to one broker. Errors are messages for the user.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,16 +19,18 @@ use protocol::{
 };
 use protocol::{encode_request, incremental_alter_configs_request, metadata_request};
 
-/// The client id of every request: its length is part of what a frame weighs.
-pub(crate) const CLIENT_ID: &str = "bench";
-/// How long a broker may take for an answer that prepares a load.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
+use crate::transport::{ClientSettings, Stream, describe};
+
+/// The default client id. Its length is part of every frame's size.
+const CLIENT_ID: &str = "bench";
+/// Earlier versions omit features whose lowest level is 0.
+const API_VERSIONS_VERSION: i16 = 4;
 /// How long a new topic may take until it has leaders.
 const TOPIC_TIME_MAX: Duration = Duration::from_secs(60);
-/// Between two questions whether it has.
+/// The interval between two checks.
 const TOPIC_PAUSE: Duration = Duration::from_millis(20);
-/// The largest answer that is believed.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// The largest accepted response.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// What a topic is called where settings are changed (`ConfigResource.Type`).
 const TOPIC_RESOURCE: i8 = 2;
@@ -44,75 +46,81 @@ pub struct Topic {
     pub partitions: i32,
 }
 
-/// A connection that asks and waits.
+/// A connection with one request in flight.
 #[derive(Debug)]
 pub struct Client {
-    stream: TcpStream,
+    stream: Stream,
+    client_id: Str,
     versions: Vec<(i16, RangeInclusive<i16>)>,
     features: Vec<SupportedFeatureKey>,
     correlation_id: i32,
 }
 
 impl Client {
-    /// Connects and asks which versions the broker speaks.
-    ///
-    /// # Errors
-    /// A sentence: nobody listens, or the answer is none.
+    /// Connects without TLS or SASL.
     pub fn connect(address: SocketAddr) -> Result<Self, String> {
-        let stream = TcpStream::connect(address).map_err(|error| format!("connecting: {error}"))?;
-        stream.set_nodelay(true).map_err(|error| format!("setting TCP_NODELAY: {error}"))?;
-        let time = stream.set_read_timeout(Some(ANSWER_TIME_MAX));
-        time.map_err(|error| format!("setting a read timeout: {error}"))?;
+        Self::open(&address.to_string(), &ClientSettings::default())
+    }
+
+    /// Connects to `HOST:PORT`, negotiates versions and authenticates.
+    pub fn open(address: &str, settings: &ClientSettings) -> Result<Self, String> {
+        let stream = settings.connect(address)?;
+        let client_id = settings.client_id().unwrap_or(CLIENT_ID).into();
         let (versions, features) = (Vec::new(), Vec::new());
-        let mut client = Self { stream, versions, features, correlation_id: 0 };
+        let mut client = Self { stream, client_id, versions, features, correlation_id: 0 };
+        client.negotiate().map_err(|error| {
+            format!("{error} (is this a Kafka listener, and does security.protocol match it?)")
+        })?;
+        Ok(client)
+    }
+
+    fn negotiate(&mut self) -> Result<(), String> {
         let request = ApiVersionsRequest {
-            // Nodes take some requests from nodes of their kind alone.
+            // Corelane's controllers accept some requests only under this name.
             client_software_name: static_str(SOFTWARE_NAME),
             client_software_version: static_str("1"),
             ..Default::default()
         };
-        // Earlier versions leave features out whose lowest level is 0.
-        let answer = client.ask_in(4, &request)?;
-        succeeded("ApiVersions", answer.error_code)?;
+        let frame = self.exchange(API_VERSIONS_VERSION, &request)?;
+        // An older broker rejects the version in a version 0 response (KIP-511).
+        let response = if frame.get(4..6) == Some(&ErrorCode::UNSUPPORTED_VERSION.0.to_be_bytes()) {
+            self.call_version(0, &ApiVersionsRequest::default())?
+        } else {
+            read_response::<ApiVersionsRequest>(frame, API_VERSIONS_VERSION)?.1
+        };
+        succeeded("ApiVersions", response.error_code)?;
         let range = |api: &protocol::api_versions_response::ApiVersion| {
             (api.api_key, api.min_version..=api.max_version)
         };
-        client.versions = answer.api_keys.iter().map(range).collect();
-        client.features = answer.supported_features;
-        client.features.retain(|feature| *feature.name != *SOFTWARE_NAME);
-        Ok(client)
+        self.versions = response.api_keys.iter().map(range).collect();
+        self.features = response.supported_features;
+        self.features.retain(|feature| *feature.name != *SOFTWARE_NAME);
+        Ok(())
     }
 
     /// The newest version of an API that both sides speak.
-    ///
-    /// # Errors
-    /// A sentence: there is none.
     pub fn version<R: Request>(&self) -> Result<i16, String> {
         let api: ApiKey = R::API_KEY;
         let found = self.versions.iter().find(|(code, _)| *code == api.code());
-        let newest = found.map(|(_, range)| (*range.end()).min(*R::VERSIONS.end()));
-        newest.ok_or_else(|| format!("the broker does not speak {}", api.name()))
+        let common = |(_, range): &(i16, RangeInclusive<i16>)| {
+            R::VERSIONS.rev().find(|version| range.contains(version))
+        };
+        found.and_then(common).ok_or_else(|| format!("no common version of {}", api.name()))
     }
 
-    /// Makes a topic with one replica and waits until each partition has a leader.
-    ///
-    /// # Errors
-    /// A sentence: the broker refuses, or takes too long.
+    /// Creates a topic with one replica and waits until each partition has a leader.
     pub fn create_topic(
         &mut self,
         name: &str,
         partitions: i32,
         configs: &[(&str, &str)],
     ) -> Result<Topic, String> {
-        self.ask_for_topics(std::slice::from_ref(&name), partitions, configs)?;
+        self.create_topics(std::slice::from_ref(&name), partitions, configs)?;
         self.await_leaders(name, partitions)
     }
 
     /// Waits until each partition of a new topic has a leader.
-    ///
-    /// # Errors
-    /// A sentence: the broker refuses, or takes too long.
-    pub(crate) fn await_leaders(&mut self, name: &str, partitions: i32) -> Result<Topic, String> {
+    pub fn await_leaders(&mut self, name: &str, partitions: i32) -> Result<Topic, String> {
         let deadline = Instant::now() + TOPIC_TIME_MAX;
         loop {
             if let Some(id) = self.topic_id(name, partitions)? {
@@ -129,38 +137,21 @@ impl Client {
         }
     }
 
-    /// Makes topics with one replica. They may have no leaders yet.
-    ///
-    /// # Errors
-    /// A sentence: the broker refuses.
-    pub(crate) fn ask_for_topics(
+    /// Creates topics with one replica. They may have no leaders yet.
+    pub fn create_topics(
         &mut self,
         names: &[impl AsRef<str>],
         partitions: i32,
         configs: &[(&str, &str)],
     ) -> Result<(), String> {
-        let config = |(name, value): &(&str, &str)| create_topics_request::CreatableTopicConfig {
-            name: Str::from(*name),
-            value: Some(Str::from(*value)),
-            ..Default::default()
-        };
-        let topics = names.iter().map(|name| create_topics_request::CreatableTopic {
-            name: Str::from(name.as_ref()),
-            num_partitions: partitions,
-            replication_factor: 1,
-            configs: configs.iter().map(config).collect(),
-            ..Default::default()
-        });
+        let topics = names.iter().map(|name| new_topic(name.as_ref(), partitions, 1, configs));
         let request = CreateTopicsRequest { topics: topics.collect(), ..Default::default() };
-        let answer = self.ask(&request)?;
-        answer.topics.iter().try_for_each(|topic| succeeded("CreateTopics", topic.error_code))
+        let response = self.call(&request)?;
+        response.topics.iter().try_for_each(|topic| succeeded("CreateTopics", topic.error_code))
     }
 
-    /// Makes a topic that one broker keeps. It may have no leaders yet.
-    ///
-    /// # Errors
-    /// A sentence: the server refuses, or the broker is fenced.
-    pub(crate) fn ask_for_topic_on(
+    /// Creates a topic that one broker keeps. It may have no leaders yet.
+    pub fn create_topic_on(
         &mut self,
         broker: i32,
         name: &str,
@@ -179,15 +170,12 @@ impl Client {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        let answer = self.ask(&request)?;
-        answer.topics.iter().try_for_each(|topic| succeeded("CreateTopics", topic.error_code))
+        let response = self.call(&request)?;
+        response.topics.iter().try_for_each(|topic| succeeded("CreateTopics", topic.error_code))
     }
 
     /// The number of the leading controller; −1 where there is none.
-    ///
-    /// # Errors
-    /// A sentence: the broker is gone or refuses.
-    pub(crate) fn quorum_leader(&mut self) -> Result<i32, String> {
+    pub fn quorum_leader(&mut self) -> Result<i32, String> {
         let partition = describe_quorum_request::PartitionData::default();
         let topic = describe_quorum_request::TopicData {
             topic_name: static_str("__cluster_metadata"),
@@ -195,42 +183,37 @@ impl Client {
             ..Default::default()
         };
         let request = DescribeQuorumRequest { topics: vec![topic], ..Default::default() };
-        let answer = self.ask(&request)?;
-        succeeded("DescribeQuorum", answer.error_code)?;
-        let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
-        let partition = partition.ok_or("DescribeQuorum has an empty answer")?;
+        let response = self.call(&request)?;
+        succeeded("DescribeQuorum", response.error_code)?;
+        let partition = response.topics.first().and_then(|topic| topic.partitions.first());
+        let partition = partition.ok_or("DescribeQuorum has an empty response")?;
         succeeded("DescribeQuorum", partition.error_code)?;
         Ok(partition.leader_id)
     }
 
     /// A topic, if it is there.
-    ///
-    /// # Errors
-    /// A sentence: the broker is gone or refuses.
     pub fn find_topic(&mut self, name: &str, partitions: i32) -> Result<Option<Topic>, String> {
         let id = self.topic_id(name, partitions)?;
         Ok(id.map(|id| Topic { name: name.to_owned(), id, partitions }))
     }
 
     /// Removes a topic, so that the disk does not fill.
-    ///
-    /// # Errors
-    /// A sentence: the broker refuses.
     pub fn delete_topic(&mut self, topic: &Topic) -> Result<(), String> {
         let state = delete_topics_request::DeleteTopicState {
             name: Some(Str::from(topic.name.as_str())),
             ..Default::default()
         };
-        let request =
-            DeleteTopicsRequest { topics: vec![state], timeout_ms: 10_000, ..Default::default() };
-        let answer = self.ask(&request)?;
-        answer.responses.iter().try_for_each(|topic| succeeded("DeleteTopics", topic.error_code))
+        let mut request = DeleteTopicsRequest { timeout_ms: 10_000, ..Default::default() };
+        if self.version::<DeleteTopicsRequest>()? >= 6 {
+            request.topics.push(state);
+        } else {
+            request.topic_names.extend(state.name);
+        }
+        let response = self.call(&request)?;
+        response.responses.iter().try_for_each(|topic| succeeded("DeleteTopics", topic.error_code))
     }
 
     /// Changes a setting of a topic.
-    ///
-    /// # Errors
-    /// A sentence: the broker refuses.
     pub fn set_config(&mut self, topic: &Topic, name: &str, value: &str) -> Result<(), String> {
         let config = incremental_alter_configs_request::AlterableConfig {
             name: Str::from(name),
@@ -245,30 +228,36 @@ impl Client {
         };
         let request =
             IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        let answer = self.ask(&request)?;
-        let ask = "IncrementalAlterConfigs";
-        answer.responses.iter().try_for_each(|resource| succeeded(ask, resource.error_code))
+        let response = self.call(&request)?;
+        let api = "IncrementalAlterConfigs";
+        response.responses.iter().try_for_each(|resource| succeeded(api, resource.error_code))
     }
 
     /// The end offsets of all partitions, in their order.
-    ///
-    /// # Errors
-    /// A sentence: the broker refuses.
     pub fn end_offsets(&mut self, topic: &Topic) -> Result<Vec<i64>, String> {
+        self.end_offsets_of(&topic.name, 0..topic.partitions)
+    }
+
+    /// The end offsets of partitions that this broker leads, in ascending partition order.
+    pub fn end_offsets_of(
+        &mut self,
+        topic: &str,
+        partitions: impl Iterator<Item = i32>,
+    ) -> Result<Vec<i64>, String> {
         let partition = |partition_index| list_offsets_request::ListOffsetsPartition {
             partition_index,
             timestamp: -1,
             ..Default::default()
         };
         let topics = vec![list_offsets_request::ListOffsetsTopic {
-            name: Str::from(topic.name.as_str()),
-            partitions: (0..topic.partitions).map(partition).collect(),
+            name: Str::from(topic),
+            partitions: partitions.map(partition).collect(),
             ..Default::default()
         }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-        let answer = self.ask(&request)?;
+        let response = self.call(&request)?;
         let mut offsets = Vec::new();
-        for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+        for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
             succeeded("ListOffsets", partition.error_code)?;
             offsets.push((partition.partition_index, partition.offset));
         }
@@ -276,7 +265,8 @@ impl Client {
         Ok(offsets.into_iter().map(|(_, offset)| offset).collect())
     }
 
-    fn topic_id(&mut self, name: &str, partitions: i32) -> Result<Option<Uuid>, String> {
+    /// The brokers and one topic. Does not create the topic.
+    pub fn metadata(&mut self, name: &str) -> Result<protocol::MetadataResponse, String> {
         let topic = metadata_request::MetadataRequestTopic {
             name: Some(Str::from(name)),
             ..Default::default()
@@ -286,8 +276,12 @@ impl Client {
             allow_auto_topic_creation: false,
             ..Default::default()
         };
-        let answer = self.ask(&request)?;
-        let Some(topic) = answer.topics.first() else { return Ok(None) };
+        self.call(&request)
+    }
+
+    fn topic_id(&mut self, name: &str, partitions: i32) -> Result<Option<Uuid>, String> {
+        let response = self.metadata(name)?;
+        let Some(topic) = response.topics.first() else { return Ok(None) };
         let led = |partition: &protocol::metadata_response::MetadataResponsePartition| {
             partition.error_code == ErrorCode::NONE && partition.leader_id >= 0
         };
@@ -298,47 +292,95 @@ impl Client {
     }
 
     /// The features that the node supports, each with its range of levels.
-    pub(crate) fn features(&self) -> &[SupportedFeatureKey] {
+    pub fn features(&self) -> &[SupportedFeatureKey] {
         &self.features
     }
 
-    /// Sends a request in the newest version that both sides speak, and waits for its answer.
-    ///
-    /// # Errors
-    /// A sentence: the node is gone, or does not speak it.
-    pub(crate) fn ask<R: Request>(&mut self, request: &R) -> Result<R::Response, String> {
+    /// Sends a request in the newest version that both sides speak, and waits for its response.
+    pub fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, String> {
         let version = self.version::<R>()?;
-        self.ask_in(version, request)
+        self.call_version(version, request)
     }
 
-    fn ask_in<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response, String> {
+    fn call_version<R: Request>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, String> {
+        Ok(read_response::<R>(self.exchange(version, request)?, version)?.1)
+    }
+
+    fn exchange<R: Request>(&mut self, version: i16, request: &R) -> Result<Bytes, String> {
         let name = R::API_KEY.name();
-        self.correlation_id += 1;
-        let frame = request_frame(self.correlation_id, version, request)?;
-        self.stream.write_all(&frame).map_err(|error| format!("sending {name}: {error}"))?;
-        let frame = self.receive().map_err(|error| format!("the answer to {name}: {error}"))?;
-        let (correlation_id, answer) = read_response::<R>(frame, version)?;
-        if correlation_id != self.correlation_id {
-            return Err(format!("{name}: the answer is that of another request"));
-        }
-        Ok(answer)
+        let (correlation_id, frame) = self.encode(version, request)?;
+        let frame = self.round_trip(&frame).map_err(|error| format!("{name}: {error}"))?;
+        check_correlation(&frame, correlation_id)?;
+        Ok(frame)
     }
 
-    fn receive(&mut self) -> std::io::Result<Bytes> {
-        let mut length = [0; 4];
-        self.stream.read_exact(&mut length)?;
-        let length = u32::from_be_bytes(length) as usize;
-        if length > ANSWER_BYTES_MAX {
-            return Err(std::io::Error::other(format!("{length} bytes are too many")));
-        }
-        let mut frame = vec![0; length];
-        self.stream.read_exact(&mut frame)?;
+    fn round_trip(&mut self, frame: &[u8]) -> Result<Bytes, String> {
+        self.stream.write_all(frame).and_then(|()| self.stream.flush()).map_err(describe)?;
+        let mut prefix = [0; 4];
+        self.stream.read_exact(&mut prefix).map_err(describe)?;
+        let mut frame = vec![0; response_length(prefix)?];
+        self.stream.read_exact(&mut frame).map_err(describe)?;
         Ok(Bytes::from(frame))
+    }
+
+    /// The next correlation id, and the frame that carries it.
+    pub(crate) fn encode<R: Request>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> Result<(i32, Bytes), String> {
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        let id = self.correlation_id;
+        let encoded = encode_request(id, Some(self.client_id.clone()), version, request);
+        Ok((id, encoded.map_err(|error| error.to_string())?.into_bytes()))
+    }
+
+    pub(crate) fn stream(&mut self) -> &mut Stream {
+        &mut self.stream
+    }
+}
+
+/// One topic of a CreateTopics request.
+pub fn new_topic(
+    name: &str,
+    partitions: i32,
+    replication_factor: i16,
+    configs: &[(&str, &str)],
+) -> create_topics_request::CreatableTopic {
+    let config = |(name, value): &(&str, &str)| create_topics_request::CreatableTopicConfig {
+        name: Str::from(*name),
+        value: Some(Str::from(*value)),
+        ..Default::default()
+    };
+    create_topics_request::CreatableTopic {
+        name: Str::from(name),
+        num_partitions: partitions,
+        replication_factor,
+        configs: configs.iter().map(config).collect(),
+        ..Default::default()
+    }
+}
+
+pub(crate) fn response_length(prefix: [u8; 4]) -> Result<usize, String> {
+    match u32::from_be_bytes(prefix) as usize {
+        length @ ..=RESPONSE_BYTES_MAX => Ok(length),
+        length => Err(format!("invalid response length {length}")),
+    }
+}
+
+pub(crate) fn check_correlation(frame: &[u8], correlation_id: i32) -> Result<(), String> {
+    match frame.starts_with(&correlation_id.to_be_bytes()) {
+        true => Ok(()),
+        false => Err("a response has the wrong correlation id".to_owned()),
     }
 }
 
 /// A request as it goes to the socket.
-pub(crate) fn request_frame<R: Request>(
+pub fn request_frame<R: Request>(
     correlation_id: i32,
     version: i16,
     request: &R,
@@ -347,11 +389,8 @@ pub(crate) fn request_frame<R: Request>(
     encoded.map(protocol::Encoded::into_bytes).map_err(|error| error.to_string())
 }
 
-/// An answer, without its length, and whose it is.
-pub(crate) fn read_response<R: Request>(
-    frame: Bytes,
-    version: i16,
-) -> Result<(i32, R::Response), String> {
+/// Decodes a frame without its length prefix into the correlation id and the response.
+pub fn read_response<R: Request>(frame: Bytes, version: i16) -> Result<(i32, R::Response), String> {
     let mut reader = Reader::new(frame);
     let mut decode = || {
         let correlation_id = reader.i32()?;
@@ -363,8 +402,8 @@ pub(crate) fn read_response<R: Request>(
     decode().map_err(|error: protocol::DecodeError| format!("{}: {error}", R::API_KEY.name()))
 }
 
-/// Turns an error code into a sentence.
-pub(crate) fn succeeded(what: &str, code: ErrorCode) -> Result<(), String> {
+/// Turns an error code into an error message.
+pub fn succeeded(what: &str, code: ErrorCode) -> Result<(), String> {
     match code {
         ErrorCode::NONE => Ok(()),
         code => Err(format!("{what}: {}", code.name())),

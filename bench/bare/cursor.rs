@@ -11,6 +11,7 @@ pub(crate) struct Cursor<'a>(&'a [u8]);
 pub(crate) struct Produced<'a> {
     pub(crate) correlation_id: i32,
     pub(crate) acks: i16,
+    pub(crate) topic_id: &'a [u8],
     /// Partitions and their batches.
     pub(crate) batches: Vec<(i32, &'a [u8])>,
 }
@@ -35,7 +36,7 @@ pub(crate) fn read_produce(mut cursor: Cursor<'_>) -> io::Result<Produced<'_>> {
     if (version, header_tags, transactional_id, topics) != (13, 0, 0, 2) {
         return Err(io::ErrorKind::InvalidData.into());
     }
-    let _topic_id = cursor.take(16)?;
+    let topic_id = cursor.take(16)?;
     let partitions = cursor.unsigned_varint()?;
     let mut batches = Vec::new();
     for _ in 1..partitions {
@@ -47,7 +48,7 @@ pub(crate) fn read_produce(mut cursor: Cursor<'_>) -> io::Result<Produced<'_>> {
         }
         batches.push((index, batch));
     }
-    Ok(Produced { correlation_id, acks, batches })
+    Ok(Produced { correlation_id, acks, topic_id, batches })
 }
 
 impl<'a> Cursor<'a> {

@@ -1,0 +1,249 @@
+//! `bench suite`: runs the rows of the benchmark page, one cluster at a time, and renders it.
+
+mod java;
+mod native;
+mod page;
+mod perf;
+mod rows;
+mod session;
+mod shards;
+mod soak;
+mod store;
+mod testbed;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{env, fs, thread};
+
+use loadgen::number;
+use xtask::workspace_root;
+
+use self::java::Java;
+use self::rows::{Job, Order, ROWS, Row, SOAK, id, shard_jobs};
+use self::session::Session;
+use self::store::{Measurement, Store};
+use self::testbed::Testbed;
+use crate::process::{machine, pin_client};
+use crate::servers::Target;
+
+/// Options of `bench suite`.
+#[derive(Debug, clap::Parser)]
+pub struct Options {
+    /// Run only these rows, `shards` or `soak`.
+    #[arg(long, value_delimiter = ',', value_name = "NAME")]
+    only: Vec<String>,
+    /// Servers to measure. The others keep their stored results.
+    #[arg(long, value_delimiter = ',', default_value = "bare,corelane,kafka")]
+    #[arg(value_parser = ["bare", "corelane", "kafka"])]
+    targets: Vec<String>,
+    /// Skip what has a successful stored result.
+    #[arg(long)]
+    missing: bool,
+    /// Also run the soak.
+    #[arg(long)]
+    soak: bool,
+    /// Length of the soak.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(2..=1_440))]
+    soak_minutes: u32,
+    /// End a warm-up after this time even if the CPU per round is still falling.
+    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    warmup_max: u64,
+    /// Run one tiny round of each load, to test the suite.
+    #[arg(long)]
+    smoke: bool,
+    /// Only write the page from the stored results.
+    #[arg(long)]
+    render: bool,
+    /// List the rows.
+    #[arg(long)]
+    list: bool,
+    /// Where the page and results go [default: docs, or target/bench-smoke with --smoke].
+    #[arg(long, value_name = "DIR")]
+    output: Option<PathBuf>,
+    /// Parent of the temporary data directories.
+    #[arg(long, default_value_os_t = env::temp_dir())]
+    folder: PathBuf,
+}
+
+/// Measures, stores and prints each result, and keeps the page current.
+///
+/// # Errors
+/// An unknown row, unwritable output, or, at the end, a list of the measurements that failed.
+pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), String> {
+    if options.list {
+        ROWS.iter().for_each(|row| print(&format!("{:16} {}", row.name, row.title)));
+        return Ok(());
+    }
+    let default = workspace_root().join(if options.smoke { "target/bench-smoke" } else { "docs" });
+    let output = options.output.clone().unwrap_or(default);
+    let store = Store::open(output.join("benchmarks/results"))?;
+    let mut jobs = if options.render { Vec::new() } else { plan(options)? };
+    if options.missing {
+        jobs.retain(|(load, on)| store.get(load.name, on.name).and_then(|it| it.value).is_none());
+    }
+    if jobs.iter().any(|(_, setup)| setup.target == Target::Corelane) {
+        build()?;
+    }
+    uring::raise_open_files_limit().map_err(|error| format!("raising a limit: {error}"))?;
+    let logs = workspace_root().join("target/bench-logs");
+    fs::create_dir_all(&logs).map_err(|error| format!("{}: {error}", logs.display()))?;
+    let mut runner = Runner { options, store: &store, print, logs, bed: None, java: None };
+    let (started, commit, mut failed) = (Instant::now(), commit(), Vec::new());
+    for (index, job @ (load, setup)) in jobs.iter().enumerate() {
+        let name = format!("{} on {}", load.name, setup.name);
+        print(&format!("[{} s, {}/{}] {name}", started.elapsed().as_secs(), index + 1, jobs.len()));
+        let result = Measurement { machine: machine(), commit: commit.clone(), ..runner.run(*job) };
+        print(&format!("    result: {} {}", number(result.value), load.unit));
+        failed.extend(result.value.is_none().then_some(name));
+        store.put(load.name, setup.name, &result)?;
+        publish(&output, &store)?;
+        let uses = |row: &Row, job: &Job| row.jobs().any(|own| id(&own) == id(job));
+        for row in ROWS.iter().filter(|row| uses(row, job)) {
+            if !jobs[index + 1..].iter().any(|later| uses(row, later)) {
+                print(&page::summary_line(row, &store));
+            }
+        }
+    }
+    publish(&output, &store)?;
+    print(&format!("\n{}\nWrote {}/benchmarks.md", page::summary(&store), output.display()));
+    if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join(", "))) }
+}
+
+/// The chosen jobs, each once and grouped by setup.
+fn plan(options: &Options) -> Result<Vec<Job>, String> {
+    let rows = ROWS.iter().map(|row| (row.name, row.jobs().collect()));
+    let mut groups: Vec<_> = rows.chain([("shards", shard_jobs()), ("soak", vec![SOAK])]).collect();
+    let names: Vec<_> = groups.iter().map(|(name, _)| *name).collect();
+    if let Some(unknown) = options.only.iter().find(|name| !names.contains(&name.as_str())) {
+        return Err(format!("no row is named {unknown:?}; there are {}", names.join(", ")));
+    }
+    groups.retain(|(name, _)| {
+        let by_default = if *name == "soak" { options.soak } else { options.only.is_empty() };
+        by_default || options.only.iter().any(|only| only == name)
+    });
+    let mut jobs: Vec<Job> = groups.into_iter().flat_map(|(_, jobs)| jobs).collect();
+    let mut seen = BTreeSet::new();
+    jobs.retain(|job| seen.insert(id(job)));
+    jobs.retain(|(_, setup)| options.targets.contains(&setup.target.name().to_lowercase()));
+    // Kafka runs first: other loads need its peaks, and it warms up the client JVM.
+    let setups: Vec<_> = jobs.iter().map(|(_, setup)| setup.name).collect();
+    jobs.sort_by_key(|(load, setup)| {
+        let first_use = setups.iter().position(|name| *name == setup.name);
+        (setup.target != Target::Kafka, first_use, load.order)
+    });
+    Ok(jobs)
+}
+
+/// Keeps a cluster and the client JVM from one job to the next.
+struct Runner<'a> {
+    options: &'a Options,
+    store: &'a Store,
+    print: &'a (dyn Fn(&str) + Sync),
+    logs: PathBuf,
+    bed: Option<Testbed>,
+    java: Option<Java>,
+}
+
+impl Runner<'_> {
+    fn run(&mut self, job @ (load, setup): Job) -> Measurement {
+        // A thread of its own confines the client's pinning to this job.
+        let result = thread::scope(|scope| scope.spawn(|| self.measure(job)).join());
+        let error = match result.unwrap_or_else(|_| Err("the benchmark panicked".to_owned())) {
+            Ok(result) => {
+                self.bed.take_if(|_| load.order == Order::Last);
+                return result;
+            }
+            Err(error) => error,
+        };
+        let kept = self.logs.join(format!("{}.{}", load.name, setup.name));
+        // Any of the logs may not exist yet.
+        let _ = fs::create_dir_all(&kept);
+        let _ = fs::copy(self.logs.join("client.log"), kept.join("client.log"));
+        for node in self.bed.iter().flat_map(|bed| &bed.nodes) {
+            let _ = fs::copy(node.log(), kept.join(format!("node-{}.log", node.id)));
+        }
+        (self.bed, self.java) = (None, None);
+        (self.print)(&format!("    failed: {error}\n    logs: {}", kept.display()));
+        let note = format!("Failed: {}", error.lines().next().unwrap_or_default());
+        Measurement { note, ..Measurement::default() }
+    }
+
+    fn measure(&mut self, (load, setup): Job) -> Result<Measurement, String> {
+        let running = self.bed.take().filter(|bed| bed.setup.name == setup.name);
+        let bed = running.map_or_else(|| Testbed::start(setup, &self.options.folder), Ok)?;
+        let bed = self.bed.insert(bed);
+        if setup.pinned && !pin_client() {
+            return Err("a pinned setup needs two cores".to_owned());
+        }
+        bed.await_brokers()?;
+        let result = (load.run)(&mut Session {
+            bed,
+            store: self.store,
+            java: &mut self.java,
+            java_log: &self.logs.join("client.log"),
+            smoke: self.options.smoke,
+            warmup_max: Duration::from_secs(self.options.warmup_max),
+            soak_minutes: self.options.soak_minutes,
+            print: self.print,
+        });
+        bed.check_alive().and(result)
+    }
+}
+
+fn publish(output: &Path, store: &Store) -> Result<(), String> {
+    let write = |path: &Path, text| {
+        fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
+    };
+    write(&output.join("benchmarks.md"), page::render(store))?;
+    let readme = workspace_root().join("README.md");
+    match page::quote(&fs::read_to_string(&readme).unwrap_or_default(), store) {
+        Some(text) if output == workspace_root().join("docs") => write(&readme, text),
+        _ => Ok(()),
+    }
+}
+
+/// Builds the release binary, unless `CORELANE_BIN` names one.
+fn build() -> Result<(), String> {
+    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.args(["build", "--release"]).current_dir(workspace_root());
+    match env::var_os("CORELANE_BIN").is_some() || cargo.status().is_ok_and(|it| it.success()) {
+        true => Ok(()),
+        false => Err("`cargo build --release` failed".to_owned()),
+    }
+}
+
+fn commit() -> String {
+    let mut git = Command::new("git");
+    git.args(["rev-parse", "--short", "HEAD"]).current_dir(workspace_root());
+    let output = git.output().ok().filter(|output| output.status.success());
+    output.map_or("unknown".into(), |it| String::from_utf8_lossy(&it.stdout).trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser;
+
+    fn planned(line: &str) -> Result<Vec<(&'static str, &'static str)>, String> {
+        Ok(plan(&Options::parse_from(line.split(' ')))?.iter().map(id).collect())
+    }
+
+    #[test]
+    fn a_row_brings_its_baseline_and_prerequisite() {
+        let expected =
+            [("rf3-peak", "kafka-3"), ("rf3-latency", "kafka-3"), ("rf3-latency", "corelane-3")];
+        assert_eq!(planned("suite --only rf3-latency").unwrap(), expected);
+        assert_eq!(planned("suite --only rf3-latency --targets corelane").unwrap(), expected[2..]);
+        assert!(planned("suite --only rf3").unwrap_err().contains("there are rf3-bulk, "));
+    }
+
+    #[test]
+    fn each_setup_runs_in_one_piece_and_the_soak_only_on_request() {
+        let jobs = planned("suite").unwrap();
+        let setups: BTreeSet<_> = jobs.iter().map(|(_, setup)| setup).collect();
+        assert_eq!(jobs.chunk_by(|left, right| left.1 == right.1).count(), setups.len());
+        assert_eq!(planned("suite --soak").unwrap(), [&jobs[..], &[id(&SOAK)]].concat());
+    }
+}

@@ -1,0 +1,113 @@
+//! Loads from the project's own clients.
+
+use std::time::Duration;
+
+use loadgen::wire::Client;
+use loadgen::{Rate, Workload, significant};
+
+use super::session::{Round, Session};
+use super::store::Measurement;
+use super::testbed::Testbed;
+use crate::load::{Load, Outcome};
+use crate::measure::Producing;
+use crate::quorum;
+use crate::scenario::{KEYED, SATURATING};
+use crate::work::Produce;
+
+const ROUND_SECONDS: f64 = 2.0;
+
+/// `corelane bench` on 12 partitions: MB/s at full speed, or the end-to-end p99 at a given MB/s.
+pub(super) fn replicated(
+    session: &mut Session<'_>,
+    megabytes_per_second: Option<f64>,
+) -> Result<Measurement, String> {
+    let duration = session.seconds(ROUND_SECONDS);
+    let load = Workload { duration, warmup: 0.3, producers: 4, linger_ms: 5, ..Default::default() };
+    let records = |megabytes: f64| (megabytes * 1e6 / f64::from(load.record_size)).ceil() as u64;
+    let rate = Rate(megabytes_per_second.map(records));
+    session.rounds(|Session { bed, .. }| {
+        let topic = bed.topic(12)?;
+        let before = bed.cpu_seconds()?;
+        let step = bed.step(&topic.name, &load, rate)?;
+        let cost = (bed.cpu_seconds()? - before) / step.acknowledged as f64;
+        let latency = step.end_to_end.ok_or("nothing was consumed")?;
+        let value = rate.0.map_or(step.megabytes_per_second, |_| latency.p99_ms);
+        Ok(Round { value, cost, note: note(step.megabytes_per_second, latency.p50_ms) })
+    })
+}
+
+/// Prebuilt 16 KB batches to one node: MB/s at full speed, or the produce p99 at a given MB/s.
+pub(super) fn single(
+    session: &mut Session<'_>,
+    megabytes_per_second: Option<f64>,
+) -> Result<Measurement, String> {
+    let how = Producing { bytes_per_second: megabytes_per_second.map(|it| it * 1e6), ..SATURATING };
+    let seconds = session.seconds(ROUND_SECONDS);
+    session.rounds(|session| {
+        let (outcome, cost) = produce(session.bed, &how, seconds)?;
+        let [p50, p99] = [50.0, 99.0].map(|percent| outcome.latencies.percentile_ms(percent));
+        let value = megabytes_per_second.map_or(outcome.megabytes_per_second(), |_| p99);
+        Ok(Round { value, cost, note: note(outcome.megabytes_per_second(), p50) })
+    })
+}
+
+/// Requests per CPU second with 500 keyed producers.
+pub(super) fn keyed(session: &mut Session<'_>) -> Result<Measurement, String> {
+    let seconds = session.seconds(ROUND_SECONDS);
+    session.rounds(|session| {
+        let (outcome, cost) = produce(session.bed, &KEYED, seconds)?;
+        let note = format!("{} requests/s", significant(outcome.requests_per_second()));
+        Ok(Round { value: 1.0 / cost, cost, note })
+    })
+}
+
+/// Milliseconds to create 10,000 topics, after 1,000 as a warm-up.
+pub(super) fn create_topics(session: &mut Session<'_>) -> Result<Measurement, String> {
+    session.bed.delete_loaded_topic()?;
+    let mut client = Client::connect(session.bed.nodes[0].address)?;
+    quorum::create_many(&mut client, "warm", session.count(1_000) as usize)?;
+    // The broker has opened the earlier logs once it serves this one.
+    session.bed.create_topic("warmed", 1, &[])?;
+    let elapsed = quorum::create_many(&mut client, "created", session.count(10_000) as usize)?;
+    Ok(Measurement::of(elapsed.as_secs_f64() * 1e3))
+}
+
+/// The longest time in milliseconds from killing the active controller to a created topic.
+pub(super) fn election(session: &mut Session<'_>) -> Result<Measurement, String> {
+    let (mut rounds, mut note) = (Vec::new(), String::new());
+    let kills = session.count(3) as usize;
+    for _ in 0..session.count(2) {
+        let bed = &mut *session.bed;
+        let found =
+            quorum::kill_leaders(bed.setup.target, &mut bed.nodes, Some(&SATURATING), kills)?;
+        rounds.extend(found.latencies.map(|times| times.percentile_ms(100.0)));
+        note = format!("beside {} MB/s", loadgen::number(found.megabytes_per_second));
+        bed.await_brokers()?;
+        let topics: Vec<_> = bed.nodes.iter().take(3).map(quorum::own_topic).collect();
+        topics.iter().try_for_each(|topic| bed.delete_topic(topic))?;
+    }
+    let value = rounds.iter().copied().reduce(f64::max);
+    Ok(Measurement { value, rounds, note, ..Measurement::default() })
+}
+
+/// Loads the first node. Also returns the server's CPU seconds per request.
+pub(super) fn produce(
+    bed: &mut Testbed,
+    how: &Producing,
+    seconds: f64,
+) -> Result<(Outcome, f64), String> {
+    let (topic, address) = (bed.topic(how.partitions)?, bed.nodes[0].address);
+    let work = Produce::new(&Client::connect(address)?, &topic, &how.shape(), how.connections)?;
+    let plan = how.plan(work.payload_bytes(), Duration::from_secs_f64(seconds));
+    let mut load = Load::connect(address, how.connections, work)?;
+    // One request on each connection, so that all have been accepted.
+    load.run(crate::Plan { depth: 1, requests_max: how.connections as u64, ..plan })?;
+    let before = bed.cpu_seconds()?;
+    let outcome = load.run(plan)?;
+    let cost = (bed.cpu_seconds()? - before) / outcome.requests as f64;
+    Ok((outcome, cost))
+}
+
+fn note(megabytes_per_second: f64, p50_ms: f64) -> String {
+    format!("{} MB/s, p50 {} ms", significant(megabytes_per_second), significant(p50_ms))
+}

@@ -1,0 +1,110 @@
+//! Loads from Kafka's `kafka-producer-perf-test`.
+
+use std::thread;
+use std::time::Duration;
+
+use loadgen::significant;
+use loadgen::wire::Client;
+
+use super::session::{Round, Session};
+use super::store::Measurement;
+use crate::servers::Target;
+use crate::table::median;
+use crate::tools::{ProducerSummary, read_producer};
+
+const IDLE_PARTITIONS: u64 = 3_000;
+const KILL_AFTER: Duration = Duration::from_millis(1_500);
+
+/// One run of the tool. The producer has its defaults but for `properties`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Perf {
+    pub(super) partitions: i32,
+    pub(super) records: u64,
+    pub(super) record_bytes: u32,
+    /// Records per second, or -1 for full speed.
+    pub(super) throughput: i32,
+    pub(super) properties: &'static [&'static str],
+}
+
+/// Server CPU in microseconds per record, which for 1,000-byte records is seconds per GB.
+pub(super) fn cpu(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, String> {
+    let perf = Perf { records: session.count(perf.records), ..perf };
+    session.rounds(|session| {
+        let topic = session.bed.topic(perf.partitions)?.name;
+        let stored = stored_records(session, &topic)?;
+        let before = session.bed.cpu_seconds()?;
+        let summary = produce(session, &topic, perf)?;
+        let cost = (session.bed.cpu_seconds()? - before) * 1e6 / perf.records as f64;
+        let added = stored_records(session, &topic)? - stored;
+        if session.bed.setup.target != Target::Bare && added != perf.records as i64 {
+            return Err(format!("{} records were sent, but {added} stored", perf.records));
+        }
+        let note = format!("{} records/s", significant(summary.records_per_second));
+        Ok(Round { value: cost, cost, note })
+    })
+}
+
+pub(super) fn cpu_beside_idle(
+    session: &mut Session<'_>,
+    perf: Perf,
+) -> Result<Measurement, String> {
+    let partitions = session.count(IDLE_PARTITIONS) as i32;
+    session.bed.create_topic("idle", partitions, &[])?;
+    cpu(session, perf)
+}
+
+/// The producer's longest latency in milliseconds when a leader is killed.
+pub(super) fn leader_killed(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, String> {
+    let target = session.bed.setup.target;
+    // Kafka waits for the broker's session to expire, which varies little and takes long.
+    let kills = if session.smoke || target == Target::Kafka { 1 } else { 3 };
+    let mut rounds = Vec::new();
+    for kill in 0..kills {
+        let bed = &mut *session.bed;
+        let mut dead = bed.nodes.iter_mut().filter(|node| node.process.is_none());
+        dead.try_for_each(|node| node.spawn(target))?;
+        bed.await_brokers()?;
+        let topic = bed.create_topic(&format!("kill{kill}"), perf.partitions, &[])?.name;
+        produce(session, &topic, Perf { throughput: -1, ..perf })?;
+
+        let bed = &mut *session.bed;
+        let controller = Client::connect(bed.nodes[0].address)?.quorum_leader()?;
+        let layout = bed.cluster.layout(&topic)?;
+        let mut leaders = bed.nodes.iter_mut().filter(|node| layout.led_by(node.id).count() > 0);
+        let victim = leaders.find(|node| node.id != controller).and_then(|it| it.process.take());
+        let victim = victim.ok_or("only the active controller leads partitions")?;
+        let summary = thread::scope(|scope| {
+            scope.spawn(|| {
+                thread::sleep(KILL_AFTER);
+                victim.kill();
+            });
+            produce(session, &topic, perf)
+        })?;
+        rounds.push(summary.max_ms);
+    }
+    Ok(Measurement { value: median(rounds.clone()), rounds, ..Measurement::default() })
+}
+
+pub(super) fn produce(
+    session: &mut Session<'_>,
+    topic: &str,
+    perf: Perf,
+) -> Result<ProducerSummary, String> {
+    let Perf { records, record_bytes, throughput, .. } = perf;
+    let servers: Vec<_> = session.bed.nodes.iter().map(|node| node.address.to_string()).collect();
+    let line = format!(
+        "--bootstrap-server {} --topic {topic} --num-records {records} \
+         --record-size {record_bytes} --throughput {throughput} --command-property acks=all",
+        servers.join(",")
+    );
+    let words = line.split(' ').chain(perf.properties.iter().copied()).map(str::to_owned);
+    let secured = session.bed.client_properties.iter().map(|(key, value)| format!("{key}={value}"));
+    let arguments: Vec<_> = words.chain(secured).collect();
+    let output = session.java()?.run("ProducerPerformance", &arguments)?;
+    let summary = read_producer(&output).filter(|summary| summary.records == records);
+    summary.ok_or_else(|| format!("the producer did not send all {records} records\n{output}"))
+}
+
+fn stored_records(session: &mut Session<'_>, topic: &str) -> Result<i64, String> {
+    Ok(session.bed.cluster.await_leaders(topic)?.1.iter().sum())
+}

@@ -1,0 +1,209 @@
+//! The rows of the benchmark page: which load runs on which setups, and the goal.
+
+use super::perf::{self, Perf};
+use super::session::Session;
+use super::store::Measurement;
+use super::testbed::{Setup, resident_megabytes};
+use super::{native, shards, soak};
+use crate::cluster::Roles::{Broker, Combined};
+use crate::scenario::Bound::{self, AtLeast, AtMost};
+use crate::servers::Target;
+
+/// Something to measure on a running cluster.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Load {
+    /// Unique. Results are stored under it.
+    pub(super) name: &'static str,
+    pub(super) unit: &'static str,
+    pub(super) order: Order,
+    pub(super) run: Run,
+}
+
+type Run = fn(&mut Session<'_>) -> Result<Measurement, String>;
+
+/// When a load runs among those of its setup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Order {
+    /// It needs an unused cluster.
+    First,
+    Any,
+    /// It leaves the cluster unfit for other loads.
+    Last,
+}
+
+pub(super) type Job = (Load, Setup);
+
+/// A line of the summary table.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Row {
+    /// Its name for `--only`.
+    pub(super) name: &'static str,
+    pub(super) title: &'static str,
+    pub(super) subject: Job,
+    /// What it is compared with, and the label of that.
+    pub(super) baseline: Option<(Job, &'static str)>,
+    /// A bound on the ratio, or on the value if there is no baseline.
+    pub(super) goal: Option<Bound>,
+    /// A result that its loads read from the store.
+    pub(super) needs: Option<Job>,
+}
+
+pub(super) const ROWS: &[Row] = &[
+    versus("RF 3, 1 KB records, full speed: CPU", RF3_BULK, CORELANE_3, KAFKA_3).goal(AtMost(0.25)),
+    versus("RF 3, 5,000 records/s, `linger.ms=0`: CPU", RF3_PACED, CORELANE_3, KAFKA_3)
+        .goal(AtMost(0.2)),
+    versus("RF 3, 100 B, `batch.size=1`: CPU", RF3_SMALL, CORELANE_3, KAFKA_3).goal(AtMost(0.1)),
+    alone("The same beside 3,000 idle partitions", RF3_IDLE, CORELANE_3)
+        .against((RF3_SMALL, CORELANE_3), "without them")
+        .goal(AtMost(1.25)),
+    versus("RF 3 with a consumer: peak throughput", RF3_PEAK, CORELANE_3, KAFKA_3),
+    versus("RF 3 at half of Kafka's peak: end-to-end p99", RF3_LATENCY, CORELANE_3, KAFKA_3)
+        .needs((RF3_PEAK, KAFKA_3))
+        .goal(AtMost(0.2)),
+    versus("RF 3, `kill -9` of a leader: producer's longest wait", KILL, CORELANE_3, KAFKA_3)
+        .goal(AtMost(0.1)),
+    versus("One node, 1 KB records: CPU", BULK, CORELANE_1, BARE).goal(AtMost(1.2)),
+    versus("One node, 100 B, `batch.size=1`: CPU", SMALL, CORELANE_1, KAFKA_1).goal(AtMost(0.2)),
+    cores("cores-bulk", "One node on two cores, 1 KB records: CPU", BULK),
+    cores("cores-small", "One node on two cores, 100 B: CPU", SMALL),
+    versus("One node: idle memory", MEMORY, CORELANE_1, KAFKA_1),
+    versus("One core, `acks=1`: peak throughput", PEAK, CORELANE_PINNED, BARE_PINNED),
+    versus("One core at half of Kafka's peak: produce p99", LATENCY, CORELANE_PINNED, BARE_PINNED)
+        .needs((PEAK, KAFKA_PINNED))
+        .goal(AtMost(1.5)),
+    versus("One core, 500 keyed producers", KEYED, CORELANE_PINNED, KAFKA_PINNED)
+        .goal(AtLeast(5.0)),
+    versus("One core: creating 10,000 topics", TOPICS, CORELANE_PINNED, KAFKA_PINNED)
+        .goal(AtMost(1.0 / 3.0)),
+    alone("Longest controller election beside a saturating load", ELECTION, CORELANE_4)
+        .goal(AtMost(1_000.0)),
+];
+
+pub(super) const CORELANE_1: Setup = Setup {
+    name: "corelane-1",
+    target: Target::Corelane,
+    nodes: &[Combined],
+    settings: &[],
+    pinned: false,
+    secure: None,
+};
+pub(super) const KAFKA_1: Setup = Setup { name: "kafka-1", target: Target::Kafka, ..CORELANE_1 };
+const BARE: Setup = Setup { name: "bare", target: Target::Bare, ..CORELANE_1 };
+const CORELANE_3: Setup = Setup { name: "corelane-3", nodes: &[Combined; 3], ..CORELANE_1 };
+const KAFKA_3: Setup = Setup { name: "kafka-3", target: Target::Kafka, ..CORELANE_3 };
+const CORELANE_4: Setup =
+    Setup { name: "corelane-4", nodes: &[Combined, Combined, Combined, Broker], ..CORELANE_1 };
+const CORELANE_PINNED: Setup = Setup { name: "corelane-pinned", pinned: true, ..CORELANE_1 };
+const KAFKA_PINNED: Setup = Setup { name: "kafka-pinned", pinned: true, ..KAFKA_1 };
+const BARE_PINNED: Setup = Setup { name: "bare-pinned", pinned: true, ..BARE };
+const ONE_CORE: Setup =
+    Setup { name: "corelane-cores-1", settings: &[("corelane.cores", "1")], ..CORELANE_1 };
+const TWO_CORES: Setup =
+    Setup { name: "corelane-cores-2", settings: &[("corelane.cores", "2")], ..CORELANE_1 };
+
+const LARGE: Perf =
+    Perf { partitions: 12, records: 400_000, record_bytes: 1_000, throughput: -1, properties: &[] };
+const PACED: Perf =
+    Perf { records: 12_500, throughput: 5_000, properties: &["linger.ms=0"], ..LARGE };
+const UNBATCHED: Perf =
+    Perf { records: 40_000, record_bytes: 100, properties: &["batch.size=1"], ..LARGE };
+const TRICKLE: Perf = Perf { records: 3_000, throughput: 1_000, ..LARGE };
+
+const RF3_BULK: Load = load("rf3-bulk", "s/GB", |it| perf::cpu(it, LARGE));
+const RF3_PACED: Load = load("rf3-paced", "µs/record", |it| perf::cpu(it, PACED));
+const RF3_SMALL: Load = load("rf3-small", "µs/record", |it| perf::cpu(it, UNBATCHED));
+const RF3_IDLE: Load = last("rf3-idle", "µs/record", |it| perf::cpu_beside_idle(it, UNBATCHED));
+const RF3_PEAK: Load = load("rf3-peak", "MB/s", |it| native::replicated(it, None));
+const RF3_LATENCY: Load =
+    load("rf3-latency", "ms", |it| native::replicated(it, Some(half(it, (RF3_PEAK, KAFKA_3))?)));
+const KILL: Load = last("leader-killed", "ms", |it| perf::leader_killed(it, TRICKLE));
+pub(super) const BULK: Load =
+    load("bulk", "s/GB", |it| perf::cpu(it, Perf { partitions: 6, records: 600_000, ..LARGE }));
+pub(super) const SMALL: Load = load("small", "µs/record", |it| {
+    perf::cpu(it, Perf { partitions: 6, records: 150_000, ..UNBATCHED })
+});
+const MEMORY: Load = Load {
+    order: Order::First,
+    ..load("memory", "MB", |it| resident_megabytes(&it.bed.nodes).map(Measurement::of))
+};
+const PEAK: Load = load("peak", "MB/s", |it| native::single(it, None));
+const LATENCY: Load =
+    load("latency", "ms", |it| native::single(it, Some(half(it, (PEAK, KAFKA_PINNED))?)));
+const KEYED: Load = load("keyed", "requests/CPU s", native::keyed);
+const TOPICS: Load = last("create-topics", "ms", native::create_topics);
+const ELECTION: Load = last("election", "ms", native::election);
+
+pub(super) const SOAK: Job = (
+    last("soak", "MB", soak::run),
+    Setup {
+        name: "corelane-retention",
+        settings: &[("log.retention.check.interval.ms", "5000")],
+        ..CORELANE_3
+    },
+);
+
+/// The lines of the shard table. The first setting of each setup is its shard count.
+pub(super) fn shard_jobs() -> Vec<Job> {
+    // The nodes stop together, so there is no controller left to hand leaderships over.
+    const NO_HANDOVER: (&str, &str) = ("controlled.shutdown.enable", "false");
+    let counts: [(_, _, &[_]); 3] = [
+        ("shards-2", "shards-3x2", &[("corelane.shards", "2"), NO_HANDOVER]),
+        ("shards-16", "shards-3x16", &[("corelane.shards", "16"), NO_HANDOVER]),
+        ("shards-64", "shards-3x64", &[("corelane.shards", "64"), NO_HANDOVER]),
+    ];
+    let one = counts.map(|(name, _, settings)| Setup { name, settings, ..CORELANE_1 });
+    let three = counts.map(|(_, name, settings)| Setup { name, settings, ..CORELANE_3 });
+    let on = |setups: [Setup; 3], name, run| setups.map(|it| (last(name, "messages", run), it));
+    let narrow = on(one, "narrow", |it| shards::single(it, false));
+    let wide = on(one, "wide", |it| shards::single(it, true));
+    [narrow, wide, on(three, "replicated", shards::replicated)].concat()
+}
+
+pub(super) const fn load(name: &'static str, unit: &'static str, run: Run) -> Load {
+    Load { name, unit, order: Order::Any, run }
+}
+
+const fn last(name: &'static str, unit: &'static str, run: Run) -> Load {
+    Load { name, unit, order: Order::Last, run }
+}
+
+pub(super) const fn alone(title: &'static str, load: Load, setup: Setup) -> Row {
+    Row { name: load.name, title, subject: (load, setup), baseline: None, goal: None, needs: None }
+}
+
+pub(super) const fn versus(title: &'static str, load: Load, setup: Setup, other: Setup) -> Row {
+    alone(title, load, setup).against((load, other), other.target.name())
+}
+
+const fn cores(name: &'static str, title: &'static str, load: Load) -> Row {
+    let row = alone(title, load, TWO_CORES).against((load, ONE_CORE), "one core");
+    Row { name, ..row.goal(AtMost(1.15)) }
+}
+
+impl Row {
+    pub(super) const fn against(self, job: Job, label: &'static str) -> Self {
+        Self { baseline: Some((job, label)), ..self }
+    }
+
+    pub(super) const fn goal(self, goal: Bound) -> Self {
+        Self { goal: Some(goal), ..self }
+    }
+
+    const fn needs(self, job: Job) -> Self {
+        Self { needs: Some(job), ..self }
+    }
+
+    /// In the order in which they must run.
+    pub(super) fn jobs(&self) -> impl Iterator<Item = Job> {
+        [self.needs, self.baseline.map(|(job, _)| job), Some(self.subject)].into_iter().flatten()
+    }
+}
+
+pub(super) fn id((load, setup): &Job) -> (&'static str, &'static str) {
+    (load.name, setup.name)
+}
+
+fn half(session: &Session<'_>, (load, setup): Job) -> Result<f64, String> {
+    let peak = session.store.get(load.name, setup.name).and_then(|peak| peak.value);
+    peak.map(|peak| peak / 2.0).ok_or_else(|| "Kafka's peak has not been measured".to_owned())
+}

@@ -1,0 +1,100 @@
+//! What a load gets to measure with, and the rule for warm-up and rounds.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use loadgen::significant;
+
+use super::java::Java;
+use super::store::{Measurement, Store};
+use super::testbed::Testbed;
+use crate::servers::Target;
+use crate::table::median;
+
+/// The value is the median of this many final rounds.
+const MEASURED_ROUNDS: usize = 3;
+/// The cost has stopped falling once it is at least this part of that of the rounds before.
+const STEADY: f64 = 0.95;
+const SMOKE_DIVISOR: u64 = 50;
+
+pub(super) struct Session<'a> {
+    pub(super) bed: &'a mut Testbed,
+    pub(super) store: &'a Store,
+    pub(super) java: &'a mut Option<Java>,
+    pub(super) java_log: &'a Path,
+    pub(super) smoke: bool,
+    pub(super) warmup_max: Duration,
+    pub(super) soak_minutes: u32,
+    pub(super) print: &'a (dyn Fn(&str) + Sync),
+}
+
+pub(super) struct Round {
+    pub(super) value: f64,
+    /// Server CPU per unit of work. It decides when the warm-up ends.
+    pub(super) cost: f64,
+    pub(super) note: String,
+}
+
+impl Session<'_> {
+    /// Repeats `round` until the server's cost stops falling.
+    pub(super) fn rounds(
+        &mut self,
+        mut round: impl FnMut(&mut Self) -> Result<Round, String>,
+    ) -> Result<Measurement, String> {
+        // Only a JVM needs a warm-up of more than one round.
+        let has_cold_jvm = self.bed.setup.target == Target::Kafka;
+        let had_java = self.java.is_some();
+        let (started, mut rounds, mut costs) = (Instant::now(), Vec::new(), Vec::new());
+        loop {
+            let Round { value, cost, note } = round(self)?;
+            rounds.push(value);
+            costs.push(cost);
+            (self.print)(&format!("    round {}: {} ({note})", rounds.len(), significant(value)));
+            let needs_warmup = has_cold_jvm || had_java != self.java.is_some();
+            let still_warming = needs_warmup && !is_steady(&costs);
+            let may_end = !still_warming || started.elapsed() > self.warmup_max;
+            if self.smoke || (may_end && rounds.len() > MEASURED_ROUNDS) {
+                let value = median(rounds.iter().rev().take(MEASURED_ROUNDS).copied().collect());
+                return Ok(Measurement {
+                    value,
+                    rounds,
+                    note,
+                    still_warming,
+                    ..Default::default()
+                });
+            }
+        }
+    }
+
+    /// The shared client JVM. Do not start it from a pinned setup: it would inherit the core.
+    pub(super) fn java(&mut self) -> Result<&mut Java, String> {
+        let java = self.java.take().map_or_else(|| Java::start(self.java_log), Ok)?;
+        Ok(self.java.insert(java))
+    }
+
+    /// `full`, or a small part of it in a smoke run.
+    pub(super) fn count(&self, full: u64) -> u64 {
+        if self.smoke { full.div_ceil(SMOKE_DIVISOR) } else { full }
+    }
+
+    /// The same for a time.
+    pub(super) fn seconds(&self, full: f64) -> f64 {
+        if self.smoke { full.min(0.5) } else { full }
+    }
+}
+
+fn is_steady(costs: &[f64]) -> bool {
+    let mut medians = costs.rchunks_exact(MEASURED_ROUNDS).flat_map(|it| median(it.to_vec()));
+    medians.next().zip(medians.next()).is_some_and(|(last, before)| last >= before * STEADY)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_warm_up_lasts_until_the_cost_stops_falling() {
+        let costs = [9.0, 5.0, 3.0, 4.0, 2.5, 2.0, 2.0, 2.1, 1.9, 2.0, 2.0];
+        assert_eq!((0..costs.len()).find(|rounds| is_steady(&costs[..*rounds])), Some(10));
+    }
+}

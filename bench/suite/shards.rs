@@ -1,0 +1,69 @@
+//! Cross-shard traffic per request, from the counters that a node logs when it shuts down.
+
+use std::fs;
+
+use loadgen::{Partitioner, Rate, Workload};
+
+use super::native;
+use super::session::Session;
+use super::store::Measurement;
+use super::testbed::{Testbed, resident_megabytes};
+use crate::measure::Producing;
+use crate::scenario::KEYED;
+
+pub(super) const COLUMNS: [&str; 7] =
+    ["Requests", "Messages", "Wakeups", "Lane bytes", "CPU, µs", "Connections", "Memory, MB"];
+const PARTITIONS: i32 = 64;
+const SECONDS: f64 = 2.0;
+
+/// One node. A wide request has a record for every partition, a narrow one for a single partition.
+pub(super) fn single(session: &mut Session<'_>, wide: bool) -> Result<Measurement, String> {
+    let how = Producing { partitions: PARTITIONS, connections: 64, keyed: wide, ..KEYED };
+    let seconds = session.seconds(SECONDS);
+    let (outcome, cost) = native::produce(session.bed, &how, seconds)?;
+    report(session.bed, outcome.requests + how.connections as u64, cost)
+}
+
+pub(super) fn replicated(session: &mut Session<'_>) -> Result<Measurement, String> {
+    let load = Workload {
+        duration: session.seconds(2.0 * SECONDS),
+        warmup: 0.0,
+        producers: 16,
+        consumers: 0,
+        record_size: 100,
+        partitioner: Partitioner::RoundRobin,
+        ..Workload::default()
+    };
+    let bed = &mut *session.bed;
+    let topic = bed.topic(PARTITIONS)?;
+    let before = bed.cpu_seconds()?;
+    let requests = bed.step(&topic.name, &load, Rate(Some(2_000)))?.requests;
+    report(bed, requests, (bed.cpu_seconds()? - before) / requests as f64)
+}
+
+/// Stops the nodes. The value is messages per request.
+fn report(bed: &mut Testbed, requests: u64, cost: f64) -> Result<Measurement, String> {
+    let memory = resident_megabytes(&bed.nodes)?;
+    std::thread::scope(|scope| {
+        for process in bed.nodes.iter_mut().filter_map(|node| node.process.take()) {
+            scope.spawn(|| process.stop());
+        }
+    });
+    let read = |node: &crate::cluster::Node| fs::read_to_string(node.log()).unwrap_or_default();
+    let logs: Vec<_> = bed.nodes.iter().map(read).collect();
+    let total = |name| {
+        let sum: Option<f64> = logs.iter().map(|log| counter(log, name)).sum();
+        sum.ok_or_else(|| format!("a node did not log the runtime counter {name}"))
+    };
+    let requests = requests as f64;
+    let [messages, wakeups, bytes] =
+        [total("mesh_messages")?, total("wakes_sent")?, total("mesh_bytes")?].map(|n| n / requests);
+    let cells = [requests, messages, wakeups, bytes, cost * 1e6, total("accepted")?, memory];
+    let line = COLUMNS.map(str::to_owned).into_iter().zip(cells).collect();
+    Ok(Measurement { table: vec![line], ..Measurement::of(messages) })
+}
+
+fn counter(log: &str, name: &str) -> Option<f64> {
+    let line = log.lines().rfind(|line| line.contains("runtime counters"))?;
+    line.split(' ').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
+}

@@ -1,0 +1,63 @@
+//! Results on disk: one JSON file for each load on each setup.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Measurement {
+    /// `None` if it failed.
+    pub(super) value: Option<f64>,
+    /// The value of every round, including the warm-up.
+    pub(super) rounds: Vec<f64>,
+    /// Context for the value, or the error.
+    pub(super) note: String,
+    /// The warm-up ran out of time.
+    pub(super) still_warming: bool,
+    /// Lines of a detail table, by column.
+    pub(super) table: Vec<BTreeMap<String, f64>>,
+    pub(super) machine: String,
+    /// The commit of the checkout.
+    pub(super) commit: String,
+}
+
+impl Measurement {
+    pub(super) fn of(value: f64) -> Self {
+        Self { value: Some(value), rounds: vec![value], ..Self::default() }
+    }
+}
+
+pub(super) struct Store {
+    folder: PathBuf,
+}
+
+impl Store {
+    pub(super) fn open(folder: PathBuf) -> Result<Self, String> {
+        fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+        Ok(Self { folder })
+    }
+
+    /// An unreadable file is a failed measurement.
+    pub(super) fn get(&self, load: &str, setup: &str) -> Option<Measurement> {
+        let read = match fs::read(self.path(load, setup)) {
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| error.to_string()),
+            Err(error) if error.kind() == ErrorKind::NotFound => return None,
+            Err(error) => Err(error.to_string()),
+        };
+        Some(read.unwrap_or_else(|note| Measurement { note, ..Measurement::default() }))
+    }
+
+    pub(super) fn put(&self, load: &str, setup: &str, result: &Measurement) -> Result<(), String> {
+        let text = serde_json::to_string_pretty(result).map_err(|error| error.to_string())?;
+        let path = self.path(load, setup);
+        fs::write(&path, text + "\n").map_err(|error| format!("{}: {error}", path.display()))
+    }
+
+    fn path(&self, load: &str, setup: &str) -> PathBuf {
+        self.folder.join(format!("{load}.{setup}.json"))
+    }
+}

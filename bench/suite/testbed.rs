@@ -1,0 +1,182 @@
+//! A running cluster that several measurements share, and its one loaded topic.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use loadgen::wire::{Topic, new_topic};
+use loadgen::{ClientSettings, Cluster, Partitioner, Rate, Step, Workload};
+use tempfile::TempDir;
+
+use crate::cluster::{self, Node, Roles, Secured, retry};
+use crate::process::Process;
+use crate::servers::{Place, Target};
+
+/// Deleted topics leave the disk at once. Nothing else differs from the defaults.
+const PROMPT_DELETION: [(&str, &str); 2] =
+    [("log.segment.delete.delay.ms", "200"), ("log.initial.task.delay.ms", "200")];
+/// A topic that has grown to this size is replaced before the next round.
+const REUSED_BYTES_MAX: u64 = 300_000_000;
+
+/// Writes certificates and the like into a directory.
+pub(super) type Secure = fn(&Path) -> Result<Secured, String>;
+
+/// How a cluster is started.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Setup {
+    /// Unique. Results are stored under it.
+    pub(super) name: &'static str,
+    pub(super) target: Target,
+    pub(super) nodes: &'static [Roles],
+    pub(super) settings: &'static [(&'static str, &'static str)],
+    /// The server runs on core 0 and the native client on core 1.
+    pub(super) pinned: bool,
+    pub(super) secure: Option<Secure>,
+}
+
+pub(super) struct Testbed {
+    pub(super) setup: Setup,
+    pub(super) nodes: Vec<Node>,
+    pub(super) cluster: Cluster,
+    pub(super) client_properties: BTreeMap<String, String>,
+    topic: Option<Topic>,
+    topics_created: usize,
+    _secrets: TempDir,
+}
+
+impl Testbed {
+    /// Does not wait for the nodes.
+    pub(super) fn start(setup: Setup, folder: &Path) -> Result<Self, String> {
+        let secrets = TempDir::with_prefix_in("bench-", folder)
+            .map_err(|error| format!("creating a directory: {error}"))?;
+        let secured = setup.secure.map(|secure| secure(secrets.path())).transpose()?;
+        let mut client_properties = BTreeMap::new();
+        if let Some(secured) = &secured {
+            client_properties.insert("security.protocol".to_owned(), secured.protocol.to_owned());
+            client_properties.extend(secured.client.iter().cloned());
+        }
+        let place = Place { folder: folder.to_owned(), pinned: setup.pinned };
+        let settings = [&PROMPT_DELETION, setup.settings].concat();
+        let nodes =
+            cluster::start_secured(setup.target, &place, &settings, setup.nodes, secured.as_ref())?;
+        let addresses = nodes.iter().map(|node| node.address.to_string()).collect();
+        let cluster = Cluster::new(addresses, ClientSettings::from_properties(&client_properties)?);
+        let (topic, topics_created) = (None, 0);
+        Ok(Self {
+            setup,
+            nodes,
+            cluster,
+            client_properties,
+            topic,
+            topics_created,
+            _secrets: secrets,
+        })
+    }
+
+    /// Waits until every node is an unfenced broker.
+    pub(super) fn await_brokers(&mut self) -> Result<(), String> {
+        retry(|| match self.check_alive() {
+            Ok(()) if self.cluster.layout("any")?.brokers.len() < self.nodes.len() => {
+                Err("not all brokers have registered".to_owned())
+            }
+            result => Ok(result),
+        })?
+    }
+
+    pub(super) fn check_alive(&mut self) -> Result<(), String> {
+        match self.nodes.iter_mut().flat_map(|node| &mut node.process).any(Process::has_exited) {
+            true => Err("a node has exited".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    /// A topic for the next round: the previous one while it is small, or a new one.
+    pub(super) fn topic(&mut self, partitions: i32) -> Result<Topic, String> {
+        if let Some(topic) = self.topic.as_ref().filter(|topic| topic.partitions == partitions)
+            && self.log_bytes(&topic.name) < REUSED_BYTES_MAX
+            && self.setup.target != Target::Bare
+        {
+            return Ok(topic.clone());
+        }
+        self.topics_created += 1;
+        let topic = self.create_topic(&format!("load{}", self.topics_created), partitions, &[])?;
+        self.delete_loaded_topic()?;
+        Ok(self.topic.insert(topic).clone())
+    }
+
+    /// Creates a topic with a replica on every node, and waits until it replicates.
+    pub(super) fn create_topic(
+        &mut self,
+        name: &str,
+        partitions: i32,
+        configs: &[(&str, &str)],
+    ) -> Result<Topic, String> {
+        self.cluster.create_topic(new_topic(name, partitions, self.nodes.len() as i16, configs))?;
+        if self.nodes.len() > 1 {
+            let one_record_each = Workload {
+                duration: 0.01,
+                warmup: 0.0,
+                consumers: 0,
+                partitioner: Partitioner::RoundRobin,
+                ..Workload::default()
+            };
+            self.step(name, &one_record_each, Rate(Some(partitions as u64 * 100)))?;
+        }
+        Ok(self.cluster.await_leaders(name)?.0.topic)
+    }
+
+    pub(super) fn delete_loaded_topic(&mut self) -> Result<(), String> {
+        self.topic.take().map_or(Ok(()), |topic| self.delete_topic(&topic.name))
+    }
+
+    /// Also waits for the files to go, so that the next round does not pay for that.
+    pub(super) fn delete_topic(&mut self, name: &str) -> Result<(), String> {
+        self.cluster.delete_topic(name)?;
+        retry(|| match self.log_bytes(name) {
+            0 => Ok(()),
+            bytes => Err(format!("the deleted topic {name} still has {bytes} bytes")),
+        })
+    }
+
+    /// Runs `corelane bench` at one rate. Every record must arrive.
+    pub(super) fn step(
+        &mut self,
+        topic: &str,
+        load: &Workload,
+        rate: Rate,
+    ) -> Result<Step, String> {
+        let (interval, stop) = (Duration::from_secs(60), AtomicBool::new(false));
+        let step =
+            loadgen::run_step(&mut self.cluster, topic, load, rate, interval, &stop, &mut |_| ())?;
+        step.check_complete()?;
+        Ok(step)
+    }
+
+    /// Summed over the running nodes.
+    pub(super) fn cpu_seconds(&self) -> Result<f64, String> {
+        self.nodes.iter().flat_map(|node| &node.process).map(Process::cpu_seconds).sum()
+    }
+
+    fn log_bytes(&self, topic: &str) -> u64 {
+        log_bytes(&self.nodes, topic)
+    }
+}
+
+/// The size of a topic's files on all nodes, without preallocated space and holes.
+pub(super) fn log_bytes(nodes: &[Node], topic: &str) -> u64 {
+    let list = |path| fs::read_dir(path).into_iter().flatten().flatten();
+    let prefix = format!("{topic}-");
+    let logs = nodes.iter().flat_map(|node| list(node.data()));
+    let logs = logs.filter(|log| log.file_name().to_string_lossy().starts_with(&prefix));
+    let files = logs.flat_map(|log| list(log.path())).flat_map(|file| file.metadata());
+    files.map(|file| file.len().min(file.blocks() * 512)).sum()
+}
+
+/// Summed over the running nodes.
+pub(super) fn resident_megabytes(nodes: &[Node]) -> Result<f64, String> {
+    let processes = nodes.iter().flat_map(|node| &node.process);
+    Ok(processes.map(Process::resident_bytes).sum::<Result<u64, _>>()? as f64 / 1e6)
+}

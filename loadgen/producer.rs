@@ -1,0 +1,216 @@
+//! One producer's schedule, batching and retries, without I/O.
+//!
+//! A queued record is only its scheduled time. When the queues are full, the backlog is only a
+//! position in the schedule, so a stall costs no memory and no record loses its time.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use crate::schedule::Schedule;
+use crate::workload::{Partitioner, Rate, Workload};
+
+/// Records queued or in flight, over all producers. Each may hold one batch regardless.
+const BUFFERED_RECORDS_MAX: usize = 1 << 20;
+/// The same limit in encoded bytes.
+const BUFFERED_BYTES_MAX: u32 = 256 << 20;
+/// Kafka's default `max.request.size`.
+const REQUEST_BYTES_MAX: u32 = 1 << 20;
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(25);
+/// An abandoned backlog is reported in at most this many groups.
+const BACKLOG_GROUPS: u64 = 2_000;
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct Batch {
+    pub(crate) partition: i32,
+    pub(crate) scheduled: Vec<Duration>,
+}
+
+#[derive(Default)]
+struct Queue {
+    scheduled: VecDeque<Duration>,
+    retry_at: Duration,
+}
+
+pub(crate) struct Producer {
+    index: u64,
+    producers: u64,
+    partitions: u64,
+    schedule: Option<Schedule>,
+    end: Duration,
+    linger: Duration,
+    batch_records: usize,
+    request_records: usize,
+    /// Consecutive records for one partition.
+    run_length: u64,
+    generated: u64,
+    buffered: usize,
+    buffered_max: usize,
+    /// Only partitions that have records.
+    queues: BTreeMap<i32, Queue>,
+}
+
+impl Producer {
+    pub(crate) fn new(index: u32, workload: &Workload, rate: Rate, partitions: i32) -> Self {
+        let batch_records = workload.records_in(workload.batch_size);
+        let total = workload.records_in(BUFFERED_BYTES_MAX).min(BUFFERED_RECORDS_MAX);
+        let mut buffered_max = (total / workload.producers as usize).max(batch_records);
+        if rate.0.is_none() {
+            let window = batch_records * partitions as usize * workload.max_in_flight as usize;
+            buffered_max = buffered_max.min(window);
+        }
+        Self {
+            index: index.into(),
+            producers: workload.producers.into(),
+            partitions: partitions as u64,
+            schedule: rate.0.map(|rate| Schedule::new(rate as f64)),
+            end: workload.end(),
+            linger: Duration::from_millis(workload.linger_ms.into()),
+            batch_records,
+            request_records: workload.records_in(REQUEST_BYTES_MAX),
+            run_length: match workload.partitioner {
+                Partitioner::Sticky => batch_records as u64,
+                Partitioner::RoundRobin => 1,
+            },
+            generated: 0,
+            buffered: 0,
+            buffered_max,
+            queues: BTreeMap::new(),
+        }
+    }
+
+    /// Queues the records that are due, as far as there is room.
+    pub(crate) fn generate(&mut self, now: Duration) {
+        while self.buffered < self.buffered_max
+            && let Some(time) = self.next_record(now).filter(|time| *time <= now)
+        {
+            let partition = (self.generated / self.run_length + self.index) % self.partitions;
+            self.queues.entry(partition as i32).or_default().scheduled.push_back(time);
+            self.generated += 1;
+            self.buffered += 1;
+        }
+    }
+
+    /// Takes the batches of one request to the broker that `leads` their partitions, oldest first.
+    pub(crate) fn take(&mut self, now: Duration, leads: impl Fn(i32) -> bool) -> Vec<Batch> {
+        let ready = self.queues.iter().filter(|(id, it)| self.ready_at(it) <= now && leads(**id));
+        let mut ready: Vec<_> = ready.map(|(id, queue)| (queue.scheduled[0], *id)).collect();
+        ready.sort_unstable();
+        let (mut batches, mut records) = (Vec::new(), 0);
+        for (_, partition) in ready {
+            let queue = &mut self.queues.get_mut(&partition).expect("it is ready").scheduled;
+            let count = queue.len().min(self.batch_records);
+            records += count;
+            if records > self.request_records && !batches.is_empty() {
+                break;
+            }
+            batches.push(Batch { partition, scheduled: queue.drain(..count).collect() });
+            if queue.is_empty() {
+                self.queues.remove(&partition);
+            }
+        }
+        batches
+    }
+
+    pub(crate) fn acknowledge(&mut self, batch: &Batch) {
+        self.buffered -= batch.scheduled.len();
+    }
+
+    /// Queues a failed batch again, with its original times.
+    pub(crate) fn retry(&mut self, now: Duration, batch: Batch) {
+        let queue = self.queues.entry(batch.partition).or_default();
+        queue.retry_at = now + RETRY_BACKOFF;
+        batch.scheduled.into_iter().rev().for_each(|time| queue.scheduled.push_front(time));
+    }
+
+    /// The next time after `now` at which a record is due or a batch becomes ready.
+    pub(crate) fn next_wakeup(&self, now: Duration) -> Option<Duration> {
+        let batches = self.queues.values().map(|queue| self.ready_at(queue));
+        batches.chain(self.next_record(now)).filter(|time| *time > now).min()
+    }
+
+    /// Ends the schedule early.
+    pub(crate) fn stop(&mut self, now: Duration) {
+        self.end = self.end.min(now);
+    }
+
+    pub(crate) fn is_done(&self, now: Duration) -> bool {
+        self.buffered == 0 && self.next_record(now).is_none()
+    }
+
+    /// Reports the unsent records scheduled at `start` or later, as times and counts.
+    pub(crate) fn unsent(&self, start: Duration, mut report: impl FnMut(Duration, u64)) {
+        let queued = self.queues.values().flat_map(|queue| &queue.scheduled);
+        queued.filter(|time| **time >= start).for_each(|time| report(*time, 1));
+        let Some(schedule) = self.schedule else { return };
+        let own_before = |time: Duration| {
+            let all = time.checked_sub(Duration::from_nanos(1)).map_or(0, |it| schedule.due(it));
+            all.saturating_sub(self.index).div_ceil(self.producers)
+        };
+        let (first, end) = (self.generated.max(own_before(start)), own_before(self.end));
+        let group = end.saturating_sub(first).div_ceil(BACKLOG_GROUPS).max(1);
+        for number in (first..end).step_by(group as usize) {
+            let time = schedule.intended(number * self.producers + self.index);
+            report(time, group.min(end - number));
+        }
+    }
+
+    fn next_record(&self, now: Duration) -> Option<Duration> {
+        let number = self.generated * self.producers + self.index;
+        let time = self.schedule.map_or(now, |schedule| schedule.intended(number));
+        (time < self.end).then_some(time)
+    }
+
+    fn ready_at(&self, queue: &Queue) -> Duration {
+        match queue.scheduled.len() < self.batch_records {
+            true => queue.retry_at.max(queue.scheduled[0] + self.linger),
+            false => queue.retry_at,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    fn batch(partition: i32, times: impl IntoIterator<Item = u32>) -> Batch {
+        Batch { partition, scheduled: times.into_iter().map(|time| time * MS).collect() }
+    }
+
+    #[test]
+    fn a_batch_leaves_when_it_is_full_or_has_lingered() {
+        let workload = Workload { linger_ms: 100, ..Workload::default() };
+        let mut producer = Producer::new(0, &workload, Rate(Some(1_000)), 3);
+        producer.stop(18 * MS);
+        producer.generate(20 * MS);
+        assert_eq!(producer.take(20 * MS, |_| true), [batch(0, 0..16)]);
+        assert_eq!(producer.next_wakeup(20 * MS), Some(116 * MS));
+        assert_eq!(producer.take(116 * MS, |partition| partition != 1), []);
+        assert_eq!(producer.take(116 * MS, |_| true), [batch(1, 16..18)]);
+    }
+
+    #[test]
+    fn a_retry_backs_off_and_keeps_the_scheduled_times() {
+        let workload = Workload { producers: 2, ..Workload::default() };
+        let mut producer = Producer::new(1, &workload, Rate(Some(1_000)), 1);
+        producer.generate(3 * MS);
+        let failed = producer.take(3 * MS, |_| true).remove(0);
+        producer.generate(5 * MS);
+        producer.retry(5 * MS, failed);
+        assert_eq!(producer.take(6 * MS, |_| true), []);
+        assert_eq!(producer.take(5 * MS + RETRY_BACKOFF, |_| true), [batch(0, [1, 3, 5])]);
+    }
+
+    #[test]
+    fn a_stall_is_bounded_in_memory_and_omits_no_record() {
+        let workload = Workload { producers: 100, ..Workload::default() };
+        let mut producer = Producer::new(7, &workload, Rate(Some(100_000_000)), 500);
+        producer.generate(workload.end());
+        assert_eq!(producer.buffered, 2_657);
+        let mut unsent = 0;
+        producer.unsent(workload.start(), |_, count| unsent += count);
+        assert_eq!(unsent, 10_000_000);
+        assert_eq!(producer.take(workload.end(), |_| true).len(), 64, "1 MiB of full batches");
+    }
+}

@@ -1,0 +1,139 @@
+//! Client properties, and the plain or encrypted streams that they describe.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::Pairs;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How to connect to brokers. The default is PLAINTEXT.
+#[derive(Clone, Debug, Default)]
+pub struct ClientSettings {
+    tls: Option<Arc<ClientConfig>>,
+    client_id: Option<String>,
+    timeout: Option<Duration>,
+}
+
+impl ClientSettings {
+    /// Reads `security.protocol`, `ssl.*`, `sasl.*` and `client.id`.
+    pub fn from_properties(properties: &Pairs) -> Result<Self, String> {
+        let protocol = properties.get("security.protocol").map_or("PLAINTEXT", |it| it.trim());
+        let tls = match protocol.to_ascii_uppercase().as_str() {
+            "PLAINTEXT" => None,
+            _ => return Err(format!("unknown security.protocol {protocol:?}")),
+        };
+        Ok(Self { tls, client_id: properties.get("client.id").cloned(), timeout: None })
+    }
+
+    /// Sets the request timeout, which must not be zero.
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout: Some(timeout), ..self }
+    }
+
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout.unwrap_or(DEFAULT_TIMEOUT)
+    }
+
+    pub(crate) fn protocol(&self) -> &'static str {
+        if self.tls.is_some() { "SSL" } else { "PLAINTEXT" }
+    }
+
+    pub(crate) fn client_id(&self) -> Option<&str> {
+        self.client_id.as_deref()
+    }
+
+    /// Opens a blocking stream and completes its TLS handshake.
+    pub(crate) fn connect(&self, address: &str) -> Result<Stream, String> {
+        let mut socket = self.connect_socket(address).map_err(describe)?;
+        let Some(config) = &self.tls else { return Ok(Stream::Plain(socket)) };
+        let name = ServerName::try_from(host(address).to_owned()).map_err(|it| it.to_string())?;
+        let mut session =
+            ClientConnection::new(Arc::clone(config), name).map_err(|it| it.to_string())?;
+        while session.is_handshaking() {
+            let progress = session.complete_io(&mut socket);
+            progress.map_err(|error| format!("TLS handshake: {}", describe(error)))?;
+        }
+        Ok(Stream::Tls(Box::new(StreamOwned::new(session, socket))))
+    }
+
+    fn connect_socket(&self, address: &str) -> io::Result<TcpStream> {
+        let timeout = self.timeout().min(CONNECT_TIMEOUT);
+        let mut socket = Err(io::Error::other("the host has no address"));
+        for address in address.to_socket_addrs()? {
+            socket = socket.or_else(|_| TcpStream::connect_timeout(&address, timeout));
+        }
+        let socket = socket?;
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(self.timeout()))?;
+        socket.set_write_timeout(Some(self.timeout()))?;
+        Ok(socket)
+    }
+}
+
+/// The host of `HOST:PORT`, without the brackets of an IPv6 address.
+pub(crate) fn host(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
+}
+
+pub(crate) fn describe(error: io::Error) -> String {
+    match error.kind() {
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => "timed out".to_owned(),
+        ErrorKind::UnexpectedEof => "the broker closed the connection".to_owned(),
+        _ => error.to_string(),
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum Stream {
+    Plain(TcpStream),
+    Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
+}
+
+impl Stream {
+    pub(crate) fn socket(&self) -> &TcpStream {
+        match self {
+            Self::Plain(socket) => socket,
+            Self::Tls(stream) => &stream.sock,
+        }
+    }
+}
+
+impl Read for Stream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self {
+            Self::Plain(socket) => socket.read(buffer),
+            // `StreamOwned` would write first, so a full send buffer would delay responses.
+            Self::Tls(stream) => {
+                while stream.conn.wants_read() && stream.conn.read_tls(&mut stream.sock)? > 0 {
+                    stream.conn.process_new_packets().map_err(io::Error::other)?;
+                }
+                stream.conn.reader().read(buffer)
+            }
+        }
+    }
+}
+
+impl Write for Stream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.flush()?;
+        match self {
+            Self::Plain(socket) => socket.write(bytes),
+            Self::Tls(stream) => stream.conn.writer().write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if let Self::Tls(stream) = self {
+            while stream.conn.wants_write() {
+                stream.conn.write_tls(&mut stream.sock)?;
+            }
+        }
+        Ok(())
+    }
+}

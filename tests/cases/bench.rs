@@ -1,0 +1,209 @@
+//! `corelane bench`, as its user runs it.
+
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::process::Command;
+use std::{fs, thread};
+
+use blackbox::{Broker, Cluster, Running, await_that, corelane, free_port};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::load::Client;
+
+const UNKNOWN_TOPIC: i16 = 3;
+
+#[test]
+fn a_sweep_measures_every_record_and_writes_all_outputs() {
+    let (broker, folder) = (Broker::shared(), TempDir::new().unwrap());
+    let line = "--rate 200,2000,max --warmup 0.1 --duration 0.3 --producers 7 --consumers 2 \
+                --threads 2 --record-size 100 --batch-size 500 --html run.html --hdr hdr \
+                --label <script>'&";
+    against(broker, &folder, line).finish().ok().says("end-to-end latency, ms").says("closed loop");
+    let run = results(&folder);
+    for (step, records) in [(0, 60), (1, 600)] {
+        assert_eq!(run["steps"][step]["acknowledged"], records);
+        assert_eq!(run["steps"][step]["consumed"], records);
+    }
+    assert!(read(&folder, "hdr/end-to-end-2000.hgrm").ends_with(" 600]\n"));
+    let html = read(&folder, "run.html");
+    assert!(html.contains("&lt;script&gt;&#39;&amp;") && html.contains("Rate sweep"), "{html}");
+    await_deleted(broker, &run);
+
+    let mut other = run.clone();
+    other["target"]["topic"] = "<script>".into();
+    other["steps"][0]["errors"]["<script>"] = 1.into();
+    other["steps"][0]["produce"]["p99_ms"] = (latency(&run, "produce", "p99_ms") * 3.0).into();
+    other["steps"].as_array_mut().unwrap().pop();
+    fs::write(folder.path().join("other.json"), other.to_string()).unwrap();
+    bench(folder.path(), "report run.json other.json --html both.html").finish().ok();
+    let html = read(&folder, "both.html");
+    assert!(html.contains("<td>1.00×<td>3.00×") && html.contains("<g class='run1'>"), "{html}");
+    assert!(!html.contains("<script") && !html.contains("://"), "{html}");
+}
+
+#[test]
+fn a_stall_counts_for_every_record_scheduled_during_it() {
+    let (broker, folder) = (Broker::start(&[]), TempDir::new().unwrap());
+    let line = "--rate 200 --warmup 0 --duration 3 --max-in-flight 1";
+    let mut running = against(&broker, &folder, line);
+    running.wait_for(" 1 s ");
+    broker.signal("STOP");
+    running.wait_for(" 4 s ");
+    broker.signal("CONT");
+    running.finish().ok().says("not sustained");
+    let run = results(&folder);
+    assert_eq!(run["steps"][0]["consumed"], 600);
+    // One request was in flight, but up to 400 records waited for over a second.
+    for kind in ["produce", "end_to_end"] {
+        let buckets = run["steps"][0][kind]["histogram"].as_array().unwrap().iter();
+        let slow = buckets.filter(|bucket| bucket[0].as_u64() > Some(1_000_000_000));
+        let slow: u64 = slow.map(|bucket| bucket[1].as_u64().unwrap()).sum();
+        assert!(slow > 100, "{kind}: {slow}");
+    }
+}
+
+#[test]
+fn a_lost_cluster_ends_the_sweep_and_its_records_still_count() {
+    let (mut broker, folder) = (Broker::start(&[]), TempDir::new().unwrap());
+    let line = "--rate 100,200 --warmup 0 --duration 3 --timeout 2 --partitions 1";
+    let mut running = against(&broker, &folder, line);
+    running.wait_for(" 1 s ");
+    broker.kill();
+    running.finish().fails().says("were not acknowledged").says("was not deleted");
+    let run = results(&folder);
+    let count = |name: &str| run["steps"][0][name].as_u64().unwrap();
+    assert_eq!(count("acknowledged") + count("unacknowledged"), 300);
+    assert!(latency(&run, "produce", "p99_ms") > 2_000.0 && run["steps"][1].is_null(), "{run}");
+}
+
+#[test]
+fn leader_changes_lose_no_record() {
+    let settings = [("broker.session.timeout.ms", "3000"), ("broker.heartbeat.interval.ms", "300")];
+    let (mut cluster, folder) = (Cluster::start_combined(3, &settings), TempDir::new().unwrap());
+    let line = "--rate 200 --warmup 0 --duration 3 --producers 3 --partitions 3 \
+                --replication-factor 3 --partitioner round-robin";
+    let mut running = against(cluster.node(1), &folder, line);
+    running.wait_for(" 1 s ");
+    cluster.node(1).kill();
+    running.finish().ok().says("retried");
+    let step = &results(&folder)["steps"][0];
+    assert!(step["acknowledged"] == 600 && step["consumed"].as_u64() >= Some(600), "{step}");
+}
+
+#[test]
+fn an_interrupted_run_saves_its_results_and_deletes_its_topic() {
+    let (broker, folder) = (Broker::shared(), TempDir::new().unwrap());
+    let mut running = against(broker, &folder, "--rate 50 --warmup 0 --duration 3600");
+    running.wait_for(" 1 s ");
+    running.signal("INT");
+    running.finish().fails().says("interrupted");
+    let run = results(&folder);
+    assert!(run["steps"][0]["acknowledged"].as_u64() > Some(0), "{run}");
+    await_deleted(broker, &run);
+}
+
+#[test]
+fn the_oldest_supported_versions_work() {
+    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = proxy.local_addr().unwrap();
+    let broker = Broker::start(&[("advertised.listeners", &format!("PLAINTEXT://{address}"))]);
+    let port = broker.port();
+    thread::spawn(move || {
+        for client in proxy.incoming().flatten() {
+            thread::spawn(move || serve_as_old_broker(client, port));
+        }
+    });
+    let folder = TempDir::new().unwrap();
+    let line = format!("--bootstrap-server {address} --warmup 0 --duration 0.1 --json run.json");
+    bench(folder.path(), &line).finish().ok();
+    assert_eq!(results(&folder)["steps"][0]["consumed"], 100);
+    await_deleted(&broker, &results(&folder));
+}
+
+#[test]
+fn mistakes_get_clear_errors() {
+    let (broker, folder) = (Broker::shared(), TempDir::new().unwrap());
+    fs::write(folder.path().join("bad.properties"), "security.protocol=TLS").unwrap();
+    for (line, message) in [
+        ("--rate 0", "expected records per second"),
+        ("--rate 5,5", "lists 5 twice"),
+        ("--duration NaN", "expected seconds"),
+        ("--record-size 15", "--record-size"),
+        ("--bootstrap-server nowhere", "expected HOST:PORT"),
+        ("--html missing/run.html", "cannot write missing/run.html"),
+        ("--command-config missing", "cannot read missing"),
+        ("--command-config bad.properties", "unknown security.protocol \"TLS\""),
+        ("--replication-factor 2", "INVALID_REPLICATION_FACTOR"),
+        ("--topic a/b", "INVALID_TOPIC"),
+        ("--topic bench-kept --topic-config max.message.bytes=100", "MESSAGE_TOO_LARGE"),
+        ("--topic bench-kept --partitions 5", "exists with 12 partitions"),
+    ] {
+        against(broker, &folder, line).finish().fails().says(message);
+    }
+    assert!(!folder.path().join("run.json").exists());
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (silent, closed) = (silent.local_addr().unwrap(), free_port());
+    let line = format!("--bootstrap-server {silent},127.0.0.1:{closed} --timeout 0.2");
+    let failed = bench(folder.path(), &line).finish().fails().says("cannot connect to the cluster");
+    failed.says("ApiVersions: timed out").says(&format!(":{closed}: Connection refused"));
+    let report = bench(folder.path(), "report bad.properties --html out.html");
+    report.finish().fails().says("not the output of --json");
+}
+
+/// Handles ApiVersions like a broker that knows only its version 0, and forwards the rest.
+fn serve_as_old_broker(mut client: TcpStream, port: u16) -> io::Result<()> {
+    const VERSIONS: [[u8; 2]; 6] = [[0, 3], [1, 4], [2, 1], [3, 4], [19, 2], [20, 1]];
+    let read_frame = |stream: &mut TcpStream| {
+        let mut length = [0; 4];
+        stream.read_exact(&mut length)?;
+        let mut frame = vec![0; u32::from_be_bytes(length) as usize];
+        stream.read_exact(&mut frame).map(|()| frame)
+    };
+    let framed = |body: &[u8]| [&(body.len() as u32).to_be_bytes(), body].concat();
+    let mut broker = TcpStream::connect(("127.0.0.1", port))?;
+    loop {
+        let request = read_frame(&mut client)?;
+        let ranges = VERSIONS.map(|[api, version]| [0, api, 0, 0, 0, version]);
+        let response = match [request[1], request[3]] {
+            [18, 0] => [&request[4..8], &[0, 0, 0, 0, 0, 6], ranges.as_flattened()].concat(),
+            [18, _] => [&request[4..8], &[0, 35, 0, 0, 0, 0]].concat(),
+            used => {
+                assert!(VERSIONS.contains(&used), "{used:?}");
+                broker.write_all(&framed(&request))?;
+                read_frame(&mut broker)?
+            }
+        };
+        client.write_all(&framed(&response))?;
+    }
+}
+
+fn against(broker: &Broker, folder: &TempDir, line: &str) -> Running {
+    bench(folder.path(), &format!("--bootstrap-server {} --json run.json {line}", broker.address()))
+}
+
+/// Merges the progress into standard output, where a test can wait for it.
+fn bench(folder: &Path, line: &str) -> Running {
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"exec "$0" bench "$@" 2>&1"#]).arg(corelane());
+    Running::start(command.args(line.split_whitespace()).current_dir(folder))
+}
+
+fn read(folder: &TempDir, file: &str) -> String {
+    fs::read_to_string(folder.path().join(file)).expect("an output file")
+}
+
+fn results(folder: &TempDir) -> Value {
+    serde_json::from_str(&read(folder, "run.json")).expect("JSON")
+}
+
+fn latency(run: &Value, kind: &str, figure: &str) -> f64 {
+    run["steps"][0][kind][figure].as_f64().expect("a latency")
+}
+
+fn await_deleted(broker: &Broker, run: &Value) {
+    let topic = run["target"]["topic"].as_str().expect("a topic");
+    let mut client = Client::new(broker.port());
+    await_that("the topic is deleted", || client.topic_error(topic) == Some(UNKNOWN_TOPIC));
+}
