@@ -80,6 +80,15 @@ impl FromValue for Option<String> {
     }
 }
 
+impl FromValue for Vec<String> {
+    fn from_value(value: &Value) -> Option<Self> {
+        match value {
+            Value::List(items) => Some(items.clone()),
+            _ => None,
+        }
+    }
+}
+
 impl FromValue for CountOrAuto {
     fn from_value(value: &Value) -> Option<Self> {
         match value {
@@ -153,6 +162,20 @@ simple_settings! {
     group_max_session_timeout_ms: i32 = "group.max.session.timeout.ms",
     group_initial_rebalance_delay_ms: i32 = "group.initial.rebalance.delay.ms",
     group_max_size: i32 = "group.max.size",
+    group_consumer_session_timeout_ms: i32 = "group.consumer.session.timeout.ms",
+    group_consumer_min_session_timeout_ms: i32 = "group.consumer.min.session.timeout.ms",
+    group_consumer_max_session_timeout_ms: i32 = "group.consumer.max.session.timeout.ms",
+    group_consumer_heartbeat_interval_ms: i32 = "group.consumer.heartbeat.interval.ms",
+    group_consumer_min_heartbeat_interval_ms: i32 = "group.consumer.min.heartbeat.interval.ms",
+    group_consumer_max_heartbeat_interval_ms: i32 = "group.consumer.max.heartbeat.interval.ms",
+    group_consumer_assignment_interval_ms: i32 = "group.consumer.assignment.interval.ms",
+    group_consumer_min_assignment_interval_ms: i32 = "group.consumer.min.assignment.interval.ms",
+    group_consumer_max_assignment_interval_ms: i32 = "group.consumer.max.assignment.interval.ms",
+    group_consumer_max_size: i32 = "group.consumer.max.size",
+    group_consumer_regex_refresh_interval_ms: i32 = "group.consumer.regex.refresh.interval.ms",
+    group_consumer_assignors: Vec<String> = "group.consumer.assignors",
+    group_consumer_migration_policy: Option<String> = "group.consumer.migration.policy",
+    group_coordinator_rebalance_protocols: Vec<String> = "group.coordinator.rebalance.protocols",
     offset_metadata_max_bytes: i32 = "offset.metadata.max.bytes",
     offsets_retention_minutes: i32 = "offsets.retention.minutes",
     offsets_commit_timeout_ms: i32 = "offsets.commit.timeout.ms",

@@ -9,13 +9,14 @@ use protocol::{
     ErrorCode, ListGroupsRequest, ListGroupsResponse, Str, static_str,
 };
 
-use crate::group::{Group, GroupState, Member};
-use crate::machine::{GroupCoordinator, GroupTurn, own};
-use crate::message::deleted;
+use crate::consumer::group::STATES;
+use crate::group::{CONSUMER_PROTOCOL, Group, GroupState, Member};
+use crate::machine::{GroupCoordinator, GroupTurn};
+use crate::message::{deleted, own};
 use crate::record::group_tombstone;
 
-/// The only supported group type.
 const CLASSIC: &str = "classic";
+const CONSUMER: &str = "consumer";
 /// The state reported for an unknown group.
 const DEAD: &str = "Dead";
 /// From this version on, an unknown group is an error.
@@ -24,14 +25,24 @@ const VERSION_NOT_FOUND: i16 = 6;
 impl GroupCoordinator {
     /// Lists the groups that match the filters. An empty filter matches all.
     pub(crate) fn list(&self, request: &ListGroupsRequest) -> ListGroupsResponse {
-        let states = listed_states(request);
-        let groups = self.visible.groups(&self.groups);
-        let groups = groups.filter(|(_, group)| states.contains(&self.visible.state(group)));
-        let groups = groups.map(|(id, group)| ListedGroup {
+        let classic = self.visible.groups(&self.groups).map(|(id, group)| {
+            let protocol_type = group.protocol_type.clone().unwrap_or_default();
+            (id, CLASSIC, self.visible.state(group).name(), protocol_type)
+        });
+        let consumer = self
+            .consumers
+            .committed()
+            .iter()
+            .map(|(id, group)| (id, CONSUMER, group.state(), static_str(CONSUMER_PROTOCOL)));
+        let filters = reduce_list_filters(request);
+        let groups = classic
+            .chain(consumer)
+            .filter(|(_, kind, state, _)| has_type(&filters, kind) && has_state(&filters, state));
+        let groups = groups.map(|(id, kind, state, protocol_type)| ListedGroup {
             group_id: id.clone(),
-            protocol_type: group.protocol_type.clone().unwrap_or_default(),
-            group_state: static_str(self.visible.state(group).name()),
-            group_type: static_str(CLASSIC),
+            protocol_type,
+            group_state: static_str(state),
+            group_type: static_str(kind),
             ..Default::default()
         });
         ListGroupsResponse { groups: groups.collect(), ..Default::default() }
@@ -56,8 +67,11 @@ impl GroupCoordinator {
         if version < VERSION_NOT_FOUND {
             return missing;
         }
-        let why =
-            if self.unserved.has(id) { "uses an unsupported protocol" } else { "does not exist" };
+        let why = match self.consumers.committed().get(id) {
+            Some(_) => "is a consumer group; use ConsumerGroupDescribe",
+            None if self.unserved.has(id) => "uses an unsupported protocol",
+            None => "does not exist",
+        };
         DescribedGroup {
             error_code: ErrorCode::GROUP_ID_NOT_FOUND,
             error_message: Some(Str::from(format!("group '{id}' {why}"))),
@@ -80,14 +94,22 @@ impl GroupCoordinator {
         DeleteGroupsResponse { results, ..Default::default() }
     }
 
-    fn delete_one(&mut self, turn: &mut GroupTurn<'_>, id: &Str) -> Result<(), ErrorCode> {
-        let group = self.groups.get(id).ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;
-        if group.state != GroupState::Empty {
+    pub(crate) fn delete_one(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        id: &Str,
+    ) -> Result<(), ErrorCode> {
+        let is_empty = self.groups.get(id).map(|group| group.state == GroupState::Empty);
+        let is_empty = is_empty.or_else(|| Some(self.consumers.get(id)?.is_empty()));
+        if !is_empty.ok_or(ErrorCode::GROUP_ID_NOT_FOUND)? {
             return Err(ErrorCode::NON_EMPTY_GROUP);
         }
         let id = &own(id);
         for topic_partition in self.offsets.partitions(id) {
             self.remove_offset(turn, id, &topic_partition);
+        }
+        if self.consumers.get(id).is_some() {
+            return self.delete_consumer_group(turn, id, None);
         }
         turn.write(&[group_tombstone(id)]).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
         self.drop_group(turn, id);
@@ -97,22 +119,25 @@ impl GroupCoordinator {
 
 /// An equivalent request with short filters, which is cheap to copy for every coordinator.
 pub fn reduce_list_filters(request: &ListGroupsRequest) -> ListGroupsRequest {
-    let names = listed_states(request).into_iter().map(GroupState::name);
-    // No listed group is dead. That entry keeps the filter from being empty, which matches all.
-    let states_filter = names.chain([DEAD]).map(static_str).collect();
-    ListGroupsRequest { states_filter, ..Default::default() }
+    let states = GroupState::ALL.map(GroupState::name).into_iter().chain(STATES);
+    let states = BTreeSet::from_iter(states).into_iter().filter(|state| has_state(request, state));
+    let types = [CLASSIC, CONSUMER].into_iter().filter(|kind| has_type(request, kind));
+    // No listed group is dead. That entry keeps a filter from being empty, which matches all.
+    ListGroupsRequest {
+        states_filter: states.chain([DEAD]).map(static_str).collect(),
+        types_filter: types.chain([DEAD]).map(static_str).collect(),
+        ..Default::default()
+    }
 }
 
-/// The states in which a group passes both filters.
-fn listed_states(request: &ListGroupsRequest) -> Vec<GroupState> {
-    let (types, states) = (&request.types_filter, &request.states_filter);
-    if !types.is_empty() && !types.iter().any(|name| name.eq_ignore_ascii_case(CLASSIC)) {
-        return Vec::new();
-    }
-    let is_named = |state: &GroupState| {
-        states.iter().any(|name| name.trim().eq_ignore_ascii_case(state.name()))
-    };
-    GroupState::ALL.into_iter().filter(|state| states.is_empty() || is_named(state)).collect()
+fn has_type(request: &ListGroupsRequest, kind: &str) -> bool {
+    let filter = &request.types_filter;
+    filter.is_empty() || filter.iter().any(|name| name.eq_ignore_ascii_case(kind))
+}
+
+fn has_state(request: &ListGroupsRequest, state: &str) -> bool {
+    let filter = &request.states_filter;
+    filter.is_empty() || filter.iter().any(|name| name.trim().eq_ignore_ascii_case(state))
 }
 
 /// Member metadata and assignments are included only for a stable group.

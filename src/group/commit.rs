@@ -13,16 +13,17 @@ use protocol::{
     OffsetDeleteResponse, Str,
 };
 
+use crate::consumer::group::ConsumerGroup;
 use crate::group::{Group, GroupState};
-use crate::machine::{GroupCoordinator, GroupTurn, own};
-use crate::message::{OffsetTransaction, committed as partition_result};
+use crate::machine::{GroupCoordinator, GroupTurn};
+use crate::message::{OffsetTransaction, committed as partition_result, own};
 use crate::offsets::{OffsetAndMetadata, TopicPartition};
 use crate::record::{offset_commit, offset_tombstone};
 
 /// From this version on topics are named by their ids.
 pub(crate) const VERSION_TOPIC_IDS: i16 = 10;
-/// From this version on, an unknown group has its own error code.
-const VERSION_GROUP_NOT_FOUND: i16 = 9;
+/// From this version on, an unknown group and a stale member epoch have their own error codes.
+const VERSION_MEMBER_EPOCHS: i16 = 9;
 /// The TxnOffsetCommit version that has both of the above.
 const TXN_VERSION_TOPIC_IDS: i16 = 6;
 
@@ -30,7 +31,7 @@ const TXN_VERSION_TOPIC_IDS: i16 = 6;
 #[derive(Clone, Copy)]
 struct CommitOptions {
     uses_topic_ids: bool,
-    reports_unknown_group: bool,
+    knows_member_epochs: bool,
     producer: Option<TransactionalProducer>,
     verified: Result<(), ErrorCode>,
 }
@@ -52,7 +53,7 @@ impl GroupCoordinator {
     ) -> OffsetCommitResponse {
         let options = CommitOptions {
             uses_topic_ids: version >= VERSION_TOPIC_IDS,
-            reports_unknown_group: version >= VERSION_GROUP_NOT_FOUND,
+            knows_member_epochs: version >= VERSION_MEMBER_EPOCHS,
             producer: None,
             verified: Ok(()),
         };
@@ -69,7 +70,7 @@ impl GroupCoordinator {
     ) -> OffsetCommitResponse {
         let options = CommitOptions {
             uses_topic_ids: version >= TXN_VERSION_TOPIC_IDS,
-            reports_unknown_group: version >= TXN_VERSION_TOPIC_IDS,
+            knows_member_epochs: version >= TXN_VERSION_TOPIC_IDS,
             producer: Some(TransactionalProducer {
                 id: transaction.producer_id,
                 epoch: transaction.producer_epoch,
@@ -90,7 +91,10 @@ impl GroupCoordinator {
             -1 => None,
             retention_ms => Some(turn.now.wall_ms.saturating_add(retention_ms)),
         };
-        let allowed = options.verified.and_then(|()| self.may_commit(request, options));
+        let allowed = options.verified.and_then(|()| match self.consumers.get(&request.group_id) {
+            Some(group) => check_member_epoch(group, turn.metadata, request, options),
+            None => self.may_commit(request, options),
+        });
         let mut topics = Vec::new();
         let mut accepted = Vec::new();
         for requested in &request.topics {
@@ -174,7 +178,7 @@ impl GroupCoordinator {
         if kept.is_empty() {
             return;
         }
-        if !self.groups.contains_key(&group_id) {
+        if !self.groups.contains_key(&group_id) && self.consumers.get(&group_id).is_none() {
             self.groups.insert(group_id.clone(), Group::new(Some(turn.now.wall_ms)));
             self.visible.group_created(turn.position(), group_id.clone());
         }
@@ -197,7 +201,7 @@ impl GroupCoordinator {
                 // A simple consumer. The commit creates the group.
                 ..0 if !is_foreign => Ok(()),
                 ..0 => Err(ErrorCode::UNKNOWN_MEMBER_ID),
-                _ if options.reports_unknown_group => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+                _ if options.knows_member_epochs => Err(ErrorCode::GROUP_ID_NOT_FOUND),
                 _ => Err(ErrorCode::ILLEGAL_GENERATION),
             };
         };
@@ -242,11 +246,9 @@ impl GroupCoordinator {
         let group_id = own(&request.group_id);
         let mut topics = Vec::new();
         for requested in &request.topics {
-            let error = match self.groups.get(&group_id) {
-                _ if !exists(&requested.name) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-                Some(group) if group.is_subscribed_to(&requested.name) => {
-                    ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC
-                }
+            let error = match &requested.name {
+                name if !exists(name) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                name if self.is_subscribed(&group_id, name) => ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC,
                 _ => ErrorCode::NONE,
             };
             let mut partitions = Vec::new();
@@ -267,7 +269,15 @@ impl GroupCoordinator {
         Ok(OffsetDeleteResponse { topics, ..Default::default() })
     }
 
+    pub(crate) fn is_subscribed(&self, group_id: &str, topic: &str) -> bool {
+        self.groups.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
+            || self.consumers.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
+    }
+
     fn may_delete_offsets(&self, group_id: &str) -> Result<(), ErrorCode> {
+        if self.consumers.get(group_id).is_some() {
+            return Ok(());
+        }
         let group = self.groups.get(group_id).ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;
         if group.state != GroupState::Empty && !group.uses_consumer_protocol() {
             return Err(ErrorCode::NON_EMPTY_GROUP);
@@ -292,6 +302,40 @@ impl GroupCoordinator {
                 "offset tombstone exceeds the batch size limit"),
         }
     }
+}
+
+/// Validates a commit to a consumer group. An older epoch is accepted for partitions that the
+/// member has owned ever since (KIP-1251), so a rebalance does not fail the commits in flight.
+fn check_member_epoch(
+    group: &ConsumerGroup,
+    image: &Image,
+    request: &OffsetCommitRequest,
+    options: CommitOptions,
+) -> Result<(), ErrorCode> {
+    let (epoch, is_transactional) =
+        (request.generation_id_or_member_epoch, options.producer.is_some());
+    let is_anonymous =
+        epoch == -1 && request.member_id.is_empty() && request.group_instance_id.is_none();
+    if epoch < 0 && group.is_empty() || is_transactional && is_anonymous {
+        return Ok(());
+    }
+    let member = group.roster().identify(&request.member_id, None)?;
+    let stale = match member.details.classic {
+        None if options.knows_member_epochs => ErrorCode::STALE_MEMBER_EPOCH,
+        None if !is_transactional => return Err(ErrorCode::UNSUPPORTED_VERSION),
+        _ => ErrorCode::ILLEGAL_GENERATION,
+    };
+    let current = &member.assignment;
+    let was_owned = |requested: &OffsetCommitRequestTopic| {
+        let Ok(topic) = find_topic(image, options.uses_topic_ids, requested) else { return true };
+        let existing = requested.partitions.iter().filter(|it| check_partition(topic, it).is_ok());
+        existing
+            .map(|it| current.owned_since(&(topic.id, it.partition_index)))
+            .all(|since| since.is_some_and(|since| since <= epoch))
+    };
+    let is_valid =
+        epoch == current.epoch || epoch < current.epoch && request.topics.iter().all(was_owned);
+    if is_valid { Ok(()) } else { Err(stale) }
 }
 
 fn find_topic<'a>(

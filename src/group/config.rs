@@ -3,6 +3,8 @@
 use base::Duration;
 use coordinator::WriteConfig;
 
+use crate::consumer::config::ConsumerConfig;
+
 /// Group coordinator settings. `Default` gives Kafka's defaults.
 #[derive(Clone, Debug)]
 pub struct GroupConfig {
@@ -20,6 +22,8 @@ pub struct GroupConfig {
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`.
     pub retention_check_interval_ms: i64,
+    /// `group.consumer.*`.
+    pub consumer: ConsumerConfig,
     /// How batches are written to `__consumer_offsets`.
     pub write: WriteConfig,
 }
@@ -34,6 +38,7 @@ impl Default for GroupConfig {
             offset_metadata_units_max: 4_096,
             offsets_retention_ms: 7 * 24 * 3_600_000,
             retention_check_interval_ms: 600_000,
+            consumer: ConsumerConfig::default(),
             write: WriteConfig::default(),
         }
     }

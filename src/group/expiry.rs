@@ -8,7 +8,6 @@ use protocol::Str;
 use crate::group::{Group, GroupState};
 use crate::machine::{GroupCoordinator, GroupTurn};
 use crate::offsets::{OffsetAndMetadata, TopicPartition};
-use crate::record::group_tombstone;
 
 /// Since when an offset of a group counts as unused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,30 +23,28 @@ enum UnusedSince {
 impl GroupCoordinator {
     /// Removes expired offsets and groups.
     pub(crate) fn expire(&mut self, turn: &mut GroupTurn<'_>) {
-        let ids: Vec<Str> = self.groups.keys().cloned().collect();
+        let ids: Vec<Str> =
+            self.groups.keys().chain(self.consumers.latest().keys()).cloned().collect();
         for id in ids {
             let (expired, all) = self.expired_of(&id, turn.now.wall_ms);
             for topic_partition in &expired {
                 self.remove_offset(turn, &id, topic_partition);
             }
-            let is_empty = self.group_mut(&id).state == GroupState::Empty;
-            if all && is_empty && turn.write(&[group_tombstone(&id)]).is_ok() {
+            if all && self.delete_one(turn, &id).is_ok() {
                 tracing::info!(group = ?id, "deleted empty group with no offsets");
-                self.drop_group(turn, &id);
             }
         }
     }
 
     /// The expired offsets of a group, and whether they are all that it has.
     fn expired_of(&self, id: &Str, now_ms: i64) -> (Vec<TopicPartition>, bool) {
-        let no_group = || unreachable!("the group exists");
-        let group = self.groups.get(id).unwrap_or_else(no_group);
         let Some(offsets) = self.offsets.of(id) else {
             return (Vec::new(), self.offsets.pending_of(id).next().is_none());
         };
-        let since = unused_since(group);
+        // A consumer group does not record when it became empty.
+        let since = self.groups.get(id).map_or(UnusedSince::Commit, unused_since);
         let is_expired = |(topic_partition, committed): &(&TopicPartition, &OffsetAndMetadata)| {
-            !group.is_subscribed_to(&topic_partition.0)
+            !self.is_subscribed(id, &topic_partition.0)
                 && self.is_expired(committed, since, now_ms)
                 && !self.offsets.is_unstable(id, topic_partition)
         };

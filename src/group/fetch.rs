@@ -9,8 +9,8 @@ use protocol::offset_fetch_response::{
 use protocol::{ErrorCode, Str};
 
 use crate::commit::VERSION_TOPIC_IDS;
-use crate::machine::{GroupCoordinator, own};
-use crate::message::no_offset;
+use crate::machine::GroupCoordinator;
+use crate::message::{no_offset, own};
 use crate::offsets::{OffsetAndMetadata, Offsets, VisibleOffsets};
 
 /// One group's part of a request.
@@ -24,6 +24,19 @@ struct Fetch<'a> {
 }
 
 impl GroupCoordinator {
+    /// Validates the member epoch, which only members of consumer groups send.
+    pub(crate) fn may_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
+        let group = self.consumers.committed().get(&request.group_id);
+        let is_member = request.member_id.is_some() || request.member_epoch >= 0;
+        let Some(group) = group.filter(|_| is_member) else { return Ok(()) };
+        let member = group.roster().identify(request.member_id.as_deref().unwrap_or(""), None)?;
+        match member.details.classic {
+            _ if member.assignment.epoch == request.member_epoch => Ok(()),
+            Some(_) => Err(ErrorCode::ILLEGAL_GENERATION),
+            None => Err(ErrorCode::STALE_MEMBER_EPOCH),
+        }
+    }
+
     /// The committed offsets of a group. A missing offset or group gives −1 and no error.
     pub(crate) fn fetch(
         &self,

@@ -9,7 +9,7 @@ use protocol::join_group_response::JoinGroupResponseMember;
 use protocol::{ConsumerProtocolSubscription, ErrorCode, Message, Reader, Str};
 
 /// The protocol type of consumers, whose subscriptions the coordinator can parse.
-const CONSUMER_PROTOCOL: &str = "consumer";
+pub(crate) const CONSUMER_PROTOCOL: &str = "consumer";
 
 /// The state of a group. There is no Dead state, because a deleted group is removed.
 ///

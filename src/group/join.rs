@@ -8,9 +8,10 @@ use protocol::{ErrorCode, JoinGroupRequest, JoinGroupResponse, Str};
 
 use crate::config::GroupConfig;
 use crate::group::{Group, GroupState, Member};
-use crate::machine::{GroupCoordinator, GroupTurn, own};
+use crate::machine::{GroupCoordinator, GroupTurn, context};
 use crate::message::{
-    GroupCall, GroupReply, GroupRequest, join_error, protocol_name_for, sync_error,
+    GroupCall, GroupReply, GroupRequest, JOIN_VERSION_ID_REQUIRED, join_error, own,
+    protocol_name_for, sync_error,
 };
 use crate::reason::Reason;
 use crate::record::{STRING_BYTES_MAX, group_metadata, new_group_metadata};
@@ -19,8 +20,6 @@ use crate::record::{STRING_BYTES_MAX, group_metadata, new_group_metadata};
 pub(crate) const NEW_MEMBER_TIMEOUT_MS: i32 = 300_000;
 /// The suffix of a member id: a dash and a UUID.
 const ID_SUFFIX_BYTES: usize = 37;
-/// From this version on a member has to join with an id that it was given.
-const VERSION_ID_REQUIRED: i16 = 4;
 /// From this version on a leader can be told that its assignment is not needed.
 const VERSION_SKIP_ASSIGNMENT: i16 = 9;
 
@@ -62,6 +61,30 @@ impl GroupCoordinator {
             return join.error(turn, Str::new(), ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
         let group_id = join.group_id.clone();
+        if let Some(group) = self.consumers.get(&group_id) {
+            let Join { version, member_id, protocol_type, as_member, .. } = &join;
+            if !group.is_empty() {
+                let cx = context(turn, &group_id);
+                let joined = self.join_consumer_group(
+                    turn,
+                    cx,
+                    *version,
+                    member_id,
+                    protocol_type,
+                    as_member,
+                );
+                let response = joined.unwrap_or_else(|error| join_error(member_id.clone(), error));
+                return turn.respond(ticket, GroupReply::Join(response));
+            }
+            if protocol_type.is_empty() || as_member.protocols.is_empty() {
+                return join.error(turn, member_id.clone(), ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+            }
+            if member_id.is_empty()
+                && let Err(error) = self.downgrade_empty(turn, &group_id)
+            {
+                return join.error(turn, Str::new(), error);
+            }
+        }
         let is_new = !self.groups.contains_key(&group_id);
         if is_new {
             if !join.member_id.is_empty() {
@@ -121,7 +144,7 @@ impl GroupCoordinator {
                 None => self.add_member(turn, join, id),
             };
         }
-        if join.version < VERSION_ID_REQUIRED {
+        if join.version < JOIN_VERSION_ID_REQUIRED {
             return self.add_member(turn, join, id);
         }
         let timeout_ms = join.as_member.session_timeout_ms;

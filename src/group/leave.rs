@@ -1,12 +1,15 @@
 //! LeaveGroup.
 
+use std::collections::BTreeSet;
+
 use protocol::leave_group_request::MemberIdentity;
 use protocol::leave_group_response::MemberResponse;
 use protocol::{ErrorCode, LeaveGroupRequest, LeaveGroupResponse, Str};
 
+use crate::consumer::classic;
 use crate::group::GroupState;
-use crate::machine::{GroupCoordinator, GroupTurn, own};
-use crate::message::LEAVE_VERSION_MEMBERS;
+use crate::machine::{GroupCoordinator, GroupTurn, context};
+use crate::message::{LEAVE_VERSION_MEMBERS, own};
 use crate::reason::Reason;
 
 impl GroupCoordinator {
@@ -17,16 +20,20 @@ impl GroupCoordinator {
         version: i16,
         request: &LeaveGroupRequest,
     ) -> Result<LeaveGroupResponse, ErrorCode> {
-        if !self.groups.contains_key(&request.group_id) {
+        let is_classic = self.groups.contains_key(&request.group_id);
+        if !is_classic && self.consumers.get(&request.group_id).is_none() {
             return Err(ErrorCode::UNKNOWN_MEMBER_ID);
         }
         let id = own(&request.group_id);
         let single =
             [MemberIdentity { member_id: request.member_id.clone(), ..Default::default() }];
         let leaving = if version < LEAVE_VERSION_MEMBERS { &single[..] } else { &request.members };
-        let mut members = Vec::new();
+        let (mut members, mut removed) = (Vec::new(), BTreeSet::new());
         for member in leaving {
-            let outcome = self.remove_one(turn, &id, member);
+            let outcome = match self.consumers.get(&id) {
+                Some(group) => classic::leaving(group, member).map(|id| removed.extend([id])),
+                None => self.remove_one(turn, &id, member),
+            };
             members.push(MemberResponse {
                 member_id: member.member_id.clone(),
                 group_instance_id: member.group_instance_id.clone(),
@@ -34,7 +41,9 @@ impl GroupCoordinator {
                 ..Default::default()
             });
         }
-        if let Some((first, _)) =
+        if !is_classic {
+            self.remove_consumer_members(turn, context(turn, &id), &removed, "member left")?;
+        } else if let Some((first, _)) =
             leaving.iter().zip(&members).find(|(_, it)| !it.error_code.is_error())
         {
             match self.group_mut(&id).state {

@@ -1,23 +1,27 @@
-//! Groups and committed offsets: the classic group protocol, as records in `__consumer_offsets`.
+//! Groups and committed offsets: classic and consumer groups, as records in `__consumer_offsets`.
 //!
 //! [`GroupCoordinator`] is the state machine for one partition of that topic (Kafka's
 //! `GroupMetadataManager`, `ClassicGroup` and `OffsetMetadataManager`). [`coordinator_partition`]
 //! maps a group to its partition.
 //!
-//! Depends on `base`, `protocol`, `metadata` and `coordinator`. Deliberately absent: authorization
-//! and the other group types (consumer, share, streams). Their records stay untouched, and classic
-//! members cannot use their group ids.
+//! Depends on `base`, `protocol`, `metadata`, `acl` and `coordinator`. Deliberately absent: the
+//! authorization of requests, and share and streams groups. Their records stay untouched, and other
+//! groups cannot use their ids.
 
 mod admin;
+mod assignor;
 mod commit;
 mod config;
+mod consumer;
 mod expiry;
 mod fetch;
 mod group;
 mod join;
 mod leave;
 mod machine;
+mod membership;
 mod message;
+mod migration;
 mod offsets;
 mod placement;
 mod reason;
@@ -28,7 +32,9 @@ mod unserved;
 mod visible;
 
 pub use admin::reduce_list_filters;
+pub use assignor::Assignor;
 pub use config::GroupConfig;
+pub use consumer::config::{ConsumerConfig, Overridable};
 pub use machine::GroupCoordinator;
 pub use message::{GroupCall, GroupReply, GroupRequest, OffsetTransaction};
 pub use placement::{by_partition, coordinator_partition, join_offset_fetch, split_offset_fetch};

@@ -1,6 +1,6 @@
 //! The state machine for one partition of `__consumer_offsets`: replay and request dispatch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
 use base::{Instant, Random, TimerId, Timers, Token};
@@ -12,6 +12,8 @@ use protocol::{
 };
 
 use crate::config::{GroupConfig, millis};
+use crate::consumer::manager::{ConsumerGroups, Context};
+use crate::consumer::{self, describe::describe};
 use crate::group::{Group, GroupState, Member};
 use crate::message::{GroupCall, GroupReply, GroupRequest, heartbeat, join_error, sync_error};
 use crate::offsets::{OffsetAndMetadata, Offsets, TopicPartition};
@@ -42,7 +44,9 @@ pub(crate) enum Timer {
 pub struct GroupCoordinator {
     pub(crate) config: GroupConfig,
     pub(crate) random: Random,
+    /// The classic groups. An id belongs to at most one group of any type.
     pub(crate) groups: BTreeMap<Str, Group>,
+    pub(crate) consumers: ConsumerGroups,
     /// Groups of unsupported types.
     pub(crate) unserved: Unserved,
     pub(crate) offsets: Offsets,
@@ -54,6 +58,7 @@ impl GroupCoordinator {
     /// An empty coordinator. `random` generates member ids.
     pub fn new(config: GroupConfig, random: Random) -> Self {
         Self {
+            consumers: ConsumerGroups::new(config.consumer.clone()),
             config,
             random,
             groups: BTreeMap::new(),
@@ -102,6 +107,12 @@ impl GroupCoordinator {
         }
     }
 
+    /// Restarts the session timers of all members.
+    pub(crate) fn renew_sessions(&mut self, now: Instant, id: &Str) {
+        let members: Vec<Str> = self.group_mut(id).members().keys().cloned().collect();
+        members.iter().for_each(|member| self.renew_session(now, id, member));
+    }
+
     pub(crate) fn cancel(&mut self, timer: Option<TimerId>) {
         if let Some(timer) = timer {
             self.timers.cancel(timer);
@@ -132,25 +143,25 @@ impl GroupCoordinator {
         }
     }
 
-    /// Removes an empty group whose tombstone has been written.
+    /// Removes a classic group whose tombstone has been written.
     pub(crate) fn drop_group(&mut self, turn: &mut GroupTurn<'_>, id: &Str) {
-        if let Some(group) = self.evict(turn, id) {
+        if let Some(group) = self.evict(turn, id, ErrorCode::REBALANCE_IN_PROGRESS) {
             self.visible.group_deleted(turn.position(), id.clone(), group);
         }
     }
 
     /// Takes a group out of memory, cancels its timers and fails its members' pending requests.
-    fn evict(&mut self, turn: &mut GroupTurn<'_>, id: &str) -> Option<Group> {
+    fn evict(&mut self, turn: &mut GroupTurn<'_>, id: &str, error: ErrorCode) -> Option<Group> {
         let mut group = self.groups.remove(id)?;
-        let error = ErrorCode::NOT_COORDINATOR;
-        for (member_id, member) in group.members() {
-            if let Some((ticket, _)) = member.awaiting_join {
+        for member_id in group.members().keys().cloned().collect::<Vec<_>>() {
+            if let Some((ticket, _)) = group.take_join(&member_id) {
                 turn.respond_now(ticket, GroupReply::Join(join_error(member_id.clone(), error)));
             }
-            if let Some(ticket) = member.awaiting_sync {
+            let Some(member) = group.member_mut(&member_id) else { continue };
+            if let Some(ticket) = member.awaiting_sync.take() {
                 turn.respond_now(ticket, GroupReply::Sync(sync_error(error)));
             }
-            self.cancel(member.session_timer);
+            self.cancel(member.session_timer.take());
         }
         for timer in std::mem::take(&mut group.pending).into_values() {
             self.timers.cancel(timer);
@@ -171,7 +182,7 @@ impl GroupCoordinator {
             self.visible.uncommitted_offset_loaded(group.clone());
         }
         let Some(value) = value else { return self.offsets.remove(None, (group, topic_partition)) };
-        if !self.unserved.has(&group) {
+        if !self.unserved.has(&group) && self.consumers.get(&group).is_none() {
             self.groups.entry(group.clone()).or_insert_with(|| Group::new(None));
         }
         let committed = OffsetAndMetadata {
@@ -305,9 +316,6 @@ impl StateMachine for GroupCoordinator {
                 self.replay_offset(record, key.group, (key.topic, key.partition), value);
             }
             GroupRecord::GroupMetadata(key, value) => self.replay_group(key.group, value),
-            GroupRecord::ConsumerGroupMetadata(key, value) => {
-                self.replay_foreign(key.group_id, "consumer", value.is_some());
-            }
             GroupRecord::ShareGroupMetadata(key, value) => {
                 self.replay_foreign(key.group_id, "share", value.is_some());
             }
@@ -315,7 +323,15 @@ impl StateMachine for GroupCoordinator {
                 self.replay_foreign(key.group_id, "streams", value.is_some());
             }
             // Other records of unsupported group types, and unknown records, are ignored.
-            _ => {}
+            other => {
+                if let Some((id, change)) = consumer::record::decode(other) {
+                    self.consumers.replay(&id, &change);
+                    if value.is_some() {
+                        // Compaction can leave offsets first, which imply a classic group.
+                        self.groups.remove(&id);
+                    }
+                }
+            }
         }
         Ok(())
     }
@@ -329,13 +345,11 @@ impl StateMachine for GroupCoordinator {
 
     fn on_loaded(&mut self, turn: &mut GroupTurn<'_>) {
         self.visible.loaded(turn.position());
+        self.consumers.on_loaded(turn.now, turn.metadata);
         let ids: Vec<Str> = self.groups.keys().cloned().collect();
         for id in ids {
-            let members: Vec<Str> = self.group_mut(&id).members().keys().cloned().collect();
-            for member in &members {
-                self.renew_session(turn.now.mono, &id, member);
-            }
-            if members.len() > self.config.group_size_max {
+            self.renew_sessions(turn.now.mono, &id);
+            if self.group_mut(&id).members().len() > self.config.group_size_max {
                 self.prepare_rebalance(turn, &id, Reason::new("group exceeds group.max.size"));
             }
         }
@@ -352,20 +366,32 @@ impl StateMachine for GroupCoordinator {
 
     fn on_metadata_update(&mut self, turn: &mut GroupTurn<'_>, previous: &Image) {
         self.remove_deleted_topics(turn, previous);
+        self.consumers.on_metadata_update(turn.now.mono, turn.metadata, previous);
     }
 
     fn on_commit(&mut self, _: &mut GroupTurn<'_>, position: Position) {
         self.visible.commit(position);
         self.offsets.commit(position);
+        self.consumers.on_commit(position);
     }
 
-    /// Membership is not rolled back, because members have seen it. A group that lost its
+    /// Classic membership is not rolled back, because members have seen it. A group that lost its
     /// assignment rebalances, which writes a new record.
     fn rollback(&mut self, turn: &mut GroupTurn<'_>, position: Position) {
         self.offsets.rollback(position);
+        self.consumers.rollback(turn.now, turn.metadata, position);
+        let mut restored = BTreeSet::new();
         while let Some((id, previous)) = self.visible.undo_after(position) {
-            self.evict(turn, &id);
-            self.groups.extend(previous.map(|group| (id, group)));
+            self.evict(turn, &id, ErrorCode::NOT_COORDINATOR);
+            self.groups.extend(previous.map(|group| (id.clone(), group)));
+            restored.insert(id);
+        }
+        for id in restored {
+            let Some(state) = self.groups.get(&id).map(|group| group.state) else { continue };
+            self.renew_sessions(turn.now.mono, &id);
+            if !matches!(state, GroupState::Empty | GroupState::Stable) {
+                self.prepare_rebalance(turn, &id, Reason::new("conversion could not be written"));
+            }
         }
         let unassigned = self.groups.iter().filter(|(_, group)| group.assigned_at > position);
         for id in unassigned.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
@@ -391,7 +417,7 @@ impl StateMachine for GroupCoordinator {
             GroupRequest::Sync(request) => return self.sync(turn, request, ticket),
             // As in Kafka, the session is renewed at once but the response waits for earlier
             // writes: a coordinator that cannot commit must not tell members that all is well.
-            GroupRequest::Heartbeat(request) => match self.heartbeat(turn.now.mono, request) {
+            GroupRequest::Heartbeat(request) => match self.heartbeat(turn, request) {
                 Ok(()) => GroupReply::Heartbeat(heartbeat(ErrorCode::NONE)),
                 Err(error) => return turn.respond_now(ticket, call.refuse(error)),
             },
@@ -408,6 +434,9 @@ impl StateMachine for GroupCoordinator {
             GroupRequest::Fetch { group, .. } if self.visible.is_in_doubt(&group.group_id) => {
                 call.failure_response(CoordinatorError::Loading)
             }
+            GroupRequest::Fetch { group, .. } if let Err(error) = self.may_fetch(group) => {
+                call.refuse(error)
+            }
             GroupRequest::Fetch { group, require_stable } => {
                 GroupReply::Fetch(self.fetch(image, version, group, *require_stable))
             }
@@ -422,6 +451,14 @@ impl StateMachine for GroupCoordinator {
                 GroupReply::Describe(self.describe(version, request))
             }
             GroupRequest::Delete(request) => GroupReply::Delete(self.delete(turn, request)),
+            GroupRequest::ConsumerHeartbeat(heartbeat) => {
+                let (request, grants) = &**heartbeat;
+                let response = self.consumer_heartbeat(turn, &call, request, grants);
+                GroupReply::ConsumerHeartbeat(response.unwrap_or_else(Into::into))
+            }
+            GroupRequest::ConsumerDescribe(id) => {
+                GroupReply::ConsumerDescribe(Box::new(describe(&self.consumers, image, id)))
+            }
         };
         if call.request.is_read() {
             turn.respond_now(ticket, response);
@@ -431,18 +468,19 @@ impl StateMachine for GroupCoordinator {
     }
 
     fn next_timer(&self) -> Option<Instant> {
-        self.timers.next_at()
+        Instant::earliest([self.timers.next_at(), self.consumers.next_timer()])
     }
 
     fn on_timer(&mut self, turn: &mut GroupTurn<'_>) {
         while let Some(kind) = self.timers.expired(turn.now.mono) {
             self.on_timeout(turn, kind);
         }
+        self.run_consumer_timers(turn);
     }
 
     fn on_unload(&mut self, turn: &mut GroupTurn<'_>) {
         while let Some(id) = self.groups.keys().next().cloned() {
-            self.evict(turn, &id);
+            self.evict(turn, &id, ErrorCode::NOT_COORDINATOR);
             tracing::debug!(group = ?id, "unloaded group");
         }
     }
@@ -456,7 +494,6 @@ impl StateMachine for GroupCoordinator {
     }
 }
 
-/// Copies a string, so that it does not keep the request's frame alive.
-pub(crate) fn own(text: &Str) -> Str {
-    Str::from(&**text)
+pub(crate) fn context<'a>(turn: &GroupTurn<'a>, id: &'a Str) -> Context<'a> {
+    Context { now: turn.now, image: turn.metadata, id }
 }

@@ -1,7 +1,9 @@
 //! The requests and responses of the group coordinator.
 
+use acl::Grants;
 use base::{ProducerEpoch, ProducerId};
 use coordinator::CoordinatorError;
+use protocol::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
 use protocol::delete_groups_response::DeletableGroupResult;
 use protocol::describe_groups_response::DescribedGroup;
 use protocol::leave_group_response::MemberResponse;
@@ -11,16 +13,19 @@ use protocol::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
 use protocol::{
-    DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
-    ErrorCode, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse,
-    LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest, ListGroupsResponse,
-    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
-    SyncGroupRequest, SyncGroupResponse,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DeleteGroupsRequest,
+    DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, ErrorCode,
+    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+    LeaveGroupResponse, ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest,
+    SyncGroupResponse,
 };
 use protocol::{Str, static_str};
 
 /// From this version on, LeaveGroup names several members, with one result each.
 pub(crate) const LEAVE_VERSION_MEMBERS: i16 = 3;
+/// From this version on a member has to join with an id that it was given.
+pub(crate) const JOIN_VERSION_ID_REQUIRED: i16 = 4;
 
 /// A request with its client's identity.
 #[derive(Clone, Debug)]
@@ -65,6 +70,10 @@ pub enum GroupRequest {
     Describe(DescribeGroupsRequest),
     /// DeleteGroups.
     Delete(DeleteGroupsRequest),
+    /// ConsumerGroupHeartbeat, with the permissions that limit what regular expressions match.
+    ConsumerHeartbeat(Box<(ConsumerGroupHeartbeatRequest, Grants)>),
+    /// One group's part of a ConsumerGroupDescribe.
+    ConsumerDescribe(Str),
 }
 
 /// The transaction in which offsets are committed.
@@ -104,12 +113,19 @@ pub enum GroupReply {
     Describe(DescribeGroupsResponse),
     /// To [`GroupRequest::Delete`].
     Delete(DeleteGroupsResponse),
+    /// To [`GroupRequest::ConsumerHeartbeat`].
+    ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
+    /// To [`GroupRequest::ConsumerDescribe`].
+    ConsumerDescribe(Box<DescribedConsumerGroup>),
 }
 
 impl GroupRequest {
     /// Whether it is served from committed state, without waiting for any write.
     pub(crate) fn is_read(&self) -> bool {
-        matches!(self, Self::Fetch { .. } | Self::List(_) | Self::Describe(_))
+        matches!(
+            self,
+            Self::Fetch { .. } | Self::List(_) | Self::Describe(_) | Self::ConsumerDescribe(_)
+        )
     }
 }
 
@@ -147,6 +163,14 @@ impl GroupCall {
                 let groups = request.groups.iter().map(describe).collect();
                 GroupReply::Describe(DescribeGroupsResponse { groups, ..Default::default() })
             }
+            GroupRequest::ConsumerHeartbeat(_) => consumer_heartbeat_error(error),
+            GroupRequest::ConsumerDescribe(id) => {
+                GroupReply::ConsumerDescribe(Box::new(DescribedConsumerGroup {
+                    group_id: id.clone(),
+                    error_code: error,
+                    ..Default::default()
+                }))
+            }
             GroupRequest::Delete(request) => {
                 let results = request.groups_names.iter();
                 let results = results.map(|group| deleted(group, error)).collect();
@@ -180,6 +204,7 @@ impl GroupReply {
             // A heartbeat may have waited behind another client's rejected batch.
             GroupReply::Heartbeat(_) if is_rejected => self,
             GroupReply::Heartbeat(_) => GroupReply::Heartbeat(heartbeat(error)),
+            GroupReply::ConsumerHeartbeat(_) => consumer_heartbeat_error(error),
             GroupReply::Leave(_) => {
                 GroupReply::Leave(LeaveGroupResponse { error_code: error, ..Default::default() })
             }
@@ -196,7 +221,10 @@ impl GroupReply {
                 error_code: error,
                 ..Default::default()
             }),
-            GroupReply::Fetch(_) | GroupReply::List(_) | GroupReply::Describe(_) => {
+            GroupReply::Fetch(_)
+            | GroupReply::List(_)
+            | GroupReply::Describe(_)
+            | GroupReply::ConsumerDescribe(_) => {
                 unreachable!("a read is never deferred")
             }
             GroupReply::Delete(mut response) => {
@@ -326,4 +354,14 @@ pub(crate) fn no_offset(partition: i32, error: ErrorCode) -> OffsetFetchResponse
 
 pub(crate) fn deleted(group: &Str, error: ErrorCode) -> DeletableGroupResult {
     DeletableGroupResult { group_id: group.clone(), error_code: error, ..Default::default() }
+}
+
+fn consumer_heartbeat_error(error_code: ErrorCode) -> GroupReply {
+    let response = ConsumerGroupHeartbeatResponse { error_code, ..Default::default() };
+    GroupReply::ConsumerHeartbeat(response)
+}
+
+/// Copies a string, so that it does not keep the request's frame alive.
+pub(crate) fn own(text: &Str) -> Str {
+    Str::from(&**text)
 }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use base::{Instant, Token};
+use base::Token;
 use bytes::Bytes;
 use protocol::{ErrorCode, HeartbeatRequest, Str, SyncGroupRequest};
 
+use crate::consumer::classic;
 use crate::group::{Group, GroupState};
-use crate::machine::{GroupCoordinator, GroupTurn, own};
-use crate::message::{GroupReply, sync_error};
+use crate::machine::{GroupCoordinator, GroupTurn, context};
+use crate::message::{GroupReply, own, sync_error};
 use crate::reason::Reason;
 use crate::rebalance::log_completion;
 use crate::record::group_metadata;
@@ -21,6 +22,11 @@ impl GroupCoordinator {
         request: &SyncGroupRequest,
         ticket: Token,
     ) {
+        if self.consumers.get(&request.group_id).is_some() {
+            let id = own(&request.group_id);
+            let response = classic::sync(&mut self.consumers, context(turn, &id), request);
+            return turn.respond(ticket, GroupReply::Sync(response.unwrap_or_else(sync_error)));
+        }
         let checked = self.groups.get(&request.group_id).map(|group| check_sync(group, request));
         let state = match checked.unwrap_or(Err(ErrorCode::UNKNOWN_MEMBER_ID)) {
             Ok(state) => state,
@@ -80,16 +86,22 @@ impl GroupCoordinator {
     /// Renews a member's session.
     pub(crate) fn heartbeat(
         &mut self,
-        now: Instant,
+        turn: &mut GroupTurn<'_>,
         request: &HeartbeatRequest,
     ) -> Result<(), ErrorCode> {
+        let id = own(&request.group_id);
+        if self.consumers.get(&id).is_some() {
+            let cx = context(turn, &id);
+            let result = classic::heartbeat(&mut self.consumers, cx, request, !turn.is_full());
+            return self.write_staged(turn, cx, [None, None]).and(result);
+        }
         let group = self.groups.get(&request.group_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
         group.check_member(&request.member_id, request.group_instance_id.as_ref())?;
         if request.generation_id != group.generation {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
         let state = group.state;
-        self.renew_session(now, &own(&request.group_id), &own(&request.member_id));
+        self.renew_session(turn.now.mono, &id, &own(&request.member_id));
         match state {
             GroupState::Empty => Err(ErrorCode::UNKNOWN_MEMBER_ID),
             GroupState::PreparingRebalance => Err(ErrorCode::REBALANCE_IN_PROGRESS),

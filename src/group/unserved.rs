@@ -8,11 +8,10 @@ use protocol::{GroupRecord, Str};
 /// The label for records of unknown types, which cannot be attributed to groups.
 const UNKNOWN: &str = "unknown";
 
-/// The group type that a record belongs to, or `None` for classic groups.
+/// The group type that a record belongs to, or `None` for a supported type.
 fn kind_of(record: &GroupRecord) -> Option<&'static str> {
     match record.kind() {
-        0..=2 => None,
-        3..=8 | 16 => Some("consumer"),
+        0..=8 | 16 => None,
         10..=15 => Some("share"),
         17..=23 => Some("streams"),
         _ => Some(UNKNOWN),
@@ -53,7 +52,7 @@ impl Unserved {
 
     /// A summary for the log, if there is anything to report. Uncompacted records count too.
     ///
-    /// `consumer groups: 2 (12 records), share groups: 1 (3 records)`
+    /// `share groups: 2 (12 records), streams groups: 1 (3 records)`
     pub(crate) fn summary(&self) -> Option<String> {
         let parts = self.records.iter().filter_map(|(kind, records)| {
             let groups = self.kinds.values().filter(|own| *own == kind).count();

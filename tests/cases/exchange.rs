@@ -11,6 +11,7 @@ use blackbox::{
 };
 
 use crate::cleaning::entries;
+use crate::consumer_groups::{SCRIPT_SETTINGS, run_script};
 use crate::directories::create;
 
 /// What Kafka complains of on its own directory, too.
@@ -117,8 +118,38 @@ fn a_topic_in_a_tier_is_refused_and_nothing_is_changed() {
     Broker::fails_to_start(&exchange.broker, &settings).says("there is no tiered storage yet");
 }
 
-/// Groups of the new protocol and share groups survive a broker that does not serve them, and its
-/// compaction of their topic.
+/// Consumer groups that Kafka leaves in the middle of a rebalance.
+const GROUPS_BEFORE: &str = "\
+    join g a instance=i => 2 [0,1,2,3]
+    join g b => 3 []
+    beat g a 2 => 2 [0,1]
+    join deleted a => 2 [0,1,2,3]";
+/// What the other broker does with them. It writes every type of record.
+const GROUPS_BETWEEN: &str = "\
+    beat g b 3 => 3
+    beat g a 2 owns=0,1 => 3
+    beat g a -2 instance=i => -2
+    join g c instance=i => 3 [0,1]
+    beat deleted a -1 => -1
+    delete deleted => NONE
+    join r a topics= regex=t => 1 []
+    await beat r a 1 => 2 [0,1,2,3]
+    classic-join up k v=3 => 1 with leader
+    classic-sync up k 1 owns=0,1,2,3 => [0,1,2,3]
+    join up z => 2 []
+    join down z => 2 [0,1,2,3]
+    classic-join down l instance=i => 3
+    beat down z -1 => -1";
+const GROUPS_AFTER: &str = "\
+    beat g b 3 => 3 [2,3]
+    beat g c 3 instance=i => 3
+    list deleted => absent
+    beat r a 2 => 2
+    describe up => Reconciling 2/2 range; 2 [] to [2,3]; classic 1 [0,1,2,3] to [0,1]
+    list down => classic Stable";
+
+/// Consumer groups continue on each broker. Share groups survive one that does not serve them, and
+/// its compaction of their topic.
 #[test]
 fn what_is_not_served_is_named_and_kept() {
     const CHECKPOINT: &str = "data/cleaner-offset-checkpoint";
@@ -126,7 +157,6 @@ fn what_is_not_served_is_named_and_kept() {
         ("log.cleaner.backoff.ms", "100"),
         ("log.cleaner.min.cleanable.ratio", "0.01"),
         ("log.flush.offset.checkpoint.interval.ms", "200"),
-        ("offsets.topic.num.partitions", "1"),
         ("share.coordinator.state.topic.num.partitions", "1"),
         ("share.coordinator.state.topic.replication.factor", "1"),
         ("transaction.state.log.num.partitions", "1"),
@@ -134,8 +164,9 @@ fn what_is_not_served_is_named_and_kept() {
     let new = "console-consumer --topic x-kept --group x-new --from-beginning \
                --command-property group.protocol=consumer --max-messages";
     let share = "console-share-consumer --topic x-kept --group x-share --max-messages";
-    let mut exchange = Exchange::prepare(&settings, Target::Kafka);
+    let mut exchange = Exchange::prepare(&[settings, SCRIPT_SETTINGS].concat(), Target::Kafka);
     let broker = &exchange.broker;
+    run_script(broker, GROUPS_BEFORE);
     create(broker, "x-kept");
     broker.kafka_reads("console-producer --topic x-kept", "a\nb\nc\n").ok();
     broker.kafka(&format!("{new} 2")).ok().prints("a\nb");
@@ -149,6 +180,7 @@ fn what_is_not_served_is_named_and_kept() {
     exchange.ends(End::Stop);
     exchange.starts_as(target());
     let broker = &exchange.broker;
+    run_script(broker, GROUPS_BETWEEN);
     let alter = "configs --alter --entity-type topics --entity-name __consumer_offsets";
     broker.kafka(&format!("{alter} --add-config segment.ms=1")).ok();
     let classic = "console-consumer --topic x-kept --group x-old --from-beginning --max-messages 1";
@@ -157,7 +189,7 @@ fn what_is_not_served_is_named_and_kept() {
     broker.waits_for(CHECKPOINT, "__consumer_offsets 0");
     if target() == Target::Corelane {
         for (partition, kept) in [
-            ("__consumer_offsets-0", "consumer groups: 1 (* records), share groups: 1 (* records)"),
+            ("__consumer_offsets-0", "share groups: 1 (* records)"),
             ("__share_group_state-0", "the state of share groups (* records)"),
         ] {
             let line = format!("*partition={partition}*");
@@ -175,6 +207,7 @@ fn what_is_not_served_is_named_and_kept() {
     exchange.ends(End::Kill);
     exchange.starts_as(Target::Kafka);
     let broker = &exchange.broker;
+    run_script(broker, GROUPS_AFTER);
     let describe = "consumer-groups --describe --group x-new";
     broker
         .kafka(describe)

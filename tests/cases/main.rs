@@ -10,6 +10,7 @@ mod cluster;
 mod compaction;
 mod configs;
 mod consoles;
+mod consumer_groups;
 mod controller;
 mod damage;
 mod dev;

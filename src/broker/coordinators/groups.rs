@@ -3,7 +3,9 @@
 use base::{Duration, Random, TopicPartition};
 use config::BrokerConfig;
 use coordinator::WriteConfig;
-use group::{GroupCall, GroupConfig, GroupCoordinator, GroupRequest};
+use group::{
+    Assignor, ConsumerConfig, GroupCall, GroupConfig, GroupCoordinator, GroupRequest, Overridable,
+};
 use records::Codec;
 
 use super::host::Hosted;
@@ -40,6 +42,7 @@ pub(super) fn config(config: &BrokerConfig) -> GroupConfig {
         offset_metadata_units_max: usize::try_from(simple.offset_metadata_max_bytes).unwrap_or(0),
         offsets_retention_ms: i64::from(simple.offsets_retention_minutes) * 60_000,
         retention_check_interval_ms: simple.offsets_retention_check_interval_ms,
+        consumer: consumer_config(config),
         write: WriteConfig {
             compression: codec.unwrap_or(Codec::None).into(),
             batch_bytes_max: usize::try_from(simple.message_max_bytes).unwrap_or(0),
@@ -48,5 +51,35 @@ pub(super) fn config(config: &BrokerConfig) -> GroupConfig {
             ),
             ..WriteConfig::default()
         },
+    }
+}
+
+fn consumer_config(config: &BrokerConfig) -> ConsumerConfig {
+    let simple = &config.simple;
+    let policy = simple.group_consumer_migration_policy.as_deref().unwrap_or_default();
+    let allows = |way| [way, "bidirectional"].iter().any(|it| policy.eq_ignore_ascii_case(it));
+    let assignors = simple.group_consumer_assignors.iter();
+    ConsumerConfig {
+        node: config.node_id,
+        session_timeout: Overridable {
+            default_ms: simple.group_consumer_session_timeout_ms,
+            min_ms: simple.group_consumer_min_session_timeout_ms,
+            max_ms: simple.group_consumer_max_session_timeout_ms,
+        },
+        heartbeat_interval: Overridable {
+            default_ms: simple.group_consumer_heartbeat_interval_ms,
+            min_ms: simple.group_consumer_min_heartbeat_interval_ms,
+            max_ms: simple.group_consumer_max_heartbeat_interval_ms,
+        },
+        assignment_interval: Overridable {
+            default_ms: simple.group_consumer_assignment_interval_ms,
+            min_ms: simple.group_consumer_min_assignment_interval_ms,
+            max_ms: simple.group_consumer_max_assignment_interval_ms,
+        },
+        size_max: usize::try_from(simple.group_consumer_max_size).unwrap_or(usize::MAX),
+        assignors: assignors.filter_map(|name| Assignor::named(name)).collect(),
+        allows_upgrade: allows("upgrade"),
+        allows_downgrade: allows("downgrade"),
+        regex_refresh_interval_ms: simple.group_consumer_regex_refresh_interval_ms,
     }
 }

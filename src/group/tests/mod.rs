@@ -1,5 +1,6 @@
 //! Tests of the group state machine, run on the coordinator runtime.
 
+mod consumer;
 mod properties;
 mod repetitions;
 mod rollback;
@@ -18,10 +19,9 @@ use protocol::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDelete
 use protocol::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use protocol::offset_fetch_response::OffsetFetchResponseGroup;
 use protocol::{
-    ConsumerGroupMetadataKey, ConsumerGroupMetadataValue, DeleteGroupsRequest,
-    DescribeGroupsRequest, ErrorCode, GroupRecord, HeartbeatRequest, LeaveGroupRequest,
-    LeaveGroupResponse, ListGroupsRequest, OffsetCommitResponse, OffsetDeleteRequest,
-    OffsetFetchRequest, Str,
+    DeleteGroupsRequest, DescribeGroupsRequest, ErrorCode, GroupRecord, HeartbeatRequest,
+    LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest, OffsetCommitResponse,
+    OffsetDeleteRequest, OffsetFetchRequest, ShareGroupMetadataKey, ShareGroupMetadataValue, Str,
 };
 use records::{BatchBuilder, Compression, ControlKey, ControlType, NewRecord};
 
@@ -823,9 +823,9 @@ fn offsets_of_transactions_count_when_they_end() {
 
 #[test]
 fn groups_of_other_kinds_are_left_alone() {
-    let key = ConsumerGroupMetadataKey { group_id: "new".into(), ..Default::default() };
-    let value = ConsumerGroupMetadataValue { epoch: 3, ..Default::default() };
-    let record = GroupRecord::ConsumerGroupMetadata(key, Some(value));
+    let key = ShareGroupMetadataKey { group_id: "new".into(), ..Default::default() };
+    let value = ShareGroupMetadataValue { epoch: 3, ..Default::default() };
+    let record = GroupRecord::ShareGroupMetadata(key, Some(value));
     let (key, value) = record.encode(0).unwrap();
     let unknown = KeyValue {
         key: Bytes::from_static(&[0x40, 0, 9]),

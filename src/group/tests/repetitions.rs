@@ -46,7 +46,7 @@ fn list_filters_are_reduced_before_they_are_copied() {
     let (states_filter, types_filter) = (vec![" stable".into(); 999], vec!["Classic".into(); 999]);
     let request = ListGroupsRequest { states_filter, types_filter, ..Default::default() };
     let reduced = reduce_list_filters(&request);
-    assert_eq!((reduced.states_filter.len(), reduced.types_filter.len()), (2, 0));
+    assert_eq!((reduced.states_filter.len(), reduced.types_filter.len()), (2, 2));
 }
 
 #[test]

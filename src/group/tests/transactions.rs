@@ -8,7 +8,10 @@ const NONE: ErrorCode = ErrorCode::NONE;
 const UNSTABLE: (i32, i64, ErrorCode) = (0, -1, ErrorCode::UNSTABLE_OFFSET_COMMIT);
 const ABSENT: (i32, i64, ErrorCode) = (0, -1, NONE);
 
-fn in_transaction(producer: i64, request: protocol::OffsetCommitRequest) -> GroupRequest {
+pub(super) fn in_transaction(
+    producer: i64,
+    request: protocol::OffsetCommitRequest,
+) -> GroupRequest {
     let transaction = OffsetTransaction {
         transactional_id: "id".into(),
         producer_id: ProducerId(producer),

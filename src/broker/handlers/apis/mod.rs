@@ -6,6 +6,7 @@ mod alter_configs;
 mod alter_replica_log_dirs;
 mod api_versions;
 mod authenticated;
+mod consumer_groups;
 mod delete_records;
 mod describe_acls;
 mod describe_cluster;
@@ -57,6 +58,8 @@ static APIS: &[Api] = &[
     api_versions::API,
     authenticated::AUTHENTICATE,
     authenticated::HANDSHAKE,
+    consumer_groups::DESCRIBE,
+    consumer_groups::HEARTBEAT,
     delete_records::API,
     describe_acls::API,
     describe_cluster::API,

@@ -1,0 +1,143 @@
+//! ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848).
+#![allow(clippy::result_large_err, reason = "an error is the whole response, moved once")]
+
+use std::collections::BTreeSet;
+
+use acl::{Access, Operation, Resource};
+use group::{GroupReply, GroupRequest};
+use network::{RequestError, descriptor};
+use protocol::consumer_group_describe_response::DescribedGroup;
+use protocol::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse, DecodeError, ErrorCode, RequestFrame, Str, static_str,
+};
+
+use super::Api;
+use super::groups::route_group;
+use crate::handlers::exchange::Exchange;
+use crate::handlers::fan_out::fan_out;
+
+pub(super) const HEARTBEAT: Api = Api {
+    descriptor: descriptor!(
+        ConsumerGroupHeartbeatRequest, Coordinator, Heartbeat,
+        [Read on Group, Describe on Topic], heartbeat_error
+    ),
+    handle: heartbeat,
+};
+
+pub(super) const DESCRIBE: Api = Api {
+    descriptor: descriptor!(
+        ConsumerGroupDescribeRequest, Coordinator, Query,
+        [Describe on Group, Describe on Topic], describe_error
+    )
+    .with_large_response(),
+    handle: describe,
+};
+
+fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: ConsumerGroupHeartbeatRequest = frame.body()?;
+    if !is_enabled(exchange) {
+        exchange.fail(frame, ErrorCode::UNSUPPORTED_VERSION, None);
+        return Ok(());
+    }
+    let (access, group) = (exchange.access(), request.group_id.clone());
+    let authorized = access.check(Operation::Read, Resource::Group, &group).and_then(|()| {
+        let mut topics = request.subscribed_topic_names.iter().flatten();
+        topics.try_for_each(|name| access.check(Operation::Describe, Resource::Topic, name))
+    });
+    if let Err(code) = authorized {
+        exchange.fail(frame, code, None);
+        return Ok(());
+    }
+    let request = GroupRequest::ConsumerHeartbeat(Box::new((request, access.grants())));
+    let part = route_group(exchange, frame, &group, request);
+    fan_out(exchange, [((), part)], |exchange, outcomes| {
+        let Some(((), GroupReply::ConsumerHeartbeat(response))) = outcomes.last() else {
+            unreachable!("a heartbeat gets a reply of its type")
+        };
+        exchange.respond::<ConsumerGroupHeartbeatRequest>(&response);
+    });
+    Ok(())
+}
+
+fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: ConsumerGroupDescribeRequest = frame.body()?;
+    if !is_enabled(exchange) {
+        exchange.fail(frame, ErrorCode::UNSUPPORTED_VERSION, None);
+        return Ok(());
+    }
+    let (mut seen, mut groups, mut parts) = (BTreeSet::new(), Vec::new(), Vec::new());
+    // A repeated id gets one result, so that a small request cannot cause a huge response.
+    for id in request.group_ids.iter().filter(|id| seen.insert(*id)) {
+        match exchange.access().check(Operation::Describe, Resource::Group, id) {
+            Err(code) => groups.push(failed(id.clone(), code, None)),
+            Ok(()) if id.is_empty() => {
+                groups.push(failed(id.clone(), ErrorCode::INVALID_GROUP_ID, None))
+            }
+            Ok(()) => {
+                let request = GroupRequest::ConsumerDescribe(id.clone());
+                parts.push(((), route_group(exchange, frame, id, request)));
+            }
+        }
+    }
+    let with_operations = request.include_authorized_operations;
+    fan_out(exchange, parts, move |exchange, outcomes| {
+        groups.extend(outcomes.map(|((), reply)| match reply {
+            GroupReply::ConsumerDescribe(group) => {
+                authorize(exchange.access(), *group, with_operations)
+            }
+            other => unreachable!("ConsumerDescribe got {other:?}"),
+        }));
+        let response = ConsumerGroupDescribeResponse { groups, ..Default::default() };
+        exchange.respond::<ConsumerGroupDescribeRequest>(&response);
+    });
+    Ok(())
+}
+
+/// Withholds a group whose assignments name a topic that the client may not describe.
+fn authorize(
+    access: Access<'_>,
+    mut group: DescribedGroup,
+    with_operations: bool,
+) -> DescribedGroup {
+    if access.is_enforced() {
+        let assignments =
+            group.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
+        let topics: BTreeSet<&Str> =
+            assignments.flat_map(|it| &it.topic_partitions).map(|it| &it.topic_name).collect();
+        if !topics.into_iter().all(|name| access.allows(Operation::Describe, Resource::Topic, name))
+        {
+            let message = static_str("describing the group needs Describe on all its topics");
+            return failed(group.group_id, ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(message));
+        }
+    }
+    if with_operations && !group.error_code.is_error() {
+        group.authorized_operations = access.operations(Resource::Group, &group.group_id);
+    }
+    group
+}
+
+fn is_enabled(exchange: &Exchange<'_>) -> bool {
+    let protocols = &exchange.config().simple.group_coordinator_rebalance_protocols;
+    protocols.iter().any(|it| it == "consumer")
+        && exchange.cx.image.is_none_or(|image| image.feature_level("group.version") >= 1)
+}
+
+fn heartbeat_error(
+    _: ConsumerGroupHeartbeatRequest,
+    error: &RequestError,
+) -> ConsumerGroupHeartbeatResponse {
+    ConsumerGroupHeartbeatResponse { error_code: error.code, ..Default::default() }
+}
+
+fn describe_error(
+    request: ConsumerGroupDescribeRequest,
+    error: &RequestError,
+) -> ConsumerGroupDescribeResponse {
+    let groups = request.group_ids.into_iter().map(|id| failed(id, error.code, None)).collect();
+    ConsumerGroupDescribeResponse { groups, ..Default::default() }
+}
+
+fn failed(group_id: Str, error_code: ErrorCode, error_message: Option<Str>) -> DescribedGroup {
+    DescribedGroup { group_id, error_code, error_message, ..Default::default() }
+}

@@ -1,0 +1,215 @@
+//! ConsumerGroupHeartbeat.
+
+use std::sync::Arc;
+
+use acl::Grants;
+use protocol::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
+use protocol::{
+    ConsumerGroupHeartbeatRequest as Request, ConsumerGroupHeartbeatResponse as Response,
+    ErrorCode, Str,
+};
+
+use super::config::ConsumerConfig;
+use super::group::{ConsumerGroup, Details, Subscription, by_topic, sorted, topic_names};
+use super::manager::{ConsumerGroups, Context, revocation_timer};
+use super::pattern::Pattern;
+use crate::assignor::Partition;
+use crate::membership::assignment::{JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
+use crate::membership::sessions::RebalanceTimer;
+use crate::message::{GroupCall, own};
+use crate::record::STRING_BYTES_MAX;
+
+/// From this version on, the client generates its member id (KIP-1082).
+const VERSION_CLIENT_MEMBER_ID: i16 = 1;
+/// The heartbeat interval of a member whose assignment waits for background work.
+const PENDING_INTERVAL_MS: i32 = 100;
+/// A rebalance timeout that has not changed.
+const UNCHANGED: i32 = -1;
+
+/// An error code and its error message.
+#[derive(Debug)]
+pub(crate) struct HeartbeatError(pub(crate) ErrorCode, pub(crate) String);
+
+impl From<ErrorCode> for HeartbeatError {
+    fn from(code: ErrorCode) -> Self {
+        let message = match code {
+            ErrorCode::GROUP_ID_NOT_FOUND => "no consumer group has this id",
+            ErrorCode::UNKNOWN_MEMBER_ID => "the group has no such member",
+            ErrorCode::FENCED_INSTANCE_ID => "the instance id belongs to another member",
+            ErrorCode::UNRELEASED_INSTANCE_ID => "an active member has this instance id",
+            ErrorCode::GROUP_MAX_SIZE_REACHED => "the group has reached group.consumer.max.size",
+            ErrorCode::UNKNOWN_SERVER_ERROR => "the group's records exceed message.max.bytes",
+            _ => "the heartbeat failed",
+        };
+        Self(code, message.into())
+    }
+}
+
+impl From<HeartbeatError> for Response {
+    fn from(HeartbeatError(error_code, message): HeartbeatError) -> Self {
+        Self { error_code, error_message: Some(message.into()), ..Default::default() }
+    }
+}
+
+/// The checks that do not depend on the group.
+pub(crate) fn validate(
+    config: &ConsumerConfig,
+    version: i16,
+    request: &Request,
+) -> Result<(), HeartbeatError> {
+    let Request { group_id, member_id, instance_id, rack_id, member_epoch: epoch, .. } = request;
+    let is_invalid = |id: &Str| id.bytes().all(|it| it <= b' ') || id.len() > STRING_BYTES_MAX;
+    let needs_id = version >= VERSION_CLIENT_MEMBER_ID || *epoch > 0 || *epoch == LEAVE_EPOCH;
+    let joins = *epoch == JOIN_EPOCH;
+    let owns_nothing = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
+    let rules = [
+        (needs_id && is_invalid(member_id), "the member id is blank or too long"),
+        (is_invalid(group_id), "the group id is blank or too long"),
+        (instance_id.as_ref().is_some_and(is_invalid), "the instance id is blank or too long"),
+        (rack_id.as_ref().is_some_and(is_invalid), "the rack id is blank or too long"),
+        (joins && request.rebalance_timeout_ms == UNCHANGED, "a join needs a rebalance timeout"),
+        (joins && !owns_nothing, "a join needs an empty list of owned partitions"),
+        (joins && !has_subscription(request), "a join needs topic names or a regular expression"),
+        (*epoch == STATIC_LEAVE_EPOCH && instance_id.is_none(), "epoch -2 needs an instance id"),
+        (*epoch < STATIC_LEAVE_EPOCH, "the member epoch is below -2"),
+    ];
+    if let Some((_, message)) = rules.into_iter().find(|(is_broken, _)| *is_broken) {
+        return Err(HeartbeatError(ErrorCode::INVALID_REQUEST, message.into()));
+    }
+    let names = || config.assignors.iter().map(|it| it.name());
+    if request.server_assignor.as_ref().is_some_and(|name| names().all(|it| name != it)) {
+        let message = format!("the assignor is not one of: {}", Vec::from_iter(names()).join(", "));
+        return Err(HeartbeatError(ErrorCode::UNSUPPORTED_ASSIGNOR, message));
+    }
+    Ok(())
+}
+
+/// Handles the heartbeat of a member that joins or stays. A join creates the group.
+pub(crate) fn heartbeat(
+    groups: &mut ConsumerGroups,
+    cx: Context<'_>,
+    call: &GroupCall,
+    request: &Request,
+    id: &Str,
+    grants: &Grants,
+) -> Result<(Response, RebalanceTimer), HeartbeatError> {
+    let reported = request.topic_partitions.as_ref().map(|topics| {
+        sorted(topics.iter().flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index))))
+    });
+    let absent = ConsumerGroup::default();
+    let group = groups.get(cx.id).unwrap_or(&absent);
+    let replaced = admit(group, groups.config(), request, id, reported.as_deref())?;
+    if let Some(regex) = &request.subscribed_topic_regex
+        && !regex.is_empty()
+        && !group.uses_regex(regex)
+        && let Err(reason) = Pattern::compile(regex)
+    {
+        let message = format!("cannot use the regular expression: {reason}");
+        return Err(HeartbeatError(ErrorCode::INVALID_REGULAR_EXPRESSION, message));
+    }
+    let member = group.members().get(replaced.as_ref().unwrap_or(id));
+    let before = member.map(|it| Arc::clone(&it.assignment)).unwrap_or_default();
+    let details = merge(member.map(|it| (*it.details).clone()).unwrap_or_default(), call, request);
+    let regex = details.subscription.regex.clone();
+    if let Some(replaced) = replaced {
+        groups.replace_member(cx, &replaced, id);
+    }
+    let resubscribed = groups.put_member(cx, id, request.instance_id.as_ref().map(own), details);
+    groups.refresh_regexes(cx, grants);
+    // An assignment now would delay the one with this member's topics by the assignment interval.
+    let is_resolving = groups.is_resolving(cx, &regex);
+    if !is_resolving {
+        groups.update_target(cx);
+    }
+    let has_moved = groups.reconcile(cx, id, reported.as_deref(), resubscribed);
+
+    let after = &groups.group(cx).members()[id].assignment;
+    // A client sends every field after an error, because it may have missed a response.
+    let is_full = request.rebalance_timeout_ms != UNCHANGED
+        && has_subscription(request)
+        && reported.is_some();
+    let is_outdated =
+        request.member_epoch != before.epoch || has_moved && before.assigned != after.assigned;
+    let mut heartbeat_interval_ms = groups.config().heartbeat_interval_ms(cx.image, cx.id);
+    if is_resolving || groups.is_assigning(cx) {
+        heartbeat_interval_ms = heartbeat_interval_ms.min(PENDING_INTERVAL_MS);
+    }
+    let response = Response {
+        member_id: Some(id.clone()),
+        member_epoch: after.epoch,
+        heartbeat_interval_ms,
+        assignment: (is_full || is_outdated).then(|| assignment(after.partitions())),
+        ..Default::default()
+    };
+    Ok((response, revocation_timer(after, has_moved)))
+}
+
+/// Checks the member's identity and epoch. Returns the static member that it replaces, if any.
+fn admit(
+    group: &ConsumerGroup,
+    config: &ConsumerConfig,
+    request: &Request,
+    id: &Str,
+    reported: Option<&[Partition]>,
+) -> Result<Option<Str>, HeartbeatError> {
+    let (roster, instance_id, epoch) =
+        (group.roster(), request.instance_id.as_ref(), request.member_epoch);
+    if !roster.has_room(id, instance_id, config.size_max) {
+        return Err(ErrorCode::GROUP_MAX_SIZE_REACHED.into());
+    }
+    if epoch != JOIN_EPOCH {
+        let current = &roster.identify(id, instance_id)?.assignment;
+        if current.accepts_epoch(epoch, reported) {
+            return Ok(None);
+        }
+        let message = format!("the member is at epoch {}, not {epoch}", current.epoch);
+        return Err(HeartbeatError(ErrorCode::FENCED_MEMBER_EPOCH, message));
+    }
+    // The holder itself may join again, for example after a lost response.
+    let holder = instance_id.and_then(|it| roster.static_member(it)).filter(|it| *it != id);
+    let Some(holder) = holder else { return Ok(None) };
+    let member = &roster.members()[holder];
+    if member.assignment.epoch != STATIC_LEAVE_EPOCH && member.details.classic.is_none() {
+        return Err(ErrorCode::UNRELEASED_INSTANCE_ID.into());
+    }
+    if roster.members().contains_key(id) {
+        return Err(ErrorCode::FENCED_INSTANCE_ID.into());
+    }
+    Ok(Some(holder.clone()))
+}
+
+fn has_subscription(request: &Request) -> bool {
+    request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some()
+}
+
+/// Applies the fields that the request sets.
+fn merge(mut details: Details, call: &GroupCall, request: &Request) -> Details {
+    if has_subscription(request) {
+        let Subscription { names, regex } = (*details.subscription).clone();
+        details.subscription = Arc::new(Subscription {
+            names: request.subscribed_topic_names.as_deref().map_or(names, topic_names),
+            regex: request.subscribed_topic_regex.as_ref().map_or(regex, own),
+        });
+    }
+    if request.rebalance_timeout_ms != UNCHANGED {
+        details.rebalance_timeout_ms = request.rebalance_timeout_ms;
+    }
+    if details.client_id != call.client_id || details.client_host != call.client_host {
+        (details.client_id, details.client_host) = (own(&call.client_id), own(&call.client_host));
+    }
+    Details {
+        rack_id: request.rack_id.as_ref().map(own).or(details.rack_id),
+        assignor: request.server_assignor.as_ref().map(own).or(details.assignor),
+        classic: None,
+        ..details
+    }
+}
+
+fn assignment(partitions: impl Iterator<Item = Partition>) -> Assignment {
+    let topics = by_topic(partitions).map(|(topic_id, partitions)| TopicPartitions {
+        topic_id,
+        partitions,
+        ..Default::default()
+    });
+    Assignment { topic_partitions: topics.collect(), ..Default::default() }
+}

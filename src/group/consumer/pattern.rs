@@ -1,0 +1,197 @@
+//! Regular expressions over topic names, in RE2 syntax and with bounded size.
+
+use regex_automata::nfa::thompson::pikevm::{Cache, PikeVM};
+use regex_automata::nfa::thompson::{NFA, WhichCaptures};
+use regex_syntax::hir::{Hir, Look};
+
+const PATTERN_BYTES_MAX: usize = 4_096;
+/// Matching takes at most one step per state and character.
+const STATES_MAX: usize = 4_096;
+/// Stops the compilation of nested repetitions early.
+const AUTOMATON_BYTES_MAX: usize = 256 << 10;
+const NESTING_MAX: u32 = 100;
+const STEPS_PER_WORK_UNIT: usize = 32;
+/// The Unicode classes that contain characters of topic names, with those characters.
+const UNICODE_CLASSES: [(&[&str], &str); 10] = [
+    (&["Any"], "[:ascii:]"),
+    (&["L", "Latin"], "a-zA-Z"),
+    (&["Ll"], "a-z"),
+    (&["Lu"], "A-Z"),
+    (&["N", "Nd"], "0-9"),
+    (&["P"], r"._\-"),
+    (&["Pc"], "_"),
+    (&["Pd"], r"\-"),
+    (&["Po"], "."),
+    (&["Common"], r"0-9._\-"),
+];
+
+/// A compiled expression that matches whole names.
+#[derive(Debug)]
+pub(super) struct Pattern {
+    matcher: PikeVM,
+    cache: Cache,
+}
+
+impl Pattern {
+    /// The error says what is wrong, without repeating the expression.
+    pub(super) fn compile(regex: &str) -> Result<Self, String> {
+        if regex.len() > PATTERN_BYTES_MAX {
+            return Err(format!("it is longer than {PATTERN_BYTES_MAX} bytes"));
+        }
+        let mut parser = regex_syntax::ParserBuilder::new();
+        parser.unicode(false).utf8(false).octal(true).nest_limit(NESTING_MAX);
+        let parsed = parser.build().parse(&translate(regex)?).map_err(|error| match error {
+            regex_syntax::Error::Parse(error) => error.kind().to_string(),
+            regex_syntax::Error::Translate(error) => error.kind().to_string(),
+            other => other.to_string(),
+        })?;
+        let whole = Hir::concat(vec![Hir::look(Look::Start), parsed, Hir::look(Look::End)]);
+        let config = NFA::config()
+            .utf8(false)
+            .which_captures(WhichCaptures::Implicit)
+            .nfa_size_limit(Some(AUTOMATON_BYTES_MAX));
+        let automaton = NFA::compiler().configure(config).build_from_hir(&whole).ok();
+        let matcher = automaton
+            .filter(|it| it.states().len() <= STATES_MAX)
+            .and_then(|it| PikeVM::new_from_nfa(it).ok())
+            .ok_or_else(|| format!("it needs more than {STATES_MAX} states"))?;
+        Ok(Self { cache: matcher.create_cache(), matcher })
+    }
+
+    pub(super) fn matches(&mut self, name: &str) -> bool {
+        self.matcher.is_match(&mut self.cache, name)
+    }
+
+    /// An upper bound on the work of [`Self::matches`].
+    pub(super) fn cost(&self, name: &str) -> usize {
+        1 + self.matcher.get_nfa().states().len() * name.len() / STEPS_PER_WORK_UNIT
+    }
+}
+
+/// Rewrites what `regex_syntax` would read differently from RE2. Topic names are ASCII, so DEL,
+/// which none contains, stands for every other character.
+fn translate(mut rest: &str) -> Result<String, String> {
+    let mut output = String::new();
+    // Where the items of the open character class start in the output.
+    let mut class = None;
+    // The number of repetition operators in a row. Only `?` may follow one.
+    let mut operators = 0;
+    while let Some(next) = take(&mut rest) {
+        let counted = if next == '{' { repetition_length(rest) } else { None };
+        let is_operator = class.is_none() && ("*+?".contains(next) || counted.is_some());
+        operators = if is_operator { operators + 1 } else { 0 };
+        if operators > 1 + usize::from(next == '?') {
+            return Err("a repetition operator follows another".into());
+        }
+        let mut verbatim = 0;
+        match (next, class) {
+            ('\\', _) => {
+                translate_escape(&mut rest, &mut output)?;
+                continue;
+            }
+            ('[', None) => {
+                verbatim = usize::from(rest.starts_with('^'));
+                class = Some(output.len() + 1 + verbatim);
+            }
+            ('[', Some(_)) if rest.starts_with(':') => {
+                verbatim = rest.find(":]").map_or(0, |end| end + 2)
+            }
+            (']', Some(start)) if output.len() > start => class = None,
+            ('{', None) if is_operator => verbatim = counted.unwrap_or(0),
+            // After a class such as `\w`, a dash is a literal.
+            ('-', Some(_)) if [r"\w", r"\d", r"\s"].iter().any(|it| output.ends_with(it)) => {
+                output.push('\\')
+            }
+            ('[' | '&' | '~', Some(_)) | ('{', None) => output.push('\\'),
+            _ => {}
+        }
+        output.push(next);
+        output.push_str(&rest[..verbatim]);
+        rest = &rest[verbatim..];
+    }
+    Ok(output)
+}
+
+fn translate_escape(rest: &mut &str, output: &mut String) -> Result<(), String> {
+    match take(rest).ok_or("it ends in a backslash")? {
+        'Q' => {
+            let (quoted, after) = rest.split_once(r"\E").unwrap_or((rest, ""));
+            regex_syntax::escape_into(quoted, output);
+            *rest = after;
+        }
+        letter @ ('p' | 'P') => {
+            let (name, after) = braced(rest).or(rest.split_at_checked(1)).unwrap_or_default();
+            let negation = if name.starts_with('^') == (letter == 'p') { "^" } else { "" };
+            let name = name.strip_prefix('^').unwrap_or(name);
+            let class = UNICODE_CLASSES.iter().find(|(names, _)| names.contains(&name));
+            let (_, items) = class.ok_or("a Unicode class is unknown or matches no topic name")?;
+            output.extend(["[", negation, items, "]"]);
+            *rest = after;
+        }
+        'x' if rest.starts_with('{') => {
+            let (digits, after) = braced(rest).unwrap_or_default();
+            let code = u32::from_str_radix(digits, 16).map_err(|_| "invalid hexadecimal escape")?;
+            output.push_str(&format!(r"\x{:02x}", code.min(0x7f)));
+            *rest = after;
+        }
+        '1'..='9' if !rest.starts_with(|it: char| it.is_digit(8)) => {
+            return Err("backreferences are not supported".into());
+        }
+        literal @ ('<' | '>') => output.push(literal),
+        other => output.extend(['\\', other]),
+    }
+    Ok(())
+}
+
+fn take(rest: &mut &str) -> Option<char> {
+    let next = rest.chars().next()?;
+    *rest = &rest[next.len_utf8()..];
+    Some(next.min('\x7f'))
+}
+
+fn braced(text: &str) -> Option<(&str, &str)> {
+    text.strip_prefix('{')?.split_once('}')
+}
+
+/// The length of a leading `2}`, `2,}` or `2,5}`.
+fn repetition_length(text: &str) -> Option<usize> {
+    let is_digit = |it: char| it.is_ascii_digit();
+    let rest = text.strip_prefix(is_digit)?.trim_start_matches(is_digit);
+    let rest = rest.strip_prefix(',').unwrap_or(rest).trim_start_matches(is_digit);
+    Some(text.len() - rest.strip_prefix('}')?.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_match_whole_names() {
+        let cases = [
+            ("a|ab", "ab", "abc"),
+            ("(^a.*)|(^b)", "a.1", "ca"),
+            (r"(?i)t\d{2,3}?", "T12", "t1"),
+            (r"\Qa.b\E+", "a.bb", "axb"),
+            (r"\pL\p{Nd}\P{Lu}[\p{^L}]", "a1b-", "a1B-"),
+            (r"[\w-.]+", "a-.", ""),
+            ("[a&&b][[:digit:]][^]x][[y]", "a1zy", "a1xy"),
+            ("a|b{|c{,2}|[é-ü]", "a", "cc"),
+            (r"\x{61}\142\x63|\<d", "abc", "d"),
+            ("(a*)*b", "aab", &"a".repeat(249)),
+        ];
+        for (regex, matching, other) in cases {
+            let mut pattern = Pattern::compile(regex).expect(regex);
+            assert!(pattern.matches(matching) && !pattern.matches(other), "{regex}");
+        }
+    }
+
+    #[test]
+    fn invalid_and_oversized_patterns_are_rejected() {
+        let deep = "(".repeat(2_000) + &")".repeat(2_000);
+        let oversized = [&*"a|".repeat(2_049), &deep, "((a{999}){999}){999}", "(.{1000}){5}"];
+        let invalid = ["[", "a)(b", "*", "a**", "a*+", r"(a)\1", "(?=a)", "a\\", r"\pé", r"\x{"];
+        for regex in oversized.into_iter().chain(invalid) {
+            assert!(Pattern::compile(regex).is_err(), "{regex}");
+        }
+    }
+}

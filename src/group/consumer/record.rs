@@ -1,0 +1,211 @@
+//! The records of consumer groups, as Kafka 4.4 writes them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use coordinator::KeyValue;
+use protocol::consumer_group_current_member_assignment_value::TopicPartitions;
+use protocol::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
+use protocol::consumer_group_target_assignment_member_value::TopicPartition;
+use protocol::{
+    ConsumerGroupCurrentMemberAssignmentKey as AssignmentKey,
+    ConsumerGroupCurrentMemberAssignmentValue as AssignmentValue,
+    ConsumerGroupMemberMetadataKey as MemberKey, ConsumerGroupMemberMetadataValue as MemberValue,
+    ConsumerGroupMetadataKey as EpochKey, ConsumerGroupMetadataValue as EpochValue,
+    ConsumerGroupPartitionMetadataKey, ConsumerGroupRegularExpressionKey as RegexKey,
+    ConsumerGroupRegularExpressionValue as RegexValue,
+    ConsumerGroupTargetAssignmentMemberKey as TargetKey,
+    ConsumerGroupTargetAssignmentMemberValue as TargetValue,
+    ConsumerGroupTargetAssignmentMetadataKey as TargetEpochKey,
+    ConsumerGroupTargetAssignmentMetadataValue as TargetEpochValue, EncodeError, GroupRecord, Str,
+};
+
+use super::group::{
+    Change, ClassicDetails, Details, Resolved, Subscription, by_topic, sorted, topic_names,
+};
+use crate::assignor::Partition;
+use crate::membership::assignment::{Assignment, MemberState};
+use crate::message::own;
+
+/// Every value has only this version.
+const VERSION: i16 = 0;
+
+pub(crate) fn encode(group_id: Str, change: &Change) -> Result<KeyValue, EncodeError> {
+    let record = match change {
+        Change::Epoch(value) => GroupRecord::ConsumerGroupMetadata(
+            EpochKey { group_id, ..Default::default() },
+            value.map(|(epoch, metadata_hash)| EpochValue {
+                epoch,
+                metadata_hash,
+                ..Default::default()
+            }),
+        ),
+        Change::TargetEpoch(value) => GroupRecord::ConsumerGroupTargetAssignmentMetadata(
+            TargetEpochKey { group_id, ..Default::default() },
+            value.map(|(assignment_epoch, assignment_timestamp)| TargetEpochValue {
+                assignment_epoch,
+                assignment_timestamp,
+                ..Default::default()
+            }),
+        ),
+        Change::Member(id, value) => GroupRecord::ConsumerGroupMemberMetadata(
+            MemberKey { group_id, member_id: id.clone(), ..Default::default() },
+            value.as_ref().map(|(instance_id, details)| member_value(instance_id.clone(), details)),
+        ),
+        Change::Target(id, value) => GroupRecord::ConsumerGroupTargetAssignmentMember(
+            TargetKey { group_id, member_id: id.clone(), ..Default::default() },
+            value.as_deref().map(target_value),
+        ),
+        Change::Assignment(id, value) => GroupRecord::ConsumerGroupCurrentMemberAssignment(
+            AssignmentKey { group_id, member_id: id.clone(), ..Default::default() },
+            value.as_deref().map(assignment_value),
+        ),
+        Change::Regex(regex, value) => GroupRecord::ConsumerGroupRegularExpression(
+            RegexKey { group_id, regular_expression: regex.clone(), ..Default::default() },
+            value.as_ref().map(|it| RegexValue {
+                topics: it.topics.to_vec(),
+                version: it.metadata_offset,
+                timestamp: it.timestamp_ms,
+                ..Default::default()
+            }),
+        ),
+        Change::PartitionMetadataTombstone => GroupRecord::ConsumerGroupPartitionMetadata(
+            ConsumerGroupPartitionMetadataKey { group_id, ..Default::default() },
+            None,
+        ),
+    };
+    record.encode(VERSION).map(|(key, value)| KeyValue { key, value })
+}
+
+/// The group id and the change, if the record holds state of a consumer group.
+pub(crate) fn decode(record: GroupRecord) -> Option<(Str, Change)> {
+    Some(match record {
+        GroupRecord::ConsumerGroupMetadata(key, value) => {
+            (key.group_id, Change::Epoch(value.map(|it| (it.epoch, it.metadata_hash))))
+        }
+        GroupRecord::ConsumerGroupTargetAssignmentMetadata(key, value) => {
+            let value = value.map(|it| (it.assignment_epoch, it.assignment_timestamp));
+            (key.group_id, Change::TargetEpoch(value))
+        }
+        GroupRecord::ConsumerGroupMemberMetadata(key, value) => {
+            (key.group_id, Change::Member(key.member_id, value.map(read_member)))
+        }
+        GroupRecord::ConsumerGroupTargetAssignmentMember(key, value) => {
+            (key.group_id, Change::Target(key.member_id, value.map(read_target)))
+        }
+        GroupRecord::ConsumerGroupCurrentMemberAssignment(key, value) => {
+            (key.group_id, Change::Assignment(key.member_id, value.map(read_assignment)))
+        }
+        GroupRecord::ConsumerGroupRegularExpression(key, value) => {
+            let value = value.map(|it| Resolved {
+                topics: topic_names(&it.topics),
+                metadata_offset: it.version,
+                timestamp_ms: it.timestamp,
+            });
+            (key.group_id, Change::Regex(key.regular_expression, value))
+        }
+        _ => return None,
+    })
+}
+
+fn member_value(instance_id: Option<Str>, details: &Details) -> MemberValue {
+    let protocol = |(name, metadata)| ClassicProtocol { name, metadata, ..Default::default() };
+    MemberValue {
+        instance_id,
+        rack_id: details.rack_id.clone(),
+        client_id: details.client_id.clone(),
+        client_host: details.client_host.clone(),
+        subscribed_topic_names: details.subscription.names.to_vec(),
+        subscribed_topic_regex: Some(details.subscription.regex.clone()),
+        rebalance_timeout_ms: details.rebalance_timeout_ms,
+        server_assignor: details.assignor.clone(),
+        classic_member_metadata: details.classic.as_ref().map(|classic| ClassicMemberMetadata {
+            session_timeout_ms: classic.session_timeout_ms,
+            supported_protocols: classic.protocols.iter().cloned().map(protocol).collect(),
+            ..Default::default()
+        }),
+        ..Default::default()
+    }
+}
+
+/// Copies the fields, because the record also holds the member's own list of topic names.
+fn read_member(value: MemberValue) -> (Option<Str>, Arc<Details>) {
+    let protocol = |it: &ClassicProtocol| (own(&it.name), Bytes::copy_from_slice(&it.metadata));
+    // An absent tag decodes as an empty structure.
+    let classic = value.classic_member_metadata.filter(|it| !it.supported_protocols.is_empty());
+    let details = Details {
+        rack_id: value.rack_id.as_ref().map(own),
+        client_id: own(&value.client_id),
+        client_host: own(&value.client_host),
+        rebalance_timeout_ms: value.rebalance_timeout_ms,
+        assignor: value.server_assignor.as_ref().map(own),
+        subscription: Arc::new(Subscription {
+            names: topic_names(&value.subscribed_topic_names),
+            regex: value.subscribed_topic_regex.as_ref().map(own).unwrap_or_default(),
+        }),
+        classic: classic.map(|it| ClassicDetails {
+            session_timeout_ms: it.session_timeout_ms,
+            protocols: it.supported_protocols.iter().map(protocol).collect(),
+        }),
+    };
+    (value.instance_id.as_ref().map(own), Arc::new(details))
+}
+
+fn target_value(target: &[Partition]) -> TargetValue {
+    let topics = by_topic(target.iter().copied()).map(|(topic_id, partitions)| TopicPartition {
+        topic_id,
+        partitions,
+        ..Default::default()
+    });
+    TargetValue { topic_partitions: topics.collect(), ..Default::default() }
+}
+
+fn read_target(value: TargetValue) -> Arc<[Partition]> {
+    let topics = value.topic_partitions.iter();
+    sorted(topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index)))).into()
+}
+
+fn assignment_value(assignment: &Assignment<Partition>) -> AssignmentValue {
+    let topics = |owned: &[(Partition, i32)]| {
+        let topics = owned.chunk_by(|(left, _), (right, _)| left.0 == right.0);
+        let topics = topics.map(|owned| TopicPartitions {
+            topic_id: owned[0].0.0,
+            partitions: owned.iter().map(|((_, index), _)| *index).collect(),
+            assignment_epochs: Some(owned.iter().map(|(_, epoch)| *epoch).collect()),
+            ..Default::default()
+        });
+        topics.collect()
+    };
+    AssignmentValue {
+        member_epoch: assignment.epoch,
+        previous_member_epoch: assignment.previous_epoch,
+        state: assignment.state as i8,
+        assigned_partitions: topics(&assignment.assigned),
+        partitions_pending_revocation: topics(&assignment.revoking),
+        ..Default::default()
+    }
+}
+
+fn read_assignment(value: AssignmentValue) -> Arc<Assignment<Partition>> {
+    // Older versions of Kafka store no epoch per partition.
+    let fallback = std::iter::repeat(value.member_epoch.max(0));
+    let owned = |topics: &[TopicPartitions]| {
+        sorted(topics.iter().flat_map(|topic| {
+            let epochs = topic.assignment_epochs.iter().flatten().copied().chain(fallback.clone());
+            topic.partitions.iter().map(|index| (topic.topic_id, *index)).zip(epochs)
+        }))
+    };
+    let state = match value.state {
+        0 => MemberState::Stable,
+        1 => MemberState::Unrevoked,
+        // An unknown state is also reconciled at the next heartbeat.
+        _ => MemberState::Unreleased,
+    };
+    Arc::new(Assignment {
+        state,
+        epoch: value.member_epoch,
+        previous_epoch: value.previous_member_epoch,
+        assigned: owned(&value.assigned_partitions),
+        revoking: owned(&value.partitions_pending_revocation),
+    })
+}

@@ -1,0 +1,65 @@
+//! Matches a group's regular expressions against the topics, in slices of bounded work.
+
+use std::sync::Arc;
+
+use acl::{Grants, Operation, Resource};
+use metadata::Image;
+use protocol::Str;
+
+use super::group::Resolved;
+use super::pattern::Pattern;
+use crate::assignor::SLICE_WORK;
+
+/// A resolution in progress, on a snapshot of the metadata.
+#[derive(Debug)]
+pub(super) struct Resolver {
+    image: Image,
+    /// The permissions of the member whose heartbeat started it.
+    grants: Grants,
+    /// The last one is being matched.
+    regexes: Vec<Str>,
+    /// Its compiled form and the next topic to test.
+    cursor: Option<(Pattern, Arc<str>)>,
+    matched: Vec<Str>,
+}
+
+impl Resolver {
+    pub(super) fn new(image: Image, grants: Grants, regexes: Vec<Str>) -> Self {
+        Self { image, grants, regexes, cursor: None, matched: Vec::new() }
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.regexes.is_empty()
+    }
+
+    /// Runs one slice. Returns an expression with its topics if the slice completed it.
+    pub(super) fn run_slice(&mut self, now_ms: i64) -> Option<(Str, Resolved)> {
+        let regex = self.regexes.last()?;
+        let start = || Pattern::compile(regex).map(|pattern| (pattern, Arc::default()));
+        let (mut pattern, first) = match self.cursor.take().map_or_else(start, Ok) {
+            Ok(cursor) => cursor,
+            Err(error) => {
+                // Kafka stored it. The group keeps the topics that it has matched so far.
+                tracing::warn!(?regex, error, "cannot evaluate a stored regular expression");
+                self.regexes.pop();
+                return None;
+            }
+        };
+        let mut work = 0;
+        for (name, _) in self.image.topic_ids().range_from(&*first) {
+            if work >= SLICE_WORK {
+                self.cursor = Some((pattern, Arc::clone(name)));
+                return None;
+            }
+            work += pattern.cost(name) + 4;
+            if pattern.matches(name)
+                && self.grants.allows(Operation::Describe, Resource::Topic, name)
+            {
+                self.matched.push(Str::from(&**name));
+            }
+        }
+        let topics = std::mem::take(&mut self.matched).into();
+        let metadata_offset = self.image.provenance().last_offset.0;
+        Some((self.regexes.pop()?, Resolved { topics, metadata_offset, timestamp_ms: now_ms }))
+    }
+}

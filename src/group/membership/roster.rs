@@ -1,0 +1,129 @@
+//! The members of a group, with their current and target assignments.
+
+use std::collections::BTreeMap;
+use std::hash::Hash;
+use std::sync::Arc;
+
+use protocol::{ErrorCode, Str};
+
+use super::assignment::Assignment;
+
+/// A member, with the details `D` that its group type adds.
+#[derive(Debug)]
+pub(crate) struct Member<D, P> {
+    pub(crate) instance_id: Option<Str>,
+    pub(crate) details: Arc<D>,
+    pub(crate) assignment: Arc<Assignment<P>>,
+}
+
+impl<D, P> Clone for Member<D, P> {
+    fn clone(&self) -> Self {
+        let (details, assignment) = (Arc::clone(&self.details), Arc::clone(&self.assignment));
+        Self { instance_id: self.instance_id.clone(), details, assignment }
+    }
+}
+
+/// Accepts changes in any order, because compaction keeps only the last record of each key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Roster<D, P> {
+    members: BTreeMap<Str, Member<D, P>>,
+    static_members: BTreeMap<Str, Str>,
+    targets: BTreeMap<Str, Arc<[P]>>,
+    /// The number of owners. It exceeds one only part-way through a compacted log.
+    owners: base::Map<P, u32>,
+}
+
+impl<D, P: Copy + Ord + Hash> Roster<D, P> {
+    pub(crate) fn members(&self) -> &BTreeMap<Str, Member<D, P>> {
+        &self.members
+    }
+
+    pub(crate) fn static_member(&self, instance_id: &str) -> Option<&Str> {
+        self.static_members.get(instance_id)
+    }
+
+    /// The member that a request identifies.
+    pub(crate) fn identify(
+        &self,
+        id: &str,
+        instance_id: Option<&Str>,
+    ) -> Result<&Member<D, P>, ErrorCode> {
+        match instance_id.map(|it| self.static_member(it)) {
+            Some(None) => Err(ErrorCode::UNKNOWN_MEMBER_ID),
+            Some(Some(current)) if current != id => Err(ErrorCode::FENCED_INSTANCE_ID),
+            _ => self.members.get(id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID),
+        }
+    }
+
+    /// Whether this member can be in the group without making it grow beyond `size_max`.
+    pub(crate) fn has_room(&self, id: &str, instance_id: Option<&Str>, size_max: usize) -> bool {
+        self.members.len() < size_max
+            || self.members.contains_key(id)
+            || instance_id.is_some_and(|it| self.static_members.contains_key(it))
+    }
+
+    pub(crate) fn targets(&self) -> &BTreeMap<Str, Arc<[P]>> {
+        &self.targets
+    }
+
+    pub(crate) fn target(&self, id: &str) -> &[P] {
+        self.targets.get(id).map_or(&[], |target| target)
+    }
+
+    pub(crate) fn has_owner(&self, partition: &P) -> bool {
+        self.owners.contains_key(partition)
+    }
+
+    /// Adds or updates a member. Returns its previous details.
+    pub(crate) fn put(
+        &mut self,
+        id: &Str,
+        instance_id: Option<Str>,
+        details: Arc<D>,
+    ) -> Option<Arc<D>> {
+        let previous = self.take(id);
+        let assignment = previous.as_ref().map(|it| Arc::clone(&it.assignment)).unwrap_or_default();
+        self.static_members.extend(instance_id.clone().map(|it| (it, id.clone())));
+        self.members.insert(id.clone(), Member { instance_id, details, assignment });
+        previous.map(|it| it.details)
+    }
+
+    /// Removes a member and releases its partitions. Returns its details.
+    pub(crate) fn remove(&mut self, id: &str) -> Option<Arc<D>> {
+        self.set_assignment(id, Arc::default());
+        self.take(id).map(|it| it.details)
+    }
+
+    pub(crate) fn set_target(&mut self, id: &Str, target: Option<Arc<[P]>>) {
+        match target {
+            Some(target) => self.targets.insert(id.clone(), target),
+            None => self.targets.remove(id),
+        };
+    }
+
+    pub(crate) fn set_assignment(&mut self, id: &str, assignment: Arc<Assignment<P>>) {
+        let Some(member) = self.members.get_mut(id) else { return };
+        for partition in assignment.owned() {
+            *self.owners.entry(partition).or_default() += 1;
+        }
+        for partition in std::mem::replace(&mut member.assignment, assignment).owned() {
+            match self.owners.get_mut(&partition) {
+                Some(count @ 2..) => *count -= 1,
+                _ => drop(self.owners.remove(&partition)),
+            }
+        }
+        if self.owners.is_empty() {
+            self.owners.shrink_to_fit();
+        }
+    }
+
+    fn take(&mut self, id: &str) -> Option<Member<D, P>> {
+        let member = self.members.remove(id)?;
+        if let Some(instance_id) = &member.instance_id
+            && self.static_member(instance_id).is_some_and(|current| current == id)
+        {
+            self.static_members.remove(instance_id);
+        }
+        Some(member)
+    }
+}

@@ -1,0 +1,250 @@
+//! The operations on consumer groups that can change a group's type: members join, leave or expire.
+//!
+//! | from | when | to |
+//! |---|---|---|
+//! | classic | a member joins with ConsumerGroupHeartbeat | consumer |
+//! | consumer | only classic members remain | classic |
+//! | consumer, empty | a member joins with JoinGroup | classic |
+//!
+//! A conversion is one atomic write. The offsets stay as they are.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use acl::Grants;
+use base::Uuid;
+use coordinator::KeyValue;
+use protocol::{
+    ConsumerGroupHeartbeatRequest as Request, ConsumerGroupHeartbeatResponse as Response,
+    ErrorCode, JoinGroupResponse, Str,
+};
+
+use crate::consumer::group::{Change, ConsumerGroup};
+use crate::consumer::heartbeat::{self, HeartbeatError};
+use crate::consumer::manager::Context;
+use crate::consumer::{classic, convert};
+use crate::group::{Group, Member};
+use crate::machine::{GroupCoordinator, GroupTurn, context};
+use crate::membership::assignment::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
+use crate::membership::sessions::RebalanceTimer;
+use crate::message::{GroupCall, own};
+use crate::reason::Reason;
+use crate::record::{group_metadata, group_tombstone, new_group_metadata};
+
+/// How many members are removed in one slice.
+const EXPIRATIONS_MAX: usize = 32;
+
+impl GroupCoordinator {
+    /// Handles ConsumerGroupHeartbeat. An error changes nothing.
+    pub(crate) fn consumer_heartbeat(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        call: &GroupCall,
+        request: &Request,
+        grants: &Grants,
+    ) -> Result<Response, HeartbeatError> {
+        heartbeat::validate(self.consumers.config(), call.version, request)?;
+        let id = own(&request.group_id);
+        let cx = context(turn, &id);
+        let is_new = self.consumers.get(&id).is_none();
+        if is_new && (request.member_epoch != JOIN_EPOCH || self.unserved.has(&id)) {
+            return Err(ErrorCode::GROUP_ID_NOT_FOUND.into());
+        }
+        if request.member_epoch < JOIN_EPOCH {
+            return Ok(self.consumer_leave(turn, cx, request)?);
+        }
+        let member = match request.member_id.is_empty() {
+            true => Uuid::random(&mut self.random).to_string().into(),
+            false => own(&request.member_id),
+        };
+        let upgrades = is_new && self.groups.contains_key(&id);
+        if upgrades {
+            self.stage_upgrade(cx, request)?;
+        }
+        let (response, timer) =
+            heartbeat::heartbeat(&mut self.consumers, cx, call, request, &member, grants)
+                .inspect_err(|_| self.consumers.discard(cx))?;
+        self.write_staged(turn, cx, [upgrades.then(|| group_tombstone(&id)), None])?;
+        if upgrades {
+            tracing::info!(group = ?id, "converted classic group to consumer group");
+            self.drop_group(turn, &id);
+            self.consumers.start_sessions(cx);
+        }
+        self.consumers.renew_session(cx, &member, timer);
+        Ok(response)
+    }
+
+    /// Handles JoinGroup for a consumer group with members.
+    pub(crate) fn join_consumer_group(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        cx: Context<'_>,
+        version: i16,
+        id: &Str,
+        protocol_type: &str,
+        member: &Member,
+    ) -> Result<JoinGroupResponse, ErrorCode> {
+        let was_mixed = !self.consumers.group(cx).has_only_classic_members();
+        let (groups, random) = (&mut self.consumers, &mut self.random);
+        let mut response = classic::join(groups, cx, random, version, id, protocol_type, member)?;
+        self.write_staged(turn, cx, [None, None])?;
+        self.consumers.renew_session(cx, &response.member_id, RebalanceTimer::Restart);
+        // A static member may have replaced the last one that used the consumer protocol.
+        if was_mixed && self.downgrade(turn, cx, false) {
+            response.protocol_name.clone_from(&self.group_mut(cx.id).protocol_name);
+        }
+        Ok(response)
+    }
+
+    pub(crate) fn remove_consumer_members(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        cx: Context<'_>,
+        members: &BTreeSet<Str>,
+        reason: &str,
+    ) -> Result<(), ErrorCode> {
+        for member in members {
+            tracing::info!(group = ?cx.id, ?member, reason, "removing member");
+            self.consumers.remove_member(cx, member);
+        }
+        if members.is_empty() || self.downgrade(turn, cx, true) {
+            return Ok(());
+        }
+        // A downgrade that did not fit into a batch has discarded the removals.
+        members.iter().for_each(|member| self.consumers.remove_member(cx, member));
+        self.consumers.update_epoch(cx, true);
+        self.write_staged(turn, cx, [None, None])
+    }
+
+    /// Deletes a consumer group, but not its offsets. A classic group's record may follow.
+    pub(crate) fn delete_consumer_group(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        id: &Str,
+        successor: Option<KeyValue>,
+    ) -> Result<(), ErrorCode> {
+        let cx = context(turn, id);
+        self.consumers.stage(cx, self.consumers.group(cx).tombstones());
+        self.write_staged(turn, cx, [None, successor])
+    }
+
+    /// Replaces an empty consumer group with an empty classic group.
+    pub(crate) fn downgrade_empty(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        id: &Str,
+    ) -> Result<(), ErrorCode> {
+        let group = Group::new(Some(turn.now.wall_ms));
+        self.replace_with_classic(turn, id, new_group_metadata(id, &group), group)
+    }
+
+    /// Removes expired members and runs background work, a bounded amount of each.
+    pub(crate) fn run_consumer_timers(&mut self, turn: &mut GroupTurn<'_>) {
+        if !self.consumers.begin_slice(turn.now.mono) {
+            return;
+        }
+        for _ in 0..EXPIRATIONS_MAX {
+            let Some(((id, member), reason)) = self.consumers.pop_expired(turn.now.mono) else {
+                break;
+            };
+            let topics = self.consumers.get(&id).map(ConsumerGroup::topics_version);
+            let cx = context(turn, &id);
+            if self.remove_consumer_members(turn, cx, &BTreeSet::from([member]), reason).is_err() {
+                tracing::warn!(group = ?id, "member tombstones exceed message.max.bytes");
+            }
+            // Hashing the remaining topics has used up the slice.
+            if topics != self.consumers.get(&id).map(ConsumerGroup::topics_version) {
+                return;
+            }
+        }
+        self.consumers.run_background(turn);
+    }
+
+    pub(crate) fn write_staged(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        cx: Context<'_>,
+        classic_records: [Option<KeyValue>; 2],
+    ) -> Result<(), ErrorCode> {
+        self.consumers.write(turn, cx, classic_records).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)
+    }
+
+    fn consumer_leave(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        cx: Context<'_>,
+        request: &Request,
+    ) -> Result<Response, ErrorCode> {
+        let (id, member_epoch) = (own(&request.member_id), request.member_epoch);
+        let member =
+            self.consumers.group(cx).roster().identify(&id, request.instance_id.as_ref())?;
+        if member_epoch == STATIC_LEAVE_EPOCH {
+            let reserved = Arc::new(member.assignment.reserved());
+            self.consumers.stage(cx, [Change::Assignment(id.clone(), Some(reserved))]);
+            self.write_staged(turn, cx, [None, None])?;
+            self.consumers.renew_session(cx, &id, RebalanceTimer::Stop);
+        } else {
+            self.remove_consumer_members(turn, cx, &BTreeSet::from([id.clone()]), "member left")?;
+        }
+        Ok(Response { member_id: Some(id), member_epoch, ..Default::default() })
+    }
+
+    fn stage_upgrade(&mut self, cx: Context<'_>, request: &Request) -> Result<(), HeartbeatError> {
+        let (group, config) = (&self.groups[cx.id], self.consumers.config());
+        let upgrade = match group.members().len() {
+            0 => return Ok(()),
+            _ if !config.allows_upgrade => Err("group.consumer.migration.policy forbids it"),
+            size if size > config.size_max => Err("it exceeds group.consumer.max.size"),
+            _ => convert::upgrade(group, cx.image),
+        };
+        let (changes, is_unsettled) = upgrade.map_err(|reason| {
+            let message = format!("cannot convert the classic group: {reason}");
+            HeartbeatError(ErrorCode::GROUP_ID_NOT_FOUND, message)
+        })?;
+        // An additional member with topics bumps the epoch itself.
+        let is_additional = group.member(&request.member_id).is_none()
+            && request.instance_id.as_ref().is_none_or(|it| group.static_member(it).is_none());
+        let has_topics = request.subscribed_topic_names.as_ref().is_some_and(|it| !it.is_empty());
+        self.consumers.stage(cx, changes);
+        self.consumers.update_epoch(cx, is_unsettled && !(is_additional && has_topics));
+        Ok(())
+    }
+
+    /// Converts the group, with its staged changes, if it has only classic members.
+    fn downgrade(&mut self, turn: &mut GroupTurn<'_>, cx: Context<'_>, has_shrunk: bool) -> bool {
+        let group = self.consumers.group(cx);
+        let is_allowed = group.has_only_classic_members()
+            && self.consumers.config().allows_downgrade
+            && group.members().len() <= self.config.group_size_max;
+        let converted = is_allowed.then(|| convert::downgrade(group, cx.image, cx.now.wall_ms));
+        let Some(mut converted) = converted.flatten() else { return false };
+        let must_rebalance = has_shrunk || !group.is_stable();
+        // A stored classic group is always stable. With the next generation in the record, the
+        // members rejoin even if the coordinator moves before the rebalance ends.
+        converted.generation = group.epoch().saturating_add(must_rebalance.into());
+        let record = group_metadata(cx.id, &converted, |_, member| member.assignment.clone());
+        converted.generation = group.epoch();
+        if self.replace_with_classic(turn, cx.id, record, converted).is_err() {
+            return false;
+        }
+        self.renew_sessions(cx.now.mono, cx.id);
+        if must_rebalance {
+            self.prepare_rebalance(turn, cx.id, Reason::new("converted from a consumer group"));
+        }
+        true
+    }
+
+    fn replace_with_classic(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        id: &Str,
+        record: KeyValue,
+        group: Group,
+    ) -> Result<(), ErrorCode> {
+        self.delete_consumer_group(turn, id, Some(record))?;
+        tracing::info!(group = ?id, "converted consumer group to classic group");
+        self.groups.insert(id.clone(), group);
+        self.visible.group_created(turn.position(), id.clone());
+        Ok(())
+    }
+}
