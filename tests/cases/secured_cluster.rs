@@ -1,6 +1,9 @@
-//! Three nodes with TLS, authentication and ACLs on every link.
+//! Nodes with TLS, authentication and ACLs on every link.
 
-use blackbox::{CLUSTER_ID, Certificates, Cluster, Finished, Running, await_that, python, tool_at};
+use blackbox::{
+    Broker, CLUSTER_ID, Certificates, Cluster, Finished, Running, Target, await_that, kcat, python,
+    tool_at,
+};
 
 const NODES: [i32; 3] = [1, 2, 3];
 
@@ -13,6 +16,9 @@ ssl.client.auth=required
 ssl.principal.mapping.rules=RULE:^CN=node[0-9],O=Test$/node/
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:node
+";
+
+const REPLICATED: &str = "\
 default.replication.factor=3
 min.insync.replicas=2
 num.partitions=3
@@ -28,22 +34,21 @@ corelane.shards=2
 const LOGIN: &str = "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule \
                      required username=\"node\" password=\"node-s3cret\";";
 
-fn start(files: &Certificates) -> Cluster {
-    let mut cluster = Cluster::prepare_combined(3, &[]);
+const GRANT: &str = "acls --add --allow-principal User:app --operation All --topic app- \
+                     --group app- --transactional-id app- --resource-pattern-type prefixed";
+
+/// Secures, formats and launches a node.
+fn launch(node: &mut Broker, id: i32, files: &Certificates, more: &str) {
+    let name = format!("node{id}");
+    files.issue(&name, "ca");
+    node.change_settings(|before| {
+        let (before, stores) = (before.replace("PLAINTEXT", "SASL_SSL"), files.properties(&name));
+        format!("{before}{SETTINGS}{more}{stores}listener.name.sasl_ssl.scram-sha-256.{LOGIN}")
+    });
     let users = ["node", "app"]
         .map(|name| format!("--add-scram SCRAM-SHA-256=[name={name},password={name}-s3cret]"));
-    for id in NODES {
-        let (node, name) = (cluster.node(id), format!("node{id}"));
-        files.issue(&name, "ca");
-        node.change_settings(|before| {
-            let (before, stores) =
-                (before.replace("PLAINTEXT", "SASL_SSL"), files.properties(&name));
-            format!("{before}{SETTINGS}{stores}listener.name.sasl_ssl.scram-sha-256.{LOGIN}")
-        });
-        node.format(&format!("--cluster-id {CLUSTER_ID} {}", users.join(" "))).ok();
-        node.launch();
-    }
-    cluster
+    node.format(&format!("--cluster-id {CLUSTER_ID} {}", users.join(" "))).ok();
+    node.launch();
 }
 
 fn admin(files: &Certificates, port: u16, line: &str) -> Finished {
@@ -56,10 +61,9 @@ fn admin(files: &Certificates, port: u16, line: &str) -> Finished {
 #[test]
 fn no_record_is_lost_while_certificates_rotate_and_nodes_are_killed() {
     let files = Certificates::generate();
-    let mut cluster = start(&files);
-    let grant = "acls --add --allow-principal User:app --operation All --topic app- --group app- \
-                 --transactional-id app- --resource-pattern-type prefixed";
-    admin(&files, cluster.node(1).port(), grant);
+    let mut cluster = Cluster::prepare_combined(3, &[]);
+    NODES.into_iter().for_each(|id| launch(cluster.node(id), id, &files, REPLICATED));
+    admin(&files, cluster.node(1).port(), GRANT);
     let addresses = NODES.map(|id| cluster.node(id).address()).join(",");
     let mut load = Running::start(python("secured_load.py").args([addresses, files.path("")]));
     let mut await_load = |condition: &str| {
@@ -89,4 +93,28 @@ fn no_record_is_lost_while_certificates_rotate_and_nodes_are_killed() {
         assert!(cluster.assert_identical_replicas("app-records", partition) > 0);
     }
     assert!(NODES.iter().all(|id| !cluster.node(*id).log_text().contains("s3cret")));
+}
+
+#[test]
+fn a_kafka_node_is_taken_over_with_its_users_and_acls() {
+    let (files, mut node) = (Certificates::generate(), Broker::prepare(&[]));
+    let as_app = |node: &Broker, line: &str| {
+        let line = format!(
+            "{line} -X security.protocol=sasl_ssl -X ssl.ca.location={} \
+             -X sasl.mechanism=SCRAM-SHA-256 -X sasl.username=app -X sasl.password=app-s3cret",
+            files.path("ca.crt")
+        );
+        Running::start(&mut kcat(node, &line)).finish()
+    };
+    node.set_program(Target::Kafka);
+    launch(&mut node, 1, &files, "");
+    node.logs("Kafka Server started");
+    admin(&files, node.port(), GRANT);
+    as_app(&node, &format!("-P -t app-orders {}", files.write("record", "from Kafka"))).ok();
+    node.stop();
+    node.set_program(Target::Corelane);
+    node.launch();
+    node.logs("the broker is running");
+    as_app(&node, "-C -c 1 -o beginning -t app-orders").ok().prints("from Kafka");
+    as_app(&node, "-C -e -t payroll").fails().says("Topic authorization failed");
 }

@@ -1,7 +1,7 @@
 """Idempotent and transactional load on a secured cluster, then a check of every record.
 
-Arguments: the brokers' addresses and a directory with ca.crt. A file `progress` or `in-sync` in that
-directory requests a report once the condition holds, and `stop` ends the load.
+Arguments: the brokers' addresses and a directory with ca.crt. A file `progress` or `in-sync` in
+that directory requests a report once the condition holds, and `stop` ends the load.
 """
 
 import itertools
@@ -102,9 +102,9 @@ writers = []
 admin = AdminClient(CONFIG)
 await_that(lambda: len(admin.list_topics(timeout=TIMEOUT).brokers) == 3)
 created = admin.create_topics([NewTopic(name) for name in [*acknowledged, "forbidden"]])
-denial = created.pop("forbidden").exception()
+denial = created["forbidden"].exception()
 assert denial.args[0].code() == KafkaError.TOPIC_AUTHORIZATION_FAILED, denial
-assert all(future.result() is None for future in created.values())
+assert all(created[name].result() is None for name in acknowledged)
 with ThreadPoolExecutor() as pool:
     writers = [pool.submit(write, name, name == "app-transactions") for name in acknowledged]
     try:
