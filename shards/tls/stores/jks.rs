@@ -1,62 +1,98 @@
-//! Java's JKS format.
+//! Java's JKS format. The library's `KeyStore::load` is not used: it needs an ASCII password, and
+//! a corrupt chain length makes it abort the process.
 
-use jks::common::WHITENER_MESSAGE;
-use jks::{KeyStore, KeyStoreError, KeyStoreOptions};
+use std::collections::BTreeMap;
+
+use jks::common::{PRIVATE_KEY_TAG, TRUSTED_CERT_TAG, VERSION_01, WHITENER_MESSAGE};
+use jks::decoder::Decoder;
+use jks::{KeyStoreError, keyprotector};
+use pkcs8::der::Decode;
+use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
 use rustls::pki_types::PrivateKeyDer;
 use sha1::{Digest, Sha1};
 
 use super::{Certificates, KeyEntry};
+
+/// The encrypted key, if any, and the certificates of each alias.
+type Entries = BTreeMap<String, (Option<Vec<u8>>, Certificates)>;
 
 pub(super) fn keys(
     bytes: &[u8],
     password: &str,
     key_password: &str,
 ) -> Result<Vec<KeyEntry>, String> {
-    let store = load(bytes, Some(password), "ssl.keystore.password")?;
-    let entry = |alias: &String| match store.get_private_key_entry(alias, &utf16(key_password)) {
-        Ok(entry) => Ok(KeyEntry {
-            key: PrivateKeyDer::Pkcs8(entry.private_key.into()),
-            chain: entry.certificate_chain.into_iter().map(|it| it.content.into()).collect(),
-        }),
-        Err(KeyStoreError::InvalidDigest) => Err(format!("wrong ssl.key.password for {alias:?}")),
-        Err(error) => Err(format!("cannot read the key {alias:?}: {error}")),
-    };
-    store.aliases().iter().filter(|alias| store.is_private_key_entry(alias)).map(entry).collect()
+    let mut keys = Vec::new();
+    for (alias, (key, chain)) in load(bytes, Some(password), "ssl.keystore.password")? {
+        let Some(key) = key else { continue };
+        // `decrypt` panics on malformed input.
+        EncryptedPrivateKeyInfo::from_der(&key).map_err(|_| format!("malformed key {alias:?}"))?;
+        match keyprotector::decrypt(&key, &utf16(key_password), <[u8]>::to_vec) {
+            Ok(key) => keys.push(KeyEntry { key: PrivateKeyDer::Pkcs8(key.into()), chain }),
+            Err(KeyStoreError::InvalidDigest) => {
+                return Err(format!("wrong ssl.key.password for {alias:?}"));
+            }
+            Err(error) => return Err(format!("cannot read the key {alias:?}: {error}")),
+        }
+    }
+    Ok(keys)
 }
 
 /// The trusted entries and, as in Java, the leaf of each key entry.
 pub(super) fn trusted(bytes: &[u8], password: Option<&str>) -> Result<Certificates, String> {
-    let store = load(bytes, password, "ssl.truststore.password")?;
-    let certificate = |alias: &String| match store.get_trusted_certificate_entry(alias) {
-        Ok(entry) => Some(entry.certificate),
-        Err(_) => store.get_private_key_entry_certificate_chain(alias).ok()?.into_iter().next(),
-    };
-    Ok(store.aliases().iter().filter_map(certificate).map(|it| it.content.into()).collect())
+    let entries = load(bytes, password, "ssl.truststore.password")?;
+    Ok(entries.into_values().filter_map(|(_, chain)| chain.into_iter().next()).collect())
 }
 
 /// Without a password the checksum is not verified, as in Java.
-fn load(bytes: &[u8], password: Option<&str>, password_key: &str) -> Result<KeyStore, String> {
-    // The library verifies the checksum only after it has allocated by the file's length fields,
-    // and only for ASCII passwords.
+fn load(bytes: &[u8], password: Option<&str>, password_key: &str) -> Result<Entries, String> {
     let (content, checksum) = bytes.split_last_chunk::<20>().ok_or("the store is truncated")?;
-    let checksum_for = |password: &str| {
+    if let Some(password) = password {
         let keyed = Sha1::new().chain_update(utf16(password)).chain_update(WHITENER_MESSAGE);
-        keyed.chain_update(content).finalize()
-    };
-    if password.is_some_and(|password| checksum_for(password)[..] != checksum[..]) {
-        return Err(format!("wrong {password_key}, or the store is corrupt"));
+        if keyed.chain_update(content).finalize()[..] != checksum[..] {
+            return Err(format!("wrong {password_key}, or the store is corrupt"));
+        }
     }
-    let mut store = KeyStore::with_options(KeyStoreOptions {
-        ordered_aliases: true,
-        case_exact_aliases: true,
-        password_bytes: <[u8]>::to_vec,
-        ..KeyStoreOptions::default()
-    });
-    let unlocked = [content, &checksum_for("")[..]].concat();
-    store.load(&unlocked[..], &[]).map_err(|error| format!("invalid JKS store: {error}"))?;
-    Ok(store)
+    decode(content).map_err(|error| format!("invalid JKS store: {error}"))
+}
+
+fn decode(mut content: &[u8]) -> jks::Result<Entries> {
+    let (mut decoder, mut entries) = (Decoder::new(&mut content), Entries::new());
+    let (_magic, version) = (decoder.read_u32()?, decoder.read_u32()?);
+    for _ in 0..decoder.read_u32()? {
+        let (tag, alias, _created) =
+            (decoder.read_u32()?, decoder.read_string()?, decoder.read_u64()?);
+        let (key, count) = match tag {
+            // A key is framed as certificates were in version 1.
+            PRIVATE_KEY_TAG => {
+                (Some(decoder.read_certificate(VERSION_01)?.content), decoder.read_u32()?)
+            }
+            TRUSTED_CERT_TAG => (None, 1),
+            _ => return Err(KeyStoreError::UnknownEntryTag(tag)),
+        };
+        let chain = (0..count).map(|_| Ok(decoder.read_certificate(version)?.content.into()));
+        entries.insert(alias, (key, chain.collect::<jks::Result<_>>()?));
+    }
+    Ok(entries)
 }
 
 fn utf16(password: &str) -> Vec<u8> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_truncated_store_or_a_corrupt_chain_length_is_an_error() {
+        let store = |chain_length: u32| {
+            let words = |words: &[u32]| words.iter().flat_map(|it| it.to_be_bytes()).collect();
+            let head: Vec<u8> = words(&[0xfeed_feed, VERSION_01, 1, PRIVATE_KEY_TAG]);
+            [head, vec![0; 10], words(&[0, chain_length, 4, 7]), vec![0; 20]].concat()
+        };
+        let valid = store(1);
+        assert_eq!(trusted(&valid, None).unwrap(), [vec![0, 0, 0, 7].into()]);
+        assert!(trusted(&store(u32::MAX), None).is_err());
+        assert!((0..valid.len()).all(|length| trusted(&valid[..length], None).is_err()));
+    }
 }
