@@ -1,5 +1,7 @@
 //! What a connection has yet to send, and how it leaves.
 
+mod gather;
+
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
@@ -128,8 +130,17 @@ impl SendQueue {
 
     fn send_plain(&mut self, socket: &Socket, budget: &mut Budget<'_>) -> io::Result<Stopped> {
         loop {
+            match self.send_gathered(socket, budget)? {
+                Some(true) => continue,
+                Some(false) => return Ok(Stopped::Blocked),
+                None => {}
+            }
             let stopped = match self.parts.front() {
                 None => return Ok(Stopped::Empty),
+                // The header waits with its slice for a share of the turn.
+                Some(_) if budget.file_bytes == 0 && self.has_small_slice() => {
+                    Some(Stopped::FileTurn)
+                }
                 Some(Pending::Bytes(_)) => self.send_pieces(socket, budget)?,
                 Some(Pending::File { .. }) => self.send_file(socket, budget)?,
             };

@@ -175,6 +175,25 @@ fn the_same_answers_come_through_tls() {
 }
 
 #[test]
+fn small_slices_are_copied_and_survive_a_full_socket() {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let (path, content) = (folder.path().join("a.log"), content());
+    std::fs::write(&path, &content).expect("writes");
+    let (node, address, _events) = server(&path, false);
+    let (mut stream, requests) = (connect(address), [1, 2, 3].repeat(200));
+    for _ in 0..100 {
+        stream.write_all(&[1]).expect("writes");
+        assert_eq!(stream.peek(&mut [0; 2]).expect("reads"), 2, "the header does not come alone");
+        expect_answer(&mut stream, 1, &content);
+    }
+    stream.write_all(&requests).expect("writes");
+    let sent: usize = requests.iter().map(|n| expect_answer(&mut stream, *n, &content)).sum();
+    // A slice that exceeds what is left of a turn's bytes goes through sendfile.
+    assert!(counted(&node, |counters| counters.sent_file_bytes) < sent as u64 / 2);
+    stop(node);
+}
+
+#[test]
 fn a_slice_of_a_file_that_is_gone_or_too_short_closes_the_connection() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("a.log");

@@ -1,0 +1,96 @@
+//! Sends small file slices and the bytes around them in one call.
+//!
+//! With `sendfile`, each slice and each header is a TCP segment that wakes the receiver. For a
+//! small slice that costs more than a copy. No copy is kept, so a slow client holds no memory.
+
+use std::io;
+
+use bytes::BytesMut;
+use uring::Socket;
+
+use super::{Budget, Pending, SendQueue};
+
+/// Larger parts are not copied.
+const PART_BYTES_MAX: usize = 64 << 10;
+const GATHERED_BYTES_MAX: usize = 120 << 10;
+const PARTS_MAX: usize = 64;
+
+impl SendQueue {
+    /// Whether a small slice follows the first part.
+    pub(super) fn has_small_slice(&self) -> bool {
+        let slice = self.parts.get(1).filter(|part| matches!(part, Pending::File { .. }));
+        slice.is_some_and(|slice| length_of(slice) <= PART_BYTES_MAX)
+    }
+
+    /// Returns whether the socket took all that was gathered, or `None` if the front of the queue
+    /// has no small cached slice.
+    pub(super) fn send_gathered(
+        &mut self,
+        socket: &Socket,
+        budget: &mut Budget<'_>,
+    ) -> io::Result<Option<bool>> {
+        let Some(gathered) = self.gather(budget) else { return Ok(None) };
+        let taken = match socket.send(std::iter::once(&gathered[..])) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
+            result => result?,
+        };
+        budget.sent_bytes += taken as u64;
+        budget.counters.sent_bytes.add(taken as u64);
+        self.consume(taken, budget);
+        Ok(Some(taken == gathered.len()))
+    }
+
+    /// Stops at a slice that is cold or unreadable, which the `sendfile` path then handles.
+    fn gather(&self, budget: &mut Budget<'_>) -> Option<BytesMut> {
+        if budget.file_bytes == 0 {
+            return None;
+        }
+        let (mut count, mut total, mut file_bytes) = (0, 0, 0);
+        for part in self.parts.iter().take(PARTS_MAX) {
+            let length = length_of(part);
+            let from_file = if matches!(part, Pending::File { .. }) { length } else { 0 };
+            if length > PART_BYTES_MAX.min(GATHERED_BYTES_MAX - total)
+                || file_bytes + from_file > budget.file_bytes
+            {
+                break;
+            }
+            (count, total, file_bytes) = (count + 1, total + length, file_bytes + from_file);
+        }
+        if file_bytes == 0 {
+            return None;
+        }
+        let mut gathered = BytesMut::with_capacity(total);
+        for part in self.parts.iter().take(count) {
+            match part {
+                Pending::Bytes(bytes) => gathered.extend_from_slice(bytes),
+                Pending::File { file, position, .. } => {
+                    let Ok(Some(file)) = file.open(budget) else { break };
+                    let read = file.read_cached(&mut gathered, *position, length_of(part));
+                    if read.ok() != Some(length_of(part)) {
+                        break;
+                    }
+                }
+            }
+        }
+        (!gathered.is_empty()).then_some(gathered)
+    }
+
+    fn consume(&mut self, mut bytes: usize, budget: &mut Budget<'_>) {
+        while let Some(part) = self.parts.front().filter(|_| bytes > 0) {
+            let here = bytes.min(length_of(part));
+            bytes -= here;
+            if matches!(part, Pending::File { .. }) {
+                budget.file_bytes -= here;
+                self.resident_until = 0;
+            }
+            self.advance(here);
+        }
+    }
+}
+
+fn length_of(part: &Pending) -> usize {
+    match part {
+        Pending::Bytes(bytes) => bytes.len(),
+        Pending::File { left, .. } => usize::try_from(*left).unwrap_or(usize::MAX),
+    }
+}
