@@ -113,6 +113,8 @@ impl Handlers {
     pub(crate) fn closed(&mut self, cx: &mut Context<'_>, socket: SocketId) {
         self.requests.disconnected(cx, socket);
         connection_notices::report_closed(cx, self.requests.server_mut());
+        self.caches.sessions.disconnected(socket);
+        self.caches.sessions.close_subscriptions(cx);
     }
 
     /// Closes every connection once its responses are sent.

@@ -6,8 +6,11 @@ pub(crate) use session::{FetchKey, FetchPosition, Route, Session, TopicKey};
 
 use std::collections::{BTreeMap, BinaryHeap};
 
-use base::{Duration, Instant, Random, ShardId, Token};
-use intercom::SentOffsets;
+use api::SocketId;
+use base::{Duration, Instant, Map, Random, ShardId, Token};
+use intercom::{Request, SentOffsets};
+
+use crate::context::Context;
 
 /// The epoch of a request that wants no session (`FetchMetadata.FINAL_EPOCH`).
 pub(crate) const FINAL_EPOCH: i32 = -1;
@@ -73,6 +76,8 @@ pub(crate) struct Sessions {
     sessions: BTreeMap<i32, Cached>,
     /// Subscriptions that their owners must be told to close.
     closed: Vec<(ShardId, i32)>,
+    /// The session that each connection of a follower has created last.
+    followers: Map<SocketId, i32>,
     random: Random,
 }
 
@@ -81,7 +86,14 @@ impl Sessions {
     /// `max.incremental.fetch.session.cache.slots`).
     pub(crate) fn new(limit: usize, random: Random) -> Self {
         let partitions_max = limit.saturating_mul(PARTITIONS_PER_SLOT).max(PARTITIONS_MIN);
-        Self { limit, partitions_max, sessions: BTreeMap::new(), closed: Vec::new(), random }
+        Self {
+            limit,
+            partitions_max,
+            sessions: BTreeMap::new(),
+            closed: Vec::new(),
+            followers: Map::default(),
+            random,
+        }
     }
 
     /// Validates a request's session and applies its `changed` and `forgotten` partitions.
@@ -132,15 +144,30 @@ impl Sessions {
         self.sessions.get_mut(&id).map(|cached| &mut cached.session)
     }
 
+    /// Ends a follower's session with its connection. The follower starts a new one, possibly on
+    /// another shard, and the old one could not be evicted for two minutes.
+    pub(crate) fn bind(&mut self, id: i32, connection: SocketId) {
+        self.followers.insert(connection, id);
+    }
+
+    /// The connection has closed, or moved to another shard.
+    pub(crate) fn disconnected(&mut self, connection: SocketId) {
+        if let Some(id) = self.followers.remove(&connection) {
+            self.close(id);
+        }
+    }
+
     /// An owner is no longer quiet. Returns the session's latest request.
     pub(crate) fn on_update(&mut self, id: i32, owner: ShardId) -> Option<Token> {
         let session = self.get(id)?;
         session.set_quiet(owner, false).then(|| session.request())?
     }
 
-    /// Takes the owners and ids of closed sessions. Call it after opening or creating one.
-    pub(crate) fn take_closed(&mut self) -> Vec<(ShardId, i32)> {
-        std::mem::take(&mut self.closed)
+    /// Tells the owners of closed sessions. Call it after anything that can close or evict one.
+    pub(crate) fn close_subscriptions(&mut self, cx: &mut Context<'_>) {
+        for (owner, session) in self.closed.drain(..) {
+            cx.request(owner, Token::NONE, Request::CloseSession(session));
+        }
     }
 
     /// Creates a session from a full request. Returns [`NO_SESSION`] if the cache is full.
@@ -301,7 +328,7 @@ mod tests {
         assert_eq!(changes(sessions.get(id).unwrap()), [(1, None), (2, Some(7)), (3, Some(9))]);
         let context = sessions.open(id, 2, false, [], &[key(1), key(2)], Instant::ZERO);
         assert_eq!((context, sessions.len()), (Ok(FetchContext::Sessionless), 0));
-        assert_eq!(sessions.take_closed(), [(ShardId(0), id)]);
+        assert_eq!(sessions.closed, [(ShardId(0), id)]);
     }
 
     #[test]
@@ -363,7 +390,7 @@ mod tests {
         changes(sessions.get(consumer).unwrap());
         assert_ne!(create(&mut sessions, Follower, 1), NO_SESSION);
         assert!(sessions.get(consumer).is_none());
-        assert_eq!(sessions.take_closed(), [(ShardId(0), consumer)]);
+        assert_eq!(sessions.closed, [(ShardId(0), consumer)]);
         assert_eq!(create(&mut sessions, Follower, 1), NO_SESSION);
         assert_eq!(create(&mut sessions, Consumer, 1), NO_SESSION);
     }

@@ -156,3 +156,31 @@ fn a_session_follows_a_topic_name_through_deletion_and_recreation() {
     }
     assert_eq!(client::values(&rows(consumer.call(&mut world, poll(10)))[&5]), ["d"]);
 }
+
+#[test]
+fn only_the_session_of_a_follower_ends_with_its_connection() {
+    let (mut world, _) = Consumer::start(5);
+    for (replica_id, expected) in
+        [(-1, ErrorCode::NONE), (2, ErrorCode::FETCH_SESSION_ID_NOT_FOUND)]
+    {
+        let mut consumer = Consumer { id: 0, epoch: 0 };
+        let request = FetchRequest { replica_id, ..client::fetch("t", 0, 1, 0) };
+        consumer.id = consumer.call(&mut world, request.clone()).session_id;
+        assert_ne!(consumer.id, 0);
+        let begun = consumer.begin(&mut world, request);
+        assert_eq!(world.end::<FetchRequest>(12, begun).error_code, expected);
+    }
+}
+
+#[test]
+fn a_waiting_request_fails_once_another_has_continued_its_session() {
+    let mut world = World::new(6, 1, FaultPlan::calm());
+    world.create_topic("t", 1);
+    let mut consumer = Consumer { id: 0, epoch: 0 };
+    consumer.id = consumer.call(&mut world, client::fetch("t", 0, 0, 0)).session_id;
+    let [old, new] = [1_000, LONG_POLL_MS].map(|ms| consumer.begin(&mut world, poll(ms)));
+    let error = world.end::<FetchRequest>(12, old).error_code;
+    assert_eq!(error, ErrorCode::INVALID_FETCH_SESSION_EPOCH);
+    produced(&mut world, "t", 0, &["a"]);
+    assert_eq!(client::values(&rows(world.end::<FetchRequest>(12, new))[&0]), ["a"]);
+}

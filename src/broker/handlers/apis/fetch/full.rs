@@ -6,7 +6,7 @@ use base::ShardId;
 use intercom::{FetchMode, FetchParams, FetchPartition, Fetched, Reply, Request, Watch};
 
 use super::response::{Response, apply_max_bytes};
-use super::{TOPIC_ID_FIRST_VERSION, Wait, close_subscriptions, locate};
+use super::{TOPIC_ID_FIRST_VERSION, Wait, locate};
 use crate::handlers::exchange::{Continuation, Exchange};
 use crate::handlers::fetch_sessions::{
     FetchContext, FetchKey, FetchPosition, NO_SESSION, Priority, Route,
@@ -178,7 +178,11 @@ impl FullFetch {
         });
         let now = exchange.cx.now.mono;
         let id = exchange.caches.sessions.create(by_id, priority, partitions.collect(), now);
-        close_subscriptions(exchange);
+        if priority == Priority::Follower {
+            let connection = exchange.request().socket;
+            exchange.caches.sessions.bind(id, connection);
+        }
+        exchange.caches.sessions.close_subscriptions(&mut exchange.cx);
         id
     }
 }

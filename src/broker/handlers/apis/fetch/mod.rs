@@ -8,8 +8,8 @@ mod response;
 use std::sync::Arc;
 
 use acl::{Operation, Resource};
-use base::{Duration, Instant, NodeId, PartitionIndex, Token};
-use intercom::{ClientLocation, FetchMode, FetchSource, Fetched, Follower, Request};
+use base::{Duration, Instant, NodeId, PartitionIndex};
+use intercom::{ClientLocation, FetchMode, FetchSource, Fetched, Follower};
 use network::{RequestError, descriptor};
 use protocol::{DecodeError, ErrorCode, FetchRequest, FetchResponse, RequestFrame, Str};
 use response::Response;
@@ -61,7 +61,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let (id, epoch) = (request.session_id, request.session_epoch);
     let now = exchange.cx.now.mono;
     let opened = exchange.caches.sessions.open(id, epoch, by_id, changed, &forgotten, now);
-    close_subscriptions(exchange);
+    exchange.caches.sessions.close_subscriptions(&mut exchange.cx);
     let bytes_max = request.max_bytes.min(exchange.config().simple.fetch_max_bytes);
     let mode = FetchMode {
         bytes_max: u32::try_from(bytes_max).unwrap_or(0).min(quota_bytes_max),
@@ -81,13 +81,6 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         Err(error) => exchange.fail(frame, code_of(error), None),
     }
     Ok(())
-}
-
-/// Tells the owners of closed sessions to drop their subscriptions.
-fn close_subscriptions(exchange: &mut Exchange<'_>) {
-    for (owner, session) in exchange.caches.sessions.take_closed() {
-        exchange.cx.request(owner, Token::NONE, Request::CloseSession(session));
-    }
 }
 
 /// Authorizes a consumer and finds the owner. A follower is authorized for the whole request.
