@@ -1,4 +1,5 @@
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
 
 use base::{Instant, Now};
 use sasl::{ClientExchange, ClientStep, Environment, ServerStep, bearer};
@@ -36,6 +37,7 @@ fn build(settings: &str, java: &str) -> Result<NodeSasl, String> {
          {settings}"
     ));
     let config = BrokerConfig::parse(text.as_bytes()).map_err(|error| error.to_string())?;
+    assert!(!format!("{:?}", config::Layers::new(config.clone())).contains("s3cret"));
     node_with(&config, &SystemProperties::parse(java))
 }
 
@@ -139,4 +141,35 @@ fn a_clients_token_is_replaced_when_its_lifetime_runs_out() {
     assert_eq!(log_in(&node, client.start("")), "old");
     fs::write(&path, unsigned("new", 600)).unwrap();
     eventually(|| (log_in(&node, client.start("")) == "new").then_some(()));
+}
+
+#[test]
+fn keys_are_fetched_over_https_only_from_a_trusted_server() {
+    let [own, other] =
+        [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".into()]).unwrap());
+    let key = own.signing_key.serialize_der().try_into().unwrap();
+    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = Arc::new(config.with_single_cert(vec![own.cert.der().clone()], key).unwrap());
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    std::thread::spawn(move || {
+        for socket in listener.incoming().take(2) {
+            let session = rustls::ServerConnection::new(Arc::clone(&config)).unwrap();
+            let mut stream = rustls::StreamOwned::new(session, socket.unwrap());
+            if BufReader::new(&mut stream).lines().map_while(Result::ok).any(|it| it.is_empty()) {
+                let length = KEYS.len();
+                write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n{KEYS}")
+                    .unwrap();
+            }
+        }
+    });
+    let [trusted, untrusted] = [own, other].map(|trusted| {
+        let (_file, path) = file(&trusted.cert.pem());
+        let store = format!(" ssl.truststore.type=PEM ssl.truststore.location=\"{path}\";");
+        let url = format!("\nsasl.oauthbearer.jwks.endpoint.url=https://127.0.0.1:{port}/keys");
+        build(&(OAUTH.replace(';', &store) + &url), "")
+    });
+    let token = TOKENS.lines().nth(1).unwrap().rsplit(' ').next().unwrap();
+    assert_eq!(log_in(&trusted.unwrap(), bearer::present(token, &[])), "ann");
+    assert!(untrusted.unwrap_err().contains("invalid peer certificate"));
 }

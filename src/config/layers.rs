@@ -11,12 +11,19 @@ use crate::settings;
 use crate::value;
 
 /// The layers, and what they add up to.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Layers {
     file: Pairs,
     cluster: Pairs,
     broker: Pairs,
     current: BrokerConfig,
+}
+
+/// Omits the raw values, which may be passwords.
+impl std::fmt::Debug for Layers {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Layers").field("current", &self.current).finish_non_exhaustive()
+    }
 }
 
 impl Layers {

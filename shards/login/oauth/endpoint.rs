@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use sasl::jaas::Module;
 use ureq::Agent;
-use ureq::tls::{RootCerts, TlsConfig};
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use crate::settings::Settings;
 
@@ -28,12 +28,13 @@ pub(super) struct Form {
 
 impl Endpoint {
     /// The URL in `key`. As in Kafka, its trust store is given by JAAS options.
-    pub(super) fn new(settings: &Settings<'_>, key: &str, _: &Module) -> Result<Self, String> {
+    pub(super) fn new(settings: &Settings<'_>, key: &str, jaas: &Module) -> Result<Self, String> {
         let url = settings.require(key)?;
         let roots = match url.split_once(':') {
             Some(("file", path)) => return Ok(Self::File(path.trim_start_matches("//").into())),
             Some(("http", _)) => Vec::new(),
-            _ => return Err(format!("{key}: expected a file or http URL")),
+            Some(("https", _)) => roots(settings, jaas)?,
+            _ => return Err(format!("{key}: expected a file, http or https URL")),
         };
         #[allow(deprecated, reason = "ring has no post-quantum key exchange")]
         let tls = TlsConfig::builder()
@@ -75,6 +76,23 @@ impl Endpoint {
             Err(error) => Err(error.to_string()),
         }
     }
+}
+
+fn roots(settings: &Settings<'_>, jaas: &Module) -> Result<Vec<Certificate<'static>>, String> {
+    if let Some((key, _)) = jaas.prefixed("ssl.keystore.").next() {
+        return Err(format!(
+            "JAAS option ssl.keystore.{key}: client certificates are not supported"
+        ));
+    }
+    let mut options = jaas.options.clone();
+    if jaas.prefixed("ssl.truststore.").next().is_none() {
+        for (key, suffix) in [("location", ""), ("password", "Password"), ("type", "Type")] {
+            let value = settings.java.get(&format!("javax.net.ssl.trustStore{suffix}"));
+            options.extend(value.map(|value| (format!("ssl.truststore.{key}"), value.to_owned())));
+        }
+    }
+    let trusted = tls::trusted_certificates(&options)?;
+    Ok(trusted.iter().map(|der| Certificate::from_der(der).to_owned()).collect())
 }
 
 fn text(source: impl Read) -> Result<String, String> {
