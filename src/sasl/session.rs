@@ -5,8 +5,9 @@ use std::sync::Arc;
 use base::{Duration, Instant, Now};
 use bytes::Bytes;
 use protocol::{
-    ApiKey, ErrorCode, Request, RequestFrame, SaslAuthenticateRequest, SaslAuthenticateResponse,
-    SaslHandshakeRequest, SaslHandshakeResponse, encode_response, static_str,
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, Request, RequestFrame,
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+    encode_response, static_str,
 };
 
 use crate::mechanism::{Environment, Failure, Identity, ServerExchange, ServerStep};
@@ -123,6 +124,12 @@ impl ServerSession {
             }
             (ApiKey::SaslAuthenticate, Stage::Exchanging { .. } | Stage::MechanismChanged) => {
                 self.on_authenticate(env, frame)
+            }
+            (ApiKey::ApiVersions, _) => {
+                let error_code = ErrorCode::ILLEGAL_SASL_STATE;
+                let response = ApiVersionsResponse { error_code, ..Default::default() };
+                let response = encode::<ApiVersionsRequest>(frame, &response);
+                Ok(Reply::Failed(response, "ApiVersions after SaslHandshake".into()))
             }
             _ => Err(format!("unexpected {key} request before authentication").into()),
         }

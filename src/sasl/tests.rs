@@ -129,6 +129,16 @@ fn tokens_have_no_header_after_handshake_version_0() {
 }
 
 #[test]
+fn api_versions_is_illegal_during_an_exchange() {
+    let session = &mut session(0);
+    let request = SaslHandshakeRequest { mechanism: "PLAIN".into(), ..Default::default() };
+    send(session, 0, encode_request(1, None, 1, &request).unwrap().into_bytes().slice(4..));
+    let request = encode_request(2, None, 0, &protocol::ApiVersionsRequest::default()).unwrap();
+    let reply = send(session, 0, request.into_bytes().slice(4..));
+    assert!(matches!(reply, Reply::Failed(response, _) if response[8..10] == [0, 34]));
+}
+
+#[test]
 fn jaas_files_have_comments_quotes_and_escapes() {
     let text = "// a\nx.KafkaServer { /* b */ a.B REQUIRED\n u_a-b=\"//\\\"\\101\\t\" c='d' e=true;\
                 \n a.C optional; };";
