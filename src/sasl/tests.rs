@@ -182,6 +182,9 @@ fn the_first_matching_kerberos_rule_names_the_user() {
 }
 
 proptest! {
+    // A regressions directory under src/ would be taken for a workspace member.
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
     #[test]
     fn any_jaas_value_can_be_quoted(value in "\\PC*") {
         let quoted = value.replace('\\', "\\\\").replace('"', "\\\"");
