@@ -1,113 +1,165 @@
-//! Kafka's built-in config providers (KIP-421), which keep secrets out of `server.properties`.
-#![allow(clippy::disallowed_methods)] // This runs before the machines start.
+//! Config providers (KIP-421): `${alias:key}` and `${alias:path:key}` in the properties file.
 
-use std::fs;
-use std::path::Path;
+use std::path::{Component, Path};
 
 use config::Pairs;
 use regex::{Captures, Regex};
 
-/// An unresolved placeholder must not become a password or a user name.
-const SECURITY_WORDS: [&str; 4] = ["ssl.", "sasl.", "delegation.token.", "super.users"];
+const PLACEHOLDER: &str = r"\$\{(?<alias>[^:}]*):(?:(?<path>[^:}]*):)?(?<key>[^}]*)\}";
+const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
+/// Parts of the keys in which an unresolved placeholder could become a password or a principal.
+const SECURITY_KEYS: [&str; 4] = ["ssl.", "sasl.", "delegation.token.", "super.users"];
+const DIRECTORY_KEYS: [&str; 3] = ["log.dir", "log.dirs", "metadata.log.dir"];
 
-/// Replaces each `${PROVIDER:[PATH:]KEY}` of a provider in `config.providers`. As in Kafka, one
-/// that cannot be resolved stays as it is, except that this is an error in a security setting.
-pub(crate) fn resolve(pairs: Pairs) -> Result<Pairs, String> {
-    let Some(providers) = pairs.get("config.providers") else { return Ok(pairs) };
-    let placeholder = Regex::new(r"\$\{([^}:]*):(?:([^}:]*):)?([^}]*)\}").expect("a valid pattern");
+type Environment = fn(&str) -> Option<String>;
+
+/// Replaces the placeholders of the providers in `config.providers`. As in Kafka, one that cannot
+/// be resolved is kept, except in a security setting.
+pub(crate) fn resolve(pairs: &Pairs, environment: Environment) -> Result<Pairs, String> {
+    let Some(aliases) = pairs.get("config.providers") else { return Ok(pairs.clone()) };
+    let placeholder = Regex::new(PLACEHOLDER).expect("the pattern is valid");
     let mut resolved = Pairs::new();
-    for (name, value) in &pairs {
+    for (name, original) in pairs {
         let mut failure = None;
-        let value = placeholder.replace_all(value, |found: &Captures<'_>| {
-            if providers.split(',').any(|provider| provider.trim() == &found[1]) {
-                let path = found.get(2).map_or("", |path| path.as_str());
-                match look_up(&pairs, &found[1], Path::new(path), &found[3]) {
-                    Ok(value) => return value,
-                    Err(cause) => failure = Some(format!("{:?} in {name}: {cause}", &found[0])),
-                }
-            }
-            found[0].to_owned()
+        let value = placeholder.replace_all(original, |found: &Captures<'_>| {
+            let provider = Provider { pairs, alias: &found["alias"], environment };
+            let path = found.name("path").map_or("", |path| path.as_str());
+            let value = match list(aliases).any(|alias| alias == provider.alias) {
+                true => provider.get(path, &found["key"]),
+                false => Err("its provider is not in config.providers".to_owned()),
+            };
+            value.unwrap_or_else(|cause| {
+                failure = Some(format!("{name}: cannot resolve a placeholder: {cause}"));
+                found[0].to_owned()
+            })
         });
-        if let Some(failure) = failure {
-            if SECURITY_WORDS.iter().any(|word| name.contains(word)) {
-                return Err(format!("cannot resolve {failure}"));
-            }
-            tracing::warn!("cannot resolve {failure}");
+        match failure {
+            Some(error) if SECURITY_KEYS.iter().any(|it| name.contains(it)) => return Err(error),
+            Some(error) => tracing::warn!("{error}"),
+            None => {}
+        }
+        if DIRECTORY_KEYS.contains(&name.as_str()) {
+            check_literal_directories(name, original, &value)?;
         }
         resolved.insert(name.clone(), value.into_owned());
     }
     Ok(resolved)
 }
 
-fn look_up(
-    pairs: &Pairs,
-    provider: &str,
-    path: &Path,
-    key: &str,
-) -> Result<String, Box<dyn std::error::Error>> {
-    let setting =
-        |name| pairs.get(&format!("config.providers.{provider}.{name}")).map(|it| it.trim());
-    let read = |path: &Path| {
-        let path = path.canonicalize()?;
-        let contains =
-            |root: &str| fs::canonicalize(root.trim()).is_ok_and(|it| path.starts_with(it));
-        match setting("param.allowed.paths").filter(|roots| !roots.is_empty()) {
-            Some(roots) if !roots.split(',').any(contains) => {
-                Err(std::io::Error::other("outside allowed.paths"))
-            }
-            _ => fs::read_to_string(&path),
-        }
-    };
-    let class = setting("class").unwrap_or_default();
-    match class.strip_prefix("org.apache.kafka.common.config.provider.") {
-        Some("FileConfigProvider") => {
-            // This file is UTF-8, while the parser reads Latin-1 with escapes.
-            let escape = |unit: u16| match u8::try_from(unit) {
-                Ok(byte) => vec![byte],
-                Err(_) => format!("\\u{unit:04x}").into_bytes(),
-            };
-            let text: Vec<u8> = read(path)?.encode_utf16().flat_map(escape).collect();
-            Ok(config::parse_properties(&text)?.remove(key).ok_or("the file has no such key")?)
-        }
-        Some("DirectoryConfigProvider") => Ok(read(&path.join(key))?),
-        Some("EnvVarConfigProvider") => {
-            let allowed = setting("param.allowlist.pattern").unwrap_or(".*");
-            if !Regex::new(&format!("^(?:{allowed})$"))?.is_match(key) {
-                return Err("outside allowlist.pattern".into());
-            }
-            Ok(std::env::var(key).map_err(|_| "the variable is not set")?)
-        }
-        _ => Err(format!("config.providers.{provider}.class={class} cannot be loaded").into()),
+/// Releases without providers stored data under the placeholder's own name.
+fn check_literal_directories(name: &str, original: &str, resolved: &str) -> Result<(), String> {
+    let mut replaced = list(original).filter(|it| list(resolved).all(|other| other != *it));
+    match replaced.find(|it| Path::new(it).join("meta.properties").exists()) {
+        Some(literal) => Err(format!(
+            "{name} resolves to {resolved}, but a directory named {literal} holds data. Move that \
+             directory to the resolved path"
+        )),
+        None => Ok(()),
     }
 }
 
+struct Provider<'a> {
+    pairs: &'a Pairs,
+    alias: &'a str,
+    environment: Environment,
+}
+
+impl Provider<'_> {
+    fn get(&self, path: &str, key: &str) -> Result<String, String> {
+        let class = self.setting("class");
+        let class =
+            class.ok_or_else(|| format!("config.providers.{}.class is not set", self.alias))?;
+        match class.strip_prefix(PACKAGE) {
+            Some("EnvVarConfigProvider") if path.is_empty() => self.variable(key),
+            Some("EnvVarConfigProvider") => Err("a variable has no path".to_owned()),
+            Some("FileConfigProvider") => {
+                let properties = config::parse_properties(&escaped(&self.read(Path::new(path))?));
+                let value = properties.map_err(|error| format!("{path}: {error}"))?.remove(key);
+                value.ok_or_else(|| format!("{path} has no key {key}"))
+            }
+            Some("DirectoryConfigProvider") => self.read(&Path::new(path).join(key)),
+            _ => Err(format!("the Java class {class} cannot be loaded")),
+        }
+    }
+
+    fn setting(&self, name: &str) -> Option<&str> {
+        self.pairs.get(&format!("config.providers.{}.{name}", self.alias)).map(|it| it.trim())
+    }
+
+    fn variable(&self, name: &str) -> Result<String, String> {
+        let pattern = format!("^(?:{})$", self.setting("param.allowlist.pattern").unwrap_or(".*"));
+        let allowed =
+            Regex::new(&pattern).map_err(|error| format!("allowlist.pattern: {error}"))?;
+        if !allowed.is_match(name) {
+            return Err(format!("{name} does not match allowlist.pattern"));
+        }
+        (self.environment)(name).ok_or_else(|| format!("the variable {name} is not set"))
+    }
+
+    fn read(&self, path: &Path) -> Result<String, String> {
+        if let Some(allowed) = self.setting("param.allowed.paths").filter(|it| !it.is_empty())
+            && (path.components().any(|part| part == Component::ParentDir)
+                || !list(allowed).any(|allowed| path.starts_with(allowed)))
+        {
+            return Err(format!("{} is outside allowed.paths", path.display()));
+        }
+        std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
+    }
+}
+
+fn list(value: &str) -> impl Iterator<Item = &str> {
+    value.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// A provider's file is UTF-8, while the properties parser takes ISO-8859-1 with escapes.
+fn escaped(text: &str) -> Vec<u8> {
+    let escape = |unit: u16| match u8::try_from(unit) {
+        Ok(byte) => vec![byte],
+        Err(_) => format!("\\u{unit:04x}").into_bytes(),
+    };
+    text.trim_start_matches('\u{feff}').encode_utf16().flat_map(escape).collect()
+}
+
 #[cfg(test)]
+#[allow(clippy::disallowed_methods)] // The tests write the providers' files.
 mod tests {
     use super::*;
 
     #[test]
-    fn placeholders_in_security_settings_are_resolved_or_rejected() {
+    fn placeholders_resolve_or_fail_with_their_cause() {
         let directory = tempfile::tempdir().unwrap();
-        fs::write(directory.path().join("f"), "k=é€").unwrap();
-        for (class, parameter, value, expected) in [
-            ("File", "", "<${p:DIR/f:k}${other:k}>", Ok("<é€${other:k}>")),
-            ("File", "", "${p:DIR/f:x}", Err("no such key")),
-            ("Directory", "allowed.paths=DIR", "${p:DIR:f}", Ok("k=é€")),
-            ("Directory", "allowed.paths=DIR/f", "${p:DIR:.}", Err("allowed.paths")),
-            ("EnvVar", "", "${p:PATH}", Ok(&*std::env::var("PATH").unwrap())),
-            ("EnvVar", "allowlist.pattern=P", "${p:PATH}", Err("allowlist.pattern")),
-            ("Vault", "", "${p:k}", Err("config.providers.p.class")),
+        let root = directory.path().to_str().unwrap();
+        std::fs::write(format!("{root}/secrets"), "key=pä€").unwrap();
+        std::fs::create_dir(format!("{root}/${{e:SET}}")).unwrap();
+        std::fs::write(format!("{root}/${{e:SET}}/meta.properties"), "").unwrap();
+        let providers = format!(
+            "config.providers=e, f,d,vault
+             config.providers.e.class={PACKAGE}EnvVarConfigProvider
+             config.providers.e.param.allowlist.pattern=(UN)?SET
+             config.providers.f.class={PACKAGE}FileConfigProvider
+             config.providers.d.class={PACKAGE}DirectoryConfigProvider
+             config.providers.d.param.allowed.paths={root}
+             config.providers.vault.class=com.example.Vault"
+        );
+        for (key, value, expected) in [
+            ("ssl.key.password", "${e:SET}-${f:ROOT/secrets:key}", Ok("value-pä€")),
+            ("ssl.key.password", "${d:ROOT:secrets}", Ok("key=pä€")),
+            ("broker.rack", "${e:UNSET}", Ok("${e:UNSET}")),
+            ("log.dirs", "/data/${e:SET}", Ok("/data/value")),
+            ("log.dirs", "/data,ROOT/${e:SET}", Err("holds data")),
+            ("listener.name.a.plain.sasl.jaas.config", "${e:UNSET}", Err("UNSET is not set")),
+            ("ssl.key.password", "${e:SETS}", Err("allowlist.pattern")),
+            ("ssl.key.password", "${f:ROOT/secrets:other}", Err("has no key other")),
+            ("ssl.key.password", "${d:ROOT/..:secrets}", Err("outside allowed.paths")),
+            ("ssl.key.password", "${vault:a:b}", Err("com.example.Vault")),
+            ("super.users", "${env:SET}", Err("not in config.providers")),
         ] {
-            let file = format!(
-                "config.providers=p\nconfig.providers.p.param.{parameter}\nssl.key.password={value}
-                config.providers.p.class=org.apache.kafka.common.config.provider.{class}\
-                ConfigProvider"
-            );
-            let file = file.replace("DIR", directory.path().to_str().unwrap());
-            let result = resolve(config::parse_properties(file.as_bytes()).unwrap());
-            match expected {
-                Ok(value) => assert_eq!(result.unwrap()["ssl.key.password"], value),
-                Err(cause) => assert!(result.unwrap_err().contains(cause), "{cause}"),
+            let mut pairs = config::parse_properties(providers.as_bytes()).unwrap();
+            pairs.insert(key.to_owned(), value.replace("ROOT", root));
+            match (resolve(&pairs, |it| (it != "UNSET").then(|| "value".to_owned())), expected) {
+                (Ok(pairs), Ok(expected)) => assert_eq!(pairs[key], expected),
+                (Err(error), Err(cause)) => assert!(error.contains(cause), "{error}"),
+                (result, _) => panic!("{value}: {result:?}"),
             }
         }
     }

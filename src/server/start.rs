@@ -29,7 +29,7 @@ pub(crate) fn configuration(file: &Path, settings: &[String]) -> Result<BrokerCo
     let mut pairs =
         config::parse_properties(&text).map_err(|error| format!("{}: {error}", file.display()))?;
     pairs.extend(overrides(settings)?);
-    let pairs = crate::providers::resolve(pairs)?;
+    let pairs = crate::providers::resolve(&pairs, |name| std::env::var(name).ok())?;
     checked(pairs).map_err(|error| format!("{}: {error}", file.display()))
 }
 
