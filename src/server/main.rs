@@ -21,10 +21,6 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-/// Messages are allocated on one core and freed on another, which mimalloc does without a lock.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> ExitCode {
     let cli = cli::Cli::parse();
     let result = match cli.command {
