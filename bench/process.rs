@@ -200,7 +200,8 @@ fn spawn(mut command: Command, pinned: bool) -> std::io::Result<Child> {
 
 fn start_guard(server: u32, folder: &Path) -> Result<Child, String> {
     let mut command = Command::new("sh");
-    let script = r#"read _; kill -9 "$1"; rm -rf "$2""#;
+    // Ctrl-C reaches the whole process group.
+    let script = r#"trap '' INT TERM HUP; read _; kill -9 "$1"; rm -rf "$2""#;
     command.args(["-c", script, "guard", &server.to_string()]).arg(folder);
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
     command.spawn().map_err(|error| format!("starting a shell: {error}"))

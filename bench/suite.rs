@@ -1,5 +1,6 @@
 //! `bench suite`: runs the rows of the benchmark page, one cluster at a time, and renders it.
 
+mod acls;
 mod java;
 mod native;
 mod page;

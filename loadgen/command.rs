@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::{Args, Subcommand, value_parser};
-use config::Pairs;
 use uring::{Bell, Signals};
 
 use crate::cluster::Cluster;
@@ -120,10 +119,9 @@ fn benchmark(options: &Options) -> Result<(), String> {
     let stop = stop_on_signal().map_err(|error| format!("handling signals: {error}"))?;
     // If this fails, the connection that exceeds the limit reports it.
     let _ = uring::raise_open_files_limit();
-    let properties = options.command_config.as_deref().map(read_properties).transpose()?;
-    let settings = ClientSettings::from_properties(&properties.unwrap_or_default())
-        .map_err(|error| format!("--command-config: {error}"))?
-        .with_timeout(Duration::from_secs_f64(options.timeout));
+    let settings = options.command_config.as_deref().map(read_settings).transpose()?;
+    let settings =
+        settings.unwrap_or_default().with_timeout(Duration::from_secs_f64(options.timeout));
     let mut cluster = Cluster::new(options.bootstrap_server.clone(), settings);
     let temporary = || format!("corelane-bench-{}", unix_time().as_micros());
     let topic = options.topic.clone().unwrap_or_else(temporary);
@@ -302,14 +300,17 @@ fn stop_on_signal() -> io::Result<Arc<AtomicBool>> {
     Ok(stop)
 }
 
-fn read_properties(path: &Path) -> Result<Pairs, String> {
+fn read_settings(path: &Path) -> Result<ClientSettings, String> {
     let bytes = fs::read(path).map_err(|error| cannot("read", path, error))?;
     let properties = config::parse_properties(&bytes).map_err(|it| cannot("parse", path, it))?;
+    let settings =
+        ClientSettings::from_properties(&properties).map_err(|it| cannot("use", path, it))?;
     let used = ["security.protocol", "ssl.", "sasl.", "client.id"];
-    for key in properties.keys().filter(|key| !used.iter().any(|it| key.starts_with(it))) {
-        notify(&format!("Warning: the property {key} has no effect; see --help for the options"));
+    // Keys are not printed: a broken continuation line turns a secret into one.
+    if properties.keys().any(|key| !used.iter().any(|it| key.starts_with(it))) {
+        notify("Warning: only security.protocol, ssl.*, sasl.* and client.id take effect");
     }
-    Ok(properties)
+    Ok(settings)
 }
 
 fn read_run(path: &Path) -> Result<Run, String> {

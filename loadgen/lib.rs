@@ -3,8 +3,9 @@
 //! [`Cluster`] prepares a topic, and [`run_step`] loads it at one rate. `bench/` uses both, and
 //! shares the schedule, the histograms and [`wire`].
 //!
-//! Depends on `protocol` and `records` for frames and on no broker crate. It polls with epoll, so
-//! that it also runs where io_uring is disabled. It omits groups, idempotence and transactions.
+//! Depends on `protocol` and `records` for frames, and on `tls`, `sasl` and `login` for secured
+//! clusters. It polls with epoll, so that it also runs where io_uring is disabled. It omits groups,
+//! idempotence and transactions.
 #![allow(
     clippy::disallowed_methods,
     reason = "a benchmark client reads clocks and files, starts threads and waits"

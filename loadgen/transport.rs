@@ -8,27 +8,32 @@ use std::time::Duration;
 use config::Pairs;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use sasl::ClientMechanism;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How to connect to brokers. The default is PLAINTEXT.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct ClientSettings {
     tls: Option<Arc<ClientConfig>>,
+    sasl: Option<Arc<dyn ClientMechanism>>,
     client_id: Option<String>,
     timeout: Option<Duration>,
 }
 
 impl ClientSettings {
-    /// Reads `security.protocol`, `ssl.*`, `sasl.*` and `client.id`.
+    /// Reads `security.protocol`, `ssl.*`, `sasl.*` and `client.id`. With GSSAPI this re-executes
+    /// the process, so call it early.
     pub fn from_properties(properties: &Pairs) -> Result<Self, String> {
         let protocol = properties.get("security.protocol").map_or("PLAINTEXT", |it| it.trim());
         let tls = match protocol.to_ascii_uppercase().as_str() {
-            "PLAINTEXT" => None,
+            "PLAINTEXT" | "SASL_PLAINTEXT" => None,
+            "SSL" | "SASL_SSL" => Some(tls::client_config(properties)?),
             _ => return Err(format!("unknown security.protocol {protocol:?}")),
         };
-        Ok(Self { tls, client_id: properties.get("client.id").cloned(), timeout: None })
+        let sasl = login::client(properties)?;
+        Ok(Self { tls, sasl, client_id: properties.get("client.id").cloned(), timeout: None })
     }
 
     /// Sets the request timeout, which must not be zero.
@@ -41,7 +46,16 @@ impl ClientSettings {
     }
 
     pub(crate) fn protocol(&self) -> &'static str {
-        if self.tls.is_some() { "SSL" } else { "PLAINTEXT" }
+        match (&self.sasl, &self.tls) {
+            (None, None) => "PLAINTEXT",
+            (None, Some(_)) => "SSL",
+            (Some(_), None) => "SASL_PLAINTEXT",
+            (Some(_), Some(_)) => "SASL_SSL",
+        }
+    }
+
+    pub(crate) fn sasl(&self) -> Option<&dyn ClientMechanism> {
+        self.sasl.as_deref()
     }
 
     pub(crate) fn client_id(&self) -> Option<&str> {
@@ -73,6 +87,12 @@ impl ClientSettings {
         socket.set_read_timeout(Some(self.timeout()))?;
         socket.set_write_timeout(Some(self.timeout()))?;
         Ok(socket)
+    }
+}
+
+impl std::fmt::Debug for ClientSettings {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(self.protocol())
     }
 }
 

@@ -18,8 +18,9 @@ use protocol::{
     create_topics_request, delete_topics_request, describe_quorum_request, list_offsets_request,
 };
 use protocol::{encode_request, incremental_alter_configs_request, metadata_request};
+use sasl::{ClientLogin, LoginStep};
 
-use crate::transport::{ClientSettings, Stream, describe};
+use crate::transport::{ClientSettings, Stream, describe, host};
 
 /// The default client id. Its length is part of every frame's size.
 const CLIENT_ID: &str = "bench";
@@ -71,7 +72,27 @@ impl Client {
         client.negotiate().map_err(|error| {
             format!("{error} (is this a Kafka listener, and does security.protocol match it?)")
         })?;
+        if let Some(mechanism) = settings.sasl() {
+            let login = ClientLogin::new(mechanism, host(address), client.client_id.clone());
+            let result = client.authenticate(login, Instant::now() + settings.timeout());
+            result.map_err(|error| format!("SASL authentication failed: {error}"))?;
+        }
         Ok(client)
+    }
+
+    fn authenticate(&mut self, mut login: ClientLogin, deadline: Instant) -> Result<(), String> {
+        let mut step = login.poll()?;
+        loop {
+            step = match step {
+                LoginStep::Done { .. } => return Ok(()),
+                _ if Instant::now() > deadline => return Err("timed out".to_owned()),
+                LoginStep::Send(frame) => login.on_response(self.round_trip(&frame)?)?,
+                LoginStep::Pending => {
+                    thread::sleep(Duration::from_millis(1));
+                    login.poll()?
+                }
+            };
+        }
     }
 
     fn negotiate(&mut self) -> Result<(), String> {

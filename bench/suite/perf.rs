@@ -13,6 +13,8 @@ use crate::table::median;
 use crate::tools::{ProducerSummary, read_producer};
 
 const IDLE_PARTITIONS: u64 = 3_000;
+/// A slow server gets fewer records.
+const ROUND_SECONDS_MAX: f64 = 4.0;
 const KILL_AFTER: Duration = Duration::from_millis(1_500);
 
 /// One run of the tool. The producer has its defaults but for `properties`.
@@ -28,7 +30,10 @@ pub(super) struct Perf {
 
 /// Server CPU in microseconds per record, which for 1,000-byte records is seconds per GB.
 pub(super) fn cpu(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, String> {
-    let perf = Perf { records: session.count(perf.records), ..perf };
+    let full = session.count(perf.records);
+    // A cold JVM would take a minute for a full round.
+    let is_jvm = session.bed.setup.target == Target::Kafka;
+    let mut perf = Perf { records: if is_jvm { full.div_ceil(8) } else { full }, ..perf };
     session.rounds(|session| {
         let topic = session.bed.topic(perf.partitions)?.name;
         let stored = stored_records(session, &topic)?;
@@ -39,6 +44,7 @@ pub(super) fn cpu(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, 
         if session.bed.setup.target != Target::Bare && added != perf.records as i64 {
             return Err(format!("{} records were sent, but {added} stored", perf.records));
         }
+        perf.records = ((summary.records_per_second * ROUND_SECONDS_MAX) as u64).clamp(1, full);
         let note = format!("{} records/s", significant(summary.records_per_second));
         Ok(Round { value: cost, cost, note })
     })

@@ -4,7 +4,7 @@ use super::perf::{self, Perf};
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
-use super::{native, shards, soak};
+use super::{acls, native, shards, soak};
 use crate::cluster::Roles::{Broker, Combined};
 use crate::scenario::Bound::{self, AtLeast, AtMost};
 use crate::servers::Target;
@@ -64,6 +64,9 @@ pub(super) const ROWS: &[Row] = &[
         .goal(AtMost(0.1)),
     versus("One node, 1 KB records: CPU", BULK, CORELANE_1, BARE).goal(AtMost(1.2)),
     versus("One node, 100 B, `batch.size=1`: CPU", SMALL, CORELANE_1, KAFKA_1).goal(AtMost(0.2)),
+    alone("The same with 10,000 ACLs", ACLS, AUTHORIZER)
+        .against((SMALL, CORELANE_1), "no authorizer")
+        .goal(AtMost(1.03)),
     cores("cores-bulk", "One node on two cores, 1 KB records: CPU", BULK),
     cores("cores-small", "One node on two cores, 100 B: CPU", SMALL),
     versus("One node: idle memory", MEMORY, CORELANE_1, KAFKA_1),
@@ -96,6 +99,7 @@ const CORELANE_4: Setup =
 const CORELANE_PINNED: Setup = Setup { name: "corelane-pinned", pinned: true, ..CORELANE_1 };
 const KAFKA_PINNED: Setup = Setup { name: "kafka-pinned", pinned: true, ..KAFKA_1 };
 const BARE_PINNED: Setup = Setup { name: "bare-pinned", pinned: true, ..BARE };
+const AUTHORIZER: Setup = Setup { name: "corelane-acls", settings: acls::SETTINGS, ..CORELANE_1 };
 const ONE_CORE: Setup =
     Setup { name: "corelane-cores-1", settings: &[("corelane.cores", "1")], ..CORELANE_1 };
 const TWO_CORES: Setup =
@@ -122,6 +126,7 @@ pub(super) const BULK: Load =
 pub(super) const SMALL: Load = load("small", "µs/record", |it| {
     perf::cpu(it, Perf { partitions: 6, records: 150_000, ..UNBATCHED })
 });
+const ACLS: Load = load("acls", SMALL.unit, |it| acls::create(it).and_then(|()| (SMALL.run)(it)));
 const MEMORY: Load = Load {
     order: Order::First,
     ..load("memory", "MB", |it| resident_megabytes(&it.bed.nodes).map(Measurement::of))

@@ -58,6 +58,9 @@ fn report(bed: &mut Testbed, requests: u64, cost: f64) -> Result<Measurement, St
     let requests = requests as f64;
     let [messages, wakeups, bytes] =
         [total("mesh_messages")?, total("wakes_sent")?, total("mesh_bytes")?].map(|n| n / requests);
+    if messages == 0.0 {
+        return Err("the nodes counted no messages between shards".to_owned());
+    }
     let cells = [requests, messages, wakeups, bytes, cost * 1e6, total("accepted")?, memory];
     let line = COLUMNS.map(str::to_owned).into_iter().zip(cells).collect();
     Ok(Measurement { table: vec![line], ..Measurement::of(messages) })

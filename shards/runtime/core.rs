@@ -185,17 +185,17 @@ impl<M: Send + 'static> Core<M> {
         self.network.connect_to_found(&mut tools);
         self.network.poll_tls(&mut tools);
         let mut handed_over = std::mem::take(&mut self.handed_over);
+        let before = self.next.len();
         self.links.take_incoming(&mut self.next, &mut handed_over);
+        let messages = (self.next.len() - before) as u64;
+        self.counters.mesh_messages.add(messages);
+        self.counters.mesh_bytes.add(messages * size_of::<M>() as u64);
         for given in handed_over.drain(..) {
             self.take_over(given, now.mono);
         }
         self.handed_over = handed_over;
         // What completions led to is of this turn.
         self.events.append(&mut self.next);
-        let before = self.events.len();
-        let messages = (self.events.len() - before) as u64;
-        self.counters.mesh_messages.add(messages);
-        self.counters.mesh_bytes.add(messages * size_of::<M>() as u64);
         for (seat, seated) in self.seats.iter_mut().enumerate() {
             if seated.wake_at <= now.mono {
                 seated.wake_at = Instant::FAR_FUTURE;

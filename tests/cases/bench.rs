@@ -6,7 +6,9 @@ use std::path::Path;
 use std::process::Command;
 use std::{fs, thread};
 
-use blackbox::{Broker, Cluster, Running, await_that, corelane, free_port};
+use blackbox::{
+    Broker, CLUSTER_ID, Certificates, Cluster, Running, await_that, corelane, free_port,
+};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -120,6 +122,43 @@ fn the_oldest_supported_versions_work() {
     bench(folder.path(), &line).finish().ok();
     assert_eq!(results(&folder)["steps"][0]["consumed"], 100);
     await_deleted(&broker, &results(&folder));
+}
+
+#[test]
+fn a_properties_file_gives_access_to_a_secured_cluster() {
+    const MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
+    let (files, folder) = (Certificates::generate(), TempDir::new().unwrap());
+    files.issue("any", "ca");
+    let (mut broker, port, stores) = (Broker::prepare(&[]), free_port(), files.properties("any"));
+    broker.change_settings(|before| {
+        let before = before.replace("listeners=", &format!("listeners=S://localhost:{port},"));
+        format!(
+            "{before}{stores}sasl.enabled.mechanisms=SCRAM-SHA-256\n\
+             listener.name.s.scram-sha-256.sasl.jaas.config={MODULE};\n\
+             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,S:SASL_SSL\n"
+        )
+    });
+    broker.format(&format!("-t {CLUSTER_ID} -S SCRAM-SHA-256=[name=ann,password=s3cret]")).ok();
+    broker.start_again();
+    let run = |protocol: &str, password: &str| {
+        let properties = format!(
+            "{stores}security.protocol={protocol}\nsasl.mechanism=SCRAM-SHA-256\n\
+             sasl.jaas.config={MODULE} username=\"ann\" password=\"{password}\";"
+        );
+        // Requests are larger than the TLS and socket buffers.
+        let line = format!(
+            "--bootstrap-server localhost:{port} --command-config {} --json run.json \
+             --warmup 0 --duration 0.02 --record-size 900000",
+            files.write("client", &properties)
+        );
+        bench(folder.path(), &line).finish()
+    };
+    run("SASL_SSL", "s3cret").ok();
+    assert_eq!(results(&folder)["steps"][0]["consumed"], 20);
+    assert!(!read(&folder, "run.json").contains("s3cret"));
+    run("SASL_SSL", "wrong").fails().says("SASL authentication failed");
+    run("SSL", "s3cret").fails().says("does the listener require SASL?");
+    run("PLAINTEXT", "s3cret").fails().says("does security.protocol match");
 }
 
 #[test]

@@ -1,0 +1,42 @@
+//! The cost of authorization with many ACLs.
+
+use loadgen::wire::{Client, succeeded};
+use protocol::CreateAclsRequest;
+use protocol::create_acls_request::AclCreation;
+
+use super::session::Session;
+
+/// There are no super users, because they skip the lookup.
+pub(super) const SETTINGS: &[(&str, &str)] = &[
+    ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+    ("allow.everyone.if.no.acl.found", "true"),
+];
+const ACLS: usize = 10_000;
+const TOPIC: i8 = 2;
+const LITERAL: i8 = 3;
+const PREFIXED: i8 = 4;
+const ALL_OPERATIONS: i8 = 2;
+const ALLOW: i8 = 3;
+
+/// Creates the ACLs, of which one applies to the loaded topics.
+pub(super) fn create(session: &Session<'_>) -> Result<(), String> {
+    let allow = |user: &str, name: &str, resource_pattern_type| AclCreation {
+        resource_type: TOPIC,
+        resource_name: name.into(),
+        resource_pattern_type,
+        principal: format!("User:{user}").into(),
+        host: "*".into(),
+        operation: ALL_OPERATIONS,
+        permission_type: ALLOW,
+        ..Default::default()
+    };
+    let other =
+        |n: usize| allow(&format!("u{n}"), &format!("team{n}."), [LITERAL, PREFIXED][n % 2]);
+    let all: Vec<_> = (1..ACLS).map(other).chain([allow("ANONYMOUS", "load", PREFIXED)]).collect();
+    let mut client = Client::connect(session.bed.nodes[0].address)?;
+    all.chunks(1_000).try_for_each(|creations| {
+        let request = CreateAclsRequest { creations: creations.to_vec(), ..Default::default() };
+        let response = client.call(&request)?;
+        response.results.iter().try_for_each(|result| succeeded("CreateAcls", result.error_code))
+    })
+}
