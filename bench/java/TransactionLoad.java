@@ -65,7 +65,7 @@ public class TransactionLoad {
             producer.beginTransaction();
             producer.send(new ProducerRecord<>(to.topic(), to.partition(), key, new byte[100]));
             COMMIT_TIMES.put(key, System.nanoTime());
-            // Without the flush, the client's EndTxn can overtake the record (docs/transactions.md).
+            // Otherwise the client's EndTxn can overtake the record (docs/transactions.md).
             producer.flush();
             producer.commitTransaction();
         }
