@@ -6,6 +6,7 @@ mod native;
 mod page;
 mod perf;
 mod rows;
+mod security;
 mod session;
 mod shards;
 mod soak;

@@ -4,7 +4,7 @@ use super::perf::{self, Perf};
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
-use super::{acls, native, shards, soak};
+use super::{acls, native, security, shards, soak};
 use crate::cluster::Roles::{Broker, Combined};
 use crate::scenario::Bound::{self, AtLeast, AtMost};
 use crate::servers::Target;
@@ -80,6 +80,13 @@ pub(super) const ROWS: &[Row] = &[
         .goal(AtMost(1.0 / 3.0)),
     alone("Longest controller election beside a saturating load", ELECTION, CORELANE_4)
         .goal(AtMost(1_000.0)),
+    versus("TLS produce, 1 KB records: CPU", TLS_PRODUCE, CORELANE_TLS, KAFKA_TLS)
+        .goal(AtMost(0.5)),
+    versus("TLS fetch, 1 KB records: CPU", TLS_FETCH, CORELANE_TLS, KAFKA_TLS).goal(AtMost(0.5)),
+    alone("Produce p99 beside 500 TLS handshakes/s", HANDSHAKES, CORELANE_TLS)
+        .against((NO_HANDSHAKES, CORELANE_TLS), "without them")
+        .goal(AtMost(2.0)),
+    alone("Memory of an idle TLS connection", TLS_IDLE, CORELANE_TLS).goal(AtMost(32.0)),
 ];
 
 pub(super) const CORELANE_1: Setup = Setup {
@@ -100,6 +107,9 @@ const CORELANE_PINNED: Setup = Setup { name: "corelane-pinned", pinned: true, ..
 const KAFKA_PINNED: Setup = Setup { name: "kafka-pinned", pinned: true, ..KAFKA_1 };
 const BARE_PINNED: Setup = Setup { name: "bare-pinned", pinned: true, ..BARE };
 const AUTHORIZER: Setup = Setup { name: "corelane-acls", settings: acls::SETTINGS, ..CORELANE_1 };
+const CORELANE_TLS: Setup =
+    Setup { name: "corelane-tls", secure: Some(security::tls), ..CORELANE_1 };
+const KAFKA_TLS: Setup = Setup { name: "kafka-tls", target: Target::Kafka, ..CORELANE_TLS };
 const ONE_CORE: Setup =
     Setup { name: "corelane-cores-1", settings: &[("corelane.cores", "1")], ..CORELANE_1 };
 const TWO_CORES: Setup =
@@ -136,6 +146,15 @@ const LATENCY: Load =
     load("latency", "ms", |it| native::single(it, Some(half(it, (PEAK, KAFKA_PINNED))?)));
 const KEYED: Load = load("keyed", "requests/CPU s", native::keyed);
 const TOPICS: Load = last("create-topics", "ms", native::create_topics);
+const TLS_PRODUCE: Load =
+    load("tls-produce", "s/GB", |it| perf::cpu(it, Perf { partitions: 6, ..LARGE }));
+const TLS_FETCH: Load =
+    load("tls-fetch", "s/GB", |it| security::fetch_cpu(it, Perf { partitions: 6, ..LARGE }));
+const HANDSHAKES: Load = load("handshakes", "ms", |it| security::p99_beside_handshakes(it, 500));
+const NO_HANDSHAKES: Load =
+    load("no-handshakes", "ms", |it| security::p99_beside_handshakes(it, 0));
+const TLS_IDLE: Load =
+    Load { order: Order::First, ..load("tls-idle", "KB", security::idle_kilobytes) };
 const ELECTION: Load = last("election", "ms", native::election);
 
 pub(super) const SOAK: Job = (

@@ -1,0 +1,131 @@
+//! The cost of TLS.
+
+use std::path::Path;
+use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use loadgen::wire::Client;
+use loadgen::{ClientSettings, Rate, Workload, significant};
+
+use super::perf::{self, Perf};
+use super::session::{Round, Session};
+use super::store::Measurement;
+use super::testbed::resident_megabytes;
+use crate::cluster::Secured;
+
+/// Stays below the common limit of 1,024 descriptors.
+const IDLE_CONNECTIONS: u64 = 900;
+const HANDSHAKE_THREADS: u32 = 10;
+
+/// An SSL listener with an RSA-2048 certificate.
+pub(super) fn tls(directory: &Path) -> Result<Secured, String> {
+    let line = "req -x509 -newkey rsa:2048 -nodes -subj /CN=bench -keyout - \
+                -addext subjectAltName=IP:127.0.0.1";
+    let output = Command::new("openssl").args(line.split(' ')).output();
+    let output = output.map_err(|error| format!("running openssl: {error}"))?;
+    if !output.status.success() {
+        return Err(format!("openssl: {}", String::from_utf8_lossy(&output.stderr)));
+    }
+    let path = directory.join("node.pem").display().to_string();
+    std::fs::write(&path, output.stdout).map_err(|error| format!("writing {path}: {error}"))?;
+    let client = [("ssl.truststore.type", "PEM"), ("ssl.truststore.location", &path)];
+    let server = [
+        ("ssl.keystore.type", "PEM"),
+        ("ssl.keystore.location", &path),
+        ("group.initial.rebalance.delay.ms", "0"),
+        ("offsets.topic.replication.factor", "1"),
+        ("offsets.topic.num.partitions", "1"),
+    ];
+    let owned = |(key, value): &(&str, &str)| (key.to_string(), value.to_string());
+    Ok(Secured {
+        protocol: "SSL",
+        server: server.iter().chain(&client).map(owned).collect(),
+        client: client.iter().map(owned).collect(),
+        format_args: Vec::new(),
+    })
+}
+
+/// Server CPU in seconds per GB that `kafka-consumer-perf-test` reads from the page cache.
+pub(super) fn fetch_cpu(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, String> {
+    let records = session.count(perf.records);
+    session.bed.delete_loaded_topic()?;
+    let topic = session.bed.topic(perf.partitions)?.name;
+    perf::produce(session, &topic, Perf { records, ..perf })?;
+    let line = format!(
+        "--bootstrap-server {} --topic {topic} --num-records {records} --hide-header \
+         --command-property enable.auto.commit=false",
+        session.bed.nodes[0].address
+    );
+    let mut arguments: Vec<_> = line.split(' ').map(str::to_owned).collect();
+    for (key, value) in &session.bed.client_properties {
+        arguments.extend(["--command-property".to_owned(), format!("{key}={value}")]);
+    }
+    session.rounds(|session| {
+        let before = session.bed.cpu_seconds()?;
+        let output = session.java()?.run("ConsumerPerformance", &arguments)?;
+        let gigabytes = records as f64 * f64::from(perf.record_bytes) / 1e9;
+        let cost = (session.bed.cpu_seconds()? - before) / gigabytes;
+        match output.split(", ").collect::<Vec<_>>()[..] {
+            [_, _, _, rate, count, ..] if count.parse() == Ok(records) => {
+                Ok(Round { value: cost, cost, note: format!("{rate} MiB/s") })
+            }
+            _ => Err(format!("the consumer did not read all {records} records\n{output}")),
+        }
+    })
+}
+
+/// The produce p99 in milliseconds while other clients connect at this rate.
+pub(super) fn p99_beside_handshakes(
+    session: &mut Session<'_>,
+    per_second: u32,
+) -> Result<Measurement, String> {
+    let (duration, warmup) = (session.seconds(3.0), 0.3);
+    let load = Workload { duration, warmup, producers: 4, linger_ms: 0, ..Default::default() };
+    let total = (f64::from(per_second) * (duration + warmup)) as u32;
+    session.rounds(|Session { bed, .. }| {
+        let topic = bed.topic(6)?.name;
+        let (address, settings) =
+            &(bed.nodes[0].address.to_string(), bed.cluster.settings().clone());
+        let (before, started) = (bed.cpu_seconds()?, Instant::now());
+        let (step, ended) = thread::scope(|scope| {
+            let spawn = |first| {
+                let numbers = (first..total).step_by(HANDSHAKE_THREADS as usize);
+                let due =
+                    numbers.map(move |n| started + Duration::from_secs(n.into()) / per_second);
+                scope.spawn(move || connect_at(due, address, settings))
+            };
+            let threads: Vec<_> = (0..HANDSHAKE_THREADS).map(spawn).collect();
+            let step = bed.step(&topic, &load, Rate(Some(2_000)));
+            let ends = threads.into_iter().map(|it| it.join().expect("it does not panic"));
+            (step, ends.collect::<Result<Vec<_>, _>>())
+        });
+        let seconds = ended?.into_iter().fold(started, Instant::max).duration_since(started);
+        let reached = f64::from(total) / seconds.as_secs_f64();
+        let latency = step?.produce.ok_or("nothing was acknowledged")?;
+        let note = format!("{reached:.0} handshakes/s, p50 {} ms", significant(latency.p50_ms));
+        Ok(Round { value: latency.p99_ms, cost: bed.cpu_seconds()? - before, note })
+    })
+}
+
+/// Opens and closes a connection at each time. Returns when the last one was done.
+fn connect_at(
+    times: impl Iterator<Item = Instant>,
+    address: &str,
+    settings: &ClientSettings,
+) -> Result<Instant, String> {
+    for due in times {
+        thread::sleep(due.saturating_duration_since(Instant::now()));
+        Client::open(address, settings)?;
+    }
+    Ok(Instant::now())
+}
+
+/// The growth of the resident set in KB for each connection that is idle after one request.
+pub(super) fn idle_kilobytes(session: &mut Session<'_>) -> Result<Measurement, String> {
+    let (bed, count) = (&*session.bed, session.count(IDLE_CONNECTIONS));
+    let before = resident_megabytes(&bed.nodes)?;
+    let open = |_| Client::open(&bed.nodes[0].address.to_string(), bed.cluster.settings());
+    let _open = (0..count).map(open).collect::<Result<Vec<_>, _>>()?;
+    Ok(Measurement::of((resident_megabytes(&bed.nodes)? - before) * 1e3 / count as f64))
+}
