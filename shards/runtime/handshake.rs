@@ -24,7 +24,7 @@ pub(crate) enum Step {
     Write(Box<Handshake>),
     /// `early` is application data that came with the peer's last message.
     Done { stream: Box<TlsStream>, principal: Option<Arc<str>>, early: Bytes },
-    /// A client disconnected before its first byte, as health checks do.
+    /// A client disconnected without an alert, as health checks and bootstrapping clients do.
     Abandoned,
 }
 
@@ -54,7 +54,7 @@ impl Handshake {
                 let principal = stream.session().principal().map_err(tls_error)?;
                 return Ok(Step::Done { stream, principal, early: receipt.bytes });
             }
-            Ok(receipt) if receipt.is_last && self.is_new_inbound() => return Ok(Step::Abandoned),
+            Ok(receipt) if receipt.is_last && self.host.is_none() => return Ok(Step::Abandoned),
             Ok(receipt) if receipt.is_last => {
                 return Err(tls_error("the peer disconnected; check its log and its protocol"));
             }
@@ -64,7 +64,7 @@ impl Handshake {
             }
             Err(error) => match error.kind() {
                 io::ErrorKind::WouldBlock => false,
-                io::ErrorKind::ConnectionReset if self.is_new_inbound() => {
+                io::ErrorKind::ConnectionReset if self.host.is_none() => {
                     return Ok(Step::Abandoned);
                 }
                 _ => return Err(error),

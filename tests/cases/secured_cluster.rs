@@ -1,8 +1,7 @@
 //! Nodes with TLS, authentication and ACLs on every link.
 
 use blackbox::{
-    Broker, CLUSTER_ID, Certificates, Cluster, Finished, Running, Target, await_that, kcat, python,
-    tool_at,
+    Broker, CLUSTER_ID, Certificates, Cluster, Running, Target, await_that, kcat, python, tool_at,
 };
 
 const NODES: [i32; 3] = [1, 2, 3];
@@ -34,9 +33,6 @@ corelane.shards=2
 const LOGIN: &str = "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule \
                      required username=\"node\" password=\"node-s3cret\";";
 
-const GRANT: &str = "acls --add --allow-principal User:app --operation All --topic app- \
-                     --group app- --transactional-id app- --resource-pattern-type prefixed";
-
 /// Secures, formats and launches a node.
 fn launch(node: &mut Broker, id: i32, files: &Certificates, more: &str) {
     let name = format!("node{id}");
@@ -51,11 +47,15 @@ fn launch(node: &mut Broker, id: i32, files: &Certificates, more: &str) {
     node.launch();
 }
 
-fn admin(files: &Certificates, port: u16, line: &str) -> Finished {
+fn grant_app(files: &Certificates, port: u16) {
     let login = format!("security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\n{LOGIN}");
     let config = files.write("admin", &(files.properties("node1") + &login));
-    let line = format!("{line} --bootstrap-server {{}} --command-config {config}");
-    Running::start(&mut tool_at(&line, port)).finish().ok()
+    let line = format!(
+        "acls --bootstrap-server {{}} --command-config {config} --add --allow-principal User:app \
+         --operation All --topic app- --group app- --transactional-id app- \
+         --resource-pattern-type prefixed"
+    );
+    Running::start(&mut tool_at(&line, port)).finish().ok();
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn no_record_is_lost_while_certificates_rotate_and_nodes_are_killed() {
     let files = Certificates::generate();
     let mut cluster = Cluster::prepare_combined(3, &[]);
     NODES.into_iter().for_each(|id| launch(cluster.node(id), id, &files, REPLICATED));
-    admin(&files, cluster.node(1).port(), GRANT);
+    grant_app(&files, cluster.node(1).port());
     let addresses = NODES.map(|id| cluster.node(id).address()).join(",");
     let mut load = Running::start(python("secured_load.py").args([addresses, files.path("")]));
     let mut await_load = |condition: &str| {
@@ -74,9 +74,7 @@ fn no_record_is_lost_while_certificates_rotate_and_nodes_are_killed() {
     for id in NODES {
         let (node, name) = (cluster.node(id), format!("node{id}"));
         files.issue(&name, "ca");
-        let store = format!("ssl.keystore.location={}.p12", files.path(&name));
-        let both = format!("listener.name.sasl_ssl.{store},listener.name.controller.{store}");
-        admin(&files, node.port(), &format!("configs --broker {id} --alter --add-config {both}"));
+        await_load(&format!("reload-{id}"));
         for port in [node.port(), node.controller_port()] {
             await_that("the new certificate is served", || files.is_served(&name, port));
         }
@@ -109,7 +107,7 @@ fn a_kafka_node_is_taken_over_with_its_users_and_acls() {
     node.set_program(Target::Kafka);
     launch(&mut node, 1, &files, "");
     node.logs("Kafka Server started");
-    admin(&files, node.port(), GRANT);
+    grant_app(&files, node.port());
     as_app(&node, &format!("-P -t app-orders {}", files.write("record", "from Kafka"))).ok();
     node.stop();
     node.set_program(Target::Corelane);

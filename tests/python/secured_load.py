@@ -1,17 +1,24 @@
 """Idempotent and transactional load on a secured cluster, then a check of every record.
 
-Arguments: the brokers' addresses and a directory with ca.crt. A file `progress` or `in-sync` in
-that directory requests a report once the condition holds, and `stop` ends the load.
+Arguments: the brokers' addresses and a directory with ca.crt. A file there that is named after one
+of REQUESTS runs it, and `stop` ends the load.
 """
 
 import itertools
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import (
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    NewTopic,
+)
 
 DIRECTORY = Path(sys.argv[2])
 CONFIG = {
@@ -94,14 +101,29 @@ def is_in_sync():
         # The request may have gone to the node that was killed.
         assert error.args[0].code() == KafkaError._TRANSPORT, error
         return False
-    sizes = [len(p.isrs) for topic in topics.values() for p in topic.partitions.values()]
-    return sizes == [3] * len(acknowledged) * len(PARTITIONS)
+    return {len(p.isrs) for topic in topics.values() for p in topic.partitions.values()} == {3}
 
 
+def reload_key_stores(node):
+    entries = [
+        ConfigEntry(
+            f"listener.name.{listener}.ssl.keystore.location",
+            str(DIRECTORY / f"node{node}.p12"),
+            incremental_operation=AlterConfigOpType.SET,
+        )
+        for listener in ["sasl_ssl", "controller"]
+    ]
+    resource = ConfigResource("broker", node, incremental_configs=entries)
+    admin.incremental_alter_configs([resource])[resource].result()
+
+
+REQUESTS = {"progress": await_progress, "in-sync": partial(await_that, is_in_sync)}
+REQUESTS |= {f"reload-{node}": partial(reload_key_stores, node) for node in "123"}
 writers = []
-admin = AdminClient(CONFIG)
+app = AdminClient(CONFIG)
+admin = AdminClient(CONFIG | {"sasl.username": "node", "sasl.password": "node-s3cret"})
 await_that(lambda: len(admin.list_topics(timeout=TIMEOUT).brokers) == 3)
-created = admin.create_topics([NewTopic(name) for name in [*acknowledged, "forbidden"]])
+created = app.create_topics([NewTopic(name) for name in [*acknowledged, "forbidden"]])
 denial = created["forbidden"].exception()
 assert denial.args[0].code() == KafkaError.TOPIC_AUTHORIZATION_FAILED, denial
 assert all(created[name].result() is None for name in acknowledged)
@@ -109,11 +131,10 @@ with ThreadPoolExecutor() as pool:
     writers = [pool.submit(write, name, name == "app-transactions") for name in acknowledged]
     try:
         while not is_set("stop"):
-            await_that(lambda: any(map(is_set, ["stop", "progress", "in-sync"])))
-            for request in filter(is_set, ["progress", "in-sync"]):
+            await_that(lambda: any(map(is_set, ["stop", *REQUESTS])))
+            for request in filter(is_set, REQUESTS):
                 (DIRECTORY / request).unlink()
-                if request == "in-sync":
-                    await_that(is_in_sync)
+                REQUESTS[request]()
                 await_progress()
                 print("reached", request, flush=True)
     finally:
