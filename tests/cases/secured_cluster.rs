@@ -47,15 +47,18 @@ fn launch(node: &mut Broker, id: i32, files: &Certificates, more: &str) {
     node.launch();
 }
 
-fn grant_app(files: &Certificates, port: u16) {
+/// Runs one of Kafka's tools as the super user.
+fn tool(files: &Certificates, port: u16, line: &str, input: &str) {
     let login = format!("security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\n{LOGIN}");
     let config = files.write("admin", &(files.properties("node1") + &login));
-    let line = format!(
-        "acls --bootstrap-server {{}} --command-config {config} --add --allow-principal User:app \
-         --operation All --topic app- --group app- --transactional-id app- \
-         --resource-pattern-type prefixed"
-    );
-    Running::start(&mut tool_at(&line, port)).finish().ok();
+    let line = format!("{line} --bootstrap-server {{}} --command-config {config}");
+    Running::start_with_input(&mut tool_at(&line, port), input).finish().ok();
+}
+
+fn grant_app(files: &Certificates, port: u16) {
+    let line = "acls --add --allow-principal User:app --operation All --topic app- --group app- \
+                --transactional-id app- --resource-pattern-type prefixed";
+    tool(files, port, line, "");
 }
 
 #[test]
@@ -108,7 +111,9 @@ fn a_kafka_node_is_taken_over_with_its_users_and_acls() {
     launch(&mut node, 1, &files, "");
     node.logs("Kafka Server started");
     grant_app(&files, node.port());
-    as_app(&node, &format!("-P -t app-orders {}", files.write("record", "from Kafka"))).ok();
+    let produce = "console-producer --topic app-orders --sync --request-timeout-ms 60000 \
+                   --message-send-max-retries 1000";
+    tool(&files, node.port(), produce, "from Kafka");
     node.stop();
     node.set_program(Target::Corelane);
     node.launch();
