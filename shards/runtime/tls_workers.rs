@@ -41,11 +41,13 @@ pub struct TlsWorkers {
 
 impl TlsWorkers {
     /// Starts `count` handshake threads and one that loads stores. They inherit the caller's CPU
-    /// affinity and signal mask.
+    /// affinity.
     ///
     /// # Errors
     /// If a thread cannot be started.
     pub fn start(registry: Registry, count: usize) -> io::Result<Self> {
+        // A thread that does not block SIGTERM would let it end the process at once.
+        let _blocked = uring::Signals::block()?;
         let (registry, queued_steps) = (Arc::new(registry), Arc::<AtomicUsize>::default());
         let (steps, arrivals) = channel();
         let queue = FairQueue { arrivals, lanes: VecDeque::new(), len: Arc::clone(&queued_steps) };

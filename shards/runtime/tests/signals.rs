@@ -9,7 +9,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, ExitCode, Stdio};
 
 use api::{Effect, Effects, Event, ShardId};
-use runtime::{NodeSpec, RunError, Settings, ThreadSpec, run};
+use runtime::{NodeSpec, RunError, ThreadSpec, run};
 use world::machine;
 
 fn main() -> ExitCode {
@@ -37,7 +37,7 @@ fn node(role: &str) -> ExitCode {
     });
     let name = "data-0".to_owned();
     let threads = vec![ThreadSpec { name, core: None, machines: vec![(ShardId(0), script)] }];
-    match run(NodeSpec { threads, settings: Settings::default() }) {
+    match run(NodeSpec { threads, settings: world::secure::settings() }) {
         Ok(()) => ExitCode::SUCCESS,
         Err(RunError::Failed { sentence }) => {
             println!("{sentence}");
