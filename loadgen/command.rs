@@ -87,7 +87,8 @@ enum Command {
     /// Writes the HTML report of one saved run, or compares two.
     Report {
         /// Files written by --json. The first is the baseline.
-        #[arg(required = true, num_args = 1..=2, action = clap::ArgAction::Set, value_name = "JSON")]
+        #[arg(required = true, num_args = 1..=2, action = clap::ArgAction::Set)]
+        #[arg(value_name = "JSON")]
         runs: Vec<PathBuf>,
         /// The report to write.
         #[arg(long, value_name = "FILE")]
@@ -285,7 +286,7 @@ fn printable(text: &str) -> String {
     text.chars().map(escape).collect()
 }
 
-/// The first signal sets the flag and the second ends the process. Call it before any thread starts.
+/// The first signal sets the flag and the second ends the process. Must precede all threads.
 fn stop_on_signal() -> io::Result<Arc<AtomicBool>> {
     let (signals, bell, stop) = (Signals::block()?, Bell::new()?, Arc::new(AtomicBool::new(false)));
     let flag = Arc::clone(&stop);

@@ -76,7 +76,7 @@ pub(super) const ROWS: &[Row] = &[
         .goal(AtMost(1.5)),
     versus("One core, 500 keyed producers", KEYED, CORELANE_PINNED, KAFKA_PINNED)
         .goal(AtLeast(5.0)),
-    versus("One core: creating 10,000 topics", TOPICS, CORELANE_PINNED, KAFKA_PINNED)
+    versus("One core: 10,000 new topics acknowledged", TOPICS, CORELANE_PINNED, KAFKA_PINNED)
         .goal(AtMost(1.0 / 3.0)),
     alone("Longest controller election beside a saturating load", ELECTION, CORELANE_4)
         .goal(AtMost(1_000.0)),
