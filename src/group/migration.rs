@@ -33,6 +33,10 @@ use crate::record::{group_metadata, group_tombstone, new_group_metadata};
 
 /// How many members are removed in one slice.
 const EXPIRATIONS_MAX: usize = 32;
+/// A stored classic group loads as stable. If it needs a rebalance, its record therefore gets a
+/// generation that no member has, which makes them rejoin after a failover. The gap leaves room for
+/// the generations that join phases hand out before the next record is written.
+const GENERATION_GAP: i32 = 1_000;
 
 impl GroupCoordinator {
     /// Handles ConsumerGroupHeartbeat. An error changes nothing.
@@ -219,9 +223,9 @@ impl GroupCoordinator {
         let converted = is_allowed.then(|| convert::downgrade(group, cx.image, cx.now.wall_ms));
         let Some(mut converted) = converted.flatten() else { return false };
         let must_rebalance = has_shrunk || !group.is_stable();
-        // A stored classic group is always stable. With the next generation in the record, the
-        // members rejoin even if the coordinator moves before the rebalance ends.
-        converted.generation = group.epoch().saturating_add(must_rebalance.into());
+        if must_rebalance {
+            converted.generation = group.epoch().saturating_add(GENERATION_GAP);
+        }
         let record = group_metadata(cx.id, &converted, |_, member| member.assignment.clone());
         converted.generation = group.epoch();
         if self.replace_with_classic(turn, cx.id, record, converted).is_err() {

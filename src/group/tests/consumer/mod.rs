@@ -367,3 +367,17 @@ fn an_upgrade_waits_for_a_cooperative_revocation() {
     world.ask(3, join("g", &interrupted.member_id, None));
     assert_eq!(beat(&mut world, "a", 2, &[]), (2, vec![0]));
 }
+
+#[test]
+fn the_rebalance_after_a_downgrade_survives_a_failover() {
+    let mut world = configured(|_| ());
+    let id = classic_member(&mut world);
+    beat(&mut world, "a", 0, &[]);
+    beat(&mut world, "a", -1, &[]);
+    let ticket = world.send(9, join("g", &id, None));
+    assert_eq!(world.joined(ticket).generation_id, 3);
+    world.restart();
+    for generation in 1..=3 {
+        assert_eq!(heartbeat(&mut world, &id, generation), ErrorCode::ILLEGAL_GENERATION);
+    }
+}
