@@ -149,7 +149,10 @@ fn error_response(
     request: AddPartitionsToTxnRequest,
     error: &RequestError,
 ) -> AddPartitionsToTxnResponse {
+    if error.version >= BATCHED_FIRST_VERSION {
+        return AddPartitionsToTxnResponse { error_code: error.code, ..Default::default() };
+    }
     let transactions = transactions_of(request, error.version).into_iter();
     let results = transactions.map(|it| result(it, std::iter::repeat(error.code)));
-    AddPartitionsToTxnResponse { error_code: error.code, ..response(error.version, results) }
+    response(error.version, results)
 }
