@@ -1,5 +1,6 @@
 //! Produce: each partition's batch goes to its owner. The response waits for all of them.
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use acl::Operation::Write;
@@ -42,6 +43,9 @@ pub(super) const API: Api = Api {
     handle,
 };
 
+/// A topic's name and id, and its authorization once that has been checked.
+type Topic = (Str, TopicId, OnceCell<Result<(), ErrorCode>>);
+
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: ProduceRequest = frame.body()?;
     let (version, acks) = (frame.version, request.acks);
@@ -57,18 +61,18 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     });
     let topics = request.topic_data.into_iter();
     // A slice of the frame would keep the records in memory while the request is parked.
-    let topics =
-        topics.map(|topic| ((Str::from(&*topic.name), topic.topic_id), topic.partition_data));
+    let topics = topics.map(|topic| {
+        ((Str::from(&*topic.name), topic.topic_id, OnceCell::new()), topic.partition_data)
+    });
     fan_out_topics(
         exchange,
         topics,
-        |exchange, (name, topic_id), data| {
+        |exchange, (name, topic_id, authorization), data| {
+            let authorize = || exchange.check_topic(Write, name, *topic_id);
             let index = PartitionIndex(data.index);
             let place = match &refused {
                 Some(refused) => Err(refused.clone()),
-                None if let Err(code) = exchange.check_topic(Write, name, *topic_id) => {
-                    Err(refusal(code))
-                }
+                None if let Err(code) = *authorization.get_or_init(authorize) => Err(refusal(code)),
                 None if version >= TOPIC_ID_FIRST_VERSION => {
                     exchange.cx.locate_by_id(*topic_id, index).map_err(refusal)
                 }
@@ -97,11 +101,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 }
 
 /// All owners have replied.
-fn finish(
-    exchange: &mut Exchange<'_>,
-    acks: i16,
-    outcomes: TopicOutcomes<(Str, TopicId), Appended>,
-) {
+fn finish(exchange: &mut Exchange<'_>, acks: i16, outcomes: TopicOutcomes<Topic, Appended>) {
     let mut failed = false;
     let responses = outcomes.into_topics(
         |index, appended| {
@@ -109,7 +109,7 @@ fn finish(
             failed |= appended.error.is_error() && appended.error != ErrorCode::REQUEST_TIMED_OUT;
             row(index, appended)
         },
-        |(name, topic_id), partition_responses| TopicProduceResponse {
+        |(name, topic_id, _), partition_responses| TopicProduceResponse {
             name,
             topic_id,
             partition_responses,
