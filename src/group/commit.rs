@@ -242,17 +242,20 @@ impl GroupCoordinator {
         request: &OffsetDeleteRequest,
     ) -> Result<OffsetDeleteResponse, ErrorCode> {
         self.may_delete_offsets(&request.group_id)?;
-        let exists = |name: &str| image.topic_by_name(name).is_some();
         let group_id = own(&request.group_id);
         let mut topics = Vec::new();
         for requested in &request.topics {
-            let error = match &requested.name {
-                name if !exists(name) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-                name if self.is_subscribed(&group_id, name) => ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC,
-                _ => ErrorCode::NONE,
-            };
+            let topic = image.topic_by_name(&requested.name);
+            let is_subscribed = topic.is_some() && self.is_subscribed(&group_id, &requested.name);
             let mut partitions = Vec::new();
             for partition in &requested.partitions {
+                let error = match topic
+                    .and_then(|it| it.partition(PartitionIndex(partition.partition_index)))
+                {
+                    None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                    Some(_) if is_subscribed => ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC,
+                    Some(_) => ErrorCode::NONE,
+                };
                 if !error.is_error() {
                     let topic_partition = (own(&requested.name), partition.partition_index);
                     self.remove_offset(turn, &group_id, &topic_partition);
