@@ -1,6 +1,6 @@
 //! Sends every version of every API as each kind of user, and compares the outcomes with Kafka's.
 //!
-//! `probes.txt` has the requests. `CORELANE_TEST_TARGET=kafka UPDATE_GOLDEN=1` records the outcomes.
+//! `probes.txt` has the requests. `CORELANE_TEST_TARGET=kafka UPDATE_GOLDEN=1` records Kafka.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
