@@ -92,7 +92,8 @@ proptest! {
             snapshots.push((current.clone(), acls.clone()));
         }
         let alice = Principal::user("alice");
-        let names: Vec<_> = NAMES.iter().flat_map(|it| [it.to_string(), format!("{it}z")]).collect();
+        let names: Vec<_> =
+            NAMES.iter().flat_map(|it| [it.to_string(), format!("{it}z")]).collect();
         for (authorizer, acls) in &snapshots {
             let access = Access::new(authorizer, &alice, CLIENTS[client].parse().unwrap());
             let acls: Vec<&Acl> = acls.values().map(|acl| &**acl).collect();
