@@ -55,7 +55,8 @@ fn every_api_is_authorized_as_in_kafka() {
             }
         }
         for key in Client::connect(port).call("ApiVersions", 0, json!({})).all("ApiKey") {
-            let api = SCHEMAS.iter().find(|it| json!(it.key) == *key).unwrap().name();
+            let mut requests = SCHEMAS.iter().filter(|it| it.name().ends_with("Request"));
+            let api = requests.find(|it| json!(it.key) == *key).unwrap().name();
             if !probes.clone().any(|probe| api.strip_suffix("Request") == Some(probe.api)) {
                 missing.push((listener, api));
             }
