@@ -46,6 +46,7 @@ mod smoke;
 mod soak;
 mod start;
 mod strangers;
+mod takeover;
 mod tls;
 mod topics;
 mod transactions;

@@ -2,10 +2,13 @@
 
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use blackbox::wire::{self, Bytes, Rest};
-use blackbox::{Broker, Running, TIME_MAX, await_that, free_port, kcat};
+use blackbox::{
+    Broker, Certificates, Running, TIME_MAX, Target, await_that, free_port, kcat, target,
+};
 
 use crate::directories::create;
 
@@ -73,7 +76,7 @@ fn add_external_listener(broker: &mut Broker, port: u16) -> String {
 const PROTOCOLS: &str = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,EXTERNAL:PLAINTEXT,NEW:PLAINTEXT";
 
 /// A Java client's metric in the output of `--print-metrics`.
-fn metric(output: &str, name: &str) -> f64 {
+pub(crate) fn metric(output: &str, name: &str) -> f64 {
     let line = output.lines().find(|line| line.contains(name)).expect("the metric is printed");
     line.rsplit(' ').next().expect("a value").parse().expect("a number")
 }
@@ -177,6 +180,43 @@ fn listeners_are_added_and_removed_at_run_time() {
     assert_eq!(set_configs(admin, &[("listeners", &listeners)]), wire::NONE);
     added.into_iter().for_each(|mut stream| wire::assert_closed(&mut stream));
     await_that("the added listener is closed", || wire::connect(new).is_err());
+}
+
+#[test]
+fn a_listener_added_at_run_time_is_secured_or_stays_closed() {
+    let (mut broker, files, port) =
+        (Broker::start(&[SHARDS]), Certificates::generate(), free_port());
+    let listeners = add_external_listener(&mut broker, free_port());
+    files.issue("node", "ca");
+    let add = |password: &str| {
+        let own = format!(
+            "{}sasl.enabled.mechanisms=PLAIN\nplain.sasl.jaas.config=org.apache.kafka.common.\
+             security.plain.PlainLoginModule required user_app=\"{password}\";",
+            files.properties("node")
+        );
+        let mut lines: Vec<_> = own.lines().map(|it| format!("listener.name.safe.{it}")).collect();
+        lines.push(format!("listeners={listeners},SAFE://127.0.0.1:{port}"));
+        lines.push(format!("listener.security.protocol.map={PROTOCOLS},SAFE:SASL_SSL"));
+        let configs: Vec<_> = lines.iter().filter_map(|line| line.split_once('=')).collect();
+        assert_eq!(set_configs(&mut broker.connect(), &configs), wire::NONE);
+    };
+    if target() == Target::Corelane {
+        add("${env:PASSWORD}");
+        broker.logs("cannot add the listener");
+        assert!(wire::connect(port).is_err());
+    }
+    add("app-secret");
+    await_that("the listener serves TLS", || files.is_served("node", port));
+    create(&broker, "visible");
+    let list = |options: &str| {
+        let trust = files.path("ca.crt");
+        let line = format!("-L -b 127.0.0.1:{port} -X ssl.ca.location={trust} {options}");
+        Running::start(Command::new("kcat").args(line.split(' '))).finish()
+    };
+    let login = "-X security.protocol=SASL_SSL -X sasl.mechanism=PLAIN -X sasl.username=app";
+    list(&format!("{login} -X sasl.password=app-secret")).ok().says("visible");
+    list("-m 1 -X security.protocol=SSL").fails();
+    assert!(served(port).is_none());
 }
 
 #[test]

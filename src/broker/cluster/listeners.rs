@@ -241,7 +241,11 @@ fn sasl_of(setup: &Setup, config: &BrokerConfig, name: &str) -> Result<Arc<Liste
         key.starts_with("sasl.") || key.strip_prefix(&prefix).is_some_and(|it| it.contains("sasl."))
     };
     let mut sasl = setup.sasl.clone();
-    if current.iter().any(|(key, value)| applies(key) && file.get(key) != Some(value)) {
+    for (key, value) in current.iter().filter(|it| applies(it.0) && file.get(it.0) != Some(it.1)) {
+        // The placeholder itself would become the password.
+        if value.contains("${") {
+            return Err(format!("{key}: config providers work only in the properties file"));
+        }
         sasl.listeners.remove(name);
     }
     Ok(sasl.with_listener(name, current)?.listeners.remove(name).expect("it was just added"))

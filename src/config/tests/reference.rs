@@ -28,6 +28,7 @@ const DERIVED: &[(&str, &[&str])] = &[
     ("quorum_bootstrap_servers", &["controller.quorum.bootstrap.servers"]),
     ("log_dirs", &["log.dirs", "log.dir"]),
     ("metadata_log_dir", &["metadata.log.dir"]),
+    ("connection_limits", &["max.connections.per.ip.overrides"]),
     ("is_cordoned", &["cordoned.log.dirs"]),
     ("selects_replicas_by_rack", &["replica.selector.class"]),
     ("segment_bytes", &["internal.segment.bytes"]),
