@@ -44,6 +44,7 @@ impl Node {
         );
         broker.set_program(Target::Kafka);
         let users = "--add-scram SCRAM-SHA-512=[name=admin,password=admin-secret] \
+                     --add-scram SCRAM-SHA-256=[name=alice,password=alice-secret] \
                      --add-scram SCRAM-SHA-256=[name=bob,password=bob-secret]";
         broker.format(&format!("--cluster-id {CLUSTER_ID} {users}")).ok();
         Self { broker, certificates }
@@ -92,8 +93,7 @@ fn users_acls_and_quotas_of_a_secured_kafka_node_stay_in_force() {
     let mut node = Node::format_with_kafka();
     node.start_as(Target::Kafka);
     for line in [
-        "configs --alter --user alice --add-config \
-         SCRAM-SHA-256=[password=alice-secret],SCRAM-SHA-512=[password=alice-secret]",
+        "configs --alter --user alice --add-config SCRAM-SHA-512=[password=alice-secret]",
         "configs --alter --user alice --add-config producer_byte_rate=10000",
         "acls --add --allow-principal User:* --deny-principal User:bob --operation All \
          --topic orders- --resource-pattern-type prefixed",
