@@ -148,6 +148,7 @@ fn keys_are_fetched_over_https_only_from_a_trusted_server() {
     let [own, other] =
         [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".into()]).unwrap());
     let key = own.signing_key.serialize_der().try_into().unwrap();
+    #[allow(deprecated, reason = "ring is the only provider")]
     let config = rustls::ServerConfig::builder().with_no_client_auth();
     let config = Arc::new(config.with_single_cert(vec![own.cert.der().clone()], key).unwrap());
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -1,4 +1,5 @@
 //! OAUTHBEARER, with an identity provider in the test process.
+#![allow(clippy::disallowed_types, reason = "the provider runs on its own thread")]
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
