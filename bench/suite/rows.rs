@@ -147,7 +147,7 @@ const LATENCY: Load =
 const KEYED: Load = load("keyed", "requests/CPU s", native::keyed);
 const TOPICS: Load = last("create-topics", "ms", native::create_topics);
 const TLS_PRODUCE: Load =
-    load("tls-produce", "s/GB", |it| perf::cpu(it, Perf { partitions: 6, ..LARGE }));
+    load("tls-produce", "s/GB", |it| security::produce_cpu(it, Perf { partitions: 6, ..LARGE }));
 const TLS_FETCH: Load =
     load("tls-fetch", "s/GB", |it| security::fetch_cpu(it, Perf { partitions: 6, ..LARGE }));
 const HANDSHAKES: Load = load("handshakes", "ms", |it| security::p99_beside_handshakes(it, 500));

@@ -46,6 +46,13 @@ pub(super) fn tls(directory: &Path) -> Result<Secured, String> {
     })
 }
 
+/// [`perf::cpu`] after a short run. A cold JVM encrypts so slowly that a round could time out.
+pub(super) fn produce_cpu(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, String> {
+    let (topic, records) = (session.bed.topic(perf.partitions)?.name, session.count(20_000));
+    perf::produce(session, &topic, Perf { records, ..perf })?;
+    perf::cpu(session, perf)
+}
+
 /// Server CPU in seconds per GB that `kafka-consumer-perf-test` reads from the page cache.
 pub(super) fn fetch_cpu(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, String> {
     let records = session.count(perf.records);
@@ -83,7 +90,7 @@ pub(super) fn p99_beside_handshakes(
     let (duration, warmup) = (session.seconds(3.0), 0.3);
     let load = Workload { duration, warmup, producers: 4, linger_ms: 0, ..Default::default() };
     let total = (f64::from(per_second) * (duration + warmup)) as u32;
-    session.rounds(|Session { bed, .. }| {
+    session.rounds(|Session { bed, smoke, .. }| {
         let topic = bed.topic(6)?.name;
         let (address, settings) =
             &(bed.nodes[0].address.to_string(), bed.cluster.settings().clone());
@@ -102,6 +109,9 @@ pub(super) fn p99_beside_handshakes(
         });
         let seconds = ended?.into_iter().fold(started, Instant::max).duration_since(started);
         let reached = f64::from(total) / seconds.as_secs_f64();
+        if !*smoke && reached < f64::from(per_second) * 0.9 {
+            return Err(format!("only {reached:.0} of {per_second} handshakes/s were reached"));
+        }
         let latency = step?.produce.ok_or("nothing was acknowledged")?;
         let note = format!("{reached:.0} handshakes/s, p50 {} ms", significant(latency.p50_ms));
         Ok(Round { value: latency.p99_ms, cost: bed.cpu_seconds()? - before, note })
