@@ -5,7 +5,7 @@ pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";
 /// Committed offsets and groups.
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// Transactions.
-pub(crate) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+pub(crate) const TRANSACTIONS_TOPIC: &str = txn::TRANSACTION_STATE_TOPIC;
 /// Share groups.
 pub(crate) const SHARE_TOPIC: &str = "__share_group_state";
 

@@ -1,6 +1,5 @@
 //! Broker settings for the group coordinator.
 
-use base::Duration;
 use coordinator::WriteConfig;
 
 use crate::consumer::config::ConsumerConfig;
@@ -42,9 +41,4 @@ impl Default for GroupConfig {
             write: WriteConfig::default(),
         }
     }
-}
-
-/// Converts milliseconds. A negative value becomes zero.
-pub(crate) fn millis(ms: i64) -> Duration {
-    Duration::from_millis(u64::try_from(ms).unwrap_or_default())
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
-use base::{Instant, Random, TimerId, Timers, Token};
+use base::{Instant, Random, TimerId, Timers, Token, millis};
 use bytes::Bytes;
 use coordinator::{CoordinatorError, Marker, Position, Replayed, StateMachine, Turn};
 use metadata::Image;
@@ -11,7 +11,7 @@ use protocol::{
     ErrorCode, GroupMetadataValue, GroupRecord, OffsetCommitValue, OffsetDeleteResponse, Str,
 };
 
-use crate::config::{GroupConfig, millis};
+use crate::config::GroupConfig;
 use crate::consumer::manager::{ConsumerGroups, Context};
 use crate::consumer::{self, describe::describe};
 use crate::group::{Group, GroupState, Member};
@@ -88,7 +88,7 @@ impl GroupCoordinator {
         within_ms: i32,
     ) {
         let kind = Timer::Session { group: group_id.clone(), member: id.clone() };
-        let timer = self.timers.set(now + millis(within_ms.into()), kind);
+        let timer = self.timers.set(now + millis(within_ms), kind);
         let group = self.groups.get_mut(group_id);
         let member = group.and_then(|group| group.member_mut(id));
         let former = match member {

@@ -1,10 +1,9 @@
 //! Rebalances: the join phase, the sync phase and their timeouts.
 
-use base::Instant;
+use base::{Instant, millis};
 use bytes::Bytes;
 use protocol::{ErrorCode, Str, SyncGroupResponse};
 
-use crate::config::millis;
 use crate::group::{Group, GroupState};
 use crate::join::joined;
 use crate::machine::{GroupCoordinator, GroupTurn, Timer};
@@ -80,7 +79,7 @@ impl GroupCoordinator {
 
     fn set_initial_delay(&mut self, now: Instant, id: &Str, delay_ms: i32, remaining_ms: i32) {
         let kind = Timer::InitialDelay { group: id.clone(), delay_ms, remaining_ms };
-        let timer = self.timers.set(now + millis(delay_ms.into()), kind);
+        let timer = self.timers.set(now + millis(delay_ms), kind);
         let former = self.group_mut(id).join_timer.replace(timer);
         self.cancel(former);
     }
@@ -88,7 +87,7 @@ impl GroupCoordinator {
     fn set_join_timeout(&mut self, now: Instant, id: &Str) {
         let timeout_ms = self.group_mut(id).rebalance_timeout_ms().max(JOIN_TIMEOUT_MS_MIN);
         let kind = Timer::JoinTimeout { group: id.clone() };
-        let timer = self.timers.set(now + millis(timeout_ms.into()), kind);
+        let timer = self.timers.set(now + millis(timeout_ms), kind);
         let former = self.group_mut(id).join_timer.replace(timer);
         self.cancel(former);
     }
@@ -166,7 +165,7 @@ impl GroupCoordinator {
 
     fn set_sync_timeout(&mut self, now: Instant, id: &Str) {
         let group = self.group_mut(id);
-        let within = millis(group.rebalance_timeout_ms().into());
+        let within = millis(group.rebalance_timeout_ms());
         let kind = Timer::SyncTimeout { group: id.clone(), generation: group.generation };
         let timer = self.timers.set(now + within, kind);
         let former = self.group_mut(id).sync_timer.replace(timer);
@@ -217,7 +216,7 @@ impl GroupCoordinator {
     /// Registers a pending member id.
     pub(crate) fn add_pending_member(&mut self, now: Instant, id: &Str, member_id: &Str, ms: i32) {
         let kind = Timer::Session { group: id.clone(), member: member_id.clone() };
-        let timer = self.timers.set(now + millis(ms.into()), kind);
+        let timer = self.timers.set(now + millis(ms), kind);
         let former = self.group_mut(id).pending.insert(member_id.clone(), timer);
         self.cancel(former);
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use base::{Duration, LogLevels, Random, Uuid};
+use base::{LogLevels, Random, Uuid};
 use config::BrokerConfig;
 use intercom::ListenerSetup;
 
@@ -52,9 +52,4 @@ impl QuorumParams {
 /// The name of the listener on which controllers are contacted.
 pub(crate) fn controller_listener(config: &BrokerConfig) -> &str {
     config.controller_listener_names.first().map_or("", String::as_str)
-}
-
-/// Converts a setting in milliseconds. Negative values count as zero.
-pub(crate) fn millis(ms: impl Into<i64>) -> Duration {
-    Duration::from_millis(u64::try_from(ms.into()).unwrap_or(0))
 }

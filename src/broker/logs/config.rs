@@ -1,6 +1,6 @@
 //! A topic's configuration, in the form that its partitions use.
 
-use base::Duration;
+use base::{Duration, millis};
 use commitlog::LogConfig;
 use config::{BrokerConfig, TopicConfig};
 use records::{Compression, ProduceRules, TimestampType};
@@ -43,7 +43,7 @@ impl PartitionConfig {
             segment_jitter_ms: config.segment_jitter_ms,
             segment_index_bytes: unsigned(config.segment_index_bytes),
             index_interval_bytes: unsigned(config.index_interval_bytes),
-            file_delete_delay: milliseconds(config.file_delete_delay_ms),
+            file_delete_delay: millis(config.file_delete_delay_ms),
             retention_ms: (config.retention_ms >= 0).then_some(config.retention_ms),
             retention_bytes: u64::try_from(config.retention_bytes).ok(),
             delete_by_retention: config.delete,
@@ -68,7 +68,7 @@ impl PartitionConfig {
             compression: compression_of(config),
             isr_min: usize::try_from(config.min_insync_replicas).unwrap_or(0),
             flush_messages: config.flush_messages,
-            flush_after: (config.flush_ms != i64::MAX).then(|| milliseconds(config.flush_ms)),
+            flush_after: (config.flush_ms != i64::MAX).then(|| millis(config.flush_ms)),
         }
     }
 
@@ -99,8 +99,4 @@ fn compression_of(config: &TopicConfig) -> Option<Compression> {
 
 fn unsigned(value: i32) -> u32 {
     u32::try_from(value).unwrap_or(0)
-}
-
-fn milliseconds(value: i64) -> Duration {
-    Duration::from_millis(u64::try_from(value).unwrap_or(0))
 }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{Duration, Instant, Map, NodeId, Offset, PartitionIndex};
+use base::{Duration, Instant, Map, NodeId, Offset, PartitionIndex, millis};
 use config::SimpleSettings;
 use intercom::PartitionKey;
 use network::{PeerError, PeerResponse};
@@ -353,10 +353,6 @@ impl Leader {
         self.first = update.changed.get(1).map(|(key, _)| *key).or(self.first);
         Some(update)
     }
-}
-
-fn millis(value: i32) -> Duration {
-    Duration::from_millis(u64::try_from(value).unwrap_or(0))
 }
 
 #[cfg(test)]

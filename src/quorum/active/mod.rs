@@ -4,14 +4,13 @@ mod commit_queue;
 pub(crate) mod heartbeats;
 mod periodic;
 
-use base::{Instant, NodeId, Now, Offset, Uuid};
+use base::{Instant, NodeId, Now, Offset, Uuid, millis};
 use bytes::Bytes;
 use config::BrokerConfig;
 use controller::{Activation, MutationQuotas, Params, Proposal};
 use metadata::{Image, VersionedRecord};
 use protocol::{ControllerRegistrationRequest, NoOpRecord};
 
-use crate::params::millis;
 use crate::raft_driver::RaftDriver;
 use crate::request::{PendingRequest, Requester, ResponseFrame};
 use commit_queue::CommitQueue;

@@ -1,9 +1,7 @@
 //! The schedule of the active controller's periodic tasks (`PeriodicTaskControlManager`).
 
-use base::{Duration, Instant, Timers};
+use base::{Duration, Instant, Timers, millis};
 use config::SimpleSettings;
-
-use crate::params::millis;
 
 /// The delay before a task with remaining work runs again.
 const CONTINUATION_DELAY: Duration = Duration::from_millis(10);

@@ -16,7 +16,7 @@ mod tests;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::{Duration, Instant, Uuid};
+use base::{Duration, Instant, Uuid, millis};
 use config::BrokerConfig;
 use intercom::{Endpoint, QuorumReply};
 use metadata::Image;
@@ -24,7 +24,7 @@ use network::{PeerError, PeerResponse};
 use protocol::broker_registration_request::{Feature, Listener};
 use protocol::{BrokerHeartbeatRequest, BrokerRegistrationRequest, ErrorCode};
 
-use crate::params::{QuorumParams, millis};
+use crate::params::QuorumParams;
 use crate::request::{ControllerRequest, Purpose, Requester};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::{Effects, FileEffect, FileRef, IoError, IoResult};
-use base::{Duration, Instant, LeaderEpoch, Now};
+use base::{Duration, Instant, LeaderEpoch, Now, millis};
 use bytes::Bytes;
 use config::SimpleSettings;
 use intercom::Message;
@@ -17,7 +17,6 @@ use raft::Raft;
 use raft::snapshot::{Snapshot, SnapshotId, SnapshotWriter};
 
 use super::store::{Installed, PARTIAL_SUFFIX, SnapshotStep, Store};
-use crate::params::millis;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(60);
 /// Kafka's suffix for a snapshot that it is about to delete.

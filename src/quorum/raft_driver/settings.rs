@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use base::Uuid;
+use base::{Uuid, millis};
 use commitlog::LogConfig;
 use config::{BrokerConfig, SimpleSettings};
 use raft::{ReplicaKey, Timing, Voter, VoterEndpoint, VoterSet};
 
-use crate::params::{QuorumParams, controller_listener, millis};
+use crate::params::{QuorumParams, controller_listener};
 
 pub(super) fn raft_params(params: &QuorumParams) -> raft::Params {
     let config = &params.config;
