@@ -424,4 +424,21 @@ mod tests {
             assert_eq!(java_split(text).collect::<Vec<_>>(), parts);
         }
     }
+
+    #[test]
+    fn stored_listeners_do_not_undo_tls_that_the_file_has_gained() {
+        let file = b"process.roles=broker\nnode.id=1\ncontroller.quorum.voters=9@h:9\n\
+            controller.listener.names=C\nlisteners=P://:1,S://:2\ninter.broker.listener.name=P\n\
+            listener.security.protocol.map=P:PLAINTEXT,S:SSL,C:SSL\n";
+        let mut layers = Layers::new(BrokerConfig::parse(file).unwrap());
+        for stored in [
+            ("listeners", "P://:1"),
+            ("listener.security.protocol.map", "P:PLAINTEXT,S:PLAINTEXT,C:SSL"),
+            ("listener.security.protocol.map", "P:PLAINTEXT,S:SSL,C:PLAINTEXT"),
+        ] {
+            let left_out = layers.alter(Pairs::new(), pairs(&[stored]));
+            assert!(left_out.concat().contains("needs listener"), "{stored:?}: {left_out:?}");
+            assert_eq!(crate::tls_listeners(layers.current()).len(), 2);
+        }
+    }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use crate::broker::{BrokerConfig, ignores_updates};
 use crate::checks;
 use crate::key::{self, Type, Update};
+use crate::listener::SecurityProtocol;
 use crate::properties::Pairs;
 use crate::settings;
 use crate::value;
@@ -17,6 +18,8 @@ pub struct Layers {
     cluster: Pairs,
     broker: Pairs,
     current: BrokerConfig,
+    /// The file's advertised and controller listeners, which no dynamic config changes.
+    fixed_listeners: Vec<(String, SecurityProtocol)>,
 }
 
 /// Omits the raw values, which may be passwords.
@@ -30,7 +33,13 @@ impl Layers {
     /// Nothing is altered yet.
     pub fn new(file: BrokerConfig) -> Self {
         let pairs = file.settings().originals().clone();
-        Layers { file: pairs, cluster: Pairs::new(), broker: Pairs::new(), current: file }
+        let mut fixed_listeners = protocols(&file);
+        fixed_listeners.retain(|(name, _)| {
+            file.controller_listener_names.contains(name)
+                || file.advertised_listeners.iter().any(|it| it.name == *name)
+        });
+        let (cluster, broker) = (Pairs::new(), Pairs::new());
+        Layers { file: pairs, cluster, broker, current: file, fixed_listeners }
     }
 
     /// What counts now.
@@ -62,7 +71,7 @@ impl Layers {
         let cluster = without_invalid(cluster, false, &mut left_out);
         let mut broker = without_invalid(broker, true, &mut left_out);
         left_out.extend(self.uncordon_missing(&mut broker));
-        match BrokerConfig::from_altered(self.merged(&cluster, &broker)) {
+        match self.checked(&cluster, &broker) {
             Ok(current) => (self.cluster, self.broker, self.current) = (cluster, broker, current),
             Err(_) => self.alter_one_by_one(cluster, broker, &mut left_out),
         }
@@ -82,7 +91,7 @@ impl Layers {
                 let (mut cluster, mut broker) = (self.cluster.clone(), self.broker.clone());
                 let layer = if *is_own { &mut broker } else { &mut cluster };
                 layer.insert(name.clone(), value.clone());
-                match BrokerConfig::from_altered(self.merged(&cluster, &broker)) {
+                match self.checked(&cluster, &broker) {
                     Ok(current) => {
                         (self.cluster, self.broker, self.current) = (cluster, broker, current);
                         false
@@ -97,6 +106,18 @@ impl Layers {
             if waiting.is_empty() || waiting.len() == before {
                 return left_out.extend(errors);
             }
+        }
+    }
+
+    /// The configuration with these overrides, which may be older than the file.
+    fn checked(&self, cluster: &Pairs, broker: &Pairs) -> Result<BrokerConfig, String> {
+        let config = BrokerConfig::from_altered(self.merged(cluster, broker)).map_err(|it| it.0)?;
+        let kept = protocols(&config);
+        match self.fixed_listeners.iter().find(|it| !kept.contains(it)) {
+            Some((name, protocol)) => {
+                Err(format!("the properties file needs listener {name} with {}", protocol.name()))
+            }
+            None => Ok(config),
         }
     }
 
@@ -136,6 +157,12 @@ impl Layers {
         }
         merged
     }
+}
+
+/// The protocols of a node's listeners and of its connections to controllers.
+fn protocols(config: &BrokerConfig) -> Vec<(String, SecurityProtocol)> {
+    let own = config.listeners.iter().map(|it| (it.name.clone(), it.protocol));
+    own.chain([config.controller_listener.clone()]).collect()
 }
 
 fn without_invalid(pairs: Pairs, for_one_broker: bool, left_out: &mut Vec<String>) -> Pairs {
