@@ -441,4 +441,11 @@ mod tests {
             assert_eq!(crate::tls_listeners(layers.current()).len(), 2);
         }
     }
+
+    #[test]
+    fn a_dynamic_setting_of_a_mechanism_is_reported_as_ignored() {
+        let (mut layers, key) = (layers(), "listener.name.plaintext.plain.sasl.jaas.config");
+        layers.alter(Pairs::new(), pairs(&[(key, "x")]));
+        assert!(layers.altered_in_vain().contains(key));
+    }
 }

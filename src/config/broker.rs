@@ -8,7 +8,7 @@ use crate::listener::{Listener, SecurityProtocol};
 use crate::properties::{self, Pairs};
 use crate::quorum::Voter;
 use crate::sasl_keys::SASL_KEYS;
-use crate::settings::Settings;
+use crate::settings::{Settings, listener_base, mechanism_base};
 use crate::topic::{TopicConfig, TopicValues};
 use crate::value::Value;
 
@@ -485,11 +485,10 @@ impl BrokerConfig {
         let set = self.settings.originals().keys().map(String::as_str);
         let set = set.filter(|name| !(self.has_authorizer() && AUTHORIZER_KEYS.contains(name)));
         let is_prefixed = |name: &str| {
-            let base = crate::settings::listener_base(name).unwrap_or_default();
-            let without_mechanism = base.split_once('.').map_or("", |(_, key)| key);
-            [base, without_mechanism]
-                .iter()
-                .any(|key| key::BROKER.get(key).is_some() && is_used(key))
+            let base = mechanism_base(name).or(listener_base(name));
+            // As in Kafka, a prefix is looked up only in lower case.
+            let base = base.filter(|_| !name.contains(char::is_uppercase));
+            base.is_some_and(|key| key::BROKER.get(key).is_some() && is_used(key))
                 || name.starts_with("config.providers.")
         };
         set.filter(|name| self.settings.get(name).is_none() && !is_prefixed(name)).collect()
@@ -585,6 +584,20 @@ mod tests {
         for name in SIMPLE_KEYS.iter().chain(OTHER_KEYS) {
             let tables = [&key::BROKER, &key::BROKER_DYNAMIC, &key::CORELANE];
             assert!(tables.iter().any(|table| table.get(name).is_some()), "{name} is no key");
+        }
+    }
+
+    #[test]
+    fn prefixed_keys_that_are_never_read_are_named() {
+        for (key, is_named) in [
+            ("listener.name.a.ssl.client.auth", false),
+            ("listener.name.a.plain.sasl.jaas.config", false),
+            ("listener.name.A.ssl.client.auth", true),
+            ("listener.name.a.PLAIN.sasl.jaas.config", true),
+            ("listener.name.a.plain.ssl.client.auth", true),
+        ] {
+            let config = parse(&format!("{key}=required")).unwrap();
+            assert_eq!(config.unknown_keys() == [key], is_named, "{key}");
         }
     }
 }

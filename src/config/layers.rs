@@ -124,8 +124,10 @@ impl Layers {
     /// The keys that were altered and change nothing, for a warning.
     pub fn altered_in_vain(&self) -> BTreeSet<&str> {
         let altered = self.cluster.keys().chain(self.broker.keys()).map(String::as_str);
-        let is_ignored =
-            |name: &&str| ignores_updates(settings::listener_base(name).unwrap_or(name));
+        let is_ignored = |name: &&str| {
+            let base = settings::mechanism_base(name).or(settings::listener_base(name));
+            ignores_updates(base.unwrap_or(name))
+        };
         altered.filter(is_ignored).collect()
     }
 

@@ -142,6 +142,12 @@ pub(crate) fn listener_base(name: &str) -> Option<&str> {
     Some(base)
 }
 
+/// The SASL key in `listener.name.LISTENER.MECHANISM.KEY`.
+pub(crate) fn mechanism_base(name: &str) -> Option<&str> {
+    let (_, key) = listener_base(name)?.split_once('.')?;
+    crate::sasl_keys::SASL_KEYS.contains(&key).then_some(key)
+}
+
 /// The type of a broker's key, also one for a listener, or one that is only ever set dynamically.
 pub(crate) fn type_of(name: &str) -> Option<Type> {
     let exact = |name: &str| {

@@ -49,7 +49,10 @@ impl DynamicConfig {
 
         let invalid = self.layers.alter(cluster, own);
         let unsupported = self.layers.altered_in_vain().into_iter();
-        let unsupported = unsupported.map(|name| format!("{name} has no effect"));
+        let unsupported = unsupported.map(|name| match name.starts_with("listener.name.") {
+            true => format!("{name} has no effect on an open listener"),
+            false => format!("{name} has no effect"),
+        });
         let warnings: BTreeSet<String> = invalid.into_iter().chain(unsupported).collect();
         if setup.is_primary() {
             for reason in warnings.difference(&self.warnings) {
