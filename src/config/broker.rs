@@ -600,4 +600,10 @@ mod tests {
             assert_eq!(config.unknown_keys() == [key], is_named, "{key}");
         }
     }
+
+    #[test]
+    fn only_limits_of_existing_listeners_are_checked() {
+        assert!(parse("listener.name.gone.max.connections=-1").is_ok());
+        assert!(parse("listener.name.plaintext.max.connections=-1").is_err());
+    }
 }

@@ -56,9 +56,9 @@ pub(crate) fn check(settings: &Settings) -> Result<Parts, String> {
     let node_id = check_node_id(settings)?;
     check_logs(settings)?;
     check_replication(settings)?;
-    check_quotas(settings)?;
     let roles = process_roles(settings);
     let listeners = listeners(settings)?;
+    check_quotas(settings, &listeners.all)?;
     let inter_broker_listener = inter_broker_listener(settings, &listeners.protocols)?;
     check_early_start(settings, &listeners)?;
     let voters = quorum::parse_voters(settings.list("controller.quorum.voters").unwrap_or(&[]))?;
@@ -416,17 +416,20 @@ fn check_sasl(
 /// The connection limits that a listener can have of its own.
 pub(crate) const LISTENER_LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
 
-fn check_quotas(settings: &Settings) -> Result<(), String> {
+fn check_quotas(settings: &Settings, listeners: &[Listener]) -> Result<(), String> {
     const CALLBACK: &str = "client.quota.callback.class";
     // Kafka has no public implementation, so every class is a custom one.
     if let Some(class) = settings.text(CALLBACK) {
         return Err(crate::value::invalid(CALLBACK, class, crate::value::NO_PLUGINS));
     }
-    for (name, text) in settings.originals() {
-        if crate::settings::listener_base(name).is_some_and(|key| LISTENER_LIMITS.contains(&key))
+    let names = listeners.iter().flat_map(|listener| {
+        LISTENER_LIMITS.map(|key| format!("listener.name.{}.{key}", listener.name.to_lowercase()))
+    });
+    for name in names {
+        if let Some(text) = settings.originals().get(&name)
             && !text.trim().parse::<i32>().is_ok_and(|limit| limit >= 0)
         {
-            return Err(crate::value::invalid(name, text, "expected a number of at least 0"));
+            return Err(crate::value::invalid(&name, text, "expected a number of at least 0"));
         }
     }
     Ok(())
