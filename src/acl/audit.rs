@@ -52,8 +52,8 @@ impl AuditLog {
         }
     }
 
-    /// If a denial may be logged now, returns how many were suppressed since the last one.
-    fn admit(&self, now: Instant) -> Option<u64> {
+    /// If a failure may be logged now, returns how many were suppressed since the last one.
+    pub fn admit(&self, now: Instant) -> Option<u64> {
         if self.second_start.get().is_none_or(|start| now.since(start) >= Duration::from_secs(1)) {
             self.second_start.set(Some(now));
             self.logged.set(0);

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
+use acl::AuditLog;
 use base::{AUDIT_LOGGER, Duration, Instant, Map, Now, Principal, Slab, TimerId, Timers, Token};
 use bytes::Bytes;
 use metadata::Image;
@@ -44,6 +45,7 @@ pub(crate) struct Authenticator {
     timeouts: Map<Token, TimerId>,
     pending: usize,
     tokens: TokenCredentials,
+    failures: AuditLog,
 }
 
 impl Authenticator {
@@ -112,7 +114,7 @@ impl Authenticator {
                 return Some((token, next));
             }
             Task::Reject(response) => connection.respond_to_login(response, budget),
-            Task::Timeout => audit(connection, &"timed out".into()),
+            Task::Timeout => audit(&self.failures, now.mono, connection, &"timed out".into()),
         }
         Some((token, Next::Close))
     }
@@ -142,7 +144,7 @@ impl Authenticator {
             }
             // Clients retry after a disconnect, but not after an authentication error.
             Reply::Pending if self.pending >= PENDING_MAX => {
-                audit(connection, &"too many logins are waiting".into());
+                audit(&self.failures, now.mono, connection, &"too many logins are waiting".into());
                 return Next::Close;
             }
             Reply::Pending => {
@@ -153,7 +155,7 @@ impl Authenticator {
                 let at = now.mono + session.listener().failure_delay;
                 self.timers.set(at, (token, Task::Reject(response)));
                 self.cancel_timeout(token);
-                audit(connection, &failure);
+                audit(&self.failures, now.mono, connection, &failure);
             }
         }
         Next::Poll
@@ -172,7 +174,8 @@ impl fmt::Debug for Authenticator {
     }
 }
 
-fn audit(connection: &Connection, failure: &Failure) {
+fn audit(log: &AuditLog, now: Instant, connection: &Connection, failure: &Failure) {
+    let Some(suppressed) = log.admit(now) else { return };
     tracing::info!(
         target: AUDIT_LOGGER,
         user = ?format!("{:.LOGGED_CHARS_MAX$}", failure.user),
@@ -180,6 +183,7 @@ fn audit(connection: &Connection, failure: &Failure) {
         peer = %connection.client.address,
         listener = &*connection.client.listener,
         reason = ?format!("{:.LOGGED_CHARS_MAX$}", failure.reason),
+        suppressed,
         "login failed"
     );
 }

@@ -146,3 +146,19 @@ fn pending_logins_are_limited_and_time_out() {
         assert_eq!(server.connection_count(), open);
     }
 }
+
+#[test]
+fn failed_logins_over_the_log_limit_are_counted() {
+    let client = crate::context::Client {
+        principal: Principal::anonymous(),
+        listener: "L".into(),
+        address: ([127, 0, 0, 1], 1).into(),
+        id: None,
+    };
+    let connection = Connection::new(SocketId(Token::NONE), 0, client, Instant::ZERO);
+    let log = AuditLog::default();
+    for _ in 0..130 {
+        audit(&log, Instant::ZERO, &connection, &"wrong password".into());
+    }
+    assert_eq!(log.admit(Instant::ZERO + Duration::from_secs(1)), Some(30));
+}
