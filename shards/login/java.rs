@@ -6,6 +6,7 @@ use sasl::jaas::{self, Module};
 
 /// In the order in which they reach the JVM: a later one wins.
 const VARIABLES: [&str; 3] = ["JAVA_TOOL_OPTIONS", "KAFKA_OPTS", "EXTRA_ARGS"];
+pub(crate) const CHECK_REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
 pub(crate) const JAAS_FILE: &str = "java.security.auth.login.config";
 
 pub(crate) struct SystemProperties(BTreeMap<String, String>);

@@ -18,7 +18,7 @@ use std::time::Duration;
 use config::{BrokerConfig, Pairs, SecurityProtocol};
 use sasl::{ClientMechanism, ListenerSasl, NodeSasl, ScramMechanism};
 
-use crate::java::SystemProperties;
+use crate::java::{CHECK_REVOCATION, SystemProperties};
 use crate::settings::Settings;
 
 const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
@@ -43,6 +43,11 @@ pub fn client(properties: &Pairs) -> Result<Option<Arc<dyn ClientMechanism>>, St
 }
 
 fn node_with(config: &BrokerConfig, java: &SystemProperties) -> Result<NodeSasl, String> {
+    let checks_revocation =
+        java.get(CHECK_REVOCATION).is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    if checks_revocation && !config::tls_listeners(config).is_empty() {
+        return Err(format!("-D{CHECK_REVOCATION}: certificate revocation is not supported"));
+    }
     let settings = Settings::new(config.settings().originals(), java);
     let mut sasl = NodeSasl { build_listener: Some(dynamic_listener), ..NodeSasl::default() };
     for name in config.listeners.iter().filter(|it| it.protocol.uses_sasl()).map(|it| &it.name) {
@@ -86,6 +91,10 @@ fn prepare_spare_listeners(config: &BrokerConfig, settings: &Settings<'_>, sasl:
 
 /// Runs on a shard, so it reads no JAAS file and builds no mechanism that blocks.
 fn dynamic_listener(name: &str, properties: &Pairs) -> Result<Arc<ListenerSasl>, String> {
+    let mut jaas = properties.iter().filter(|(key, _)| key.ends_with("sasl.jaas.config"));
+    if let Some((key, _)) = jaas.find(|(_, value)| config::has_placeholder(value)) {
+        return Err(format!("{key} has a placeholder, which would become a password"));
+    }
     let java = SystemProperties::parse("");
     let settings = Settings::new(properties, &java).for_listener(name);
     let mut mechanisms = settings.list("sasl.enabled.mechanisms");

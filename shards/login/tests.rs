@@ -174,3 +174,26 @@ fn keys_are_fetched_over_https_only_from_a_trusted_server() {
     assert_eq!(log_in(&trusted.unwrap(), bearer::present(token, &[])), "ann");
     assert!(untrusted.unwrap_err().contains("invalid peer certificate"));
 }
+
+#[test]
+fn revocation_checks_stop_a_node_that_uses_tls() {
+    for (protocol, is_refused) in [("SSL", true), ("PLAINTEXT", false)] {
+        let map =
+            format!("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:PLAINTEXT,S:{protocol}");
+        let result = build(&map, "-Dcom.sun.net.ssl.checkRevocation=true");
+        assert_eq!(result.is_err_and(|error| error.contains("checkRevocation")), is_refused);
+    }
+}
+
+#[test]
+fn an_added_listener_does_not_take_a_placeholder_for_a_password() {
+    for (password, is_valid) in [("${env:A}", false), ("secret", true)] {
+        let text = expand(&format!(
+            "sasl.enabled.mechanisms=PLAIN
+             listener.name.s.plain.sasl.jaas.config=~plain.PlainLoginModule required \
+             user_a={password:?};"
+        ));
+        let properties = config::parse_properties(text.as_bytes()).unwrap();
+        assert_eq!(crate::dynamic_listener("S", &properties).is_ok(), is_valid);
+    }
+}

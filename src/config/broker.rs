@@ -442,7 +442,7 @@ impl BrokerConfig {
         })
     }
 
-    fn has_authorizer(&self) -> bool {
+    pub(crate) fn has_authorizer(&self) -> bool {
         self.settings.text("authorizer.class.name").is_some_and(|name| !name.is_empty())
     }
 

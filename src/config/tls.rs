@@ -14,6 +14,8 @@ use crate::settings::listener_base;
 use crate::value;
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
+/// Parts of the keys in which an unresolved placeholder could become a password or a principal.
+const SECURITY_KEYS: [&str; 4] = ["ssl.", "sasl.", "delegation.token.", "super.users"];
 
 /// The listeners on which the node accepts or opens TLS connections.
 pub fn tls_listeners(config: &BrokerConfig) -> Vec<TlsListener> {
@@ -66,8 +68,14 @@ pub fn altered_tls_listeners(layers: &Layers, altered: &Altered) -> Vec<TlsListe
 
 /// Rejects security settings that would otherwise be ignored.
 pub fn check_security_settings(config: &BrokerConfig) -> Result<(), String> {
-    for (name, text) in config.settings().originals() {
+    let originals = config.settings().originals();
+    // They cannot affect a node without security, which must keep starting.
+    for (name, text) in originals.iter().filter(|_| is_secured(config)) {
         value::check_security_plugin(name, listener_base(name).unwrap_or(name), text)?;
+        let is_security = SECURITY_KEYS.iter().any(|part| name.contains(part));
+        if is_security && originals.contains_key("config.providers") && has_placeholder(text) {
+            return Err(format!("{name} has a placeholder that no config provider has resolved"));
+        }
     }
     let (name, protocol) = &config.inter_broker_listener;
     match config.listeners.iter().find(|listener| listener.name == *name) {
@@ -79,6 +87,17 @@ pub fn check_security_settings(config: &BrokerConfig) -> Result<(), String> {
         )),
         _ => Ok(()),
     }
+}
+
+fn is_secured(config: &BrokerConfig) -> bool {
+    let outbound = [config.inter_broker_listener.1, config.controller_listener.1];
+    let mut protocols = config.listeners.iter().map(|it| it.protocol).chain(outbound);
+    config.has_authorizer() || protocols.any(|it| it.uses_tls() || it.uses_sasl())
+}
+
+/// Whether `text` has the `${provider:key}` of a config provider.
+pub fn has_placeholder(text: &str) -> bool {
+    text.split("${").skip(1).filter_map(|rest| rest.split_once('}')).any(|it| it.0.contains(':'))
 }
 
 fn settings(config: &BrokerConfig, name: &str, protocol: SecurityProtocol) -> TlsListener {
@@ -149,6 +168,19 @@ mod tests {
         {
             let all = altered_tls_listeners(&layers, &vec![(key.into(), Some("2".into()))]);
             assert_eq!(all.iter().map(|it| &*it.name).collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
+    fn only_a_secured_node_rejects_what_it_cannot_honour() {
+        let plaintext =
+            "listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT,C:PLAINTEXT,P:PLAINTEXT";
+        for key in
+            ["security.providers", "ssl.key.password", "listener.name.b.plain.sasl.jaas.config"]
+        {
+            let line = format!("config.providers=env\n{key}=${{env:UNSET}}\n");
+            assert!(check_security_settings(&config(&line)).unwrap_err().contains(key));
+            assert_eq!(check_security_settings(&config(&(line + plaintext))), Ok(()));
         }
     }
 

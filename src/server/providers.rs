@@ -7,20 +7,21 @@ use regex::{Captures, Regex};
 
 const PLACEHOLDER: &str = r"\$\{(?<alias>[^:}]*):(?:(?<path>[^:}]*):)?(?<key>[^}]*)\}";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
-/// Parts of the keys in which an unresolved placeholder could become a password or a principal.
-const SECURITY_KEYS: [&str; 4] = ["ssl.", "sasl.", "delegation.token.", "super.users"];
 const DIRECTORY_KEYS: [&str; 3] = ["log.dir", "log.dirs", "metadata.log.dir"];
 
 type Environment = fn(&str) -> Option<String>;
 
 /// Replaces the placeholders of the providers in `config.providers`. As in Kafka, one that cannot
-/// be resolved is kept, except in a security setting.
-pub(crate) fn resolve(pairs: &Pairs, environment: Environment) -> Result<Pairs, String> {
+/// be resolved is kept. [`config::check_security_settings`] rejects those that matter.
+pub(crate) fn resolve(
+    pairs: &Pairs,
+    environment: Environment,
+    mut warn: impl FnMut(String),
+) -> Result<Pairs, String> {
     let Some(aliases) = pairs.get("config.providers") else { return Ok(pairs.clone()) };
     let placeholder = Regex::new(PLACEHOLDER).expect("the pattern is valid");
     let mut resolved = Pairs::new();
     for (name, original) in pairs {
-        let mut failure = None;
         let value = placeholder.replace_all(original, |found: &Captures<'_>| {
             let provider = Provider { pairs, alias: &found["alias"], environment };
             let path = found.name("path").map_or("", |path| path.as_str());
@@ -29,15 +30,10 @@ pub(crate) fn resolve(pairs: &Pairs, environment: Environment) -> Result<Pairs, 
                 false => Err("its provider is not in config.providers".to_owned()),
             };
             value.unwrap_or_else(|cause| {
-                failure = Some(format!("{name}: cannot resolve a placeholder: {cause}"));
+                warn(format!("{name}: cannot resolve a placeholder: {cause}"));
                 found[0].to_owned()
             })
         });
-        match failure {
-            Some(error) if SECURITY_KEYS.iter().any(|it| name.contains(it)) => return Err(error),
-            Some(error) => tracing::warn!("{error}"),
-            None => {}
-        }
         if DIRECTORY_KEYS.contains(&name.as_str()) {
             check_literal_directories(name, original, &value)?;
         }
@@ -144,10 +140,9 @@ mod tests {
         for (key, value, expected) in [
             ("ssl.key.password", "${e:SET}-${f:ROOT/secrets:key}", Ok("value-pä€")),
             ("ssl.key.password", "${d:ROOT:secrets}", Ok("key=pä€")),
-            ("broker.rack", "${e:UNSET}", Ok("${e:UNSET}")),
+            ("broker.rack", "${e:UNSET}", Err("UNSET is not set")),
             ("log.dirs", "/data/${e:SET}", Ok("/data/value")),
             ("log.dirs", "/data,ROOT/${e:SET}", Err("holds data")),
-            ("listener.name.a.plain.sasl.jaas.config", "${e:UNSET}", Err("UNSET is not set")),
             ("ssl.key.password", "${e:SETS}", Err("allowlist.pattern")),
             ("ssl.key.password", "${f:ROOT/secrets:other}", Err("has no key other")),
             ("ssl.key.password", "${d:ROOT/..:secrets}", Err("outside allowed.paths")),
@@ -156,7 +151,11 @@ mod tests {
         ] {
             let mut pairs = config::parse_properties(providers.as_bytes()).unwrap();
             pairs.insert(key.to_owned(), value.replace("ROOT", root));
-            match (resolve(&pairs, |it| (it != "UNSET").then(|| "value".to_owned())), expected) {
+            let (environment, mut warning): (Environment, _) =
+                (|it| (it != "UNSET").then(|| "value".to_owned()), None);
+            let result = resolve(&pairs, environment, |it| warning = Some(it));
+            assert!(warning.is_none() || result == Ok(pairs), "an unresolved value is kept");
+            match (warning.map_or(result, Err), expected) {
                 (Ok(pairs), Ok(expected)) => assert_eq!(pairs[key], expected),
                 (Err(error), Err(cause)) => assert!(error.contains(cause), "{error}"),
                 (result, _) => panic!("{value}: {result:?}"),

@@ -29,7 +29,8 @@ pub(crate) fn configuration(file: &Path, settings: &[String]) -> Result<BrokerCo
     let mut pairs =
         config::parse_properties(&text).map_err(|error| format!("{}: {error}", file.display()))?;
     pairs.extend(overrides(settings)?);
-    let pairs = crate::providers::resolve(&pairs, |name| std::env::var(name).ok())?;
+    let warn = |message| tracing::warn!("{message}");
+    let pairs = crate::providers::resolve(&pairs, |name| std::env::var(name).ok(), warn)?;
     checked(pairs).map_err(|error| format!("{}: {error}", file.display()))
 }
 
@@ -137,6 +138,11 @@ fn threads(plan: &NodePlan, layout: &Layout) -> Result<Vec<ThreadSpec<node::Mess
     Ok(threads)
 }
 
+/// A key without a value may be a secret whose previous line lacks its backslash.
+fn loggable_key<'a>(key: &'a str, value: &str) -> &'a str {
+    if value.trim_matches(['=', ' ']).is_empty() { "(a line without a value)" } else { key }
+}
+
 /// Logs the configs that are set but have no effect.
 fn warn_of_settings(config: &BrokerConfig) {
     let (unused, unknown) = (config.unused_keys(), config.unknown_keys());
@@ -147,6 +153,9 @@ fn warn_of_settings(config: &BrokerConfig) {
         tracing::warn!("{warning}");
     }
     if !unknown.is_empty() {
+        let originals = config.settings().originals();
+        let unknown: Vec<_> =
+            unknown.iter().map(|key| loggable_key(key, &originals[*key])).collect();
         tracing::warn!(keys = ?unknown, "ignoring unknown configs");
     }
 }
@@ -166,4 +175,14 @@ pub(crate) fn seed() -> Result<u64, String> {
     file.and_then(|mut file| file.read_exact(&mut bytes))
         .map_err(|error| format!("cannot read {path}: {error}"))?;
     Ok(u64::from_le_bytes(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_secret_on_a_line_of_its_own_is_not_logged() {
+        let pairs = config::parse_properties(b"c2VjcmV0==\nmy.key=1\nsecret").unwrap();
+        let shown = pairs.iter().filter(|(key, value)| super::loggable_key(key, value) == *key);
+        assert_eq!(shown.map(|(key, _)| key).collect::<Vec<_>>(), ["my.key"]);
+    }
 }
