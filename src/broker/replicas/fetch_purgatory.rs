@@ -89,6 +89,10 @@ impl FetchPurgatory {
         }
     }
 
+    pub(super) fn has_woken(&self) -> bool {
+        !self.woken.is_empty()
+    }
+
     /// Reads the woken fetches again, and sends those that have enough to their home shards.
     pub(super) fn complete_woken(
         &mut self,

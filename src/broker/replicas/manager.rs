@@ -137,7 +137,11 @@ impl ReplicaManager {
 
     /// Whether the next turn has work even if no event arrives.
     pub(crate) fn has_work(&self) -> bool {
-        self.appender.has_work() || self.storage.has_work() || self.verifier.has_requests()
+        self.appender.has_work()
+            || self.storage.has_work()
+            || self.verifier.has_requests()
+            || self.fetches.has_woken()
+            || self.subscriptions.has_woken()
     }
 
     pub(crate) fn next_timer(&self) -> Option<Instant> {

@@ -169,6 +169,10 @@ impl Subscriptions {
 
 /// Reads.
 impl Subscriptions {
+    pub(super) fn has_woken(&self) -> bool {
+        !self.woken.is_empty()
+    }
+
     /// The next subscription that may have an update to [`Self::report`].
     pub(super) fn next_woken(&mut self) -> Option<SubscriptionId> {
         let mut woken = std::iter::from_fn(|| self.woken.pop());

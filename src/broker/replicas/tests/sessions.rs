@@ -158,3 +158,12 @@ fn a_request_that_waits_for_a_log_gets_exactly_one_reply() {
         assert_eq!(test.results(), (vec![], 0));
     }
 }
+
+#[test]
+fn a_subscription_woken_after_the_end_of_a_turn_needs_another_turn() {
+    let mut test = Fixture::followed(1);
+    assert!(!test.replicas.has_work());
+    test.set_leader(&[1, 2], 2, 2);
+    assert!(test.replicas.has_work());
+    assert!(test.report().unwrap().partitions[0].1.error.is_error());
+}
