@@ -196,7 +196,7 @@ impl Exchange<'_> {
 
     /// Sets the request's timer unless it has one.
     pub(super) fn ensure_timer(&mut self, at: Instant) {
-        self.requests.ensure_timer(self.id, at);
+        self.requests.ensure_timer(self.cx.now.mono, self.id, at);
     }
 
     /// Applies a request's `timeout_ms`. It bounds the wait for followers exactly. A request that

@@ -166,7 +166,9 @@ impl<C> PendingRequests<C> {
         replaced.and_then(|timer| self.timers.cancel(timer));
     }
 
-    pub(super) fn ensure_timer(&mut self, id: Token, at: Instant) {
+    pub(super) fn ensure_timer(&mut self, now: Instant, id: Token, at: Instant) {
+        // A fetch whose owners are all quiet has sent nothing that would start the checks.
+        self.next_deadline_check.get_or_insert(now + DEADLINE_CHECK_INTERVAL);
         if let Some(state) = self.server.state_mut(id) {
             state.timer.get_or_insert_with(|| self.timers.set(at, id));
         }

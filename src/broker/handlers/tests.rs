@@ -191,3 +191,17 @@ fn a_listing_covers_every_led_partition_or_fails() {
     harness.send(2, &ListTransactionsRequest::default());
     assert_eq!(harness.response::<ListTransactionsRequest>().error_code, ErrorCode::NONE);
 }
+
+#[test]
+fn a_long_poll_that_involves_no_shard_is_checked_for_holding_memory() {
+    let Harness { mut fixture, mut handlers, socket, .. } = Harness::new();
+    let cx = &mut fixture.cx();
+    let (now, request) = (cx.now.mono, protocol::FetchRequest::default());
+    let frame = protocol::encode_request(1, None, 12, &request).expect("encodes");
+    handlers.received(now, socket, frame.into_bytes());
+    let requests = &mut handlers.requests;
+    let (id, _) = requests.server_mut().next_request(now, cx.effects).expect("is admitted");
+    assert!(requests.server_mut().next_request(now, cx.effects).is_none());
+    requests.ensure_timer(now, id, now + Duration::from_secs(60));
+    assert_eq!(requests.next_timer(now), Some(now + Duration::from_millis(500)));
+}
