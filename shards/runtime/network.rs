@@ -308,6 +308,11 @@ impl Network {
                 self.tls.set_deadline(tools.now, seat, socket);
             }
             self.watch(seat, socket, tools.ring);
+        } else {
+            // The node has counted the connection against its limits.
+            let socket = SocketId(Token::NONE);
+            tools.next.push((seat, Event::Opened { socket, listener, peer }));
+            tools.next.push((seat, Event::Closed { socket, reason: CloseReason::Asked }));
         }
     }
 

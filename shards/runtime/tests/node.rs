@@ -175,6 +175,31 @@ fn a_connection_that_moves_after_every_read_loses_no_byte() {
 }
 
 #[test]
+fn a_connection_handed_to_a_full_shard_is_reported_as_closed() {
+    let (mut listen, address) = listener(1);
+    let (tell, events) = told();
+    let first = machine(move |now, event, effects| match event {
+        Event::Accepted { socket, .. } => {
+            effects.socket(api::SocketEffect::HandOver { socket, to: ShardId(1), listener: 3 });
+        }
+        event => listen(now, event, effects),
+    });
+    let second = machine(move |_, event, _| match event {
+        Event::Opened { .. } => tell.send("opened").unwrap(),
+        Event::Closed { .. } => tell.send("closed").unwrap(),
+        _ => {}
+    });
+    let settings = Settings { connections_max: 1, ..Settings::default() };
+    let node = start(vec![vec![first], vec![second]], settings);
+    let address = next(&address);
+    let _kept = TcpStream::connect(address).unwrap();
+    assert_eq!(next(&events), "opened");
+    let _dropped = TcpStream::connect(address).unwrap();
+    assert_eq!([next(&events), next(&events)], ["opened", "closed"]);
+    stop(node);
+}
+
+#[test]
 fn connections_are_handed_to_another_thread_and_stay_there() {
     let (mut listen, address) = listener(2);
     let (tell, opened) = told();
