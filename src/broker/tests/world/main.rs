@@ -50,7 +50,7 @@ fn slow(seed: u64) -> FaultPlan {
 }
 
 /// Produces as a client does: an answer that says "not yet" (another shard may not have heard of
-/// the topic) is followed by the same request again.
+/// the topic) is followed by a backoff and the same request again.
 fn produced(world: &mut World, topic: &str, partition: i32, values: &[&str]) -> i64 {
     let request = client::produce(topic, partition, batch(values));
     for _ in 0..TRIES {
@@ -60,6 +60,7 @@ fn produced(world: &mut World, topic: &str, partition: i32, values: &[&str]) -> 
             return partition.base_offset;
         }
         assert!(partition.error_code.is_retriable(), "{response:?}");
+        world.pause();
     }
     panic!("{topic}-{partition} never takes a record");
 }
