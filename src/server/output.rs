@@ -20,17 +20,19 @@ const DEFAULT_LEVEL: LogLevel = LogLevel::Info;
 const WAITING_LINES_MAX: usize = 1 << 14;
 
 /// The audit log and the crates that write log lines.
-const LOGGERS: [&str; 11] = [
+const LOGGERS: [&str; 13] = [
     base::AUDIT_LOGGER,
     "broker",
     "commitlog",
     "controller",
     "corelane",
     "group",
+    "login",
     "network",
     "quorum",
     "raft",
     "runtime",
+    "tls",
     "txn",
 ];
 
