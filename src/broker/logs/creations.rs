@@ -32,6 +32,16 @@ impl<T: Default> Creations<T> {
         None
     }
 
+    /// Cancels the waiting creations. Returns the running ones and the cancelled ones.
+    pub(super) fn stop(&mut self) -> (Vec<Token>, Vec<Token>) {
+        let (mut running, mut cancelled) = (Vec::new(), Vec::new());
+        for queue in self.by_directory.values_mut() {
+            running.extend(&queue.running);
+            cancelled.extend(queue.waiting.drain(..).map(|(log, _)| log));
+        }
+        (running, cancelled)
+    }
+
     /// Replaces the creations that have ended with the oldest waiting ones.
     pub(super) fn advance(
         &mut self,

@@ -289,6 +289,16 @@ impl LogSet {
         }
     }
 
+    /// Starts no further creation. Returns the logs whose creation is in progress.
+    pub(super) fn stop_creations(&mut self) -> Vec<Token> {
+        let (mut running, cancelled) = self.creations.stop();
+        // They have no files, so they leave nothing to recover.
+        cancelled.into_iter().for_each(|token| self.set_loading(token, false));
+        running.retain(|token| self.is_current(*token));
+        running.retain(|it| self[*it].state() == LogState::Opening && !self[*it].waits_for_space());
+        running
+    }
+
     pub(super) fn on_cache_flushed(&mut self) {
         self.cache_flush.iter_mut().for_each(CacheFlush::on_flushed);
     }

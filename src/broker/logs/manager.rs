@@ -186,7 +186,7 @@ impl LogManager {
     /// deleted logs are renamed: the next start would take them for strays.
     pub(crate) fn close_all(&mut self, cx: &mut Context<'_>) {
         let mut open = Vec::new();
-        self.closing.clear();
+        self.closing = self.logs.stop_creations().into_iter().collect();
         for token in self.logs.current() {
             if self.futures.is_renaming(token) {
                 // It is closed at `MoveEvent::Finished`.
@@ -205,6 +205,13 @@ impl LogManager {
             self.events.push(ReplicaEvent::AllClosed);
         }
         open.into_iter().for_each(|token| self.close(cx, token));
+    }
+
+    /// Closes a log that has just opened, if the shutdown has waited for its creation.
+    pub(crate) fn close_if_awaited(&mut self, cx: &mut Context<'_>, token: Token) {
+        if self.closing.contains(&token) {
+            self.close(cx, token);
+        }
     }
 
     /// Takes all logs of a log directory offline.
@@ -434,6 +441,7 @@ impl LogManager {
             LogEvent::Removed => self.logs.remove(token),
             LogEvent::NoSpace { cause } => {
                 tracing::warn!(%partition, %cause, "disk full, will retry opening the log");
+                self.on_closed(token);
                 return Some(LogUpdate::OpenDelayed);
             }
             LogEvent::NotClosed { cause } => {
@@ -551,7 +559,7 @@ impl LogManager {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::logs::testing::{TestLogs, config, key};
+    use crate::logs::testing::{TestLogs, config, key, new_log};
 
     #[test]
     fn one_io_error_takes_the_directory_offline_and_is_reported_once() {
@@ -563,6 +571,22 @@ mod tests {
         let mut events = test.manager.take_events();
         events.retain(|event| matches!(event, ReplicaEvent::DirectoryFailed(0, _)));
         assert_eq!(events.len(), 1);
+    }
+
+    #[test]
+    fn a_shutdown_finishes_running_creations_and_cancels_the_others() {
+        let mut test = TestLogs::new();
+        let open = |it| test.manager.logs.open(&mut test.shard.cx(), new_log(it, config(&[])));
+        let mut tokens: Vec<_> = (0..20).map(open).collect();
+        test.manager.close_all(&mut test.shard.cx());
+        test.settle();
+        assert!(!test.manager.take_events().contains(&ReplicaEvent::AllClosed));
+        tokens.retain(|it| test.manager.logs[*it].is_open());
+        assert_eq!(tokens.len(), 16);
+        tokens.iter().for_each(|it| test.manager.close_if_awaited(&mut test.shard.cx(), *it));
+        test.settle();
+        assert!(test.manager.take_events().contains(&ReplicaEvent::AllClosed));
+        assert!(test.manager.unclosed_directories().is_empty());
     }
 
     #[test]

@@ -344,6 +344,7 @@ impl ReplicaManager {
                 partition.on_opened(&mut logs[token]);
                 coordinator_feed::warn_of_unserved(&logs[token]);
                 self.resume(cx, token);
+                self.storage.close_if_awaited(cx, token);
             }
             LogUpdate::OpenDelayed => {
                 self.reject_queued(cx, token);
