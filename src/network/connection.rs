@@ -335,6 +335,10 @@ impl Connection {
         self.in_flight.push_back(InFlight { request, claim, response: None });
         self.in_flight_bytes += claim.length;
         self.started_in_turn += 1;
+        if claim.account.class == Class::Fetch {
+            // A consumer's fetch session is on this shard, even if the connection also produces.
+            self.locality.pin();
+        }
     }
 }
 

@@ -50,6 +50,11 @@ impl Locality {
         Some(now + DRAIN_TIMEOUT)
     }
 
+    /// Keeps the connection on its shard for good.
+    pub(crate) fn pin(&mut self) {
+        (self.route, self.stays_until) = (None, Instant::FAR_FUTURE);
+    }
+
     pub(crate) fn is_moving(&self) -> bool {
         self.route.is_some()
     }

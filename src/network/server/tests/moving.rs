@@ -80,3 +80,17 @@ fn unacknowledged_records_survive_a_disconnect_during_the_move() {
     target.settle();
     assert_eq!((target.started, target.server.connection_count()), (1, 0));
 }
+
+#[test]
+fn a_connection_that_has_consumed_stays_with_its_fetch_session() {
+    let mut source = Harness::new(64 * MB);
+    let socket = source.connect(&[frame("client", &FetchRequest::default(), 0), produce(1, 10)]);
+    for _ in 0..2 {
+        source.settle();
+        let (id, _) = source.pending.pop_front().unwrap();
+        (0..100).for_each(|_| source.server.count_route(source.now, id, ShardId(0), ShardId(1)));
+        source.respond(id, b"response");
+    }
+    source.settle();
+    assert!(source.client(socket).moved.is_none());
+}
