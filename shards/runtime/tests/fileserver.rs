@@ -183,7 +183,7 @@ fn small_slices_are_copied_and_survive_a_full_socket() {
     let (mut stream, requests) = (connect(address), [1, 2, 3].repeat(200));
     for _ in 0..100 {
         stream.write_all(&[1]).expect("writes");
-        assert_eq!(stream.peek(&mut [0; 2]).expect("reads"), 2, "the header does not come alone");
+        assert_eq!(world::peek(&stream, 2), 2, "the header does not come alone");
         expect_answer(&mut stream, 1, &content);
     }
     stream.write_all(&requests).expect("writes");

@@ -235,7 +235,7 @@ fn connections_are_handed_to_another_thread_and_stay_there() {
     sockets.dedup_by_key(|(socket, ..)| *socket);
     assert_eq!(sockets.len(), 600);
     stop(node);
-    let end = streams[0].read(&mut [0]).expect("an end");
+    let end = world::peek(&streams[0], 1);
     assert_eq!(end, 0, "a node that has stopped closes its connections");
 }
 

@@ -57,8 +57,7 @@ fn at(address: SocketAddr) -> HostPort {
 
 fn reset(stream: TcpStream, address: SocketAddr) {
     // Closing with unread bytes makes the kernel send a reset.
-    let mut one = [0];
-    stream.peek(&mut one).expect("something unread");
+    assert_eq!(world::peek(&stream, 1), 1);
     assert_eq!(stream.peer_addr().expect("a peer"), address);
     drop(stream);
 }
@@ -396,7 +395,7 @@ fn a_machine_has_no_more_connections_than_its_limit() {
         opened(&events);
     }
     let mut fourth = connect(address);
-    assert_eq!(fourth.read(&mut [0]).expect("an end"), 0);
+    assert_eq!(world::peek(&fourth, 1), 0);
     drop(streams);
     for _ in 0..3 {
         while !matches!(next(&events), Event::Closed { .. }) {}

@@ -14,6 +14,13 @@ use runtime::{MachineFactory, Node, NodeSpec, Settings, ThreadSpec};
 /// Longer than anything here takes: a test that waits so long has failed.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
+/// The bytes that a socket has ready, up to `count`. With a read timeout the call is not restarted
+/// after a signal or a ring's teardown.
+pub fn peek(stream: &std::net::TcpStream, count: usize) -> usize {
+    let peek = || rustix::net::recv(stream, &mut vec![0; count][..], rustix::net::RecvFlags::PEEK);
+    rustix::io::retry_on_intr(peek).expect("peeks").0
+}
+
 /// What a scripted machine does with an event.
 pub trait Script: FnMut(Now, Event<u64>, &mut Effects<u64>) + Send + 'static {}
 impl<F: FnMut(Now, Event<u64>, &mut Effects<u64>) + Send + 'static> Script for F {}
