@@ -44,6 +44,8 @@ use crate::voters::{Voter, VoterEndpoint, VoterSet};
 
 /// How often a role may lead to another one before something must come from outside.
 const ROLES_AT_ONCE_MAX: usize = 8;
+/// The most election timeouts that a slow disk adds to a role's timeout.
+const SLOW_DISK_TIMEOUTS_MAX: u32 = 5;
 
 /// The times of the quorum (`QuorumConfig`).
 #[derive(Clone, Copy, Debug)]
@@ -170,6 +172,9 @@ pub struct Raft {
     log: LogView,
     voters: VoterHistory,
     outbox: Outbox,
+    /// When the write of `quorum-state` that is in progress began. The role pauses meanwhile,
+    /// because none of its requests could leave.
+    writing_since: Option<Instant>,
     peers: Peers,
     high_watermark: Option<Offset>,
     /// The fetched snapshot that takes the place of the log. Until it has, this replica does not
@@ -200,6 +205,7 @@ impl Raft {
             log: LogView::default(),
             voters: VoterHistory::new(&configured_voters),
             outbox: Outbox::default(),
+            writing_since: None,
             peers: Peers::new(timing.request_timeout, timing.retry_backoff),
             high_watermark: None,
             installing: None,
@@ -272,6 +278,11 @@ impl Raft {
         out: &mut Vec<Output>,
     ) {
         self.outbox.on_written(written);
+        let elapsed = now.mono.since(self.writing_since.take().expect("a write was in progress"));
+        // The role now waits for up to two writes of its peers, whose disks may be as slow. With a
+        // fixed timeout, each election would time out and start the next.
+        let for_peers = (elapsed * 2).min(self.timing.election_timeout * SLOW_DISK_TIMEOUTS_MAX);
+        self.role.extend_timeout(elapsed + for_peers);
         self.settle(now, out);
     }
 
@@ -349,6 +360,9 @@ impl Raft {
 
     /// When [`Raft::on_tick`] is to be called.
     pub fn next_timer(&self, now: Instant) -> Instant {
+        if self.writing_since.is_some() {
+            return Instant::FAR_FUTURE;
+        }
         let role = match &self.role {
             Role::Unattached(role) => role.next_timer(),
             Role::Prospective(role) => role.next_timer(),
@@ -499,7 +513,8 @@ impl Raft {
 impl Raft {
     /// Does whatever is due or has become possible, and hands out what may leave.
     fn settle(&mut self, now: Now, out: &mut Vec<Output>) {
-        for _ in 0..ROLES_AT_ONCE_MAX {
+        let steps = if self.writing_since.is_some() { 0 } else { ROLES_AT_ONCE_MAX };
+        for _ in 0..steps {
             let has_changed = match self.role {
                 Role::Unattached(_) => self.act_unattached(now),
                 Role::Prospective(_) => self.act_prospective(now),
@@ -513,6 +528,9 @@ impl Raft {
             }
         }
         self.outbox.drain(out);
+        if !self.outbox.is_durable() {
+            self.writing_since.get_or_insert(now.mono);
+        }
     }
 
     fn send(&mut self, now: Now, to: Peer, body: RequestBody) -> RequestId {

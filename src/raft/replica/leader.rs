@@ -27,7 +27,7 @@ pub(crate) struct Leader {
     /// The voters that have fetched since a majority last had.
     fetched: BTreeSet<NodeId>,
     check_quorum: Duration,
-    check_quorum_at: Instant,
+    pub(super) check_quorum_at: Instant,
     begin_interval: Duration,
     /// The change of the voters that is under way.
     pub(super) change: Option<Change>,

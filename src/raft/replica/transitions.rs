@@ -284,6 +284,19 @@ impl Raft {
 }
 
 impl Role {
+    /// Delays the timeout that ends this role.
+    pub(super) fn extend_timeout(&mut self, by: base::Duration) {
+        let at = match self {
+            Role::Unattached(role) => &mut role.election_at,
+            Role::Prospective(role) => &mut role.election_at,
+            Role::Candidate(role) => &mut role.election_at,
+            Role::Leader(role) => &mut role.check_quorum_at,
+            Role::Follower(role) => &mut role.fetch_until,
+            Role::Resigned(role) => &mut role.election_at,
+        };
+        *at = *at + by;
+    }
+
     pub(super) fn name(&self) -> &'static str {
         match self {
             Role::Unattached(_) => "unattached",

@@ -124,6 +124,8 @@ struct Cluster {
     /// Whether leaders live short lives.
     hunts: bool,
     timing: Timing,
+    /// Added to every write of `quorum-state`.
+    write_delay_ms: u64,
     /// All snapshots that were ever taken: equal ids have equal contents.
     snapshots: BTreeMap<SnapshotId, Snap>,
     next_value: u64,
@@ -194,6 +196,7 @@ impl Cluster {
             changes_voters: shape.chance(50),
             hunts,
             timing: if hunts { short_times() } else { Timing::default() },
+            write_delay_ms: 0,
             snapshots: BTreeMap::new(),
             next_value: 0,
             votes_asked: BTreeMap::new(),
@@ -234,8 +237,8 @@ impl Cluster {
 
     /// Kills whoever leads a quorum in which all is well, for good, and returns how many
     /// milliseconds later another one leads; `is_refused` says that the others learn of it by their
-    /// connections. Nothing where no leader comes.
-    fn succession_ms(&mut self, is_refused: bool) -> Option<u64> {
+    /// connections. The disks slow down by `write_delay_ms`. Nothing where no leader comes.
+    fn succession_ms(&mut self, is_refused: bool, write_delay_ms: u64) -> Option<u64> {
         self.is_storm = false;
         self.net.heal();
         let leads = |node: &Node| node.raft.as_ref().is_some_and(Raft::is_leader);
@@ -243,6 +246,7 @@ impl Cluster {
         let leader = self.nodes.iter().position(leads)?;
         let id = self.nodes[leader].key.id;
         self.nodes[leader].raft = None;
+        self.write_delay_ms = write_delay_ms;
         for node in (0..self.nodes.len()).filter(|_| is_refused) {
             let (life, wait) = (self.nodes[node].life, self.between(200, 4_000));
             self.after(wait, Event::Gone { node, life, leader: id });
@@ -452,7 +456,7 @@ impl Cluster {
         for output in out {
             match output {
                 Output::WriteElection(state, written) => {
-                    let wait = self.between(300, 30_000);
+                    let wait = self.between(300, 30_000) + self.write_delay_ms * MS;
                     self.after(wait, Event::ElectionWritten { node, life, state, written });
                 }
                 Output::Append(batch) => {

@@ -36,26 +36,43 @@ fn whatever_breaks_nothing_committed_is_lost_and_the_quorum_gets_on() {
     }
 }
 
-/// With Kafka's defaults: the loss of a machine costs the fetch timeout and an election, the loss
-/// of a process a fraction of a second.
-#[test]
-fn a_leader_whose_connections_are_refused_is_followed_soon() {
-    let calm = |seed| Cluster::new(seed, Planted::default());
+/// 31 clusters of three voters with Kafka's default timeouts.
+fn plain_clusters() -> Vec<Cluster> {
     let is_plain = |cluster: &Cluster| {
         let voters = cluster.nodes[0].raft.as_ref().map_or(0, |raft| raft.voters().len());
         (voters, cluster.nodes.len(), cluster.hunts) == (3, 3, false)
     };
-    let seeds: Vec<u64> = (0..400).filter(|seed| is_plain(&calm(*seed))).take(31).collect();
-    assert_eq!(seeds.len(), 31);
-    let median_ms = |is_refused: bool| {
-        let took = |seed: &u64| calm(*seed).succession_ms(is_refused).expect("there is a leader");
-        let mut all: Vec<u64> = seeds.iter().map(took).collect();
-        all.sort_unstable();
-        println!("refused: {is_refused}, after {all:?} ms");
-        all[all.len() / 2]
-    };
-    let (refused, silent) = (median_ms(true), median_ms(false));
+    let clusters = (0..400).map(|seed| Cluster::new(seed, Planted::default()));
+    let plain: Vec<_> = clusters.filter(is_plain).take(31).collect();
+    assert_eq!(plain.len(), 31);
+    plain
+}
+
+/// The failover time of each, sorted.
+fn failovers_ms(is_refused: bool, write_delay_ms: u64) -> Vec<u64> {
+    let took = |mut cluster: Cluster| cluster.succession_ms(is_refused, write_delay_ms);
+    let all: Option<Vec<u64>> = plain_clusters().into_iter().map(took).collect();
+    let mut all = all.expect("there is a leader");
+    all.sort_unstable();
+    println!("refused: {is_refused}, after {all:?} ms");
+    all
+}
+
+/// With Kafka's defaults: the loss of a machine costs the fetch timeout and an election, the loss
+/// of a process a fraction of a second.
+#[test]
+fn a_leader_whose_connections_are_refused_is_followed_soon() {
+    let [refused, silent] = [true, false].map(|is_refused| failovers_ms(is_refused, 0)[15]);
     assert!(refused < 300 && (1_400..3_500).contains(&silent), "{refused} and {silent} ms");
+}
+
+/// The candidate, a voter and the new leader each write once.
+#[test]
+fn an_election_takes_three_writes_on_disks_slower_than_its_timeout() {
+    for write_ms in [800, 2_500] {
+        let median = failovers_ms(true, write_ms)[15];
+        assert!((3 * write_ms..3 * write_ms + 400).contains(&median), "{median} ms");
+    }
 }
 
 #[test]
