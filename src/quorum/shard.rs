@@ -158,7 +158,7 @@ impl Quorum {
                 }
             }
             Event::Secured { socket, principal } => self.listeners.secured(socket, principal),
-            Event::TlsConfigured { result, .. } => TlsReloader::on_configured(result),
+            Event::TlsConfigured { result, .. } => self.tls.on_configured(result, effects),
             Event::Connected { token, result } if ExitDetector::is_probe(token) => {
                 self.exits.on_probed(now.mono, token, result, effects);
             }

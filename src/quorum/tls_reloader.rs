@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::{Effects, SocketEffect, TlsListener, TlsUpdate, TlsUpdateMode};
+use api::{Effect, Effects, SocketEffect, TlsListener, TlsUpdate, TlsUpdateMode};
 use base::Token;
 use config::BrokerConfig;
 use intercom::Message;
@@ -15,6 +15,8 @@ pub(crate) struct TlsReloader {
     configs: Option<Arc<Configs>>,
     listeners: Vec<TlsListener>,
     mode: TlsUpdateMode,
+    /// Whether the next result is that of the stored configs at startup.
+    is_restoring: bool,
 }
 
 impl TlsReloader {
@@ -24,6 +26,7 @@ impl TlsReloader {
             configs: None,
             listeners: config::tls_listeners(config),
             mode: TlsUpdateMode::Restore,
+            is_restoring: false,
         }
     }
 
@@ -53,14 +56,25 @@ impl TlsReloader {
             }
         }
         if !listeners.is_empty() {
+            self.is_restoring |= mode == TlsUpdateMode::Restore;
             let update = Box::new(TlsUpdate { listeners, mode });
             effects.socket(SocketEffect::ConfigureTls { token: Token::NONE, update });
         }
     }
 
-    pub(crate) fn on_configured(result: Result<(), String>) {
-        if let Err(cause) = result {
-            tracing::error!("keeping the previous TLS settings of {cause}");
+    /// A failure at startup stops the node, because the properties file's stores may trust a CA
+    /// that the dynamic configs have removed.
+    pub(crate) fn on_configured(
+        &mut self,
+        result: Result<(), String>,
+        effects: &mut Effects<Message>,
+    ) {
+        match (std::mem::take(&mut self.is_restoring), result) {
+            (_, Ok(())) => {}
+            (true, Err(cause)) => effects.push(Effect::Fail {
+                sentence: format!("cannot apply the dynamic TLS configs of {cause}"),
+            }),
+            (false, Err(cause)) => tracing::error!("keeping the previous TLS settings of {cause}"),
         }
     }
 }

@@ -167,5 +167,10 @@ fn kafka_configs_replaces_a_key_store_unless_it_is_bad() {
         broker.change_settings(|before| before.replace("broker.p12", "admin.p12"));
         broker.start_again();
         await_that("the dynamic config is restored", || files.is_served("broker", ports[0]));
+        broker.stop();
+        std::fs::remove_file(files.path("new.p12")).unwrap();
+        broker.launch();
+        broker.ends();
+        broker.logs("cannot apply the dynamic TLS configs of listener L0");
     }
 }
