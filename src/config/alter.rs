@@ -4,7 +4,10 @@
 use crate::broker::BrokerConfig;
 use crate::key::{self, Default, Key, Type};
 use crate::layers::{self, Layers};
+use crate::listener::Listener;
 use crate::properties::Pairs;
+use crate::sasl_keys::SASL_KEYS;
+use crate::settings;
 use crate::topic;
 use crate::value;
 
@@ -204,7 +207,11 @@ pub(crate) fn difference(old: &Pairs, new: &Pairs) -> Altered {
 
 fn check_broker(layers: Option<&Layers>, scope: Scope, new: &Pairs) -> Result<(), String> {
     match layers {
-        Some(layers) => check_transition(layers.current(), &with_altered(layers, scope, new)?),
+        Some(layers) => {
+            let config = with_altered(layers, scope, new)?;
+            check_transition(layers.current(), &config)?;
+            check_sasl_unchanged(layers, &config)
+        }
         None => check_values(scope, new),
     }
 }
@@ -302,6 +309,31 @@ fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String
     Ok(())
 }
 
+/// An open listener keeps its SASL settings. Accepting a change would leave a removed user able to
+/// log in. A stored override may be deleted, because the properties file's value is in effect.
+fn check_sasl_unchanged(layers: &Layers, new: &BrokerConfig) -> Result<(), String> {
+    let old = layers.current();
+    let (before, after) = (old.settings().originals(), new.settings().originals());
+    let stays_open = |it: &&Listener| new.listeners.iter().any(|kept| kept.name == it.name);
+    for listener in old.listeners.iter().filter(|it| it.protocol.uses_sasl()).filter(stays_open) {
+        let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
+        let applies = |key: &str| match key.strip_prefix(&prefix) {
+            Some(base) => SASL_KEYS.contains(&base) || settings::mechanism_base(key).is_some(),
+            None => SASL_KEYS.contains(&key),
+        };
+        let changes =
+            |key: &str| ![before, layers.file()].iter().any(|it| it.get(key) == after.get(key));
+        if let Some(key) = before.keys().chain(after.keys()).find(|it| applies(it) && changes(it)) {
+            return Err(format!(
+                "{key} cannot change while listener {} is open; edit the properties file and \
+                 restart the node, or add a new listener",
+                listener.name
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// A reporter is a Java class: there is none beside Kafka's own.
 fn check_reporters(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String> {
     const REPORTERS: &str = "metric.reporters";
@@ -337,6 +369,41 @@ mod tests {
         let altered = replace_topic(layers().current(), &old, &new);
         let flush = ("flush.ms".to_owned(), Some("7".to_owned()));
         assert_eq!(altered, Ok(vec![flush, ("segment.ms".to_owned(), None)]));
+    }
+
+    #[test]
+    fn the_sasl_settings_of_an_open_listener_cannot_change() {
+        const JAAS: &str = "listener.name.in.plain.sasl.jaas.config";
+        let mut file = layers().file().clone();
+        file.extend(pairs(&[
+            ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093,IN://:9094"),
+            (
+                "listener.security.protocol.map",
+                "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,IN:SASL_PLAINTEXT",
+            ),
+            (JAAS, "file"),
+        ]));
+        let mut layers = Layers::new(BrokerConfig::from_pairs(file).unwrap());
+        let stored = pairs(&[(JAAS, "stored")]);
+        assert!(layers.alter(Pairs::new(), stored.clone()).is_empty());
+        for (key, value, is_accepted) in [
+            (JAAS, "s3cret", false),
+            ("listener.name.in.sasl.enabled.mechanisms", "PLAIN", false),
+            ("sasl.enabled.mechanisms", "PLAIN", false),
+            (JAAS, "stored", true),
+            ("listener.name.other.plain.sasl.jaas.config", "s3cret", true),
+            ("listener.name.in.max.connections", "5", true),
+        ] {
+            let new = pairs(&[(key, value)]);
+            match replace_broker(Some(&layers), Scope::ThisBroker, &stored, &new) {
+                Ok(_) => assert!(is_accepted, "{key}={value}"),
+                Err(error) => {
+                    let message = error.to_string();
+                    assert!(!is_accepted && message.starts_with(key), "{message}");
+                    assert!(!message.contains("s3cret"), "{message}");
+                }
+            }
+        }
     }
 
     #[test]
