@@ -95,4 +95,26 @@ mod tests {
         assert!(trusted(&store(u32::MAX), None).is_err());
         assert!((0..valid.len()).all(|length| trusted(&valid[..length], None).is_err()));
     }
+
+    proptest::proptest! {
+        /// The checksum is valid, so the damage reaches the parser of the encrypted key.
+        #[test]
+        fn a_damaged_key_entry_is_an_error(
+            encrypted in proptest::collection::vec(0u8.., 0..60),
+            changes in proptest::collection::vec((0usize..200, 0u8..8), 0..3),
+        ) {
+            let algorithm = b"\x30\x0e\x06\x0a\x2b\x06\x01\x04\x01\x2a\x02\x11\x01\x01\x05\x00";
+            let length = u8::try_from(encrypted.len()).unwrap();
+            let key = [&[0x30, 18 + length], &algorithm[..], &[4, length], &encrypted].concat();
+            let head = [0xfeed_feed, VERSION_01, 1, PRIVATE_KEY_TAG].map(u32::to_be_bytes).concat();
+            let mut store = [head, vec![0; 13], vec![20 + length], key, vec![0; 4]].concat();
+            for (at, value) in changes {
+                store.get_mut(at).into_iter().for_each(|byte| *byte = value);
+            }
+            let keyed = Sha1::new().chain_update(utf16("pw")).chain_update(WHITENER_MESSAGE);
+            let checksum = keyed.chain_update(&store).finalize();
+            store.extend(checksum);
+            assert!(keys(&store, "pw", "pw").unwrap_or_default().is_empty());
+        }
+    }
 }

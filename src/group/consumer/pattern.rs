@@ -194,4 +194,18 @@ mod tests {
             assert!(Pattern::compile(regex).is_err(), "{regex}");
         }
     }
+
+    proptest::proptest! {
+        #[test]
+        fn any_text_is_compiled_or_rejected_and_is_a_literal_when_quoted(
+            regex in r"([\[\]{}()\\^:,|*+?.&~é0-2a-]|\\[QpPxw]|:\]){0,16}"
+        ) {
+            if let Ok(mut pattern) = Pattern::compile(&regex) {
+                pattern.matches("a-0.");
+            }
+            let name: String = regex.matches(|it: char| it.is_ascii()).collect();
+            let mut quoted = Pattern::compile(&format!(r"\Q{name}\E")).unwrap();
+            assert!(quoted.matches(&name) && !quoted.matches(&format!("{name}a")));
+        }
+    }
 }
