@@ -48,16 +48,16 @@ fn a_sweep_measures_every_record_and_writes_all_outputs() {
 #[test]
 fn a_stall_counts_for_every_record_scheduled_during_it() {
     let (broker, folder) = (Broker::start(&[]), TempDir::new().unwrap());
-    let line = "--rate 200 --warmup 0 --duration 3 --max-in-flight 1";
+    let line = "--rate 200 --warmup 0 --duration 6 --max-in-flight 1";
     let mut running = against(&broker, &folder, line);
     running.wait_for(" 1 s ");
     broker.signal("STOP");
-    running.wait_for(" 4 s ");
+    running.wait_for(" 7 s ");
     broker.signal("CONT");
     running.finish().ok().says("not sustained");
     let run = results(&folder);
-    assert_eq!(run["steps"][0]["consumed"], 600);
-    // One request was in flight, but up to 400 records waited for over a second.
+    assert_eq!(run["steps"][0]["consumed"], 1_200);
+    // One request was in flight, but up to 1,000 records waited for over a second.
     for kind in ["produce", "end_to_end"] {
         let buckets = run["steps"][0][kind]["histogram"].as_array().unwrap().iter();
         let slow = buckets.filter(|bucket| bucket[0].as_u64() > Some(1_000_000_000));
@@ -69,29 +69,29 @@ fn a_stall_counts_for_every_record_scheduled_during_it() {
 #[test]
 fn a_lost_cluster_ends_the_sweep_and_its_records_still_count() {
     let (mut broker, folder) = (Broker::start(&[]), TempDir::new().unwrap());
-    let line = "--rate 100,200 --warmup 0 --duration 3 --timeout 2 --partitions 1";
+    let line = "--rate 100,200 --warmup 0 --duration 6 --timeout 6 --partitions 1";
     let mut running = against(&broker, &folder, line);
     running.wait_for(" 1 s ");
     broker.kill();
     running.finish().fails().says("were not acknowledged").says("was not deleted");
     let run = results(&folder);
     let count = |name: &str| run["steps"][0][name].as_u64().unwrap();
-    assert_eq!(count("acknowledged") + count("unacknowledged"), 300);
-    assert!(latency(&run, "produce", "p99_ms") > 2_000.0 && run["steps"][1].is_null(), "{run}");
+    assert_eq!(count("acknowledged") + count("unacknowledged"), 600);
+    assert!(latency(&run, "produce", "p99_ms") > 6_000.0 && run["steps"][1].is_null(), "{run}");
 }
 
 #[test]
 fn leader_changes_lose_no_record() {
     let settings = [("broker.session.timeout.ms", "3000"), ("broker.heartbeat.interval.ms", "300")];
     let (mut cluster, folder) = (Cluster::start_combined(3, &settings), TempDir::new().unwrap());
-    let line = "--rate 200 --warmup 0 --duration 3 --producers 3 --partitions 3 \
+    let line = "--rate 200 --warmup 0 --duration 6 --producers 3 --partitions 3 \
                 --replication-factor 3 --partitioner round-robin";
     let mut running = against(cluster.node(1), &folder, line);
     running.wait_for(" 1 s ");
     cluster.node(1).kill();
     running.finish().ok().says("retried");
     let step = &results(&folder)["steps"][0];
-    assert!(step["acknowledged"] == 600 && step["consumed"].as_u64() >= Some(600), "{step}");
+    assert!(step["acknowledged"] == 1_200 && step["consumed"].as_u64() >= Some(1_200), "{step}");
 }
 
 #[test]

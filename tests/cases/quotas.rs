@@ -2,7 +2,6 @@
 
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use blackbox::wire::{self, Bytes, Rest};
@@ -84,11 +83,11 @@ pub(crate) fn metric(output: &str, name: &str) -> f64 {
 #[test]
 fn java_and_librdkafka_clients_are_throttled_and_lose_nothing() {
     let broker = Broker::start(&[SHARDS, ("quota.window.num", "2")]);
-    let rates = "producer_byte_rate=400000,consumer_byte_rate=400000";
+    let rates = "producer_byte_rate=100000,consumer_byte_rate=100000";
     broker.kafka(&format!("configs --alter --user-defaults --add-config {rates}")).ok();
     create(&broker, "limited");
     let sent = broker.kafka(
-        "producer-perf-test --topic limited --num-records 100 --record-size 10000 --throughput -1 \
+        "producer-perf-test --topic limited --num-records 100 --record-size 5000 --throughput -1 \
          --print-metrics",
     );
     let sent = sent.ok().says("100 records sent");
@@ -211,7 +210,7 @@ fn a_listener_added_at_run_time_is_secured_or_stays_closed() {
     let list = |options: &str| {
         let trust = files.path("ca.crt");
         let line = format!("-L -b 127.0.0.1:{port} -X ssl.ca.location={trust} {options}");
-        Running::start(Command::new("kcat").args(line.split(' '))).finish()
+        Running::start(&mut kcat(&broker, &line)).finish()
     };
     let login = "-X security.protocol=SASL_SSL -X sasl.mechanism=PLAIN -X sasl.username=app";
     list(&format!("{login} -X sasl.password=app-secret")).ok().says("visible");

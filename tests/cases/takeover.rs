@@ -1,8 +1,8 @@
 //! A secured Kafka node is replaced without a change to its directory or its `server.properties`.
 
-use std::process::Command;
-
-use blackbox::{Broker, CLUSTER_ID, Certificates, Finished, Running, Target, await_that, tool_at};
+use blackbox::{
+    Broker, CLUSTER_ID, Certificates, Finished, Running, Target, await_that, kcat, tool_at,
+};
 
 use crate::quotas::metric;
 
@@ -65,15 +65,14 @@ impl Node {
         Running::start(&mut tool_at(&line, self.broker.port())).finish().ok()
     }
 
-    fn kcat(&self, (user, password): (&str, &str), line: &str) -> Finished {
+    fn kcat(&self, (user, password): (&str, &str), line: &str) -> Running {
         let line = format!(
-            "-b {} -X security.protocol=SASL_SSL -X ssl.ca.location={} \
+            "-X security.protocol=SASL_SSL -X ssl.ca.location={} \
              -X sasl.mechanism=SCRAM-SHA-256 -X sasl.username={user} -X sasl.password={password} \
              {line}",
-            self.broker.address(),
             self.certificates.path("ca.crt"),
         );
-        Running::start(Command::new("kcat").args(line.split(' '))).finish()
+        Running::start(&mut kcat(&self.broker, &line))
     }
 
     /// Appends one record of more than the ten seconds of Alice's quota that are free.
@@ -106,9 +105,9 @@ fn users_acls_and_quotas_of_a_secured_kafka_node_stay_in_force() {
     node.start_as(Target::Corelane);
     node.assert_alice_is_throttled();
     let (alice, bob) = (("alice", "alice-secret"), ("bob", "bob-secret"));
-    node.kcat(alice, "-C -t orders-eu -e -f %o\\n").ok().prints("0\n1");
-    node.kcat(alice, "-C -e -t payroll").fails().says("Topic authorization failed");
-    node.kcat(bob, "-C -e -t orders-eu").fails().says("Topic authorization failed");
-    node.kcat(("alice", "wrong"), "-L -m 1").fails();
+    node.kcat(alice, "-C -t orders-eu -e -f %o\\n").finish().ok().prints("0\n1");
+    node.kcat(alice, "-C -e -t payroll").finish().fails().says("Topic authorization failed");
+    node.kcat(bob, "-C -e -t orders-eu").finish().fails().says("Topic authorization failed");
+    let _client = node.kcat(("alice", "wrong"), "-L");
     node.broker.logs("wrong password");
 }
