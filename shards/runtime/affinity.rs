@@ -34,6 +34,11 @@ impl Affinity {
         Ok(Self { own, node, statistics, contention: Contention::default() })
     }
 
+    /// Whether other threads kept this one waiting for a CPU in the last sample.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.contention.is_contended
+    }
+
     /// Called in every turn.
     pub(crate) fn adjust(&mut self, now: Instant) {
         if now < self.contention.sampled_at + SAMPLE_INTERVAL {
@@ -66,6 +71,7 @@ fn run_queue_time(statistics: &OwnedFd) -> Option<Duration> {
 struct Contention {
     sampled_at: Instant,
     waited: Duration,
+    is_contended: bool,
     unpinned_until: Option<Instant>,
 }
 
@@ -74,7 +80,8 @@ impl Contention {
     fn sample(&mut self, now: Instant, waited: Duration) -> Option<bool> {
         let elapsed = now.since(std::mem::replace(&mut self.sampled_at, now));
         let waited = waited.saturating_sub(std::mem::replace(&mut self.waited, waited));
-        if waited >= elapsed / CONTENDED_DIVISOR {
+        self.is_contended = waited >= elapsed / CONTENDED_DIVISOR;
+        if self.is_contended {
             self.unpinned_until.replace(now + REPIN_AFTER).is_none().then_some(false)
         } else {
             self.unpinned_until.take_if(|until| *until <= now).map(|_| true)

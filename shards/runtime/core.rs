@@ -137,6 +137,7 @@ impl<M: Send + 'static> Core<M> {
             self.turn(now);
             if let Some(affinity) = &mut affinity {
                 affinity.adjust(now.mono);
+                self.spinner.set_contended(affinity.is_contended());
             }
             self.rest().map_err(|error| RunError::Ring { cause: error.to_string() })?;
         }

@@ -33,17 +33,23 @@ pub(crate) struct Spinner {
     short_sleeps: u32,
     /// How many short sleeps in a row bring spinning back: doubled each time that it failed.
     short_sleeps_wanted: u32,
+    is_contended: bool,
 }
 
 impl Spinner {
     pub(crate) fn new(spin: Spin) -> Self {
-        Self { spin, misses: 0, short_sleeps: 0, short_sleeps_wanted: 1 }
+        Self { spin, misses: 0, short_sleeps: 0, short_sleeps_wanted: 1, is_contended: false }
+    }
+
+    /// On a contended CPU, a spin delays the process whose request it waits for.
+    pub(crate) fn set_contended(&mut self, is_contended: bool) {
+        self.is_contended = is_contended;
     }
 
     /// How long to spin now.
     pub(crate) fn time(&self) -> Duration {
         match self.spin {
-            Spin::Adaptive if self.misses < MISSES_MAX => SPIN,
+            Spin::Adaptive if self.misses < MISSES_MAX && !self.is_contended => SPIN,
             Spin::Adaptive | Spin::Never => Duration::ZERO,
             Spin::Always(time) => time,
         }
@@ -99,6 +105,15 @@ mod tests {
         }
         spinner.won();
         assert_eq!((spinner.time(), spinner.short_sleeps_wanted), (SPIN, 1));
+    }
+
+    #[test]
+    fn a_contended_core_does_not_spin() {
+        let mut spinner = Spinner::new(Spin::Adaptive);
+        for (is_contended, time) in [(true, Duration::ZERO), (false, SPIN)] {
+            spinner.set_contended(is_contended);
+            assert_eq!(spinner.time(), time);
+        }
     }
 
     #[test]
