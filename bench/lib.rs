@@ -27,6 +27,7 @@ mod table;
 mod tools;
 pub mod transactions;
 mod upkeep;
+mod warmup;
 mod work;
 
 pub use frames::BatchShape;

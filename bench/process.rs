@@ -84,6 +84,14 @@ impl Process {
         cpu_of_stat(&text).ok_or_else(|| format!("{path} cannot be understood"))
     }
 
+    /// The part of that which a JVM's JIT compilers have used.
+    pub(crate) fn compiler_cpu_seconds(&self) -> f64 {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.child.id()));
+        let stats = threads.into_iter().flatten().flatten();
+        let stats = stats.flat_map(|thread| fs::read_to_string(thread.path().join("stat")));
+        stats.filter(|stat| stat.contains(" CompilerThre)")).flat_map(|it| cpu_of_stat(&it)).sum()
+    }
+
     /// Its resident memory in bytes.
     ///
     /// # Errors

@@ -50,7 +50,7 @@ pub struct Options {
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(2..=1_440))]
     soak_minutes: u32,
     /// End a warm-up after this time even if the CPU per round is still falling.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 300, value_name = "SECONDS")]
     warmup_max: u64,
     /// Run one tiny round of each load, to test the suite.
     #[arg(long)]

@@ -2,7 +2,7 @@
 //!
 //! The load comes from Kafka's Java client, so that its retry backoff is part of the result.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -19,6 +19,7 @@ use xtask::kafka;
 use crate::Latencies;
 use crate::cluster::{self, Node, Roles, retry};
 use crate::servers::{Place, Server, Target};
+use crate::warmup::CpuUsage;
 use loadgen::wire::{Client, succeeded};
 
 /// Connections that register transactional ids concurrently.
@@ -38,12 +39,15 @@ pub struct Options {
     #[arg(value_parser = clap::value_parser!(u8).range(1..=5))]
     replicas: Vec<u8>,
     /// Numbers of producers. Each producer has its own partition.
-    #[arg(long, value_delimiter = ',', default_value = "1,100")]
+    #[arg(long, value_delimiter = ',', default_value = "100,1")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     producers: Vec<u16>,
-    /// Duration of the warm-up, and of the measurement.
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
+    /// Duration of the measurement. The warm-up takes twice as long, or until Kafka is warm.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     seconds: u32,
+    /// End Kafka's warm-up after this time even if it is still compiling.
+    #[arg(long, default_value_t = 300, value_name = "SECONDS")]
+    warmup_max: u64,
     /// Transactional ids for the memory and reload measurement; 0 skips it.
     #[arg(long, default_value_t = 100_000)]
     ids: usize,
@@ -66,7 +70,7 @@ pub fn run(options: &Options, print: &mut dyn FnMut(&str)) -> Result<(), String>
         for &target in &targets {
             let nodes = start_cluster(target, &place, replicas)?;
             for &producers in &options.producers {
-                let cells = commits(&nodes, producers, options.seconds)?;
+                let cells = commits(&nodes, producers, options)?;
                 print(&format!("| {} | {replicas} | {producers} | {cells} |", target.name()));
             }
         }
@@ -94,7 +98,8 @@ fn start_cluster(target: Target, place: &Place, replicas: u8) -> Result<Vec<Node
 }
 
 /// Runs the Java load on a new topic. Returns the table cells.
-fn commits(nodes: &[Node], producers: u16, seconds: u32) -> Result<String, String> {
+fn commits(nodes: &[Node], producers: u16, options: &Options) -> Result<String, String> {
+    let seconds = options.seconds;
     let (address, name) = (nodes[0].address, format!("transactions-{producers}"));
     let topic = CreatableTopic {
         name: Str::from(name.as_str()),
@@ -113,26 +118,33 @@ fn commits(nodes: &[Node], producers: u16, seconds: u32) -> Result<String, Strin
     let mut command = kafka::java(&["-Xmx1G"], Some(&classes), "TransactionLoad")?;
     command.args([address.to_string(), name, producers.to_string(), seconds.to_string()]);
     let fail = |error| format!("running the Java load: {error}");
-    let mut load = command.stdout(Stdio::piped()).spawn().map_err(fail)?;
+    let mut load = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map_err(fail)?;
     let (mut cpu_samples, mut latencies) = (Vec::new(), Latencies::default());
+    let (started, mut is_warm) = (Instant::now(), false);
     for line in BufReader::new(load.stdout.take().expect("piped")).lines().map_while(Result::ok) {
         if let Ok(nanos) = line.parse() {
             latencies.record(Duration::from_nanos(nanos));
-        } else if line == "start" || line == "stop" {
-            let processes = nodes.iter().flat_map(|node| &node.process);
-            cpu_samples.push(processes.map(|it| it.cpu_seconds()).sum::<Result<f64, _>>());
+            continue;
         }
+        cpu_samples.push(CpuUsage::of(nodes)?);
+        // Two rounds warm up the client. The first warm one after them is the measurement.
+        if let [_, .., before, after] = cpu_samples[..] {
+            is_warm = after.is_warm_since(before);
+            load.stdin.take_if(|_| is_warm || started.elapsed().as_secs() > options.warmup_max);
+        }
+        load.stdin.iter_mut().try_for_each(|next_round| writeln!(next_round)).map_err(fail)?;
     }
     let status = load.wait().map_err(fail)?;
-    let cpu_seconds = match cpu_samples.into_iter().collect::<Result<Vec<_>, _>>()?[..] {
-        [start, stop] if status.success() && latencies.count() > 0 => stop - start,
+    let cpu_seconds = match cpu_samples[..] {
+        [.., start, stop] if status.success() && latencies.count() > 0 => stop.total - start.total,
         _ => return Err(format!("the Java load failed or committed nothing ({status})")),
     };
     let commits = latencies.count() as f64;
     Ok(format!(
-        "{:.0} | {:.0} | {:.1} | {:.1}",
+        "{:.0} | {:.0}{} | {:.1} | {:.1}",
         commits / f64::from(seconds),
         commits / cpu_seconds,
+        if is_warm { "" } else { " (still warming up)" },
         latencies.percentile_ms(50.0),
         latencies.percentile_ms(99.0)
     ))

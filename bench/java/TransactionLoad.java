@@ -19,9 +19,9 @@ import org.apache.kafka.common.serialization.LongSerializer;
 /**
  * Back-to-back transactions of one record, read by a read_committed consumer.
  *
- * <p>Arguments: ADDRESS TOPIC PRODUCERS SECONDS. Warms up for SECONDS, prints "start", measures
- * for SECONDS and prints "stop". Then prints a line per transaction: the nanoseconds from the call
- * of flush and commitTransaction until the consumer had the record.
+ * <p>Arguments: ADDRESS TOPIC PRODUCERS SECONDS. Runs a round of SECONDS and prints "round", and
+ * again for each line of input. Then prints a line per transaction of the last round: the
+ * nanoseconds from the call of flush and commitTransaction until the consumer had the record.
  */
 public class TransactionLoad {
     private static final Map<Long, Long> COMMIT_TIMES = new ConcurrentHashMap<>();
@@ -46,10 +46,11 @@ public class TransactionLoad {
         consumer.assign(partitions);
         ready.await();
 
-        consume(consumer, nanos);
-        System.out.println("start");
-        List<Long> latencies = consume(consumer, nanos);
-        System.out.println("stop");
+        List<Long> latencies;
+        do {
+            latencies = consume(consumer, nanos);
+            System.out.println("round");
+        } while (System.in.read() >= 0);
         System.out.println(String.join("\n", latencies.stream().map(String::valueOf).toList()));
         Runtime.getRuntime().halt(0);
     }

@@ -10,6 +10,7 @@ use super::store::{Measurement, Store};
 use super::testbed::Testbed;
 use crate::servers::Target;
 use crate::table::median;
+use crate::warmup::CpuUsage;
 
 /// The value is the median of this many final rounds.
 const MEASURED_ROUNDS: usize = 3;
@@ -36,7 +37,7 @@ pub(super) struct Round {
 }
 
 impl Session<'_> {
-    /// Repeats `round` until the server's cost stops falling.
+    /// Repeats `round` until the server's JIT compiler is quiet and its cost stops falling.
     pub(super) fn rounds(
         &mut self,
         mut round: impl FnMut(&mut Self) -> Result<Round, String>,
@@ -45,13 +46,15 @@ impl Session<'_> {
         let has_cold_jvm = self.bed.setup.target == Target::Kafka;
         let had_java = self.java.is_some();
         let (started, mut rounds, mut costs) = (Instant::now(), Vec::new(), Vec::new());
+        let mut usages = vec![CpuUsage::of(&self.bed.nodes)?];
         loop {
             let Round { value, cost, note } = round(self)?;
+            usages.push(CpuUsage::of(&self.bed.nodes)?);
             rounds.push(value);
             costs.push(cost);
             (self.print)(&format!("    round {}: {} ({note})", rounds.len(), significant(value)));
             let needs_warmup = has_cold_jvm || had_java != self.java.is_some();
-            let still_warming = needs_warmup && !is_steady(&costs);
+            let still_warming = needs_warmup && !(is_steady(&costs) && is_compiled(&usages));
             let may_end = !still_warming || started.elapsed() > self.warmup_max;
             if self.smoke || (may_end && rounds.len() > MEASURED_ROUNDS) {
                 let value = median(rounds.iter().rev().take(MEASURED_ROUNDS).copied().collect());
@@ -88,6 +91,12 @@ fn is_steady(costs: &[f64]) -> bool {
     medians.next().zip(medians.next()).is_some_and(|(last, before)| last >= before * STEADY)
 }
 
+/// Takes the usage before the first round and after each.
+fn is_compiled(usages: &[CpuUsage]) -> bool {
+    let measured = usages.last_chunk::<{ MEASURED_ROUNDS + 1 }>();
+    measured.is_some_and(|[first, .., last]| last.is_warm_since(*first))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -96,5 +105,14 @@ mod tests {
     fn the_warm_up_lasts_until_the_cost_stops_falling() {
         let costs = [9.0, 5.0, 3.0, 4.0, 2.5, 2.0, 2.0, 2.1, 1.9, 2.0, 2.0];
         assert_eq!((0..costs.len()).find(|rounds| is_steady(&costs[..*rounds])), Some(10));
+    }
+
+    #[test]
+    fn the_warm_up_lasts_while_the_compiler_works() {
+        let compiler = [0.0, 5.0, 10.0, 14.0, 16.0, 17.0, 17.5, 18.0];
+        let usage =
+            |round: usize| CpuUsage { total: 10.0 * round as f64, compiler: compiler[round] };
+        let usages: Vec<_> = (0..compiler.len()).map(usage).collect();
+        assert_eq!((1..=usages.len()).find(|count| is_compiled(&usages[..*count])), Some(8));
     }
 }

@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use crate::cluster::{self, Node, Roles, Secured, retry};
 use crate::process::Process;
 use crate::servers::{Place, Target};
+use crate::warmup::CpuUsage;
 
 /// Deleted topics leave the disk at once. Nothing else differs from the defaults.
 const PROMPT_DELETION: [(&str, &str); 2] =
@@ -157,7 +158,7 @@ impl Testbed {
 
     /// Summed over the running nodes.
     pub(super) fn cpu_seconds(&self) -> Result<f64, String> {
-        self.nodes.iter().flat_map(|node| &node.process).map(Process::cpu_seconds).sum()
+        CpuUsage::of(&self.nodes).map(|usage| usage.total)
     }
 
     fn log_bytes(&self, topic: &str) -> u64 {
