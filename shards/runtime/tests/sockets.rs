@@ -394,7 +394,7 @@ fn a_machine_has_no_more_connections_than_its_limit() {
     for _ in &streams {
         opened(&events);
     }
-    let mut fourth = connect(address);
+    let fourth = connect(address);
     assert_eq!(world::peek(&fourth, 1), 0);
     drop(streams);
     for _ in 0..3 {
