@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::{self, kx_group};
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
@@ -85,8 +84,6 @@ pub(crate) fn versions(
 pub(crate) fn provider(properties: &Properties) -> Arc<CryptoProvider> {
     #[allow(deprecated, reason = "ring has no post-quantum key exchange; docs/tls.md says so")]
     let mut provider = ring::default_provider();
-    // A client sends a key share for the first group. P-384 costs more than the RSA signature.
-    provider.kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
     if let Some(names) = get(properties, "ssl.cipher.suites") {
         provider.cipher_suites = names.split(',').filter_map(suite).collect();
     }

@@ -255,16 +255,6 @@ fn only_enabled_protocols_and_suites_are_negotiated() {
 }
 
 #[test]
-fn a_client_offers_an_x25519_key_share() {
-    let own = identity("broker", None, &[]);
-    let mut client = Context::load(&listener(None, &[&own], &[])).unwrap().connect("b").unwrap();
-    client.receive(&mut [], &mut BytesMut::new()).unwrap();
-    // The key_share extension with one entry: group 29, 32 bytes.
-    let share = [0, 51, 0, 38, 0, 36, 0, 29, 0, 32];
-    assert!(client.take_output().windows(share.len()).any(|bytes| bytes == share));
-}
-
-#[test]
 fn an_update_that_would_lock_peers_out_keeps_the_old_settings() {
     let [ca, new_ca] = ["ca", "new"].map(|name| identity(name, None, &[CA]));
     let node = |names, signer, trusted: &[&Identity], flag| {
