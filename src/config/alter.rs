@@ -325,8 +325,8 @@ fn check_sasl_unchanged(layers: &Layers, new: &BrokerConfig) -> Result<(), Strin
             |key: &str| ![before, layers.file()].iter().any(|it| it.get(key) == after.get(key));
         if let Some(key) = before.keys().chain(after.keys()).find(|it| applies(it) && changes(it)) {
             return Err(format!(
-                "{key} cannot change while listener {} is open; edit the properties file and \
-                 restart the node, or add a new listener",
+                "{key} cannot change while {} is in listeners; edit the properties file and \
+                 restart the node, or remove the listener and add it again",
                 listener.name
             ));
         }

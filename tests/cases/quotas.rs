@@ -197,14 +197,17 @@ fn a_listener_added_at_run_time_is_secured_or_stays_closed() {
         lines.push(format!("listeners={listeners},SAFE://127.0.0.1:{port}"));
         lines.push(format!("listener.security.protocol.map={PROTOCOLS},SAFE:SASL_SSL"));
         let configs: Vec<_> = lines.iter().filter_map(|line| line.split_once('=')).collect();
-        assert_eq!(set_configs(&mut broker.connect(), &configs), wire::NONE);
+        set_configs(&mut broker.connect(), &configs)
     };
     if target() == Target::Corelane {
-        add("${env:PASSWORD}");
+        assert_eq!(add("${env:PASSWORD}"), wire::NONE);
         broker.logs("cannot add the listener");
         assert!(wire::connect(port).is_err());
+        assert_eq!(add("app-secret"), INVALID_REQUEST);
+        assert_eq!(set_configs(&mut broker.connect(), &[("listeners", &listeners)]), wire::NONE);
     }
-    add("app-secret");
+    // The broker may validate against the metadata from before the removal.
+    await_that("the listener is added", || add("app-secret") == wire::NONE);
     await_that("the listener serves TLS", || files.is_served("node", port));
     create(&broker, "visible");
     let list = |options: &str| {
