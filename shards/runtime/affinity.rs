@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 
 use base::{Duration, Instant};
 use rustix::fs::{Mode, OFlags};
-use rustix::thread::{CpuSet, sched_setaffinity};
+use rustix::thread::{CpuSet, Pid, sched_setaffinity};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// A CPU is contended if the thread waits for it for this fraction of the time.
@@ -15,9 +15,24 @@ const CONTENDED_DIVISOR: u32 = 10;
 /// A thread is pinned again after so long without contention.
 const REPIN_AFTER: Duration = Duration::from_secs(60);
 
+/// Restricts all threads of the process, and those that they start later, to these CPUs.
+///
+/// # Errors
+/// The kernel permits none of them.
+pub fn confine(cpus: &[usize]) -> std::io::Result<()> {
+    allow(cpus)?;
+    let threads = uring::list_names("/proc/self/task".as_ref()).unwrap_or_default();
+    for thread in threads.iter().filter_map(|name| Pid::from_raw(name.to_str()?.parse().ok()?)) {
+        // The thread may have exited.
+        let _ = sched_setaffinity(Some(thread), &cpu_set(cpus));
+    }
+    Ok(())
+}
+
 /// The affinity of the current thread.
 pub(crate) struct Affinity {
-    own: usize,
+    /// None for a thread that is never pinned.
+    own: Option<usize>,
     /// The CPUs of all threads of the node.
     node: Vec<usize>,
     /// The kernel's scheduler statistics. Without them the thread stays pinned.
@@ -28,10 +43,14 @@ pub(crate) struct Affinity {
 impl Affinity {
     pub(crate) fn pin(own: usize, node: Vec<usize>) -> std::io::Result<Self> {
         allow(&[own])?;
-        let open =
-            || rustix::fs::open("/proc/thread-self/schedstat", OFlags::CLOEXEC, Mode::empty());
-        let statistics = node.iter().any(|cpu| *cpu != own).then(open).and_then(Result::ok);
-        Ok(Self { own, node, statistics, contention: Contention::default() })
+        let statistics = node.iter().any(|cpu| *cpu != own).then(open_statistics).flatten();
+        Ok(Self { own: Some(own), node, statistics, contention: Contention::default() })
+    }
+
+    /// Leaves the thread where the scheduler puts it, and only watches for contention.
+    pub(crate) fn unpinned() -> Self {
+        let statistics = open_statistics();
+        Self { own: None, node: Vec::new(), statistics, contention: Contention::default() }
     }
 
     /// Whether other threads kept this one waiting for a CPU in the last sample.
@@ -45,18 +64,27 @@ impl Affinity {
             return;
         }
         let waited = self.statistics.as_ref().and_then(run_queue_time).unwrap_or_default();
-        if let Some(is_pinned) = self.contention.sample(now, waited) {
-            let result =
-                allow(if is_pinned { std::slice::from_ref(&self.own) } else { &self.node });
-            tracing::debug!(cpu = self.own, is_pinned, ?result, "changed CPU affinity");
+        if let Some(is_pinned) = self.contention.sample(now, waited)
+            && let Some(own) = self.own
+        {
+            let result = allow(if is_pinned { std::slice::from_ref(&own) } else { &self.node });
+            tracing::debug!(cpu = own, is_pinned, ?result, "changed CPU affinity");
         }
     }
 }
 
 fn allow(cpus: &[usize]) -> std::io::Result<()> {
+    Ok(sched_setaffinity(None, &cpu_set(cpus))?)
+}
+
+fn cpu_set(cpus: &[usize]) -> CpuSet {
     let mut set = CpuSet::new();
     cpus.iter().filter(|cpu| **cpu < CpuSet::MAX_CPU).for_each(|cpu| set.set(*cpu));
-    Ok(sched_setaffinity(None, &set)?)
+    set
+}
+
+fn open_statistics() -> Option<OwnedFd> {
+    rustix::fs::open("/proc/thread-self/schedstat", OFlags::CLOEXEC, Mode::empty()).ok()
 }
 
 /// How long the thread has been runnable without running.

@@ -129,16 +129,14 @@ impl<M: Send + 'static> Core<M> {
     ///
     /// # Errors
     /// The ring is unusable.
-    pub(crate) fn run(&mut self, mut affinity: Option<Affinity>) -> Result<(), RunError> {
+    pub(crate) fn run(&mut self, mut affinity: Affinity) -> Result<(), RunError> {
         let bell = Arc::clone(self.shared.bell(self.links.thread()));
         self.ring.start(Operation::WatchBell(bell), Purpose::Bell);
         while !self.shared.is_over() {
             let now = self.clock.now();
             self.turn(now);
-            if let Some(affinity) = &mut affinity {
-                affinity.adjust(now.mono);
-                self.spinner.set_contended(affinity.is_contended());
-            }
+            affinity.adjust(now.mono);
+            self.spinner.set_contended(affinity.is_contended());
             self.rest().map_err(|error| RunError::Ring { cause: error.to_string() })?;
         }
         Ok(())
@@ -223,7 +221,7 @@ impl<M: Send + 'static> Core<M> {
                 self.network.readable((seat, socket), &completion, &mut tools);
             }
             Purpose::Writable(seat, socket) => {
-                self.network.writable((seat, socket), &completion, &mut tools);
+                self.network.writable((seat, socket), completion, &mut tools);
             }
             Purpose::Warmed(seat, socket) => {
                 self.network.warmed((seat, socket), completion, &mut tools);

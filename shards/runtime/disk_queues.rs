@@ -1,11 +1,14 @@
-//! Shares a ring's kernel workers between disks and machines.
+//! Shares a ring's workers between disks and machines.
 //!
-//! The kernel serves blocking operations from one queue, so a stalled disk would come to occupy
+//! io_uring serves blocking operations from one queue, so a stalled disk would come to occupy
 //! every worker. Each machine gets a few per disk instead, and further operations wait here. The
-//! quorum's syncs therefore never queue behind the data shard on its core either.
+//! quorum's syncs therefore never queue behind the data shard on its core either. On epoll,
+//! each of these queues has its own threads.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
+
+use uring::DiskQueue;
 
 use crate::purpose::Seat;
 
@@ -14,18 +17,11 @@ const CHANGES_MAX: usize = 4;
 /// The same for reads, which need no worker on most file systems.
 const READS_MAX: usize = 16;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct QueueId {
-    seat: Seat,
-    disk: Option<usize>,
-    is_read: bool,
-}
-
 /// The caller bounds the number of operations.
 pub(crate) struct DiskQueues<T> {
     disks: Vec<PathBuf>,
     /// The number of operations in flight, and those that wait.
-    queues: BTreeMap<QueueId, (usize, VecDeque<T>)>,
+    queues: BTreeMap<DiskQueue, (usize, VecDeque<T>)>,
 }
 
 impl<T> DiskQueues<T> {
@@ -34,12 +30,16 @@ impl<T> DiskQueues<T> {
     }
 
     /// Goes by the path, because asking a stalled file system for its device could block.
-    pub(crate) fn queue_of(&self, seat: Seat, path: &Path, is_read: bool) -> QueueId {
-        QueueId { seat, disk: self.disks.iter().position(|disk| path.starts_with(disk)), is_read }
+    pub(crate) fn disk_of(&self, path: &Path) -> Option<usize> {
+        self.disks.iter().position(|disk| path.starts_with(disk))
+    }
+
+    pub(crate) fn queue_of(&self, seat: Seat, path: &Path, is_read: bool) -> DiskQueue {
+        DiskQueue { owner: seat, disk: self.disk_of(path), is_read }
     }
 
     /// Returns the operation if it may start now.
-    pub(crate) fn admit(&mut self, queue: QueueId, operation: T) -> Option<T> {
+    pub(crate) fn admit(&mut self, queue: DiskQueue, operation: T) -> Option<T> {
         let (in_flight, waiting) = self.queues.entry(queue).or_default();
         if *in_flight == if queue.is_read { READS_MAX } else { CHANGES_MAX } {
             waiting.push_back(operation);
@@ -50,7 +50,7 @@ impl<T> DiskQueues<T> {
     }
 
     /// An operation has completed. Returns the one that takes its place.
-    pub(crate) fn complete(&mut self, queue: QueueId) -> Option<T> {
+    pub(crate) fn complete(&mut self, queue: DiskQueue) -> Option<T> {
         let (in_flight, waiting) = self.queues.get_mut(&queue).expect("it was admitted");
         let next = waiting.pop_front();
         *in_flight -= usize::from(next.is_none());

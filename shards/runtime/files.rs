@@ -13,10 +13,10 @@ use api::{DirectoryEntry, Event, FileEffect, FileOutcome, FileRef, IoError, IoEr
 use api::{IoResult, Token, WeakFileRef};
 use base::{Duration, Instant, Map, Slab};
 use bytes::BytesMut;
-use uring::{Completion, OpenCount, OpenFile, Operation, Ring, io_error};
+use uring::{Completion, DiskQueue, OpenCount, OpenFile, Operation, Ring, io_error};
 
 use crate::counters::Counters;
-use crate::disk_queues::{DiskQueues, QueueId};
+use crate::disk_queues::DiskQueues;
 use crate::purpose::{Next, Purpose, Seat};
 
 /// File operations that wait for the ring, over all machines of a core. A machine limits its own.
@@ -112,7 +112,7 @@ struct Busy {
 
 /// Everything that the machines of one core do with files.
 pub(crate) struct Files {
-    operations: Slab<(QueueId, Waiting)>,
+    operations: Slab<(DiskQueue, Waiting)>,
     queues: DiskQueues<(Token, Operation)>,
     /// By the identity of the file.
     busy: Map<usize, Busy>,
@@ -387,7 +387,7 @@ impl Files {
     ) {
         match effect {
             FileEffect::SyncDirectory { token, directory } => {
-                match self.with_room(|| open_directory(&directory)) {
+                match self.with_room(|_| open_directory(&directory)) {
                     Ok(open) => {
                         let kind = Kind::SyncDirectory { directory };
                         let operation = Operation::SyncDirectory(open);
@@ -425,7 +425,7 @@ impl Files {
             }
             FileEffect::List { token, directory } => {
                 let result: IoResult<Vec<DirectoryEntry>> = self
-                    .with_room(|| uring::list(&directory))
+                    .with_room(|_| uring::list(&directory))
                     .map_err(|error| io_error("list", directory.display(), &error));
                 if is_starved(&result) {
                     return self.starve(seat, FileEffect::List { token, directory }, tools);
@@ -600,7 +600,7 @@ impl Files {
             panic!("{OPERATIONS_MAX} file operations are queued: a machine exceeded its limit");
         };
         if let Some((name, operation)) = self.queues.admit(queue, (name, operation)) {
-            ring.start(operation, Purpose::File(name));
+            ring.start_in(queue, operation, Purpose::File(name));
         }
         name
     }
@@ -614,7 +614,7 @@ impl Files {
         result: io::Result<u32>,
         tools: &mut Tools<'_, M>,
     ) {
-        match removal.heed(result, |path| self.with_room(|| uring::list_names(path))) {
+        match removal.heed(result, |path| self.with_room(|_| uring::list_names(path))) {
             Ok(()) => self.remove_on(seat, token, removal, tools),
             result if is_starved(&result) => {
                 let effect = FileEffect::Remove { token, path: removal.path, files: Vec::new() };
@@ -659,7 +659,7 @@ impl Files {
         let (queue, waiting) =
             self.operations.remove(name).expect("it waits until it is completed");
         if let Some((next, operation)) = self.queues.complete(queue) {
-            tools.ring.start(operation, Purpose::File(next));
+            tools.ring.start_in(queue, operation, Purpose::File(next));
         }
         let (seat, token) = (waiting.seat, waiting.token);
         let waiting = match waiting.kind {
@@ -768,11 +768,11 @@ impl Files {
 
     fn open(&mut self, file: &FileRef, create: bool, now: Instant) -> io::Result<Arc<OpenFile>> {
         let mut opened = false;
-        let count = Arc::clone(&self.open_count);
-        let handle = self.with_room(|| {
+        let handle = self.with_room(|files| {
             file.handle_or_open(|path| {
                 opened = true;
-                let open = OpenFile::open(path, create, &count)?;
+                let mut open = OpenFile::open(path, create, &files.open_count)?;
+                open.set_disk(files.queues.disk_of(path));
                 open.read_nothing_ahead();
                 Ok(Arc::new(open) as _)
             })
@@ -790,11 +790,11 @@ impl Files {
     }
 
     /// Calls `open`; when no descriptor is left, once more after idle files were closed.
-    fn with_room<R>(&mut self, mut open: impl FnMut() -> io::Result<R>) -> io::Result<R> {
-        match open() {
+    fn with_room<R>(&mut self, mut open: impl FnMut(&Self) -> io::Result<R>) -> io::Result<R> {
+        match open(self) {
             Err(error) if io_error("", "", &error).kind == IoErrorKind::TooManyFiles => {
                 self.close_idlest();
-                open()
+                open(self)
             }
             result => result,
         }

@@ -1,4 +1,4 @@
-//! The driver of production: machines on pinned cores, one io_uring a core.
+//! The driver of production: machines on pinned cores, one ring (io_uring or epoll) a core.
 //!
 //! [`run`] starts a thread for each core of a [`NodeSpec`], builds its machines there, and turns
 //! (see `api`) until all machines have stopped. A machine's files, sockets and messages are
@@ -30,9 +30,11 @@ mod tls_stream;
 mod tls_workers;
 mod transport;
 
+pub use affinity::confine;
 pub use counters::{Counters, CountersSnapshot};
 pub use node::{MachineFactory, Node, NodeSpec, ThreadSpec, cores, run};
 pub use settings::Settings;
 pub use shared::RunError;
 pub use spin::Spin;
 pub use tls_workers::TlsWorkers;
+pub use uring::{Backend, Missing, Probe, SocketBuffers, probe};

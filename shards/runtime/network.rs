@@ -12,8 +12,8 @@ use api::{CloseReason, Event, Instant, IoError, IoErrorKind, Part, SocketEffect}
 use api::{SocketId, Token};
 use base::{Duration, Slab};
 use bytes::{Bytes, BytesMut};
-use uring::io_error;
 use uring::{Bell, ChunkPool, Completion, Listener, Operation, OperationId, Ring, Socket};
+use uring::{DiskQueue, SocketBuffers, io_error};
 
 use crate::connection::{Connection, Sending, Stage};
 use crate::counters::Counters;
@@ -189,8 +189,10 @@ impl Network {
         tools: &mut Tools<'_, M>,
     ) -> Result<SocketAddr, IoError> {
         let refused = |error: io::Error| io_error("listen on", address, &error);
-        let listener = Arc::new(Listener::open(address, backlog).map_err(refused)?);
+        let buffers = self.settings.socket_buffers;
+        let listener = Arc::new(Listener::open(address, backlog, buffers).map_err(refused)?);
         let taken = listener.address().map_err(refused)?;
+        warn_of_capped_buffers(taken, buffers, listener.buffers());
         let number = self.listeners_so_far;
         self.listeners_so_far += 1;
         let operation = Operation::Accept(Arc::clone(&listener));
@@ -622,19 +624,19 @@ impl Network {
     pub(crate) fn writable<M>(
         &mut self,
         (seat, socket): (Seat, SocketId),
-        completion: &Completion<Purpose>,
+        completion: Completion<Purpose>,
         tools: &mut Tools<'_, M>,
     ) {
         let Some(connection) = self.connection(seat, socket) else { return };
         connection.sending = Sending::Ready;
-        if let Err(error) = &completion.result {
-            return self.fail(seat, socket, "write to", error, tools);
-        }
         let Stage::Connecting(token) = connection.stage else {
+            if let Err(error) = &completion.result {
+                return self.fail(seat, socket, "write to", error, tools);
+            }
             self.continue_handshake(seat, socket);
             return self.list_to_send(seat, socket);
         };
-        match connection.socket.connect_result() {
+        match completion.result.and_then(|_| connection.socket.connect_result()) {
             Ok(()) if connection.transport.is_handshaking() => {
                 connection.stage = Stage::Securing(token);
                 self.tls.set_deadline(tools.now, seat, socket);
@@ -745,10 +747,11 @@ impl Network {
                 connection.listed_to_send = true;
                 self.to_reopen.push_back((now + DESCRIPTOR_RETRY, seat, socket));
             }
-            Ok(Stopped::Cold(read, ahead)) => {
-                tools.ring.start(read, Purpose::Warmed(seat, socket));
+            Ok(Stopped::Cold { disk, read, ahead }) => {
+                let queue = DiskQueue { owner: seat, disk, is_read: true };
+                tools.ring.start_in(queue, read, Purpose::Warmed(seat, socket));
                 if let Some(ahead) = ahead {
-                    tools.ring.start(ahead, Purpose::Nobody);
+                    tools.ring.start_in(queue, ahead, Purpose::Nobody);
                 }
                 connection.sending = Sending::Warming;
             }
@@ -794,6 +797,19 @@ fn receive_plain(
     };
     let wire_bytes = bytes.len();
     Ok(Receipt { bytes, wire_bytes, is_full: wire_bytes == wanted, is_last: wire_bytes == 0 })
+}
+
+fn warn_of_capped_buffers(address: SocketAddr, wanted: SocketBuffers, granted: SocketBuffers) {
+    for (sysctl, wanted, granted) in [
+        ("net.core.wmem_max", wanted.send_bytes, granted.send_bytes),
+        ("net.core.rmem_max", wanted.receive_bytes, granted.receive_bytes),
+    ] {
+        if let Some((wanted, granted)) = wanted.zip(granted)
+            && granted < wanted
+        {
+            tracing::warn!(%address, wanted, granted, "socket buffer size is capped by {sysctl}");
+        }
+    }
 }
 
 fn advice(error: &io::Error) -> &'static str {

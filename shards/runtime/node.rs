@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use api::{Machine, ShardId};
-use uring::{Ring, Signals, Waited};
+use uring::{Backend, Ring, Signals, Waited};
 
 use crate::affinity::Affinity;
 use crate::core::Core;
@@ -132,7 +132,12 @@ pub fn cores() -> Vec<usize> {
 fn start<M: Send + 'static>(spec: NodeSpec<M>) -> Result<Node, RunError> {
     // What cannot be raised is advised about below.
     let _ = uring::raise_open_files_limit();
-    let probe = uring::probe()?;
+    let probe = uring::probe(spec.settings.backend)?;
+    let backend = probe.backend;
+    match &probe.fallback_cause {
+        Some(cause) => tracing::warn!(%backend, %cause, "falling back to another I/O backend"),
+        None => tracing::info!(%backend, "selected the I/O backend"),
+    }
     for sentence in &probe.advice {
         tracing::warn!("{sentence}");
     }
@@ -148,7 +153,8 @@ fn start<M: Send + 'static>(spec: NodeSpec<M>) -> Result<Node, RunError> {
     let mut threads = Vec::new();
     for (thread, links) in spec.threads.into_iter().zip(lay(&shards, &spec.settings)) {
         let name = thread.name.clone();
-        match spawn(thread, cpus.clone(), links, spec.settings.clone(), Arc::clone(&shared)) {
+        let settings = spec.settings.clone();
+        match spawn(thread, cpus.clone(), backend, links, settings, Arc::clone(&shared)) {
             Ok(handle) => threads.push(handle),
             Err(error) => {
                 let error = RunError::Thread { thread: name, cause: error.to_string() };
@@ -165,13 +171,15 @@ fn start<M: Send + 'static>(spec: NodeSpec<M>) -> Result<Node, RunError> {
 fn spawn<M: Send + 'static>(
     spec: ThreadSpec<M>,
     node_cpus: Vec<usize>,
+    backend: Backend,
     links: Links<M>,
     settings: Settings,
     shared: Arc<Shared>,
 ) -> std::io::Result<JoinHandle<()>> {
     let name = spec.name.clone();
     std::thread::Builder::new().name(name.clone()).spawn(move || {
-        let body = AssertUnwindSafe(|| thread_main(spec, node_cpus, links, &settings, &shared));
+        let body =
+            AssertUnwindSafe(|| thread_main(spec, node_cpus, backend, links, &settings, &shared));
         let error = match catch_unwind(body) {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error,
@@ -184,6 +192,7 @@ fn spawn<M: Send + 'static>(
 fn thread_main<M: Send + 'static>(
     spec: ThreadSpec<M>,
     node_cpus: Vec<usize>,
+    backend: Backend,
     links: Links<M>,
     settings: &Settings,
     shared: &Arc<Shared>,
@@ -193,7 +202,9 @@ fn thread_main<M: Send + 'static>(
             |error| tracing::warn!(thread = %spec.name, cpu, %error, "failed to set CPU affinity");
         Affinity::pin(cpu, node_cpus).map_err(warn).ok()
     });
-    let ring = Ring::new().map_err(|error| RunError::Ring { cause: error.to_string() })?;
+    let affinity = affinity.unwrap_or_else(Affinity::unpinned);
+    let ring =
+        Ring::with_backend(backend).map_err(|error| RunError::Ring { cause: error.to_string() })?;
     shared.set_ring(links.thread(), ring.handle());
     let machines = spec.machines.into_iter().map(|(shard, make)| (shard, make())).collect();
     Core::new(machines, ring, links, settings, Arc::clone(shared)).run(affinity)

@@ -74,8 +74,8 @@ pub(crate) enum Stopped {
     FileTurn,
     /// The next part is a file, and the process has no descriptor left to open it.
     NoDescriptor,
-    /// This must be read first; and that is to be read ahead, for which nobody waits.
-    Cold(Operation, Option<Operation>),
+    /// `read` must complete first. Nobody waits for `ahead`. Both go to `disk`.
+    Cold { disk: Option<usize>, read: Operation, ahead: Option<Operation> },
 }
 
 /// What sending may use, and what it did.
@@ -203,8 +203,7 @@ impl SendQueue {
                 Some(until) => self.resident_until = until,
                 None => {
                     budget.counters.cold_ranges.add(1);
-                    let ahead = read_ahead(file, *position, &mut self.asked_until);
-                    return Ok(Some(Stopped::Cold(read(file, *position, wanted), ahead)));
+                    return Ok(Some(cold(file, *position, wanted, &mut self.asked_until)));
                 }
             }
         }
@@ -301,8 +300,7 @@ impl SendQueue {
                         Ok(0) => return Err(shrunk()),
                         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                             budget.counters.cold_ranges.add(1);
-                            let ahead = read_ahead(file, *position, &mut self.asked_until);
-                            return Ok(Some(Stopped::Cold(read(file, *position, left), ahead)));
+                            return Ok(Some(cold(file, *position, left, &mut self.asked_until)));
                         }
                         length => length?,
                     }
@@ -342,14 +340,15 @@ fn resident_until(file: &OpenFile, position: u64, left: u64, wanted: u64) -> Opt
     resident.then_some(position + wanted)
 }
 
-fn read(file: &Arc<OpenFile>, position: u64, wanted: usize) -> Operation {
+fn cold(file: &Arc<OpenFile>, position: u64, wanted: usize, asked_until: &mut u64) -> Stopped {
     let length = wanted.min(READ_BYTES_MAX);
-    Operation::Read {
+    let read = Operation::Read {
         file: Arc::clone(file),
         buffer: BytesMut::with_capacity(length),
         position,
         length: length as u32,
-    }
+    };
+    Stopped::Cold { disk: file.disk(), read, ahead: read_ahead(file, position, asked_until) }
 }
 
 /// What is to be read ahead of `position`, unless most of that was asked for already.

@@ -1,6 +1,7 @@
 //! Limits and modes of a node.
 
 use base::{Duration, LogLevels};
+use uring::{Backend, SocketBuffers};
 
 use crate::spin::Spin;
 use crate::tls_workers::TlsWorkers;
@@ -8,6 +9,10 @@ use crate::tls_workers::TlsWorkers;
 /// Limits and modes of a node.
 #[derive(Clone, Debug)]
 pub struct Settings {
+    /// The backend to use. Without one it is io_uring, or epoll if that is unavailable.
+    pub backend: Option<Backend>,
+    /// The kernel buffers of accepted connections.
+    pub socket_buffers: SocketBuffers,
     /// Messages in one lane between two machines, at most. More wait in the sender's backlog.
     pub lane_slots: usize,
     /// Messages in one backlog, at most. Request admission keeps a machine far below this, so
@@ -37,6 +42,8 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
+            backend: None,
+            socket_buffers: SocketBuffers::default(),
             lane_slots: 1024,
             lane_backlog_max: 1 << 22,
             connections_max: 100_000,

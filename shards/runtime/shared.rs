@@ -38,7 +38,7 @@ pub enum RunError {
         cause: String,
     },
     /// The ring of a thread cannot be made or used.
-    #[error("cannot use io_uring: {cause}")]
+    #[error("the I/O backend failed: {cause}")]
     Ring {
         /// In the words of the operating system.
         cause: String,

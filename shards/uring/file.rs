@@ -5,8 +5,8 @@ use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
 
 use bytes::{Bytes, BytesMut};
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
@@ -20,8 +20,11 @@ const WRITE_PIECES_MAX: usize = 1024;
 const WRITE_PIECES_FEW: usize = 32;
 /// The number of the system call `cachestat`, the same on every architecture.
 const SYS_CACHESTAT: libc::c_long = 451;
-/// A page of the page cache, in bytes.
-const PAGE_BYTES: u64 = 4096;
+/// A page of the page cache, in bytes: 4 KiB on x86-64, up to 64 KiB on other architectures.
+static PAGE_BYTES: LazyLock<u64> = LazyLock::new(|| {
+    // SAFETY: the call takes and returns a number.
+    u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).expect("Linux has a page size")
+});
 
 /// How far apart pages are looked at that are in the page cache, but may not be read yet: what is
 /// read ahead is read in pieces of at least this size.
@@ -35,6 +38,7 @@ pub type OpenCount = Arc<AtomicUsize>;
 pub struct OpenFile {
     file: File,
     writable: bool,
+    disk: Option<usize>,
     /// When it was last used, by a clock of the driver's choice.
     used_at: AtomicU64,
     count: OpenCount,
@@ -64,7 +68,18 @@ impl OpenFile {
             Err(error) => return Err(error),
         };
         count.fetch_add(1, Ordering::Relaxed);
-        Ok(Self { file, writable, used_at: AtomicU64::new(0), count: Arc::clone(count) })
+        let (used_at, count) = (AtomicU64::new(0), Arc::clone(count));
+        Ok(Self { file, writable, disk: None, used_at, count })
+    }
+
+    /// Records which disk it is on, by the caller's numbering.
+    pub fn set_disk(&mut self, disk: Option<usize>) {
+        self.disk = disk;
+    }
+
+    /// The disk that was recorded for it.
+    pub fn disk(&self) -> Option<usize> {
+        self.disk
     }
 
     /// From now on whoever reads says how much. What the kernel reads ahead by itself it does
@@ -115,7 +130,7 @@ impl OpenFile {
         position: u64,
         length: usize,
     ) -> io::Result<usize> {
-        match self.read_without_waiting(buffer, position, length) {
+        match self.read_with(libc::RWF_NOWAIT, buffer, position, length) {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                 Err(io::ErrorKind::WouldBlock.into())
             }
@@ -123,9 +138,20 @@ impl OpenFile {
         }
     }
 
-    /// The same, but `Unsupported` when the file system cannot say.
-    fn read_without_waiting(
+    /// The same, but it waits for the disk.
+    pub(crate) fn read(
         &self,
+        buffer: &mut BytesMut,
+        position: u64,
+        length: usize,
+    ) -> io::Result<usize> {
+        self.read_with(0, buffer, position, length)
+    }
+
+    /// Fails with `Unsupported` if the file system lacks one of the flags.
+    fn read_with(
+        &self,
+        flags: libc::c_int,
         buffer: &mut BytesMut,
         position: u64,
         length: usize,
@@ -136,9 +162,7 @@ impl OpenFile {
             libc::iovec { iov_base: room.as_mut_ptr().cast(), iov_len: room.len().min(length) };
         let read = retry(|| {
             // SAFETY: the kernel writes at most `iov_len` bytes into memory that is ours alone.
-            checked(unsafe {
-                libc::preadv2(self.file.as_raw_fd(), &vector, 1, offset, libc::RWF_NOWAIT)
-            })
+            checked(unsafe { libc::preadv2(self.file.as_raw_fd(), &vector, 1, offset, flags) })
         })?;
         // SAFETY: the kernel has just initialised so many bytes behind the length.
         unsafe { buffer.set_len(buffer.len() + read) };
@@ -209,14 +233,14 @@ impl OpenFile {
     /// Whether a range is in the page cache, so that `sendfile` will not wait for the disk.
     pub fn residency(&self, position: u64, length: u64) -> Residency {
         let end = position + length.max(1);
-        let pages = end.div_ceil(PAGE_BYTES) - position / PAGE_BYTES;
+        let pages = pages_spanned(position..end, *PAGE_BYTES);
         // An older kernel, or a filter of a container, may not tell.
         let cached = self.cached_pages(position, length).ok().map(|cached| cached >= pages);
         // A page is in the cache from the moment on at which it is going to be read.
         let mut byte = BytesMut::with_capacity(1);
         let mut is_read = |at| {
             byte.clear();
-            match self.read_without_waiting(&mut byte, at, 1) {
+            match self.read_with(libc::RWF_NOWAIT, &mut byte, at, 1) {
                 // Of a file system that does not say, the count is all that is known.
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => cached == Some(true),
                 result => result.is_ok(),
@@ -270,6 +294,10 @@ pub(crate) fn file_offset(position: u64) -> io::Result<i64> {
     i64::try_from(position).map_err(|_| io::Error::from_raw_os_error(libc::EFBIG))
 }
 
+fn pages_spanned(range: std::ops::Range<u64>, page_bytes: u64) -> u64 {
+    range.end.div_ceil(page_bytes) - range.start / page_bytes
+}
+
 fn is_read_only(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EACCES | libc::EROFS | libc::EPERM))
 }
@@ -296,6 +324,14 @@ mod tests {
         let end = 10 + expected.len() as u64;
         assert_eq!(file.read_cached(&mut buffer, end, 5).expect("the end"), 0);
         assert_eq!(file.length().expect("a length"), end);
+    }
+
+    #[test]
+    fn pages_are_counted_in_the_size_of_the_system() {
+        assert_eq!(pages_spanned(4_095..65_537, 4 << 10), 17);
+        assert_eq!(pages_spanned(4_095..65_537, 64 << 10), 2);
+        let getconf = std::process::Command::new("getconf").arg("PAGESIZE").output().expect("runs");
+        assert_eq!(String::from_utf8_lossy(&getconf.stdout).trim(), PAGE_BYTES.to_string());
     }
 
     #[test]
@@ -335,7 +371,7 @@ mod tests {
             let read = file.read_cached(&mut BytesMut::with_capacity(1), at, 1);
             read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
         };
-        let mut pages = (0..1 << 20).step_by(PAGE_BYTES as usize);
+        let mut pages = (0..1 << 20).step_by(*PAGE_BYTES as usize);
         assert!(pages.any(|at| file.residency(at, 1) == Residency::Cold && would_block(at)));
         std::fs::read(&path).expect("reads");
         assert_eq!(file.residency(5_000, 1 << 19), Residency::Resident);
@@ -354,8 +390,8 @@ mod tests {
         file.read_nothing_ahead();
         // An older kernel cannot tell; of the rest, single pages may have stayed.
         let Ok(before) = file.cached_pages(HALF, HALF) else { return };
-        let mut page = [0; PAGE_BYTES as usize];
-        for position in (0..HALF).step_by(PAGE_BYTES as usize) {
+        let mut page = vec![0; *PAGE_BYTES as usize];
+        for position in (0..HALF).step_by(*PAGE_BYTES as usize) {
             std::os::unix::fs::FileExt::read_exact_at(&file.file, &mut page, position)
                 .expect("reads");
         }

@@ -1,4 +1,4 @@
-//! The kernel made safe: io_uring, and the few system calls that are cheaper inline.
+//! The kernel made safe: io_uring or epoll, and the few system calls that are cheaper inline.
 //!
 //! A [`Ring`] belongs to one thread. Every operation owns what the kernel touches on its behalf
 //! (buffer, file, socket) until its completion arrives, a cancelled one too. What is measured to be
@@ -30,6 +30,6 @@ pub use error::io_error;
 pub use file::{OpenCount, OpenFile, Residency};
 pub use operation::{Completion, Operation, OperationId};
 pub use probe::{Missing, Probe, probe, raise_open_files_limit};
-pub use ring::{Ring, RingHandle, Wait};
+pub use ring::{Backend, DiskQueue, Ring, RingHandle, Wait};
 pub use signal::{Signals, Waited};
-pub use socket::{Listener, Socket};
+pub use socket::{Listener, Socket, SocketBuffers};

@@ -15,6 +15,11 @@ use crate::bell::Bell;
 use crate::file::OpenFile;
 use crate::socket::{Listener, Socket};
 
+/// A write-back starts the range's writes and waits for them.
+pub(crate) const WRITE_BACK_FLAGS: u32 = libc::SYNC_FILE_RANGE_WAIT_BEFORE
+    | libc::SYNC_FILE_RANGE_WRITE
+    | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+
 /// One thing that the kernel does while the thread goes on. It owns what it works on until its
 /// completion arrives, after a cancellation too.
 #[derive(Debug)]
@@ -153,12 +158,9 @@ impl Operation {
                 opcode::Fsync::new(fd(&**file)).flags(types::FsyncFlags::DATASYNC).build()
             }
             Self::WriteBack { file, position, length } => {
-                let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
-                    | libc::SYNC_FILE_RANGE_WRITE
-                    | libc::SYNC_FILE_RANGE_WAIT_AFTER;
                 opcode::SyncFileRange::new(fd(&**file), *length)
                     .offset(*position)
-                    .flags(flags)
+                    .flags(WRITE_BACK_FLAGS)
                     .build()
             }
             Self::Allocate { file, position, length } => {

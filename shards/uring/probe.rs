@@ -2,11 +2,13 @@
 
 use std::fmt;
 use std::io;
+use std::thread;
+use std::time::Duration;
 
 use io_uring::{Probe as Supported, opcode};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::ring::build;
+use crate::ring::{Backend, Ring, Wait, build};
 
 /// Below this many open files a node with a few hundred connections and partitions gets stuck.
 const OPEN_FILES_ADVISED: u64 = 8_192;
@@ -18,6 +20,10 @@ const CONTAINER_HINT: &str = "allow io_uring_setup, io_uring_enter and io_uring_
 /// What was found.
 #[derive(Clone, Debug)]
 pub struct Probe {
+    /// The backend that a node would use.
+    pub backend: Backend,
+    /// Why io_uring is unavailable, if that is the reason for using epoll.
+    pub fallback_cause: Option<Missing>,
     /// The kernel's version, as it names itself.
     pub kernel: String,
     /// How many files the process may have open.
@@ -36,18 +42,57 @@ impl fmt::Display for Missing {
     }
 }
 
-/// Asks the kernel for everything that is needed, and tries it where asking is not enough.
+/// Tries the wanted backend; without one, io_uring and then epoll. It changes nothing.
 ///
 /// # Errors
-/// Something is missing without which nothing works.
-pub fn probe() -> Result<Probe, Missing> {
+/// The wanted backend is unavailable, or none is.
+pub fn probe(wanted: Option<Backend>) -> Result<Probe, Missing> {
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease")
         .map_or_else(|_| "unknown".to_owned(), |text| text.trim().to_owned());
-    let ring = build(8, 16).map_err(|error| Missing(vec![refusal(&error, &kernel)]))?;
+    let open_files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let mut advice = Vec::new();
+    if open_files_max < OPEN_FILES_ADVISED {
+        advice.push(format!(
+            "The process may open only {open_files_max} files, sockets included; raise the limit \
+             with `ulimit -n 100000` or LimitNOFILE=100000 in the systemd unit."
+        ));
+    }
+    let (backend, fallback_cause) = match wanted {
+        Some(Backend::Epoll) => (Backend::Epoll, None),
+        Some(Backend::IoUring) | None => match on_own_thread(|| probe_io_uring(&kernel)) {
+            Ok(more) => {
+                advice.extend(more);
+                (Backend::IoUring, None)
+            }
+            Err(missing) if wanted.is_some() => return Err(missing),
+            Err(missing) => (Backend::Epoll, Some(missing)),
+        },
+    };
+    if backend == Backend::Epoll
+        && let Err(error) = try_ring(backend)
+    {
+        let mut causes = fallback_cause.map_or_else(Vec::new, |missing| missing.0);
+        causes.push(format!("epoll cannot be set up: {error}."));
+        return Err(Missing(causes));
+    }
+    Ok(Probe { backend, fallback_cause, kernel, open_files_max, advice })
+}
+
+/// Some time after a ring is closed, the kernel interrupts the thread that made it. A call with a
+/// timeout would then fail with `EINTR` in the caller.
+fn on_own_thread<R: Send>(run: impl Fn() -> R + Sync) -> R {
+    thread::scope(|scope| match thread::Builder::new().spawn_scoped(scope, &run) {
+        Ok(thread) => thread.join().expect("probing does not panic"),
+        Err(_) => run(),
+    })
+}
+
+/// Returns advice, if there is any.
+fn probe_io_uring(kernel: &str) -> Result<Option<String>, Missing> {
+    let refused = |error: io::Error| Missing(vec![refusal(&error, kernel)]);
+    let ring = build(8, 16).map_err(refused)?;
     let mut supported = Supported::new();
-    ring.submitter()
-        .register_probe(&mut supported)
-        .map_err(|error| Missing(vec![refusal(&error, &kernel)]))?;
+    ring.submitter().register_probe(&mut supported).map_err(refused)?;
     let missing: Vec<String> = needed_opcodes()
         .into_iter()
         .filter(|(code, _)| !supported.is_supported(*code))
@@ -60,21 +105,18 @@ pub fn probe() -> Result<Probe, Missing> {
     if !missing.is_empty() {
         return Err(Missing(missing));
     }
-    let open_files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let mut advice = Vec::new();
-    if open_files_max < OPEN_FILES_ADVISED {
-        advice.push(format!(
-            "The process may open only {open_files_max} files, sockets included; raise the limit \
-             with `ulimit -n 100000` or LimitNOFILE=100000 in the systemd unit."
-        ));
-    }
-    if !ring.params().is_feature_no_iowait() {
-        advice.push(format!(
+    try_ring(Backend::IoUring).map_err(refused)?;
+    Ok((!ring.params().is_feature_no_iowait()).then(|| {
+        format!(
             "Kernel {kernel} reports idle cores as iowait; \
              Linux 6.15 or later does not. Only CPU statistics are affected."
-        ));
-    }
-    Ok(Probe { kernel, open_files_max, advice })
+        )
+    }))
+}
+
+/// A memory limit may refuse a ring of full size, and a seccomp filter may refuse only entering it.
+fn try_ring(backend: Backend) -> io::Result<()> {
+    Ring::<()>::with_backend(backend)?.enter(Wait::AtMost(Duration::ZERO))
 }
 
 /// Raises the number of files that the process may open as far as it may itself (the hard limit),

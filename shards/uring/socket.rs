@@ -16,7 +16,7 @@ use crate::file::{OpenFile, file_offset};
 /// How many pieces of memory one send takes: more make a call longer but not cheaper.
 const SEND_PIECES_MAX: usize = 64;
 
-/// A connected (or connecting) TCP socket, non-blocking, without Nagle's delay.
+/// A connected (or connecting) TCP socket, non-blocking, without Nagle's delay and with keepalive.
 #[derive(Debug)]
 pub struct Socket(TcpStream);
 
@@ -127,6 +127,15 @@ impl AsFd for Socket {
     }
 }
 
+/// Sizes of a socket's kernel buffers. Without a size, the kernel tunes the buffer as it is used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SocketBuffers {
+    /// `SO_SNDBUF`. The kernel caps it at `net.core.wmem_max`.
+    pub send_bytes: Option<usize>,
+    /// `SO_RCVBUF`. The kernel caps it at `net.core.rmem_max`.
+    pub receive_bytes: Option<usize>,
+}
+
 /// A listening TCP socket, non-blocking.
 #[derive(Debug)]
 pub struct Listener(TcpListener);
@@ -134,13 +143,21 @@ pub struct Listener(TcpListener);
 impl Listener {
     /// Listens at `address`, port 0 taking a free one. `SO_REUSEADDR` lets a restarted node take
     /// its port while connections of the last one linger, as Java does; a port that another process
-    /// listens on is refused, since `SO_REUSEPORT` is not set.
+    /// listens on is refused, since `SO_REUSEPORT` is not set. Accepted sockets inherit
+    /// `buffers` and keepalive, without a system call each.
     ///
     /// # Errors
     /// The address is taken, not one of this host's, or not permitted.
-    pub fn open(address: SocketAddr, backlog: i32) -> io::Result<Self> {
+    pub fn open(address: SocketAddr, backlog: i32, buffers: SocketBuffers) -> io::Result<Self> {
         let socket = new_socket(address)?;
         sockopt::set_socket_reuseaddr(&socket, true)?;
+        if let Some(bytes) = buffers.send_bytes {
+            sockopt::set_socket_send_buffer_size(&socket, bytes)?;
+        }
+        // It determines the window scale, so it must be set before any handshake.
+        if let Some(bytes) = buffers.receive_bytes {
+            sockopt::set_socket_recv_buffer_size(&socket, bytes)?;
+        }
         if address.is_ipv6() {
             // The wildcard takes IPv4 too, as a Java server socket does.
             sockopt::set_ipv6_v6only(&socket, false)?;
@@ -157,6 +174,19 @@ impl Listener {
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
     }
+
+    /// The sizes that the kernel granted, without the equal amount that it adds for bookkeeping.
+    pub fn buffers(&self) -> SocketBuffers {
+        SocketBuffers {
+            send_bytes: sockopt::socket_send_buffer_size(self).ok().map(|bytes| bytes / 2),
+            receive_bytes: sockopt::socket_recv_buffer_size(self).ok().map(|bytes| bytes / 2),
+        }
+    }
+
+    /// Takes a waiting connection, or fails with `WouldBlock`.
+    pub(crate) fn accept(&self) -> io::Result<OwnedFd> {
+        retry(|| net::accept_with(self, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC))
+    }
 }
 
 impl AsFd for Listener {
@@ -168,5 +198,27 @@ impl AsFd for Listener {
 fn new_socket(address: SocketAddr) -> io::Result<OwnedFd> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
-    Ok(net::socket_with(family, SocketType::STREAM, flags, None)?)
+    let socket = net::socket_with(family, SocketType::STREAM, flags, None)?;
+    sockopt::set_socket_keepalive(&socket, true)?;
+    Ok(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::event::{PollFd, PollFlags, poll};
+
+    use super::*;
+
+    #[test]
+    fn both_ends_have_keepalive_and_the_accepted_one_has_the_listeners_buffers() {
+        let buffers = SocketBuffers { send_bytes: Some(30_000), receive_bytes: Some(50_000) };
+        let listener = Listener::open("127.0.0.1:0".parse().unwrap(), 1, buffers).unwrap();
+        assert_eq!(listener.buffers(), buffers);
+        let outbound = Socket::connect(listener.address().unwrap()).unwrap();
+        retry(|| poll(&mut [PollFd::new(&listener, PollFlags::IN)], None)).unwrap();
+        let inbound = Socket::accepted(listener.accept().unwrap()).unwrap();
+        assert_eq!(sockopt::socket_send_buffer_size(&inbound), Ok(60_000));
+        assert_eq!(sockopt::socket_recv_buffer_size(&inbound), Ok(100_000));
+        assert_eq!([&inbound, &outbound].map(sockopt::socket_keepalive), [Ok(true); 2]);
+    }
 }

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use api::{Effect, Effects, Event, Instant, ShardId};
-use runtime::{MachineFactory, Node, NodeSpec, RunError, Settings, ThreadSpec, cores};
+use runtime::{Backend, MachineFactory, Node, NodeSpec, RunError, Settings, ThreadSpec, cores};
 use world::{PATIENCE, listener, machine, next, start, stop, told};
 
 /// Both machines on one thread, and each on its own.
@@ -302,7 +302,22 @@ fn threads_are_pinned() {
     });
     let name = "pinned".to_owned();
     let threads = vec![ThreadSpec { name, core: Some(core), machines: vec![(ShardId(0), script)] }];
-    let node = Node::start(NodeSpec { threads, settings: Settings::default() }).expect("starts");
+    let settings = Settings { backend: Some(world::backend()), ..Settings::default() };
+    let node = Node::start(NodeSpec { threads, settings }).expect("starts");
     assert_eq!(next(&pinned), format!("Cpus_allowed_list:\t{core}"));
+    stop(node);
+}
+
+#[test]
+fn a_node_runs_on_the_backend_that_it_is_given() {
+    let (tell, started) = told();
+    let script = machine(move |_, _, _: &mut Effects<u64>| tell.send(()).expect("the test waits"));
+    let node = start(vec![vec![script]], Settings::default());
+    next(&started);
+    let entries = std::fs::read_dir("/proc/self/fd").expect("a listing").flatten();
+    let open: Vec<_> = entries.flat_map(|entry| std::fs::read_link(entry.path())).collect();
+    let has = |name| open.iter().any(|path| path.ends_with(name));
+    let is_epoll = world::backend() == Backend::Epoll;
+    assert_eq!(["anon_inode:[eventpoll]", "anon_inode:[io_uring]"].map(has), [is_epoll, !is_epoll]);
     stop(node);
 }

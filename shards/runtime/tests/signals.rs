@@ -9,18 +9,20 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, ExitCode, Stdio};
 
 use api::{Effect, Effects, Event, ShardId};
-use runtime::{NodeSpec, RunError, ThreadSpec, run};
+use runtime::{Backend, NodeSpec, RunError, Settings, ThreadSpec, run};
 use world::machine;
 
 fn main() -> ExitCode {
     if let Some(role) = std::env::args().nth(1).filter(|argument| argument.starts_with("node-")) {
         return node(&role);
     }
-    for signal in ["TERM", "INT", "HUP"] {
-        signal_ends_a_node_in_order(signal);
+    for backend in Backend::ALL {
+        for signal in ["TERM", "INT", "HUP"] {
+            signal_ends_a_node_in_order(backend, signal);
+        }
+        a_limit_of_the_file_size_ends_no_node(backend);
+        a_failure_is_an_error_of_run(backend);
     }
-    a_limit_of_the_file_size_ends_no_node();
-    a_failure_is_an_error_of_run();
     println!("signals: ok");
     ExitCode::SUCCESS
 }
@@ -37,7 +39,8 @@ fn node(role: &str) -> ExitCode {
     });
     let name = "data-0".to_owned();
     let threads = vec![ThreadSpec { name, core: None, machines: vec![(ShardId(0), script)] }];
-    match run(NodeSpec { threads, settings: world::secure::settings() }) {
+    let settings = Settings { backend: Some(world::backend()), ..world::secure::settings() };
+    match run(NodeSpec { threads, settings }) {
         Ok(()) => ExitCode::SUCCESS,
         Err(RunError::Failed { sentence }) => {
             println!("{sentence}");
@@ -47,15 +50,16 @@ fn node(role: &str) -> ExitCode {
     }
 }
 
-fn child(role: &str) -> (std::process::Child, impl Iterator<Item = String>) {
+fn child(backend: Backend, role: &str) -> (std::process::Child, impl Iterator<Item = String>) {
     let mut command = Command::new(std::env::current_exe().expect("a path"));
+    command.env(world::BACKEND_VARIABLE, backend.name());
     let mut child = command.arg(role).stdout(Stdio::piped()).spawn().expect("starts");
     let stdout = child.stdout.take().expect("piped");
     (child, BufReader::new(stdout).lines().map_while(Result::ok))
 }
 
-fn signal_ends_a_node_in_order(signal: &str) {
-    let (mut child, mut lines) = child("node-runs");
+fn signal_ends_a_node_in_order(backend: Backend, signal: &str) {
+    let (mut child, mut lines) = child(backend, "node-runs");
     assert_eq!(lines.next().as_deref(), Some("started"));
     let pid = child.id().to_string();
     assert!(Command::new("kill").args(["-s", signal, &pid]).status().expect("runs").success());
@@ -63,8 +67,8 @@ fn signal_ends_a_node_in_order(signal: &str) {
     assert!(child.wait().expect("ends").success(), "SIG{signal} ended the process");
 }
 
-fn a_limit_of_the_file_size_ends_no_node() {
-    let (mut child, mut lines) = child("node-runs");
+fn a_limit_of_the_file_size_ends_no_node(backend: Backend) {
+    let (mut child, mut lines) = child(backend, "node-runs");
     assert_eq!(lines.next().as_deref(), Some("started"));
     let pid = child.id().to_string();
     for signal in ["XFSZ", "TERM"] {
@@ -74,8 +78,8 @@ fn a_limit_of_the_file_size_ends_no_node() {
     assert!(child.wait().expect("ends").success(), "SIGXFSZ ended the process");
 }
 
-fn a_failure_is_an_error_of_run() {
-    let (mut child, mut lines) = child("node-fails");
+fn a_failure_is_an_error_of_run(backend: Backend) {
+    let (mut child, mut lines) = child(backend, "node-fails");
     assert_eq!(lines.next().as_deref(), Some("It must not go on."));
     assert_eq!(child.wait().expect("ends").code(), Some(1));
 }

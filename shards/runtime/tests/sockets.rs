@@ -13,7 +13,7 @@ use std::time::Duration;
 use api::{CloseReason, Effects, Event, IoErrorKind, Part, SocketEffect, SocketId, Token};
 use base::HostPort;
 use bytes::Bytes;
-use runtime::{Node, Settings};
+use runtime::{Node, Settings, SocketBuffers};
 use world::{LISTENER, PATIENCE, listener, machine, next, start, stop, told};
 
 /// A node of one machine that listens, tells the test what happens to its sockets, and does what
@@ -213,6 +213,27 @@ fn a_client_that_never_reads_stalls_nobody_and_what_was_sent_is_told() {
     }
     // The first of them was taken from the list above.
     assert!(sent_bytes > 60 << 20 && sent_bytes < 64 << 20, "{sent_bytes} bytes told");
+    stop(node);
+}
+
+#[test]
+fn a_small_send_buffer_takes_little_at_a_time_and_loses_nothing() {
+    const BYTES: usize = 4 << 20;
+    let socket_buffers = SocketBuffers { send_bytes: Some(64 << 10), receive_bytes: None };
+    let settings = Settings { socket_buffers, ..Settings::default() };
+    let (node, address, events) = node(settings, |event, effects| {
+        if let Event::Opened { socket, .. } = event {
+            send(effects, *socket, vec![3; BYTES]);
+        }
+    });
+    let mut stream = connect(address);
+    opened(&events);
+    match next(&events) {
+        // An autotuned buffer takes megabytes on loopback.
+        Event::Sent { bytes, .. } => assert!(bytes < 1 << 20, "{bytes} bytes in one send"),
+        other => panic!("unexpected {other:?}"),
+    }
+    stream.read_exact(&mut vec![0; BYTES]).expect("reads");
     stop(node);
 }
 

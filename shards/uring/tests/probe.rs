@@ -2,13 +2,16 @@
 
 use std::process::Command;
 
-use uring::{probe, raise_open_files_limit};
+use uring::{Backend, probe, raise_open_files_limit};
 
 #[test]
 fn here_everything_is_there() {
-    let found = probe().expect("this machine runs the tests");
+    let found = probe(None).expect("this machine runs the tests");
     assert!(found.kernel.starts_with(|first: char| first.is_ascii_digit()), "{found:?}");
     assert!(found.open_files_max > 0);
+    assert_eq!((found.backend, found.fallback_cause), (Backend::IoUring, None));
+    let found = probe(Some(Backend::Epoll)).expect("every Linux has it");
+    assert_eq!((found.backend, found.fallback_cause), (Backend::Epoll, None));
 }
 
 /// Runs an ignored test of this program in a process of its own.
@@ -32,17 +35,30 @@ fn a_sandbox_that_refuses_is_named_with_what_allows_it() {
 #[test]
 #[ignore = "run as a process by the test above"]
 fn refused_with_eperm() {
-    refuse_io_uring(libc::EPERM);
-    let sentence = probe().expect_err("refused").to_string();
+    refuse(libc::SYS_io_uring_setup, libc::EPERM);
+    let sentence = probe(Some(Backend::IoUring)).expect_err("refused").to_string();
     assert!(sentence.contains("not permitted") && sentence.contains("seccomp"), "{sentence}");
 }
 
 #[test]
 #[ignore = "run as a process by the test above"]
 fn refused_with_enosys() {
-    refuse_io_uring(libc::ENOSYS);
-    let sentence = probe().expect_err("refused").to_string();
+    refuse(libc::SYS_io_uring_setup, libc::ENOSYS);
+    let sentence = probe(Some(Backend::IoUring)).expect_err("refused").to_string();
     assert!(sentence.contains("CONFIG_IO_URING") && sentence.contains("seccomp"), "{sentence}");
+}
+
+#[test]
+fn refusing_any_call_of_io_uring_leads_to_epoll() {
+    for call in [libc::SYS_io_uring_setup, libc::SYS_io_uring_register, libc::SYS_io_uring_enter] {
+        let refused = std::thread::spawn(move || {
+            refuse(call, libc::EPERM);
+            probe(None).expect("falls back")
+        });
+        let found = refused.join().expect("no panic");
+        assert_eq!(found.backend, Backend::Epoll, "{call}");
+        assert!(found.fallback_cause.expect("a cause").to_string().contains("not permitted"));
+    }
 }
 
 #[test]
@@ -55,16 +71,16 @@ fn few_open_files_are_raised_or_advised_about() {
 #[test]
 #[ignore = "run as a process by the test above"]
 fn the_soft_limit_is_raised() {
-    assert_eq!(probe().expect("works").open_files_max, 200);
+    assert_eq!(probe(None).expect("works").open_files_max, 200);
     raise_open_files_limit().expect("raises");
-    assert!(probe().expect("works").open_files_max > 200);
+    assert!(probe(None).expect("works").open_files_max > 200);
 }
 
 #[test]
 #[ignore = "run as a process by the test above"]
 fn the_hard_limit_is_advised_about() {
     raise_open_files_limit().expect("is as high as it may be");
-    let advice = probe().expect("works").advice;
+    let advice = probe(None).expect("works").advice;
     assert!(advice[0].contains("200 files") && advice[0].contains("LimitNOFILE"), "{advice:?}");
 }
 
@@ -75,19 +91,18 @@ fn no_descriptor_is_left() {
     while let Ok(file) = std::fs::File::open("/dev/null") {
         held.push(file);
     }
-    let sentence = probe().expect_err("no descriptor").to_string();
+    let sentence = probe(None).expect_err("no descriptor").to_string();
     assert!(sentence.contains("ulimit -n"), "{sentence}");
 }
 
-/// Makes `io_uring_setup` answer `errno` to this thread from now on, as a container's filter does.
-fn refuse_io_uring(errno: i32) {
+/// Makes a system call answer `errno` to this thread from now on, as a container's filter does.
+fn refuse(call: libc::c_long, errno: i32) {
     let statement = |code: u32, k: u32| libc::sock_filter { code: code as u16, jt: 0, jf: 0, k };
-    let number = libc::SYS_io_uring_setup as u32;
     let is_number = libc::sock_filter {
         code: (libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K) as u16,
         jt: 0,
         jf: 1,
-        k: number,
+        k: call as u32,
     };
     let mut program = [
         // The number of the system call is the first word of what the filter sees.

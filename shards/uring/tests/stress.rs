@@ -11,11 +11,30 @@ use std::time::{Duration, Instant};
 use base::Random;
 use bytes::{Bytes, BytesMut};
 use uring::{
-    Bell, Completion, Listener, OpenCount, OpenFile, Operation, OperationId, Ring, Socket, Wait,
+    Backend, Bell, Completion, Listener, OpenCount, OpenFile, Operation, OperationId, Ring, Socket,
+    SocketBuffers, Wait,
 };
 
 /// How long nothing at all may happen.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+macro_rules! on_both_backends {
+    ($($test:ident,)+) => {
+        mod on_io_uring {
+            $(#[test] fn $test() { super::$test(uring::Backend::IoUring) })+
+        }
+        mod on_epoll {
+            $(#[test] fn $test() { super::$test(uring::Backend::Epoll) })+
+        }
+    };
+}
+
+on_both_backends! {
+    reads_of_every_length_return_their_buffers_with_the_right_bytes,
+    a_ring_that_ends_waits_for_what_its_buffers_are_read_into,
+    a_ring_is_woken_by_another_and_by_a_bell,
+    an_echo_survives_small_windows_short_sends_and_resets,
+}
 
 /// Waits for completions and gives them to `take` until it says that it has seen enough.
 fn drive<U: Copy>(ring: &mut Ring<U>, mut take: impl FnMut(&mut Ring<U>, Completion<U>) -> bool) {
@@ -48,13 +67,12 @@ fn byte_at(position: usize) -> u8 {
     ((position * 13) ^ (position >> 8)) as u8
 }
 
-#[test]
-fn reads_of_every_length_return_their_buffers_with_the_right_bytes() {
+fn reads_of_every_length_return_their_buffers_with_the_right_bytes(backend: Backend) {
     const LENGTH: usize = 1 << 20;
     const READS: usize = 2_000;
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let file = file_on_disk(&folder, LENGTH);
-    let mut ring: Ring<(usize, usize)> = Ring::new().expect("a ring");
+    let mut ring: Ring<(usize, usize)> = Ring::with_backend(backend).expect("a ring");
     let mut random = Random::new(11);
     for _ in 0..READS {
         // Some reach past the end of the file, and are short.
@@ -82,6 +100,7 @@ fn reads_of_every_length_return_their_buffers_with_the_right_bytes() {
     });
 }
 
+/// Only io_uring can cancel a file operation.
 #[test]
 fn reads_cancelled_at_random_keep_their_buffers_until_they_are_over() {
     const READS: usize = 1_000;
@@ -138,13 +157,12 @@ fn reads_cancelled_at_random_keep_their_buffers_until_they_are_over() {
     assert!((READS / 10..READS * 9 / 10).contains(&cancelled), "{cancelled} were cancelled");
 }
 
-#[test]
-fn a_ring_that_ends_waits_for_what_its_buffers_are_read_into() {
+fn a_ring_that_ends_waits_for_what_its_buffers_are_read_into(backend: Backend) {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let file = file_on_disk(&folder, 4 << 20);
     let bell = Arc::new(Bell::new().expect("a bell"));
     for round in 0..20 {
-        let mut ring: Ring<u32> = Ring::new().expect("a ring");
+        let mut ring: Ring<u32> = Ring::with_backend(backend).expect("a ring");
         ring.start(Operation::WatchBell(Arc::clone(&bell)), 0);
         for n in 0..400_u64 {
             let buffer = BytesMut::with_capacity(64 << 10);
@@ -159,15 +177,14 @@ fn a_ring_that_ends_waits_for_what_its_buffers_are_read_into() {
     assert_eq!((Arc::strong_count(&file), Arc::strong_count(&bell)), (1, 1));
 }
 
-#[test]
-fn a_ring_is_woken_by_another_and_by_a_bell() {
+fn a_ring_is_woken_by_another_and_by_a_bell(backend: Backend) {
     let bell = Arc::new(Bell::new().expect("a bell"));
     let (tell, handles) = std::sync::mpsc::channel();
     let (woken, seen) = std::sync::mpsc::channel();
     thread::scope(|scope| {
         let watched = Arc::clone(&bell);
         scope.spawn(move || {
-            let mut ring: Ring<()> = Ring::new().expect("a ring");
+            let mut ring: Ring<()> = Ring::with_backend(backend).expect("a ring");
             ring.start(Operation::WatchBell(watched), ());
             tell.send(ring.handle()).expect("the test listens");
             let mut list = Vec::new();
@@ -179,7 +196,7 @@ fn a_ring_is_woken_by_another_and_by_a_bell() {
             }
         });
         let handle = handles.recv_timeout(PATIENCE).expect("a handle");
-        let mut ring: Ring<()> = Ring::new().expect("a ring");
+        let mut ring: Ring<()> = Ring::with_backend(backend).expect("a ring");
         for round in 0..200 {
             if round % 2 == 0 {
                 ring.wake(&handle);
@@ -248,8 +265,8 @@ impl Peer {
 }
 
 /// Echoes to `count` connections until all have ended; returns how many failed.
-fn serve(listener: Listener, count: usize) -> usize {
-    let mut ring: Ring<Purpose> = Ring::new().expect("a ring");
+fn serve(backend: Backend, listener: Listener, count: usize) -> usize {
+    let mut ring: Ring<Purpose> = Ring::with_backend(backend).expect("a ring");
     ring.start(Operation::Accept(Arc::new(listener)), Purpose::Accept);
     let mut peers: Vec<Option<Peer>> = Vec::new();
     let (mut ended, mut failed) = (0, 0);
@@ -288,13 +305,13 @@ fn serve(listener: Listener, count: usize) -> usize {
     failed
 }
 
-#[test]
-fn an_echo_survives_small_windows_short_sends_and_resets() {
+fn an_echo_survives_small_windows_short_sends_and_resets(backend: Backend) {
     const CLIENTS: usize = 24;
-    let listener = Listener::open("127.0.0.1:0".parse().expect("an address"), 100).expect("opens");
+    let any_port = "127.0.0.1:0".parse().expect("an address");
+    let listener = Listener::open(any_port, 100, SocketBuffers::default()).expect("opens");
     let address = listener.address().expect("an address");
     thread::scope(|scope| {
-        let server = scope.spawn(move || serve(listener, CLIENTS));
+        let server = scope.spawn(move || serve(backend, listener, CLIENTS));
         for seed in 0..CLIENTS {
             scope.spawn(move || client(address, seed));
         }

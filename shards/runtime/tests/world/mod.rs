@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use api::{Effect, Effects, Event, Machine, Now, ShardId, SocketEffect, Token};
-use runtime::{MachineFactory, Node, NodeSpec, Settings, ThreadSpec};
+use runtime::{Backend, MachineFactory, Node, NodeSpec, Settings, ThreadSpec};
 
 /// Longer than anything here takes: a test that waits so long has failed.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -19,6 +19,31 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 pub fn peek(stream: &std::net::TcpStream, count: usize) -> usize {
     let peek = || rustix::net::recv(stream, &mut vec![0; count][..], rustix::net::RecvFlags::PEEK);
     rustix::io::retry_on_intr(peek).expect("peeks").0
+}
+
+/// Names the backend of a test process, and of those that it starts.
+pub const BACKEND_VARIABLE: &str = "CORELANE_TEST_BACKEND";
+
+/// The backend of this process's nodes. It is never left to the fallback.
+pub fn backend() -> Backend {
+    let name = std::env::var(BACKEND_VARIABLE);
+    name.map_or(Backend::IoUring, |name| Backend::from_name(&name).expect("a backend's name"))
+}
+
+/// Every test file includes this module, so all their tests run again in a second process.
+#[test]
+fn all_tests_pass_on_the_other_backend() {
+    for other in Backend::ALL.into_iter().filter(|other| *other != backend()) {
+        let output = std::process::Command::new(std::env::current_exe().expect("a path"))
+            .args(["--skip", "on_the_other_backend", "--test-threads=1"])
+            .env(BACKEND_VARIABLE, other.name())
+            .output()
+            .expect("the tests start");
+        let [stdout, stderr] =
+            [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+        let has_passed = output.status.success() && !stdout.contains("ok. 0 passed");
+        assert!(has_passed, "on {other}:\n{stdout}\n{stderr}");
+    }
 }
 
 /// What a scripted machine does with an event.
@@ -59,6 +84,7 @@ pub fn start(threads: Vec<Vec<MachineFactory<u64>>>, settings: Settings) -> Node
                 .collect(),
         })
         .collect();
+    let settings = Settings { backend: Some(backend()), ..settings };
     Node::start(NodeSpec { threads, settings }).expect("starts")
 }
 

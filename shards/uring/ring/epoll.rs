@@ -1,0 +1,240 @@
+//! The epoll backend: turns readiness and the results of a thread pool into completions.
+
+mod blocking;
+mod poller;
+mod pool;
+
+use std::collections::VecDeque;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use base::{Map, Slab, Token};
+use rustix::event::epoll::EventFlags;
+
+use self::blocking::Outcome;
+use self::poller::Poller;
+use self::pool::DiskPool;
+use super::{DiskQueue, OPERATIONS_MAX, Wait};
+use crate::bell::Bell;
+use crate::operation::{Completion, Operation, OperationId};
+
+/// Connections accepted per listener and poll. The next poll reports the listener again.
+const ACCEPTS_MAX: usize = 128;
+/// The kernel reports these whether or not they were asked for.
+const FAILED: EventFlags = EventFlags::ERR.union(EventFlags::HUP);
+const INPUT: EventFlags = EventFlags::IN.union(EventFlags::RDHUP);
+
+pub(super) struct Epoll<U> {
+    poller: Poller,
+    in_flight: Slab<Pending<U>>,
+    registrations: Map<RawFd, Registration>,
+    completions: VecDeque<Completion<U>>,
+    pool: DiskPool,
+    outcome_sender: Sender<(Token, Outcome)>,
+    outcomes: Receiver<(Token, Outcome)>,
+    /// Rung by other rings and by the pool.
+    doorbell: Arc<Bell>,
+    /// The kernel was polled since completions were last taken.
+    is_polled: bool,
+    /// The doorbell rang since completions were last taken.
+    is_woken: bool,
+}
+
+struct Pending<U> {
+    user: U,
+    /// Keeps a registered descriptor open. A file operation is with the pool instead.
+    operation: Option<Operation>,
+}
+
+/// The operations that wait for one descriptor. It is registered while there are any.
+#[derive(Clone, Copy)]
+struct Registration {
+    /// Flags are only added. TCP signals room to send only after a send found none, so leaving
+    /// `OUT` set causes no wake-ups and saves a system call.
+    flags: EventFlags,
+    input: Option<Token>,
+    output: Option<Token>,
+}
+
+impl<U: Copy> Epoll<U> {
+    pub(super) fn new() -> io::Result<Self> {
+        let (poller, doorbell) = (Poller::new()?, Arc::new(Bell::new()?));
+        // Every write to an eventfd is an edge, so a bell is never read.
+        poller.add(doorbell.as_fd(), EventFlags::IN | EventFlags::ET)?;
+        let (outcome_sender, outcomes) = channel();
+        Ok(Self {
+            poller,
+            in_flight: Slab::new(OPERATIONS_MAX),
+            registrations: Map::default(),
+            completions: VecDeque::new(),
+            pool: DiskPool::default(),
+            outcome_sender,
+            outcomes,
+            doorbell,
+            is_polled: false,
+            is_woken: false,
+        })
+    }
+
+    pub(super) fn handle(&self) -> Arc<Bell> {
+        Arc::clone(&self.doorbell)
+    }
+
+    pub(super) fn start(&mut self, queue: DiskQueue, operation: Operation, user: U) -> OperationId {
+        let Ok(token) = self.in_flight.insert(Pending { user, operation: None }) else {
+            panic!("{OPERATIONS_MAX} operations are in flight on one ring");
+        };
+        match interest(&operation).map(|(fd, flags)| self.register(token, fd, flags)) {
+            Some(Ok(())) => self.pending(token).operation = Some(operation),
+            Some(Err(error)) => self.finish(token, Err(error).into()),
+            None => {
+                let (sender, doorbell) = (self.outcome_sender.clone(), self.handle());
+                let job = move || {
+                    // The ring may have ended meanwhile.
+                    let _ = sender.send((token, blocking::perform(operation)));
+                    doorbell.ring();
+                };
+                self.pool.submit(queue, Box::new(job));
+            }
+        }
+        OperationId(token)
+    }
+
+    pub(super) fn cancel(&mut self, OperationId(token): OperationId) {
+        if self.in_flight.get(token).is_some_and(|pending| pending.operation.is_some()) {
+            self.finish(token, Err(io::Error::from_raw_os_error(libc::ECANCELED)).into());
+        }
+    }
+
+    pub(super) fn in_flight(&self) -> usize {
+        self.in_flight.len() + self.completions.iter().filter(|it| !it.more).count()
+    }
+
+    pub(super) fn has_news(&mut self) -> bool {
+        // The next `enter` reports the error.
+        self.has_collected() || self.poll(Wait::No).is_err() || self.has_collected()
+    }
+
+    pub(super) fn enter(&mut self, wait: Wait) -> io::Result<()> {
+        let wait = if self.has_collected() { Wait::No } else { wait };
+        if wait == Wait::No && self.is_polled { Ok(()) } else { self.poll(wait) }
+    }
+
+    pub(super) fn take_completions(&mut self, list: &mut Vec<Completion<U>>, count_max: usize) {
+        (self.is_polled, self.is_woken) = (false, false);
+        let count = self.completions.len().min(count_max);
+        list.extend(self.completions.drain(..count));
+    }
+
+    fn has_collected(&self) -> bool {
+        self.is_woken || !self.completions.is_empty()
+    }
+
+    /// Events are resolved at once, before a descriptor can be closed and its number reused.
+    fn poll(&mut self, wait: Wait) -> io::Result<()> {
+        self.is_polled = false;
+        for index in 0..self.poller.wait(wait)? {
+            let (fd, flags) = self.poller.event(index);
+            if fd == self.doorbell.as_fd().as_raw_fd() {
+                self.is_woken = true;
+                while let Ok((token, outcome)) = self.outcomes.try_recv() {
+                    self.finish(token, outcome);
+                }
+            } else if let Some(&Registration { input, output, .. }) = self.registrations.get(&fd) {
+                if let Some(token) = input.filter(|_| flags.intersects(INPUT | FAILED)) {
+                    self.on_input(token, flags);
+                }
+                if let Some(token) = output.filter(|_| flags.intersects(EventFlags::OUT | FAILED)) {
+                    self.finish(token, Ok(flags.bits()).into());
+                }
+            }
+        }
+        self.is_polled = true;
+        Ok(())
+    }
+
+    fn on_input(&mut self, token: Token, flags: EventFlags) {
+        let Pending { user, operation } = self.pending(token);
+        let user = *user;
+        let completion = |result, accepted| Completion {
+            user,
+            result: Ok(result),
+            accepted,
+            buffer: None,
+            more: true,
+        };
+        let Some(Operation::Accept(listener)) = operation else {
+            // epoll's flags have the values of poll's.
+            return self.completions.push_back(completion(flags.bits(), None));
+        };
+        let listener = Arc::clone(listener);
+        for _ in 0..ACCEPTS_MAX {
+            match listener.accept() {
+                Ok(socket) => self.completions.push_back(completion(0, Some(socket))),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+                Err(error) => return self.finish(token, Err(error).into()),
+            }
+        }
+    }
+
+    fn pending(&mut self, token: Token) -> &mut Pending<U> {
+        self.in_flight.get_mut(token).expect("an operation stays until its last completion")
+    }
+
+    /// Both adding and modifying report a descriptor that is ready already, so an edge that came
+    /// before the operation is not lost.
+    fn register(&mut self, token: Token, fd: BorrowedFd<'_>, flags: EventFlags) -> io::Result<()> {
+        let known = self.registrations.get(&fd.as_raw_fd()).copied();
+        let mut new = known.unwrap_or(Registration { flags, input: None, output: None });
+        new.flags |= flags;
+        let slot = if flags.contains(EventFlags::OUT) { &mut new.output } else { &mut new.input };
+        if slot.replace(token).is_some() {
+            return Err(io::Error::from_raw_os_error(libc::EEXIST));
+        }
+        match known {
+            Some(_) => self.poller.modify(fd, new.flags)?,
+            None => self.poller.add(fd, new.flags)?,
+        }
+        self.registrations.insert(fd.as_raw_fd(), new);
+        Ok(())
+    }
+
+    fn deregister(&mut self, token: Token, fd: BorrowedFd<'_>) {
+        let Registration { input, output, .. } =
+            self.registrations.get_mut(&fd.as_raw_fd()).expect("a waiting operation is registered");
+        input.take_if(|other| *other == token);
+        output.take_if(|other| *other == token);
+        if input.is_none() && output.is_none() {
+            self.registrations.remove(&fd.as_raw_fd());
+            // A connection that moves stays open, and would keep waking this thread.
+            self.poller.delete(fd);
+        }
+    }
+
+    /// Queues the last completion of an operation.
+    fn finish(&mut self, token: Token, Outcome { result, buffer }: Outcome) {
+        let Pending { user, operation } =
+            self.in_flight.remove(token).expect("an operation finishes once");
+        if let Some((fd, _)) = operation.as_ref().and_then(interest) {
+            self.deregister(token, fd);
+        }
+        let completion = Completion { user, result, accepted: None, buffer, more: false };
+        self.completions.push_back(completion);
+    }
+}
+
+/// The descriptor and events that an operation waits for; none for a file operation.
+fn interest(operation: &Operation) -> Option<(BorrowedFd<'_>, EventFlags)> {
+    match operation {
+        Operation::WatchReadable(socket) => Some((socket.as_fd(), INPUT | EventFlags::ET)),
+        Operation::AwaitWritable(socket) => {
+            Some((socket.as_fd(), EventFlags::OUT | EventFlags::ET))
+        }
+        Operation::WatchBell(bell) => Some((bell.as_fd(), EventFlags::IN | EventFlags::ET)),
+        Operation::Accept(listener) => Some((listener.as_fd(), EventFlags::IN)),
+        _ => None,
+    }
+}
