@@ -47,6 +47,11 @@ pub fn target() -> Target {
     }
 }
 
+/// What `CORELANE_TEST_BACKEND` says: the `corelane.io.backend` of every node that sets none.
+pub fn backend() -> Option<String> {
+    env::var("CORELANE_TEST_BACKEND").ok().filter(|_| target() == Target::Corelane)
+}
+
 /// A broker that runs; dropping it kills it.
 #[derive(Debug)]
 pub struct Broker {
@@ -177,6 +182,11 @@ impl Broker {
         self.wrapper.extend(["env".into(), format!("{name}={value}").into()]);
     }
 
+    /// From now on this command starts it, with the broker's command as further arguments.
+    pub fn wrap(&mut self, command: &[&str]) {
+        self.wrapper.extend(command.iter().map(OsString::from));
+    }
+
     /// Runs `format` with the broker's settings and these options.
     pub fn format(&self, options: &str) -> Finished {
         let command = match self.program {
@@ -294,8 +304,9 @@ impl Broker {
         let port = free_ports(2);
         let controller_port = port + 1;
         let data = folder.path().join("data").into_os_string();
-        let arguments =
+        let mut arguments: Vec<OsString> =
             vec!["dev".into(), "--data".into(), data, "--port".into(), port.to_string().into()];
+        arguments.extend(backend().map(|name| format!("--set=corelane.io.backend={name}").into()));
         let (wrapper, processes, disk) = (Vec::new(), None, None);
         let program = Target::Corelane;
         let mut broker =
@@ -677,6 +688,7 @@ fn server_properties(
         format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}");
     let voters = format!("1@127.0.0.1:{controller_port}");
     let data = folder.join("data").display().to_string();
+    let backend = backend();
     let mut lines = vec![
         ("process.roles", "broker,controller"),
         ("node.id", "1"),
@@ -691,6 +703,7 @@ fn server_properties(
         // Without it, every first member of a group waits for others for three seconds.
         ("group.initial.rebalance.delay.ms", "0"),
     ];
+    lines.extend(backend.as_deref().map(|name| ("corelane.io.backend", name)));
     lines.retain(|(key, _)| !settings.iter().any(|(changed, _)| changed == key));
     lines.extend(settings);
     let (folder, controller) = (folder.display().to_string(), controller_port.to_string());

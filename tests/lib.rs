@@ -18,7 +18,7 @@ mod process;
 mod tools;
 pub mod wire;
 
-pub use broker::{Broker, CLUSTER_ID, Target, corelane, free_port, free_ports, target};
+pub use broker::{Broker, CLUSTER_ID, Target, backend, corelane, free_port, free_ports, target};
 pub use certificates::{Certificates, STORE_PASSWORD};
 pub use cluster::{Cluster, segments};
 pub use process::{Finished, PAUSE, Running, TIME_MAX, allow_open_files, await_that, signal};

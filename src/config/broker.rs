@@ -125,7 +125,9 @@ macro_rules! simple_settings {
 
 simple_settings! {
     corelane_cores: CountOrAuto = "corelane.cores",
+    corelane_cpu_list: Option<String> = "corelane.cpu.list",
     corelane_fast_fencing_enable: bool = "corelane.fast.fencing.enable",
+    corelane_io_backend: Option<String> = "corelane.io.backend",
     corelane_quorum_cores: CountOrAuto = "corelane.quorum.cores",
     corelane_shards: CountOrAuto = "corelane.shards",
     broker_rack: Option<String> = "broker.rack",
@@ -151,6 +153,8 @@ simple_settings! {
     queued_max_request_bytes: i64 = "queued.max.request.bytes",
     socket_request_max_bytes: i32 = "socket.request.max.bytes",
     socket_listen_backlog_size: i32 = "socket.listen.backlog.size",
+    socket_send_buffer_bytes: i32 = "socket.send.buffer.bytes",
+    socket_receive_buffer_bytes: i32 = "socket.receive.buffer.bytes",
     connections_max_idle_ms: i64 = "connections.max.idle.ms",
     log_retention_check_interval_ms: i64 = "log.retention.check.interval.ms",
     replica_high_watermark_checkpoint_interval_ms: i64 =

@@ -1,5 +1,7 @@
 //! Which machine runs on which core.
 
+use std::collections::BTreeSet;
+
 use config::{CountOrAuto, SimpleSettings};
 
 /// From this many cores on the quorum shard has one of its own, unless the settings say otherwise.
@@ -15,10 +17,32 @@ pub(crate) struct Layout {
     pub(crate) data: Vec<usize>,
     /// The core of the quorum shard; it may be one of `data`.
     pub(crate) quorum: usize,
+    /// Whether threads are pinned to those cores. If not, the numbers only name the threads.
+    pub(crate) is_pinned: bool,
+    /// The CPUs of `corelane.cpu.list`, if it is set.
+    listed: Option<Vec<usize>>,
+    /// The cgroup's CPU quota, if it is less than the CPUs that the node may use.
+    quota: Option<usize>,
 }
 
-/// Distributes the machines over the cores that the process may use (`corelane.cores`,
-/// `corelane.quorum.cores`, `corelane.shards`).
+impl Layout {
+    /// Confines the process to `corelane.cpu.list`, and logs the effect of a CPU quota.
+    pub(crate) fn apply(&self) -> Result<(), String> {
+        if let Some(quota) = self.quota {
+            let cores = self.data.iter().chain([&self.quorum]).collect::<BTreeSet<_>>().len();
+            if cores > quota {
+                tracing::warn!(cores, quota, "corelane.cores exceeds the cgroup's CPU quota");
+            } else {
+                tracing::info!(quota, "running unpinned within the cgroup's CPU quota");
+            }
+        }
+        let Some(cpus) = &self.listed else { return Ok(()) };
+        runtime::confine(cpus).map_err(|error| format!("cannot apply corelane.cpu.list: {error}"))
+    }
+}
+
+/// Distributes the machines over the cores that the process may use (`corelane.cpu.list`,
+/// `corelane.cores`, `corelane.quorum.cores`, `corelane.shards`), within its cgroup's CPU quota.
 ///
 /// # Errors
 /// A message, if the settings ask for cores that are not there.
@@ -27,8 +51,24 @@ pub(crate) fn layout(
     settings: &SimpleSettings,
     is_broker: bool,
 ) -> Result<Layout, String> {
+    // This is the affinity mask, capped by the lowest quota of the process's cgroup (v1 or v2) and
+    // its ancestors. The quota is rounded down, to one CPU at least, so no shard is throttled.
+    let parallelism = std::thread::available_parallelism().map_or(usize::MAX, usize::from);
+    distribute(cores, parallelism, settings, is_broker)
+}
+
+fn distribute(
+    permitted: &[usize],
+    parallelism: usize,
+    settings: &SimpleSettings,
+    is_broker: bool,
+) -> Result<Layout, String> {
+    let list = settings.corelane_cpu_list.as_deref().filter(|list| !list.is_empty());
+    let listed = list.map(|list| parse_cpu_list(list, permitted)).transpose()?;
+    let cores = listed.as_deref().unwrap_or(permitted);
+    let quota = Some(parallelism).filter(|quota| *quota < cores.len());
     let wanted = match settings.corelane_cores {
-        CountOrAuto::Auto => cores.len(),
+        CountOrAuto::Auto => quota.unwrap_or(cores.len()),
         CountOrAuto::Count(count) => usize::from(count),
     };
     if wanted == 0 || wanted > cores.len() {
@@ -39,9 +79,16 @@ pub(crate) fn layout(
             cores.len()
         ));
     }
-    if !is_broker {
-        return Ok(Layout { data: Vec::new(), quorum: cores[wanted - 1] });
-    }
+    // A quota grants time on shared CPUs. If each container pinned the first few, they would all
+    // compete for the same ones.
+    let is_pinned = quota.is_none() || wanted == cores.len();
+    let data = if is_broker { data_cores(&cores[..wanted], settings)? } else { Vec::new() };
+    Ok(Layout { data, quorum: cores[wanted - 1], is_pinned, listed, quota })
+}
+
+/// The core of each data shard. The last of `cores` is the quorum's.
+fn data_cores(cores: &[usize], settings: &SimpleSettings) -> Result<Vec<usize>, String> {
+    let wanted = cores.len();
     let dedicated = match settings.corelane_quorum_cores {
         CountOrAuto::Auto => wanted >= DEDICATED_QUORUM_CORES_MIN,
         CountOrAuto::Count(1) if wanted > 1 => true,
@@ -52,11 +99,7 @@ pub(crate) fn layout(
             ));
         }
     };
-    let (data, quorum) = if dedicated {
-        (&cores[..wanted - 1], cores[wanted - 1])
-    } else {
-        (&cores[..wanted], cores[wanted - 1])
-    };
+    let data = if dedicated { &cores[..wanted - 1] } else { cores };
     let shards = match settings.corelane_shards {
         CountOrAuto::Auto => data.len(),
         CountOrAuto::Count(count @ 1..=SHARDS_MAX) => usize::from(count),
@@ -64,7 +107,33 @@ pub(crate) fn layout(
             return Err(format!("corelane.shards={count}: expected 1 to {SHARDS_MAX}, or auto"));
         }
     };
-    Ok(Layout { data: data.iter().copied().cycle().take(shards).collect(), quorum })
+    Ok(data.iter().copied().cycle().take(shards).collect())
+}
+
+/// Reads a list such as `0-3,8` into ascending CPU numbers, all of which must be permitted.
+fn parse_cpu_list(list: &str, permitted: &[usize]) -> Result<Vec<usize>, String> {
+    let mut cpus = BTreeSet::new();
+    for item in list.split(',') {
+        let (first, last) = item.split_once('-').unwrap_or((item, item));
+        let range = match (first.trim().parse::<usize>(), last.trim().parse()) {
+            (Ok(first), Ok(last)) if first <= last => first..=last,
+            _ => {
+                return Err(format!(
+                    "corelane.cpu.list={list}: expected CPU numbers and ranges, such as 0-3,8"
+                ));
+            }
+        };
+        for cpu in range {
+            if !permitted.contains(&cpu) {
+                return Err(format!(
+                    "corelane.cpu.list={list}: this process may not run on CPU {cpu}, only on \
+                     {permitted:?}"
+                ));
+            }
+            cpus.insert(cpu);
+        }
+    }
+    Ok(cpus.into_iter().collect())
 }
 
 #[cfg(test)]
@@ -98,7 +167,7 @@ mod tests {
         ];
         for (cores, text, expected) in cases {
             let cores: Vec<usize> = (0..cores).collect();
-            match (layout(&cores, &settings(text), true), expected) {
+            match (distribute(&cores, cores.len(), &settings(text), true), expected) {
                 (Ok(layout), Ok((data, quorum))) => {
                     assert_eq!((layout.data.len(), layout.quorum), (data, quorum), "{text}");
                 }
@@ -110,7 +179,36 @@ mod tests {
 
     #[test]
     fn a_controller_alone_has_no_data_cores() {
-        let layout = layout(&[0, 1, 2, 3, 4], &settings(""), false);
-        assert_eq!(layout, Ok(Layout { data: Vec::new(), quorum: 4 }));
+        let layout = distribute(&[0, 1, 2, 3, 4], 5, &settings(""), false).unwrap();
+        assert_eq!((layout.data, layout.quorum), (Vec::new(), 4));
+    }
+
+    #[test]
+    fn a_quota_and_a_cpu_list_select_among_64_cores() {
+        let cores: Vec<usize> = (0..64).collect();
+        for (quota, text, data, quorum, is_pinned) in [
+            (2, "", &[0, 1][..], 1, false),
+            (4, "", &[0, 1, 2], 3, false),
+            (2, "corelane.cores=3", &[0, 1, 2], 2, false),
+            (64, "corelane.cores=2\ncorelane.cpu.list=", &[0, 1], 1, true),
+            (64, "corelane.cpu.list=40, 8-10,9", &[8, 9, 10], 40, true),
+            (64, "corelane.cpu.list=8-15\ncorelane.cores=2", &[8, 9], 9, true),
+            (2, "corelane.cpu.list=8,9", &[8, 9], 9, true),
+            (2, "corelane.cpu.list=8-15", &[8, 9], 9, false),
+        ] {
+            let layout = distribute(&cores, quota, &settings(text), true).unwrap();
+            let found = (&layout.data[..], layout.quorum, layout.is_pinned);
+            assert_eq!(found, (data, quorum, is_pinned), "{quota} {text}");
+        }
+    }
+
+    #[test]
+    fn a_bad_cpu_list_is_explained() {
+        for list in ["x", "1,", "3-1", "-1", "1-", "0-1-2", "0 1", "99999999999999999999"] {
+            let error = parse_cpu_list(list, &[0, 1, 2, 3]).unwrap_err();
+            assert!(error.contains("expected CPU numbers"), "{error}");
+        }
+        let error = parse_cpu_list("0-18446744073709551615", &[0, 1, 3]).unwrap_err();
+        assert!(error.ends_with("may not run on CPU 2, only on [0, 1, 3]"), "{error}");
     }
 }

@@ -8,6 +8,7 @@ mod cli;
 mod dev;
 mod directories;
 mod format;
+mod io_settings;
 mod layout;
 mod listeners;
 mod loggers;

@@ -10,6 +10,7 @@ use runtime::{NodeSpec, Settings, ThreadSpec, TlsWorkers};
 
 use crate::cli::StartOptions;
 use crate::directories::{self, Directories};
+use crate::io_settings;
 use crate::layout::{Layout, layout};
 use crate::listeners::{listeners, machine_name};
 use crate::memory;
@@ -62,6 +63,7 @@ pub(crate) fn start(
     let sasl = login::node(&config)?;
     warn_of_settings(&config);
     let layout = layout(&runtime::cores(), &config.simple, config.roles.broker)?;
+    layout.apply()?;
     tracing::info!(
         node = %config.node_id,
         cluster = directories.cluster_id,
@@ -73,6 +75,8 @@ pub(crate) fn start(
     let tls = Some(tls_workers(&config, &layout)?);
     let settings = Settings {
         tls,
+        backend: io_settings::backend(&config),
+        socket_buffers: io_settings::socket_buffers(&config),
         set_log_levels: output::set_log_levels,
         disks: directories.logs.iter().map(|log| log.path.clone()).collect(),
         ..Settings::default()
@@ -134,6 +138,9 @@ fn threads(plan: &NodePlan, layout: &Layout) -> Result<Vec<ThreadSpec<node::Mess
                 machines: vec![entry],
             }),
         }
+    }
+    if !layout.is_pinned {
+        threads.iter_mut().for_each(|thread| thread.core = None);
     }
     Ok(threads)
 }

@@ -49,10 +49,13 @@ fn all_settings_of_a_topic_are_shown_as_kafka_shows_them() {
 #[test]
 fn all_settings_of_a_broker_are_shown_as_kafka_shows_them() {
     let broker = Broker::start(&[]);
-    broker
-        .kafka("configs --entity-type brokers --entity-name 1 --describe --all")
-        .ok()
-        .prints(include_str!("../golden/broker_configs.txt"));
+    let mut described =
+        broker.kafka("configs --entity-type brokers --entity-name 1 --describe --all");
+    if blackbox::backend().is_some() {
+        let lines = described.stdout.split_inclusive('\n');
+        described.stdout = lines.filter(|line| !line.contains("corelane.io.backend=")).collect();
+    }
+    described.ok().prints(include_str!("../golden/broker_configs.txt"));
 }
 
 #[test]

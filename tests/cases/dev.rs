@@ -171,7 +171,9 @@ impl Dev {
 
 fn launch(data: &Path, options: &str) -> Running {
     let mut command = Command::new(corelane());
-    Running::start(command.args(["dev", "--data"]).arg(data).args(options.split(' ')))
+    command.args(["dev", "--data"]).arg(data).args(options.split(' '));
+    command.args(blackbox::backend().map(|name| format!("--set=corelane.io.backend={name}")));
+    Running::start(&mut command)
 }
 
 #[track_caller]

@@ -33,6 +33,7 @@ mod logs;
 mod metadata_shell;
 mod min_isr_commits;
 mod perf;
+mod platform;
 mod python;
 mod quorum;
 mod quotas;
