@@ -152,6 +152,7 @@ impl Node for RealNode {
             listeners.collect::<Arc<[ListenerSetup]>>()
         };
         let plan = NodePlan {
+            report_interval: None,
             sasl: Default::default(),
             config: Arc::clone(&self.config),
             cluster_id: CLUSTER_ID.into(),

@@ -1,5 +1,6 @@
 //! What a machine asks a driver to do.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use base::{Instant, LogLevels, ShardId, Token};
@@ -17,6 +18,9 @@ pub enum Lane {
     /// Answers a request of the peer.
     Reply,
 }
+
+/// An immutable description of a machine's state. The driver does not know its type.
+pub type Report = Arc<dyn Any + Send + Sync>;
 
 /// One thing to do.
 #[derive(Debug)]
@@ -49,6 +53,8 @@ pub enum Effect<M> {
     WakeAt(Instant),
     /// The process writes log lines from these levels on.
     SetLogLevels(Arc<LogLevels>),
+    /// Replaces the report that observers outside the machines can read.
+    Report(Report),
     /// This machine has stopped; the process ends when all of them have.
     Stopped,
     /// Something happened after which this node must not go on. The process says the sentence and

@@ -21,7 +21,7 @@ mod machine;
 mod socket;
 mod tls;
 
-pub use effect::{Effect, Effects, Lane};
+pub use effect::{Effect, Effects, Lane, Report};
 pub use event::Event;
 pub use file::{
     Advice, DirectoryEntry, FileEffect, FileOutcome, FileRef, FileSlice, IoError, IoErrorKind,

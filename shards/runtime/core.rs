@@ -12,6 +12,8 @@ use crate::clock::Clock;
 use crate::counters::Counters;
 use crate::files::{self, Files};
 use crate::links::{HandedOver, Links, Moved, Transfer};
+use crate::load::LoadMeter;
+use crate::monitor::Monitor;
 use crate::network::{self, Network};
 use crate::purpose::{Next, Purpose, Seat};
 use crate::settings::Settings;
@@ -65,6 +67,8 @@ pub(crate) struct Core<M> {
     shared: Arc<Shared>,
     counters: Arc<Counters>,
     set_log_levels: fn(&LogLevels),
+    monitor: Option<Monitor>,
+    load: LoadMeter,
     stop_told: bool,
     /// How often a core had wanted descriptors when this one last looked.
     descriptors_wanted: u64,
@@ -120,6 +124,8 @@ impl<M: Send + 'static> Core<M> {
             shared,
             counters,
             set_log_levels: settings.set_log_levels,
+            monitor: settings.monitor.clone(),
+            load: LoadMeter::default(),
             stop_told: false,
             descriptors_wanted: 0,
         }
@@ -144,6 +150,7 @@ impl<M: Send + 'static> Core<M> {
 
     fn turn(&mut self, now: Now) {
         self.counters.turns.add(1);
+        self.load.start_turn(now.mono, &self.counters);
         let started = now.mono;
         self.gather(now);
         let mut events = std::mem::take(&mut self.events);
@@ -272,6 +279,11 @@ impl<M: Send + 'static> Core<M> {
                     }
                     Effect::WakeAt(at) => seated.wake_at = at,
                     Effect::SetLogLevels(levels) => (self.set_log_levels)(&levels),
+                    Effect::Report(report) => {
+                        if let Some(monitor) = &self.monitor {
+                            monitor.publish(self.shards[seat], self.clock.mono(), report);
+                        }
+                    }
                     Effect::Stopped => self.sorted.stopped.push(number),
                     Effect::Fail { sentence } => self.shared.fail(RunError::Failed { sentence }),
                 }
@@ -358,11 +370,13 @@ impl<M: Send + 'static> Core<M> {
         if self.is_busy() {
             return self.ring.enter(Wait::No);
         }
+        let idle_since = self.clock.mono();
+        self.load.end_turn(idle_since, &self.counters);
         let deadline = self.deadline();
         let spin = self.spinner.time();
         if !spin.is_zero() {
             self.ring.enter(Wait::No)?;
-            let end = self.clock.mono() + spin;
+            let end = idle_since + spin;
             loop {
                 if self.ring.has_news() || !self.links.is_empty() {
                     self.spinner.won();

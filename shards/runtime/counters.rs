@@ -88,4 +88,10 @@ counters! {
     receive_budget_reached,
     /// Times that accepting paused because no file descriptor was left.
     accept_paused,
+    /// Time spent in turns, as opposed to spinning and sleeping.
+    busy_nanos,
+    /// Turns that took 50 ms or more.
+    stalls,
+    /// The time of those turns.
+    stall_nanos,
 }

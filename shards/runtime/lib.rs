@@ -17,7 +17,9 @@ mod disk_queues;
 mod files;
 mod handshake;
 mod links;
+mod load;
 mod lookups;
+mod monitor;
 mod network;
 mod node;
 mod purpose;
@@ -32,6 +34,7 @@ mod transport;
 
 pub use affinity::confine;
 pub use counters::{Counters, CountersSnapshot};
+pub use monitor::{Monitor, ShardStatus, ThreadStatus};
 pub use node::{MachineFactory, Node, NodeSpec, ThreadSpec, cores, run};
 pub use settings::Settings;
 pub use shared::RunError;

@@ -149,6 +149,9 @@ fn start<M: Send + 'static>(spec: NodeSpec<M>) -> Result<Node, RunError> {
     let files = usize::try_from(probe.open_files_max).unwrap_or(usize::MAX) / OPEN_FILES_SHARE;
     let names = spec.threads.iter().map(|thread| thread.name.clone()).collect();
     let shared = Arc::new(Shared::new(names, shards.iter().map(Vec::len).sum(), files)?);
+    if let Some(monitor) = &spec.settings.monitor {
+        monitor.attach(Arc::clone(&shared), shards.clone());
+    }
     let cpus: Vec<usize> = spec.threads.iter().filter_map(|thread| thread.core).collect();
     let mut threads = Vec::new();
     for (thread, links) in spec.threads.into_iter().zip(lay(&shards, &spec.settings)) {

@@ -3,6 +3,7 @@
 use base::{Duration, LogLevels};
 use uring::{Backend, SocketBuffers};
 
+use crate::monitor::Monitor;
 use crate::spin::Spin;
 use crate::tls_workers::TlsWorkers;
 
@@ -37,6 +38,8 @@ pub struct Settings {
     pub handshake_timeout: Duration,
     /// What gives the log of the process other levels, when a machine asks for it.
     pub set_log_levels: fn(&LogLevels),
+    /// Where the machines' reports go. Without it they are dropped.
+    pub monitor: Option<Monitor>,
 }
 
 impl Default for Settings {
@@ -55,6 +58,7 @@ impl Default for Settings {
             tls: None,
             handshake_timeout: Duration::from_secs(10),
             set_log_levels: |_| {},
+            monitor: None,
         }
     }
 }

@@ -565,7 +565,7 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
             }
             Effect::WakeAt(at) => self.set_timer(from, at),
             // Its nodes share the log of their process.
-            Effect::SetLogLevels(_) => {}
+            Effect::SetLogLevels(_) | Effect::Report(_) => {}
             Effect::Stopped => {
                 let process = self.process(from.node);
                 process.shard(from.shard).stopped = true;

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::Machine;
-use base::{LogLevels, Random, ShardId, Uuid};
+use base::{Duration, LogLevels, Random, ShardId, Uuid};
 use broker::{Setup, Shard};
 use config::{BrokerConfig, Value};
 use quorum::{Quorum, QuorumParams};
@@ -48,6 +48,8 @@ pub struct NodePlan {
     pub memory_bytes: usize,
     /// From which level on it writes log lines, until that is altered.
     pub log_levels: Arc<LogLevels>,
+    /// How often each machine publishes its report. None if nobody reads reports.
+    pub report_interval: Option<Duration>,
     /// Everything random in it follows from this.
     pub seed: u64,
 }

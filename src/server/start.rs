@@ -94,6 +94,7 @@ pub(crate) fn start(
         listeners: listeners.of_broker.into(),
         controller_listeners: listeners.of_controller.into(),
         log_levels: Arc::new(log_levels),
+        report_interval: None,
         sasl,
         seed: seed()?,
         config: Arc::new(config),

@@ -1,0 +1,229 @@
+//! The report of a data shard.
+
+use std::ops::AddAssign;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use base::{Offset, PartitionIndex, ProducerId, ShardId, TopicPartition};
+use protocol::Str;
+
+use crate::ServerReport;
+
+/// The state of one data shard. Its lists are bounded, and what they omit is counted.
+#[derive(Clone, Debug, Default)]
+pub struct DataReport {
+    /// The shard.
+    pub shard: ShardId,
+    /// When the report was completed, in milliseconds since 1970.
+    pub wall_ms: i64,
+    /// The shard's stage. [`crate::NodeReport::broker_state`] gives the broker's.
+    pub state: BrokerState,
+    /// Its connections and requests.
+    pub server: ServerReport,
+    /// Traffic by topic. Several shards can report the same topic.
+    pub topics: Vec<TopicReport>,
+    /// Traffic of deleted and unknown topics, and of those beyond the limit.
+    pub other_topics: TopicCounters,
+    /// Counts over all of its replicas, listed or not.
+    pub replicas: ReplicaCounts,
+    /// Its replicas whose logs are open.
+    pub partitions: Vec<PartitionReport>,
+    /// Replicas beyond the limit of that list.
+    pub partitions_omitted: u64,
+    /// The groups that it coordinates.
+    pub groups: Groups,
+    /// The transactions that it coordinates.
+    pub transactions: Transactions,
+    /// The node's log directories. Every shard reports all of them.
+    pub log_dirs: Vec<LogDirReport>,
+}
+
+/// Kafka's `BrokerState`. The discriminant is the value of its metric.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BrokerState {
+    /// It is loading the metadata and its log directories.
+    #[default]
+    Starting = 1,
+    /// It is opening its logs and waits to be unfenced.
+    Recovery = 2,
+    /// It serves clients.
+    Running = 3,
+    /// It waits for the controller to move its leaderships.
+    PendingControlledShutdown = 6,
+    /// It is closing its logs.
+    ShuttingDown = 7,
+}
+
+/// The traffic of one topic on one shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicReport {
+    /// Its name.
+    pub name: Arc<str>,
+    /// Its counters.
+    pub counters: TopicCounters,
+}
+
+macro_rules! summable {
+    ($(#[$doc:meta])* $name:ident { $($(#[$field_doc:meta])* $field:ident,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+        pub struct $name {
+            $($(#[$field_doc])* pub $field: u64,)*
+        }
+
+        impl AddAssign for $name {
+            fn add_assign(&mut self, other: Self) {
+                $(self.$field += other.$field;)*
+            }
+        }
+    };
+}
+
+summable! {
+    /// Kafka's `BrokerTopicMetrics`. As there, a request counts once per partition.
+    TopicCounters {
+        /// Records appended as the leader.
+        messages_in,
+        /// Bytes appended as the leader.
+        bytes_in,
+        /// Bytes of records sent to consumers.
+        bytes_out,
+        /// Bytes appended as a follower.
+        replication_bytes_in,
+        /// Bytes of records sent to followers.
+        replication_bytes_out,
+        /// Partitions of Produce requests.
+        produce_requests,
+        /// Those that got an error.
+        failed_produce_requests,
+        /// Partitions of Fetch responses.
+        fetch_requests,
+        /// Those that got an error.
+        failed_fetch_requests,
+    }
+}
+
+summable! {
+    /// Kafka's `ReplicaManager` metrics. The last two are counters, the others gauges.
+    ReplicaCounts {
+        /// Hosted replicas.
+        partitions,
+        /// Those that lead.
+        leaders,
+        /// Leaders whose ISR is smaller than their replica set.
+        under_replicated,
+        /// Leaders whose ISR has exactly `min.insync.replicas` members.
+        at_min_isr,
+        /// Leaders whose ISR has fewer.
+        under_min_isr,
+        /// Replicas in a failed log directory.
+        offline,
+        /// The size of all logs.
+        size_bytes,
+        /// ISR shrinks that the controller accepted from these leaders.
+        isr_shrinks,
+        /// ISR expansions that it accepted.
+        isr_expands,
+    }
+}
+
+/// One hosted replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionReport {
+    /// Which partition.
+    pub name: TopicPartition,
+    /// Whether it leads.
+    pub is_leader: bool,
+    /// On the leader, the size of the replica set; otherwise 0.
+    pub replicas: u16,
+    /// On the leader, the size of the ISR; otherwise 0.
+    pub in_sync_replicas: u16,
+    /// The effective `min.insync.replicas`.
+    pub min_in_sync_replicas: u16,
+    /// The log start offset.
+    pub start_offset: Offset,
+    /// The log end offset.
+    pub end_offset: Offset,
+    /// The high watermark. A follower's trails the leader's by one fetch.
+    pub high_watermark: Offset,
+    /// The last stable offset.
+    pub last_stable_offset: Offset,
+    /// The size of its segments.
+    pub size_bytes: u64,
+    /// Their number.
+    pub segments: u32,
+}
+
+/// The groups of a shard's coordinators.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Groups {
+    /// The groups, up to a limit.
+    pub listed: Vec<GroupReport>,
+    /// Groups beyond the limit.
+    pub omitted: u64,
+    /// Committed offsets of listed groups that are beyond the limit on offsets.
+    pub offsets_omitted: u64,
+}
+
+/// One group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupReport {
+    /// The group id. A client chose it.
+    pub id: Str,
+    /// `classic` or `consumer`.
+    pub kind: &'static str,
+    /// Its state, as ListGroups names it.
+    pub state: &'static str,
+    /// Its number of members.
+    pub members: u32,
+    /// Its offsets, ordered by topic and partition.
+    pub offsets: Vec<CommittedOffset>,
+}
+
+/// A group's position in one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommittedOffset {
+    /// The topic's name.
+    pub topic: Str,
+    /// The partition.
+    pub partition: PartitionIndex,
+    /// The next offset that the group reads.
+    pub offset: Offset,
+}
+
+/// The transactions of a shard's coordinators.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Transactions {
+    /// Known transactional ids.
+    pub ids: u64,
+    /// Transactions that are ongoing or wait for their markers.
+    pub open: u64,
+    /// The oldest of them, oldest first.
+    pub oldest: Vec<OpenTransaction>,
+}
+
+/// A transaction that has begun and not completed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OpenTransaction {
+    /// The transactional id. A client chose it.
+    pub id: Str,
+    /// Its producer.
+    pub producer_id: ProducerId,
+    /// Its state, as ListTransactions names it.
+    pub state: &'static str,
+    /// When it began, in milliseconds since 1970.
+    pub started_ms: i64,
+    /// Its timeout.
+    pub timeout_ms: i32,
+    /// The number of its partitions.
+    pub partitions: u32,
+}
+
+/// One log directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogDirReport {
+    /// Its entry in `log.dirs`.
+    pub path: PathBuf,
+    /// Whether it is usable.
+    pub is_online: bool,
+}

@@ -1,0 +1,30 @@
+//! What the shards measure, and the reports in which it leaves them (decision 0032).
+//!
+//! Each shard counts in its own memory and periodically publishes an immutable [`DataReport`] or
+//! [`QuorumReport`]. A reader on another thread combines the latest ones in a [`NodeReport`].
+//! Counters and histograms are cumulative since the start of the process.
+//!
+//! Depends on: `base`, `protocol`, `metadata`, `hdrhistogram`. Deliberately absent: clocks, shared
+//! counters, metric names and exposition formats.
+
+mod data;
+mod latency;
+mod node;
+mod quorum;
+mod requests;
+
+pub use data::{
+    BrokerState, CommittedOffset, DataReport, GroupReport, Groups, LogDirReport, OpenTransaction,
+    PartitionReport, ReplicaCounts, TopicCounters, TopicReport, Transactions,
+};
+pub use latency::Latency;
+pub use node::{ClusterCounts, NodeReport};
+pub use quorum::{ControllerReport, QuorumReport, RaftReport, ReplicaProgress};
+pub use requests::{
+    ApiReport, ListenerReport, MemoryReport, ServerReport, SlowRequest, Stage, StageTimes,
+};
+
+use base::Duration;
+
+/// How often a shard publishes its report, even when it is idle.
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
