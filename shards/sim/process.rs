@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use api::{Effects, Event, Lane, Machine, SocketId};
+use api::{Effects, Event, Lane, Machine, Report, SocketId};
 use base::{Instant, ShardId};
 
 use crate::fault::Crash;
@@ -66,6 +66,7 @@ pub(crate) struct Shard<M> {
     /// Counts the calls of `WakeAt`: a timer of an earlier one is void.
     pub(crate) wake_count: u64,
     pub(crate) stopped: bool,
+    pub(crate) report: Option<Report>,
 }
 
 /// One running process of a node.
@@ -97,6 +98,7 @@ impl<M> Process<M> {
             wake_at: Instant::FAR_FUTURE,
             wake_count: 0,
             stopped: false,
+            report: None,
         };
         Self {
             number,

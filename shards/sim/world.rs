@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use api::{CloseReason, Effect, Event, FileEffect, Lane, SocketEffect};
+use api::{CloseReason, Effect, Event, FileEffect, Lane, Report, SocketEffect};
 use base::{Duration, Instant, Now, Random, ShardId, Token};
 use bytes::Bytes;
 
@@ -259,6 +259,12 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
             shard.machine.held().into_iter().map(move |(name, value)| (ShardId(id), name, value))
         });
         gauges.filter(|(.., value)| *value > 0).collect()
+    }
+
+    /// The latest report of each machine of a node that has published one.
+    pub fn reports(&self, node: NodeId) -> Vec<Report> {
+        let shards = self.nodes[node].process.iter().flat_map(|process| &process.shards);
+        shards.filter_map(|shard| shard.report.clone()).collect()
     }
 
     /// Shows `observer` every message that a machine posts to a latest-wins slot.
@@ -565,7 +571,10 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
             }
             Effect::WakeAt(at) => self.set_timer(from, at),
             // Its nodes share the log of their process.
-            Effect::SetLogLevels(_) | Effect::Report(_) => {}
+            Effect::SetLogLevels(_) => {}
+            Effect::Report(report) => {
+                self.process(from.node).shard(from.shard).report = Some(report)
+            }
             Effect::Stopped => {
                 let process = self.process(from.node);
                 process.shard(from.shard).stopped = true;

@@ -183,6 +183,7 @@ fn setup(settings: &str) -> Setup {
         log_directories: ["/a", "/b"].into_iter().zip(DIRECTORY_IDS).map(directory).collect(),
         dirty_bytes_max: 256 << 20,
         calls_max: Setup::CALLS_MAX,
+        report_interval: None,
         listeners: Arc::new([ListenerSetup {
             name: "PLAINTEXT".into(),
             address: ([127, 0, 0, 1], 0).into(),

@@ -16,10 +16,12 @@ mod mail;
 mod producer_ids;
 mod replicas;
 mod replication;
+mod reporter;
 mod scheduler;
 mod setup;
 mod shard;
 mod throttle;
+mod topic_traffic;
 mod topics;
 mod transactions;
 

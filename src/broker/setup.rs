@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use base::{NodeId, ShardId, Uuid};
+use base::{Duration, NodeId, ShardId, Uuid};
 use config::BrokerConfig;
 use intercom::ListenerSetup;
 
@@ -46,6 +46,8 @@ pub struct Setup {
     pub calls_max: usize,
     /// The broker's listeners. The primary shard binds them.
     pub listeners: Arc<[ListenerSetup]>,
+    /// How often it publishes its report. None if nobody reads reports.
+    pub report_interval: Option<Duration>,
 }
 
 impl Setup {

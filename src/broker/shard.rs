@@ -27,6 +27,7 @@ use crate::logs::{NewLog, ReplicaEvent, StoredLog};
 use crate::mail::{Mail, Requester};
 use crate::replicas::ReplicaManager;
 use crate::replication::{AlterPartitionManager, IsrOutcome, ReplicaFetcher};
+use crate::reporter::{Reporter, Sources};
 use crate::scheduler::{Scheduler, Task};
 use crate::setup::Setup;
 use crate::throttle::{Quota, Side};
@@ -153,6 +154,7 @@ struct Router {
     log_dirs: LogDirs,
     log_dir_manager: LogDirManager,
     scheduler: Scheduler,
+    reporter: Reporter,
     random: Random,
 }
 
@@ -179,6 +181,7 @@ impl Router {
             log_dirs: LogDirs::new(setup),
             log_dir_manager: LogDirManager::new(setup, random.fork("strays")),
             scheduler: Scheduler::default(),
+            reporter: Reporter::new(setup),
             random,
         }
     }
@@ -289,6 +292,8 @@ impl Router {
             self.acceptor.report_load(cx, self.handlers.connection_count());
         }
         self.coordinators.poll(cx, &mut self.replicas);
+        let Self { handlers, replicas, coordinators, lifecycle, log_dirs, reporter, .. } = self;
+        reporter.end_of_turn(cx, Sources { handlers, replicas, coordinators, lifecycle, log_dirs });
     }
 
     fn on_file(&mut self, cx: &mut Context<'_>, token: Token, outcome: FileOutcome) {
@@ -349,6 +354,7 @@ impl Router {
             self.client.next_timer(),
             self.acceptor.next_timer(),
             self.scheduler.next_timer(),
+            self.reporter.next_timer(now),
         ];
         Instant::earliest(timers).unwrap_or(Instant::FAR_FUTURE)
     }
@@ -528,6 +534,9 @@ impl Router {
     fn on_metadata(&mut self, cx: &mut Context<'_>, old: Option<&Image>) {
         let view = cx.view.expect("an image was just published");
         self.coordinators.update_metadata(cx.now, &view.image);
+        if let Some(old) = old.filter(|_| cx.setup.report_interval.is_some()) {
+            self.handlers.topic_traffic().on_metadata(old, &view.image);
+        }
         match old {
             _ if self.lifecycle.is_stopping() => {}
             None if cx.setup.is_primary() => self.log_dir_manager.load(cx),

@@ -15,8 +15,8 @@ use crate::machine::{GroupCoordinator, GroupTurn};
 use crate::message::{deleted, own};
 use crate::record::group_tombstone;
 
-const CLASSIC: &str = "classic";
-const CONSUMER: &str = "consumer";
+pub(crate) const CLASSIC: &str = "classic";
+pub(crate) const CONSUMER: &str = "consumer";
 /// The state reported for an unknown group.
 const DEAD: &str = "Dead";
 /// From this version on, an unknown group is an error.

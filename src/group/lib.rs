@@ -4,9 +4,9 @@
 //! `GroupMetadataManager`, `ClassicGroup` and `OffsetMetadataManager`). [`coordinator_partition`]
 //! maps a group to its partition.
 //!
-//! Depends on `base`, `protocol`, `metadata`, `acl` and `coordinator`. Deliberately absent: the
-//! authorization of requests, and share and streams groups. Their records stay untouched, and other
-//! groups cannot use their ids.
+//! Depends on `base`, `protocol`, `metadata`, `acl`, `telemetry` and `coordinator`. Deliberately
+//! absent: the authorization of requests, and share and streams groups. Their records stay
+//! untouched, and other groups cannot use their ids.
 
 mod admin;
 mod assignor;
@@ -27,6 +27,7 @@ mod placement;
 mod reason;
 mod rebalance;
 mod record;
+mod report;
 mod sync;
 mod unserved;
 mod visible;
@@ -38,6 +39,7 @@ pub use consumer::config::{ConsumerConfig, Overridable};
 pub use machine::GroupCoordinator;
 pub use message::{GroupCall, GroupReply, GroupRequest, OffsetTransaction};
 pub use placement::{by_partition, coordinator_partition, join_offset_fetch, split_offset_fetch};
+pub use report::ReportPosition;
 
 #[cfg(test)]
 mod tests;

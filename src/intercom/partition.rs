@@ -8,6 +8,7 @@ use base::{
 };
 use bytes::Bytes;
 use protocol::{ErrorCode, Str};
+use telemetry::AppendTimes;
 
 use crate::PartitionKey;
 
@@ -47,6 +48,8 @@ pub struct Transaction {
 pub struct AppendResult {
     /// One entry per partition, in request order.
     pub partitions: Vec<Appended>,
+    /// Where the time went. None without partitions.
+    pub times: Option<AppendTimes>,
 }
 
 /// The result of an append to one partition.

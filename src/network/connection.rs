@@ -99,6 +99,8 @@ struct Unsent {
     account: Account,
     wire_bytes: usize,
     memory_bytes: usize,
+    /// Its request's trace in the server's metrics.
+    trace: Token,
 }
 
 #[derive(Debug)]
@@ -345,7 +347,13 @@ impl Connection {
 /// Responses.
 impl Connection {
     /// Queues a response behind those of earlier requests, and charges its memory.
-    pub(crate) fn respond(&mut self, request: Token, parts: Vec<Part>, budget: &mut Budget) {
+    pub(crate) fn respond(
+        &mut self,
+        request: Token,
+        trace: Token,
+        parts: Vec<Part>,
+        budget: &mut Budget,
+    ) {
         let parts = if self.stage == Stage::Open { parts } else { Vec::new() };
         let slot = self.in_flight.iter_mut().find(|slot| slot.request == request);
         let slot = slot.expect("a pending request is in flight on its connection");
@@ -357,6 +365,7 @@ impl Connection {
             account: slot.claim.account,
             wire_bytes: parts.iter().map(Part::len).sum(),
             memory_bytes: parts.iter().map(memory).sum(),
+            trace,
         };
         budget.charge(unsent.account, unsent.memory_bytes);
         budget.add_work(unsent.account, unsent.memory_bytes);
@@ -386,13 +395,25 @@ impl Connection {
             let bytes = response.len();
             budget.charge(account, bytes);
             self.unsent_bytes += bytes;
-            self.unsent.push_back(Unsent { account, wire_bytes: bytes, memory_bytes: bytes });
+            let trace = Token::NONE;
+            self.unsent.push_back(Unsent {
+                account,
+                wire_bytes: bytes,
+                memory_bytes: bytes,
+                trace,
+            });
             self.outbox.push(Part::Bytes(response));
         }
     }
 
     /// The kernel has taken more. Returns whether that may unblock the next request.
-    pub(crate) fn sent(&mut self, now: Instant, mut bytes: usize, budget: &mut Budget) -> bool {
+    pub(crate) fn sent(
+        &mut self,
+        now: Instant,
+        mut bytes: usize,
+        budget: &mut Budget,
+        mut finish_trace: impl FnMut(Token),
+    ) -> bool {
         let was_blocked = self.unsent_bytes > UNSENT_BYTES_MAX;
         self.last_active = now;
         self.progress_bytes += bytes;
@@ -400,6 +421,7 @@ impl Connection {
         while let Some(done) = self.unsent.pop_front_if(|first| first.wire_bytes <= bytes) {
             bytes -= done.wire_bytes;
             budget.release(done.account, done.memory_bytes);
+            finish_trace(done.trace);
         }
         if let Some(first) = self.unsent.front_mut() {
             first.wire_bytes -= bytes;
@@ -504,6 +526,7 @@ impl Connection {
         &mut self,
         budget: &mut Budget,
         keep: impl Fn(&Bytes) -> bool,
+        mut finish_trace: impl FnMut(Token),
     ) -> Vec<Token> {
         let (mut input, mut kept) = (self.take_input(budget), BytesMut::new());
         while let Ok(Some(frame)) = input.next(i32::MAX) {
@@ -520,7 +543,10 @@ impl Connection {
                 None => unanswered.push(slot.request),
             }
         }
-        self.unsent.drain(..).for_each(|it| budget.release(it.account, it.memory_bytes));
+        for unsent in self.unsent.drain(..) {
+            budget.release(unsent.account, unsent.memory_bytes);
+            finish_trace(unsent.trace);
+        }
         self.outbox.clear();
         (self.in_flight_bytes, self.unsent_bytes, self.is_muted) = (0, 0, false);
         self.stage = Stage::Draining;

@@ -4,7 +4,8 @@
 //! it splits streams into requests, admits them within a memory budget and sends responses in
 //! order. An [`ApiDescriptor`] tells it about each API. [`Peers`] are outbound connections.
 //!
-//! Depends on: `base`, `protocol`, `acl`, `shards/api`. Deliberately absent: request handlers.
+//! Depends on: `base`, `protocol`, `acl`, `telemetry`, `shards/api`. Deliberately absent: request
+//! handlers.
 
 pub mod apis;
 mod authentication;
@@ -14,11 +15,13 @@ mod class;
 mod connection;
 mod context;
 mod descriptor;
+mod error_codes;
 mod frames;
 mod gate;
 mod hosts;
 mod locality;
 mod log_rate;
+mod metrics;
 mod peers;
 mod server;
 mod table;
@@ -30,6 +33,7 @@ pub use bind::{Bound, bound};
 pub use class::{Class, Role};
 pub use context::{Client, RequestContext};
 pub use descriptor::{ApiDescriptor, RequestError, Routing};
+pub use error_codes::ErrorCodes;
 pub use frames::{FrameError, Frames};
 pub use gate::ConnectionGate;
 pub use hosts::HOST_LOOKUP;

@@ -3,6 +3,7 @@
 //! A machine feeds it socket events, takes admitted requests from [`Server::next_request`] and
 //! answers each with [`Server::respond`]. `S` is the machine's own state of a pending request.
 
+mod reporting;
 #[cfg(test)]
 mod tests;
 
@@ -27,8 +28,10 @@ use crate::context::{Client, RequestContext};
 use crate::descriptor::ApiDescriptor;
 use crate::locality::Route;
 use crate::log_rate::LogRateLimiter;
+use crate::metrics::RequestMetrics;
 use crate::table::ApiTable;
 use crate::throttling::Metering;
+use reporting::ListenerCounts;
 
 /// Size of the tables. The driver bounds connections, and the budget requests, far below it.
 const TABLE_SLOTS: usize = 1 << 30;
@@ -76,6 +79,7 @@ struct Entry<S> {
     account: Account,
     charged_bytes: usize,
     metering: Metering,
+    trace: Token,
     /// Parts of it that other shards still have.
     holds: u32,
     /// None once it is answered or its connection is gone.
@@ -124,6 +128,8 @@ pub struct Server<S> {
     has_idle_timer: bool,
     has_stall_timer: bool,
     warnings: LogRateLimiter,
+    metrics: RequestMetrics,
+    listener_counts: ListenerCounts,
 }
 
 /// Socket events.
@@ -137,6 +143,8 @@ impl<S: Default> Server<S> {
             quotas: ClientQuotas::new(Window::default()),
             removed_listeners: Vec::new(),
             released: Vec::new(),
+            metrics: RequestMetrics::new(settings.role),
+            listener_counts: ListenerCounts::default(),
             settings,
             connections: Slab::new(TABLE_SLOTS),
             by_socket: Map::default(),
@@ -194,6 +202,9 @@ impl<S: Default> Server<S> {
         let connection = Connection::new(socket, listener, client, now);
         let token = self.connections.insert(connection).expect("the driver bounds connections");
         assert!(self.by_socket.insert(socket, token).is_none(), "{socket:?} was opened twice");
+        let count = self.listener_counts.of(listener);
+        count.open += 1;
+        count.opened += 1;
         self.authenticator.opened(now, token, self.connections.get_mut(token).expect("it is new"));
     }
 
@@ -217,21 +228,28 @@ impl<S: Default> Server<S> {
     pub fn sent(&mut self, now: Instant, socket: SocketId, bytes: u64) {
         let Some(&token) = self.by_socket.get(&socket) else { return };
         let connection = self.connections.get_mut(token).expect("it is open");
-        if connection.sent(now, usize::try_from(bytes).unwrap_or(usize::MAX), &mut self.budget) {
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        if connection.sent(now, bytes, &mut self.budget, |trace| self.metrics.finish(now, trace)) {
             self.ready.push_back(token);
         }
     }
 
     /// A socket is gone. Returns its pending requests, which need no response any more.
-    pub fn closed(&mut self, socket: SocketId) -> Vec<(Token, S)> {
+    pub fn closed(&mut self, now: Instant, socket: SocketId) -> Vec<(Token, S)> {
         let Some(token) = self.by_socket.remove(&socket) else { return Vec::new() };
         self.connection_timers.remove(&token).and_then(|timer| self.timers.cancel(timer));
         self.authenticator.cancel_timeout(token);
         let may_drain = self.connections.len() - self.by_socket.len() <= DRAINING_MAX;
         let connection = self.connections.get_mut(token).expect("it was open");
         self.released.push((connection.listener, connection.client.address.ip()));
+        self.listener_counts.of(connection.listener).open -= 1;
+        let keep = |frame: &Bytes| may_drain && expects_no_response(frame);
         let pending =
-            connection.closed(&mut self.budget, |frame| may_drain && expects_no_response(frame));
+            connection.closed(&mut self.budget, keep, |trace| self.metrics.finish(now, trace));
+        // A request that its client has given up on is among the slowest.
+        for entry in pending.iter().filter_map(|request| self.requests.get(*request)) {
+            self.metrics.finish(now, entry.trace);
+        }
         self.ready.push_back(token);
         pending.into_iter().filter_map(|it| Some((it, self.complete(it)?))).collect()
     }
@@ -266,11 +284,12 @@ impl<S: Default> Server<S> {
         }
         let id = socket.unwrap_or(SocketId(Token::NONE));
         connection.socket = id;
+        self.listener_counts.of(connection.listener).open += 1;
         let token = self.connections.insert(connection).expect("the driver bounds connections");
         self.by_socket.insert(id, token);
         self.ready.push_back(token);
         if socket.is_none() {
-            self.closed(id);
+            self.closed(now, id);
         }
     }
 
@@ -278,6 +297,7 @@ impl<S: Default> Server<S> {
         let connection = self.connections.remove(token).expect("it was just detached");
         let socket = connection.socket;
         self.by_socket.remove(&socket);
+        self.listener_counts.of(connection.listener).open -= 1;
         self.connection_timers.remove(&token).and_then(|timer| self.timers.cancel(timer));
         self.departed.push(socket);
         tracing::debug!(peer = %connection.client.address, to = %route.to, "moving a connection");
@@ -356,8 +376,17 @@ impl<S: Default> Server<S> {
         let has_quotas = !self.quotas.is_empty();
         let throttle = has_quotas.then(|| metering.start(now, &mut self.quotas, &context));
         let state = Some(S::default());
-        let entry =
-            Entry { context, connection: token, account, charged_bytes, metering, holds: 0, state };
+        let trace = self.metrics.start(now, &context, account.class);
+        let entry = Entry {
+            context,
+            connection: token,
+            account,
+            charged_bytes,
+            metering,
+            trace,
+            holds: 0,
+            state,
+        };
         let request = self.requests.insert(entry).map_err(|_| "too many requests in flight")?;
         connection.started(request, claim);
         self.mute(now, token, throttle.unwrap_or_default());
@@ -428,11 +457,15 @@ impl<S: Default> Server<S> {
     }
 
     /// Answers a request; without parts, nothing is sent. Returns its state if it was pending.
-    pub fn respond(&mut self, request: Token, parts: Vec<Part>) -> Option<S> {
-        let token = self.requests.get(request)?.connection;
+    pub fn respond(&mut self, now: Instant, request: Token, parts: Vec<Part>) -> Option<S> {
+        let Entry { connection: token, trace, .. } = *self.requests.get(request)?;
         let state = self.complete(request)?;
         let connection = self.connections.get_mut(token).expect("it outlives its requests");
-        connection.respond(request, parts, &mut self.budget);
+        self.metrics.responded(now, trace);
+        if parts.is_empty() || connection.stage() != Stage::Open {
+            self.metrics.finish(now, trace);
+        }
+        connection.respond(request, trace, parts, &mut self.budget);
         self.ready.push_back(token);
         self.touch(token);
         Some(state)
@@ -443,10 +476,11 @@ impl<S: Default> Server<S> {
         let context = self.context(request)?;
         let throttle = context.api.throttle_time(context.version, &frame);
         let mut parts = vec![Part::Bytes(frame)];
+        self.count_encoded_errors(request, &parts);
         if self.apply_quotas(now, request, &mut parts) < throttle {
             self.mute(now, self.requests.get(request)?.connection, throttle);
         }
-        self.respond(request, parts)
+        self.respond(now, request, parts)
     }
 
     fn complete(&mut self, request: Token) -> Option<S> {
@@ -582,7 +616,7 @@ impl<S: Default> Server<S> {
             (Some(&token), None) => self.close_connection(now, token, effects),
             (None, _) => {}
         }
-        self.respond(request, Vec::new())
+        self.respond(now, request, Vec::new())
     }
 
     /// Closes every connection once its responses have left.

@@ -107,6 +107,7 @@ pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
         memory_bytes: controller_memory_bytes(plan),
         listeners: Arc::clone(&plan.controller_listeners),
         log_levels: Arc::clone(&plan.log_levels),
+        report_interval: plan.report_interval,
         random: random.fork("quorum"),
     };
     let build: Build = Box::new(move || Box::new(Quorum::new(params)));
@@ -138,6 +139,7 @@ fn setup(plan: &NodePlan, shard: ShardId, quorum: ShardId) -> Setup {
         dirty_bytes_max: plan.dirty_bytes_max,
         calls_max: Setup::CALLS_MAX,
         listeners: Arc::clone(&plan.listeners),
+        report_interval: plan.report_interval,
     }
 }
 

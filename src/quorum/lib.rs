@@ -18,6 +18,7 @@ mod metadata_log;
 mod params;
 mod publisher;
 mod raft_driver;
+mod report;
 mod request;
 mod shard;
 mod tls_reloader;

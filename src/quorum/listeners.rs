@@ -52,6 +52,9 @@ impl Listeners {
         });
         server.set_authorizer(&params.authorizer());
         server.set_sasl(params.sasl.clone());
+        if params.report_interval.is_some() {
+            server.enable_metrics();
+        }
         Self {
             shard: ShardId(params.data_shards),
             listeners,
@@ -68,6 +71,10 @@ impl Listeners {
 
     pub(crate) fn server(&self) -> &Server<()> {
         &self.server
+    }
+
+    pub(crate) fn report(&mut self, now: Now) -> telemetry::ServerReport {
+        self.server.report(now, None)
     }
 
     /// Opens the listeners that do not wait for the ACLs.
@@ -206,9 +213,13 @@ impl Listeners {
     }
 
     /// Returns the connection's outstanding requests.
-    pub(crate) fn closed(&mut self, socket: SocketId) -> impl Iterator<Item = Token> + use<> {
+    pub(crate) fn closed(
+        &mut self,
+        now: Now,
+        socket: SocketId,
+    ) -> impl Iterator<Item = Token> + use<> {
         self.foreign.remove(&socket);
-        self.server.closed(socket).into_iter().map(|(id, ())| id)
+        self.server.closed(now.mono, socket).into_iter().map(|(id, ())| id)
     }
 
     /// The next admitted request and its id.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use base::{LogLevels, Random, Uuid};
+use base::{Duration, LogLevels, Random, Uuid};
 use config::BrokerConfig;
 use intercom::ListenerSetup;
 
@@ -28,6 +28,8 @@ pub struct QuorumParams {
     pub listeners: Arc<[ListenerSetup]>,
     /// The initial log levels.
     pub log_levels: Arc<LogLevels>,
+    /// How often it publishes its report. None if nobody reads reports.
+    pub report_interval: Option<Duration>,
     /// The source of ids, replica placements and jitter.
     pub random: Random,
 }

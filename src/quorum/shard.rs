@@ -10,6 +10,7 @@ use base::{Instant, Now, ShardId, Uuid};
 use intercom::{Message, QuorumReply, QuorumRequest, Reply, Request};
 use network::{PeerError, PeerResponse};
 use protocol::RequestFrame;
+use telemetry::{ControllerReport, QuorumReport, Schedule};
 
 use crate::active::ActiveController;
 use crate::channel::forwarding;
@@ -23,6 +24,7 @@ use crate::params::QuorumParams;
 use crate::publisher::Publisher;
 use crate::raft_driver::peers::{ControllerPeers, PeerUpdate};
 use crate::raft_driver::{RaftDriver, RaftEvent};
+use crate::report;
 use crate::request::{ControllerRequest, PendingRequest, Purpose, Requester};
 use crate::tls_reloader::TlsReloader;
 
@@ -42,6 +44,7 @@ pub struct Quorum {
     registration: ControllerRegistration,
     publisher: Publisher,
     tls: TlsReloader,
+    reports: Schedule,
 }
 
 impl Machine for Quorum {
@@ -83,10 +86,14 @@ impl Machine for Quorum {
         self.poll_driver(now, effects);
         self.listeners.authenticate(now, self.publisher.image(), effects);
         self.listeners.end_of_turn(now, effects);
+        if self.reports.take_due(now.mono) {
+            effects.push(Effect::Report(Arc::new(self.report(now))));
+        }
         let timers = [
             self.driver.next_timer(now.mono),
             self.listeners.next_timer(now),
             self.peers.next_timer(),
+            self.reports.next_timer(now.mono),
             self.exits.next_timer(self.can_fence()),
             self.registration.next_timer(now.mono),
             self.active.as_ref().and_then(ActiveController::next_timer),
@@ -116,6 +123,7 @@ impl Quorum {
             handlers: Handlers::new(&params, random),
             publisher: Publisher::new(&params),
             tls: TlsReloader::new(&params.config),
+            reports: Schedule::new(params.report_interval),
         }
     }
 
@@ -150,7 +158,7 @@ impl Quorum {
             Event::Closed { socket, .. } => {
                 self.exits.on_closed(now.mono, socket);
                 self.peers.on_closed(now.mono, socket, effects);
-                for id in self.listeners.closed(socket) {
+                for id in self.listeners.closed(now, socket) {
                     self.queue.cancel(Requester::Client(id));
                     if self.driver.cancel(Requester::Client(id)) {
                         self.listeners.drop_hold(id);
@@ -533,6 +541,21 @@ impl Quorum {
             self.poll_driver(now, effects);
             self.driver.close(now, effects);
             self.poll_driver(now, effects);
+        }
+    }
+
+    fn report(&mut self, now: Now) -> QuorumReport {
+        let raft = || report::raft(now, self.params.node, self.driver.raft());
+        let controller = ControllerReport {
+            is_active: self.is_active(),
+            unclean_elections: self.driver.unclean_elections(),
+        };
+        QuorumReport {
+            wall_ms: now.wall_ms,
+            image: self.publisher.shared_image(),
+            raft: (!self.driver.is_loading()).then(raft),
+            controller: self.params.config.roles.controller.then_some(controller),
+            server: self.listeners.report(now),
         }
     }
 

@@ -90,6 +90,7 @@ struct Cluster {
     config: Arc<BrokerConfig>,
     directory_id: Uuid,
     starts: u64,
+    report_interval: Option<Duration>,
 }
 
 impl Cluster {
@@ -120,7 +121,7 @@ impl Cluster {
             }
         }
         let directory_id = directory_id.expect("formatting gives an id");
-        Self { world, node, config, directory_id, starts: 0 }
+        Self { world, node, config, directory_id, starts: 0, report_interval: None }
     }
 
     fn start(&mut self, mut script: Vec<QuorumRequest>) -> Rc<RefCell<Received>> {
@@ -138,6 +139,7 @@ impl Cluster {
             stops: false,
         };
         let quorum = Quorum::new(QuorumParams {
+            report_interval: self.report_interval,
             sasl: Default::default(),
             listeners: Arc::new([]),
             cluster_id: CLUSTER.to_owned(),
@@ -826,4 +828,25 @@ fn a_directory_written_by_kafka_is_loaded() {
     let last = received.published.last().expect("was published");
     let resource = metadata::Resource::topic("orders");
     assert_eq!(last.image.config(&resource, "retention.ms").map(|value| &**value), Some("10000"));
+}
+
+#[test]
+fn the_report_follows_the_node_from_loading_to_leading() {
+    let mut cluster = Cluster::new(1, FaultPlan::calm());
+    cluster.report_interval = Some(telemetry::REPORT_INTERVAL);
+    let received = cluster.start(vec![ready(), create("orders", 3)]);
+    let report = |cluster: &Cluster| {
+        telemetry::NodeReport::new(cluster.world.reports(cluster.node)).quorum.expect("it reports")
+    };
+    cluster.run_for(Duration::from_micros(100));
+    let loading = report(&cluster);
+    assert!(loading.raft.is_none() && loading.image.is_none(), "{loading:?}");
+    cluster.run_until(&received, 2);
+    cluster.run_for(Duration::from_millis(1_100));
+    let leading = report(&cluster);
+    let (raft, node) = (leading.raft.as_ref().unwrap(), cluster.config.node_id);
+    assert_eq!((raft.state, raft.leader, &raft.voters[..]), ("leader", Some(node), &[node][..]));
+    assert_eq!(raft.progress[0].log_end_offset, Some(raft.log_end_offset));
+    assert!(leading.controller.is_some_and(|it| it.is_active && it.unclean_elections == 0));
+    assert_eq!(telemetry::ClusterCounts::of(leading.image.as_ref().unwrap()).partitions, 3);
 }

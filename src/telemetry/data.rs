@@ -120,9 +120,9 @@ summable! {
         offline,
         /// The size of all logs.
         size_bytes,
-        /// ISR shrinks that the controller accepted from these leaders.
+        /// Times that the ISR of a led partition became smaller.
         isr_shrinks,
-        /// ISR expansions that it accepted.
+        /// Times that it became larger.
         isr_expands,
     }
 }
@@ -150,8 +150,6 @@ pub struct PartitionReport {
     pub last_stable_offset: Offset,
     /// The size of its segments.
     pub size_bytes: u64,
-    /// Their number.
-    pub segments: u32,
 }
 
 /// The groups of a shard's coordinators.
@@ -161,7 +159,9 @@ pub struct Groups {
     pub listed: Vec<GroupReport>,
     /// Groups beyond the limit.
     pub omitted: u64,
-    /// Committed offsets of listed groups that are beyond the limit on offsets.
+    /// The number of offsets in `listed`.
+    pub offsets_listed: usize,
+    /// The offsets of listed groups that did not fit. Such a group lists none.
     pub offsets_omitted: u64,
 }
 

@@ -12,6 +12,9 @@ mod latency;
 mod node;
 mod quorum;
 mod requests;
+mod schedule;
+#[cfg(test)]
+mod tests;
 
 pub use data::{
     BrokerState, CommittedOffset, DataReport, GroupReport, Groups, LogDirReport, OpenTransaction,
@@ -21,8 +24,10 @@ pub use latency::Latency;
 pub use node::{ClusterCounts, NodeReport};
 pub use quorum::{ControllerReport, QuorumReport, RaftReport, ReplicaProgress};
 pub use requests::{
-    ApiReport, ListenerReport, MemoryReport, ServerReport, SlowRequest, Stage, StageTimes,
+    ApiReport, AppendTimes, ListenerReport, MemoryReport, ServerReport, SlowRequest, Stage,
+    StageTimes,
 };
+pub use schedule::Schedule;
 
 use base::Duration;
 

@@ -25,7 +25,7 @@ pub struct QuorumReport {
 /// Kafka's `raft-metrics`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftReport {
-    /// `leader`, `follower`, `observer`, `candidate`, `prospective`, `unattached` or `resigned`.
+    /// `leader`, `follower`, `observer`, `candidate`, `unattached` or `resigned`.
     pub state: &'static str,
     /// The leader, if one is known.
     pub leader: Option<NodeId>,

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use base::{Duration, Principal, TopicPartition};
+use base::{Duration, Instant, PartitionIndex, Principal, TopicId, TopicPartition};
 use protocol::{ErrorCode, Str};
 
 use crate::Latency;
@@ -23,7 +23,7 @@ pub enum Stage {
     Replication,
     /// Requests that append no batch: from admission to the response, including a long poll.
     Process,
-    /// From the response until the kernel has taken its last byte.
+    /// From the response until the kernel has taken it, behind those of earlier requests.
     Send,
     /// All of the above.
     Total,
@@ -55,6 +55,23 @@ impl Stage {
             Stage::Total => "total",
         }
     }
+}
+
+/// When the partitions that one shard owns of a Produce request had all reached each point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AppendTimes {
+    /// The shard received them.
+    pub arrived: Instant,
+    /// They were written.
+    pub written: Instant,
+    /// They met their topics' flush policy.
+    pub stored: Instant,
+    /// They had their results.
+    pub done: Instant,
+    /// The topic of the partition that finished last.
+    pub topic: TopicId,
+    /// That partition.
+    pub partition: PartitionIndex,
 }
 
 /// The stages that one request passed, with the time in each.
@@ -136,7 +153,7 @@ pub struct SlowRequest {
     pub address: SocketAddr,
     /// The listener's name.
     pub listener: Arc<str>,
-    /// Produce: the partition that finished last. The stages are those of this partition.
+    /// Produce: the partition that finished last.
     pub partition: Option<TopicPartition>,
     /// The first error in the response, or `NONE`.
     pub error: ErrorCode,

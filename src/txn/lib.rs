@@ -3,8 +3,8 @@
 //! `rules` decides what a request does to one transactional id. [`TransactionCoordinator`] writes
 //! the result to the log, requests markers once a decision is replicated, and runs the timeouts.
 //!
-//! Depends on `base`, `protocol`, `metadata` and `coordinator`. Deliberately absent: API versions,
-//! producer id allocation, marker delivery, the partitions' producer state, and all I/O.
+//! Depends on `base`, `protocol`, `metadata`, `telemetry` and `coordinator`. Deliberately absent:
+//! API versions, producer id allocation, marker delivery, the partitions' producer state, and I/O.
 
 mod config;
 mod filter;

@@ -62,6 +62,11 @@ impl TransactionCoordinator {
         }
     }
 
+    /// Adds its ids and open transactions to a shard's report. It does not visit the other ids.
+    pub fn report(&self, report: &mut telemetry::Transactions) {
+        self.store.report(report);
+    }
+
     fn execute(
         &mut self,
         turn: &mut Turn<'_>,

@@ -5,16 +5,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinator::{Position, Uncommitted};
 use protocol::describe_transactions_response::{self as describe, TopicData};
 use protocol::{ErrorCode, Str, list_transactions_response as list, static_str};
+use telemetry::{OpenTransaction, Transactions};
 
 use crate::filter::ListFilter;
 use crate::message::describe_error;
 use crate::transaction::Transaction;
+
+/// Open transactions that the report of one shard lists.
+const REPORTED_MAX: usize = 20;
 
 /// Producer requests are decided on the latest state. Admin requests read the committed state.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
     latest: BTreeMap<Str, Transaction>,
     uncommitted: Uncommitted<Str, Transaction>,
+    /// The open transactions of `latest`, by [`Transaction::unfinished_since_ms`].
+    open: BTreeSet<(i64, Str)>,
 }
 
 impl Store {
@@ -38,10 +44,19 @@ impl Store {
 
     /// Sets or removes an id irrevocably, and returns its previous state.
     pub(crate) fn replace(&mut self, id: Str, next: Option<Transaction>) -> Option<Transaction> {
-        match next {
-            Some(next) => self.latest.insert(id, next),
+        let since_ms = next.as_ref().and_then(Transaction::unfinished_since_ms);
+        let previous = match next {
+            Some(next) => self.latest.insert(id.clone(), next),
             None => self.latest.remove(&id),
+        };
+        let previous_ms = previous.as_ref().and_then(Transaction::unfinished_since_ms);
+        if previous_ms != since_ms {
+            if let Some(ms) = previous_ms {
+                self.open.remove(&(ms, id.clone()));
+            }
+            self.open.extend(since_ms.map(|ms| (ms, id)));
         }
+        previous
     }
 
     /// Applies the write that ends at `position`.
@@ -66,6 +81,29 @@ impl Store {
 
     pub(crate) fn has_uncommitted(&self, id: &Str) -> bool {
         self.uncommitted.changed_from(id.clone()).next().is_some_and(|(first, _)| first == id)
+    }
+
+    /// Adds its counts to `report`, and keeps the oldest transactions of both.
+    pub(crate) fn report(&self, report: &mut Transactions) {
+        report.ids += self.latest.len() as u64;
+        report.open += self.open.len() as u64;
+        for (started_ms, id) in &self.open {
+            let index = report.oldest.partition_point(|other| other.started_ms <= *started_ms);
+            if index == REPORTED_MAX {
+                break;
+            }
+            let transaction = &self.latest[id];
+            let open = OpenTransaction {
+                id: id.clone(),
+                producer_id: transaction.producer.id,
+                state: transaction.state.name(),
+                started_ms: *started_ms,
+                timeout_ms: transaction.timeout_ms,
+                partitions: u32::try_from(transaction.partitions.len()).unwrap_or(u32::MAX),
+            };
+            report.oldest.truncate(REPORTED_MAX - 1);
+            report.oldest.insert(index, open);
+        }
     }
 
     pub(crate) fn describe(&self, id: &Str) -> describe::TransactionState {

@@ -49,6 +49,12 @@ impl Transaction {
         }
     }
 
+    /// When it began, if it is ongoing or waits for its markers.
+    pub(crate) fn unfinished_since_ms(&self) -> Option<i64> {
+        let since_ms = if self.started_ms < 0 { self.updated_ms } else { self.started_ms };
+        (self.state == State::Ongoing || self.state.is_prepared()).then_some(since_ms)
+    }
+
     /// Starts a producer session.
     pub(crate) fn initialise(
         &self,

@@ -14,6 +14,7 @@
 use api::Effect;
 use base::{ShardId, Token, Uuid};
 use intercom::{Endpoint, QuorumRequest, Request};
+use telemetry::BrokerState;
 
 use crate::context::Context;
 use crate::log_dirs::LogDirs;
@@ -54,6 +55,16 @@ impl Lifecycle {
     /// Whether the shard hosts replicas and applies metadata changes.
     pub(crate) fn is_active(&self) -> bool {
         !self.is_loading() && !self.is_stopping()
+    }
+
+    pub(crate) fn broker_state(&self) -> BrokerState {
+        match self.stage {
+            Stage::ClosingLogs | Stage::Checkpointing | Stage::Stopped => BrokerState::ShuttingDown,
+            _ if self.is_shutdown_requested => BrokerState::PendingControlledShutdown,
+            Stage::Loading => BrokerState::Starting,
+            Stage::Registering => BrokerState::Recovery,
+            Stage::Running => BrokerState::Running,
+        }
     }
 
     /// The epoch of the registration, or -1.

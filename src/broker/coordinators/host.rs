@@ -1,6 +1,7 @@
 //! Runs one coordinator on each partition of an internal topic that this shard leads.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use base::{Duration, Instant, LeaderEpoch, Now, Random, TimerId, Timers, Token, TopicPartition};
@@ -94,6 +95,18 @@ impl<M: Hosted> Host<M> {
 
     pub(super) fn pending_requests(&self) -> usize {
         self.router.pending()
+    }
+
+    /// The loaded state machines in order of their partitions, from `first` on.
+    pub(super) fn active(
+        &self,
+        first: Option<PartitionKey>,
+    ) -> impl Iterator<Item = (PartitionKey, &M)> {
+        let all = self
+            .partitions
+            .range((first.map_or(Bound::Unbounded, Bound::Included), Bound::Unbounded));
+        let active = all.filter(|(_, instance)| instance.coordinator.phase() == Phase::Active);
+        active.map(|(key, instance)| (*key, instance.coordinator.machine()))
     }
 
     /// Passes each part to its coordinator. Exactly one [`HostOutput::Reply`] follows.

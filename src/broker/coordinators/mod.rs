@@ -17,10 +17,11 @@ use std::sync::Arc;
 
 use api::FileOutcome;
 use base::{Instant, Now, Random, Token};
-use group::{GroupCall, GroupCoordinator, GroupRequest};
+use group::{GroupCall, GroupCoordinator, GroupRequest, ReportPosition};
 use intercom::{CoordinatorRequest, PartitionKey, Reply};
 use metadata::Image;
 use protocol::ErrorCode;
+use telemetry::{Groups, Transactions};
 use txn::{MarkersWritten, TransactionCoordinator, WriteMarkers};
 
 use self::host::{Host, HostOutput};
@@ -34,6 +35,13 @@ use crate::setup::Setup;
 /// The limit on pending requests at one host, as a multiple of [`Setup::calls_max`]. A JoinGroup
 /// outlives its connection and is outside the memory budget. Excess requests get a retriable error.
 const PENDING_PER_CALL_MAX: usize = 8;
+
+/// Committed offsets that one turn adds to a report. A larger group is not split.
+const OFFSETS_PER_SLICE: usize = 512;
+
+/// Where the report of the groups continues. The default is the start.
+#[derive(Debug, Default)]
+pub(crate) struct GroupCursor(Option<(PartitionKey, ReportPosition)>);
 
 /// An instruction for the marker channel from the transaction coordinator on a partition.
 #[derive(Debug)]
@@ -73,6 +81,26 @@ impl Coordinators {
         self.groups.pending_requests()
             + self.transactions.pending_requests()
             + self.verifier.pending_requests()
+    }
+
+    /// Adds a slice of the groups to a report. Returns where to continue, if any are left.
+    pub(crate) fn report_groups(
+        &self,
+        GroupCursor(mut from): GroupCursor,
+        report: &mut Groups,
+    ) -> Option<GroupCursor> {
+        let mut budget = OFFSETS_PER_SLICE;
+        self.groups.active(from.as_ref().map(|(key, _)| *key)).find_map(|(key, groups)| {
+            let position = from.take().filter(|(at, _)| *at == key).map(|(_, position)| position);
+            let rest = groups.report(position.unwrap_or_default(), &mut budget, report)?;
+            Some(GroupCursor(Some((key, rest))))
+        })
+    }
+
+    pub(crate) fn report_transactions(&self) -> Transactions {
+        let mut report = Transactions::default();
+        self.transactions.active(None).for_each(|(_, it)| it.report(&mut report));
+        report
     }
 
     pub(crate) fn handle_groups(

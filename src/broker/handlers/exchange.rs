@@ -8,8 +8,9 @@ use base::{Duration, Instant, ShardId, Token, TopicId};
 use bytes::Bytes;
 use config::{BrokerConfig, Layers};
 use intercom::{Fetched, LogDirectory, QuorumReply, QuorumRequest, Reply, Request};
-use network::RequestContext;
+use network::{ErrorCodes, RequestContext};
 use protocol::{ErrorCode, RequestFrame};
+use telemetry::TopicCounters;
 
 use super::fetch_sessions::Sessions;
 use super::pending::PendingRequests;
@@ -18,6 +19,7 @@ use super::topic_creator::TopicCreator;
 use crate::context::Context;
 use crate::files::FileStep;
 use crate::producer_ids::ProducerIds;
+use crate::topic_traffic::TopicTraffic;
 
 /// What handlers read of the node's state besides the metadata.
 #[derive(Clone, Copy)]
@@ -37,6 +39,7 @@ pub(super) struct Caches {
     pub(super) producer_ids: ProducerIds,
     pub(super) replica_polls: ReplicaPolls,
     pub(super) topic_creator: TopicCreator,
+    pub(super) topic_traffic: TopicTraffic,
 }
 
 /// The rest of a handler that waits. Each event consumes it; to wait again, it passes itself to
@@ -248,12 +251,12 @@ impl Exchange<'_> {
 
 /// Responding.
 impl Exchange<'_> {
-    pub(super) fn respond<R: protocol::Request>(&mut self, response: &R::Response) {
+    pub(super) fn respond<R: ErrorCodes>(&mut self, response: &R::Response) {
         self.respond_with_gaps::<R>(response, Vec::new());
     }
 
     /// Responds, with `gaps[n]` in place of the response's `Records::Elsewhere` slot `n`.
-    pub(super) fn respond_with_gaps<R: protocol::Request>(
+    pub(super) fn respond_with_gaps<R: ErrorCodes>(
         &mut self,
         response: &R::Response,
         mut gaps: Vec<Vec<Part>>,
@@ -266,6 +269,7 @@ impl Exchange<'_> {
                 return self.close(None);
             }
         };
+        self.requests.server_mut().count_errors::<R>(self.id, response);
         let mut parts = Vec::with_capacity(encoded.parts.len());
         for part in encoded.parts {
             match part {
@@ -276,6 +280,14 @@ impl Exchange<'_> {
             }
         }
         self.requests.respond(&mut self.cx, self.id, parts);
+    }
+
+    /// Counts traffic for the topic with this id, or with this name if the id is zero.
+    pub(super) fn count_traffic(&mut self, name: &str, id: TopicId, counters: TopicCounters) {
+        if self.cx.setup.report_interval.is_some() {
+            let by_name = self.cx.image.filter(|_| id.is_zero()).and_then(|it| it.topic_id(name));
+            self.caches.topic_traffic.add(self.cx.image, by_name.unwrap_or(id), counters);
+        }
     }
 
     /// Makes a Fetch subject to quotas, and returns the limit on its records.

@@ -32,9 +32,11 @@ use metadata::Image;
 use network::{Role, ServerSettings};
 use pending::PendingRequests;
 use quota::{ClientQuotas, CoreTime, Window};
+use telemetry::ServerReport;
 
 use crate::context::Context;
 use crate::setup::Setup;
+use crate::topic_traffic::TopicTraffic;
 
 /// Starts a handler for each admitted request and resumes it when what it waits for arrives.
 #[derive(Debug)]
@@ -58,6 +60,9 @@ impl Handlers {
             },
         });
         requests.server_mut().set_sasl(setup.sasl.clone());
+        if setup.report_interval.is_some() {
+            requests.server_mut().enable_metrics();
+        }
         *requests.server_mut().quotas_mut() = ClientQuotas::new(Window::new(&setup.config.simple));
         let node_slots = setup.config.simple.max_incremental_fetch_session_cache_slots;
         let slots = usize::try_from(node_slots).unwrap_or(0).div_ceil(setup.data_shards.into());
@@ -67,6 +72,7 @@ impl Handlers {
             producer_ids: Default::default(),
             replica_polls: Default::default(),
             topic_creator: Default::default(),
+            topic_traffic: Default::default(),
         };
         Self { requests, caches }
     }
@@ -152,6 +158,14 @@ impl Handlers {
 
     pub(crate) fn held(&self) -> Vec<(&'static str, u64)> {
         self.requests.server().held()
+    }
+
+    pub(crate) fn report(&mut self, cx: &Context<'_>) -> ServerReport {
+        self.requests.server_mut().report(cx.now, cx.image)
+    }
+
+    pub(crate) fn topic_traffic(&mut self) -> &mut TopicTraffic {
+        &mut self.caches.topic_traffic
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use api::{Part, SocketId};
 use base::{Duration, Instant, Map, ShardId, TimerId, Timers, Token};
 use bytes::Bytes;
-use intercom::{Reply, Request};
+use intercom::{AppendResult, Reply, Request};
 use network::{Class, Routing, Server, ServerSettings};
 
 use crate::context::Context;
@@ -154,6 +154,12 @@ impl<C> PendingRequests<C> {
             return None;
         }
         self.server.drop_hold(id);
+        // The stages of a Produce are those of the owner that replies last.
+        if let Reply::Append(AppendResult { times: Some(times), .. }) = reply
+            && !self.server.is_held(id)
+        {
+            self.server.set_append_times(id, *times);
+        }
         self.take_continuation(id)
     }
 }
@@ -241,7 +247,7 @@ impl<C> PendingRequests<C> {
     /// Without parts, nothing is sent.
     pub(super) fn respond(&mut self, cx: &mut Context<'_>, id: Token, mut parts: Vec<Part>) {
         self.server.apply_quotas(cx.now.mono, id, &mut parts);
-        if let Some(state) = self.server.respond(id, parts) {
+        if let Some(state) = self.server.respond(cx.now.mono, id, parts) {
             self.clean_up(cx, id, &state);
         }
     }
@@ -261,7 +267,7 @@ impl<C> PendingRequests<C> {
     }
 
     pub(super) fn disconnected(&mut self, cx: &mut Context<'_>, socket: SocketId) {
-        for (id, state) in self.server.closed(socket) {
+        for (id, state) in self.server.closed(cx.now.mono, socket) {
             self.clean_up(cx, id, &state);
         }
         // A delayed fetch outlives its request when another shard had records first.

@@ -1,5 +1,7 @@
 //! Per-log state of a component, found without hashing.
 
+use std::ops::Range;
+
 use base::Token;
 
 /// A dense map from the token of a log to a value.
@@ -43,6 +45,19 @@ impl<T> LogTable<T> {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Token, &T)> {
         self.0.iter().flatten().map(|(token, value)| (*token, value))
+    }
+
+    /// The number of slots, used or not.
+    pub(crate) fn slots(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn slice_mut(
+        &mut self,
+        slots: Range<usize>,
+    ) -> impl Iterator<Item = (Token, &mut T)> {
+        let entries = self.0.iter_mut().take(slots.end).skip(slots.start);
+        entries.flatten().map(|(token, value)| (*token, value))
     }
 
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {

@@ -29,6 +29,14 @@ pub(super) enum Waiter {
     },
 }
 
+/// A point that an append passes before its result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Milestone {
+    Written,
+    /// It meets the topic's flush policy.
+    Stored,
+}
+
 #[derive(Debug)]
 pub(super) struct PendingAck {
     pub(super) waiter: Waiter,
@@ -39,6 +47,8 @@ pub(super) struct PendingAck {
     /// `acks=all`.
     pub(super) needs_all: bool,
     pub(super) log_append_time_ms: i64,
+    /// Whether [`Milestone::Written`] was reported for it.
+    pub(super) is_written: bool,
 }
 
 /// Two queues in offset order: appends wait for local storage first, then for the ISR.
@@ -76,6 +86,15 @@ impl Acks {
     pub(super) fn durability_of(&self, end_offset: Offset) -> Option<Durability> {
         let index = self.storing.binary_search_by_key(&end_offset, |ack| ack.end_offset).ok()?;
         Some(self.storing[index].durability)
+    }
+
+    /// Visits the unstored appends below `written_end` that no earlier call has visited.
+    pub(super) fn mark_written(&mut self, written_end: Offset, mut visit: impl FnMut(Waiter)) {
+        let written = self.storing.partition_point(|ack| ack.end_offset <= written_end);
+        for ack in self.storing.range_mut(..written).rev().take_while(|ack| !ack.is_written) {
+            ack.is_written = true;
+            visit(ack.waiter);
+        }
     }
 
     pub(super) fn pop_stored(&mut self, is_met: impl Fn(Durability) -> bool) -> Option<PendingAck> {

@@ -69,6 +69,7 @@ impl Followers {
             }
             result => result?,
         }
+        partition.count_replicated(data.records.len());
         partition.follow_high_watermark(&mut logs[token], data.high_watermark);
         self.advance_log_start(cx, logs, token);
         Ok(None)

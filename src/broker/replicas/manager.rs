@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use api::FileOutcome;
 use base::{
-    Instant, LeaderEpoch, NodeId, Now, Offset, ProducerEpoch, ProducerId, Random, Token, Uuid,
+    Instant, LeaderEpoch, NodeId, Now, Offset, ProducerEpoch, ProducerId, Random, Token, TopicId,
+    Uuid,
 };
 use bytes::Bytes;
 use commitlog::{Checkpoints, Read, ReadRequest};
@@ -16,9 +17,11 @@ use intercom::{
 use protocol::ErrorCode;
 use records::{Batch, MaxTimestamp};
 use replica::{Change, Refusal};
+use telemetry::{DataReport, TopicCounters};
 
 use super::acks::{Slot, Waiter};
 use super::append::{Appender, ClientBatch};
+use super::census::Census;
 use super::coordinator_feed::{self, CoordinatorFeed, CoordinatorLog, LoadRead, PartitionEvent};
 use super::deferred::{Blocker, Deferred, Retry};
 use super::expiry::Expiry;
@@ -57,6 +60,7 @@ pub(crate) struct ReplicaManager {
     isr_changes: IsrChanges,
     followers: Followers,
     feed: CoordinatorFeed,
+    census: Census,
     /// Scratch buffers, empty between calls.
     positions: Vec<FetchPartition>,
     completed: Vec<(Waiter, Appended)>,
@@ -80,6 +84,7 @@ impl ReplicaManager {
             isr_changes: IsrChanges::default(),
             followers: Followers::default(),
             feed: CoordinatorFeed::default(),
+            census: Census::default(),
             positions: Vec::new(),
             completed: Vec::new(),
         }
@@ -163,6 +168,15 @@ impl ReplicaManager {
             + self.operations.parked()
             + self.deferred.len()
             + self.subscriptions.blocked()
+    }
+
+    /// Adds the next slice of replicas to a report. Returns true after the last.
+    pub(crate) fn report(
+        &mut self,
+        report: &mut DataReport,
+        count_traffic: impl FnMut(TopicId, TopicCounters),
+    ) -> bool {
+        self.census.advance(self.storage.logs(), &mut self.partitions, report, count_traffic)
     }
 
     #[cfg(test)]
@@ -426,6 +440,7 @@ impl ReplicaManager {
         self.wake_fetches(token);
         self.followers.forget(token);
         if !self.logs().is_current(token) {
+            self.census.on_removed(&mut self.partitions[token]);
             self.partitions.remove(token);
         }
     }
@@ -433,7 +448,12 @@ impl ReplicaManager {
     /// Advances the high watermark and completes what has waited for it.
     fn advance(&mut self, cx: &mut Context<'_>, token: Token) {
         let log = &mut self.storage.logs_mut()[token];
-        let has_moved = self.partitions[token].advance(cx, log, &mut self.completed);
+        let reached = |waiter, milestone| {
+            if let Waiter::Produce(slot) = waiter {
+                self.produces.mark(cx.now.mono, slot, milestone);
+            }
+        };
+        let has_moved = self.partitions[token].advance(cx, log, &mut self.completed, reached);
         let high_watermark = log.high_watermark();
         self.deliver_completed(cx, token);
         if has_moved {
@@ -674,12 +694,12 @@ impl ReplicaManager {
         &mut self,
         cx: &mut Context<'_>,
         key: PartitionKey,
-        (leader_epoch, partition_epoch): (LeaderEpoch, i32),
+        epochs: (LeaderEpoch, i32),
         isr: &[NodeId],
     ) {
         let Some(token) = self.logs().find(key) else { return };
-        if let Some(leader) = self.partitions[token].followers_mut() {
-            leader.changed(leader_epoch, partition_epoch, isr);
+        if self.partitions[token].followers().is_some() {
+            self.partitions[token].on_isr_accepted(epochs, isr);
             self.advance(cx, token);
         }
     }

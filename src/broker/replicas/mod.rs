@@ -5,6 +5,7 @@
 
 mod acks;
 mod append;
+mod census;
 mod coordinator_feed;
 mod deferred;
 mod expiry;

@@ -1,13 +1,13 @@
 //! The replication state of one partition: leadership, leader appends and the high watermark.
 
-use base::{Duration, LeaderEpoch, Now, Offset};
+use base::{Duration, LeaderEpoch, NodeId, Now, Offset};
 use commitlog::{AppendBatch, AppendError, EarlierBatch, LogState, ProducerError};
 use intercom::{Appended, WriteMarker};
 use protocol::ErrorCode;
 use records::{Batch, MaxTimestamp, Stamp, TimestampType};
 use replica::Leader;
 
-use super::acks::{Acks, PendingAck, Slot, Waiter};
+use super::acks::{Acks, Milestone, PendingAck, Slot, Waiter};
 use super::markers;
 use crate::context::Context;
 use crate::logs::ManagedLog;
@@ -18,14 +18,24 @@ use crate::topics::is_internal;
 pub(super) struct Partition {
     is_leader: bool,
     leader_epoch: LeaderEpoch,
-    /// Whether other brokers have replicas.
-    is_replicated: bool,
+    replica_count: usize,
     is_in_sync: bool,
     /// The followers' progress, while this broker leads a replicated partition.
     followers: Option<Box<Leader>>,
     /// As a follower: the latest high watermark from the current leader.
     leader_high_watermark: Option<Offset>,
     acks: Acks,
+    activity: Activity,
+}
+
+/// What a replica has done since the last report.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Activity {
+    pub(super) messages_in: u64,
+    pub(super) bytes_in: u64,
+    pub(super) replication_bytes_in: u64,
+    pub(super) isr_shrinks: u64,
+    pub(super) isr_expands: u64,
 }
 
 impl Default for Partition {
@@ -33,11 +43,12 @@ impl Default for Partition {
         Self {
             is_leader: false,
             leader_epoch: LeaderEpoch::NONE,
-            is_replicated: false,
+            replica_count: 0,
             is_in_sync: false,
             followers: None,
             leader_high_watermark: None,
             acks: Acks::default(),
+            activity: Activity::default(),
         }
     }
 }
@@ -54,15 +65,17 @@ impl Partition {
         let (now, node) = (cx.now.mono, cx.setup.node);
         self.is_leader = state.leader == node;
         self.is_in_sync = state.isr.contains(&node);
-        self.is_replicated = state.replicas.len() > 1;
+        self.replica_count = state.replicas.len();
+        let isr_before = self.isr_len();
         if std::mem::replace(&mut self.leader_epoch, state.leader_epoch) != state.leader_epoch {
             self.leader_high_watermark = None;
         }
+        let is_replicated = self.is_replicated();
         match &mut self.followers {
             Some(leader) if self.is_leader && leader.leader_epoch() == state.leader_epoch => {
                 leader.update(now, state);
             }
-            _ if self.is_leader && self.is_replicated => {
+            _ if self.is_leader && is_replicated => {
                 let lag_max = u64::try_from(cx.setup.config.simple.replica_lag_time_max_ms);
                 let lag_max = Duration::from_millis(lag_max.unwrap_or(0));
                 let leader = Leader::new(now, node, state, log.end_offset(), lag_max);
@@ -70,15 +83,25 @@ impl Partition {
             }
             _ => self.followers = None,
         }
-        if self.is_leader && !self.is_replicated && log.has_opened() {
+        self.count_isr_change(isr_before);
+        if self.is_leader && !is_replicated && log.has_opened() {
             log.set_high_watermark(self.stored_end(log).max(log.high_watermark()));
             self.acks.skip_replication();
         }
     }
 
+    /// The controller has accepted a proposed ISR.
+    pub(super) fn on_isr_accepted(&mut self, epochs: (LeaderEpoch, i32), isr: &[NodeId]) {
+        let before = self.isr_len();
+        if let Some(leader) = &mut self.followers {
+            leader.changed(epochs.0, epochs.1, isr);
+        }
+        self.count_isr_change(before);
+    }
+
     /// A sole replica may have acknowledged everything that it has.
     pub(super) fn on_opened(&mut self, log: &mut ManagedLog) {
-        if !self.is_replicated {
+        if !self.is_replicated() {
             log.set_high_watermark(log.written_end_offset());
         }
         self.reset_epoch_start(log);
@@ -96,11 +119,16 @@ impl Partition {
     }
 
     pub(super) fn is_follower(&self) -> bool {
-        self.is_replicated && !self.is_leader
+        self.is_replicated() && !self.is_leader
     }
 
+    /// Whether other brokers have replicas.
     pub(super) fn is_replicated(&self) -> bool {
-        self.is_replicated
+        self.replica_count > 1
+    }
+
+    pub(super) fn replica_count(&self) -> usize {
+        self.replica_count
     }
 
     pub(super) fn is_in_sync(&self) -> bool {
@@ -145,6 +173,28 @@ impl Partition {
     }
 }
 
+/// Metrics.
+impl Partition {
+    pub(super) fn take_activity(&mut self) -> Activity {
+        std::mem::take(&mut self.activity)
+    }
+
+    pub(super) fn count_replicated(&mut self, bytes: usize) {
+        self.activity.replication_bytes_in += bytes as u64;
+    }
+
+    fn isr_len(&self) -> Option<usize> {
+        self.followers().map(|leader| leader.isr().len())
+    }
+
+    fn count_isr_change(&mut self, before: Option<usize>) {
+        if let Some((before, after)) = before.zip(self.isr_len()) {
+            self.activity.isr_shrinks += u64::from(after < before);
+            self.activity.isr_expands += u64::from(after > before);
+        }
+    }
+}
+
 /// Offsets.
 impl Partition {
     /// Whether a previous leader may have exposed a higher high watermark (KIP-207).
@@ -161,7 +211,7 @@ impl Partition {
     /// How far a coordinator loads. With replicas that is the whole log, because the previous
     /// leader may have committed more than this broker knows.
     pub(super) fn loadable_end(&self, log: &ManagedLog) -> Offset {
-        let first = self.acks.first_unstored().filter(|_| !self.is_replicated);
+        let first = self.acks.first_unstored().filter(|_| !self.is_replicated());
         first.unwrap_or(log.written_end_offset())
     }
 
@@ -246,6 +296,8 @@ impl Partition {
             AppendError::Busy => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             AppendError::NotOpen => ErrorCode::KAFKA_STORAGE_ERROR,
         })?;
+        self.activity.messages_in += (log.end_offset().0 - base_offset.0).unsigned_abs();
+        self.activity.bytes_in += batch.size() as u64;
         self.acks.await_storage(PendingAck {
             waiter,
             base_offset,
@@ -256,6 +308,7 @@ impl Partition {
                 MaxTimestamp::LogAppendTime(time) => time,
                 MaxTimestamp::CreateTime(_) | MaxTimestamp::Keep => -1,
             },
+            is_written: false,
         });
         Ok(())
     }
@@ -267,23 +320,26 @@ impl Partition {
         cx: &Context<'_>,
         log: &mut ManagedLog,
         completed: &mut Vec<(Waiter, Appended)>,
+        mut reached: impl FnMut(Waiter, Milestone),
     ) -> bool {
         let mut committed = None;
+        self.acks.mark_written(log.written_end_offset(), |it| reached(it, Milestone::Written));
         while let Some(ack) = self.acks.pop_stored(|needed| log.may_acknowledge(needed)) {
-            if self.is_replicated && ack.needs_all {
+            reached(ack.waiter, Milestone::Stored);
+            if self.is_replicated() && ack.needs_all {
                 self.acks.await_replication(ack);
             } else {
-                committed = (!self.is_replicated).then_some(ack.end_offset);
+                committed = (!self.is_replicated()).then_some(ack.end_offset);
                 completed.push((ack.waiter, result(log, &ack, ErrorCode::NONE)));
             }
         }
         let end = self.stored_end(log);
-        let leader = self.followers().filter(|_| self.is_replicated);
+        let leader = self.followers().filter(|_| self.is_replicated());
         if let Some(leader) = leader {
             let may_join =
                 |node, epoch| cx.image.is_some_and(|image| replica::may_join(image, node, epoch));
             committed = leader.high_watermark(cx.now.mono, end, log.config().isr_min, may_join);
-        } else if !self.is_replicated && self.check_leader(log).is_ok() {
+        } else if !self.is_replicated() && self.check_leader(log).is_ok() {
             // This includes what a sole replica fetched while it was a follower.
             committed = committed.max(Some(end));
         }
@@ -347,6 +403,7 @@ impl Partition {
             needs_all,
             // Kafka returns the batch's timestamp here, whatever its type.
             log_append_time_ms: original.timestamp,
+            is_written: false,
         };
         if end_offset <= log.high_watermark() || (is_stored && !needs_all) {
             return Some(result(log, &ack, ErrorCode::NONE));
@@ -425,7 +482,7 @@ mod tests {
         /// The index and base offset of each completed append.
         fn completed(&mut self) -> Vec<(usize, i64)> {
             let (log, mut completed) = (&mut self.logs.manager.logs_mut()[self.token], Vec::new());
-            self.partition.advance(&self.logs.shard.cx(), log, &mut completed);
+            self.partition.advance(&self.logs.shard.cx(), log, &mut completed, |_, _| ());
             let rows = completed.into_iter().map(|(waiter, appended)| match waiter {
                 Waiter::Produce(slot) => (slot.index, appended.base_offset.0),
                 other => panic!("{other:?}"),

@@ -1,6 +1,6 @@
 //! The table of a shard's partitions.
 
-use std::ops::{Index, IndexMut};
+use std::ops::{Index, IndexMut, Range};
 
 use base::Token;
 use intercom::PartitionKey;
@@ -36,6 +36,17 @@ impl Partitions {
 
     pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
         self.table.values_mut()
+    }
+
+    pub(super) fn slots(&self) -> usize {
+        self.table.slots()
+    }
+
+    pub(super) fn slice_mut(
+        &mut self,
+        slots: Range<usize>,
+    ) -> impl Iterator<Item = (Token, &mut Partition)> {
+        self.table.slice_mut(slots)
     }
 
     pub(super) fn guards(&self) -> &Guards {

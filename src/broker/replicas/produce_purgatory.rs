@@ -1,11 +1,12 @@
 //! Append requests that wait for the results of their partitions (`DelayedProduce`).
 
-use base::{Offset, Set, Slab, Token};
-use intercom::{AppendRequest, AppendResult, Appended, Reply};
+use base::{Instant, Offset, Set, Slab, Token};
+use intercom::{AppendRequest, AppendResult, Appended, PartitionKey, Reply};
 use protocol::ErrorCode;
+use telemetry::AppendTimes;
 
 use super::PARKED_MAX;
-use super::acks::Slot;
+use super::acks::{Milestone, Slot};
 use super::expiry::Expiry;
 use crate::context::Context;
 use crate::mail::Requester;
@@ -27,8 +28,14 @@ pub(super) struct ProducePurgatory {
 #[derive(Debug)]
 struct DelayedProduce {
     requester: Requester,
-    parts: Vec<PartState>,
+    parts: Vec<(PartitionKey, PartState)>,
     missing: usize,
+    /// The index of the part that was updated last.
+    latest: usize,
+    arrived: Instant,
+    /// When a part last reached each [`Milestone`].
+    written: Option<Instant>,
+    stored: Option<Instant>,
     /// Bytes of records that the home shard still charges to its memory budget.
     charged_bytes: usize,
 }
@@ -57,8 +64,16 @@ impl ProducePurgatory {
     ) -> Option<Token> {
         let missing = request.partitions.len();
         let charged_bytes = request.partitions.iter().map(|part| part.records.len()).sum();
-        let parts = vec![PartState::Queued; missing];
-        let delayed = DelayedProduce { requester, parts, missing, charged_bytes };
+        let delayed = DelayedProduce {
+            requester,
+            parts: request.partitions.iter().map(|part| (part.key, PartState::Queued)).collect(),
+            missing,
+            latest: 0,
+            arrived: cx.now.mono,
+            written: None,
+            stored: None,
+            charged_bytes,
+        };
         let parked = if missing == 0 { Err(delayed) } else { self.requests.insert(delayed) };
         parked.map_err(|delayed| delayed.reply(cx, ErrorCode::NOT_LEADER_OR_FOLLOWER)).ok()
     }
@@ -67,9 +82,18 @@ impl ProducePurgatory {
     pub(super) fn update(&mut self, cx: &mut Context<'_>, slot: Slot, state: PartState) {
         let Some(delayed) = self.requests.get_mut(slot.request) else { return };
         delayed.missing -= usize::from(matches!(state, PartState::Done(_)));
-        delayed.parts[slot.index] = state;
+        delayed.parts[slot.index].1 = state;
+        delayed.latest = slot.index;
         if delayed.missing == 0 {
             self.complete(cx, slot.request);
+        }
+    }
+
+    pub(super) fn mark(&mut self, now: Instant, slot: Slot, milestone: Milestone) {
+        let Some(delayed) = self.requests.get_mut(slot.request) else { return };
+        match milestone {
+            Milestone::Written => delayed.written = Some(now),
+            Milestone::Stored => delayed.stored = Some(now),
         }
     }
 
@@ -88,7 +112,7 @@ impl ProducePurgatory {
     ) {
         let mut timed_out = Vec::new();
         for (token, delayed) in self.requests.iter_mut() {
-            let is_stored = delayed.parts.iter().all(|part| match part {
+            let is_stored = delayed.parts.iter().all(|(_, part)| match part {
                 PartState::Queued => false,
                 PartState::InLog(log, end) => is_stored(*log, *end),
                 PartState::Done(_) => true,
@@ -115,18 +139,33 @@ impl ProducePurgatory {
 
 impl DelayedProduce {
     fn reply(self, cx: &mut Context<'_>, unfinished: ErrorCode) {
-        let partitions = self.parts.into_iter().map(|part| match part {
+        let times = self.times(cx.now.mono);
+        let partitions = self.parts.into_iter().map(|(_, part)| match part {
             PartState::Done(appended) => appended,
             _ => Appended::rejected(unfinished, None),
         });
-        cx.reply(self.requester, Reply::Append(AppendResult { partitions: partitions.collect() }));
+        let result = AppendResult { partitions: partitions.collect(), times };
+        cx.reply(self.requester, Reply::Append(result));
+    }
+
+    /// A request that fails has spent the rest of its time in the stage that it did not finish.
+    fn times(&self, done: Instant) -> Option<AppendTimes> {
+        let unfinished = self.parts.iter().find(|(_, part)| !matches!(part, PartState::Done(_)));
+        let (PartitionKey { topic, partition }, last) =
+            unfinished.or(self.parts.get(self.latest))?;
+        let has_failed = matches!(last, PartState::Done(appended) if appended.error.is_error());
+        let (written, stored) = match (self.written, self.stored) {
+            // The retry of a stored batch waits only for the followers.
+            (None, None) if !has_failed => (self.arrived, self.arrived),
+            (written, stored) => (written.or(stored).unwrap_or(done), stored.unwrap_or(done)),
+        };
+        let (arrived, topic, partition) = (self.arrived, *topic, *partition);
+        Some(AppendTimes { arrived, written, stored, done, topic, partition })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use base::Instant;
-
     use super::*;
     use crate::logs::testing::{TestShard, append_request, batch, requester};
 

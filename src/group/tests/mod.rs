@@ -3,6 +3,7 @@
 mod consumer;
 mod properties;
 mod repetitions;
+mod report;
 mod rollback;
 mod transactions;
 mod uncommitted;

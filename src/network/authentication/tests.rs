@@ -76,7 +76,7 @@ fn run(server: &mut Server<()>, ms: u64) -> Vec<String> {
         while let Some((request, frame)) = server.next_request(now.mono, effects) {
             assert_eq!(frame.api_key, Some(ApiKey::Produce));
             seen.push(server.context(request).unwrap().client.principal.to_string());
-            server.respond(request, Vec::new());
+            server.respond(now.mono, request, Vec::new());
         }
         server.authenticate(now, None, effects);
         server.end_of_turn(now.mono, effects);
@@ -84,7 +84,7 @@ fn run(server: &mut Server<()>, ms: u64) -> Vec<String> {
             match effect {
                 Effect::Socket(SocketEffect::Send { .. }) => seen.push("send".into()),
                 Effect::Socket(SocketEffect::Close { socket, .. }) => {
-                    server.closed(socket);
+                    server.closed(now.mono, socket);
                     seen.push("close".into());
                 }
                 _ => {}
@@ -121,7 +121,7 @@ fn a_failure_is_delayed_and_allows_no_second_attempt() {
 fn records_left_by_an_unauthenticated_client_are_dropped() {
     let server = &mut server();
     let socket = connect(server, &[produce(0), produce(0)]);
-    server.closed(socket);
+    server.closed(Instant::ZERO, socket);
     assert!(run(server, 0).is_empty());
 }
 

@@ -1,4 +1,5 @@
 mod moving;
+mod reporting;
 
 use std::collections::BTreeMap;
 
@@ -102,7 +103,7 @@ impl Harness {
 
     fn disconnect(&mut self, socket: SocketId) -> usize {
         self.client(socket).is_closed = true;
-        self.server.closed(socket).len()
+        self.server.closed(self.now, socket).len()
     }
 
     fn take_requests(&mut self) {
@@ -118,7 +119,7 @@ impl Harness {
     }
 
     fn respond(&mut self, token: Token, response: &[u8]) {
-        self.server.respond(token, vec![Part::Bytes(Bytes::copy_from_slice(response))]);
+        self.server.respond(self.now, token, vec![Part::Bytes(Bytes::copy_from_slice(response))]);
     }
 
     /// One turn. Returns whether another one is due.
@@ -377,7 +378,7 @@ fn memory_returns_when_other_shards_let_go_and_no_sooner() {
     assert!(harness.server.budget.client_bytes() > MB + 1_000 * ELEMENT_BYTES);
     harness.server.release_bytes(request, MB);
     assert!(harness.server.budget.client_bytes() < MB);
-    assert!(harness.server.respond(request, Vec::new()).is_none());
+    assert!(harness.server.respond(harness.now, request, Vec::new()).is_none());
     harness.server.drop_hold(request);
     harness.settle();
     harness.assert_nothing_held();

@@ -41,6 +41,10 @@ impl Publisher {
         self.image.as_deref()
     }
 
+    pub(crate) fn shared_image(&self) -> Option<Arc<Image>> {
+        self.image.clone()
+    }
+
     pub(crate) fn authorizer(&self) -> &Authorizer {
         &self.authorizer
     }

@@ -25,6 +25,7 @@ use crate::metadata_log::replay::{self, InvalidBatch};
 use crate::metadata_log::snapshots::Snapshots;
 use crate::metadata_log::store::{Installed, Store, StoreEvent};
 use crate::params::QuorumParams;
+use crate::report;
 use crate::request::{Requester, ResponseFrame};
 use inbound::{InboundRequests, RaftRequest};
 use leaderless::Leaderless;
@@ -77,6 +78,8 @@ pub(crate) struct RaftDriver {
     bootstrap_records: Vec<VersionedRecord>,
     inbound: InboundRequests,
     leaderless: Leaderless,
+    /// Among the records that this node has appended as the leader.
+    unclean_elections: u64,
 }
 
 impl RaftDriver {
@@ -99,6 +102,7 @@ impl RaftDriver {
             bootstrap_records: Vec::new(),
             inbound: InboundRequests::new(config),
             leaderless: Leaderless::default(),
+            unclean_elections: 0,
         }
     }
 
@@ -108,6 +112,10 @@ impl RaftDriver {
 
     pub(crate) fn timeline(&self) -> &Timeline {
         &self.timeline
+    }
+
+    pub(crate) fn unclean_elections(&self) -> u64 {
+        self.unclean_elections
     }
 
     pub(crate) fn is_loading(&self) -> bool {
@@ -174,6 +182,9 @@ impl RaftDriver {
             timestamp_ms: now.wall_ms,
             records,
         };
+        let image = self.timeline.applied();
+        let unclean = records.iter().filter(|it| report::is_unclean_election(image, &it.record));
+        self.unclean_elections += unclean.count() as u64;
         self.timeline.apply(&batch).expect("the controller proposes valid records");
         for batch in self.take_appends() {
             self.store.append(now, &batch);

@@ -202,6 +202,12 @@ impl Harness {
         record::decode(key, value.as_deref()).unwrap().unwrap()
     }
 
+    pub(super) fn report(&self) -> telemetry::Transactions {
+        let mut report = telemetry::Transactions::default();
+        self.coordinator.machine().report(&mut report);
+        report
+    }
+
     fn now(&self) -> Now {
         Now { mono: Instant::from_nanos(self.now_ms as u64 * 1_000_000), wall_ms: self.now_ms }
     }

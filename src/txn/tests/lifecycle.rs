@@ -234,3 +234,35 @@ fn only_a_confirmed_leader_rejects_what_a_successor_might_accept() {
     let zombie = harness.send(request("add 0/0 1"));
     assert_eq!(harness.response(zombie), "PRODUCER_FENCED", "an older epoch costs no write");
 }
+
+#[test]
+fn a_transaction_is_reported_until_it_completes() {
+    let states = |harness: &Harness| -> Vec<_> {
+        harness.report().oldest.iter().map(|it| (it.state, it.partitions)).collect()
+    };
+    let mut harness = ongoing();
+    assert_eq!(states(&harness), [("Ongoing", 2)]);
+    harness.fail_over();
+    harness.send(request("commit 0/0"));
+    harness.commit();
+    assert_eq!(states(&harness), [("PrepareCommit", 2)]);
+    harness.settle();
+    harness.send(request("add 0/1 1"));
+    harness.append(0);
+    let report = harness.report();
+    assert_eq!((report.ids, report.open, report.oldest.len()), (1, 0, 0), "it was rolled back");
+}
+
+#[test]
+fn only_the_oldest_transactions_are_listed() {
+    let mut harness = Harness::new(2);
+    for producer in 0..25 {
+        let id = (99 - producer).to_string();
+        harness.call(request_for(&id, "init"));
+        harness.call(request_for(&id, &format!("add {producer}/0 1")));
+        harness.advance(1);
+    }
+    let report = harness.report();
+    let listed: Vec<_> = report.oldest.iter().map(|it| it.producer_id.0).collect();
+    assert_eq!((report.open, listed), (25, (0..20).collect()));
+}

@@ -29,7 +29,7 @@ pub(super) const INCREMENTAL: Api = Api {
 const TLS_UPDATE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request that alters the configuration of resources.
-trait AlterRequest: protocol::Request<Response: Default> + Debug + 'static {
+trait AlterRequest: network::ErrorCodes<Response: Default> + Debug + 'static {
     /// The result of one resource.
     type Result: Debug;
 

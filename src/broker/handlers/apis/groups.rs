@@ -6,7 +6,7 @@ use acl::{Operation, Resource};
 use base::PartitionIndex;
 use group::{GroupCall, GroupReply, GroupRequest};
 use intercom::CoordinatorRequest;
-use network::{RequestError, descriptor};
+use network::{ErrorCodes, RequestError, descriptor};
 use protocol::{
     DecodeError, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
     DescribeGroupsResponse, ErrorCode, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
@@ -240,7 +240,7 @@ fn delete(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 }
 
 /// Sends the parts, and responds with `response(version, replies)`.
-pub(super) fn send_to_coordinators<R: protocol::Request>(
+pub(super) fn send_to_coordinators<R: ErrorCodes>(
     exchange: &mut Exchange<'_>,
     parts: Vec<GroupRoute>,
     response: impl FnOnce(i16, &mut dyn Iterator<Item = GroupReply>) -> R::Response + 'static,

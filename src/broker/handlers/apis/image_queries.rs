@@ -1,11 +1,11 @@
 //! APIs that only read the metadata image.
 
 use metadata::Image;
-use network::{RequestError, descriptor};
+use network::{ErrorCodes, RequestError, descriptor};
 use protocol::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
 use protocol::{
     DecodeError, DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest as ScramRequest,
-    DescribeUserScramCredentialsResponse as ScramResponse, ListConfigResourcesRequest, Request,
+    DescribeUserScramCredentialsResponse as ScramResponse, ListConfigResourcesRequest,
     RequestFrame,
 };
 
@@ -33,7 +33,7 @@ pub(super) const CONFIG_RESOURCES: Api = Api {
     },
 };
 
-fn query<R: Request>(
+fn query<R: ErrorCodes>(
     exchange: &mut Exchange<'_>,
     frame: &RequestFrame,
     response: impl FnOnce(&Image, &R) -> R::Response,

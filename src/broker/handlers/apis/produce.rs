@@ -15,6 +15,7 @@ use protocol::{
     DecodeError, ErrorCode, ProduceRequest, ProduceResponse, Records, RequestFrame, Str,
 };
 use records::{Batch, BatchHeader, Codec};
+use telemetry::TopicCounters;
 
 use super::Api;
 use crate::handlers::exchange::Exchange;
@@ -116,6 +117,16 @@ fn finish(exchange: &mut Exchange<'_>, acks: i16, outcomes: TopicOutcomes<Topic,
             ..Default::default()
         },
     );
+    for topic in &responses {
+        let rows = &topic.partition_responses;
+        let failures = rows.iter().filter(|row| row.error_code.is_error());
+        let counters = TopicCounters {
+            produce_requests: rows.len() as u64,
+            failed_produce_requests: failures.count() as u64,
+            ..Default::default()
+        };
+        exchange.count_traffic(&topic.name, topic.topic_id, counters);
+    }
     if acks != 0 {
         let mut response = ProduceResponse { responses, ..Default::default() };
         if failed {

@@ -589,6 +589,7 @@ fn setup(
             })
             .collect(),
         dirty_bytes_max: 256 << 20,
+        report_interval: None,
         calls_max,
         listeners: vec![ListenerSetup {
             name: "PLAINTEXT".into(),

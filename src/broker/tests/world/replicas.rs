@@ -5,6 +5,7 @@
 
 mod fetching;
 mod parked;
+mod reports;
 mod safety;
 mod throttles;
 
@@ -249,6 +250,7 @@ struct Brokers {
     random: Random,
     /// Additional lines of every broker's properties file.
     settings: &'static str,
+    report_interval: Option<Duration>,
 }
 
 impl Brokers {
@@ -266,6 +268,15 @@ impl Brokers {
     }
 
     fn with_settings(seed: u64, faults: FaultPlan, settings: &'static str) -> Self {
+        Self::create(seed, faults, settings, None)
+    }
+
+    fn create(
+        seed: u64,
+        faults: FaultPlan,
+        settings: &'static str,
+        report_interval: Option<Duration>,
+    ) -> Self {
         let options = WorldOptions {
             seed,
             faults,
@@ -291,7 +302,8 @@ impl Brokers {
         }
         demand(&cluster, "2");
         let (fake, random) = (Fake::new(options), Random::new(seed));
-        let mut world = Self { fake, cluster, is_away: Arc::default(), random, settings };
+        let mut world =
+            Self { fake, cluster, is_away: Arc::default(), random, settings, report_interval };
         for node in 0..NODES {
             assert_eq!(world.fake.add_node(), node);
             world.fake.disk(node).install_directory(Path::new(DATA));
@@ -303,7 +315,8 @@ impl Brokers {
     fn start(&mut self, node: usize) {
         let id = NodeId(i32::try_from(node).expect("few") + 1);
         let random = Random::new(self.random.next_u64());
-        let shard = Shard::new(setup(node, id, self.settings), random);
+        let report_interval = self.report_interval;
+        let shard = Shard::new(Setup { report_interval, ..setup(node, id, self.settings) }, random);
         let mut placement = Placement::new(1);
         TOPICS.iter().for_each(|(topic, _)| placement.place(*topic, 1));
         let cluster = Arc::clone(&self.cluster);
@@ -461,6 +474,7 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
         log_directories: vec![directory].into(),
         dirty_bytes_max: 256 << 20,
         calls_max: Setup::CALLS_MAX,
+        report_interval: None,
         listeners: vec![ListenerSetup {
             name: "PLAINTEXT".into(),
             address,

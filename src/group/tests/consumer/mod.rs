@@ -381,3 +381,14 @@ fn the_rebalance_after_a_downgrade_survives_a_failover() {
         assert_eq!(heartbeat(&mut world, &id, generation), ErrorCode::ILLEGAL_GENERATION);
     }
 }
+
+#[test]
+fn a_consumer_group_is_reported_among_the_classic_ones() {
+    let mut world = configured(|_| ());
+    world.stable("a");
+    world.ask(8, commit("z", "", -1, &[(TOPIC, 0, 5)]));
+    beat(&mut world, "m", 0, &[]);
+    let (groups, _) = super::report::report(&world, 1, Default::default());
+    let rows: Vec<_> = groups.listed.iter().map(|it| (&*it.id, it.kind, it.members)).collect();
+    assert_eq!(rows, [("a", "classic", 1), ("g", "consumer", 1), ("z", "classic", 0)]);
+}

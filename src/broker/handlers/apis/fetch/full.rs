@@ -156,7 +156,7 @@ impl FullFetch {
 
     fn finish(mut self, exchange: &mut Exchange<'_>) {
         if self.mode.follower.is_none() && !exchange.admit_fetch() {
-            return Response::new(NO_SESSION, false).send(exchange);
+            return Response::new(NO_SESSION, false).send(exchange, false);
         }
         let results = self.entries.iter_mut().filter_map(|entry| entry.fetched.as_mut());
         apply_max_bytes(results, self.mode.bytes_max);
@@ -164,7 +164,7 @@ impl FullFetch {
         for entry in self.entries {
             response.add(&entry.key, entry.fetched.expect("every owner has replied"));
         }
-        response.send(exchange);
+        response.send(exchange, self.mode.follower.is_some());
     }
 
     fn create_session(&self, exchange: &mut Exchange<'_>) -> i32 {

@@ -147,7 +147,7 @@ impl IncrementalFetch {
 
     fn finish(mut self, exchange: &mut Exchange<'_>) {
         if self.mode.follower.is_none() && !exchange.admit_fetch() {
-            return Response::new(self.session, false).send(exchange);
+            return Response::new(self.session, false).send(exchange, false);
         }
         let mut response = Response::new(self.session, self.mode.read_committed);
         let mut results = self.reports.pop().map(|(_, results)| results).unwrap_or_default();
@@ -172,7 +172,7 @@ impl IncrementalFetch {
                 response.add(key, fetched);
             }
         }
-        response.send(exchange);
+        response.send(exchange, self.mode.follower.is_some());
     }
 }
 

@@ -54,7 +54,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         follower.is_some() && exchange.access().allows_cluster(Operation::ClusterAction);
     let quota_bytes_max = if is_replica { u32::MAX } else { exchange.consumer_bytes_max() };
     if follower.is_some() && !is_replica {
-        reject_all(&request, by_id, ErrorCode::TOPIC_AUTHORIZATION_FAILED).send(exchange);
+        reject_all(&request, by_id, ErrorCode::TOPIC_AUTHORIZATION_FAILED).send(exchange, false);
         return Ok(());
     }
     let (changed, forgotten) = (positions_of(&request, by_id), forgotten_of(&request, by_id));

@@ -7,6 +7,7 @@ use protocol::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchableTopicResponse, PartitionData,
 };
 use protocol::{FetchRequest, FetchResponse, Records, Str};
+use telemetry::TopicCounters;
 
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fetch_sessions::{FetchKey, TopicKey};
@@ -30,7 +31,10 @@ impl Response {
         push(&mut self.body, &key.topic, data);
     }
 
-    pub(super) fn send(mut self, exchange: &mut Exchange<'_>) {
+    pub(super) fn send(mut self, exchange: &mut Exchange<'_>, is_replica: bool) {
+        for topic in &self.body.responses {
+            exchange.count_traffic(&topic.topic, topic.topic_id, traffic_of(topic, is_replica));
+        }
         leader_hints::add_to_fetch(exchange, &mut self.body);
         exchange.respond_with_gaps::<FetchRequest>(&self.body, self.gaps);
     }
@@ -52,6 +56,22 @@ pub(super) fn apply_max_bytes<'a>(results: impl Iterator<Item = &'a mut Fetched>
         is_first &= fetched.bytes == 0;
         left = left.saturating_sub(fetched.bytes);
     }
+}
+
+fn traffic_of(topic: &FetchableTopicResponse, is_replica: bool) -> TopicCounters {
+    let mut counters = TopicCounters::default();
+    for partition in &topic.partitions {
+        counters.fetch_requests += 1;
+        counters.failed_fetch_requests += u64::from(partition.error_code.is_error());
+        match partition.records {
+            Some(Records::Elsewhere { length, .. }) if is_replica => {
+                counters.replication_bytes_out += u64::from(length);
+            }
+            Some(Records::Elsewhere { length, .. }) => counters.bytes_out += u64::from(length),
+            _ => {}
+        }
+    }
+    counters
 }
 
 fn data_of(

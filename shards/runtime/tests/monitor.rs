@@ -1,0 +1,46 @@
+//! Observing a node from another thread.
+
+#![allow(clippy::disallowed_methods)] // A test is the world around the machines.
+
+mod world;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::{Effect, Effects, Event, ShardId};
+use runtime::{Monitor, Settings};
+use world::{machine, next, start, stop, told};
+
+const STALL: Duration = Duration::from_millis(60);
+
+#[test]
+fn the_latest_report_stays_readable_while_its_core_stalls() {
+    let ((tell, stalled), (resume, resumed)) = (told(), told());
+    let reporter = machine(move |now, event, effects: &mut Effects<u64>| match event {
+        Event::Started => {
+            (1..=3_u32).for_each(|number| effects.push(Effect::Report(Arc::new(number))));
+            effects.push(Effect::WakeAt(now.mono));
+        }
+        Event::WakeUp => {
+            std::thread::sleep(STALL);
+            tell.send(()).expect("the test waits");
+            next::<()>(&resumed);
+        }
+        _ => {}
+    });
+    let monitor = Monitor::default();
+    assert!(monitor.shards().is_empty());
+    let settings = Settings { monitor: Some(monitor.clone()), ..Settings::default() };
+    let node = start(vec![vec![machine(|_, _, _: &mut Effects<u64>| {}), reporter]], settings);
+    next(&stalled);
+    let shards = monitor.shards();
+    assert!(shards[0].report.is_none());
+    assert_eq!(shards[1].report.as_ref().and_then(|report| report.downcast_ref()), Some(&3_u32));
+    assert!(shards[1].age >= STALL, "{shards:?}");
+    resume.send(()).expect("the machine waits");
+    stop(node);
+    let thread = &monitor.threads()[0];
+    assert_eq!(thread.shards, [ShardId(0), ShardId(1)]);
+    assert!(thread.counters.stalls >= 1, "{thread:?}");
+    assert!(Duration::from_nanos(thread.counters.stall_nanos) >= STALL, "{thread:?}");
+}

@@ -1,0 +1,95 @@
+//! Builds and publishes the shard's report (decision 0032).
+//!
+//! Replicas and groups are visited in slices, one per turn, so that the size of a report does not
+//! lengthen a turn. The other parts have small bounds and are added in the last turn.
+
+use std::sync::Arc;
+
+use api::Effect;
+use base::Instant;
+use telemetry::{DataReport, LogDirReport, Schedule};
+
+use crate::cluster::Lifecycle;
+use crate::context::Context;
+use crate::coordinators::{Coordinators, GroupCursor};
+use crate::handlers::Handlers;
+use crate::log_dirs::LogDirs;
+use crate::replicas::ReplicaManager;
+use crate::setup::Setup;
+
+/// The components that a report describes.
+pub(crate) struct Sources<'a> {
+    pub(crate) handlers: &'a mut Handlers,
+    pub(crate) replicas: &'a mut ReplicaManager,
+    pub(crate) coordinators: &'a Coordinators,
+    pub(crate) lifecycle: &'a Lifecycle,
+    pub(crate) log_dirs: &'a LogDirs,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// Groups come first: a lag is never computed from an offset newer than the high watermark.
+    Groups(GroupCursor),
+    Replicas,
+    Rest,
+}
+
+#[derive(Debug)]
+pub(crate) struct Reporter {
+    schedule: Schedule,
+    draft: Option<(Box<DataReport>, Stage)>,
+    /// The length of the last list of replicas. Growing a list would copy it within one turn.
+    listed_replicas: usize,
+}
+
+impl Reporter {
+    pub(crate) fn new(setup: &Setup) -> Self {
+        Self { schedule: Schedule::new(setup.report_interval), draft: None, listed_replicas: 0 }
+    }
+
+    pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {
+        if self.draft.is_some() { Some(now) } else { self.schedule.next_timer(now) }
+    }
+
+    /// Does one slice of the work, if a report is due.
+    pub(crate) fn end_of_turn(&mut self, cx: &mut Context<'_>, sources: Sources<'_>) {
+        if self.draft.is_none() && self.schedule.take_due(cx.now.mono) {
+            let partitions = Vec::with_capacity(self.listed_replicas);
+            let report = DataReport { shard: cx.setup.shard, partitions, ..Default::default() };
+            self.draft = Some((Box::new(report), Stage::Groups(GroupCursor::default())));
+        }
+        let Some((mut report, stage)) = self.draft.take() else { return };
+        let next = match stage {
+            Stage::Groups(cursor) => {
+                let cursor = sources.coordinators.report_groups(cursor, &mut report.groups);
+                cursor.map_or(Stage::Replicas, Stage::Groups)
+            }
+            Stage::Replicas => {
+                let traffic = sources.handlers.topic_traffic();
+                let count = |topic, counters| traffic.add(cx.image, topic, counters);
+                let is_complete = sources.replicas.report(&mut report, count);
+                if is_complete { Stage::Rest } else { Stage::Replicas }
+            }
+            Stage::Rest => {
+                self.listed_replicas = report.partitions.len();
+                complete(cx, sources, &mut report);
+                return cx.effects.push(Effect::Report(Arc::new(*report)));
+            }
+        };
+        self.draft = Some((report, next));
+    }
+}
+
+fn complete(cx: &Context<'_>, sources: Sources<'_>, report: &mut DataReport) {
+    report.wall_ms = cx.now.wall_ms;
+    report.state = sources.lifecycle.broker_state();
+    report.server = sources.handlers.report(cx);
+    (report.topics, report.other_topics) = sources.handlers.topic_traffic().report();
+    report.transactions = sources.coordinators.report_transactions();
+    let directories = cx.setup.log_directories.iter().enumerate().map(|(index, directory)| {
+        // Until they are loaded, only a failure at startup is known.
+        let error = sources.log_dirs.all().get(index).map_or(&directory.offline, |it| &it.offline);
+        LogDirReport { path: directory.path.clone(), is_online: error.is_none() }
+    });
+    report.log_dirs = directories.collect();
+}

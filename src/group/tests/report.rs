@@ -1,0 +1,49 @@
+//! The groups in a shard's report.
+
+use telemetry::Groups;
+
+use super::*;
+
+/// Reports in slices of this budget. Returns their number too.
+pub(super) fn report(world: &World, budget: usize, mut groups: Groups) -> (Groups, usize) {
+    let (mut position, mut slices) = (Some(ReportPosition::default()), 0);
+    while let Some(from) = position {
+        position = world.coordinator.machine().report(from, &mut { budget }, &mut groups);
+        slices += 1;
+    }
+    (groups, slices)
+}
+
+fn three_groups() -> World {
+    let mut world = world();
+    world.stable("b");
+    world.ask(8, commit("a", "", -1, &[(TOPIC, 0, 5), (TOPIC, 1, 7)]));
+    world.ask(8, commit("c", "", -1, &[(TOPIC, 0, 9)]));
+    world
+}
+
+#[test]
+fn slices_give_the_same_groups_as_one_pass() {
+    let world = three_groups();
+    let (whole, slices) = report(&world, usize::MAX, Groups::default());
+    assert_eq!((slices, report(&world, 1, Groups::default())), (1, (whole.clone(), 3)));
+    let rows = whole.listed.iter().map(|group| {
+        let offsets: Vec<_> = group.offsets.iter().map(|it| it.offset.0).collect();
+        format!("{} {} {} {} {offsets:?}", group.id, group.kind, group.state, group.members)
+    });
+    let expected = ["a classic Empty 0 [5, 7]", "b classic Stable 1 []", "c classic Empty 0 [9]"];
+    assert_eq!(rows.collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn what_exceeds_the_limits_is_counted() {
+    let world = three_groups();
+    let nearly_full = Groups { offsets_listed: 19_999, ..Groups::default() };
+    let (groups, _) = report(&world, 100, nearly_full);
+    let listed: Vec<_> = groups.listed.iter().map(|group| group.offsets.len()).collect();
+    assert_eq!((listed, groups.offsets_omitted), (vec![0, 0, 1], 2));
+
+    let nearly_full = Groups { listed: vec![groups.listed[0].clone(); 1_999], ..Groups::default() };
+    let (groups, _) = report(&world, 100, nearly_full);
+    assert_eq!((groups.listed.len(), groups.omitted), (2_000, 2));
+}

@@ -1,0 +1,83 @@
+//! What a server measures for its machine's report.
+
+use api::Part;
+use base::{Now, Token};
+use metadata::Image;
+use telemetry::{AppendTimes, ListenerReport, MemoryReport, ServerReport};
+
+use super::Server;
+use crate::error_codes::{self, ErrorCodes};
+use crate::peers::PeerResponse;
+
+/// Open connections and all that were ever opened, by listener number.
+#[derive(Debug, Default)]
+pub(super) struct ListenerCounts(Vec<ListenerCount>);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ListenerCount {
+    pub(super) open: u64,
+    pub(super) opened: u64,
+}
+
+impl ListenerCounts {
+    /// A connection can arrive before its listener is known to this shard.
+    pub(super) fn of(&mut self, listener: u16) -> &mut ListenerCount {
+        let index = usize::from(listener);
+        self.0.resize(self.0.len().max(index + 1), ListenerCount::default());
+        &mut self.0[index]
+    }
+}
+
+impl<S: Default> Server<S> {
+    /// Starts to measure requests. Without it, reports have no APIs and no slow requests.
+    pub fn enable_metrics(&mut self) {
+        self.metrics.enable();
+    }
+
+    /// Divides a Produce request's time into stages.
+    pub fn set_append_times(&mut self, request: Token, times: AppendTimes) {
+        if let Some(entry) = self.requests.get(request) {
+            self.metrics.set_append_times(entry.trace, times);
+        }
+    }
+
+    /// Counts the errors of a response that is about to go to [`Server::respond`].
+    pub fn count_errors<R: ErrorCodes>(&mut self, request: Token, response: &R::Response) {
+        if let Some(entry) = self.requests.get(request).filter(|_| self.metrics.is_enabled()) {
+            R::visit_error_codes(response, &mut |code| self.metrics.count_error(entry.trace, code));
+        }
+    }
+
+    /// The same by decoding. Only the controller's responses and refusals arrive encoded.
+    pub(super) fn count_encoded_errors(&mut self, request: Token, response: &[Part]) {
+        if let Some(entry) = self.requests.get(request).filter(|_| self.metrics.is_enabled())
+            && let [Part::Bytes(frame)] = response
+            && let Ok(response) =
+                PeerResponse::of_frame(entry.context.api.key, entry.context.version, frame)
+        {
+            let count = &mut |code| self.metrics.count_error(entry.trace, code);
+            error_codes::visit_encoded(&response, count);
+        }
+    }
+
+    /// Its connections, requests and memory. `image` names the topics of slow requests.
+    pub fn report(&mut self, now: Now, image: Option<&Image>) -> ServerReport {
+        let listeners = self.settings.listeners.iter().zip(0..);
+        let listeners = listeners.filter(|(_, number)| !self.removed_listeners.contains(number));
+        let listeners = listeners.map(|(name, number)| {
+            let ListenerCount { open, opened } = *self.listener_counts.of(number);
+            ListenerReport { name: name.clone(), connections: open, connections_opened: opened }
+        });
+        ServerReport {
+            listeners: listeners.collect(),
+            apis: self.metrics.apis(),
+            slow_requests: self.metrics.slow_requests(now, image),
+            memory: MemoryReport {
+                limit_bytes: self.settings.memory_bytes as u64,
+                used_bytes: (self.budget.client_bytes() + self.budget.read_ahead_bytes()) as u64,
+                waiting_connections: self.budget.waiters() as u64,
+            },
+            requests_in_flight: self.requests.len() as u64,
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The metadata log's part of the quorum shard's report.
+
+use base::{NodeId, Now, PartitionIndex};
+use metadata::{Image, LeaderRecovery, Record};
+use raft::{Progress, Raft};
+use telemetry::{RaftReport, ReplicaProgress};
+
+/// The state of this node's replica.
+pub(crate) fn raft(now: Now, node: NodeId, raft: &Raft) -> RaftReport {
+    let election = raft.election();
+    let leader = Some(election.leader).filter(|leader| *leader != NodeId::NONE);
+    let vote = election.voted.map(|voted| voted.id);
+    let progress = raft.progress(now);
+    let state = match leader {
+        _ if progress.is_some() => "leader",
+        _ if !raft.is_voter() => "observer",
+        Some(leader) if leader == node => "resigned",
+        Some(_) => "follower",
+        None if vote == Some(node) => "candidate",
+        None => "unattached",
+    };
+    let describe = |replica: &Progress, is_voter| {
+        let id = replica.key.id;
+        let (log_end_offset, last_fetch) = match id == node {
+            true => (Some(raft.end_offset()), Some(now)),
+            false => (replica.end_offset, replica.last_fetch),
+        };
+        let last_fetch_ms = last_fetch.map(|at| at.wall_ms);
+        ReplicaProgress { id, is_voter, log_end_offset, last_fetch_ms }
+    };
+    let (voters, observers) = progress.unwrap_or_default();
+    let voters = voters.into_iter().map(|voter| describe(voter, true));
+    RaftReport {
+        state,
+        leader,
+        epoch: election.epoch,
+        vote,
+        high_watermark: raft.high_watermark(),
+        log_end_offset: raft.end_offset(),
+        log_end_epoch: raft.last_epoch(),
+        voters: raft.voters().iter().map(|voter| voter.key.id).collect(),
+        progress: voters.chain(observers.into_iter().map(|it| describe(it, false))).collect(),
+    }
+}
+
+/// Whether a record that is about to be applied to `image` elects a leader that may lack records.
+pub(crate) fn is_unclean_election(image: &Image, record: &Record) -> bool {
+    let Record::PartitionChange(change) = record else { return false };
+    if change.leader_recovery_state == LeaderRecovery::Recovering.code() {
+        return true;
+    }
+    // The record does not repeat the state of a partition that is still recovering.
+    let leader = NodeId(change.leader);
+    let before = image.partition(change.topic_id, PartitionIndex(change.partition_id));
+    before.is_some_and(|it| {
+        it.leader_recovery == LeaderRecovery::Recovering
+            && leader.0 >= 0
+            && !it.isr.contains(&leader)
+            && !it.elr.contains(&leader)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use base::Uuid;
+    use metadata::LEADER_UNCHANGED;
+    use protocol::{PartitionChangeRecord, PartitionRecord, TopicRecord};
+
+    use super::*;
+
+    #[test]
+    fn an_election_is_unclean_if_it_starts_or_restarts_a_recovery() {
+        // The recovery state before, then the record's leader and recovery state. The ISR is 1.
+        let cases = [
+            (0, 2, 1, true),
+            (0, 1, -1, false),
+            (1, 2, -1, true),
+            (1, 1, -1, false),
+            (1, -1, -1, false),
+            (1, LEADER_UNCHANGED, 0, false),
+        ];
+        for (before, leader, leader_recovery_state, expected) in cases {
+            let (mut image, topic_id) = (Image::default(), Uuid([7; 16]));
+            let topic = TopicRecord { name: "t".into(), topic_id, ..Default::default() };
+            let partition = PartitionRecord {
+                topic_id,
+                partition_id: 0,
+                replicas: vec![1, 2],
+                isr: vec![1],
+                leader_recovery_state: before,
+                ..Default::default()
+            };
+            image.replay(&topic.into()).and_then(|()| image.replay(&partition.into())).unwrap();
+            let change = PartitionChangeRecord {
+                topic_id,
+                partition_id: 0,
+                leader,
+                leader_recovery_state,
+                ..Default::default()
+            };
+            assert_eq!(is_unclean_election(&image, &change.into()), expected, "{before} {leader}");
+        }
+    }
+}
