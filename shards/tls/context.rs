@@ -44,6 +44,21 @@ pub fn client_config(properties: &BTreeMap<String, String>) -> Result<Arc<Client
     Ok(Context::load(&listener)?.client)
 }
 
+/// The configuration of a server with these `ssl.*` properties.
+///
+/// # Errors
+/// A message that names the setting and the cause.
+pub fn server_config(properties: &BTreeMap<String, String>) -> Result<Arc<ServerConfig>, String> {
+    let listener = TlsListener {
+        name: Arc::default(),
+        inbound: true,
+        outbound: false,
+        identifies_clients: false,
+        properties: properties.clone(),
+    };
+    Ok(Context::load(&listener)?.server.expect("an inbound listener has a server side"))
+}
+
 impl Context {
     /// Starts the server side of a connection.
     ///

@@ -16,7 +16,7 @@ mod stores;
 mod tests;
 mod trust;
 
-pub use context::{Context, client_config};
+pub use context::{Context, client_config, server_config};
 pub use registry::Registry;
 pub use session::Session;
 pub use stores::trusted_certificates;

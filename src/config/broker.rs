@@ -124,6 +124,9 @@ macro_rules! simple_settings {
 }
 
 simple_settings! {
+    corelane_admin_listener: Option<String> = "corelane.admin.listener",
+    corelane_admin_tls_enable: bool = "corelane.admin.tls.enable",
+    corelane_admin_username: Option<String> = "corelane.admin.username",
     corelane_cores: CountOrAuto = "corelane.cores",
     corelane_cpu_list: Option<String> = "corelane.cpu.list",
     corelane_fast_fencing_enable: bool = "corelane.fast.fencing.enable",
@@ -246,6 +249,7 @@ const OTHER_KEYS: &[&str] = &[
     "controller.quorum.bootstrap.servers",
     "controller.quorum.voters",
     "cordoned.log.dirs",
+    "corelane.admin.password",
     "early.start.listeners",
     "follower.replication.throttled.rate",
     "inter.broker.listener.name",

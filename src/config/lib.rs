@@ -46,8 +46,8 @@ pub use quorum::Voter;
 pub use resources::{apply_to_values, replace_client_metrics, replace_group};
 pub use settings::Settings;
 pub use tls::{
-    altered_tls_listeners, changed_tls_listeners, check_security_settings, has_placeholder,
-    outbound_tls, tls_listeners,
+    admin_tls_properties, altered_tls_listeners, changed_tls_listeners, check_security_settings,
+    has_placeholder, is_secured, outbound_tls, tls_listeners,
 };
 pub use topic::{Compression, TimestampType, TopicConfig, TopicValues};
 pub use value::Value;

@@ -33,6 +33,12 @@ pub fn tls_listeners(config: &BrokerConfig) -> Vec<TlsListener> {
     listeners.into_values().collect()
 }
 
+/// The `ssl.*` properties of the admin listener. As with SASL, only its own prefix turns on client
+/// certificates, which probes do not have.
+pub fn admin_tls_properties(config: &BrokerConfig) -> BTreeMap<String, String> {
+    settings(config, "corelane_admin", SecurityProtocol::SaslSsl).properties
+}
+
 /// The `tls` of [`api::SocketEffect::Connect`] for the controller or inter-broker listener.
 pub fn outbound_tls((name, protocol): &(String, SecurityProtocol)) -> Option<Arc<str>> {
     protocol.uses_tls().then(|| name.as_str().into())
@@ -89,7 +95,8 @@ pub fn check_security_settings(config: &BrokerConfig) -> Result<(), String> {
     }
 }
 
-fn is_secured(config: &BrokerConfig) -> bool {
+/// Whether the node has an authorizer, or uses TLS or SASL on any link.
+pub fn is_secured(config: &BrokerConfig) -> bool {
     let outbound = [config.inter_broker_listener.1, config.controller_listener.1];
     let mut protocols = config.listeners.iter().map(|it| it.protocol).chain(outbound);
     config.has_authorizer() || protocols.any(|it| it.uses_tls() || it.uses_sasl())

@@ -4,6 +4,9 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
+/// The default client port of `corelane dev`.
+pub(crate) const DEV_PORT: u16 = 9092;
+
 /// A thread-per-core broker compatible with Apache Kafka.
 #[derive(Debug, Parser)]
 #[command(name = "corelane", version, max_term_width = 100)]
@@ -39,7 +42,7 @@ pub(crate) struct DevOptions {
     pub(crate) nodes: u16,
     /// Client port on 127.0.0.1, or 0 for a free one. The controller uses the next port. Each
     /// further node takes the next two.
-    #[arg(long, default_value_t = 9092, value_name = "PORT")]
+    #[arg(long, default_value_t = DEV_PORT, value_name = "PORT")]
     pub(crate) port: u16,
     /// Set a broker config (repeatable).
     #[arg(long = "set", value_name = "KEY=VALUE")]

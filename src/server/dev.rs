@@ -1,6 +1,7 @@
 //! `corelane dev`: a single node, or a local cluster, that needs no configuration file.
 #![allow(clippy::disallowed_methods, reason = "this runs outside the machines")]
 
+mod console;
 mod manifest;
 mod plan;
 mod supervisor;
@@ -11,6 +12,7 @@ use base::{Random, Uuid};
 use config::{BrokerConfig, Pairs};
 use uring::FileLock;
 
+use self::console::AdminPorts;
 use self::manifest::Manifest;
 use crate::cli::DevOptions;
 use crate::format::{self, Wanted};
@@ -35,7 +37,9 @@ pub(crate) fn run(options: &DevOptions) -> Result<(), String> {
 
 fn run_single(options: &DevOptions) -> Result<(), String> {
     let (log_levels, _lines) = output::start_logging();
-    let config = configuration(options)?;
+    let mut admin_ports = AdminPorts::new(options);
+    let config = configuration(options, &mut admin_ports)?;
+    let console = console::url(&config)?;
     let formatted = directories::read_if_formatted(&options.data)?.is_some();
     if !formatted {
         if let Some(manifest) = Manifest::read(&options.data)? {
@@ -45,7 +49,11 @@ fn run_single(options: &DevOptions) -> Result<(), String> {
         format_node(&config, &new_cluster_id()?)?;
     }
     let opened = directories::open(&config)?;
-    greet(options, formatted, &opened.cluster_id);
+    print_data(options, formatted, &opened.cluster_id);
+    if let Some(url) = console {
+        output::say(&format!("Console: {url}"));
+    }
+    greet(options);
     start::start(config, opened, log_levels)
 }
 
@@ -56,12 +64,16 @@ fn run_cluster(options: &DevOptions) -> Result<(), String> {
     plan::check_overrides(&overrides)?;
     let existing = existing_cluster(options)?;
     let members = plan::members(&root, options.nodes, options.port)?;
-    let mut configs = Vec::new();
+    let mut admin_ports = AdminPorts::new(options);
+    let (mut configs, mut consoles) = (Vec::new(), Vec::new());
     for member in &members {
         let mut pairs = common_settings();
         pairs.extend(member.settings(&members).into_iter().chain(overrides.clone()));
+        admin_ports.assign(member.id - 1, &mut pairs)?;
         let text = plan::properties(&pairs);
-        configs.push((text, start::checked(pairs).map_err(|error| error.to_string())?));
+        let config = start::checked(pairs).map_err(|error| error.to_string())?;
+        consoles.extend(console::url(&config)?);
+        configs.push((text, config));
     }
     // Nothing is written before the whole command line is known to be valid.
     let formatted = existing.is_some();
@@ -89,6 +101,9 @@ fn run_cluster(options: &DevOptions) -> Result<(), String> {
         let servers: Vec<String> = members.iter().map(|node| node.address.to_string()).collect();
         let servers = servers.join(",");
         output::say(&format!("Bootstrap servers: {servers}"));
+        if !consoles.is_empty() {
+            output::say(&format!("Consoles: {}", consoles.join(" ")));
+        }
         output::say("The cluster is ready. Ctrl-C stops it. Try, in another terminal:");
         print_examples(&servers);
     })
@@ -121,7 +136,10 @@ fn common_settings() -> Pairs {
     SETTINGS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-fn configuration(options: &DevOptions) -> Result<BrokerConfig, String> {
+fn configuration(
+    options: &DevOptions,
+    admin_ports: &mut AdminPorts,
+) -> Result<BrokerConfig, String> {
     let controller = match options.port {
         0 => 0,
         port => port.checked_add(1).ok_or("--port: 65535 leaves no port for the controller")?,
@@ -133,6 +151,7 @@ fn configuration(options: &DevOptions) -> Result<BrokerConfig, String> {
     pairs.insert("controller.quorum.voters".to_owned(), format!("1@127.0.0.1:{controller}"));
     pairs.insert("log.dirs".to_owned(), data.to_string());
     pairs.extend(start::overrides(&options.settings)?);
+    admin_ports.assign(0, &mut pairs)?;
     start::checked(pairs).map_err(|error| error.to_string())
 }
 
@@ -161,8 +180,7 @@ fn format_node(config: &BrokerConfig, cluster_id: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn greet(options: &DevOptions, formatted: bool, cluster_id: &str) {
-    print_data(options, formatted, cluster_id);
+fn greet(options: &DevOptions) {
     let port = options.port;
     if port == 0 {
         output::say("One node starts on a port that is free, see \"listening\". Ctrl-C stops it.");

@@ -28,7 +28,8 @@ pub(crate) fn listeners(config: &BrokerConfig) -> Result<Listeners, String> {
 }
 
 fn setup(config: &BrokerConfig, listener: &Listener) -> Result<ListenerSetup, String> {
-    let address = resolve(listener)?;
+    let address = resolve(&listener.host, listener.port)
+        .map_err(|error| format!("listener {}: {error}", listener.name))?;
     let advertised = config.advertised_listeners.iter();
     let advertised = advertised.chain(&config.advertised_controller_listeners);
     let advertised = advertised.clone().find(|advertised| advertised.name == listener.name);
@@ -46,16 +47,17 @@ fn setup(config: &BrokerConfig, listener: &Listener) -> Result<ListenerSetup, St
     })
 }
 
-fn resolve(listener: &Listener) -> Result<SocketAddr, String> {
-    let host = match listener.host.as_str() {
+/// The address to bind. An empty host is every interface.
+pub(crate) fn resolve(host: &str, port: u16) -> Result<SocketAddr, String> {
+    let host = match host {
         "" => every_address(),
         host => host,
     };
-    let found = (host, listener.port).to_socket_addrs().map(|mut addresses| addresses.next());
+    let found = (host, port).to_socket_addrs().map(|mut addresses| addresses.next());
     match found {
         Ok(Some(address)) => Ok(address),
-        Ok(None) => Err(format!("listener {}: {host} has no address", listener.name)),
-        Err(error) => Err(format!("listener {}: cannot resolve {host}: {error}", listener.name)),
+        Ok(None) => Err(format!("{host} has no address")),
+        Err(error) => Err(format!("cannot resolve {host}: {error}")),
     }
 }
 

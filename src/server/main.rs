@@ -4,6 +4,7 @@
 //! checks and locks data directories, sets up log lines, and puts the machines of [`node`] on
 //! pinned threads of the [`runtime`]. Apart from that it shows people the metadata in their files.
 
+mod admin_listener;
 mod cli;
 mod dev;
 mod directories;

@@ -20,13 +20,14 @@ const DEFAULT_LEVEL: LogLevel = LogLevel::Info;
 const WAITING_LINES_MAX: usize = 1 << 14;
 
 /// The audit log and the crates that write log lines.
-const LOGGERS: [&str; 13] = [
+const LOGGERS: [&str; 14] = [
     base::AUDIT_LOGGER,
     "broker",
     "commitlog",
     "controller",
     "corelane",
     "group",
+    "httpd",
     "login",
     "network",
     "quorum",

@@ -73,10 +73,13 @@ pub(crate) fn start(
         "starting"
     );
     let tls = Some(tls_workers(&config, &layout)?);
+    let monitor = crate::admin_listener::start(&config, &directories.cluster_id)?;
+    let report_interval = monitor.is_some().then_some(telemetry::REPORT_INTERVAL);
     let settings = Settings {
         tls,
         backend: io_settings::backend(&config),
         socket_buffers: io_settings::socket_buffers(&config),
+        monitor,
         set_log_levels: output::set_log_levels,
         disks: directories.logs.iter().map(|log| log.path.clone()).collect(),
         ..Settings::default()
@@ -94,7 +97,7 @@ pub(crate) fn start(
         listeners: listeners.of_broker.into(),
         controller_listeners: listeners.of_controller.into(),
         log_levels: Arc::new(log_levels),
-        report_interval: None,
+        report_interval,
         sasl,
         seed: seed()?,
         config: Arc::new(config),

@@ -1,0 +1,147 @@
+//! The accepting thread and the connection threads.
+
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Response};
+use rustls::{ServerConnection, StreamOwned};
+
+use crate::certificate::ReloadingTls;
+use crate::connections::{Connections, Permit};
+use crate::exchange::{self, Received};
+use crate::socket::Timed;
+
+/// Added to the nice value: about a tenth of a core that a shard also wants.
+const NICE_INCREMENT: i32 = 10;
+/// The pause after a failed accept, such as when the process has no descriptors left.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// Unread input is discarded for this long, because closing with it would reset the connection
+/// before the peer has the response.
+const LINGER: Duration = Duration::from_secs(1);
+const LINGER_BYTES_MAX: u64 = 1 << 20;
+
+/// Computes a response. It runs on the connection's thread and must not wait without a deadline.
+pub type Handler = Box<dyn Fn(&Request<()>) -> Response<Bytes> + Send + Sync>;
+
+/// What clients may use.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// Open connections, and so threads.
+    pub connections: usize,
+    /// The request line and headers.
+    pub request_bytes: usize,
+    /// For receiving a request, including the idle time before it and the TLS handshake.
+    pub request_timeout: Duration,
+    /// For sending a response.
+    pub response_timeout: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            connections: 64,
+            request_bytes: 16 << 10,
+            request_timeout: Duration::from_secs(75),
+            response_timeout: Duration::from_secs(30),
+        }
+    }
+}
+
+struct Server {
+    tls: Option<ReloadingTls>,
+    limits: Limits,
+    handler: Handler,
+}
+
+/// Serves `listener` in the background until the process exits.
+///
+/// # Errors
+/// If the thread cannot be started.
+pub fn serve(
+    listener: TcpListener,
+    tls: Option<ReloadingTls>,
+    limits: Limits,
+    handler: Handler,
+) -> io::Result<()> {
+    let server = Arc::new(Server { tls, limits, handler });
+    // Threads inherit the mask. One that took SIGTERM would skip the graceful shutdown.
+    let _blocked = uring::Signals::block()?;
+    thread::Builder::new().name("admin".to_owned()).spawn(move || server.accept(&listener))?;
+    Ok(())
+}
+
+impl Server {
+    fn accept(self: Arc<Self>, listener: &TcpListener) {
+        // On Linux this affects only the calling thread and those that it starts.
+        if let Err(error) = rustix::process::nice(NICE_INCREMENT) {
+            tracing::debug!(%error, "cannot lower the admin listener's priority");
+        }
+        let connections = Connections::new(self.limits.connections);
+        for socket in listener.incoming() {
+            if let Err(error) = socket.and_then(|socket| self.spawn(socket, &connections)) {
+                tracing::debug!(%error, "cannot accept an admin connection");
+                thread::sleep(ACCEPT_BACKOFF);
+            }
+        }
+    }
+
+    fn spawn(
+        self: &Arc<Self>,
+        socket: TcpStream,
+        connections: &Arc<Connections>,
+    ) -> io::Result<()> {
+        socket.set_nodelay(true)?;
+        let (server, socket) = (Arc::clone(self), Arc::new(socket));
+        let permit = connections.admit(&socket);
+        thread::Builder::new().name("admin".to_owned()).spawn(move || {
+            if let Err(error) = server.connection(&socket, &permit) {
+                tracing::debug!(%error, "admin connection closed");
+            }
+        })?;
+        Ok(())
+    }
+
+    fn connection(&self, socket: &TcpStream, permit: &Permit) -> io::Result<()> {
+        let timed = Timed::new(socket);
+        match &self.tls {
+            None => self.requests(&mut &timed, &timed, permit)?,
+            Some(tls) => {
+                let session = ServerConnection::new(tls.current()).map_err(io::Error::other)?;
+                let mut stream = StreamOwned::new(session, &timed);
+                self.requests(&mut stream, &timed, permit)?;
+                stream.conn.send_close_notify();
+                stream.flush()?;
+            }
+        }
+        socket.shutdown(Shutdown::Write)?;
+        timed.expire_in(LINGER);
+        io::copy(&mut Read::take(&timed, LINGER_BYTES_MAX), &mut io::sink()).map(drop)
+    }
+
+    fn requests(
+        &self,
+        stream: &mut (impl Read + Write),
+        timed: &Timed<'_>,
+        permit: &Permit,
+    ) -> io::Result<()> {
+        let mut pending = Vec::new();
+        loop {
+            timed.expire_in(self.limits.request_timeout);
+            let (request, responder) =
+                match exchange::receive(stream, &mut pending, self.limits.request_bytes)? {
+                    Received::Request(request, responder) => (request, responder),
+                    Received::Invalid(status) => return exchange::reject(stream, status),
+                };
+            permit.touch();
+            let response = (self.handler)(&request);
+            timed.expire_in(self.limits.response_timeout);
+            if !responder.send(stream, response)? {
+                return Ok(());
+            }
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! This node, the brokers and the quorum.
+
+use base::{HostPort, Map, NodeId};
+use metadata::{Image, ids_of};
+use serde_json::{Value, json};
+use telemetry::{ClusterCounts, RaftReport};
+
+use super::millis;
+use crate::{History, Probe, Sample};
+
+pub(super) fn node(sample: &Sample, history: &History) -> Value {
+    let identity = &sample.identity;
+    let roles = [("broker", identity.roles.broker), ("controller", identity.roles.controller)];
+    let roles: Vec<_> = roles.iter().filter(|(_, has)| *has).map(|(role, _)| role).collect();
+    let threads = sample.threads.iter().enumerate().map(|(index, thread)| {
+        json!({
+            "name": thread.name,
+            "shard": thread.shard.0,
+            "role": if sample.serves_data(thread) { "data" } else { "quorum" },
+            "utilisation": history.utilisation(index),
+            "stalls": thread.stalls,
+        })
+    });
+    let servers = || sample.node.servers();
+    let log_dirs = sample.node.data.iter().take(1).flat_map(|shard| &shard.log_dirs);
+    let log_dirs =
+        log_dirs.map(|it| json!({ "path": it.path.to_string_lossy(), "online": it.is_online }));
+    json!({
+        "node_id": identity.node_id.0,
+        "cluster_id": identity.cluster_id,
+        "version": identity.version,
+        "roles": roles,
+        "time_ms": sample.wall_ms,
+        "uptime_ms": millis(sample.uptime),
+        "not_ready": Probe::Readiness.failure(sample),
+        "connections": servers().flat_map(|it| &it.listeners).map(|it| it.connections).sum::<u64>(),
+        "memory_budget_bytes": servers().map(|it| it.memory.limit_bytes).sum::<u64>(),
+        "memory_used_bytes": servers().map(|it| it.memory.used_bytes).sum::<u64>(),
+        "log_size_bytes": sample.node.replicas().size_bytes,
+        "log_dirs": Value::from_iter(log_dirs),
+        "threads": Value::from_iter(threads),
+    })
+}
+
+pub(super) fn cluster(sample: &Sample) -> Value {
+    let empty = Image::default();
+    let image = sample.node.image().unwrap_or(&empty);
+    let (mut leaders, mut replicas) =
+        (Map::<NodeId, u64>::default(), Map::<NodeId, u64>::default());
+    let mut under_replicated = 0_u64;
+    for partition in image.topics().values().flat_map(|topic| topic.partitions.values()) {
+        *leaders.entry(partition.leader).or_default() += 1;
+        partition.replicas.iter().for_each(|id| *replicas.entry(*id).or_default() += 1);
+        under_replicated += u64::from(super::topics::is_under_replicated(partition));
+    }
+    let brokers = image.brokers().values().map(|broker| {
+        let endpoints = broker.endpoints.iter();
+        let endpoints = endpoints.map(|it| HostPort::new(it.host.clone(), it.port).to_string());
+        let state = match (broker.fenced, broker.in_controlled_shutdown) {
+            (true, _) => "fenced",
+            (false, true) => "shutting down",
+            (false, false) => "active",
+        };
+        json!({
+            "id": broker.id.0,
+            "state": state,
+            "rack": broker.rack.as_deref(),
+            "endpoints": Value::from_iter(endpoints),
+            "leaders": leaders.get(&broker.id).unwrap_or(&0),
+            "replicas": replicas.get(&broker.id).unwrap_or(&0),
+        })
+    });
+    let counts = ClusterCounts::of(image);
+    json!({
+        "brokers": Value::from_iter(brokers),
+        "quorum": sample.node.quorum.as_ref().and_then(|it| it.raft.as_ref()).map(quorum),
+        "topics": counts.topics,
+        "partitions": counts.partitions,
+        "under_replicated_partitions": under_replicated,
+        "offline_partitions": counts.offline_partitions,
+    })
+}
+
+fn quorum(raft: &RaftReport) -> Value {
+    let progress = raft.progress.iter().map(|replica| {
+        json!({
+            "id": replica.id.0,
+            "lag": replica.log_end_offset.map(|end| (raft.log_end_offset.0 - end.0).max(0)),
+            "last_fetch_ms": replica.last_fetch_ms,
+        })
+    });
+    json!({
+        "state": raft.state,
+        "leader": raft.leader.map(|id| id.0),
+        "epoch": raft.epoch.0,
+        "high_watermark": raft.high_watermark.map(|offset| offset.0),
+        "voters": ids_of(&raft.voters),
+        "progress": Value::from_iter(progress),
+    })
+}

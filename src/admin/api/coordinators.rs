@@ -1,0 +1,55 @@
+//! The groups and transactions that this node coordinates.
+
+use std::cmp::Reverse;
+
+use serde_json::{Value, json};
+
+use super::{list, millis};
+use crate::Sample;
+use crate::sample::shown;
+
+/// The most topics that a group lists.
+const TOPICS_MAX: usize = 20;
+
+pub(super) fn groups(sample: &Sample, filter: &str) -> Value {
+    let lag_of = sample.node.consumer_lag(sample.identity.node_id);
+    let mut groups = Vec::new();
+    for group in sample.groups().into_values().filter(|group| group.id.contains(filter)) {
+        let lags: Vec<u64> = group.offsets.iter().filter_map(&lag_of).collect();
+        let lag = lags.iter().copied().reduce(u64::saturating_add);
+        groups.push((group, lag, group.offsets.len() - lags.len()));
+    }
+    groups.sort_by_key(|(_, lag, _)| Reverse(*lag));
+    let unlisted = sample.node.data.iter().map(|shard| shard.groups.omitted).sum();
+    list(groups, unlisted, |(group, lag, unknown)| {
+        let topics = group.offsets.chunk_by(|one, next| one.topic == next.topic);
+        let topics = topics.take(TOPICS_MAX).map(|offsets| &*offsets[0].topic);
+        json!({
+            "id": shown(&group.id),
+            "type": group.kind,
+            "state": group.state,
+            "members": group.members,
+            "topics": Value::from_iter(topics),
+            "partitions": group.offsets.len(),
+            "lag": lag,
+            "partitions_with_unknown_lag": unknown,
+        })
+    })
+}
+
+pub(super) fn transactions(sample: &Sample, filter: &str) -> Value {
+    let mut open = sample.open_transactions();
+    let total: u64 = sample.node.data.iter().map(|shard| shard.transactions.open).sum();
+    let unlisted = total.saturating_sub(open.len() as u64);
+    open.retain(|(_, transaction)| transaction.id.contains(filter));
+    list(open, unlisted, |(age, transaction)| {
+        json!({
+            "id": shown(&transaction.id),
+            "producer_id": transaction.producer_id.0,
+            "state": transaction.state,
+            "age_ms": millis(age),
+            "timeout_ms": transaction.timeout_ms,
+            "partitions": transaction.partitions,
+        })
+    })
+}

@@ -1,0 +1,47 @@
+//! The JSON API. `console/api.js` has the type of each resource.
+
+mod cluster;
+mod coordinators;
+mod requests;
+mod topics;
+
+use base::Duration;
+use serde_json::{Value, json};
+
+use crate::{History, Sample};
+
+pub(crate) const PREFIX: &str = "/api/v1/";
+
+/// The most items of a list. Those that need attention come first.
+pub(crate) const ITEMS_MAX: usize = 500;
+
+/// None if the resource does not exist. `filter` keeps the items whose name contains it.
+pub(crate) fn render(
+    resource: &str,
+    filter: &str,
+    sample: &Sample,
+    history: &History,
+) -> Option<Value> {
+    Some(match resource {
+        "node" => cluster::node(sample, history),
+        "cluster" => cluster::cluster(sample),
+        "history" => requests::history(history),
+        "requests" => requests::apis(sample, history, filter),
+        "slow-requests" => requests::slow(sample, filter),
+        "topics" => topics::topics(sample, history, filter),
+        "groups" => coordinators::groups(sample, filter),
+        "transactions" => coordinators::transactions(sample, filter),
+        _ => topics::partitions(sample, resource.strip_prefix("topics/")?)?,
+    })
+}
+
+/// `total` counts the items before the limit, and those that the shards did not list.
+fn list<T>(items: Vec<T>, unlisted: u64, render: impl Fn(T) -> Value) -> Value {
+    let total = items.len() as u64 + unlisted;
+    let items: Vec<Value> = items.into_iter().take(ITEMS_MAX).map(render).collect();
+    json!({ "total": total, "items": items })
+}
+
+fn millis(duration: Duration) -> f64 {
+    duration.as_micros() as f64 / 1e3
+}

@@ -1,0 +1,77 @@
+//! Throughput, latencies and slow requests.
+
+use std::cmp::Reverse;
+
+use serde_json::{Value, json};
+
+use super::{list, millis};
+use crate::sample::shown;
+use crate::{History, Sample};
+
+pub(super) fn history(history: &History) -> Value {
+    let points = history.points().iter().map(|point| {
+        let produce = |index: usize| point.produce.map(|times| millis(times[index]));
+        json!({
+            "time_ms": point.time_ms,
+            "messages_in_per_second": point.rates.messages_in.round(),
+            "bytes_in_per_second": point.rates.bytes_in.round(),
+            "bytes_out_per_second": point.rates.bytes_out.round(),
+            "replication_bytes_in_per_second": point.rates.replication_bytes_in.round(),
+            "replication_bytes_out_per_second": point.rates.replication_bytes_out.round(),
+            "requests_per_second": point.requests.round(),
+            "produce_p50_ms": produce(0),
+            "produce_p99_ms": produce(1),
+            "produce_p999_ms": produce(2),
+        })
+    });
+    json!({ "points": Value::from_iter(points) })
+}
+
+pub(super) fn apis(sample: &Sample, history: &History, filter: &str) -> Value {
+    let seconds = sample.uptime.saturating_sub(history.window_start()).as_secs_f64();
+    let apis = sample.node.apis().into_iter().filter(|api| api.name.contains(filter));
+    let mut apis: Vec<_> = apis.map(|api| (history.recent(&api), api)).collect();
+    apis.sort_by_key(|(recent, _)| Reverse(recent.requests));
+    list(apis, 0, |(recent, api)| {
+        let stages = recent.stages.iter().map(|(stage, latency)| {
+            json!({
+                "stage": stage.name(),
+                // Over all requests, also those that skip the stage, so that the means add up.
+                "mean_ms": millis(latency.sum()) / recent.requests.max(1) as f64,
+                "p50_ms": millis(latency.quantile(0.5)),
+                "p99_ms": millis(latency.quantile(0.99)),
+                "max_ms": millis(latency.quantile(1.0)),
+            })
+        });
+        let errors = api.errors.iter().map(|(code, count)| (code.name(), *count));
+        json!({
+            "api": api.name,
+            "requests": api.requests,
+            "errors": Value::from_iter(errors),
+            "requests_per_second": recent.requests as f64 / seconds,
+            "stages": Value::from_iter(stages),
+        })
+    })
+}
+
+pub(super) fn slow(sample: &Sample, filter: &str) -> Value {
+    let mut requests = sample.node.slow_requests();
+    requests.retain(|request| request.api.contains(filter) || request.client_id.contains(filter));
+    list(requests, 0, |request| {
+        let stages = request.stages.iter();
+        let stages =
+            stages.map(|(stage, time)| json!({"stage": stage.name(), "ms": millis(*time)}));
+        json!({
+            "api": request.api,
+            "completed_ms": request.completed_ms,
+            "total_ms": millis(request.total),
+            "stages": Value::from_iter(stages),
+            "client_id": shown(&request.client_id),
+            "principal": shown(&request.principal.to_string()),
+            "address": request.address.to_string(),
+            "listener": &*request.listener,
+            "partition": request.partition.as_ref().map(|it| shown(&it.to_string())),
+            "error": request.error.is_error().then(|| request.error.name()),
+        })
+    })
+}

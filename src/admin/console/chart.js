@@ -1,0 +1,124 @@
+// A line chart of the node's history.
+
+import { element, legendEntry } from "./dom.js";
+import { clock } from "./format.js";
+
+/** @import { Point } from "./api.js" */
+/** @import { Format } from "./format.js" */
+/** @typedef {{label: string, color: string, value: (point: Point) => number | null}} Series */
+
+/** The drawing's coordinates on both axes. It is stretched to its box. */
+const SIZE = 1000;
+const GRID_LINES = 4;
+const SPAN_MS_MIN = 30_000;
+/** Points further apart are not connected: the node did not report between them. */
+const GAP_MS = 3500;
+
+/** The pointer's place from 0 to 1 in each hovered chart. It outlives a redraw. */
+const hovered = /** @type {Map<Series[], number>} */ (new Map());
+
+/**
+ * @param {Point[]} points
+ * @param {Series[]} series
+ * @param {Format} format
+ * @returns {{legend: HTMLElement, plot: HTMLElement}}
+ */
+export function chart(points, series, format) {
+  const end = points.at(-1)?.time_ms ?? Date.now();
+  const start = Math.min(points[0]?.time_ms ?? end, end - SPAN_MS_MIN);
+  const top = axisTop(Math.max(0, ...series.flatMap((it) => points.map((p) => it.value(p) ?? 0))));
+  /** @param {Point} point */
+  const place = (point) => (point.time_ms - start) / (end - start);
+
+  const drawing = svg("svg", { viewBox: `0 0 ${SIZE} ${SIZE}`, preserveAspectRatio: "none" });
+  for (const { color, value } of series.toReversed()) {
+    for (const run of runs(points, value)) {
+      const xs = run.map((point) => place(point) * SIZE);
+      const ys = run.map((point) => (1 - (value(point) ?? 0) / top) * SIZE);
+      const line = `M${xs.map((x, index) => `${x},${ys[index]}`).join("L")}h0`;
+      if (value === series[0]?.value) {
+        drawing.append(svg("path", { class: `area ${color}`, d: `${line}V${SIZE}H${xs[0]}Z` }));
+      }
+      drawing.append(svg("path", { class: `line ${color}`, d: line }));
+    }
+  }
+
+  const legend = element("div", "legend");
+  const cursor = element("div", "cursor");
+  const showValues = () => {
+    const at = hovered.get(series);
+    const point = at === undefined ? points.at(-1) : points.find((point) => place(point) >= at);
+    cursor.hidden = at === undefined || !point;
+    cursor.style.left = `${(point ? place(point) : 0) * 100}%`;
+    cursor.textContent = point ? clock(point.time_ms) : "";
+    const entries = series.map(({ label, color, value }) =>
+      legendEntry(color, label, element("b", "", format(point && value(point)))),
+    );
+    legend.replaceChildren(...entries);
+  };
+  showValues();
+
+  const canvas = element("div", "canvas", drawing, cursor);
+  canvas.addEventListener("pointermove", (event) => {
+    const box = canvas.getBoundingClientRect();
+    hovered.set(series, (event.clientX - box.left) / box.width);
+    showValues();
+  });
+  canvas.addEventListener("pointerleave", () => {
+    hovered.delete(series);
+    showValues();
+  });
+  const values = axis("y-axis", (share) => (share < 1 ? format(top * (1 - share)) : "0"));
+  const times = axis("x-axis", (share) => clock(start + share * (end - start)));
+  return { legend, plot: element("div", "plot", values, canvas, times) };
+}
+
+/**
+ * The smallest top at or above `max` that puts round numbers on the grid lines.
+ * @param {number} max
+ */
+function axisTop(max) {
+  const step = max / GRID_LINES || 1;
+  const power = 10 ** Math.floor(Math.log10(step));
+  const factor = [1, 1.5, 2, 2.5, 3, 4, 5, 7.5].find((factor) => factor * power >= step) ?? 10;
+  return factor * power * GRID_LINES;
+}
+
+/**
+ * @param {string} className
+ * @param {(share: number) => string} label
+ */
+function axis(className, label) {
+  const labels = Array.from({ length: GRID_LINES + 1 }, (_, index) => label(index / GRID_LINES));
+  return element("div", className, ...labels.map((text) => element("span", "", text)));
+}
+
+/**
+ * The stretches of consecutive points that have a value.
+ * @param {Point[]} points
+ * @param {Series["value"]} value
+ */
+function runs(points, value) {
+  const all = /** @type {Point[][]} */ ([]);
+  for (const point of points.filter((point) => value(point) !== null)) {
+    const run = all.at(-1);
+    if (run && point.time_ms - (run.at(-1)?.time_ms ?? 0) <= GAP_MS) {
+      run.push(point);
+    } else {
+      all.push([point]);
+    }
+  }
+  return all;
+}
+
+/**
+ * @param {string} tag
+ * @param {Record<string, string>} attributes
+ */
+function svg(tag, attributes) {
+  const node = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  for (const [name, value] of Object.entries(attributes)) {
+    node.setAttribute(name, value);
+  }
+  return node;
+}

@@ -1,0 +1,63 @@
+// Numbers as text. Each function shows a dash for an unknown value.
+
+/** @typedef {(value: number | null | undefined) => string} Format */
+
+const UNKNOWN = "–";
+const threeDigits = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
+const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+
+/**
+ * @param {[size: number, suffix: string][]} units In descending order.
+ * @returns {Format}
+ */
+function scaled(units) {
+  return (value) => {
+    if (value === null || value === undefined) {
+      return UNKNOWN;
+    }
+    // A value that rounds up to the next unit uses that unit.
+    const [size, suffix] = units.find(([size]) => value >= size * 0.9995) ??
+      units.at(-1) ?? [1, ""];
+    return threeDigits.format(value / size) + suffix;
+  };
+}
+
+/** @param {string} suffix */
+function byteUnits(suffix) {
+  const prefixes = ["T", "G", "M", "k", ""];
+  return scaled(prefixes.map((prefix, index) => [1000 ** (4 - index), ` ${prefix}B${suffix}`]));
+}
+
+export const bytes = byteUnits("");
+export const byteRate = byteUnits("/s");
+
+export const rate = scaled([
+  [1e6, "M/s"],
+  [1e3, "k/s"],
+  [1, "/s"],
+]);
+
+/** Takes milliseconds. */
+export const duration = scaled([
+  [86_400_000, " d"],
+  [3_600_000, " h"],
+  [60_000, " min"],
+  [1000, " s"],
+  [1, " ms"],
+  [0.001, " µs"],
+]);
+
+/** @type {Format} */
+export const count = (value) => (typeof value === "number" ? whole.format(value) : UNKNOWN);
+
+/** @type {Format} */
+export const percent = (share) => (typeof share === "number" ? `${count(share * 100)}%` : UNKNOWN);
+
+/**
+ * In whole units: `5 min`.
+ * @param {number} ms
+ */
+export const roughDuration = (ms) => duration(ms).replace(/\.\d+/, "");
+
+/** @param {number} epochMs */
+export const clock = (epochMs) => new Date(epochMs).toLocaleTimeString("en-GB");

@@ -1,0 +1,220 @@
+// The first page: the cluster's health and this node's load.
+
+import { get } from "./api.js";
+import { chart } from "./chart.js";
+import { badge, bar, card, element, link, name, table } from "./dom.js";
+import { byteRate, bytes, count, duration, percent, rate } from "./format.js";
+import * as tables from "./tables.js";
+
+/** @import { Api, Broker, Cluster, List, NodeInfo, Point, Topic } from "./api.js" */
+/** @import { Series } from "./chart.js" */
+/** @import { Tone } from "./dom.js" */
+
+const ROWS = 4;
+
+/** @type {Series[]} */
+const THROUGHPUT = [
+  { label: "In", color: "blue", value: (it) => it.bytes_in_per_second },
+  { label: "Out", color: "teal", value: (it) => it.bytes_out_per_second },
+  { label: "To followers", color: "violet", value: (it) => it.replication_bytes_out_per_second },
+];
+
+/** @type {Series[]} */
+const LATENCY = [
+  { label: "p50", color: "teal", value: (it) => it.produce_p50_ms },
+  { label: "p99", color: "amber", value: (it) => it.produce_p99_ms },
+  { label: "p99.9", color: "pink", value: (it) => it.produce_p999_ms },
+];
+
+/**
+ * @param {NodeInfo} node
+ * @param {Cluster} cluster
+ */
+export async function overview(node, cluster) {
+  const [{ points }, apis, topics, groups, slow] = await Promise.all([
+    get("history"),
+    get("requests"),
+    get("topics"),
+    get("groups"),
+    get("slow-requests"),
+  ]);
+  const throughput = chart(points, THROUGHPUT, byteRate);
+  const latency = chart(points, LATENCY, duration);
+  const produce = apis.items.find((it) => it.api === "Produce");
+  const largest = { ...topics, items: topics.items.toSorted(byHealthAndSize) };
+  const epoch = `quorum epoch ${count(cluster.quorum?.epoch)}`;
+  /**
+   * @param {string} page
+   * @param {List<unknown>} list
+   */
+  const all = (page, list) => link(page, `all ${count(list.total)}`);
+  return [
+    ...tiles(node, cluster, points.at(-1), produce),
+    card("Throughput", throughput.legend, 6, throughput.plot),
+    card("Produce latency", latency.legend, 6, latency.plot),
+    card("Cluster", epoch, 6, nodes(node, cluster)),
+    card("Core load", "last 10 s", 3, cores(node)),
+    card("Produce stages", "mean", 3, stages(produce)),
+    card("Topics", all("topics", topics), 6, tables.topics(first(largest), true)),
+    card("Consumer groups", all("groups", groups), 6, tables.groups(first(groups), true)),
+    card("Slowest requests", tables.stageLegend(), 12, tables.slowRequests(first(slow))),
+  ];
+}
+
+/**
+ * The worst that can be said of this node or the cluster.
+ * @param {NodeInfo} node
+ * @param {Cluster} cluster
+ */
+export function health(node, cluster) {
+  const fenced = cluster.brokers.filter((it) => it.state === "fenced").length;
+  /** @type {[boolean, Tone, string][]} */
+  const problems = [
+    [node.not_ready !== null, "bad", `Not ready: ${node.not_ready}`],
+    [(cluster.quorum?.leader ?? null) === null, "bad", "No quorum leader"],
+    [cluster.offline_partitions > 0, "bad", "Offline partitions"],
+    [node.log_dirs.some((it) => !it.online), "bad", "Log directory offline"],
+    [cluster.under_replicated_partitions > 0, "warn", "Under-replicated"],
+    [fenced > 0, "warn", `${fenced} fenced`],
+  ];
+  const [, tone, text] = problems.find(([applies]) => applies) ?? [true, "good", "Healthy"];
+  return badge(tone, text);
+}
+
+/**
+ * @param {Topic} one
+ * @param {Topic} other
+ */
+function byHealthAndSize(one, other) {
+  return (
+    other.offline_partitions - one.offline_partitions ||
+    other.under_replicated_partitions - one.under_replicated_partitions ||
+    other.size_bytes - one.size_bytes
+  );
+}
+
+/**
+ * @template T
+ * @param {List<T>} list
+ * @returns {List<T>}
+ */
+function first(list) {
+  const items = list.items.slice(0, ROWS);
+  return { items, total: items.length };
+}
+
+/**
+ * @param {NodeInfo} node
+ * @param {Cluster} cluster
+ * @param {Point | undefined} now
+ * @param {Api | undefined} produce
+ */
+function tiles(node, cluster, now, produce) {
+  const active = cluster.brokers.filter((it) => it.state === "active").length;
+  const total = produce?.stages.find((it) => it.stage === "total");
+  const { under_replicated_partitions: short, offline_partitions: offline } = cluster;
+  const replication = `${count(short)} under-replicated, ${count(offline)} offline`;
+  const hosted = cluster.brokers.find((it) => it.id === node.node_id)?.replicas ?? 0;
+  const connections = `${count(node.connections)} connections`;
+  /** @type {[string, string, string][]} */
+  const all = [
+    ["Active brokers", `${active} / ${cluster.brokers.length}`, `${count(cluster.topics)} topics`],
+    ["Partitions", count(cluster.partitions), replication],
+    [
+      `Records into node ${node.node_id}`,
+      rate(now?.messages_in_per_second),
+      byteRate(now?.bytes_in_per_second),
+    ],
+    [`Requests to node ${node.node_id}`, rate(now?.requests_per_second), connections],
+    ["Produce p99", duration(total?.p99_ms), `p50 ${duration(total?.p50_ms)}`],
+    [`Stored on node ${node.node_id}`, bytes(node.log_size_bytes), `${count(hosted)} replicas`],
+  ];
+  return all.map(([title, value, note]) =>
+    element(
+      "section",
+      "card tile",
+      element("h2", "", title),
+      element("strong", "", value),
+      element("div", "note", note),
+    ),
+  );
+}
+
+/**
+ * Brokers and voters, one row for each node.
+ * @param {NodeInfo} self
+ * @param {Cluster} cluster
+ */
+function nodes(self, { brokers, quorum }) {
+  const ids = new Set([...brokers.map((it) => it.id), ...(quorum?.voters ?? [])]);
+  const items = [...ids]
+    .sort((one, other) => one - other)
+    .map((id) => ({ id, broker: brokers.find((it) => it.id === id) }));
+  /** @param {number} id */
+  const quorumRole = (id) => {
+    if (id === quorum?.leader) {
+      return badge("info", "leader");
+    }
+    const role = quorum?.voters.includes(id) ? "voter" : "observer";
+    const lag = quorum?.progress.find((it) => it.id === id)?.lag;
+    return badge("plain", lag ? `${role}, ${count(lag)} behind` : role);
+  };
+  /** @param {number} id */
+  const title = (id) =>
+    element("span", "", `${id}`, element("span", "muted", id === self.node_id ? " this node" : ""));
+  return table({ items }, "The metadata is not loaded yet.", [
+    ["Node", (it) => title(it.id)],
+    ["Address", ({ broker }) => name(broker?.endpoints[0] ?? "–", broker?.endpoints.join("\n"))],
+    ["Broker", ({ broker }) => (broker ? brokerState(broker) : "–")],
+    ["Quorum", (it) => quorumRole(it.id)],
+    ["Leaders", (it) => count(it.broker?.leaders), "number"],
+    ["Replicas", (it) => count(it.broker?.replicas), "number"],
+  ]);
+}
+
+/** @param {Broker} broker */
+function brokerState({ state }) {
+  const tones = /** @type {const} */ ({ active: "good", "shutting down": "warn", fenced: "bad" });
+  return badge(tones[state], state);
+}
+
+/** @param {NodeInfo} node */
+function cores(node) {
+  const threads = node.threads.map(({ name, shard, role, utilisation, stalls }) => {
+    const share = utilisation ?? 0;
+    const label = role === "data" ? `shard ${shard}` : "quorum";
+    const row = meter(label, share, share > 0.85 ? "amber" : "teal", percent(utilisation));
+    return Object.assign(row, { title: `${name}, ${count(stalls)} stalls` });
+  });
+  const used = node.memory_used_bytes / node.memory_budget_bytes || 0;
+  const memory = meter("memory", used, "blue", percent(used));
+  memory.title = `${bytes(node.memory_used_bytes)} of the ${bytes(node.memory_budget_bytes)} budget`;
+  const stalls = node.threads.reduce((sum, it) => sum + it.stalls, 0);
+  const note = element("div", "note", `Stalls of 50 ms or more: ${count(stalls)}`);
+  return element("div", "meters", ...threads, memory, note);
+}
+
+/** @param {Api | undefined} produce */
+function stages(produce) {
+  /** @param {string} stage */
+  const mean = (stage) => produce?.stages.find((it) => it.stage === stage)?.mean_ms;
+  const total = mean("total");
+  if (total === undefined) {
+    return element("p", "empty", "No recent Produce requests.");
+  }
+  const rows = tables.STAGES.filter(({ stage }) => stage !== "process").map((it) =>
+    meter(it.label, (mean(it.stage) ?? 0) / total, it.color, duration(mean(it.stage))),
+  );
+  return element("div", "meters", ...rows);
+}
+
+/**
+ * @param {string} label
+ * @param {number} share
+ * @param {string} color
+ * @param {string} value
+ */
+function meter(label, share, color, value) {
+  const parts = [element("span", "", label), bar([{ share, color }]), element("b", "", value)];
+  return element("div", "meter", ...parts);
+}

@@ -1,0 +1,185 @@
+//! Rates and recent latencies, derived from cumulative samples.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use base::Duration;
+use telemetry::{ApiReport, Latency, REPORT_INTERVAL, Stage, TopicCounters};
+
+use crate::Sample;
+
+/// Five minutes of reports.
+const POINTS_MAX: usize = 300;
+/// Recent latencies cover between one and two of these.
+const WINDOW_STEP: Duration = Duration::from_secs(30);
+/// Recent utilisation is the mean of this many points.
+const UTILISATION_POINTS: usize = 10;
+
+/// The recent past of a node.
+#[derive(Debug, Default)]
+pub struct History {
+    points: VecDeque<Point>,
+    previous: Option<Recorded>,
+    latest: Option<Recorded>,
+    /// The start of the latency window, and the start that replaces it next.
+    baselines: [Baseline; 2],
+}
+
+/// One interval between reports.
+#[derive(Clone, Debug)]
+pub(crate) struct Point {
+    pub(crate) time_ms: i64,
+    pub(crate) rates: Rates,
+    pub(crate) requests: f64,
+    /// p50, p99 and p99.9. None without Produce requests.
+    pub(crate) produce: Option<[Duration; 3]>,
+    /// The busy share of each thread, from 0 to 1.
+    pub(crate) utilisation: Vec<f64>,
+}
+
+/// Traffic per second.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Rates {
+    pub(crate) messages_in: f64,
+    pub(crate) bytes_in: f64,
+    pub(crate) bytes_out: f64,
+    pub(crate) replication_bytes_in: f64,
+    pub(crate) replication_bytes_out: f64,
+}
+
+#[derive(Debug)]
+struct Recorded {
+    sample: Sample,
+    apis: Vec<ApiReport>,
+    /// The uptime at the oldest and at the newest of its reports.
+    published: (Duration, Duration),
+}
+
+#[derive(Clone, Debug, Default)]
+struct Baseline {
+    uptime: Duration,
+    apis: Vec<ApiReport>,
+}
+
+impl History {
+    /// Adds a point once every shard has reported again. Call it more often than shards report.
+    pub fn record(&mut self, sample: Sample) {
+        let times = || sample.report_ages.iter().map(|age| sample.uptime.saturating_sub(*age));
+        let Some(published) = times().min().zip(times().max()) else { return };
+        let is_new = |latest: &Recorded| published.0 > latest.published.1 + REPORT_INTERVAL / 4;
+        if !sample.is_complete() || !self.latest.as_ref().is_none_or(is_new) {
+            return;
+        }
+        let recorded = Recorded { apis: sample.node.apis(), sample, published };
+        if recorded.sample.uptime >= self.baselines[1].uptime + WINDOW_STEP {
+            self.baselines.swap(0, 1);
+            self.baselines[1] =
+                Baseline { uptime: recorded.sample.uptime, apis: recorded.apis.clone() };
+        }
+        if let Some(latest) = &self.latest {
+            if self.points.len() == POINTS_MAX {
+                self.points.pop_front();
+            }
+            self.points.push_back(recorded.point_since(latest));
+        }
+        self.previous = self.latest.replace(recorded);
+    }
+
+    pub(crate) fn points(&self) -> &VecDeque<Point> {
+        &self.points
+    }
+
+    /// The uptime at which [`History::recent`] starts.
+    pub(crate) fn window_start(&self) -> Duration {
+        self.baselines[0].uptime
+    }
+
+    /// The part of a cumulative report that falls into the last 30 to 60 s, without its errors.
+    pub(crate) fn recent(&self, api: &ApiReport) -> ApiReport {
+        let before = find(&self.baselines[0].apis, api.name);
+        let recent =
+            |(stage, _): &(Stage, _)| Some((*stage, Arc::new(since(api, before, *stage)?)));
+        ApiReport {
+            name: api.name,
+            requests: api.requests.saturating_sub(before.map_or(0, |before| before.requests)),
+            errors: Vec::new(),
+            stages: api.stages.iter().filter_map(recent).collect(),
+        }
+    }
+
+    /// The recent busy share of the thread at this index of [`Sample::threads`].
+    pub(crate) fn utilisation(&self, thread: usize) -> Option<f64> {
+        let points = self.points.iter().rev().take(UTILISATION_POINTS);
+        mean(points.filter_map(|point| point.utilisation.get(thread).copied()))
+    }
+
+    /// The traffic of each topic in the last interval.
+    pub(crate) fn topic_rates(&self) -> BTreeMap<&str, Rates> {
+        let (Some(previous), Some(latest)) = (&self.previous, &self.latest) else {
+            return BTreeMap::new();
+        };
+        let (before, seconds) = (previous.sample.node.topics(), latest.seconds_since(previous));
+        let rates = |(name, now)| {
+            (name, Rates::between(before.get(name).copied().unwrap_or_default(), now, seconds))
+        };
+        latest.sample.node.topics().into_iter().map(rates).collect()
+    }
+}
+
+pub(crate) fn mean(values: impl Iterator<Item = f64>) -> Option<f64> {
+    let (sum, count) = values.fold((0.0, 0.0), |(sum, count), value| (sum + value, count + 1.0));
+    (count > 0.0).then(|| sum / count)
+}
+
+impl Recorded {
+    fn seconds_since(&self, earlier: &Self) -> f64 {
+        (self.published.1 - earlier.published.1).as_secs_f64()
+    }
+
+    fn point_since(&self, earlier: &Self) -> Point {
+        let (now, before, seconds) = (&self.sample, &earlier.sample, self.seconds_since(earlier));
+        let requests = |it: &Self| it.apis.iter().map(|api| api.requests).sum::<u64>();
+        let produce = find(&self.apis, "Produce")
+            .and_then(|api| since(api, find(&earlier.apis, api.name), Stage::Total));
+        // Thread counters are read live, so they have an interval of their own.
+        let elapsed = now.uptime.saturating_sub(before.uptime);
+        let threads = now.threads.iter().zip(&before.threads);
+        let busy = threads.map(|(now, before)| now.busy.saturating_sub(before.busy));
+        Point {
+            time_ms: now.wall_ms,
+            rates: Rates::between(before.node.all_topics(), now.node.all_topics(), seconds),
+            requests: requests(self).saturating_sub(requests(earlier)) as f64 / seconds,
+            produce: produce.map(|it| [0.5, 0.99, 0.999].map(|quantile| it.quantile(quantile))),
+            utilisation: busy.map(|busy| busy.div_duration_f64(elapsed).min(1.0)).collect(),
+        }
+    }
+}
+
+impl Rates {
+    fn between(before: TopicCounters, now: TopicCounters, seconds: f64) -> Self {
+        let rate = |counter: fn(TopicCounters) -> u64| {
+            counter(now).saturating_sub(counter(before)) as f64 / seconds
+        };
+        Self {
+            messages_in: rate(|it| it.messages_in),
+            bytes_in: rate(|it| it.bytes_in),
+            bytes_out: rate(|it| it.bytes_out),
+            replication_bytes_in: rate(|it| it.replication_bytes_in),
+            replication_bytes_out: rate(|it| it.replication_bytes_out),
+        }
+    }
+}
+
+fn find<'a>(apis: &'a [ApiReport], name: &str) -> Option<&'a ApiReport> {
+    apis.iter().find(|api| api.name == name)
+}
+
+/// The samples of a stage that `before` did not have yet, if there are any.
+fn since(api: &ApiReport, before: Option<&ApiReport>, stage: Stage) -> Option<Latency> {
+    let now = api.stage(stage)?;
+    match before.and_then(|before| before.stage(stage)) {
+        Some(before) if before.count() == now.count() => None,
+        Some(before) => now.since(before),
+        None => Some(now.clone()),
+    }
+}

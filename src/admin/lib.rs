@@ -1,0 +1,29 @@
+//! What the admin listener serves: probes, Prometheus metrics, a JSON API and the console
+//! (decision 0033).
+//!
+//! [`Route::of`] checks a request's credentials and names its resource. The resource is then
+//! rendered from a [`Sample`] of the node and its [`History`].
+//!
+//! Depends on: `base`, `config`, `metadata`, `telemetry`. Deliberately absent: sockets, threads and
+//! clocks, which are in `httpd` and `corelane`, and any way to change the node.
+
+mod access;
+mod api;
+mod health;
+mod history;
+mod metrics;
+mod process;
+mod response;
+mod routes;
+mod sample;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+pub use access::Access;
+pub use health::Probe;
+pub use history::History;
+pub use process::Process;
+pub use routes::{Route, View};
+pub use sample::{Identity, Sample, Thread};
+pub use settings::Settings;

@@ -1,0 +1,141 @@
+//! The metrics that Kafka lacks, and those of the process.
+
+use telemetry::{DataReport, ServerReport};
+
+use super::exposition::{Definition, Exposition, labels, partition_labels};
+use super::{GROUPS_MAX, OFFSETS_MAX, PARTITIONS_MAX, TOPICS_MAX};
+use crate::sample::shown;
+use crate::{Probe, Process, Sample, Thread};
+
+const SERVER: [Definition<ServerReport>; 4] = [
+    ("memory_budget_bytes", "The shard's part of the budget.", |it| it.memory.limit_bytes),
+    ("memory_used_bytes", "What clients hold of it.", |it| it.memory.used_bytes),
+    ("waiting_connections", "Connections waiting for it.", |it| it.memory.waiting_connections),
+    ("requests_in_flight", "Admitted requests.", |it| it.requests_in_flight),
+];
+
+pub(super) fn write(out: &mut Exposition, sample: &Sample, process: &Process) {
+    let identity = &sample.identity;
+    let info = labels([
+        ("version", &identity.version),
+        ("node_id", &identity.node_id),
+        ("cluster_id", &identity.cluster_id),
+    ]);
+    out.family("corelane_node_info", "The node's identity.", [(info, 1.0)]);
+    let is_ready = Probe::Readiness.failure(sample).is_none();
+    out.single("corelane_ready", "1 if /readyz succeeds.", f64::from(u8::from(is_ready)));
+    shards(out, sample);
+    stages(out, sample);
+    quorum_lag(out, sample);
+    if !sample.node.data.is_empty() {
+        partitions(out, sample);
+        groups(out, sample);
+        transactions(out, sample);
+        omitted(out, sample);
+    }
+    for (name, help, value) in [
+        ("cpu_seconds_total", "User and system CPU time.", process.cpu_seconds),
+        ("resident_memory_bytes", "Resident set size.", process.resident_bytes),
+        ("virtual_memory_bytes", "Size of the address space.", process.virtual_bytes),
+        ("threads", "Threads.", process.threads),
+        ("open_fds", "Open file descriptors.", process.open_files),
+        ("max_fds", "Their limit.", process.open_files_max),
+        ("start_time_seconds", "Start, since 1970.", Some(identity.started_ms as f64 / 1e3)),
+    ] {
+        out.single(&format!("process_{name}"), help, value);
+    }
+}
+
+fn shards(out: &mut Exposition, sample: &Sample) {
+    let mut of_threads = |name: &str, help: &str, value: fn(&Thread) -> f64| {
+        let each = sample.threads.iter();
+        let each = each.map(|it| (labels([("shard", &it.shard), ("thread", &it.name)]), value(it)));
+        out.family(&format!("corelane_shard_{name}"), help, each);
+    };
+    of_threads("busy_seconds_total", "Time spent working.", |it| it.busy.as_secs_f64());
+    of_threads("stalls_total", "Turns of 50 ms or more.", |it| it.stalls as f64);
+    of_threads("stall_seconds_total", "Time in such turns.", |it| it.stalled.as_secs_f64());
+    let ages = sample.report_ages.iter().enumerate();
+    let ages = ages.map(|(shard, age)| (labels([("shard", &shard)]), age.as_secs_f64()));
+    out.family("corelane_shard_report_age_seconds", "Time since the shard's last report.", ages);
+    for (name, help, value) in SERVER {
+        let each = sample.node.servers().enumerate();
+        let each = each.map(|(shard, it)| (labels([("shard", &shard)]), value(it) as f64));
+        out.family(&format!("corelane_shard_{name}"), help, each);
+    }
+}
+
+fn stages(out: &mut Exposition, sample: &Sample) {
+    let apis = sample.node.apis();
+    let each = apis.iter().flat_map(|api| {
+        api.stages.iter().map(|(stage, latency)| {
+            (labels([("request", &api.name), ("stage", &stage.name())]), &**latency)
+        })
+    });
+    out.histograms("corelane_request_stage_seconds", "Request time by stage.", each.collect());
+}
+
+fn quorum_lag(out: &mut Exposition, sample: &Sample) {
+    let Some(raft) = sample.node.quorum.as_ref().and_then(|it| it.raft.as_ref()) else { return };
+    let each = raft.progress.iter().filter_map(|replica| {
+        let lag = (raft.log_end_offset.0 - replica.log_end_offset?.0).max(0);
+        Some((labels([("replica", &replica.id)]), lag as f64))
+    });
+    out.family("corelane_quorum_replica_lag", "Metadata records behind this leader.", each);
+}
+
+fn partitions(out: &mut Exposition, sample: &Sample) {
+    let size = sample.node.replicas().size_bytes as f64;
+    out.single("corelane_log_size_bytes", "Bytes in all partition logs.", size);
+    let led = sample.replicas().into_values().take(PARTITIONS_MAX).filter(|it| it.is_leader);
+    let led = led.map(|it| (partition_labels(it), it.high_watermark.0 as f64));
+    out.family("corelane_partition_high_watermark", "The high watermark, on the leader.", led);
+}
+
+fn groups(out: &mut Exposition, sample: &Sample) {
+    let groups = sample.groups().into_iter().take(GROUPS_MAX);
+    let groups: Vec<_> = groups.map(|(id, group)| (shown(id), group)).collect();
+    let members = groups.iter().map(|(id, it)| (labels([("group", id)]), f64::from(it.members)));
+    out.family("corelane_consumer_group_members", "Members of the group.", members);
+    let offsets = || {
+        let all = groups.iter().flat_map(|(id, it)| it.offsets.iter().map(move |it| (id, it)));
+        all.take(OFFSETS_MAX).filter(|(_, it)| it.offset.0 >= 0).map(|(id, it)| {
+            (labels([("group", id), ("topic", &it.topic), ("partition", &it.partition)]), it)
+        })
+    };
+    let committed = offsets().map(|(labels, it)| (labels, it.offset.0 as f64));
+    out.family("corelane_consumer_group_committed_offset", "The committed offset.", committed);
+    let lag_of = sample.node.consumer_lag(sample.identity.node_id);
+    let lags = offsets().filter_map(|(labels, it)| Some((labels, lag_of(it)? as f64)));
+    out.family("corelane_consumer_group_lag", "Records after the committed offset.", lags);
+}
+
+fn transactions(out: &mut Exposition, sample: &Sample) {
+    let (ids, open) =
+        (sum(sample, |it| it.transactions.ids), sum(sample, |it| it.transactions.open));
+    out.single("corelane_transactional_ids", "Coordinated transactional ids.", ids as f64);
+    out.single("corelane_transactions_open", "Transactions not yet completed.", open as f64);
+    let oldest = sample.open_transactions().first().map_or(0.0, |(age, _)| age.as_secs_f64());
+    out.single("corelane_transaction_oldest_open_seconds", "Age of the oldest, or 0.", oldest);
+}
+
+fn omitted(out: &mut Exposition, sample: &Sample) {
+    let beyond = |count: usize, limit: usize| count.saturating_sub(limit) as u64;
+    let groups = sample.groups();
+    let offsets: usize = groups.values().map(|it| it.offsets.len()).sum();
+    let listed: usize = groups.values().take(GROUPS_MAX).map(|it| it.offsets.len()).sum();
+    let partitions = beyond(sample.node.partitions().count(), PARTITIONS_MAX);
+    let offsets = beyond(offsets, listed.min(OFFSETS_MAX));
+    let each = [
+        ("topic", beyond(sample.node.topics().len(), TOPICS_MAX)),
+        ("partition", partitions + sum(sample, |it| it.partitions_omitted)),
+        ("group", beyond(groups.len(), GROUPS_MAX) + sum(sample, |it| it.groups.omitted)),
+        ("offset", offsets + sum(sample, |it| it.groups.offsets_omitted)),
+    ];
+    let each = each.map(|(kind, count)| (labels([("kind", &kind)]), count as f64));
+    out.family("corelane_metrics_omitted", "Objects beyond the limits on series.", each);
+}
+
+fn sum(sample: &Sample, value: fn(&DataReport) -> u64) -> u64 {
+    sample.node.data.iter().map(|shard| value(shard)).sum()
+}

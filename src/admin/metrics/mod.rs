@@ -1,0 +1,24 @@
+//! `/metrics`, in the Prometheus text format.
+
+mod corelane;
+mod exposition;
+mod kafka;
+
+use self::exposition::Exposition;
+use crate::{History, Process, Sample};
+
+pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// The most of each kind that get series of their own. The first by name are kept, so the choice
+/// is stable between scrapes. Totals always cover everything.
+pub(crate) const TOPICS_MAX: usize = 10_000;
+pub(crate) const PARTITIONS_MAX: usize = 20_000;
+pub(crate) const GROUPS_MAX: usize = 5_000;
+pub(crate) const OFFSETS_MAX: usize = 20_000;
+
+pub(crate) fn render(sample: &Sample, history: &History, process: &Process) -> String {
+    let mut out = Exposition::default();
+    kafka::write(&mut out, sample, history, process);
+    corelane::write(&mut out, sample, process);
+    out.finish()
+}

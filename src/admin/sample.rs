@@ -1,0 +1,104 @@
+//! The state of a node at one moment.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base::{Duration, NodeId, ShardId, TopicPartition};
+use config::ProcessRoles;
+use ring::digest::{SHA256, digest};
+use telemetry::{GroupReport, NodeReport, OpenTransaction, PartitionReport};
+
+/// Longer ids are shortened. A client may choose up to 32 KiB, and labels repeat in every series.
+const ID_BYTES_MAX: usize = 200;
+
+/// What does not change while a node runs.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// `node.id`.
+    pub node_id: NodeId,
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// `process.roles`.
+    pub roles: ProcessRoles,
+    /// The release of Corelane.
+    pub version: &'static str,
+    /// When the node started, in milliseconds since 1970.
+    pub started_ms: i64,
+}
+
+/// The latest reports of a node's shards, and the counters of its threads.
+#[derive(Clone, Debug)]
+pub struct Sample {
+    /// Which node.
+    pub identity: Arc<Identity>,
+    /// When the sample was taken, in milliseconds since 1970.
+    pub wall_ms: i64,
+    /// The same on the monotonic clock, since the start.
+    pub uptime: Duration,
+    /// The reports.
+    pub node: NodeReport,
+    /// By shard id, the time since its report or else since the start. Empty before the start.
+    pub report_ages: Vec<Duration>,
+    /// The threads that run shards.
+    pub threads: Vec<Thread>,
+}
+
+/// The cumulative counters of one thread.
+#[derive(Clone, Debug, Default)]
+pub struct Thread {
+    /// Its name, which includes its CPU.
+    pub name: String,
+    /// Its first shard. Unlike the name, it is unique.
+    pub shard: ShardId,
+    /// Time spent in turns.
+    pub busy: Duration,
+    /// Turns that took 50 ms or more.
+    pub stalls: u64,
+    /// The time of those turns.
+    pub stalled: Duration,
+}
+
+impl Sample {
+    /// Whether every shard has published a report.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.node.quorum.is_some() && self.report_ages.len() == self.node.data.len() + 1
+    }
+
+    /// Whether the thread runs a data shard, and not only the quorum shard.
+    pub(crate) fn serves_data(&self, thread: &Thread) -> bool {
+        usize::from(thread.shard.0) + 1 < self.report_ages.len()
+    }
+
+    /// The coordinated groups by id. Two shards can briefly report the same one.
+    pub(crate) fn groups(&self) -> BTreeMap<&str, &GroupReport> {
+        let groups = self.node.data.iter().flat_map(|shard| &shard.groups.listed);
+        groups.map(|group| (&*group.id, group)).collect()
+    }
+
+    /// The hosted replicas by name.
+    pub(crate) fn replicas(&self) -> BTreeMap<&TopicPartition, &PartitionReport> {
+        self.node.partitions().map(|replica| (&replica.name, replica)).collect()
+    }
+
+    /// The listed open transactions with their ages, oldest first.
+    pub(crate) fn open_transactions(&self) -> Vec<(Duration, &OpenTransaction)> {
+        let all = self.node.data.iter().flat_map(|shard| &shard.transactions.oldest);
+        let age = |started_ms: i64| base::millis(self.wall_ms.saturating_sub(started_ms).max(0));
+        let mut open: Vec<_> = all.map(|it| (age(it.started_ms), it)).collect();
+        open.sort_by_key(|(_, transaction)| transaction.started_ms);
+        open
+    }
+}
+
+/// A client's id as it is shown: unchanged, unless it is long or has control characters. Then it
+/// gets a hash, so that different ids stay different.
+pub(crate) fn shown(id: &str) -> String {
+    let kept = &id[..id.floor_char_boundary(ID_BYTES_MAX)];
+    let kept = kept.replace(char::is_control, "\u{fffd}");
+    if kept == id {
+        return kept;
+    }
+    let hash = digest(&SHA256, id.as_bytes());
+    let hash = hash.as_ref().iter().take(8).fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+    format!("{kept}…{hash:016x}")
+}

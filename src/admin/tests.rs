@@ -1,0 +1,329 @@
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use base::{Duration, LeaderEpoch, NodeId, Offset, PartitionIndex, ShardId, TopicPartition, Uuid};
+use config::{BrokerConfig, ProcessRoles};
+use http::Request;
+use metadata::Image;
+use protocol::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
+use serde_json::{Value, json};
+use telemetry::{
+    ApiReport, BrokerState, CommittedOffset, DataReport, GroupReport, Latency, NodeReport,
+    PartitionReport, QuorumReport, RaftReport, Stage, TopicCounters, TopicReport,
+};
+
+use crate::metrics::{GROUPS_MAX, OFFSETS_MAX, PARTITIONS_MAX, TOPICS_MAX};
+use crate::sample::shown;
+use crate::{Access, History, Identity, Probe, Process, Route, Sample, Settings, Thread};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Broker 1, and topic `t`: partition 0 is in sync, 1 is under-replicated and 2 is offline.
+fn image(fenced: bool) -> Image {
+    let (mut image, topic_id) = (Image::default(), Uuid([7; 16]));
+    let broker = RegisterBrokerRecord { broker_id: 1, fenced, ..Default::default() };
+    image.replay(&broker.into()).unwrap();
+    image.replay(&TopicRecord { name: "t".into(), topic_id, ..Default::default() }.into()).unwrap();
+    for (partition_id, leader, isr) in [(0, 1, vec![1, 2]), (1, 2, vec![2]), (2, -1, vec![])] {
+        let (replicas, defaults) = (vec![1, 2], PartitionRecord::default());
+        let record = PartitionRecord { partition_id, topic_id, replicas, isr, leader, ..defaults };
+        image.replay(&record.into()).unwrap();
+    }
+    image
+}
+
+fn quorum(fenced: bool, leader: Option<NodeId>) -> Option<Arc<QuorumReport>> {
+    let raft = RaftReport {
+        state: "follower",
+        leader,
+        epoch: LeaderEpoch(3),
+        vote: None,
+        high_watermark: None,
+        log_end_offset: Offset(9),
+        log_end_epoch: LeaderEpoch(3),
+        voters: vec![NodeId(1), NodeId(2)],
+        progress: Vec::new(),
+    };
+    let (image, raft) = (Some(Arc::new(image(fenced))), Some(raft));
+    Some(Arc::new(QuorumReport { image, raft, ..QuorumReport::default() }))
+}
+
+/// A running node whose thread has been busy for a quarter of the time.
+fn sample(seconds: u32, change: impl FnOnce(&mut DataReport)) -> Sample {
+    let mut data = DataReport { state: BrokerState::Running, ..DataReport::default() };
+    change(&mut data);
+    let identity = Identity {
+        node_id: NodeId(1),
+        cluster_id: "cluster".to_owned(),
+        roles: ProcessRoles { broker: true, controller: true },
+        version: "1",
+        started_ms: 0,
+    };
+    Sample {
+        identity: Arc::new(identity),
+        wall_ms: i64::from(seconds) * 1000,
+        uptime: SECOND * seconds,
+        node: NodeReport { data: vec![Arc::new(data)], quorum: quorum(false, Some(NodeId(2))) },
+        report_ages: vec![Duration::ZERO; 2],
+        threads: vec![Thread {
+            shard: ShardId(0),
+            busy: SECOND * seconds / 4,
+            ..Thread::default()
+        }],
+    }
+}
+
+fn replica(partition: i32) -> PartitionReport {
+    PartitionReport {
+        name: TopicPartition { topic: "t".into(), partition: PartitionIndex(partition) },
+        is_leader: partition == 0,
+        replicas: 2,
+        in_sync_replicas: 2,
+        min_in_sync_replicas: 2,
+        start_offset: Offset(0),
+        end_offset: Offset(12),
+        high_watermark: Offset(10),
+        last_stable_offset: Offset(9),
+        size_bytes: 100,
+    }
+}
+
+/// A group that has committed offset 4 in these partitions of `t`.
+fn group(id: &str, partitions: std::ops::Range<i32>) -> GroupReport {
+    let offset = |index| CommittedOffset {
+        topic: "t".into(),
+        partition: PartitionIndex(index),
+        offset: Offset(4),
+    };
+    let offsets = partitions.map(offset).collect();
+    GroupReport { id: id.into(), kind: "classic", state: "Empty", members: 0, offsets }
+}
+
+fn body(path: &str, sample: &Sample, history: &History) -> String {
+    let request = Request::get(path).body(()).unwrap();
+    let Route::View(view) = Route::of(&request, &Access::Open) else { panic!("{path}") };
+    String::from_utf8(view.render(sample, history, Process::default).body().to_vec()).unwrap()
+}
+
+fn api(resource: &str, sample: &Sample, history: &History) -> Value {
+    serde_json::from_str(&body(&format!("/api/v1/{resource}"), sample, history)).unwrap()
+}
+
+#[track_caller]
+fn assert_lines(text: &str, expected: &[&str]) {
+    for line in expected {
+        assert!(text.lines().any(|it| it == *line), "no `{line}`");
+    }
+}
+
+/// `~` starts a line with the prefix `corelane.admin.`.
+fn settings(lines: &str) -> Result<Option<Settings>, String> {
+    let file = format!(
+        "process.roles=broker\nnode.id=1\ncontroller.quorum.voters=9@h:9\n\
+         controller.listener.names=C\nlisteners=PLAINTEXT://:1\n{}",
+        lines.replace('~', "\ncorelane.admin.")
+    );
+    Settings::read(&BrokerConfig::parse(file.as_bytes()).unwrap())
+}
+
+#[test]
+fn settings_give_a_url_or_name_their_fault() {
+    assert!(settings("").unwrap().is_none() && settings("~listener=").unwrap().is_none());
+    for (lines, expected) in [
+        ("~listener=:80", Ok("http://localhost:80/")),
+        ("~listener=[::1]:80~tls.enable=true", Ok("https://[::1]:80/")),
+        ("~listener=::1:80", Err("HOST:PORT")),
+        ("~listener=http://h:80", Err("HOST:PORT")),
+        ("~listener=h:65536", Err("HOST:PORT")),
+        ("~listener=h:1~password=", Err("password is empty")),
+        ("~listener=h:1~password=${env:UNSET}", Err("placeholder")),
+        ("~listener=h:1~password=p~username=a:b", Err("colon")),
+    ] {
+        match (settings(lines), expected) {
+            (Ok(Some(settings)), Ok(url)) => assert_eq!(settings.url(80), url),
+            (Err(error), Err(cause)) => assert!(error.contains(cause), "{error}"),
+            (result, _) => panic!("{lines}: {result:?}"),
+        }
+    }
+}
+
+#[test]
+fn only_the_probes_bypass_the_access_rule() {
+    let secured = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:SSL~listener=127.0.0.1:1";
+    let (local, password) = ("~listener=localhost:1", "~listener=:1~username=u~password=p");
+    for (lines, header, denial) in [
+        ("~listener=:1", ("host", "any.name"), None),
+        (local, ("host", "localhost:1"), None),
+        (local, ("host", "[::1]:1"), None),
+        (local, ("host", "localhost.rebound:1"), Some(403)),
+        (secured, ("host", "localhost"), Some(403)),
+        (password, ("authorization", "basic dTpw"), None),
+        (password, ("authorization", "Basic dTpx"), Some(401)),
+        (password, ("authorization", "Bearer dTpw"), Some(401)),
+        (password, ("authorization", "Basic !"), Some(401)),
+        (password, ("host", "localhost"), Some(401)),
+    ] {
+        let access = settings(lines).unwrap().unwrap().access;
+        let status = |method: &str, path: &str| {
+            let request = Request::builder().method(method).uri(path).header(header.0, header.1);
+            match Route::of(&request.body(()).unwrap(), &access) {
+                Route::Fixed(response) => response.status().as_u16(),
+                Route::Probe(_) | Route::View(_) => 200,
+            }
+        };
+        for path in ["/", "/main.js", "/metrics", "/api/v1/node"] {
+            assert_eq!(status("GET", path), denial.unwrap_or(200), "{lines} {header:?} {path}");
+        }
+        assert_eq!(status("GET", "/healthz/../metrics"), denial.unwrap_or(404));
+        assert_eq!([status("HEAD", "/healthz"), status("GET", "/readyz?x")], [200, 200]);
+        assert_eq!(status("DELETE", "/metrics"), 405);
+    }
+}
+
+#[test]
+fn probes_follow_the_node() {
+    type Change = fn(&mut Sample);
+    fn set_state(sample: &mut Sample, state: BrokerState) {
+        Arc::make_mut(&mut sample.node.data[0]).state = state;
+    }
+    fn drop_broker(sample: &mut Sample, leader: Option<NodeId>) {
+        sample.node = NodeReport { data: Vec::new(), quorum: quorum(true, leader) };
+        sample.report_ages.pop();
+    }
+    let cases: [(Change, bool, Option<&str>); 10] = [
+        (|_| {}, true, None),
+        (|it| it.node.quorum = quorum(false, None), true, None),
+        (|it| it.node.quorum = quorum(true, None), true, Some("fenced")),
+        (|it| it.node.data.clear(), true, Some("starting")),
+        (|it| set_state(it, BrokerState::Recovery), true, Some("recovering")),
+        (|it| set_state(it, BrokerState::PendingControlledShutdown), true, Some("shutting down")),
+        (|it| it.report_ages[1] = SECOND * 10, true, Some("a shard is stalled")),
+        (|it| it.report_ages[0] = SECOND * 60, false, Some("a shard is stalled")),
+        (|it| drop_broker(it, Some(NodeId(2))), true, None),
+        (|it| drop_broker(it, None), true, Some("the quorum has no leader")),
+    ];
+    for (index, (change, is_live, not_ready)) in cases.into_iter().enumerate() {
+        let mut sample = sample(100, |_| {});
+        change(&mut sample);
+        assert_eq!(Probe::Liveness.respond(&sample).status().is_success(), is_live, "{index}");
+        assert_eq!(Probe::Readiness.failure(&sample), not_ready, "{index}");
+    }
+}
+
+#[test]
+fn history_has_one_point_per_report_and_forgets_old_latencies() {
+    let (mut history, mut latency) = (History::default(), Latency::default());
+    latency.record(SECOND);
+    let mut latest = sample(0, |_| {});
+    for second in 1..=400 {
+        latency.record(Duration::from_micros(200));
+        latest = sample(second, |data| {
+            let counters =
+                TopicCounters { bytes_in: 500 * u64::from(second), ..Default::default() };
+            data.topics = vec![TopicReport { name: "t".into(), counters }];
+            let (requests, stages) =
+                (latency.count(), vec![(Stage::Total, latency.clone().into())]);
+            data.server.apis =
+                vec![ApiReport { name: "Produce", requests, errors: vec![], stages }];
+        });
+        history.record(latest.clone());
+        let (uptime, report_ages) = (latest.uptime + SECOND / 2, vec![SECOND / 2; 2]);
+        history.record(Sample { uptime, report_ages, ..latest.clone() });
+    }
+    let points = api("history", &latest, &history)["points"].take();
+    assert_eq!(
+        (&points[0]["time_ms"], &points[299]["time_ms"]),
+        (&json!(101_000), &json!(400_000))
+    );
+    assert_eq!(points[299]["bytes_in_per_second"], 500.0);
+    assert_eq!(points[299]["produce_p999_ms"], 0.2);
+    assert_eq!(api("topics", &latest, &history)["items"][0]["bytes_in_per_second"], 500.0);
+    assert_eq!(api("requests", &latest, &history)["items"][0]["requests_per_second"], 1.0);
+    let labels = r#"request="Produce",stage="total""#;
+    assert_lines(
+        &body("/metrics", &latest, &history),
+        &[
+            r#"kafka_network_requestmetrics_totaltimems{request="Produce",quantile="0.999"} 0.2"#,
+            r#"kafka_network_requestmetrics_totaltimems_count{request="Produce"} 401"#,
+            &format!(r#"corelane_request_stage_seconds_bucket{{{labels},le="0.0001"}} 0"#),
+            &format!(r#"corelane_request_stage_seconds_bucket{{{labels},le="0.00025"}} 400"#),
+            r#"corelane_request_stage_seconds_sum{request="Produce",stage="total"} 1.08"#,
+            "kafka_network_socketserver_networkprocessoravgidle_percent 0.75",
+            "# TYPE kafka_server_brokertopicmetrics_bytesin_total counter",
+            "kafka_server_brokertopicmetrics_bytesin_total 200000",
+            r#"kafka_server_brokertopicmetrics_bytesin_total{topic="t"} 200000"#,
+        ],
+    );
+}
+
+#[test]
+fn unknown_lag_is_absent_and_ids_are_escaped() {
+    let sample = sample(1, |data| {
+        data.partitions = vec![replica(0), replica(1)];
+        data.groups.listed = vec![group("\"} \\", 0..2), group("elsewhere", 1..2)];
+    });
+    let metrics = body("/metrics", &sample, &History::default());
+    let lags: Vec<_> =
+        metrics.lines().filter_map(|it| it.strip_prefix("corelane_consumer_group_lag")).collect();
+    assert_eq!(lags, [r#"{group="\"} \\",topic="t",partition="0"} 6"#]);
+    let groups = api("groups", &sample, &History::default())["items"].take();
+    let lag = |it: &Value| json!([it["lag"], it["partitions_with_unknown_lag"]]);
+    assert_eq!([lag(&groups[0]), lag(&groups[1])], [json!([6, 1]), json!([null, 1])]);
+    assert_eq!(api("groups?filter=%22", &sample, &History::default())["total"], 1);
+}
+
+#[test]
+fn shortened_ids_stay_distinct() {
+    let long = "é".repeat(16_000);
+    let ids = [format!("a{long}1"), format!("a{long}2"), "\n".to_owned(), "\0".to_owned()];
+    let all: BTreeSet<String> = ids.iter().map(|id| shown(id)).collect();
+    assert_eq!(all.len(), ids.len());
+    assert!(all.iter().all(|it| it.len() < 256 && !it.contains(char::is_control)));
+}
+
+#[test]
+fn unhealthy_partitions_come_first() {
+    let (sample, history) = (sample(1, |it| it.partitions = vec![replica(0)]), History::default());
+    let items = api("topics/t", &sample, &history)["items"].take();
+    let row = |it: &Value| json!([it["partition"], it["leader"], it["high_watermark"]]);
+    let rows = Value::from_iter(items.as_array().unwrap().iter().map(row));
+    assert_eq!(rows, json!([[2, null, null], [1, 2, null], [0, 1, 10]]));
+    let cluster = api("cluster", &sample, &history);
+    let counts = json!([cluster["under_replicated_partitions"], cluster["offline_partitions"]]);
+    assert_eq!(counts, json!([2, 1]));
+    assert_eq!(body("/api/v1/topics/absent", &sample, &history), "not found\n");
+}
+
+#[test]
+fn series_and_lists_are_bounded() {
+    let sample = sample(1, |data| {
+        let counters = TopicCounters { messages_in: 1, ..TopicCounters::default() };
+        let topic = |index| TopicReport { name: format!("{index}").into(), counters };
+        data.topics = (0..TOPICS_MAX + 1).map(topic).collect();
+        data.partitions = (0..PARTITIONS_MAX as i32 + 2).map(replica).collect();
+        data.groups.listed = (0..GROUPS_MAX + 3).map(|id| group(&format!("{id}"), 0..5)).collect();
+        data.partitions_omitted = 10;
+    });
+    let metrics = body("/metrics", &sample, &History::default());
+    for (prefix, limit) in [
+        ("kafka_server_brokertopicmetrics_messagesin_total{", TOPICS_MAX),
+        ("kafka_log_log_size{", PARTITIONS_MAX),
+        ("corelane_consumer_group_members{", GROUPS_MAX),
+        ("corelane_consumer_group_committed_offset{", OFFSETS_MAX),
+    ] {
+        assert_eq!(metrics.lines().filter(|line| line.starts_with(prefix)).count(), limit);
+    }
+    assert_lines(
+        &metrics,
+        &[
+            "kafka_server_brokertopicmetrics_messagesin_total 10001",
+            r#"corelane_metrics_omitted{kind="topic"} 1"#,
+            r#"corelane_metrics_omitted{kind="partition"} 12"#,
+            r#"corelane_metrics_omitted{kind="group"} 3"#,
+            r#"corelane_metrics_omitted{kind="offset"} 5015"#,
+        ],
+    );
+    let groups = api("groups", &sample, &History::default());
+    assert_eq!(groups["items"].as_array().unwrap().len(), crate::api::ITEMS_MAX);
+    assert_eq!(groups["total"], GROUPS_MAX + 3);
+}

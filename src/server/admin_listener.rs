@@ -1,0 +1,125 @@
+//! Starts the admin listener, and connects its routes to the running node.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "this runs outside the machines, and no core takes its lock"
+)]
+
+use std::fs;
+use std::net::TcpListener;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant, SystemTime};
+
+use admin::{History, Identity, Process, Route, Sample, Thread};
+use config::BrokerConfig;
+use httpd::{Limits, ReloadingTls};
+use runtime::Monitor;
+use telemetry::NodeReport;
+
+use crate::listeners;
+
+/// Shorter than the interval of the shards' reports, so that the history misses none.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(400);
+const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Listens until the process exits. Returns the monitor for the runtime, or none if the listener
+/// is off.
+pub(crate) fn start(config: &BrokerConfig, cluster_id: &str) -> Result<Option<Monitor>, String> {
+    let Some(settings) = admin::Settings::read(config)? else { return Ok(None) };
+    let identity = Identity {
+        node_id: config.node_id,
+        cluster_id: cluster_id.to_owned(),
+        roles: config.roles,
+        version: env!("CARGO_PKG_VERSION"),
+        started_ms: wall_ms(),
+    };
+    let observer = Arc::new(Observer {
+        identity: Arc::new(identity),
+        started: Instant::now(),
+        monitor: Monitor::default(),
+        history: Mutex::default(),
+    });
+    listen(settings, &observer).map_err(|error| format!("corelane.admin.listener: {error}"))?;
+    Ok(Some(observer.monitor.clone()))
+}
+
+fn listen(settings: admin::Settings, observer: &Arc<Observer>) -> Result<(), String> {
+    let load = |properties| ReloadingTls::load(properties, TLS_RELOAD_INTERVAL);
+    let tls = settings.tls.clone().map(load).transpose()?;
+    let address = listeners::resolve(&settings.address.host, settings.address.port)?;
+    let (port, socket) = TcpListener::bind(address)
+        .and_then(|socket| Ok((socket.local_addr()?.port(), socket)))
+        .map_err(|error| format!("cannot listen on {address}: {error}"))?;
+    tracing::info!(url = settings.url(port), "serving the admin listener");
+    if let Some(warning) = settings.warning() {
+        tracing::warn!("{warning}");
+    }
+    let serving = Arc::clone(observer);
+    let handler: httpd::Handler =
+        Box::new(move |request| match Route::of(request, &settings.access) {
+            Route::Fixed(response) => response,
+            Route::Probe(probe) => probe.respond(&serving.sample()),
+            Route::View(view) => {
+                let history = serving.history();
+                view.render(&serving.sample(), &history, process)
+            }
+        });
+    httpd::serve(socket, tls, Limits::default(), handler)
+        .and_then(|()| Arc::clone(observer).keep_history())
+        .map_err(|error| format!("cannot start a thread: {error}"))
+}
+
+struct Observer {
+    identity: Arc<Identity>,
+    started: Instant,
+    monitor: Monitor,
+    /// Held while a view is rendered, so that clients get at most one CPU between them.
+    history: Mutex<History>,
+}
+
+impl Observer {
+    fn keep_history(self: Arc<Self>) -> std::io::Result<()> {
+        // The thread inherits the mask. If it took SIGTERM, it would skip the graceful shutdown.
+        let _blocked = uring::Signals::block()?;
+        std::thread::Builder::new().name("admin-history".to_owned()).spawn(move || {
+            loop {
+                std::thread::sleep(SAMPLE_INTERVAL);
+                let mut history = self.history();
+                history.record(self.sample());
+            }
+        })?;
+        Ok(())
+    }
+
+    fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().expect("no holder panics")
+    }
+
+    fn sample(&self) -> Sample {
+        let (uptime, shards) = (self.started.elapsed(), self.monitor.shards());
+        let threads = self.monitor.threads().into_iter().map(|thread| Thread {
+            name: thread.name,
+            shard: thread.shards.first().copied().unwrap_or_default(),
+            busy: Duration::from_nanos(thread.counters.busy_nanos),
+            stalls: thread.counters.stalls,
+            stalled: Duration::from_nanos(thread.counters.stall_nanos),
+        });
+        Sample {
+            identity: Arc::clone(&self.identity),
+            wall_ms: wall_ms(),
+            uptime,
+            threads: threads.collect(),
+            report_ages: shards.iter().map(|shard| shard.age).collect(),
+            node: NodeReport::new(shards.into_iter().filter_map(|shard| shard.report)),
+        }
+    }
+}
+
+fn process() -> Process {
+    let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
+    Process::parse(read, fs::read_dir("/proc/self/fd").map(Iterator::count).ok())
+}
+
+fn wall_ms() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
+}
