@@ -1,0 +1,122 @@
+# Alerts for scrape jobs with "corelane" in their name, one job per cluster. See docs/monitoring.md.
+groups:
+  - name: corelane
+    rules:
+      # Unlike corelane_consumer_group_lag, this does not need a replica on the coordinator.
+      - record: corelane:consumer_group_lag
+        expr: |-
+          clamp_min(
+            max by (job, topic, partition) (corelane_partition_high_watermark{job=~".*corelane.*"})
+            - on (job, topic, partition) group_right
+            max by (job, group, topic, partition) (corelane_consumer_group_committed_offset),
+            0
+          )
+
+      - alert: CorelaneNodeDown
+        expr: up{job=~".*corelane.*"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped."
+
+      - alert: CorelaneNodeNotReady
+        expr: corelane_ready{job=~".*corelane.*"} == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is not ready; /readyz says why."
+
+      - alert: CorelaneNoActiveController
+        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount{job=~".*corelane.*"}) != 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The cluster does not have exactly one active controller."
+
+      - alert: CorelaneOfflinePartitions
+        expr: max by (job) (kafka_controller_kafkacontroller_offlinepartitionscount{job=~".*corelane.*"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Partitions have no leader. Restart a broker that was in their ISR."
+
+      - alert: CorelaneUnderMinIsr
+        expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount{job=~".*corelane.*"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Partitions are below min.insync.replicas and reject acks=all."
+
+      - alert: CorelaneUnderReplicatedPartitions
+        expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions{job=~".*corelane.*"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Replicas are out of sync. Look for a stopped or slow broker."
+
+      - alert: CorelaneLogDirectoryOffline
+        expr: kafka_log_logmanager_offlinelogdirectorycount{job=~".*corelane.*"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A log directory of {{ $labels.instance }} has failed."
+
+      - alert: CorelaneUncleanElection
+        expr: sum by (job) (increase(kafka_controller_controllerstats_uncleanleaderelections_total{job=~".*corelane.*"}[10m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "An out-of-sync replica became leader, so records may be lost."
+
+      - alert: CorelaneShardStalling
+        expr: rate(corelane_shard_stall_seconds_total{job=~".*corelane.*"}[5m]) > 0.05
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A shard of {{ $labels.instance }} spends over 5% of its time in stalls."
+
+      - alert: CorelaneShardSaturated
+        expr: rate(corelane_shard_busy_seconds_total{job=~".*corelane.*"}[5m]) > 0.9
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A shard of {{ $labels.instance }} is over 90% busy."
+
+      - alert: CorelaneMemoryBackpressure
+        expr: corelane_shard_waiting_connections{job=~".*corelane.*"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Clients of {{ $labels.instance }} keep waiting for the memory budget."
+
+      - alert: CorelaneSlowProduce
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(corelane_request_stage_seconds_bucket{job=~".*corelane.*", request="Produce", stage="total"}[5m]))) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Produce p99 on {{ $labels.instance }} is over 500 ms."
+
+      - alert: CorelaneConsumerGroupStuck
+        expr: |-
+          count by (job, group) (
+            corelane:consumer_group_lag > 100
+            and on (job, group, topic, partition) changes(corelane_consumer_group_committed_offset{job=~".*corelane.*"}[5m]) == 0
+            and on (job, group) corelane_consumer_group_members > 0
+          )
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A group has members and lag, but its offsets do not advance."
+
+      - alert: CorelaneLongTransaction
+        expr: corelane_transaction_oldest_open_seconds{job=~".*corelane.*"} > 960
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A transaction on {{ $labels.instance }} has outlived the default maximum timeout."
+
+      - alert: CorelaneFileDescriptors
+        expr: process_open_fds{job=~".*corelane.*"} / process_max_fds > 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90% of its file descriptors."

@@ -1,0 +1,250 @@
+# promtool test rules alerts_test.yml
+# In each test the job "corelane" has the fault, and "corelane-healthy" does not.
+rule_files:
+  - alerts.yml
+
+tests:
+  - interval: 1m
+    input_series:
+      - series: 'up{job="corelane", instance="a"}'
+        values: 0x60
+      - series: 'up{job="corelane-healthy", instance="a"}'
+        values: 1x60
+    alert_rule_test:
+      - { alertname: CorelaneNodeDown, eval_time: 0m, exp_alerts: [] }
+      - alertname: CorelaneNodeDown
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, severity: critical }
+            exp_annotations:
+              summary: "a cannot be scraped."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_ready{job="corelane", instance="a"}'
+        values: 0x60
+      - series: 'corelane_ready{job="corelane-healthy", instance="a"}'
+        values: 1x60
+    alert_rule_test:
+      - { alertname: CorelaneNodeNotReady, eval_time: 9m, exp_alerts: [] }
+      - alertname: CorelaneNodeNotReady
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a is not ready; /readyz says why."
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_controller_kafkacontroller_activecontrollercount{job="corelane", instance="a"}'
+        values: 0x60
+      - series: 'kafka_controller_kafkacontroller_activecontrollercount{job="corelane-healthy", instance="a"}'
+        values: 1x60
+    alert_rule_test:
+      - { alertname: CorelaneNoActiveController, eval_time: 0m, exp_alerts: [] }
+      - alertname: CorelaneNoActiveController
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: corelane, severity: critical }
+            exp_annotations:
+              summary: "The cluster does not have exactly one active controller."
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_controller_kafkacontroller_offlinepartitionscount{job="corelane", instance="a"}'
+        values: 1x60
+      - series: 'kafka_controller_kafkacontroller_offlinepartitionscount{job="corelane-healthy", instance="a"}'
+        values: 0x60
+    alert_rule_test:
+      - { alertname: CorelaneOfflinePartitions, eval_time: 0m, exp_alerts: [] }
+      - alertname: CorelaneOfflinePartitions
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: corelane, severity: critical }
+            exp_annotations:
+              summary: "Partitions have no leader. Restart a broker that was in their ISR."
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_server_replicamanager_underminisrpartitioncount{job="corelane", instance="a"}'
+        values: 1x60
+      - series: 'kafka_server_replicamanager_underminisrpartitioncount{job="corelane-healthy", instance="a"}'
+        values: 0x60
+    alert_rule_test:
+      - { alertname: CorelaneUnderMinIsr, eval_time: 0m, exp_alerts: [] }
+      - alertname: CorelaneUnderMinIsr
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: corelane, severity: critical }
+            exp_annotations:
+              summary: "Partitions are below min.insync.replicas and reject acks=all."
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_server_replicamanager_underreplicatedpartitions{job="corelane", instance="a"}'
+        values: 1x60
+      - series: 'kafka_server_replicamanager_underreplicatedpartitions{job="corelane-healthy", instance="a"}'
+        values: 0x60
+    alert_rule_test:
+      - { alertname: CorelaneUnderReplicatedPartitions, eval_time: 4m, exp_alerts: [] }
+      - alertname: CorelaneUnderReplicatedPartitions
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { job: corelane, severity: warning }
+            exp_annotations:
+              summary: "Replicas are out of sync. Look for a stopped or slow broker."
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_log_logmanager_offlinelogdirectorycount{job="corelane", instance="a"}'
+        values: 1x60
+      - series: 'kafka_log_logmanager_offlinelogdirectorycount{job="corelane-healthy", instance="a"}'
+        values: 0x60
+    alert_rule_test:
+      - { alertname: CorelaneLogDirectoryOffline, eval_time: 0m, exp_alerts: [] }
+      - alertname: CorelaneLogDirectoryOffline
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, severity: critical }
+            exp_annotations:
+              summary: "A log directory of a has failed."
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_controller_controllerstats_uncleanleaderelections_total{job="corelane", instance="a"}'
+        values: 3 4x59
+      - series: 'kafka_controller_controllerstats_uncleanleaderelections_total{job="corelane-healthy", instance="a"}'
+        values: 3x60
+    alert_rule_test:
+      - { alertname: CorelaneUncleanElection, eval_time: 0m, exp_alerts: [] }
+      - alertname: CorelaneUncleanElection
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: corelane, severity: warning }
+            exp_annotations:
+              summary: "An out-of-sync replica became leader, so records may be lost."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_shard_stall_seconds_total{job="corelane", instance="a"}'
+        values: 0+9x60
+      - series: 'corelane_shard_stall_seconds_total{job="corelane-healthy", instance="a"}'
+        values: 0+2x60
+    alert_rule_test:
+      - { alertname: CorelaneShardStalling, eval_time: 9m, exp_alerts: [] }
+      - alertname: CorelaneShardStalling
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, severity: warning }
+            exp_annotations:
+              summary: "A shard of a spends over 5% of its time in stalls."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_shard_busy_seconds_total{job="corelane", instance="a"}'
+        values: 0+59x60
+      - series: 'corelane_shard_busy_seconds_total{job="corelane-healthy", instance="a"}'
+        values: 0+50x60
+    alert_rule_test:
+      - { alertname: CorelaneShardSaturated, eval_time: 14m, exp_alerts: [] }
+      - alertname: CorelaneShardSaturated
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, severity: warning }
+            exp_annotations:
+              summary: "A shard of a is over 90% busy."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_shard_waiting_connections{job="corelane", instance="a"}'
+        values: 4x60
+      - series: 'corelane_shard_waiting_connections{job="corelane-healthy", instance="a"}'
+        values: 0x60
+    alert_rule_test:
+      - { alertname: CorelaneMemoryBackpressure, eval_time: 4m, exp_alerts: [] }
+      - alertname: CorelaneMemoryBackpressure
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, severity: warning }
+            exp_annotations:
+              summary: "Clients of a keep waiting for the memory budget."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_request_stage_seconds_bucket{job="corelane", instance="a", request="Produce", stage="total", le="0.5"}'
+        values: 0+90x60
+      - series: 'corelane_request_stage_seconds_bucket{job="corelane", instance="a", request="Produce", stage="total", le="1"}'
+        values: 0+100x60
+      - series: 'corelane_request_stage_seconds_bucket{job="corelane", instance="a", request="Produce", stage="total", le="+Inf"}'
+        values: 0+100x60
+      - series: 'corelane_request_stage_seconds_bucket{job="corelane-healthy", instance="a", request="Produce", stage="total", le="0.5"}'
+        values: 0+100x60
+      - series: 'corelane_request_stage_seconds_bucket{job="corelane-healthy", instance="a", request="Produce", stage="total", le="1"}'
+        values: 0+100x60
+      - series: 'corelane_request_stage_seconds_bucket{job="corelane-healthy", instance="a", request="Produce", stage="total", le="+Inf"}'
+        values: 0+100x60
+    alert_rule_test:
+      - { alertname: CorelaneSlowProduce, eval_time: 9m, exp_alerts: [] }
+      - alertname: CorelaneSlowProduce
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, severity: warning }
+            exp_annotations:
+              summary: "Produce p99 on a is over 500 ms."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_partition_high_watermark{job="corelane", instance="b", topic="t", partition="0"}'
+        values: 1000+10x60
+      - series: 'corelane_consumer_group_committed_offset{job="corelane", instance="a", group="g", topic="t", partition="0"}'
+        values: 5x60
+      - series: 'corelane_consumer_group_members{job="corelane", instance="a", group="g"}'
+        values: 1x60
+      - series: 'corelane_partition_high_watermark{job="corelane-healthy", instance="b", topic="t", partition="0"}'
+        values: 1000+10x60
+      - series: 'corelane_consumer_group_committed_offset{job="corelane-healthy", instance="a", group="g", topic="t", partition="0"}'
+        values: 5+10x60
+      - series: 'corelane_consumer_group_members{job="corelane-healthy", instance="a", group="g"}'
+        values: 1x60
+    alert_rule_test:
+      - { alertname: CorelaneConsumerGroupStuck, eval_time: 9m, exp_alerts: [] }
+      - alertname: CorelaneConsumerGroupStuck
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: corelane, group: g, severity: warning }
+            exp_annotations:
+              summary: "A group has members and lag, but its offsets do not advance."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_transaction_oldest_open_seconds{job="corelane", instance="a"}'
+        values: 1000x60
+      - series: 'corelane_transaction_oldest_open_seconds{job="corelane-healthy", instance="a"}'
+        values: 900x60
+    alert_rule_test:
+      - { alertname: CorelaneLongTransaction, eval_time: 0m, exp_alerts: [] }
+      - alertname: CorelaneLongTransaction
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, severity: warning }
+            exp_annotations:
+              summary: "A transaction on a has outlived the default maximum timeout."
+
+  - interval: 1m
+    input_series:
+      - series: 'process_open_fds{job="corelane", instance="a"}'
+        values: 95x60
+      - series: 'process_max_fds{job="corelane", instance="a"}'
+        values: 100x60
+      - series: 'process_open_fds{job="corelane-healthy", instance="a"}'
+        values: 80x60
+      - series: 'process_max_fds{job="corelane-healthy", instance="a"}'
+        values: 100x60
+    alert_rule_test:
+      - { alertname: CorelaneFileDescriptors, eval_time: 4m, exp_alerts: [] }
+      - alertname: CorelaneFileDescriptors
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a uses over 90% of its file descriptors."
