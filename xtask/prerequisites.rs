@@ -21,6 +21,12 @@ pub enum Prerequisite {
     Kerberos,
     /// Makes the certificates of the TLS tests.
     OpenSsl,
+    /// With promtool: scrapes the nodes and checks the alerts.
+    Prometheus,
+    /// Shows the console.
+    Chromium,
+    /// Node.js 20 or later, with npm: drives Chromium and checks the console's source.
+    Node,
     /// The kernel's end of a file system in a process: has the disk that loses its power.
     Fuse,
     /// A folder of mounts for a process and those that it starts: has every disk of the tests.
@@ -35,6 +41,9 @@ pub const ALL: &[Prerequisite] = &[
     Prerequisite::Kcat,
     Prerequisite::Kerberos,
     Prerequisite::OpenSsl,
+    Prerequisite::Prometheus,
+    Prerequisite::Chromium,
+    Prerequisite::Node,
     Prerequisite::Fuse,
     Prerequisite::Namespaces,
 ];
@@ -58,6 +67,14 @@ pub fn require(prerequisite: Prerequisite) -> Result<(), String> {
             succeeds("krb5-config", &["gssapi"]) && File::open("/usr/sbin/kadmin.local").is_ok()
         }
         Prerequisite::OpenSsl => succeeds("openssl", &["version"]),
+        Prerequisite::Prometheus => {
+            succeeds("prometheus", &["--version"]) && succeeds("promtool", &["--version"])
+        }
+        Prerequisite::Chromium => succeeds("chromium", &["--version"]),
+        Prerequisite::Node => {
+            let is_recent = "process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)";
+            succeeds("node", &["--eval", is_recent]) && succeeds("npm", &["--version"])
+        }
         Prerequisite::Fuse => File::options().read(true).write(true).open(FUSE_DEVICE).is_ok(),
         Prerequisite::Namespaces => {
             let line = "mount -t tmpfs none /tmp && umount --lazy /tmp && nsenter --version";
@@ -113,6 +130,9 @@ fn how_to_install(prerequisite: Prerequisite) -> String {
             "krb5",
         ),
         Prerequisite::OpenSsl => ("OpenSSL", "openssl", "openssl", "openssl"),
+        Prerequisite::Prometheus => ("Prometheus", "prometheus", "prometheus", "prometheus"),
+        Prerequisite::Chromium => ("Chromium", "chromium", "chromium", "chromium"),
+        Prerequisite::Node => ("Node.js 20 or later", "nodejs npm", "nodejs npm", "node"),
         Prerequisite::Fuse => {
             return format!(
                 "{FUSE_DEVICE} is missing or inaccessible; load it with `modprobe fuse`, \

@@ -58,6 +58,11 @@ const STEPS: &[Step] = &[
         run: python,
     },
     Step { name: "ruff", about: "Python lints", run: ruff },
+    Step {
+        name: "javascript",
+        about: "install tests/browser/node_modules; lint and type-check the console",
+        run: javascript,
+    },
     CLIPPY,
     Step { name: "unit", about: "unit tests of every crate", run: unit },
     Step { name: "loom", about: "model checking of the mesh", run: loom },
@@ -83,6 +88,7 @@ const MOSTLY_WAITING: &[&str] = &[
     "directories::",
     "java::",
     "kcat::",
+    "monitoring::",
     "python::",
     "quorum::",
     "quotas::",
@@ -146,6 +152,19 @@ fn ruff(root: &Path) -> Result<(), String> {
     python(root)?;
     let mut command = Command::new(root.join("target/python/bin/ruff"));
     succeed(command.arg("check").current_dir(root), "ruff check")
+}
+
+fn javascript(root: &Path) -> Result<(), String> {
+    let (package, mut npm) = (root.join("tests/browser"), Command::new("npm"));
+    npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]).current_dir(&package);
+    succeed(&mut npm, "npm ci")?;
+    for (tool, arguments) in
+        [("biome", ["ci", "--error-on-warnings"]), ("tsc", ["--project", "src/admin/console"])]
+    {
+        let mut command = Command::new(package.join("node_modules/.bin").join(tool));
+        succeed(command.args(arguments).current_dir(root), tool)?;
+    }
+    Ok(())
 }
 
 fn unit(root: &Path) -> Result<(), String> {

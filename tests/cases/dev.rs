@@ -20,6 +20,13 @@ fn a_cluster_replicates_shuts_down_and_reuses_its_data() {
     let (data, port) = (TempDir::with_prefix("blackbox é\\").expect("a directory"), free_ports(6));
     let dev = Dev::start(data.path(), &format!("--nodes 3 --port {port}"));
     assert_eq!(dev.ports, [port, port + 2, port + 4]);
+    let consoles = dev.process.stdout().lines().find_map(|line| line.strip_prefix("Consoles: "));
+    let node_at = |url: &str| {
+        let port = url.strip_prefix("http://127.0.0.1:")?.strip_suffix('/')?.parse().ok()?;
+        crate::monitoring::json(port, "/api/v1/node")?["node_id"].as_i64()
+    };
+    let nodes: Vec<_> = consoles.expect("consoles").split(' ').filter_map(node_at).collect();
+    assert_eq!(nodes, [1, 2, 3]);
     let mut client = dev.client(3);
     assert_eq!(client.create_replicated_topic(TOPIC, 1, -1, &[]), Some(NONE));
     assert_eq!(client.partitions(TOPIC)[0].isr.len(), 3);

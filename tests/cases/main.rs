@@ -32,6 +32,7 @@ mod load;
 mod logs;
 mod metadata_shell;
 mod min_isr_commits;
+mod monitoring;
 mod perf;
 mod platform;
 mod python;

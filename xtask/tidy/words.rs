@@ -14,7 +14,13 @@ const WORDS: &str = "xtask/words.txt";
 const FOLDERS_UNSAFE: &[&str] = &["shards/uring/", "shards/mesh/"];
 
 /// These name the words in order to refuse them, or were written by others.
-const FILES_SKIPPED: &[&str] = &["xtask/words.txt", "xtask/testdata/", "Cargo.lock", "LICENSE"];
+const FILES_SKIPPED: &[&str] = &[
+    "xtask/words.txt",
+    "xtask/testdata/",
+    "Cargo.lock",
+    "LICENSE",
+    "tests/browser/package-lock.json",
+];
 
 #[derive(Default)]
 struct Rules<'a> {

@@ -1,0 +1,59 @@
+//! The console in Chromium. `tests/browser/console.js` has the assertions.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::process::Command;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::thread;
+
+use blackbox::wire::{self, Batch, Bytes};
+use blackbox::{PAUSE, Running};
+use serde_json::json;
+
+use super::{HOSTILE, Monitored, TOPIC, is_kafka};
+
+const PASSWORD: &str = "admin-s3cret";
+
+#[test]
+fn a_browser_shows_the_cluster_and_treats_ids_as_text() {
+    if is_kafka() {
+        return;
+    }
+    let mut nodes = Monitored::start(&[("corelane.admin.password", PASSWORD)]);
+    nodes.produce(1234);
+    let (group, transaction) = (nodes.commit(HOSTILE, 0), nodes.begin_transaction(HOSTILE));
+    let victim = nodes.leader % 3 + 1;
+
+    let url = |node| format!("http://127.0.0.1:{}/", nodes.admin_port(node));
+    let facts = json!({
+        "leader": url(nodes.leader),
+        "groupCoordinator": url(group),
+        "transactionCoordinator": url(transaction),
+        "password": PASSWORD,
+        "hostile": HOSTILE,
+        "victim": victim,
+    });
+    let package = xtask::workspace_root().join("tests/browser");
+    assert!(package.join("node_modules").is_dir(), "run `cargo xtask test --only javascript`");
+    let mut node = Command::new("node");
+    let mut browser = Running::start(node.arg(package.join("console.js")).arg(facts.to_string()));
+    browser.wait_for("start producing");
+    let (stream, (producing, stopped)) = (nodes.cluster.node(nodes.leader).connect(), channel());
+    let producer = thread::spawn(move || produce_with_hostile_id(stream, &stopped));
+    browser.wait_for("kill the victim");
+    drop(producing);
+    producer.join().expect("it has produced");
+    nodes.cluster.node(victim).kill();
+    browser.finish().ok();
+}
+
+/// Goes on until the sender is dropped: only the slowest recent requests are listed.
+fn produce_with_hostile_id(mut stream: TcpStream, stopped: &Receiver<()>) {
+    let mut request = Bytes::default();
+    request.i16(wire::PRODUCE).i16(8).i32(1).string(HOSTILE);
+    request.raw(&wire::produce_body(TOPIC, -1, &Batch::default().encode()));
+    while stopped.recv_timeout(4 * PAUSE) == Err(RecvTimeoutError::Timeout) {
+        stream.write_all(&wire::frame(&request.0)).expect("sending");
+        wire::answer(&mut stream, 1).expect("a response");
+    }
+}
