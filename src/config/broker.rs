@@ -8,7 +8,7 @@ use crate::listener::{Listener, SecurityProtocol};
 use crate::properties::{self, Pairs};
 use crate::quorum::Voter;
 use crate::sasl_keys::SASL_KEYS;
-use crate::settings::{Settings, listener_base, mechanism_base};
+use crate::settings::Settings;
 use crate::topic::{TopicConfig, TopicValues};
 use crate::value::Value;
 
@@ -279,9 +279,6 @@ const FILE_ONLY_KEYS: &[&str] = &[
     "log.cleaner.io.max.bytes.per.second",
 ];
 
-/// The authorizer's own settings, which are not in Kafka's table of broker configs.
-const AUTHORIZER_KEYS: &[&str] = &["allow.everyone.if.no.acl.found", "super.users"];
-
 /// Topic defaults that have no effect.
 const IGNORED_TOPIC_DEFAULTS: &[&str] = &[
     "compression.lz4.level",
@@ -355,6 +352,11 @@ impl BrokerConfig {
     /// Reads a file in the `.properties` format, and checks it as Kafka does when it starts.
     pub fn parse(file: &[u8]) -> Result<Self, ConfigError> {
         let pairs = properties::parse(file).map_err(|error| ConfigError(error.to_string()))?;
+        Self::for_startup(pairs)
+    }
+
+    /// Runs every validation of a starting node.
+    pub fn for_startup(pairs: Pairs) -> Result<Self, ConfigError> {
         let config = Self::from_pairs(pairs)?;
         // Kafka finds these when it makes the log manager, after its configuration was read.
         config
@@ -480,27 +482,6 @@ impl BrokerConfig {
     pub(crate) fn topic_defaults(&self) -> &TopicValues {
         &self.topic_defaults
     }
-
-    /// The keys that were set and are known, but not used yet, for the one warning at the start.
-    pub fn unused_keys(&self) -> Vec<&str> {
-        let set = self.settings.originals().keys().map(String::as_str);
-        set.filter(|name| self.settings.get(name).is_some() && !is_used(name)).collect()
-    }
-
-    /// The keys that were set and that no Kafka 4.4 knows. Kafka takes them for settings of a
-    /// plugin, and does not refuse them.
-    pub fn unknown_keys(&self) -> Vec<&str> {
-        let set = self.settings.originals().keys().map(String::as_str);
-        let set = set.filter(|name| !(self.has_authorizer() && AUTHORIZER_KEYS.contains(name)));
-        let is_prefixed = |name: &str| {
-            let base = mechanism_base(name).or(listener_base(name));
-            // As in Kafka, a prefix is looked up only in lower case.
-            let base = base.filter(|_| !name.contains(char::is_uppercase));
-            base.is_some_and(|key| key::BROKER.get(key).is_some() && is_used(key))
-                || name.starts_with("config.providers.")
-        };
-        set.filter(|name| self.settings.get(name).is_none() && !is_prefixed(name)).collect()
-    }
 }
 
 #[cfg(test)]
@@ -561,14 +542,6 @@ mod tests {
     }
 
     #[test]
-    fn keys_without_use_are_named() {
-        let config = parse("num.network.threads=3\nmy.plugin.key=x\nnum.partitions=2\n");
-        let config = config.expect("the file is right");
-        assert_eq!(config.unused_keys(), ["num.network.threads"]);
-        assert_eq!(config.unknown_keys(), ["my.plugin.key"]);
-    }
-
-    #[test]
     fn what_is_wrong_only_for_topics_is_refused_too() {
         for (more, message) in [
             (
@@ -592,20 +565,6 @@ mod tests {
         for name in SIMPLE_KEYS.iter().chain(OTHER_KEYS) {
             let tables = [&key::BROKER, &key::BROKER_DYNAMIC, &key::CORELANE];
             assert!(tables.iter().any(|table| table.get(name).is_some()), "{name} is no key");
-        }
-    }
-
-    #[test]
-    fn prefixed_keys_that_are_never_read_are_named() {
-        for (key, is_named) in [
-            ("listener.name.a.ssl.client.auth", false),
-            ("listener.name.a.plain.sasl.jaas.config", false),
-            ("listener.name.A.ssl.client.auth", true),
-            ("listener.name.a.PLAIN.sasl.jaas.config", true),
-            ("listener.name.a.plain.ssl.client.auth", true),
-        ] {
-            let config = parse(&format!("{key}=required")).unwrap();
-            assert_eq!(config.unknown_keys() == [key], is_named, "{key}");
         }
     }
 

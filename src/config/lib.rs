@@ -19,7 +19,7 @@ mod group_checks;
 pub mod key;
 mod layers;
 mod listener;
-mod properties;
+pub mod properties;
 mod quorum;
 mod resources;
 mod sasl_keys;
@@ -27,6 +27,7 @@ mod settings;
 mod tls;
 mod topic;
 mod value;
+mod warnings;
 
 pub use alter::{
     AlterError, Altered, Change, Operation, Scope, alter_broker, apply_to_topic, check_new_topic,
@@ -51,6 +52,7 @@ pub use tls::{
 };
 pub use topic::{Compression, TimestampType, TopicConfig, TopicValues};
 pub use value::Value;
+pub use warnings::{near_misses, repeated_keys, warnings};
 
 #[cfg(test)]
 mod tests {

@@ -12,21 +12,65 @@ pub enum PropertiesError {
     /// `\u` without four hexadecimal digits after it.
     #[error("\\u must be followed by four hexadecimal digits")]
     UnicodeEscape,
+    /// The bytes contradict the encoding that the start of the file indicates.
+    #[error("the file starts as {0} but is not valid {0}; save it again in one encoding")]
+    Encoding(&'static str),
 }
 
-/// Reads the bytes of a file. They are ISO-8859-1: one byte, one character; any other character is
-/// written `\uXXXX`, in UTF-16. A key that stands twice has its last value. Half of a surrogate
-/// pair, which Java keeps, becomes U+FFFD. A UTF-8 byte order mark is skipped: Java reads it as
-/// part of the first key, which silently disables that setting.
+/// Reads the bytes of a file. A key that stands twice has its last value.
 pub fn parse(file: &[u8]) -> Result<Pairs, PropertiesError> {
-    let file = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file);
-    let mut pairs = Pairs::new();
-    let mut lines = NaturalLines { rest: file };
+    Ok(entries(&decode(file)?)?.into_iter().collect())
+}
+
+/// The text of a file: ISO-8859-1 as in Java, unless it is UTF-16 or has a UTF-8 byte order mark.
+/// Java reads a mark as part of the first key, which silently disables that setting.
+pub fn decode(file: &[u8]) -> Result<String, PropertiesError> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, odd) = bytes.as_chunks();
+        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+        let text = String::from_utf16(&units).ok();
+        // UTF-32 also starts like this, and has a zero in every other unit.
+        let text = text.filter(|text| odd.is_empty() && !text.contains('\0'));
+        text.ok_or(PropertiesError::Encoding("UTF-16"))
+    };
+    let latin1 = |bytes: &[u8]| bytes.iter().copied().map(char::from).collect();
+    match file {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [1..=0x7f, 0, 1..=0x7f, 0, ..] => utf16(file, u16::from_le_bytes),
+        [0, 1..=0x7f, 0, 1..=0x7f, ..] => utf16(file, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] => {
+            Ok(str::from_utf8(rest).map_or_else(|_| latin1(rest), str::to_owned))
+        }
+        _ => Ok(latin1(file)),
+    }
+}
+
+/// The keys and values of a text in their order, repeated keys included. `\uXXXX` is a UTF-16
+/// unit. Half of a surrogate pair, which Java keeps, becomes U+FFFD.
+pub fn entries(text: &str) -> Result<Vec<(String, String)>, PropertiesError> {
+    let mut entries = Vec::new();
+    let mut lines = NaturalLines { rest: text.as_bytes() };
     while let Some(line) = lines.next_logical() {
         let (key, value) = split(&line);
-        pairs.insert(unescape(key)?, unescape(value)?);
+        entries.push((unescape(key)?, unescape(value)?));
     }
-    Ok(pairs)
+    Ok(entries)
+}
+
+/// Resolves the escapes and continuations of a single value. Other line breaks are kept.
+pub fn value(text: &str) -> Result<String, PropertiesError> {
+    let mut lines = NaturalLines { rest: text.as_bytes() };
+    let mut joined = Vec::new();
+    while let Some(line) = lines.next_natural() {
+        joined.extend_from_slice(line);
+        if ends_in_odd_backslashes(line) {
+            joined.pop();
+        } else if !lines.rest.is_empty() {
+            joined.push(b'\n');
+        }
+    }
+    unescape(&joined)
 }
 
 /// Hands out logical lines: without comments, blank lines and continuations, escapes still in.
@@ -111,33 +155,37 @@ fn split(line: &[u8]) -> (&[u8], &[u8]) {
     (key, value)
 }
 
+/// `bytes` are UTF-8: lines are only ever split at ASCII characters.
 fn unescape(bytes: &[u8]) -> Result<String, PropertiesError> {
+    let text = String::from_utf8_lossy(bytes);
     let mut units: Vec<u16> = Vec::with_capacity(bytes.len());
-    let mut rest = bytes.iter().copied();
-    while let Some(byte) = rest.next() {
-        if byte != b'\\' {
-            units.push(u16::from(byte));
-            continue;
-        }
-        match rest.next() {
-            None => {}
-            Some(b't') => units.push(0x09),
-            Some(b'n') => units.push(0x0a),
-            Some(b'f') => units.push(0x0c),
-            Some(b'r') => units.push(0x0d),
-            Some(b'u') => units.push(unicode_escape(&mut rest)?),
-            Some(other) => units.push(u16::from(other)),
-        }
+    let mut rest = text.chars();
+    while let Some(character) = rest.next() {
+        let character = match character {
+            '\\' => match rest.next() {
+                None => break,
+                Some('t') => '\t',
+                Some('n') => '\n',
+                Some('f') => '\x0c',
+                Some('r') => '\r',
+                Some('u') => {
+                    units.push(unicode_escape(&mut rest)?);
+                    continue;
+                }
+                Some(other) => other,
+            },
+            other => other,
+        };
+        units.extend_from_slice(character.encode_utf16(&mut [0; 2]));
     }
     Ok(String::from_utf16_lossy(&units))
 }
 
-fn unicode_escape(rest: &mut impl Iterator<Item = u8>) -> Result<u16, PropertiesError> {
+fn unicode_escape(rest: &mut impl Iterator<Item = char>) -> Result<u16, PropertiesError> {
     let mut unit = 0;
     for _ in 0..4 {
-        let byte = rest.next().ok_or(PropertiesError::UnicodeEscape)?;
-        let digit = char::from(byte).to_digit(16).ok_or(PropertiesError::UnicodeEscape)?;
-        unit = unit * 16 + digit as u16;
+        let digit = rest.next().and_then(|character| character.to_digit(16));
+        unit = unit * 16 + digit.ok_or(PropertiesError::UnicodeEscape)? as u16;
     }
     Ok(unit)
 }
@@ -179,10 +227,47 @@ mod tests {
         }
     }
 
+    /// With a byte order mark in UTF-8, and with and without one in UTF-16.
+    fn encodings(text: &str) -> [Vec<u8>; 5] {
+        let marked = format!("\u{feff}{text}");
+        let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
+            text.encode_utf16().flat_map(bytes).collect()
+        };
+        [
+            utf16(&marked, u16::to_le_bytes),
+            utf16(&marked, u16::to_be_bytes),
+            utf16(text, u16::to_le_bytes),
+            utf16(text, u16::to_be_bytes),
+            marked.into_bytes(),
+        ]
+    }
+
     #[test]
-    fn a_byte_order_mark_does_not_hide_the_first_key() {
-        let expected = Pairs::from([("key".to_owned(), "value".to_owned())]);
-        assert_eq!(parse(b"\xef\xbb\xbfkey=value\r\n"), Ok(expected));
+    fn unicode_files_keep_their_first_key_and_their_characters() {
+        let expected = Pairs::from([("key".to_owned(), "pä€ €𝄞".to_owned())]);
+        for file in encodings("key=pä€ \\€\\\r\n  𝄞\r\n") {
+            assert_eq!(parse(&file), Ok(expected.clone()), "{file:?}");
+        }
+    }
+
+    #[test]
+    fn damaged_utf16_is_refused() {
+        let utf32 = b"\xff\xfe\0\0k\0\0\0";
+        for file in [&b"\xff\xfek\0=\0v"[..], b"\xff\xfek\0\0\xd8", utf32] {
+            assert_eq!(parse(file), Err(PropertiesError::Encoding("UTF-16")), "{file:?}");
+        }
+    }
+
+    #[test]
+    fn a_single_value_keeps_line_breaks_that_are_not_escaped() {
+        for (text, expected) in [
+            ("#a=b", "#a=b"),
+            ("required \\\n  user=\"a\";\n", "required user=\"a\";"),
+            ("BEGIN\nkey\\nEND", "BEGIN\nkey\nEND"),
+            (r"a\\b", r"a\b"),
+        ] {
+            assert_eq!(value(text).as_deref(), Ok(expected));
+        }
     }
 
     proptest! {
@@ -197,6 +282,9 @@ mod tests {
         ) {
             let lines = pairs.iter().map(|(key, value)| format!("{key}={value}\n"));
             let file: String = lines.collect();
+            for encoded in encodings(&file) {
+                prop_assert_eq!(parse(&encoded), Ok(pairs.clone()));
+            }
             prop_assert_eq!(parse(file.as_bytes()), Ok(pairs));
         }
     }

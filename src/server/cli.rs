@@ -21,6 +21,11 @@ pub(crate) enum Command {
     Dev(DevOptions),
     /// Starts a node from a Kafka server.properties file.
     Start(StartOptions),
+    /// Checks a node's configuration, kernel, limits and directories without changing anything.
+    Check(CheckOptions),
+    /// Starts a node from the KAFKA_* variables and CLUSTER_ID of Kafka's container image, and
+    /// formats it on its first start.
+    Container(ContainerOptions),
     /// Formats the data directories of a node, as kafka-storage format does.
     Format(FormatOptions),
     /// Prints a new cluster id, as kafka-storage random-uuid does.
@@ -29,6 +34,11 @@ pub(crate) enum Command {
     MetadataShell(ShellOptions),
     /// Measures the produce and end-to-end latency of any Kafka-protocol cluster.
     Bench(Box<loadgen::command::Options>),
+    /// Prints the completion script for a shell.
+    Completions { shell: clap_complete::Shell },
+    /// Writes the manual pages into a directory.
+    #[command(hide = true)]
+    ManPages { directory: PathBuf },
 }
 
 #[derive(Debug, Args)]
@@ -59,6 +69,36 @@ pub(crate) struct StartOptions {
     pub(crate) settings: Vec<String>,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct CheckOptions {
+    /// Configuration file in Kafka's format.
+    #[arg(value_name = "server.properties")]
+    pub(crate) file: PathBuf,
+    /// Override a config from the file (repeatable).
+    #[arg(long = "override", value_name = "KEY=VALUE")]
+    pub(crate) settings: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ContainerOptions {
+    /// Settings that the variables override [default: /mnt/shared/config/server.properties, if it
+    /// exists].
+    #[arg(short, long, value_name = "server.properties")]
+    pub(crate) config: Option<PathBuf>,
+    /// Directory of the files that KAFKA_SSL_*_FILENAME and KAFKA_SSL_*_CREDENTIALS name.
+    #[arg(long, default_value = "/etc/kafka/secrets", value_name = "DIR")]
+    pub(crate) secrets: PathBuf,
+    /// Drop the controller role and listeners if this node is not in controller.quorum.voters, so
+    /// that all nodes can share their settings.
+    #[arg(long)]
+    pub(crate) broker_unless_voter: bool,
+    /// Only check the node, as `corelane check` does.
+    #[arg(long)]
+    pub(crate) check: bool,
+    #[command(flatten, next_help_heading = "Formatting")]
+    pub(crate) bootstrap: BootstrapOptions,
+}
+
 /// The options of `kafka-storage format`.
 #[derive(Debug, Args)]
 pub(crate) struct FormatOptions {
@@ -68,6 +108,12 @@ pub(crate) struct FormatOptions {
     /// Cluster id, such as one from `corelane random-uuid`.
     #[arg(short = 't', long, value_name = "ID")]
     pub(crate) cluster_id: String,
+    #[command(flatten)]
+    pub(crate) bootstrap: BootstrapOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BootstrapOptions {
     /// Format this node as the only voter of a dynamic quorum.
     #[arg(short, long, conflicts_with_all = ["no_initial_controllers", "initial_controllers"])]
     pub(crate) standalone: bool,

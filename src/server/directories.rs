@@ -8,6 +8,8 @@ use base::Uuid;
 use commitlog::MetaProperties;
 use config::BrokerConfig;
 use node::DIRECTORY_LOST;
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
 use uring::FileLock;
 
 /// The file that says to which cluster and node a directory belongs.
@@ -61,6 +63,54 @@ pub(crate) struct Directories {
 /// # Errors
 /// A message on what is wrong and what to do; nothing has been changed.
 pub(crate) fn open(config: &BrokerConfig) -> Result<Directories, String> {
+    open_with(config, |path| lock(path).map(Some))
+}
+
+/// Validates the directories as [`open`] does, but takes no lock and creates no file.
+pub(crate) fn inspect(config: &BrokerConfig) -> Result<Directories, String> {
+    open_with(config, |path| {
+        let file = path.join(LOCK);
+        match access(&file, Access::READ_OK | Access::WRITE_OK) {
+            Ok(()) | Err(Errno::NOENT) => Ok(None),
+            Err(error) => Err(Refusal::Broken(format!("cannot lock {}: {error}", file.display()))),
+        }
+    })
+}
+
+/// Whether another process holds the lock of a directory. Creates no file. It may hold the lock
+/// for a moment, which a starting node waits out.
+pub(crate) fn is_in_use(path: &Path) -> bool {
+    let file = path.join(LOCK);
+    file.exists() && matches!(FileLock::take(&file), Ok(None))
+}
+
+/// Whether this is the node's first start: none of its directories is formatted.
+///
+/// # Errors
+/// If one has logs nevertheless. Formatting would give them to a cluster that does not know them.
+pub(crate) fn are_new(config: &BrokerConfig) -> Result<bool, String> {
+    let paths = paths(config);
+    if !paths.iter().all(|path| matches!(try_to_read(path), Ok(None))) {
+        return Ok(false);
+    }
+    let is_log = |entry: std::fs::DirEntry| {
+        let names = uring::list_names(&entry.path()).unwrap_or_default();
+        names.iter().any(|name| Path::new(name).extension().is_some_and(|it| it == "log"))
+    };
+    match paths.iter().find(|path| path.read_dir().into_iter().flatten().flatten().any(is_log)) {
+        Some(path) => Err(format!(
+            "{} holds logs but has no meta.properties. Restore that file. To keep the logs and \
+             format anyway, use `corelane format` or `corelane container --ignore-formatted`",
+            path.display()
+        )),
+        None => Ok(true),
+    }
+}
+
+fn open_with(
+    config: &BrokerConfig,
+    lock: fn(&Path) -> Result<Option<FileLock>, Refusal>,
+) -> Result<Directories, String> {
     refuse_same(&paths(config))?;
     let (mut logs, mut locks, mut cluster_id) = (Vec::new(), Vec::new(), None);
     for path in paths(config) {
@@ -74,7 +124,7 @@ pub(crate) fn open(config: &BrokerConfig) -> Result<Directories, String> {
             }
             Err(refusal) => return Err(refusal.into()),
         };
-        locks.push(lock);
+        locks.extend(lock);
         check(config, &path, &found, cluster_id.as_deref())?;
         cluster_id.get_or_insert(found.cluster_id);
         // A directory from before directories had ids gets none here: an id that is made up at

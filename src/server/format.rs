@@ -10,15 +10,28 @@ use base::{Random, Uuid};
 use config::BrokerConfig;
 use node::format::{self, Controllers, FormatFile, FormatRequest};
 
-use crate::cli::FormatOptions;
-use crate::{directories, output, start};
+use crate::cli::{BootstrapOptions, FormatOptions};
+use crate::{configuration, directories, output, start};
 
 /// The mode of a file that nobody may write to (Kafka writes its first snapshot so).
 const READ_ONLY: u32 = 0o444;
 
 /// `corelane format`.
 pub(crate) fn run(options: &FormatOptions) -> Result<(), String> {
-    let config = start::configuration(&options.config, &[])?;
+    let config = configuration::load(&options.config, &[], &mut |it| output::warning(&it))?;
+    config::warnings(&config).iter().for_each(|it| output::warning(it));
+    for line in with_options(&config, &options.cluster_id, &options.bootstrap)? {
+        output::say(&line);
+    }
+    Ok(())
+}
+
+/// Formats the directories as the command line says. Returns the lines to show.
+pub(crate) fn with_options(
+    config: &BrokerConfig,
+    cluster_id: &str,
+    options: &BootstrapOptions,
+) -> Result<Vec<String>, String> {
     let controllers = match &options.initial_controllers {
         Some(list) => Controllers::Initial(
             format::parse_initial_controllers(list).map_err(|error| error.to_string())?,
@@ -30,17 +43,14 @@ pub(crate) fn run(options: &FormatOptions) -> Result<(), String> {
     let features = options.feature.iter().map(|feature| level(feature));
     let features: Vec<(String, i16)> = features.collect::<Result<_, _>>()?;
     let wanted = Wanted {
-        cluster_id: &options.cluster_id,
+        cluster_id,
         controllers,
         release_version: options.release_version.as_deref(),
         features: &features,
         credentials: &options.add_scram,
         ignore_formatted: options.ignore_formatted,
     };
-    for line in apply(&config, wanted)? {
-        output::say(&line);
-    }
-    Ok(())
+    apply(config, wanted)
 }
 
 /// `corelane random-uuid`.

@@ -27,6 +27,15 @@ pub(crate) fn listeners(config: &BrokerConfig) -> Result<Listeners, String> {
     Ok(Listeners { of_broker: set_up(of_broker)?, of_controller: set_up(of_controller)? })
 }
 
+/// The address of the admin listener, if it is on. Also validates its other settings and its store.
+pub(crate) fn admin_address(config: &BrokerConfig) -> Result<Option<SocketAddr>, String> {
+    let Some(settings) = admin::Settings::read(config)? else { return Ok(None) };
+    let load = |properties| httpd::ReloadingTls::load(properties, std::time::Duration::MAX);
+    let tls = settings.tls.map(load).transpose();
+    let address = tls.and_then(|_| resolve(&settings.address.host, settings.address.port));
+    address.map(Some).map_err(|error| format!("corelane.admin.listener: {error}"))
+}
+
 fn setup(config: &BrokerConfig, listener: &Listener) -> Result<ListenerSetup, String> {
     let address = resolve(&listener.host, listener.port)
         .map_err(|error| format!("listener {}: {error}", listener.name))?;

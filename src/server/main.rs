@@ -5,7 +5,10 @@
 //! pinned threads of the [`runtime`]. Apart from that it shows people the metadata in their files.
 
 mod admin_listener;
+mod check;
 mod cli;
+mod configuration;
+mod container;
 mod dev;
 mod directories;
 mod format;
@@ -13,11 +16,13 @@ mod io_settings;
 mod layout;
 mod listeners;
 mod loggers;
+mod manuals;
 mod memory;
 mod output;
 mod providers;
 mod shell;
 mod start;
+mod systemd;
 
 use std::process::ExitCode;
 
@@ -28,10 +33,14 @@ fn main() -> ExitCode {
     let result = match cli.command {
         cli::Command::Dev(options) => dev::run(&options),
         cli::Command::Start(options) => start::run(&options),
+        cli::Command::Check(options) => check::run(&options),
+        cli::Command::Container(options) => container::run(&options),
         cli::Command::Format(options) => format::run(&options),
         cli::Command::RandomUuid => format::random_uuid(),
         cli::Command::MetadataShell(options) => shell::run(&options),
         cli::Command::Bench(options) => loadgen::command::run(&options),
+        cli::Command::Completions { shell } => manuals::completions(shell),
+        cli::Command::ManPages { directory } => manuals::man_pages(&directory),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

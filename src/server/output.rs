@@ -4,17 +4,22 @@ use std::io::{IsTerminal, Write};
 use std::sync::OnceLock;
 
 use base::{LogLevel, LogLevels};
+use tracing::Subscriber;
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{Registry, fmt, reload};
+use tracing_subscriber::{Layer, Registry, fmt, reload};
 use uring::Signals;
 
 use crate::loggers;
 
 /// The variable that chooses the log lines, such as `info` or `broker=debug`.
 const LOG_VARIABLE: &str = "CORELANE_LOG";
-/// What is shown where it says nothing, or nothing that can be understood.
+/// The variable that chooses `text` or `json`.
+const FORMAT_VARIABLE: &str = "CORELANE_LOG_FORMAT";
+/// The level if [`LOG_VARIABLE`] is unset or invalid.
 const DEFAULT_LEVEL: LogLevel = LogLevel::Info;
 /// Lines that wait to be written; at the limit the next ones are lost.
 const WAITING_LINES_MAX: usize = 1 << 14;
@@ -44,7 +49,17 @@ static FILTER: OnceLock<reload::Handle<loggers::Filter, Registry>> = OnceLock::n
 /// them, since whoever reads them may stand still, and no core must wait for that; the last ones
 /// are written when the guard is dropped.
 pub(crate) fn start_logging() -> (LogLevels, WorkerGuard) {
-    let wanted = std::env::var(LOG_VARIABLE).unwrap_or_default();
+    start_logging_at(None)
+}
+
+/// The same, with the level that applies unless [`LOG_VARIABLE`] is set.
+pub(crate) fn start_logging_at(level: Option<LogLevel>) -> (LogLevels, WorkerGuard) {
+    let wanted = std::env::var(LOG_VARIABLE).ok().filter(|wanted| !wanted.is_empty());
+    let wanted = wanted.or(level.map(|level| level.name().to_owned())).unwrap_or_default();
+    let is_json = is_json().unwrap_or_else(|message| {
+        error(&message);
+        false
+    });
     let levels = levels(&wanted).unwrap_or_else(|message| {
         error(&message);
         all_from(DEFAULT_LEVEL)
@@ -55,17 +70,40 @@ pub(crate) fn start_logging() -> (LogLevels, WorkerGuard) {
     let builder = NonBlockingBuilder::default().buffered_lines_limit(WAITING_LINES_MAX);
     let (writer, guard) = builder.finish(std::io::stderr());
     drop(signals);
-    let lines = fmt::layer()
+    let lines = if is_json { json_lines(writer).boxed() } else { text_lines(writer).boxed() };
+    // A second call would be a bug that shows as doubled lines; the first subscriber stays.
+    let _ = tracing_subscriber::registry().with(filter).with(lines).try_init();
+    let _ = FILTER.set(handle);
+    (levels, guard)
+}
+
+fn is_json() -> Result<bool, String> {
+    match std::env::var(FORMAT_VARIABLE).unwrap_or_default().trim().to_lowercase().as_str() {
+        "json" => Ok(true),
+        "text" | "" => Ok(false),
+        other => Err(format!(
+            "{FORMAT_VARIABLE}: invalid format `{other}` (expected text or json); using text"
+        )),
+    }
+}
+
+fn text_lines<S: Subscriber + for<'a> LookupSpan<'a>>(
+    writer: impl for<'a> MakeWriter<'a> + 'static,
+) -> impl Layer<S> {
+    fmt::layer()
         .with_writer(writer)
         .with_ansi(std::io::stderr().is_terminal())
         .with_target(false)
         // A line that cannot be written, because the disk is full or the reader of a pipe has gone,
         // is lost. To complain of it would be to write to standard error again, and to panic.
-        .log_internal_errors(false);
-    // A second call would be a bug that shows as doubled lines; the first subscriber stays.
-    let _ = tracing_subscriber::registry().with(filter).with(lines).try_init();
-    let _ = FILTER.set(handle);
-    (levels, guard)
+        .log_internal_errors(false)
+}
+
+/// An event's fields are nested, because one may be named `level`.
+fn json_lines<S: Subscriber + for<'a> LookupSpan<'a>>(
+    writer: impl for<'a> MakeWriter<'a> + 'static,
+) -> impl Layer<S> {
+    fmt::layer().json().with_writer(writer).log_internal_errors(false)
 }
 
 /// Log lines are written from these levels on.
@@ -110,9 +148,19 @@ pub(crate) fn say(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
-/// Why a command failed.
+/// A warning of a command that does not log.
+pub(crate) fn warning(message: &str) {
+    let _ = writeln!(std::io::stderr(), "corelane: warning: {message}");
+}
+
+/// Why a command failed. It is written whatever the log levels are.
 pub(crate) fn error(message: &str) {
-    let _ = writeln!(std::io::stderr(), "corelane: {message}");
+    if is_json() == Ok(true) {
+        let subscriber = tracing_subscriber::registry().with(json_lines(std::io::stderr));
+        tracing::subscriber::with_default(subscriber, || tracing::error!("{message}"));
+    } else {
+        let _ = writeln!(std::io::stderr(), "corelane: {message}");
+    }
 }
 
 #[cfg(test)]

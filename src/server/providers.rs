@@ -7,18 +7,19 @@ use regex::{Captures, Regex};
 
 const PLACEHOLDER: &str = r"\$\{(?<alias>[^:}]*):(?:(?<path>[^:}]*):)?(?<key>[^}]*)\}";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
-const DIRECTORY_KEYS: [&str; 3] = ["log.dir", "log.dirs", "metadata.log.dir"];
+pub(crate) const DIRECTORY_KEYS: [&str; 3] = ["log.dir", "log.dirs", "metadata.log.dir"];
 
 type Environment = fn(&str) -> Option<String>;
 
 /// Replaces the placeholders of the providers in `config.providers`. As in Kafka, one that cannot
-/// be resolved is kept. [`config::check_security_settings`] rejects those that matter.
+/// be resolved is kept, except as the name of a new directory.
+/// [`config::check_security_settings`] rejects those in security settings.
 pub(crate) fn resolve(
     pairs: &Pairs,
     environment: Environment,
     mut warn: impl FnMut(String),
 ) -> Result<Pairs, String> {
-    let Some(aliases) = pairs.get("config.providers") else { return Ok(pairs.clone()) };
+    let aliases = pairs.get("config.providers").map_or("", String::as_str);
     let placeholder = Regex::new(PLACEHOLDER).expect("the pattern is valid");
     let mut resolved = Pairs::new();
     for (name, original) in pairs {
@@ -44,8 +45,15 @@ pub(crate) fn resolve(
 
 /// Releases without providers stored data under the placeholder's own name.
 fn check_literal_directories(name: &str, original: &str, resolved: &str) -> Result<(), String> {
+    let holds_data = |path: &str| Path::new(path).join("meta.properties").exists();
+    if let Some(path) = list(resolved).find(|it| config::has_placeholder(it) && !holds_data(it)) {
+        return Err(format!(
+            "{name}: no config provider has resolved the placeholder in {path}. Check \
+             config.providers and the variable or file that it names"
+        ));
+    }
     let mut replaced = list(original).filter(|it| list(resolved).all(|other| other != *it));
-    match replaced.find(|it| Path::new(it).join("meta.properties").exists()) {
+    match replaced.find(|it| holds_data(it)) {
         Some(literal) => Err(format!(
             "{name} resolves to {resolved}, but a directory named {literal} holds data. Move that \
              directory to the resolved path"
@@ -69,8 +77,10 @@ impl Provider<'_> {
             Some("EnvVarConfigProvider") if path.is_empty() => self.variable(key),
             Some("EnvVarConfigProvider") => Err("a variable has no path".to_owned()),
             Some("FileConfigProvider") => {
-                let properties = config::parse_properties(&escaped(&self.read(Path::new(path))?));
-                let value = properties.map_err(|error| format!("{path}: {error}"))?.remove(key);
+                let text = self.read(Path::new(path))?;
+                let entries = config::properties::entries(text.trim_start_matches('\u{feff}'));
+                let entries = entries.map_err(|error| format!("{path}: {error}"))?;
+                let value = Pairs::from_iter(entries).remove(key);
                 value.ok_or_else(|| format!("{path} has no key {key}"))
             }
             Some("DirectoryConfigProvider") => self.read(&Path::new(path).join(key)),
@@ -105,15 +115,6 @@ impl Provider<'_> {
 
 fn list(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|item| !item.is_empty())
-}
-
-/// A provider's file is UTF-8, while the properties parser takes ISO-8859-1 with escapes.
-fn escaped(text: &str) -> Vec<u8> {
-    let escape = |unit: u16| match u8::try_from(unit) {
-        Ok(byte) => vec![byte],
-        Err(_) => format!("\\u{unit:04x}").into_bytes(),
-    };
-    text.trim_start_matches('\u{feff}').encode_utf16().flat_map(escape).collect()
 }
 
 #[cfg(test)]
@@ -161,5 +162,17 @@ mod tests {
                 (result, _) => panic!("{value}: {result:?}"),
             }
         }
+    }
+
+    #[test]
+    fn an_unresolved_placeholder_names_only_a_directory_that_already_holds_data() {
+        let directory = tempfile::tempdir().unwrap();
+        let literal = directory.path().join("${env:DATA}");
+        let pairs = Pairs::from([("log.dirs".to_owned(), literal.display().to_string())]);
+        let error = resolve(&pairs, |_| None, drop).unwrap_err();
+        assert!(error.contains("no config provider has resolved"), "{error}");
+        std::fs::create_dir(&literal).unwrap();
+        std::fs::write(literal.join("meta.properties"), "").unwrap();
+        assert_eq!(resolve(&pairs, |_| None, drop), Ok(pairs));
     }
 }

@@ -1,0 +1,134 @@
+//! `corelane check`: reports whether a node would start, and changes nothing.
+
+mod storage;
+
+use std::net::SocketAddr;
+
+use base::LogLevel;
+use config::BrokerConfig;
+use node::NodePlan;
+use rustix::io::Errno;
+use rustix::net::{self, AddressFamily, SocketType};
+
+use crate::cli::CheckOptions;
+use crate::configuration::{self, Warn};
+use crate::listeners::admin_address;
+use crate::start::{self, Prepared};
+use crate::{io_settings, output};
+
+const MIB: usize = 1 << 20;
+
+pub(crate) fn run(options: &CheckOptions) -> Result<(), String> {
+    check_node(|warn| configuration::load(&options.file, &options.settings, warn))
+}
+
+/// Checks the node of the configuration that `load` returns.
+pub(crate) fn check_node(
+    load: impl FnOnce(Warn<'_>) -> Result<BrokerConfig, String>,
+) -> Result<(), String> {
+    // Loading stores and logins can log warnings.
+    let (log_levels, _lines) = output::start_logging_at(Some(LogLevel::Warn));
+    let mut report = Report::default();
+    let config = load(&mut |warning| report.warning("configuration", &warning));
+    let Some(config) = report.require("configuration", config) else { return report.finish() };
+    for warning in config::warnings(&config) {
+        report.warning("configuration", &warning);
+    }
+    let prepared = start::prepare(config.clone(), log_levels);
+    let prepared = report.require("configuration", prepared);
+    if let Some(prepared) = &prepared {
+        describe(prepared, &mut report);
+    }
+    kernel(&config, &mut report);
+    let is_running = storage::check(&config, &mut report);
+    if let Some(prepared) = &prepared {
+        listeners(&prepared.plan, is_running, &mut report);
+    }
+    report.finish()
+}
+
+/// Prints findings as they are made, and counts them.
+#[derive(Default)]
+struct Report {
+    warnings: usize,
+    errors: usize,
+}
+
+impl Report {
+    fn ok(&self, subject: &str, text: &str) {
+        output::say(&format!("ok       {subject}: {text}"));
+    }
+
+    fn warning(&mut self, subject: &str, text: &str) {
+        self.warnings += 1;
+        output::say(&format!("warning  {subject}: {text}"));
+    }
+
+    fn error(&mut self, subject: &str, text: &str) {
+        self.errors += 1;
+        output::say(&format!("error    {subject}: {text}"));
+    }
+
+    fn require<T>(&mut self, subject: &str, result: Result<T, String>) -> Option<T> {
+        result.map_err(|error| self.error(subject, &error)).ok()
+    }
+
+    fn finish(self) -> Result<(), String> {
+        let counts = format!("errors: {}, warnings: {}", self.errors, self.warnings);
+        if self.errors > 0 {
+            return Err(format!("the check failed ({counts})"));
+        }
+        output::say(&format!("The check passed ({counts})."));
+        Ok(())
+    }
+}
+
+fn describe(Prepared { plan, layout, .. }: &Prepared, report: &mut Report) {
+    let roles = match (plan.config.roles.broker, plan.config.roles.controller) {
+        (true, true) => "broker and controller",
+        (true, false) => "broker",
+        (false, _) => "controller",
+    };
+    report.ok("configuration", &format!("node {}, {roles}", plan.config.node_id));
+    let cores = format!("data shards on {:?}, the quorum on {}", layout.data, layout.quorum);
+    report.ok("cores", &cores);
+    report.ok("memory", &format!("{} MiB for requests and responses", plan.memory_bytes / MIB));
+}
+
+fn kernel(config: &BrokerConfig, report: &mut Report) {
+    // `start` does the same. If it fails, the probe reports a low limit.
+    let _ = uring::raise_open_files_limit();
+    let probe = runtime::probe(io_settings::backend(config)).map_err(|error| error.to_string());
+    let Some(probe) = report.require("kernel", probe) else { return };
+    report.ok("kernel", &format!("Linux {}, with {}", probe.kernel, probe.backend));
+    if let Some(cause) = &probe.fallback_cause {
+        report.warning("kernel", &cause.to_string());
+    }
+    report.ok("limits", &format!("{} open files", probe.open_files_max));
+    for advice in &probe.advice {
+        report.warning("kernel", advice);
+    }
+}
+
+fn listeners(plan: &NodePlan, is_running: bool, report: &mut Report) {
+    let listeners = plan.listeners.iter().chain(plan.controller_listeners.iter());
+    let admin = admin_address(&plan.config).ok().flatten().map(|it| ("admin", it));
+    for (name, address) in listeners.map(|it| (&*it.name, it.address)).chain(admin) {
+        let text = format!("{name} on {address}");
+        match try_bind(address) {
+            Ok(()) => report.ok("listener", &text),
+            Err(Errno::ADDRINUSE) if is_running => {
+                report.ok("listener", &format!("{text}, in use while the node runs"));
+            }
+            Err(error) => report.error("listener", &format!("cannot bind {text}: {error}")),
+        }
+    }
+}
+
+/// Does not listen, so a node that starts meanwhile still gets the address.
+fn try_bind(address: SocketAddr) -> Result<(), Errno> {
+    let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    let socket = net::socket(family, SocketType::STREAM, None)?;
+    net::sockopt::set_socket_reuseaddr(&socket, true)?;
+    net::bind(&socket, &address)
+}

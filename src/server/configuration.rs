@@ -1,0 +1,95 @@
+//! Reads a node's configuration from its file and the command line.
+
+use std::path::Path;
+
+use config::{BrokerConfig, ConfigError, Pairs, properties};
+
+use crate::listeners::machine_name;
+use crate::providers::{self, DIRECTORY_KEYS};
+
+/// Receives what is doubtful but does not prevent startup. The caller adds [`config::warnings`].
+pub(crate) type Warn<'a> = &'a mut dyn FnMut(String);
+
+/// The configuration of a file, with the settings of the command line in place of its own.
+pub(crate) fn load(
+    file: &Path,
+    settings: &[String],
+    warn: Warn<'_>,
+) -> Result<BrokerConfig, String> {
+    let mut pairs = read(file, warn)?;
+    pairs.extend(overrides(settings)?);
+    let pairs = resolve(&pairs, warn)?;
+    checked(pairs).map_err(|error| format!("{}: {error}", file.display()))
+}
+
+/// The settings of a properties file.
+#[allow(clippy::disallowed_methods, reason = "this runs before the machines start")]
+pub(crate) fn read(file: &Path, warn: Warn<'_>) -> Result<Pairs, String> {
+    let shown = file.display();
+    let bytes = std::fs::read(file).map_err(|error| format!("cannot read {shown}: {error}"))?;
+    let entries = properties::decode(&bytes).and_then(|text| properties::entries(&text));
+    let entries = entries.map_err(|error| format!("{shown}: {error}"))?;
+    config::repeated_keys(&entries).into_iter().for_each(&mut *warn);
+    let mut pairs: Pairs = entries.into_iter().collect();
+    for (name, list) in pairs.iter_mut().filter(|(name, _)| DIRECTORY_KEYS.contains(&&name[..])) {
+        *list = list.split(',').map(|it| stored_path(name, it, warn)).collect::<Vec<_>>().join(",");
+    }
+    Ok(pairs)
+}
+
+/// Earlier releases read every file as ISO-8859-1, and stored data under the misread name.
+fn stored_path(name: &str, path: &str, warn: Warn<'_>) -> String {
+    let misread: String = path.bytes().map(char::from).collect();
+    let is_formatted = |path: &str| Path::new(path.trim()).join("meta.properties").exists();
+    if is_formatted(path) || !is_formatted(&misread) {
+        return path.to_owned();
+    }
+    warn(format!("{name}: using {misread:?}, which holds the data, in place of {path:?}"));
+    misread
+}
+
+/// Replaces the placeholders of config providers.
+pub(crate) fn resolve(pairs: &Pairs, warn: Warn<'_>) -> Result<Pairs, String> {
+    providers::resolve(pairs, |name| std::env::var(name).ok(), warn)
+}
+
+/// The configuration of these settings, for a node on this machine.
+pub(crate) fn checked(pairs: Pairs) -> Result<BrokerConfig, ConfigError> {
+    // A misspelt key is a likely reason why another is missing.
+    let hints = config::near_misses(&pairs);
+    let explain = |ConfigError(error)| ConfigError([vec![error], hints].concat().join("; "));
+    let mut config = BrokerConfig::for_startup(pairs).map_err(explain)?;
+    config.name_machine(machine_name);
+    Ok(config)
+}
+
+/// Settings of the command line.
+pub(crate) fn overrides(settings: &[String]) -> Result<Pairs, String> {
+    let pair = |setting: &String| {
+        let pair = setting.split_once('=');
+        let pair = pair.map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()));
+        pair.ok_or_else(|| format!("'{setting}' is not KEY=VALUE"))
+    };
+    settings.iter().map(pair).collect()
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "the test writes the files that it reads")]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn data_under_a_misread_directory_name_is_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let (root, file) = (directory.path().display(), directory.path().join("file"));
+        fs::write(&file, format!("\u{feff}#\nlog.dirs={root}/é,{root}/ü")).unwrap();
+        fs::create_dir(format!("{root}/Ã©")).unwrap();
+        fs::write(format!("{root}/Ã©/meta.properties"), "").unwrap();
+        let mut warnings = Vec::new();
+        let pairs = read(&file, &mut |it| warnings.push(it)).unwrap();
+        assert_eq!(pairs["log.dirs"], format!("{root}/Ã©,{root}/ü"));
+        assert_eq!(warnings.len(), 1);
+    }
+}
