@@ -11,6 +11,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "they talk to a person")]
 
 pub mod config_keys;
+pub mod dist;
 pub mod kafka;
 pub mod prerequisites;
 pub mod schemas;

@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use xtask::{config_keys, kafka, schemas, sim, test, tidy, workspace_root};
+use xtask::{config_keys, dist, kafka, schemas, sim, test, tidy, workspace_root};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Corelane's development tasks")]
@@ -25,6 +25,10 @@ enum Command {
         /// Which one: `fuzz`, `boundaries`, or one of `tests/cases/campaign.rs`.
         name: Option<String>,
     },
+    /// Build a tarball and a Debian package.
+    Dist(dist::Options),
+    /// Lint the Helm chart and run its rendered nodes on this machine. Needs `helm`.
+    Chart,
     /// Regenerate the message schemas from Kafka's jars.
     Schemas,
     /// Regenerate the configuration key tables and test cases from Kafka's classes.
@@ -56,6 +60,8 @@ enum Command {
 fn main() -> ExitCode {
     let outcome = match Arguments::parse().command {
         Command::Tidy => tidy::run(&workspace_root()),
+        Command::Dist(options) => dist::run(&options),
+        Command::Chart => run_chart(),
         Command::Schemas => schemas::run(&workspace_root()),
         Command::ConfigKeys => config_keys::run(&workspace_root()),
         Command::Test(options) => test::run(&options),
@@ -102,6 +108,21 @@ fn run_campaign(name: &str) -> Result<(), String> {
         let status = command.current_dir(workspace_root()).status();
         if !status.map_err(|error| format!("starting cargo: {error}"))?.success() {
             return Err(format!("`cargo {}` failed", line.join(" ")));
+        }
+    }
+    Ok(())
+}
+
+/// Debian has no `helm`, so the chart's tests are not part of `cargo xtask test`.
+fn run_chart() -> Result<(), String> {
+    let build = "build --release --quiet";
+    let test = "test --quiet -p blackbox --test cases -- --ignored deployment::chart::";
+    let is_built = std::env::var_os("CORELANE_BIN").is_some();
+    for line in (!is_built).then_some(build).into_iter().chain([test]) {
+        let mut command = std::process::Command::new("cargo");
+        let status = command.args(line.split(' ')).current_dir(workspace_root()).status();
+        if !status.map_err(|error| format!("starting cargo: {error}"))?.success() {
+            return Err(format!("`cargo {line}` failed"));
         }
     }
     Ok(())

@@ -19,6 +19,8 @@ pub enum Prerequisite {
     Kcat,
     /// MIT's KDC, tools and headers.
     Kerberos,
+    /// dpkg's tools, ShellCheck and `systemd-analyze`: they build and check the packages.
+    Packaging,
     /// Makes the certificates of the TLS tests.
     OpenSsl,
     /// With promtool: scrapes the nodes and checks the alerts.
@@ -40,6 +42,7 @@ pub const ALL: &[Prerequisite] = &[
     Prerequisite::Python,
     Prerequisite::Kcat,
     Prerequisite::Kerberos,
+    Prerequisite::Packaging,
     Prerequisite::OpenSsl,
     Prerequisite::Prometheus,
     Prerequisite::Chromium,
@@ -66,6 +69,9 @@ pub fn require(prerequisite: Prerequisite) -> Result<(), String> {
         Prerequisite::Kerberos => {
             succeeds("krb5-config", &["gssapi"]) && File::open("/usr/sbin/kadmin.local").is_ok()
         }
+        Prerequisite::Packaging => ["dpkg-shlibdeps", "shellcheck", "systemd-analyze"]
+            .iter()
+            .all(|program| succeeds(program, &["--version"])),
         Prerequisite::OpenSsl => succeeds("openssl", &["version"]),
         Prerequisite::Prometheus => {
             succeeds("prometheus", &["--version"]) && succeeds("promtool", &["--version"])
@@ -128,6 +134,12 @@ fn how_to_install(prerequisite: Prerequisite) -> String {
             "krb5-admin-server libkrb5-dev libclang-dev pkg-config libsasl2-modules-gssapi-mit",
             "krb5-server krb5-workstation krb5-devel clang-devel cyrus-sasl-gssapi",
             "krb5",
+        ),
+        Prerequisite::Packaging => (
+            "A packaging tool",
+            "dpkg-dev shellcheck systemd",
+            "dpkg-dev ShellCheck systemd",
+            "dpkg shellcheck",
         ),
         Prerequisite::OpenSsl => ("OpenSSL", "openssl", "openssl", "openssl"),
         Prerequisite::Prometheus => ("Prometheus", "prometheus", "prometheus", "prometheus"),

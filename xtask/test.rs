@@ -57,6 +57,7 @@ const STEPS: &[Step] = &[
         about: "install the Python clients and ruff into target/python",
         run: python,
     },
+    Step { name: "shellcheck", about: "shell lints", run: shellcheck },
     Step { name: "ruff", about: "Python lints", run: ruff },
     Step {
         name: "javascript",
@@ -146,6 +147,12 @@ fn fmt(root: &Path) -> Result<(), String> {
 
 fn clippy(root: &Path) -> Result<(), String> {
     cargo(root, &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"])
+}
+
+fn shellcheck(root: &Path) -> Result<(), String> {
+    let mut command = Command::new("shellcheck");
+    command.args(["postinst", "postrm", "prerm"]).current_dir(root.join("deploy/debian"));
+    succeed(&mut command, "shellcheck")
 }
 
 fn ruff(root: &Path) -> Result<(), String> {

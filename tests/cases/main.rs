@@ -14,6 +14,7 @@ mod consoles;
 mod consumer_groups;
 mod controller;
 mod damage;
+mod deployment;
 mod dev;
 mod directories;
 mod disks;

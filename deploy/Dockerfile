@@ -1,0 +1,21 @@
+# Build from the repository's root: docker build -f deploy/Dockerfile -t corelane:0.1.0 .
+FROM rust:1.95.0-bookworm AS build
+WORKDIR /source
+COPY . .
+RUN cargo build --locked --release --bin corelane && strip --strip-debug target/release/corelane
+
+FROM debian:bookworm-slim
+# The certificates are for OAuth providers, and curl is for health checks.
+# Group 0 owns the volume because OpenShift runs images under an arbitrary user of that group.
+RUN apt-get update \
+    && apt-get install --yes --no-install-recommends ca-certificates curl \
+    && rm -rf /var/lib/apt/lists/* \
+    && useradd --uid 1000 --user-group --no-create-home --shell /usr/sbin/nologin corelane \
+    && install -d -o 1000 -g 0 -m 0770 /var/lib/kafka/data
+COPY --from=build /source/target/release/corelane /usr/local/bin/corelane
+# The user id of Kafka's image, so that its volumes need no change of owner.
+USER 1000:1000
+VOLUME /var/lib/kafka/data
+EXPOSE 9092 9093 9404
+ENTRYPOINT ["corelane"]
+CMD ["container"]

@@ -1,0 +1,71 @@
+{{/* Short enough for the suffixes of pod names and revision labels. */}}
+{{- define "corelane.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-corelane" .Release.Name) (contains "corelane" .Release.Name) -}}
+{{- $name | trunc 50 | trimSuffix "-" -}}
+{{- end -}}
+
+{{- define "corelane.selector" -}}
+app.kubernetes.io/name: corelane
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "corelane.labels" -}}
+{{ include "corelane.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end -}}
+
+{{/* The domain of the pods' names. */}}
+{{- define "corelane.domain" -}}
+{{ include "corelane.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "corelane.clusterId" -}}
+{{- $derived := printf "%s/%s" .Release.Namespace .Release.Name | sha256sum | trunc 16 | b64enc | trunc 22 -}}
+{{- .Values.clusterId | default $derived -}}
+{{- end -}}
+
+{{/* The broker configs as variables, except those that `env` sets. */}}
+{{- define "corelane.settings" -}}
+{{- if lt (int .Values.replicas) (int .Values.controllers) -}}
+{{- fail "replicas must be at least controllers" -}}
+{{- end -}}
+{{- $domain := include "corelane.domain" . -}}
+{{- $voters := list -}}
+{{- range $id := until (int .Values.controllers) -}}
+{{- $voters = append $voters (printf "%d@%s-%d.%s:9093" $id (include "corelane.name" $) $id $domain) -}}
+{{- end -}}
+{{- $replicas := min 3 .Values.replicas -}}
+{{- $inSync := ternary 2 1 (eq $replicas 3) -}}
+{{- $settings := dict
+  "process.roles" "broker,controller"
+  "controller.quorum.voters" (join "," $voters)
+  "listeners" "CLIENT://:9092,CONTROLLER://:9093"
+  "advertised.listeners" (printf "CLIENT://$(POD_NAME).%s:9092,CONTROLLER://$(POD_NAME).%s:9093" $domain $domain)
+  "controller.listener.names" "CONTROLLER"
+  "inter.broker.listener.name" "CLIENT"
+  "listener.security.protocol.map" "CLIENT:PLAINTEXT,CONTROLLER:PLAINTEXT"
+  "log.dirs" "/var/lib/kafka/data/logs"
+  "default.replication.factor" $replicas
+  "offsets.topic.replication.factor" $replicas
+  "transaction.state.log.replication.factor" $replicas
+  "min.insync.replicas" $inSync
+  "transaction.state.log.min.isr" $inSync
+  "corelane.admin.listener" ":9404"
+-}}
+{{- range $key, $value := .Values.config -}}
+{{- $_ := set $settings $key $value -}}
+{{- end -}}
+{{- $taken := list -}}
+{{- range .Values.env -}}
+{{- $taken = append $taken .name -}}
+{{- end -}}
+{{- range $key, $value := $settings }}
+{{- $variable := $key | replace "_" "__" | replace "-" "___" | replace "." "_" | upper | printf "KAFKA_%s" }}
+{{- if not (has $variable $taken) }}
+- name: {{ $variable }}
+  {{- /* toJson keeps a large number out of exponent notation. */}}
+  value: {{ ternary $value (toJson $value) (kindIs "string" $value) | replace "\\" "\\\\" | quote }}
+{{- end }}
+{{- end -}}
+{{- end -}}

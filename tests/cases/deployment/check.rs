@@ -1,0 +1,180 @@
+//! Configuration files as people write them, through `check`, `format` and `start`.
+
+use std::fs;
+use std::net::TcpListener;
+use std::os::unix::net::UnixDatagram;
+use std::process::Command;
+use std::time::Duration;
+
+use blackbox::{CLUSTER_ID, Finished, Running, TIME_MAX, corelane, free_ports};
+use tempfile::TempDir;
+
+use super::{RUNNING, confined, start_node};
+
+/// A working directory with a properties file named `file`.
+struct Site {
+    directory: TempDir,
+    port: u16,
+}
+
+impl Site {
+    fn new(more: &str) -> Site {
+        let site = Site { directory: TempDir::new().unwrap(), port: free_ports(2) };
+        site.write(site.text(more).as_bytes());
+        site
+    }
+
+    fn text(&self, more: &str) -> String {
+        let (client, controller) = (self.port, self.port + 1);
+        format!(
+            "node.id=1\nprocess.roles=broker,controller\ncontroller.listener.names=C\n\
+             listeners=PLAINTEXT://127.0.0.1:{client},C://127.0.0.1:{controller}\n\
+             controller.quorum.voters=1@127.0.0.1:{controller}\nlog.dirs=data\n{more}\n"
+        )
+    }
+
+    fn write(&self, bytes: &[u8]) {
+        fs::write(self.directory.path().join("file"), bytes).unwrap();
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(corelane());
+        command.args(line.split(' ')).current_dir(self.directory.path());
+        command
+    }
+
+    fn run(&self, line: &str) -> Finished {
+        Running::start(&mut self.command(line)).finish()
+    }
+
+    fn format(&self) -> Finished {
+        self.run(&format!("format -t {CLUSTER_ID} -c file"))
+    }
+
+    /// Every file and directory, with its size and modification time.
+    fn listing(&self) -> String {
+        let mut find = Command::new("find");
+        find.arg(self.directory.path()).args(["-printf", r"%p %s %T@\n"]);
+        Running::start(&mut find).finish().ok().stdout
+    }
+}
+
+#[test]
+fn check_changes_nothing_before_and_after_formatting() {
+    let site = Site::new("");
+    let before = site.listing();
+    site.run("check file").ok().says("not formatted yet");
+    assert_eq!(site.listing(), before);
+    site.format().ok();
+    let before = site.listing();
+    site.run("check file").ok().says(&format!("formatted for cluster {CLUSTER_ID}"));
+    assert_eq!(site.listing(), before);
+}
+
+#[test]
+fn check_refuses_what_start_refuses() {
+    let site = Site::new("");
+    site.format().ok();
+    for (more, message) in [
+        ("log.flush.interval.ms=-1", "invalid flush.ms '-1'"),
+        ("log.cleaner.min.compaction.lag.ms=9\nlog.cleaner.max.compaction.lag.ms=8", "exceeds"),
+        ("authorizer.class.name=com.example.Own", "cannot load the Java class"),
+        ("remote.log.storage.system.enable=true", "no tiered storage"),
+        ("corelane.cores=9999", "corelane.cores=9999"),
+        ("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:SSL", "listener C:"),
+        ("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:SASL_PLAINTEXT", "listener C:"),
+        ("log.dirs=${env:DATA}", "no config provider has resolved"),
+        ("process.roles=\nprocess.role=broker", "did you mean process.roles?"),
+        ("corelane.admin.listener=9404", "corelane.admin.listener"),
+        ("log.dirs=data,more", "more has no meta.properties"),
+        ("node.id=2\ncontroller.quorum.voters=2@127.0.0.1:1", "node.id is 2, but node 1"),
+    ] {
+        site.write(site.text(more).as_bytes());
+        site.run("check file").fails().says(message);
+        site.run("start file").fails().says(message);
+    }
+}
+
+#[test]
+fn check_tells_a_taken_port_from_the_running_node() {
+    let site = Site::new("");
+    site.format().ok();
+    let mut node = start_node(&site.command("start file"));
+    node.wait_for(RUNNING);
+    site.run("check file").ok().says("in use by another process");
+    node.stop().ok();
+    let _taken = TcpListener::bind(("127.0.0.1", site.port)).unwrap();
+    site.run("check file").fails().says("cannot bind PLAINTEXT");
+}
+
+#[test]
+fn denied_io_uring_is_an_error_only_if_it_is_required() {
+    let site = Site::new("");
+    let check = |more: &[&str]| {
+        let mut command = confined(corelane(), Some("io_uring"));
+        command.args(["check", "file"]).args(more).current_dir(site.directory.path());
+        Running::start(&mut command).finish()
+    };
+    check(&[]).ok().says("warning  kernel: io_uring is not permitted").says("with epoll");
+    check(&["--override", "corelane.io.backend=io_uring"]).fails().says("error    kernel");
+}
+
+#[test]
+fn a_utf16_file_starts_a_node_that_logs_json_and_names_a_near_miss() {
+    let site = Site::new("");
+    let text = site.text("log.dirs=dätä\nauthorizer.class.name=\nlog.retention.hour=1");
+    let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    site.write(&text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>());
+    let hint = "did you mean log.retention.hours?";
+    site.format().ok().says(hint);
+    assert!(site.directory.path().join("dätä/meta.properties").exists());
+
+    let mut start = site.command("start file");
+    start.env("CORELANE_LOG_FORMAT", "json");
+    let mut node = start_node(&start);
+    node.wait_for(RUNNING);
+    let second = start_node(&start).finish().fails();
+    let log = node.stop().ok().stdout + &second.stdout;
+    let parse = |line| serde_json::from_str(line).unwrap_or_else(|_| panic!("not JSON: {line}"));
+    let lines: Vec<serde_json::Value> = log.lines().map(parse).collect();
+    let find = |part: &str| {
+        let has_part = |line: &&serde_json::Value| line["fields"].to_string().contains(part);
+        lines.iter().find(has_part).unwrap_or_else(|| panic!("no `{part}` in {log}"))
+    };
+    assert_eq!(find(hint)["level"], "WARN");
+    assert!(find(RUNNING)["fields"]["broker_epoch"].is_number());
+    assert_eq!(find("another process holds its .lock")["level"], "ERROR");
+}
+
+#[test]
+fn systemd_is_notified_only_once_a_node_is_ready() {
+    let (controller, broker) = (Site::new(""), Site::new(""));
+    let address = format!("127.0.0.1:{}", controller.port + 1);
+    let start = |site: &Site, more: String| {
+        site.write(site.text(&more).as_bytes());
+        site.format().ok();
+        let path = site.directory.path().join("notify");
+        let socket = UnixDatagram::bind(&path).unwrap();
+        (start_node(site.command("start file").env("NOTIFY_SOCKET", path)), socket)
+    };
+    let is_notified = |socket: &UnixDatagram, within: Duration| {
+        socket.set_read_timeout(Some(within)).unwrap();
+        let mut message = [0; 64];
+        socket.recv(&mut message).is_ok() && message.starts_with(b"READY=1\n")
+    };
+    let (mut node, of_broker) = start(
+        &broker,
+        format!(
+            "node.id=2\nprocess.roles=broker\nlisteners=PLAINTEXT://127.0.0.1:{}\n\
+             controller.quorum.voters=1@{address}",
+            broker.port
+        ),
+    );
+    node.wait_for("starting");
+    // Longer than the interval of the shards' reports.
+    assert!(!is_notified(&of_broker, Duration::from_millis(1500)), "it has no controller");
+    let (_controller, of_controller) =
+        start(&controller, format!("process.roles=controller\nlisteners=C://{address}"));
+    assert!(is_notified(&of_controller, TIME_MAX) && is_notified(&of_broker, TIME_MAX));
+    node.stop().ok().says(RUNNING);
+}
