@@ -48,7 +48,7 @@ pub(crate) fn receive(
             Err(error) => return Err(error),
         }
     };
-    // The library ignores the body of a GET, which would then be read as the next request.
+    // The library ignores the body of a HEAD, which would then be read as the next request.
     let headers = request.headers();
     let has_body = headers.contains_key(TRANSFER_ENCODING)
         || headers.get(CONTENT_LENGTH).is_some_and(|length| length != "0");

@@ -68,7 +68,7 @@ fn invalid_requests_get_a_status_and_end_the_connection() {
         ("\0\0\0\x0e\0\x03", 400),
         ("GET / HTTP/1.1\r\ncontent-length: x\r\n\r\n", 400),
         ("POST / HTTP/1.1\r\ncontent-length: 99999999999\r\n\r\n", 413),
-        ("GET / HTTP/1.1\r\ncontent-length: 41\r\n\r\n", 413),
+        ("HEAD / HTTP/1.1\r\ncontent-length: 41\r\n\r\n", 413),
         ("POST / HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n", 413),
     ] {
         let response = send(connect(address), &format!("{request}{LAST}"));
