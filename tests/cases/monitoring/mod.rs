@@ -3,6 +3,7 @@
 mod console;
 mod listener;
 mod prometheus;
+mod stages;
 
 use std::io::{Read, Write};
 

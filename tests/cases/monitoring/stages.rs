@@ -1,0 +1,130 @@
+//! A slow disk and a slow follower, each found in its stage through the JSON API.
+
+use std::net::TcpStream;
+use std::time::Duration;
+use std::{fs, thread};
+
+use blackbox::{Broker, signal};
+
+use super::*;
+
+const FAULTFS: &str = env!("CARGO_BIN_EXE_faultfs");
+const DISK_BYTES: u64 = 256 << 20;
+/// How long a fault lasts after the request is known to wait for it.
+const DELAY: Duration = Duration::from_millis(500);
+
+/// A process that is stopped until this is dropped.
+struct Paused(u32);
+
+impl Paused {
+    fn new(pid: u32) -> Self {
+        signal(pid, "STOP");
+        let paused = Self(pid);
+        await_that("every thread has stopped", || {
+            let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("it runs").flatten();
+            let mut states = threads.flat_map(|it| fs::read_to_string(it.path().join("status")));
+            states.all(|status| status.contains("State:\tT"))
+        });
+        paused
+    }
+}
+
+impl Drop for Paused {
+    fn drop(&mut self) {
+        signal(self.0, "CONT");
+    }
+}
+
+/// Sends a Produce with `acks=all` while `pid` is paused, and waits for its response.
+fn produce_while_paused(broker: &Broker, pid: u32, is_waiting: impl FnMut() -> bool) -> TcpStream {
+    let mut stream = broker.connect();
+    wire::api_versions(&mut stream).expect("a response");
+    let paused = Paused::new(pid);
+    let request = wire::produce_request(1, (TOPIC, 0), -1, &Batch::default().encode());
+    stream.write_all(&request).expect("it is connected");
+    await_that("the request waits", is_waiting);
+    thread::sleep(DELAY);
+    drop(paused);
+    assert_eq!(
+        wire::produce_result(&wire::answer(&mut stream, 1).expect("a response"), TOPIC).0,
+        NONE
+    );
+    stream
+}
+
+/// The connection's Produce is listed with the delay in `stage`, and so is the histogram.
+#[track_caller]
+fn assert_delayed_in(admin_port: u16, client: &TcpStream, stage: &str) {
+    let (address, mut request) = (client.local_addr().expect("it is connected").to_string(), None);
+    await_that("the request is listed as slow", || {
+        let slow = json(admin_port, "/api/v1/slow-requests?filter=Produce").expect("JSON");
+        let mut items = slow["items"].as_array().expect("a list").iter();
+        request = items.find(|it| it["address"] == address.as_str()).cloned();
+        request.is_some()
+    });
+    let request = request.expect("it was found");
+    assert_eq!(request["partition"], format!("{TOPIC}-0"));
+    assert_eq!(request["client_id"], "blackbox");
+    assert_eq!(request["principal"], "User:ANONYMOUS");
+    let apis = json(admin_port, "/api/v1/requests?filter=Produce").expect("JSON");
+    let produce =
+        apis["items"].as_array().expect("a list").iter().find(|it| it["api"] == "Produce");
+    for (of, field) in [(&request, "ms"), (produce.expect("it is listed"), "max_ms")] {
+        let found = of["stages"].as_array().expect("a list").iter().find(|it| it["stage"] == stage);
+        let ms = found.and_then(|it| it[field].as_f64());
+        assert!(ms.is_some_and(|ms| ms >= DELAY.as_secs_f64() * 1e3), "{stage} in {of}");
+    }
+}
+
+fn size_bytes(admin_port: u16) -> Option<u64> {
+    json(admin_port, &format!("/api/v1/topics/{TOPIC}"))?["items"][0]["size_bytes"].as_u64()
+}
+
+#[test]
+fn a_stalled_disk_is_in_the_append_stage() {
+    if is_kafka() {
+        return;
+    }
+    let admin_port = free_port();
+    let listener = format!("127.0.0.1:{admin_port}");
+    let settings = [
+        ("corelane.admin.listener", &*listener),
+        ("corelane.shards", "1"),
+        ("metadata.log.dir", "{folder}/metadata"),
+    ];
+    let mut broker = Broker::on_served_disk(&settings, FAULTFS, DISK_BYTES);
+    let mut client = Client::new(broker.port());
+    assert_eq!(client.create_topic(TOPIC, 1, &[]), Some(NONE));
+    let batch = Batch::default().encode();
+    client.insist("produce", |it| it.produce(TOPIC, 0, &batch).filter(|it| it.0 == NONE));
+    // Nothing else may be on its way to the disk, or the core would wait for that instead.
+    let epochs = broker.on_disk(&format!("data/{TOPIC}-0/leader-epoch-checkpoint"));
+    await_that("the log is complete", || {
+        fs::metadata(&epochs).is_ok_and(|it| it.len() > 0) && size_bytes(admin_port) > Some(0)
+    });
+    let [.., disk] = broker.served_disk().wrapper();
+    let is_stalled = || {
+        let metrics = get(admin_port, "/metrics").unwrap().1;
+        let age = "corelane_shard_report_age_seconds{shard=\"0\"} ";
+        let age = metrics.lines().find_map(|line| line.strip_prefix(age)).unwrap();
+        age.parse::<f64>().unwrap() >= 2.0
+    };
+    let stream = produce_while_paused(&broker, disk.parse().unwrap(), is_stalled);
+    assert_delayed_in(admin_port, &stream, "append");
+    let node = json(admin_port, "/api/v1/node").unwrap();
+    assert!(node["threads"][0]["stalls"].as_u64() >= Some(1), "{node}");
+}
+
+#[test]
+fn a_paused_follower_is_in_the_replication_stage() {
+    if is_kafka() {
+        return;
+    }
+    let mut nodes = Monitored::start(&[("broker.session.timeout.ms", "60000")]);
+    let (leader, size) = (nodes.leader, nodes.produce(1) as u64);
+    let (admin_port, follower) =
+        (nodes.admin_port(leader), nodes.cluster.node(leader % 3 + 1).pid());
+    let is_stored = || size_bytes(admin_port) > Some(size);
+    let stream = produce_while_paused(nodes.cluster.node(leader), follower, is_stored);
+    assert_delayed_in(admin_port, &stream, "replication");
+}
