@@ -19,7 +19,9 @@ pub(crate) fn socket_buffers(config: &BrokerConfig) -> SocketBuffers {
             return None;
         }
         let size = usize::try_from(bytes).ok().filter(|bytes| *bytes > 0);
-        if size.is_none() {
+        if size.is_some() {
+            tracing::info!("{key}={bytes} turns off TCP autotuning; -1 allows more throughput");
+        } else {
             tracing::warn!("ignoring {key}={bytes}: expected a positive size or -1");
         }
         size

@@ -31,7 +31,7 @@ impl Layout {
         if let Some(quota) = self.quota {
             let cores = self.data.iter().chain([&self.quorum]).collect::<BTreeSet<_>>().len();
             if cores > quota {
-                tracing::warn!(cores, quota, "corelane.cores exceeds the cgroup's CPU quota");
+                tracing::warn!(cores, quota, "the configured cores exceed the cgroup's CPU quota");
             } else {
                 tracing::info!(quota, "running unpinned within the cgroup's CPU quota");
             }
@@ -68,7 +68,10 @@ fn distribute(
     let cores = listed.as_deref().unwrap_or(permitted);
     let quota = Some(parallelism).filter(|quota| *quota < cores.len());
     let wanted = match settings.corelane_cores {
-        CountOrAuto::Auto => quota.unwrap_or(cores.len()),
+        CountOrAuto::Auto => {
+            let needed = 1 + usize::from(settings.corelane_quorum_cores == CountOrAuto::Count(1));
+            quota.map_or(cores.len(), |quota| quota.max(needed))
+        }
         CountOrAuto::Count(count) => usize::from(count),
     };
     if wanted == 0 || wanted > cores.len() {
@@ -189,6 +192,7 @@ mod tests {
         for (quota, text, data, quorum, is_pinned) in [
             (2, "", &[0, 1][..], 1, false),
             (4, "", &[0, 1, 2], 3, false),
+            (1, "corelane.quorum.cores=1", &[0], 1, false),
             (2, "corelane.cores=3", &[0, 1, 2], 2, false),
             (64, "corelane.cores=2\ncorelane.cpu.list=", &[0, 1], 1, true),
             (64, "corelane.cpu.list=40, 8-10,9", &[8, 9, 10], 40, true),

@@ -10,6 +10,7 @@ use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 use crate::load::Client;
 
 const TOPIC: &str = "platform";
+const TOPIC_ALREADY_EXISTS: i16 = 36;
 const BACKEND: &str = "corelane.io.backend";
 const IO_URING: [i64; 3] =
     [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register];
@@ -97,9 +98,10 @@ fn a_cpu_list_confines_every_thread() {
 /// Produces with `acks=all`, stops the leader, and reads everything from the next one.
 fn replicate_across_a_failover(cluster: &mut Cluster) {
     let mut admin = Client::new(cluster.node(1).port());
-    let configs = [("flush.messages", "1"), ("segment.bytes", "1048576")];
+    let configs = [("flush.messages", "1"), ("segment.bytes", "1048576"), ("retention.ms", "-1")];
     await_that("the topic is created", || {
-        admin.create_replicated_topic(TOPIC, 1, 3, &configs) == Some(NONE)
+        let error = admin.create_replicated_topic(TOPIC, 1, 3, &configs);
+        matches!(error, Some(NONE | TOPIC_ALREADY_EXISTS))
     });
     let first = admin.insist("know the topic", |it| Some(it.partitions(TOPIC).first()?.leader));
     let mut producer = Client::new(cluster.node(first).port());

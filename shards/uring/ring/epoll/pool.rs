@@ -74,8 +74,12 @@ impl DiskPool {
 impl Drop for DiskPool {
     /// Threads that a stalled disk holds past the deadline are left behind. They own all they use.
     fn drop(&mut self) {
-        for group in self.groups.values() {
-            group.lock().is_closed = true;
+        for (queue, group) in &self.groups {
+            let mut state = group.lock();
+            state.is_closed = true;
+            if queue.is_read {
+                state.jobs.clear();
+            }
             group.has_work.notify_all();
         }
         let deadline = Instant::now() + END_WAIT_MAX;
