@@ -2,6 +2,7 @@
 
 mod acls;
 mod java;
+mod monitoring;
 mod native;
 mod page;
 mod perf;

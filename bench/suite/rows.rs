@@ -4,7 +4,7 @@ use super::perf::{self, Perf};
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
-use super::{acls, native, security, shards, soak};
+use super::{acls, monitoring, native, security, shards, soak};
 use crate::cluster::Roles::{Broker, Combined};
 use crate::scenario::Bound::{self, AtLeast, AtMost};
 use crate::servers::Target;
@@ -87,6 +87,15 @@ pub(super) const ROWS: &[Row] = &[
         .against((NO_HANDSHAKES, CORELANE_TLS), "without them")
         .goal(AtMost(2.0)),
     alone("Memory of an idle TLS connection", TLS_IDLE, CORELANE_TLS).goal(AtMost(32.0)),
+    alone("RF 3, 100 B, `batch.size=1`, on epoll: CPU", EPOLL_SMALL, EPOLL_3)
+        .against((EPOLL_SMALL, CORELANE_3), "io_uring")
+        .goal(AtMost(1.3)),
+    alone("One core, 500 keyed producers, with metrics", METRICS, ADMIN_PINNED)
+        .against((METRICS, CORELANE_PINNED), "without them")
+        .goal(AtLeast(0.98)),
+    alone("Produce p99 beside scrapes of 10,000 partitions", SCRAPES, ADMIN)
+        .against((NO_SCRAPES, ADMIN), "without them")
+        .goal(AtMost(1.1)),
 ];
 
 pub(super) const CORELANE_1: Setup = Setup {
@@ -107,6 +116,10 @@ const CORELANE_PINNED: Setup = Setup { name: "corelane-pinned", pinned: true, ..
 const KAFKA_PINNED: Setup = Setup { name: "kafka-pinned", pinned: true, ..KAFKA_1 };
 const BARE_PINNED: Setup = Setup { name: "bare-pinned", pinned: true, ..BARE };
 const AUTHORIZER: Setup = Setup { name: "corelane-acls", settings: acls::SETTINGS, ..CORELANE_1 };
+const EPOLL_3: Setup =
+    Setup { name: "corelane-epoll", settings: &[("corelane.io.backend", "epoll")], ..CORELANE_3 };
+const ADMIN: Setup = Setup { name: "corelane-admin", settings: monitoring::SETTINGS, ..CORELANE_1 };
+const ADMIN_PINNED: Setup = Setup { name: "corelane-admin-pinned", pinned: true, ..ADMIN };
 const CORELANE_TLS: Setup =
     Setup { name: "corelane-tls", secure: Some(security::tls), ..CORELANE_1 };
 const KAFKA_TLS: Setup = Setup { name: "kafka-tls", target: Target::Kafka, ..CORELANE_TLS };
@@ -155,6 +168,10 @@ const NO_HANDSHAKES: Load =
     load("no-handshakes", "ms", |it| security::p99_beside_handshakes(it, 0));
 const TLS_IDLE: Load =
     Load { order: Order::First, ..load("tls-idle", "KB", security::idle_kilobytes) };
+const EPOLL_SMALL: Load = Load { name: "epoll", ..RF3_SMALL };
+const METRICS: Load = Load { name: "metrics", ..KEYED };
+const SCRAPES: Load = load("scrapes", "ms", |it| monitoring::p99_beside_scrapes(it, 2));
+const NO_SCRAPES: Load = load("no-scrapes", "ms", |it| monitoring::p99_beside_scrapes(it, 0));
 const ELECTION: Load = last("election", "ms", native::election);
 
 pub(super) const SOAK: Job = (

@@ -1,0 +1,66 @@
+//! The effect of scrapes on producers.
+
+use std::io::{self, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+use std::{fs, thread};
+
+use loadgen::{Rate, Workload, significant};
+
+use super::session::{Round, Session};
+use super::store::Measurement;
+use crate::cluster::Node;
+
+/// Port 0 lets the kernel choose.
+pub(super) const SETTINGS: &[(&str, &str)] = &[("corelane.admin.listener", "127.0.0.1:0")];
+const IDLE_TOPIC: &str = "idle";
+const IDLE_PARTITIONS: u64 = 10_000;
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The produce p99 in milliseconds beside idle partitions, with this many scrapes in each round.
+pub(super) fn p99_beside_scrapes(
+    session: &mut Session<'_>,
+    scrapes: u32,
+) -> Result<Measurement, String> {
+    if session.bed.cluster.layout(IDLE_TOPIC)?.topic.partitions == 0 {
+        let partitions = session.count(IDLE_PARTITIONS) as i32;
+        session.bed.create_topic(IDLE_TOPIC, partitions, &[])?;
+    }
+    let (duration, address) = (session.seconds(3.0), admin_address(&session.bed.nodes[0])?);
+    let load = Workload { duration, warmup: 0.3, producers: 4, linger_ms: 0, ..Default::default() };
+    session.rounds(|Session { bed, .. }| {
+        let (topic, before) = (bed.topic(6)?.name, bed.cpu_seconds()?);
+        let (step, scraped) = thread::scope(|scope| {
+            let scraper = scope.spawn(|| {
+                (0..scrapes).try_fold(0, |_, _| {
+                    thread::sleep(Duration::from_secs_f64(duration) / (scrapes + 1));
+                    scrape(&address)
+                })
+            });
+            (bed.step(&topic, &load, Rate(Some(2_000))), scraper.join().expect("it does not panic"))
+        });
+        let megabytes = scraped.map_err(|error| format!("scraping: {error}"))? as f64 / 1e6;
+        let latency = step?.produce.ok_or("nothing was acknowledged")?;
+        let note = format!("scrapes of {megabytes:.1} MB, p50 {} ms", significant(latency.p50_ms));
+        Ok(Round { value: latency.p99_ms, cost: bed.cpu_seconds()? - before, note })
+    })
+}
+
+fn admin_address(node: &Node) -> Result<String, String> {
+    let log = fs::read_to_string(node.log()).map_err(|error| format!("reading a log: {error}"))?;
+    let address = log.split_once("http://").and_then(|(_, url)| url.split(['/', '"']).next());
+    address.map(str::to_owned).ok_or_else(|| "the node has no admin listener".to_owned())
+}
+
+/// Returns the bytes of the response.
+fn scrape(address: &str) -> io::Result<u64> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(SCRAPE_TIMEOUT))?;
+    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+    let mut status = [0; 12];
+    io::Read::read_exact(&mut stream, &mut status)?;
+    if !status.ends_with(b" 200") {
+        return Err(io::Error::other(String::from_utf8_lossy(&status)));
+    }
+    io::copy(&mut stream, &mut io::sink())
+}
