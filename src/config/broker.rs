@@ -352,19 +352,14 @@ impl BrokerConfig {
     /// Reads a file in the `.properties` format, and checks it as Kafka does when it starts.
     pub fn parse(file: &[u8]) -> Result<Self, ConfigError> {
         let pairs = properties::parse(file).map_err(|error| ConfigError(error.to_string()))?;
-        Self::for_startup(pairs)
+        let config = Self::from_pairs(pairs)?;
+        config.check_compaction_lag().map_err(ConfigError)?;
+        Ok(config)
     }
 
-    /// Runs every validation of a starting node.
-    pub fn for_startup(pairs: Pairs) -> Result<Self, ConfigError> {
-        let config = Self::from_pairs(pairs)?;
-        // Kafka finds these when it makes the log manager, after its configuration was read.
-        config
-            .topic_defaults
-            .with(&Pairs::new())
-            .and_then(|values| values.check_compaction_lag())
-            .map_err(ConfigError)?;
-        Ok(config)
+    /// Kafka refuses to start with this conflict. Earlier releases started, so a node only warns.
+    pub(crate) fn check_compaction_lag(&self) -> Result<(), String> {
+        self.topic_defaults.with(&Pairs::new())?.check_compaction_lag()
     }
 
     /// Checks keys and values that are no longer a file.

@@ -16,7 +16,7 @@ use self::console::AdminPorts;
 use self::manifest::Manifest;
 use crate::cli::DevOptions;
 use crate::format::{self, Wanted};
-use crate::{directories, output, start};
+use crate::{configuration, directories, output, start};
 
 /// What a node on its own needs that differs from Kafka's defaults: one replica of everything, and
 /// groups that do not wait for more members. The nodes of a cluster override some of it.
@@ -60,7 +60,7 @@ fn run_single(options: &DevOptions) -> Result<(), String> {
 /// Runs each node as a `corelane start` process, so that it can be paused or killed alone.
 fn run_cluster(options: &DevOptions) -> Result<(), String> {
     let root = std::path::absolute(&options.data).map_err(|error| format!("--data: {error}"))?;
-    let overrides = start::overrides(&options.settings)?;
+    let overrides = configuration::overrides(&options.settings)?;
     plan::check_overrides(&overrides)?;
     let existing = existing_cluster(options)?;
     let members = plan::members(&root, options.nodes, options.port)?;
@@ -71,7 +71,7 @@ fn run_cluster(options: &DevOptions) -> Result<(), String> {
         pairs.extend(member.settings(&members).into_iter().chain(overrides.clone()));
         admin_ports.assign(member.id - 1, &mut pairs)?;
         let text = plan::properties(&pairs);
-        let config = start::checked(pairs).map_err(|error| error.to_string())?;
+        let config = configuration::checked(pairs).map_err(|error| error.to_string())?;
         consoles.extend(console::url(&config)?);
         configs.push((text, config));
     }
@@ -150,9 +150,9 @@ fn configuration(
     pairs.insert("listeners".to_owned(), listeners);
     pairs.insert("controller.quorum.voters".to_owned(), format!("1@127.0.0.1:{controller}"));
     pairs.insert("log.dirs".to_owned(), data.to_string());
-    pairs.extend(start::overrides(&options.settings)?);
+    pairs.extend(configuration::overrides(&options.settings)?);
     admin_ports.assign(0, &mut pairs)?;
-    start::checked(pairs).map_err(|error| error.to_string())
+    configuration::checked(pairs).map_err(|error| error.to_string())
 }
 
 /// A directory that holds something and has no `meta.properties` is not this command's to format.

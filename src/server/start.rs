@@ -9,7 +9,6 @@ use node::{LogDirectorySetup, NodePlan, Role};
 use runtime::{Monitor, NodeSpec, Settings, ThreadSpec, TlsWorkers};
 
 use crate::cli::StartOptions;
-pub(crate) use crate::configuration::{checked, overrides};
 use crate::directories::{self, Directories};
 use crate::layout::{Layout, layout};
 use crate::listeners::{admin_address, listeners};

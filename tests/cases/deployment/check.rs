@@ -77,7 +77,6 @@ fn check_refuses_what_start_refuses() {
     site.format().ok();
     for (more, message) in [
         ("log.flush.interval.ms=-1", "invalid flush.ms '-1'"),
-        ("log.cleaner.min.compaction.lag.ms=9\nlog.cleaner.max.compaction.lag.ms=8", "exceeds"),
         ("authorizer.class.name=com.example.Own", "cannot load the Java class"),
         ("remote.log.storage.system.enable=true", "no tiered storage"),
         ("corelane.cores=9999", "corelane.cores=9999"),
@@ -93,6 +92,18 @@ fn check_refuses_what_start_refuses() {
         site.run("check file").fails().says(message);
         site.run("start file").fails().says(message);
     }
+}
+
+#[test]
+fn conflicting_compaction_lags_start_with_a_warning_as_they_did_in_the_first_release() {
+    let site =
+        Site::new("log.cleaner.min.compaction.lag.ms=9\nlog.cleaner.max.compaction.lag.ms=8");
+    let warning = "min.compaction.lag.ms (9) exceeds max.compaction.lag.ms (8)";
+    site.format().ok();
+    site.run("check file").ok().says(warning);
+    let mut node = start_node(&site.command("start file"));
+    node.wait_for(RUNNING);
+    node.stop().ok().says(warning);
 }
 
 #[test]
