@@ -8,6 +8,7 @@ use base::{Duration, Instant, Token};
 use bytes::{BufMut, Bytes, BytesMut};
 use sasl::ServerSession;
 
+use crate::arrivals::Arrivals;
 use crate::budget::{Account, Budget, Need, ORDINARY_REQUEST_BYTES_MAX, Ticket, Tier};
 use crate::class::{Class, HEADER_PREFIX_BYTES};
 use crate::context::Client;
@@ -107,6 +108,7 @@ struct Unsent {
 pub(crate) struct Connection {
     pub(crate) socket: SocketId,
     pub(crate) client: Arc<Client>,
+    /// When the frame that [`Connection::poll`] returned last became complete.
     pub(crate) received_at: Instant,
     pub(crate) listener: u16,
     /// Whether a quota keeps its next request from starting.
@@ -117,6 +119,7 @@ pub(crate) struct Connection {
     awaits_login: bool,
     stage: Stage,
     frames: Frames,
+    arrivals: Arrivals,
     admission: Admission,
     /// When the next request got its reservation.
     reserved_at: Instant,
@@ -148,6 +151,7 @@ impl Connection {
             awaits_login: false,
             stage: Stage::Open,
             frames: Frames::default(),
+            arrivals: Arrivals::default(),
             admission: Admission::None,
             reserved_at: now,
             read_ahead_bytes: 0,
@@ -176,7 +180,11 @@ impl Connection {
     pub(crate) fn received(&mut self, now: Instant, bytes: Bytes) {
         if self.stage == Stage::Open {
             self.last_active = now;
-            self.received_at = now;
+            let has_waiting = match self.admission {
+                Admission::Receiving(claim) => self.frames.missing_bytes(claim.length) == 0,
+                _ => self.frames.held_bytes() > 0,
+            };
+            self.arrivals.record(now, bytes.len(), has_waiting);
             self.progress_bytes += bytes.len();
             self.frames.push(bytes);
         }
@@ -229,6 +237,7 @@ impl Connection {
         }
         if let Admission::Admitted(claim) = self.admission {
             let frame = self.frames.next(frame_bytes_max)?.expect("all of it has arrived");
+            self.received_at = self.arrivals.take(self.frames.held_bytes());
             budget.commit(claim.account, claim.cost);
             self.admission = Admission::None;
             self.awaits_login = self.session.as_ref().is_some_and(|it| !it.admits(now, &frame));

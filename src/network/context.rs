@@ -27,7 +27,7 @@ pub struct RequestContext {
     pub socket: SocketId,
     /// Its sender.
     pub client: Arc<Client>,
-    /// The connection's last read before the request was admitted.
+    /// The read that completed the request.
     pub received_at: Instant,
 }
 

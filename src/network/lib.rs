@@ -8,6 +8,7 @@
 //! handlers.
 
 pub mod apis;
+mod arrivals;
 mod authentication;
 mod bind;
 mod budget;

@@ -67,6 +67,30 @@ fn each_wait_is_in_its_own_stage() {
 }
 
 #[test]
+fn a_pipelined_request_queues_from_the_read_that_completed_it() {
+    let mut harness = measuring();
+    let (socket, mut request) = start(&mut harness, metadata());
+    let frame = metadata();
+    let reads = [(10, frame.slice(..9)), (20, frame.slice(9..)), (30, metadata()), (490, frame)];
+    for (ms, bytes) in reads {
+        harness.now = at(ms);
+        harness.server.received(harness.now, socket, bytes);
+        harness.settle();
+    }
+    harness.now = at(500);
+    for _ in 0..3 {
+        harness.respond(request, b"r");
+        harness.settle();
+        request = harness.pending.pop_front().unwrap().0;
+    }
+    harness.respond(request, b"r");
+    harness.settle();
+    let slow = report(&mut harness).slow_requests;
+    let queued: Vec<_> = slow.iter().map(|it| it.stages[0].1.as_millis()).collect();
+    assert_eq!(queued, [0, 480, 470, 10]);
+}
+
+#[test]
 fn every_way_to_end_finishes_the_trace_once() {
     let mut harness = measuring();
     let (_, silent) = start(&mut harness, produce(0, 0));
