@@ -134,7 +134,7 @@ pub struct PartitionReport {
     pub name: TopicPartition,
     /// Whether it leads.
     pub is_leader: bool,
-    /// On the leader, the size of the replica set; otherwise 0.
+    /// On the leader, the replicas without those that a reassignment is adding; otherwise 0.
     pub replicas: u16,
     /// On the leader, the size of the ISR; otherwise 0.
     pub in_sync_replicas: u16,

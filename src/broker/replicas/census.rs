@@ -70,9 +70,9 @@ fn describe(log: &ManagedLog, partition: &Partition, report: &mut DataReport) {
         return;
     }
     let is_leader = partition.is_leader();
-    let replicas = partition.replica_count();
+    let replicas = partition.replication_factor();
     let in_sync = partition.followers().map_or(1, |leader| leader.isr().len());
-    let isr_min = log.config().isr_min.min(replicas);
+    let isr_min = log.config().isr_min.min(partition.replica_count());
     if is_leader {
         counts.leaders += 1;
         counts.under_replicated += u64::from(in_sync < replicas);
@@ -107,6 +107,23 @@ fn describe(log: &ManagedLog, partition: &Partition, report: &mut DataReport) {
 mod tests {
     use super::*;
     use crate::logs::testing::{TestLogs, config, state};
+
+    #[test]
+    fn a_replica_that_a_reassignment_adds_is_not_missing() {
+        for (in_sync, under_replicated) in [(3, 0), (2, 1)] {
+            let (mut test, mut partitions) = (TestLogs::new(), Partitions::default());
+            let token = test.open(0, config(&[]));
+            let mut state = state(&[1, 2, 3, 4], 1, 0);
+            state.adding_replicas = vec![base::NodeId(4)];
+            state.isr.truncate(in_sync);
+            let log = &mut test.manager.logs_mut()[token];
+            partitions.add(token).update(&test.shard.cx(), log, &state);
+            let mut report = DataReport::default();
+            Census::default().advance(test.manager.logs(), &mut partitions, &mut report, |_, _| ());
+            assert_eq!(report.replicas.under_replicated, under_replicated);
+            assert_eq!(report.partitions[0].replicas, 3);
+        }
+    }
 
     #[test]
     fn many_replicas_take_several_turns_and_each_is_counted_once() {

@@ -19,6 +19,8 @@ pub(super) struct Partition {
     is_leader: bool,
     leader_epoch: LeaderEpoch,
     replica_count: usize,
+    /// Without the replicas that a reassignment is adding.
+    replication_factor: usize,
     is_in_sync: bool,
     /// The followers' progress, while this broker leads a replicated partition.
     followers: Option<Box<Leader>>,
@@ -44,6 +46,7 @@ impl Default for Partition {
             is_leader: false,
             leader_epoch: LeaderEpoch::NONE,
             replica_count: 0,
+            replication_factor: 0,
             is_in_sync: false,
             followers: None,
             leader_high_watermark: None,
@@ -66,6 +69,7 @@ impl Partition {
         self.is_leader = state.leader == node;
         self.is_in_sync = state.isr.contains(&node);
         self.replica_count = state.replicas.len();
+        self.replication_factor = self.replica_count.saturating_sub(state.adding_replicas.len());
         let isr_before = self.isr_len();
         if std::mem::replace(&mut self.leader_epoch, state.leader_epoch) != state.leader_epoch {
             self.leader_high_watermark = None;
@@ -129,6 +133,10 @@ impl Partition {
 
     pub(super) fn replica_count(&self) -> usize {
         self.replica_count
+    }
+
+    pub(super) fn replication_factor(&self) -> usize {
+        self.replication_factor
     }
 
     pub(super) fn is_in_sync(&self) -> bool {
