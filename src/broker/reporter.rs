@@ -1,7 +1,8 @@
 //! Builds and publishes the shard's report (decision 0032).
 //!
-//! Replicas and groups are visited in slices, one per turn, so that the size of a report does not
-//! lengthen a turn. The other parts have small bounds and are added in the last turn.
+//! Replicas and groups are visited in slices, one per turn, to keep turns short. The last turn
+//! copies the rest at once: up to 10,000 topics' counters and every histogram that has changed.
+//! Publishing then frees the previous report on the core, unless a reader still holds it.
 
 use std::sync::Arc;
 

@@ -58,6 +58,7 @@ impl Stage {
 }
 
 /// When the partitions that one shard owns of a Produce request had all reached each point.
+/// While the request is parked, the points ahead of it are [`Instant::FAR_FUTURE`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendTimes {
     /// The shard received them.

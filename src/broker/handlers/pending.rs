@@ -153,6 +153,13 @@ impl<C> PendingRequests<C> {
             self.server.release_bytes(id, *released_bytes);
             return None;
         }
+        // Times without partitions are provisional: the final reply is still to come.
+        if let Reply::Append(AppendResult { partitions, times: Some(times) }) = reply
+            && partitions.is_empty()
+        {
+            self.server.set_append_times(id, *times);
+            return None;
+        }
         self.server.drop_hold(id);
         // The stages of a Produce are those of the owner that replies last.
         if let Reply::Append(AppendResult { times: Some(times), .. }) = reply

@@ -30,7 +30,7 @@ pub(super) enum Waiter {
 }
 
 /// A point that an append passes before its result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Milestone {
     Written,
     /// It meets the topic's flush policy.

@@ -19,7 +19,7 @@ use records::{Batch, MaxTimestamp};
 use replica::{Change, Refusal};
 use telemetry::{DataReport, TopicCounters};
 
-use super::acks::{Slot, Waiter};
+use super::acks::{Milestone, Slot, Waiter};
 use super::append::{Appender, ClientBatch};
 use super::census::Census;
 use super::coordinator_feed::{self, CoordinatorFeed, CoordinatorLog, LoadRead, PartitionEvent};
@@ -302,7 +302,10 @@ impl ReplicaManager {
         let Some(expired) = self.expiry.take_due(cx.now.mono) else { return };
         let (parked, logs) = (self.parked_requests(), self.storage.logs());
         self.produces.sweep(cx, &expired, &mut self.expiry, |token, end| {
-            self.partitions.get(token).is_none_or(|it| it.stored_end(&logs[token]) >= end)
+            if self.partitions.get(token).is_none_or(|it| it.stored_end(&logs[token]) >= end) {
+                return Some(Milestone::Stored);
+            }
+            (logs[token].written_end_offset() >= end).then_some(Milestone::Written)
         });
         self.operations.expire(cx, &expired);
         self.deferred.expire(cx, &expired);

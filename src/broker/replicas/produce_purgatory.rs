@@ -36,6 +36,8 @@ struct DelayedProduce {
     /// When a part last reached each [`Milestone`].
     written: Option<Instant>,
     stored: Option<Instant>,
+    /// The milestone in the last provisional times, and when they are to be repeated.
+    announced: Option<(Option<Milestone>, Instant)>,
     /// Bytes of records that the home shard still charges to its memory budget.
     charged_bytes: usize,
 }
@@ -72,6 +74,7 @@ impl ProducePurgatory {
             arrived: cx.now.mono,
             written: None,
             stored: None,
+            announced: None,
             charged_bytes,
         };
         let parked = if missing == 0 { Err(delayed) } else { self.requests.insert(delayed) };
@@ -103,20 +106,27 @@ impl ProducePurgatory {
 
     /// Releases the memory of requests that wait only for followers, and times out the expired
     /// ones among them. Accepted records are never dropped, so the others stay charged and parked.
+    /// `reached` is the last milestone that a log has reached up to an offset.
     pub(super) fn sweep(
         &mut self,
         cx: &mut Context<'_>,
         expired: &Set<Requester>,
         expiry: &mut Expiry,
-        is_stored: impl Fn(Token, Offset) -> bool,
+        reached: impl Fn(Token, Offset) -> Option<Milestone>,
     ) {
         let mut timed_out = Vec::new();
         for (token, delayed) in self.requests.iter_mut() {
-            let is_stored = delayed.parts.iter().all(|(_, part)| match part {
-                PartState::Queued => false,
-                PartState::InLog(log, end) => is_stored(*log, *end),
-                PartState::Done(_) => true,
+            let unfinished = delayed.parts.iter().filter_map(|(key, part)| match part {
+                PartState::Queued => Some((*key, None)),
+                PartState::InLog(log, end) => Some((*key, reached(*log, *end))),
+                PartState::Done(_) => None,
             });
+            let (slowest, milestone) =
+                unfinished.min_by_key(|it| it.1).expect("a finished request is not parked");
+            if cx.setup.report_interval.is_some() {
+                delayed.announce(cx, slowest, milestone);
+            }
+            let is_stored = milestone == Some(Milestone::Stored);
             if is_stored && delayed.charged_bytes > 0 {
                 let released_bytes = std::mem::take(&mut delayed.charged_bytes);
                 cx.reply(delayed.requester, Reply::Parked { released_bytes });
@@ -138,6 +148,26 @@ impl ProducePurgatory {
 }
 
 impl DelayedProduce {
+    /// Sends provisional times, as a result without partitions, so that the home shard knows what
+    /// the request waits for if it ends before the reply. They are repeated whenever its age has
+    /// doubled, because those of another owner may have replaced them.
+    fn announce(&mut self, cx: &mut Context<'_>, key: PartitionKey, reached: Option<Milestone>) {
+        let (now, arrived, never) = (cx.now.mono, self.arrived, Instant::FAR_FUTURE);
+        if self.announced.is_some_and(|(last, repeat_at)| last == reached && now < repeat_at) {
+            return;
+        }
+        self.announced = Some((reached, now + now.since(arrived)));
+        let written = self.written.or(self.stored).unwrap_or(arrived);
+        let (written, stored) = match reached {
+            None => (never, never),
+            Some(Milestone::Written) => (written, never),
+            Some(Milestone::Stored) => (written, self.stored.unwrap_or(arrived)),
+        };
+        let PartitionKey { topic, partition } = key;
+        let times = Some(AppendTimes { arrived, written, stored, done: never, topic, partition });
+        cx.reply(self.requester, Reply::Append(AppendResult { partitions: Vec::new(), times }));
+    }
+
     fn reply(self, cx: &mut Context<'_>, unfinished: ErrorCode) {
         let times = self.times(cx.now.mono);
         let partitions = self.parts.into_iter().map(|(_, part)| match part {
@@ -181,10 +211,10 @@ mod tests {
         let state = PartState::InLog(Token::NONE, Offset(1));
         purgatory.update(&mut shard.cx(), Slot { request, index: 0 }, state);
         expiry.expire(Instant::ZERO, requester(1));
-        for is_stored in [false, true] {
+        for reached in [None, Some(Milestone::Stored)] {
             assert!(shard.reply().is_none());
             let expired = expiry.take_due(Instant::FAR_FUTURE).unwrap();
-            purgatory.sweep(&mut shard.cx(), &expired, &mut expiry, |_, _| is_stored);
+            purgatory.sweep(&mut shard.cx(), &expired, &mut expiry, |_, _| reached);
         }
         assert!(matches!(shard.reply(), Some((1, Reply::Parked { .. }))));
         assert_eq!(shard.appended(), [(1, ErrorCode::REQUEST_TIMED_OUT, -1)]);

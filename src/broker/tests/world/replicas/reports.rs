@@ -83,6 +83,40 @@ fn a_paused_follower_is_in_the_replication_stage() {
 }
 
 #[test]
+fn a_produce_that_its_client_abandons_names_its_stage_and_partition() {
+    let (stall, stall_us) = (Duration::from_secs(2), Delay::us(2_000_000, 2_000_000));
+    for stage in [Stage::Append, Stage::Sync, Stage::Replication] {
+        let (mut world, leader) = Brokers::reporting();
+        if stage == Stage::Sync {
+            set_topic_config(&world.cluster, "flush.messages", "1");
+            world.pause(Duration::from_millis(50));
+        }
+        assert_eq!(world.produce("creates the files"), Some(0));
+        let socket = world.fake.connect(leader, PORT);
+        world.pause(Duration::from_secs(1));
+        match stage {
+            Stage::Append => {
+                let mut faults = FaultPlan::calm();
+                (faults.disk.write, faults.disk.writes_inline_percent) = (stall_us, 0);
+                world.fake.set_faults(faults);
+            }
+            Stage::Sync => {
+                world.fake.set_trouble(leader, Path::new(DATA), Some(Trouble::SlowSyncs(stall_us)));
+            }
+            _ => world.fake.pause((leader + 1) % NODES, stall),
+        }
+        let request = client::produce("t", 0, crate::batch(&["abandoned"]));
+        let request = ProduceRequest { acks: -1, timeout_ms: 30_000, ..request };
+        world.fake.send(socket, encode_request(7, None, 9, &request).unwrap().into_bytes());
+        world.pause(DELAY);
+        world.fake.close(socket, false);
+        assert_slow_in(&world.report(leader), stage, DELAY);
+        world.pause(3 * stall);
+        assert_eq!(world.fake.held(leader), [], "{stage:?}");
+    }
+}
+
+#[test]
 fn a_timeout_and_the_retry_after_it_are_in_the_replication_stage() {
     let (mut world, leader) = Brokers::reporting();
     let builder = records::BatchBuilder::new(Offset(0), records::Compression::None);
