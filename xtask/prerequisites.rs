@@ -27,7 +27,7 @@ pub enum Prerequisite {
     Prometheus,
     /// Shows the console.
     Chromium,
-    /// Node.js 20 or later, with npm: drives Chromium and checks the console's source.
+    /// Node.js 18 or later, with npm: drives Chromium and checks the console's source.
     Node,
     /// The kernel's end of a file system in a process: has the disk that loses its power.
     Fuse,
@@ -78,7 +78,7 @@ pub fn require(prerequisite: Prerequisite) -> Result<(), String> {
         }
         Prerequisite::Chromium => succeeds("chromium", &["--version"]),
         Prerequisite::Node => {
-            let is_recent = "process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)";
+            let is_recent = "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)";
             succeeds("node", &["--eval", is_recent]) && succeeds("npm", &["--version"])
         }
         Prerequisite::Fuse => File::options().read(true).write(true).open(FUSE_DEVICE).is_ok(),
@@ -143,8 +143,8 @@ fn how_to_install(prerequisite: Prerequisite) -> String {
         ),
         Prerequisite::OpenSsl => ("OpenSSL", "openssl", "openssl", "openssl"),
         Prerequisite::Prometheus => ("Prometheus", "prometheus", "prometheus", "prometheus"),
-        Prerequisite::Chromium => ("Chromium", "chromium", "chromium", "chromium"),
-        Prerequisite::Node => ("Node.js 20 or later", "nodejs npm", "nodejs npm", "node"),
+        Prerequisite::Chromium => ("Chromium", "chromium chromium-sandbox", "chromium", "chromium"),
+        Prerequisite::Node => ("Node.js 18 or later", "nodejs npm", "nodejs npm", "node"),
         Prerequisite::Fuse => {
             return format!(
                 "{FUSE_DEVICE} is missing or inaccessible; load it with `modprobe fuse`, \
