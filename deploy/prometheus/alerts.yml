@@ -27,7 +27,12 @@ groups:
           summary: "{{ $labels.instance }} is not ready; /readyz says why."
 
       - alert: CorelaneNoActiveController
-        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount{job=~".*corelane.*"}) != 1
+        # Brokers do not export the count, so it is absent when all dedicated controllers are down.
+        expr: |-
+          (
+            sum by (job) (kafka_controller_kafkacontroller_activecontrollercount{job=~".*corelane.*"})
+            or 0 * count by (job) (corelane_ready{job=~".*corelane.*"})
+          ) != 1
         for: 1m
         labels: { severity: critical }
         annotations:

@@ -49,6 +49,23 @@ tests:
             exp_annotations:
               summary: "The cluster does not have exactly one active controller."
 
+  # All dedicated controllers are down, and only a broker is scraped.
+  - interval: 1m
+    input_series:
+      - series: 'corelane_ready{job="corelane", instance="broker"}'
+        values: 1x60
+      - series: 'corelane_ready{job="corelane-healthy", instance="broker"}'
+        values: 1x60
+      - series: 'kafka_controller_kafkacontroller_activecontrollercount{job="corelane-healthy", instance="a"}'
+        values: 1x60
+    alert_rule_test:
+      - alertname: CorelaneNoActiveController
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: corelane, severity: critical }
+            exp_annotations:
+              summary: "The cluster does not have exactly one active controller."
+
   - interval: 1m
     input_series:
       - series: 'kafka_controller_kafkacontroller_offlinepartitionscount{job="corelane", instance="a"}'
