@@ -16,7 +16,9 @@ mod server;
 mod socket;
 #[cfg(test)]
 mod tests;
+mod throttle;
 
 pub use certificate::ReloadingTls;
 pub use server::{Handler, Limits, serve};
 pub use socket::Reservation;
+pub use throttle::{Throttle, ThrottleLimits};

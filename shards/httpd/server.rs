@@ -136,8 +136,8 @@ impl Server {
                     Received::Request(request, responder) => (request, responder),
                     Received::Invalid(status) => return exchange::reject(stream, status),
                 };
-            permit.touch();
-            let response = (self.handler)(&request);
+            let response = permit.handle(|| (self.handler)(&request));
+            let response = response.ok_or(io::ErrorKind::ConnectionAborted)?;
             timed.expire_in(self.limits.response_timeout);
             if !responder.send(stream, response)? {
                 return Ok(());

@@ -1,6 +1,8 @@
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Barrier, mpsc};
+use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,7 +11,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use crate::exchange::{self, Received};
-use crate::{Limits, ReloadingTls, Reservation, serve};
+use crate::{Limits, ReloadingTls, Reservation, Throttle, ThrottleLimits, serve};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const LAST: &str = "GET /last HTTP/1.1\r\nconnection: close\r\n\r\n";
@@ -44,7 +46,7 @@ fn send(mut stream: impl Read + Write, request: &str) -> String {
 /// Writes single bytes until the server has closed the connection.
 fn trickle_until_closed(mut socket: &TcpStream) {
     let closed = (0..6000).any(|_| {
-        std::thread::sleep(TEST_TIMEOUT / 6000);
+        thread::sleep(TEST_TIMEOUT / 6000);
         socket.write_all(b"a").is_err()
     });
     assert!(closed, "the connection is still open");
@@ -102,6 +104,71 @@ fn at_the_limit_a_new_connection_replaces_the_longest_idle_one() {
     assert!(send(connect(address), LAST).ends_with("/last"));
     assert_eq!(idle.read(&mut [0]).unwrap(), 0);
     assert!(send(active, LAST).ends_with("/last"));
+}
+
+#[test]
+fn a_new_connection_does_not_wait_for_a_slow_handler() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (address, barrier) = (listener.local_addr().unwrap(), Arc::new(Barrier::new(2)));
+    let in_handler = Arc::clone(&barrier);
+    let handler = move |request: &http::Request<()>| {
+        if request.uri() == "/slow" {
+            in_handler.wait();
+            in_handler.wait();
+        }
+        Response::new(Bytes::from(request.uri().to_string()))
+    };
+    let limits = Limits { connections: 2, ..Limits::default() };
+    serve(listener, None, limits, Box::new(handler)).unwrap();
+    let slow = thread::spawn(move || send(connect(address), "GET /slow HTTP/1.0\r\n\r\n"));
+    barrier.wait();
+    let _idle = connect(address);
+    assert!(send(connect(address), LAST).ends_with("/last"));
+    barrier.wait();
+    assert!(slow.join().unwrap().ends_with("/slow"));
+}
+
+fn four_bytes() -> Response<Bytes> {
+    Response::new(Bytes::from("four"))
+}
+
+#[test]
+fn unsent_responses_count_until_they_are_dropped() {
+    let throttle = Throttle::new(ThrottleLimits { unsent_bytes: 8, ..ThrottleLimits::default() });
+    let [first, second] = [(); 2].map(|()| throttle.run(four_bytes).unwrap());
+    for _ in 0..=ThrottleLimits::default().requests {
+        assert!(throttle.run(|| panic!("rendered beyond the limit")).is_none());
+    }
+    drop(first);
+    assert_eq!(throttle.run(four_bytes).unwrap().body(), second.body());
+}
+
+#[test]
+fn a_request_waits_for_its_turn_only_until_the_deadline() {
+    let timeout = Duration::from_millis(10);
+    let throttle = Throttle::new(ThrottleLimits { timeout, ..ThrottleLimits::default() });
+    let outer = throttle.run(|| {
+        assert!(throttle.run(four_bytes).is_none());
+        four_bytes()
+    });
+    assert!(outer.is_some() && throttle.run(four_bytes).is_some());
+}
+
+#[test]
+fn requests_up_to_the_limit_succeed_and_the_next_is_refused_at_once() {
+    let limits = ThrottleLimits { timeout: 10 * TEST_TIMEOUT, ..ThrottleLimits::default() };
+    assert!(limits.requests < Limits::default().connections, "probes need a connection");
+    let (throttle, (sender, results)) = (Throttle::new(limits), mpsc::channel());
+    let next_succeeds = || results.recv_timeout(TEST_TIMEOUT).unwrap();
+    throttle.run(|| {
+        for _ in 0..limits.requests {
+            let (throttle, sender) = (Arc::clone(&throttle), sender.clone());
+            thread::spawn(move || sender.send(throttle.run(four_bytes).is_some()));
+        }
+        assert!(!next_succeeds());
+        four_bytes()
+    });
+    assert!((1..limits.requests).all(|_| next_succeeds()));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! From a request to its resource.
 
 use bytes::Bytes;
-use http::header::ALLOW;
+use http::header::{ALLOW, RETRY_AFTER};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 
 use crate::{Access, History, Probe, Process, Sample, api, metrics, response};
@@ -64,6 +64,14 @@ impl Route {
 }
 
 impl View {
+    /// The response when the listener has too many views in progress.
+    pub fn overloaded() -> Response<Bytes> {
+        let mut response =
+            response::text(StatusCode::SERVICE_UNAVAILABLE, "too many responses in progress");
+        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        response
+    }
+
     /// `process` is called only if the resource needs it.
     pub fn render(
         &self,

@@ -10,9 +10,9 @@ use std::net::TcpListener;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
-use admin::{History, Identity, Process, Route, Sample, Thread};
+use admin::{History, Identity, Process, Route, Sample, Thread, View};
 use config::BrokerConfig;
-use httpd::{Limits, ReloadingTls};
+use httpd::{Limits, ReloadingTls, Throttle, ThrottleLimits};
 use runtime::Monitor;
 use telemetry::NodeReport;
 
@@ -54,14 +54,14 @@ fn listen(settings: admin::Settings, observer: &Arc<Observer>) -> Result<(), Str
     if let Some(warning) = settings.warning() {
         tracing::warn!("{warning}");
     }
-    let serving = Arc::clone(observer);
+    let (serving, views) = (Arc::clone(observer), Throttle::new(ThrottleLimits::default()));
     let handler: httpd::Handler =
         Box::new(move |request| match Route::of(request, &settings.access) {
             Route::Fixed(response) => response,
             Route::Probe(probe) => probe.respond(&serving.sample()),
             Route::View(view) => {
-                let history = serving.history();
-                view.render(&serving.sample(), &history, process)
+                let render = || view.render(&serving.sample(), &serving.history(), process);
+                views.run(render).unwrap_or_else(View::overloaded)
             }
         });
     httpd::serve(socket, tls, Limits::default(), handler)
@@ -73,7 +73,6 @@ struct Observer {
     identity: Arc<Identity>,
     started: Instant,
     monitor: Monitor,
-    /// Held while a view is rendered, so that clients get at most one CPU between them.
     history: Mutex<History>,
 }
 

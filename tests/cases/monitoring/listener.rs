@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 use std::process::Command;
+use std::thread;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -34,6 +35,17 @@ fn a_broker_is_live_without_a_quorum_and_ready_with_one() {
     let metrics = |port| get(port, "/metrics").expect("a response").1;
     assert!(!metrics(of_controller).contains("kafka_server_replicamanager"));
     assert!(!metrics(of_broker).contains("kafka_controller"));
+
+    // Two Prometheus servers and the six connections of a browser take turns.
+    thread::scope(|scope| {
+        for path in [["/metrics"; 2].as_slice(), &["/api/v1/topics"; 6]].concat() {
+            scope.spawn(move || {
+                for _ in 0..10 {
+                    assert_eq!(get(of_broker, path).map(|it| it.0), Some(200), "{path}");
+                }
+            });
+        }
+    });
 
     // More idle connections than the limit neither lock out a probe nor take the signal.
     let _idle: Vec<_> = (0..100).map(|_| wire::connect(of_broker).expect("connecting")).collect();
