@@ -14,6 +14,8 @@ const POINTS_MAX: usize = 300;
 const WINDOW_STEP: Duration = Duration::from_secs(30);
 /// Recent utilisation is the mean of this many points.
 const UTILISATION_POINTS: usize = 10;
+/// Without a new point for this long a shard is stalled, and the current rates are unknown.
+const POINT_AGE_MAX: Duration = REPORT_INTERVAL.saturating_mul(5);
 
 /// The recent past of a node.
 #[derive(Debug, Default)]
@@ -67,15 +69,18 @@ impl History {
         let times = || sample.report_ages.iter().map(|age| sample.uptime.saturating_sub(*age));
         let Some(published) = times().min().zip(times().max()) else { return };
         let is_new = |latest: &Recorded| published.0 > latest.published.1 + REPORT_INTERVAL / 4;
-        if !sample.is_complete() || !self.latest.as_ref().is_none_or(is_new) {
+        if !sample.is_complete() {
+            return;
+        }
+        // The window also moves while a shard is stalled.
+        if sample.uptime >= self.baselines[1].uptime + WINDOW_STEP {
+            self.baselines.swap(0, 1);
+            self.baselines[1] = Baseline { uptime: sample.uptime, apis: sample.node.apis() };
+        }
+        if !self.latest.as_ref().is_none_or(is_new) {
             return;
         }
         let recorded = Recorded { apis: sample.node.apis(), sample, published };
-        if recorded.sample.uptime >= self.baselines[1].uptime + WINDOW_STEP {
-            self.baselines.swap(0, 1);
-            self.baselines[1] =
-                Baseline { uptime: recorded.sample.uptime, apis: recorded.apis.clone() };
-        }
         if let Some(latest) = &self.latest {
             if self.points.len() == POINTS_MAX {
                 self.points.pop_front();
@@ -108,21 +113,25 @@ impl History {
     }
 
     /// The recent busy share of the thread at this index of [`Sample::threads`].
-    pub(crate) fn utilisation(&self, thread: usize) -> Option<f64> {
+    pub(crate) fn utilisation(&self, thread: usize, now: &Sample) -> Option<f64> {
+        self.current(now)?;
         let points = self.points.iter().rev().take(UTILISATION_POINTS);
         mean(points.filter_map(|point| point.utilisation.get(thread).copied()))
     }
 
     /// The traffic of each topic in the last interval.
-    pub(crate) fn topic_rates(&self) -> BTreeMap<&str, Rates> {
-        let (Some(previous), Some(latest)) = (&self.previous, &self.latest) else {
-            return BTreeMap::new();
-        };
+    pub(crate) fn topic_rates(&self, now: &Sample) -> Option<BTreeMap<&str, Rates>> {
+        let (previous, latest) = (self.previous.as_ref()?, self.current(now)?);
         let (before, seconds) = (previous.sample.node.topics(), latest.seconds_since(previous));
         let rates = |(name, now)| {
             (name, Rates::between(before.get(name).copied().unwrap_or_default(), now, seconds))
         };
-        latest.sample.node.topics().into_iter().map(rates).collect()
+        Some(latest.sample.node.topics().into_iter().map(rates).collect())
+    }
+
+    /// The latest record, unless it is too old to describe `now`.
+    fn current(&self, now: &Sample) -> Option<&Recorded> {
+        self.latest.as_ref().filter(|latest| now.uptime < latest.sample.uptime + POINT_AGE_MAX)
     }
 }
 

@@ -60,7 +60,11 @@ impl Settings {
                 "the admin password crosses the network unencrypted: set \
                  corelane.admin.tls.enable=true",
             ),
-            _ => None,
+            Access::Open => Some(
+                "anyone who can reach the admin listener can read topic names, group ids and \
+                 client addresses: set corelane.admin.password",
+            ),
+            Access::Password(_) | Access::Local => None,
         }
     }
 }

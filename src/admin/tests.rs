@@ -148,6 +148,21 @@ fn settings_give_a_url_or_name_their_fault() {
 }
 
 #[test]
+fn an_exposed_listener_gets_a_warning() {
+    for (lines, expected) in [
+        ("~listener=:1", Some("anyone who can reach")),
+        ("~listener=:1~password=p", Some("unencrypted")),
+        ("~listener=:1~password=p~tls.enable=true", None),
+        ("~listener=localhost:1", None),
+    ] {
+        match (settings(lines).unwrap().unwrap().warning(), expected) {
+            (Some(warning), Some(part)) => assert!(warning.contains(part), "{warning}"),
+            (warning, _) => assert_eq!(warning, expected, "{lines}"),
+        }
+    }
+}
+
+#[test]
 fn only_the_probes_bypass_the_access_rule() {
     let secured = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:SSL~listener=127.0.0.1:1";
     let (local, password) = ("~listener=localhost:1", "~listener=:1~username=u~password=p");
@@ -257,19 +272,54 @@ fn history_has_one_point_per_report_and_forgets_old_latencies() {
 }
 
 #[test]
+fn rates_are_unknown_while_a_shard_is_stalled() {
+    let mut history = History::default();
+    // The data shard publishes nothing from second 4 to 99.
+    for second in 1..=101 {
+        let mut now = sample(second, |_| {});
+        if (4..100).contains(&second) {
+            now.report_ages[0] = SECOND * (second - 3);
+        }
+        history.record(now.clone());
+        let is_known = (2..8).contains(&second) || second >= 100;
+        let known = [
+            !api("node", &now, &history)["threads"][0]["utilisation"].is_null(),
+            !api("topics", &now, &history)["items"][0]["bytes_in_per_second"].is_null(),
+            body("/metrics", &now, &history).contains("avgidle_percent 0.75"),
+        ];
+        assert_eq!(known, [is_known; 3], "second {second}");
+        assert!(now.uptime - history.window_start() <= SECOND * 60, "second {second}");
+    }
+}
+
+#[test]
 fn unknown_lag_is_absent_and_ids_are_escaped() {
     let sample = sample(1, |data| {
         data.partitions = vec![replica(0), replica(1)];
-        data.groups.listed = vec![group("\"} \\", 0..2), group("elsewhere", 1..2)];
+        data.groups.listed =
+            vec![group("\"} \\", 0..1), group("partly", 0..2), group("elsewhere", 1..2)];
     });
     let metrics = body("/metrics", &sample, &History::default());
     let lags: Vec<_> =
         metrics.lines().filter_map(|it| it.strip_prefix("corelane_consumer_group_lag")).collect();
     assert_eq!(lags, [r#"{group="\"} \\",topic="t",partition="0"} 6"#]);
     let groups = api("groups", &sample, &History::default())["items"].take();
-    let lag = |it: &Value| json!([it["lag"], it["partitions_with_unknown_lag"]]);
-    assert_eq!([lag(&groups[0]), lag(&groups[1])], [json!([6, 1]), json!([null, 1])]);
+    let lag = |it: &Value| json!([it["lag"], it["known_lag"], it["partitions_with_unknown_lag"]]);
+    let lags = Value::from_iter(groups.as_array().unwrap().iter().map(lag));
+    assert_eq!(lags, json!([[6, 6, 0], [null, 6, 1], [null, null, 1]]));
     assert_eq!(api("groups?filter=%22", &sample, &History::default())["total"], 1);
+}
+
+#[test]
+fn the_offset_limit_omits_whole_groups() {
+    let sample = sample(1, |data| {
+        let large = group("a", 0..OFFSETS_MAX as i32 - 1);
+        data.groups.listed = vec![large, group("b", 0..2), group("c", 0..1)];
+    });
+    let metrics = body("/metrics", &sample, &History::default());
+    let is_exported = |id| metrics.contains(&format!("committed_offset{{group=\"{id}\""));
+    assert_eq!(["a", "b", "c"].map(is_exported), [true, false, true]);
+    assert_lines(&metrics, &[r#"corelane_metrics_omitted{kind="offset"} 2"#]);
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub(super) fn node(sample: &Sample, history: &History) -> Value {
             "name": thread.name,
             "shard": thread.shard.0,
             "role": if sample.serves_data(thread) { "data" } else { "quorum" },
-            "utilisation": history.utilisation(index),
+            "utilisation": history.utilisation(index, sample),
             "stalls": thread.stalls,
         })
     });

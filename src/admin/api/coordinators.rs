@@ -16,12 +16,12 @@ pub(super) fn groups(sample: &Sample, filter: &str) -> Value {
     let mut groups = Vec::new();
     for group in sample.groups().into_values().filter(|group| group.id.contains(filter)) {
         let lags: Vec<u64> = group.offsets.iter().filter_map(&lag_of).collect();
-        let lag = lags.iter().copied().reduce(u64::saturating_add);
-        groups.push((group, lag, group.offsets.len() - lags.len()));
+        let known = lags.iter().copied().reduce(u64::saturating_add);
+        groups.push((group, known, group.offsets.len() - lags.len()));
     }
-    groups.sort_by_key(|(_, lag, _)| Reverse(*lag));
+    groups.sort_by_key(|(_, known, _)| Reverse(*known));
     let unlisted = sample.node.data.iter().map(|shard| shard.groups.omitted).sum();
-    list(groups, unlisted, |(group, lag, unknown)| {
+    list(groups, unlisted, |(group, known, unknown)| {
         let topics = group.offsets.chunk_by(|one, next| one.topic == next.topic);
         let topics = topics.take(TOPICS_MAX).map(|offsets| &*offsets[0].topic);
         json!({
@@ -31,7 +31,8 @@ pub(super) fn groups(sample: &Sample, filter: &str) -> Value {
             "members": group.members,
             "topics": Value::from_iter(topics),
             "partitions": group.offsets.len(),
-            "lag": lag,
+            "lag": known.filter(|_| unknown == 0),
+            "known_lag": known,
             "partitions_with_unknown_lag": unknown,
         })
     })

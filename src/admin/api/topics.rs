@@ -10,8 +10,9 @@ use super::list;
 use crate::{History, Sample};
 
 pub(super) fn topics(sample: &Sample, history: &History, filter: &str) -> Value {
-    let rates = history.topic_rates();
-    let rates = |topic: &Topic| rates.get(&*topic.name).copied().unwrap_or_default();
+    let rates = history.topic_rates(sample);
+    let rates =
+        |topic: &Topic| Some(rates.as_ref()?.get(&*topic.name).copied().unwrap_or_default());
     let mut sizes = Map::<&str, u64>::default();
     for replica in sample.node.partitions() {
         *sizes.entry(&*replica.name.topic).or_default() += replica.size_bytes;
@@ -35,9 +36,9 @@ pub(super) fn topics(sample: &Sample, history: &History, filter: &str) -> Value 
             "offline_partitions": offline,
             "under_replicated_partitions": under_replicated,
             "size_bytes": sizes.get(&*topic.name).unwrap_or(&0),
-            "messages_in_per_second": rates(topic).messages_in,
-            "bytes_in_per_second": rates(topic).bytes_in,
-            "bytes_out_per_second": rates(topic).bytes_out,
+            "messages_in_per_second": rates(topic).map(|it| it.messages_in),
+            "bytes_in_per_second": rates(topic).map(|it| it.bytes_in),
+            "bytes_out_per_second": rates(topic).map(|it| it.bytes_out),
         })
     })
 }

@@ -118,9 +118,9 @@
  * @property {number} offline_partitions
  * @property {number} under_replicated_partitions
  * @property {number} size_bytes
- * @property {number} messages_in_per_second
- * @property {number} bytes_in_per_second
- * @property {number} bytes_out_per_second
+ * @property {number | null} messages_in_per_second
+ * @property {number | null} bytes_in_per_second
+ * @property {number | null} bytes_out_per_second
  */
 
 /**
@@ -143,7 +143,8 @@
  * @property {number} members
  * @property {string[]} topics
  * @property {number} partitions
- * @property {number | null} lag The sum over the partitions whose lag is known.
+ * @property {number | null} lag Null unless the lag of every partition is known.
+ * @property {number | null} known_lag The sum over the partitions whose lag is known.
  * @property {number} partitions_with_unknown_lag
  */
 

@@ -11,6 +11,8 @@ import * as tables from "./tables.js";
 /** @import { Tone } from "./dom.js" */
 
 const ROWS = 4;
+/** An older point is not the current traffic: the history stops while a shard is stalled. */
+const POINT_AGE_MAX_MS = 5000;
 
 /** @type {Series[]} */
 const THROUGHPUT = [
@@ -40,6 +42,7 @@ export async function overview(node, cluster) {
   ]);
   const throughput = chart(points, THROUGHPUT, byteRate);
   const latency = chart(points, LATENCY, duration);
+  const now = points.findLast((it) => node.time_ms - it.time_ms < POINT_AGE_MAX_MS);
   const produce = apis.items.find((it) => it.api === "Produce");
   const largest = { ...topics, items: topics.items.toSorted(byHealthAndSize) };
   const epoch = `quorum epoch ${count(cluster.quorum?.epoch)}`;
@@ -49,7 +52,7 @@ export async function overview(node, cluster) {
    */
   const all = (page, list) => link(page, `all ${count(list.total)}`);
   return [
-    ...tiles(node, cluster, points.at(-1), produce),
+    ...tiles(node, cluster, now, produce),
     card("Throughput", throughput.legend, 6, throughput.plot),
     card("Produce latency", latency.legend, 6, latency.plot),
     card("Cluster", epoch, 6, nodes(node, cluster)),

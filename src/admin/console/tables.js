@@ -29,15 +29,15 @@ export function topics(list, isBrief = false) {
   /** @type {Column<Topic>[]} */
   const details = [
     ["Replication factor", (it) => count(it.replication_factor), "number"],
-    ["Records in", (it) => rate(Math.round(it.messages_in_per_second)), "number"],
+    ["Records in", (it) => rate(rounded(it.messages_in_per_second)), "number"],
   ];
   return table(list, "No topics.", [
     ["Topic", (it) => link(`topics/${encodeURIComponent(it.name)}`, it.name), "clipped"],
     ["ISR", topicHealth],
     ["Partitions", (it) => count(it.partitions), "number"],
     ...(isBrief ? [] : details),
-    ["In", (it) => byteRate(Math.round(it.bytes_in_per_second)), "number"],
-    ["Out", (it) => byteRate(Math.round(it.bytes_out_per_second)), "number"],
+    ["In", (it) => byteRate(rounded(it.bytes_in_per_second)), "number"],
+    ["Out", (it) => byteRate(rounded(it.bytes_out_per_second)), "number"],
     ["Size", (it) => bytes(it.size_bytes), "number"],
   ]);
 }
@@ -74,7 +74,7 @@ export function partitions(list) {
  * @param {boolean} [isBrief]
  */
 export function groups(list, isBrief = false) {
-  const lagMax = Math.max(...list.items.map((it) => it.lag ?? 0));
+  const lagMax = Math.max(...list.items.map((it) => it.known_lag ?? 0));
   /** @type {Column<Group>[]} */
   const details = [
     ["Protocol", (it) => it.type],
@@ -87,7 +87,7 @@ export function groups(list, isBrief = false) {
     ...(isBrief ? [] : details),
     ["Members", (it) => count(it.members), "number"],
     ["Lag", lagText, "number"],
-    ["", (it) => bar([{ share: (it.lag ?? 0) / lagMax, color: "amber" }]), "gauge"],
+    ["", (it) => bar([{ share: (it.known_lag ?? 0) / lagMax, color: "amber" }]), "gauge"],
   ]);
 }
 
@@ -102,8 +102,13 @@ function groupTone(state) {
   return state === "Empty" || state === "Dead" ? "plain" : "warn";
 }
 
+/** @param {number | null} value */
+function rounded(value) {
+  return value === null ? null : Math.round(value);
+}
+
 /** @param {Group} group */
-function lagText({ lag, partitions_with_unknown_lag: unknown }) {
+function lagText({ known_lag: lag, partitions_with_unknown_lag: unknown }) {
   if (unknown === 0) {
     return count(lag);
   }

@@ -1,8 +1,8 @@
 //! The metrics that Kafka lacks, and those of the process.
 
-use telemetry::{DataReport, ServerReport};
+use telemetry::{CommittedOffset, DataReport, GroupReport, ServerReport};
 
-use super::exposition::{Definition, Exposition, labels, partition_labels};
+use super::exposition::{Definition, Exposition, Labels, labels, partition_labels};
 use super::{GROUPS_MAX, OFFSETS_MAX, PARTITIONS_MAX, TOPICS_MAX};
 use crate::sample::shown;
 use crate::{Probe, Process, Sample, Thread};
@@ -93,21 +93,38 @@ fn partitions(out: &mut Exposition, sample: &Sample) {
 }
 
 fn groups(out: &mut Exposition, sample: &Sample) {
-    let groups = sample.groups().into_iter().take(GROUPS_MAX);
-    let groups: Vec<_> = groups.map(|(id, group)| (shown(id), group)).collect();
-    let members = groups.iter().map(|(id, it)| (labels([("group", id)]), f64::from(it.members)));
+    let groups = sample.groups().into_values().take(GROUPS_MAX);
+    let members = groups.map(|it| (labels([("group", &shown(&it.id))]), f64::from(it.members)));
     out.family("corelane_consumer_group_members", "Members of the group.", members);
-    let offsets = || {
-        let all = groups.iter().flat_map(|(id, it)| it.offsets.iter().map(move |it| (id, it)));
-        all.take(OFFSETS_MAX).filter(|(_, it)| it.offset.0 >= 0).map(|(id, it)| {
-            (labels([("group", id), ("topic", &it.topic), ("partition", &it.partition)]), it)
-        })
-    };
-    let committed = offsets().map(|(labels, it)| (labels, it.offset.0 as f64));
+    let groups = groups_with_offsets(sample);
+    let committed =
+        groups.iter().flat_map(|group| per_offset(group, |it| Some(it.offset.0 as f64)));
     out.family("corelane_consumer_group_committed_offset", "The committed offset.", committed);
     let lag_of = sample.node.consumer_lag(sample.identity.node_id);
-    let lags = offsets().filter_map(|(labels, it)| Some((labels, lag_of(it)? as f64)));
+    let lags = groups.iter().flat_map(|group| per_offset(group, |it| Some(lag_of(it)? as f64)));
     out.family("corelane_consumer_group_lag", "Records after the committed offset.", lags);
+}
+
+/// The groups whose offsets are exported. The limit omits whole groups, so no sum is too low.
+fn groups_with_offsets(sample: &Sample) -> Vec<&GroupReport> {
+    let mut groups: Vec<_> = sample.groups().into_values().take(GROUPS_MAX).collect();
+    let mut room = OFFSETS_MAX;
+    groups.retain(|it| room.checked_sub(it.offsets.len()).map(|left| room = left).is_some());
+    groups
+}
+
+/// A series for each position of the group. None at all if a value is unknown, because their sum
+/// would be too low.
+fn per_offset(
+    group: &GroupReport,
+    value: impl Fn(&CommittedOffset) -> Option<f64>,
+) -> Vec<(Labels, f64)> {
+    let id = shown(&group.id);
+    let series = group.offsets.iter().filter(|it| it.offset.0 >= 0).map(|it| {
+        let labels = labels([("group", &id), ("topic", &it.topic), ("partition", &it.partition)]);
+        Some((labels, value(it)?))
+    });
+    series.collect::<Option<_>>().unwrap_or_default()
 }
 
 fn transactions(out: &mut Exposition, sample: &Sample) {
@@ -123,9 +140,9 @@ fn omitted(out: &mut Exposition, sample: &Sample) {
     let beyond = |count: usize, limit: usize| count.saturating_sub(limit) as u64;
     let groups = sample.groups();
     let offsets: usize = groups.values().map(|it| it.offsets.len()).sum();
-    let listed: usize = groups.values().take(GROUPS_MAX).map(|it| it.offsets.len()).sum();
+    let listed: usize = groups_with_offsets(sample).iter().map(|it| it.offsets.len()).sum();
     let partitions = beyond(sample.node.partitions().count(), PARTITIONS_MAX);
-    let offsets = beyond(offsets, listed.min(OFFSETS_MAX));
+    let offsets = beyond(offsets, listed);
     let each = [
         ("topic", beyond(sample.node.topics().len(), TOPICS_MAX)),
         ("partition", partitions + sum(sample, |it| it.partitions_omitted)),

@@ -149,7 +149,8 @@ fn replicas(out: &mut Exposition, sample: &Sample) {
 /// A data shard is both network processor and request handler.
 fn idle_share(out: &mut Exposition, sample: &Sample, history: &History) {
     let threads = sample.threads.iter().enumerate().filter(|(_, it)| sample.serves_data(it));
-    let idle = mean(threads.filter_map(|(index, _)| Some(1.0 - history.utilisation(index)?)));
+    let idle =
+        mean(threads.filter_map(|(index, _)| Some(1.0 - history.utilisation(index, sample)?)));
     for name in [
         "kafka_network_socketserver_networkprocessoravgidle_percent",
         "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
