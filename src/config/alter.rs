@@ -249,7 +249,7 @@ pub(crate) fn with_altered(
         Scope::ThisBroker => layers.merged(layers.cluster(), new),
         Scope::AllBrokers => layers.merged(new, layers.broker()),
     };
-    BrokerConfig::from_altered(merged).map_err(|error| error.0)
+    BrokerConfig::validated(merged).map_err(|error| error.0)
 }
 
 fn refuse(pairs: &Pairs, is_refused: fn(&str) -> bool, why: &str) -> Result<(), String> {

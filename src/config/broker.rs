@@ -367,8 +367,8 @@ impl BrokerConfig {
         Settings::read(pairs).and_then(Self::from_settings).map_err(ConfigError)
     }
 
-    /// The same where some are altered: what a topic has by default must be valid for one, too.
-    pub(crate) fn from_altered(pairs: Pairs) -> Result<Self, ConfigError> {
+    /// The same, and the topic defaults must be valid for a topic, as a running node needs them.
+    pub fn validated(pairs: Pairs) -> Result<Self, ConfigError> {
         let config = Self::from_pairs(pairs)?;
         config.topic_config(&Pairs::new())?;
         Ok(config)

@@ -111,7 +111,7 @@ impl Layers {
 
     /// The configuration with these overrides, which may be older than the file.
     fn checked(&self, cluster: &Pairs, broker: &Pairs) -> Result<BrokerConfig, String> {
-        let config = BrokerConfig::from_altered(self.merged(cluster, broker)).map_err(|it| it.0)?;
+        let config = BrokerConfig::validated(self.merged(cluster, broker)).map_err(|it| it.0)?;
         let kept = protocols(&config);
         match self.fixed_listeners.iter().find(|it| !kept.contains(it)) {
             Some((name, protocol)) => {

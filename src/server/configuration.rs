@@ -58,7 +58,7 @@ pub(crate) fn checked(pairs: Pairs) -> Result<BrokerConfig, ConfigError> {
     // A misspelt key is a likely reason why another is missing.
     let hints = config::near_misses(&pairs);
     let explain = |ConfigError(error)| ConfigError([vec![error], hints].concat().join("; "));
-    let mut config = BrokerConfig::from_pairs(pairs).map_err(explain)?;
+    let mut config = BrokerConfig::validated(pairs).map_err(explain)?;
     config.name_machine(machine_name);
     Ok(config)
 }

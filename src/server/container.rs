@@ -109,7 +109,7 @@ mod tests {
             );
             let mut pairs = config::parse_properties(file.as_bytes()).unwrap();
             demote_unless_voter(&mut pairs);
-            let config = BrokerConfig::from_pairs(pairs).unwrap();
+            let config = BrokerConfig::validated(pairs).unwrap();
             let found = (config.roles.controller, config.listeners.len());
             assert_eq!(found, (is_controller, listeners), "node {id}");
         }

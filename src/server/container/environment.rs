@@ -208,7 +208,7 @@ mod tests {
         for (set, id) in [(&[][..], 1), (&[("node.id", "7")], 7), (&[("broker.id", "7")], 7)] {
             let mut pairs = pairs(set);
             add_defaults(&mut pairs, false, |_| false);
-            let config = BrokerConfig::from_pairs(pairs).unwrap();
+            let config = BrokerConfig::validated(pairs).unwrap();
             assert_eq!((config.node_id.0, config.quorum_voters[0].id.0), (id, id));
             assert_eq!(config.log_dirs, [VOLUME]);
             assert_eq!(config.simple.offsets_topic_replication_factor, 1);
@@ -220,7 +220,7 @@ mod tests {
     fn a_standalone_node_gets_no_static_voters() {
         let mut pairs = Pairs::new();
         add_defaults(&mut pairs, true, |_| false);
-        let config = BrokerConfig::from_pairs(pairs).unwrap();
+        let config = BrokerConfig::validated(pairs).unwrap();
         assert_eq!((config.quorum_voters.len(), config.quorum_bootstrap_servers.len()), (0, 1));
     }
 
