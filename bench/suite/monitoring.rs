@@ -13,8 +13,9 @@ use crate::cluster::Node;
 
 /// Port 0 lets the kernel choose.
 pub(super) const SETTINGS: &[(&str, &str)] = &[("corelane.admin.listener", "127.0.0.1:0")];
-const IDLE_TOPIC: &str = "idle";
-const IDLE_PARTITIONS: u64 = 10_000;
+/// One request cannot create all 10,000 partitions.
+const IDLE_TOPICS: [&str; 2] = ["idle0", "idle1"];
+const IDLE_PARTITIONS_PER_TOPIC: u64 = 5_000;
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The produce p99 in milliseconds beside idle partitions, with this many scrapes in each round.
@@ -22,9 +23,11 @@ pub(super) fn p99_beside_scrapes(
     session: &mut Session<'_>,
     scrapes: u32,
 ) -> Result<Measurement, String> {
-    if session.bed.cluster.layout(IDLE_TOPIC)?.topic.partitions == 0 {
-        let partitions = session.count(IDLE_PARTITIONS) as i32;
-        session.bed.create_topic(IDLE_TOPIC, partitions, &[])?;
+    for name in IDLE_TOPICS {
+        if session.bed.cluster.layout(name)?.topic.partitions == 0 {
+            let partitions = session.count(IDLE_PARTITIONS_PER_TOPIC) as i32;
+            session.bed.create_topic(name, partitions, &[])?;
+        }
     }
     let (duration, address) = (session.seconds(3.0), admin_address(&session.bed.nodes[0])?);
     let load = Workload { duration, warmup: 0.3, producers: 4, linger_ms: 0, ..Default::default() };
