@@ -12,11 +12,11 @@ use intercom::{
     ListenerSetup, Message, PartitionKey, Placement, Published, QuorumRequest, Request,
 };
 use metadata::SecurityProtocol;
-use protocol::api_versions_response::{ApiVersion, SupportedFeatureKey};
+use protocol::api_versions_response::ApiVersion;
 use protocol::register_broker_record::BrokerEndpoint;
 use protocol::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, ConfigRecord, MetadataRecord, PartitionRecord,
-    RegisterBrokerRecord, RemoveTopicRecord, RequestFrame, SOFTWARE_NAME, TopicRecord,
+    RegisterBrokerRecord, RemoveTopicRecord, RequestFrame, TopicRecord,
 };
 
 use crate::cluster::InterBrokerClient;
@@ -272,9 +272,8 @@ impl Network {
             return Some(sent);
         }
         let any = |api_key| ApiVersion { api_key, max_version: i16::MAX, ..Default::default() };
-        let feature = SupportedFeatureKey { name: SOFTWARE_NAME.into(), ..Default::default() };
-        let (api_keys, supported_features) = ((0..100).map(any).collect(), vec![feature]);
-        let response = ApiVersionsResponse { api_keys, supported_features, ..Default::default() };
+        let api_keys = (0..100).map(any).collect();
+        let response = ApiVersionsResponse { api_keys, ..Default::default() };
         self.respond::<ApiVersionsRequest>(fixture, &sent, &response);
         None
     }

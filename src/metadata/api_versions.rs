@@ -73,6 +73,7 @@ pub fn api_versions(
             });
         }
     }
+    // The first release of Corelane connects only to peers that list this. Kafka never sees it.
     if *request.client_software_name == *SOFTWARE_NAME {
         response.supported_features.push(SupportedFeatureKey {
             name: SOFTWARE_NAME.into(),

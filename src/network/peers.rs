@@ -21,7 +21,8 @@ pub const PEER_REQUESTS_MAX: usize = 64;
 const PEERS_MAX: usize = 1 << 16;
 /// The largest accepted response, in bytes: somewhat above a broker's largest request.
 pub const RESPONSE_BYTES_MAX: i32 = 128 << 20;
-/// The ApiVersions version of the handshake: the first one that lists features.
+/// The ApiVersions version of the handshake: the first one that names the software. Every release
+/// of Kafka with KRaft supports it.
 const HANDSHAKE_VERSION: i16 = 3;
 /// The random variation of a reconnect backoff.
 const JITTER_PERCENT: u64 = 20;
@@ -69,8 +70,8 @@ pub enum PeerError {
     /// The request or the connection setup timed out.
     #[error("timed out")]
     TimedOut,
-    /// The handshake failed, or the peer is not a Corelane node.
-    #[error("authentication failed, or the peer is not a Corelane node")]
+    /// The peer rejected ApiVersions or the SASL login.
+    #[error("the handshake or authentication failed")]
     Incompatible,
     /// The nodes have no version of the API in common.
     #[error("the peer does not support the API")]
@@ -796,9 +797,6 @@ fn read_handshake(
     let response = response.map_err(|error| format!("invalid ApiVersions response: {error}"))?;
     if response.error_code != ErrorCode::NONE {
         return Err(format!("ApiVersions failed: {}", response.error_code));
-    }
-    if !response.supported_features.iter().any(|feature| *feature.name == *SOFTWARE_NAME) {
-        return Err("the peer runs Apache Kafka; mixed clusters are not supported".to_owned());
     }
     let versions = response.api_keys.into_iter();
     Ok(versions.map(|one| (one.api_key, (one.min_version, one.max_version))).collect())

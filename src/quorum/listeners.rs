@@ -1,6 +1,5 @@
 //! The controller listeners.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -10,7 +9,7 @@ use bytes::Bytes;
 use intercom::{ListenerSetup, Message, QuorumRequest};
 use metadata::Image;
 use network::{ApiDescriptor, Bound, ConnectionGate, Role, Server, ServerSettings};
-use protocol::{ApiKey, ApiVersionsRequest, RequestFrame, SOFTWARE_NAME};
+use protocol::RequestFrame;
 use quota::ConnectionConfig;
 
 use crate::params::QuorumParams;
@@ -27,8 +26,6 @@ pub(crate) struct Listeners {
     /// As in Kafka, these listeners count apart from those of a broker in the same process.
     gate: ConnectionGate,
     limits: ConnectionConfig,
-    /// Connections whose ApiVersions request named other software.
-    foreign: BTreeSet<SocketId>,
     /// Bind retries, by listener index.
     bind_retries: Timers<usize>,
     listening_since: Option<Instant>,
@@ -62,7 +59,6 @@ impl Listeners {
             server,
             gate: ConnectionGate::default(),
             limits: ConnectionConfig::new(&params.config),
-            foreign: BTreeSet::new(),
             bind_retries: Timers::default(),
             listening_since: None,
             awaiting_acls: late_listeners(params),
@@ -218,7 +214,6 @@ impl Listeners {
         now: Now,
         socket: SocketId,
     ) -> impl Iterator<Item = Token> + use<> {
-        self.foreign.remove(&socket);
         self.server.closed(now.mono, socket).into_iter().map(|(id, ())| id)
     }
 
@@ -228,24 +223,7 @@ impl Listeners {
         now: Now,
         effects: &mut Effects<Message>,
     ) -> Option<(Token, RequestFrame)> {
-        loop {
-            let (id, frame) = self.server.next_request(now.mono, effects)?;
-            let context = self.server.context(id).expect("the request was just admitted");
-            let (api, socket) = (context.api, context.socket);
-            if api.key == ApiKey::ApiVersions
-                && let Ok(ApiVersionsRequest { client_software_name: name, .. }) = frame.body()
-                && !matches!(&*name, "" | SOFTWARE_NAME)
-            {
-                self.foreign.insert(socket);
-            }
-            if !(api.is_cluster_action() && self.foreign.contains(&socket)) {
-                return Some((id, frame));
-            }
-            // Kafka nodes would rely on finalized features that are not implemented here.
-            let reason =
-                format!("{} from an Apache Kafka node: mixed clusters are not supported", api.key);
-            self.respond(now, id, Err(reason), effects);
-        }
+        self.server.next_request(now.mono, effects)
     }
 
     /// The context of a request that has no response yet.

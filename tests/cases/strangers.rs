@@ -74,26 +74,3 @@ fn a_heartbeat_of_an_earlier_life_is_refused() {
     // The tags of the header, the time to wait, the code.
     assert_eq!(answer[5..7], STALE_BROKER_EPOCH.to_be_bytes(), "{answer:?}");
 }
-
-/// Until every feature is whole a cluster has nodes of one kind.
-#[test]
-fn nodes_of_kafka_and_ours_do_not_mix() {
-    if target() == Target::Kafka {
-        return;
-    }
-    let refusal = "mixed clusters are not supported";
-    for (controller, broker) in
-        [(Target::Corelane, Target::Kafka), (Target::Kafka, Target::Corelane)]
-    {
-        let mut cluster = Cluster::prepare(1, 1, &[]);
-        for (id, program) in [(101, controller), (1, broker)] {
-            let node = cluster.node(id);
-            node.set_program(program);
-            node.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-        }
-        cluster.node(101).start_again();
-        cluster.node(1).launch();
-        let ours = if controller == Target::Corelane { 101 } else { 1 };
-        cluster.node(ours).logs(refusal);
-    }
-}

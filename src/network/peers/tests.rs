@@ -1,6 +1,6 @@
 use super::*;
 use api::{Effect, IoError};
-use protocol::api_versions_response::{ApiVersion, SupportedFeatureKey};
+use protocol::api_versions_response::ApiVersion;
 use protocol::{DescribeClusterRequest, DescribeClusterResponse, RequestFrame};
 use protocol::{VoteRequest, encode_response};
 
@@ -104,11 +104,10 @@ impl Harness {
 
     /// Completes the handshake with these versions of DescribeCluster.
     fn handshake(&mut self, versions: Option<(i16, i16)>) {
-        self.handshake_as(SOFTWARE_NAME, versions);
+        self.handshake_with(ErrorCode::NONE, versions);
     }
 
-    /// The same, with the feature that identifies the software.
-    fn handshake_as(&mut self, feature: &'static str, versions: Option<(i16, i16)>) {
+    fn handshake_with(&mut self, error_code: ErrorCode, versions: Option<(i16, i16)>) {
         let [handshake] = &self.requests()[..] else { panic!("one handshake is sent") };
         assert_eq!(handshake.api_key, Some(ApiKey::ApiVersions));
         let listed = |(min_version, max_version)| ApiVersion {
@@ -118,13 +117,7 @@ impl Harness {
             ..ApiVersion::default()
         };
         let api_keys = versions.map(listed).into_iter().collect();
-        let feature =
-            SupportedFeatureKey { name: static_str(feature), ..SupportedFeatureKey::default() };
-        let response = ApiVersionsResponse {
-            api_keys,
-            supported_features: vec![feature],
-            ..ApiVersionsResponse::default()
-        };
+        let response = ApiVersionsResponse { error_code, api_keys, ..Default::default() };
         let (id, version) = (handshake.correlation_id, handshake.version);
         let frame = encode_response::<ApiVersionsRequest>(id, version, &response);
         self.receive(&frame.expect("it is carried").into_bytes());
@@ -203,7 +196,7 @@ fn an_incompatible_peer_gets_no_requests() {
     let mut harness = Harness::new();
     harness.send("first");
     harness.connect();
-    harness.handshake_as("metadata.version", Some((0, 1)));
+    harness.handshake_with(ErrorCode::INVALID_REQUEST, Some((0, 1)));
     // `Lost` would make the caller reconnect at once.
     assert_eq!(harness.events(), ["first: Incompatible", "unreachable"]);
     harness.send("second");
