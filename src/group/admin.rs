@@ -9,14 +9,13 @@ use protocol::{
     ErrorCode, ListGroupsRequest, ListGroupsResponse, Str, static_str,
 };
 
-use crate::consumer::group::STATES;
-use crate::group::{CONSUMER_PROTOCOL, Group, GroupState, Member};
-use crate::machine::{GroupCoordinator, GroupTurn};
+use crate::dispatch::TYPES;
+use crate::group::{Group, GroupState, Member};
+use crate::machine::{GroupCoordinator, GroupTurn, context};
 use crate::message::{deleted, own};
 use crate::record::group_tombstone;
 
 pub(crate) const CLASSIC: &str = "classic";
-pub(crate) const CONSUMER: &str = "consumer";
 /// The state reported for an unknown group.
 const DEAD: &str = "Dead";
 /// From this version on, an unknown group is an error.
@@ -29,14 +28,11 @@ impl GroupCoordinator {
             let protocol_type = group.protocol_type.clone().unwrap_or_default();
             (id, CLASSIC, self.visible.state(group).name(), protocol_type)
         });
-        let consumer = self
-            .consumers
-            .committed()
-            .iter()
-            .map(|(id, group)| (id, CONSUMER, group.state(), static_str(CONSUMER_PROTOCOL)));
+        let typed = self.typed().into_iter().flat_map(|groups| groups.list_committed(None));
+        let typed = typed.map(|(id, it)| (id, it.kind(), it.state(), static_str(it.kind())));
         let filters = reduce_list_filters(request);
         let groups = classic
-            .chain(consumer)
+            .chain(typed)
             .filter(|(_, kind, state, _)| has_type(&filters, kind) && has_state(&filters, state));
         let groups = groups.map(|(id, kind, state, protocol_type)| ListedGroup {
             group_id: id.clone(),
@@ -67,8 +63,8 @@ impl GroupCoordinator {
         if version < VERSION_NOT_FOUND {
             return missing;
         }
-        let why = match self.consumers.committed().get(id) {
-            Some(_) => "is a consumer group; use ConsumerGroupDescribe",
+        let why = match self.find_committed(id) {
+            Some(group) => &format!("is a {} group, not a classic one", group.kind()),
             None if self.unserved.has(id) => "uses an unsupported protocol",
             None => "does not exist",
         };
@@ -100,7 +96,7 @@ impl GroupCoordinator {
         id: &Str,
     ) -> Result<(), ErrorCode> {
         let is_empty = self.groups.get(id).map(|group| group.state == GroupState::Empty);
-        let is_empty = is_empty.or_else(|| Some(self.consumers.get(id)?.is_empty()));
+        let is_empty = is_empty.or_else(|| Some(self.find(id)?.size() == 0));
         if !is_empty.ok_or(ErrorCode::GROUP_ID_NOT_FOUND)? {
             return Err(ErrorCode::NON_EMPTY_GROUP);
         }
@@ -108,8 +104,9 @@ impl GroupCoordinator {
         for topic_partition in self.offsets.partitions(id) {
             self.remove_offset(turn, id, &topic_partition);
         }
-        if self.consumers.get(id).is_some() {
-            return self.delete_consumer_group(turn, id, None);
+        if self.find(id).is_some() {
+            let cx = context(turn, id);
+            return self.owner(id).delete(turn, cx, None);
         }
         turn.write(&[group_tombstone(id)]).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
         self.drop_group(turn, id);
@@ -119,9 +116,11 @@ impl GroupCoordinator {
 
 /// An equivalent request with short filters, which is cheap to copy for every coordinator.
 pub fn reduce_list_filters(request: &ListGroupsRequest) -> ListGroupsRequest {
-    let states = GroupState::ALL.map(GroupState::name).into_iter().chain(STATES);
+    let typed = TYPES.iter().flat_map(|(_, states)| states.iter().copied());
+    let states = GroupState::ALL.map(GroupState::name).into_iter().chain(typed);
     let states = BTreeSet::from_iter(states).into_iter().filter(|state| has_state(request, state));
-    let types = [CLASSIC, CONSUMER].into_iter().filter(|kind| has_type(request, kind));
+    let types =
+        TYPES.iter().map(|(name, _)| *name).chain([CLASSIC]).filter(|kind| has_type(request, kind));
     // No listed group is dead. That entry keeps a filter from being empty, which matches all.
     ListGroupsRequest {
         states_filter: states.chain([DEAD]).map(static_str).collect(),

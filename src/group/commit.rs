@@ -13,9 +13,9 @@ use protocol::{
     OffsetDeleteResponse, Str,
 };
 
-use crate::consumer::group::ConsumerGroup;
 use crate::group::{Group, GroupState};
 use crate::machine::{GroupCoordinator, GroupTurn};
+use crate::membership::any::AnyGroup;
 use crate::message::{OffsetTransaction, committed as partition_result, own};
 use crate::offsets::{OffsetAndMetadata, TopicPartition};
 use crate::record::{offset_commit, offset_tombstone};
@@ -91,7 +91,7 @@ impl GroupCoordinator {
             -1 => None,
             retention_ms => Some(turn.now.wall_ms.saturating_add(retention_ms)),
         };
-        let allowed = options.verified.and_then(|()| match self.consumers.get(&request.group_id) {
+        let allowed = options.verified.and_then(|()| match self.find(&request.group_id) {
             Some(group) => check_member_epoch(group, turn.metadata, request, options),
             None => self.may_commit(request, options),
         });
@@ -178,7 +178,7 @@ impl GroupCoordinator {
         if kept.is_empty() {
             return;
         }
-        if !self.groups.contains_key(&group_id) && self.consumers.get(&group_id).is_none() {
+        if !self.groups.contains_key(&group_id) && self.find(&group_id).is_none() {
             self.groups.insert(group_id.clone(), Group::new(Some(turn.now.wall_ms)));
             self.visible.group_created(turn.position(), group_id.clone());
         }
@@ -274,12 +274,12 @@ impl GroupCoordinator {
 
     pub(crate) fn is_subscribed(&self, group_id: &str, topic: &str) -> bool {
         self.groups.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
-            || self.consumers.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
+            || self.find(group_id).is_some_and(|group| group.consumes(topic))
     }
 
     fn may_delete_offsets(&self, group_id: &str) -> Result<(), ErrorCode> {
-        if self.consumers.get(group_id).is_some() {
-            return Ok(());
+        if let Some(group) = self.find(group_id) {
+            return group.has_offsets().then_some(()).ok_or(ErrorCode::GROUP_ID_NOT_FOUND);
         }
         let group = self.groups.get(group_id).ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;
         if group.state != GroupState::Empty && !group.uses_consumer_protocol() {
@@ -307,33 +307,36 @@ impl GroupCoordinator {
     }
 }
 
-/// Validates a commit to a consumer group. An older epoch is accepted for partitions that the
-/// member has owned ever since (KIP-1251), so a rebalance does not fail the commits in flight.
+/// Validates a commit to a group that is not a classic one. An older epoch is accepted for
+/// partitions that the member has owned ever since (KIP-1251), so a rebalance does not fail the
+/// commits in flight.
 fn check_member_epoch(
-    group: &ConsumerGroup,
+    group: &dyn AnyGroup,
     image: &Image,
     request: &OffsetCommitRequest,
     options: CommitOptions,
 ) -> Result<(), ErrorCode> {
+    if !group.has_offsets() {
+        return Err(ErrorCode::GROUP_ID_NOT_FOUND);
+    }
     let (epoch, is_transactional) =
         (request.generation_id_or_member_epoch, options.producer.is_some());
     let is_anonymous =
         epoch == -1 && request.member_id.is_empty() && request.group_instance_id.is_none();
-    if epoch < 0 && group.is_empty() || is_transactional && is_anonymous {
+    if epoch < 0 && group.size() == 0 || is_transactional && is_anonymous {
         return Ok(());
     }
-    let member = group.roster().identify(&request.member_id, None)?;
-    let stale = match member.details.classic {
-        None if options.knows_member_epochs => ErrorCode::STALE_MEMBER_EPOCH,
-        None if !is_transactional => return Err(ErrorCode::UNSUPPORTED_VERSION),
+    let current = group.member_epoch(&request.member_id)?;
+    let stale = match current.is_classic {
+        false if options.knows_member_epochs => ErrorCode::STALE_MEMBER_EPOCH,
+        false if !is_transactional => return Err(ErrorCode::UNSUPPORTED_VERSION),
         _ => ErrorCode::ILLEGAL_GENERATION,
     };
-    let current = &member.assignment;
     let was_owned = |requested: &OffsetCommitRequestTopic| {
         let Ok(topic) = find_topic(image, options.uses_topic_ids, requested) else { return true };
         let existing = requested.partitions.iter().filter(|it| check_partition(topic, it).is_ok());
         existing
-            .map(|it| current.owned_since(&(topic.id, it.partition_index)))
+            .map(|it| group.owned_since(&request.member_id, topic, it.partition_index))
             .all(|since| since.is_some_and(|since| since <= epoch))
     };
     let is_valid =

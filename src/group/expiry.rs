@@ -23,8 +23,9 @@ enum UnusedSince {
 impl GroupCoordinator {
     /// Removes expired offsets and groups.
     pub(crate) fn expire(&mut self, turn: &mut GroupTurn<'_>) {
-        let ids: Vec<Str> =
-            self.groups.keys().chain(self.consumers.latest().keys()).cloned().collect();
+        let typed = self.typed().into_iter().flat_map(|groups| groups.list());
+        let typed = typed.filter(|(_, group)| group.has_offsets()).map(|(id, _)| id);
+        let ids: Vec<Str> = self.groups.keys().chain(typed).cloned().collect();
         for id in ids {
             let (expired, all) = self.expired_of(&id, turn.now.wall_ms);
             for topic_partition in &expired {
@@ -41,7 +42,7 @@ impl GroupCoordinator {
         let Some(offsets) = self.offsets.of(id) else {
             return (Vec::new(), self.offsets.pending_of(id).next().is_none());
         };
-        // A consumer group does not record when it became empty.
+        // Only a classic group records when it became empty.
         let since = self.groups.get(id).map_or(UnusedSince::Commit, unused_since);
         let is_expired = |(topic_partition, committed): &(&TopicPartition, &OffsetAndMetadata)| {
             !self.is_subscribed(id, &topic_partition.0)

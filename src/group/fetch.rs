@@ -24,16 +24,20 @@ struct Fetch<'a> {
 }
 
 impl GroupCoordinator {
-    /// Validates the member epoch, which only members of consumer groups send.
+    /// Validates the group's type, and the member epoch unless the group is a classic one.
     pub(crate) fn may_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
-        let group = self.consumers.committed().get(&request.group_id);
-        let is_member = request.member_id.is_some() || request.member_epoch >= 0;
-        let Some(group) = group.filter(|_| is_member) else { return Ok(()) };
-        let member = group.roster().identify(request.member_id.as_deref().unwrap_or(""), None)?;
-        match member.details.classic {
-            _ if member.assignment.epoch == request.member_epoch => Ok(()),
-            Some(_) => Err(ErrorCode::ILLEGAL_GENERATION),
-            None => Err(ErrorCode::STALE_MEMBER_EPOCH),
+        let Some(group) = self.find_committed(&request.group_id) else { return Ok(()) };
+        if !group.has_offsets() {
+            return Err(ErrorCode::GROUP_ID_NOT_FOUND);
+        }
+        if request.member_id.is_none() && request.member_epoch < 0 {
+            return Ok(());
+        }
+        let member = group.member_epoch(request.member_id.as_deref().unwrap_or(""))?;
+        match member.is_classic {
+            _ if member.epoch == request.member_epoch => Ok(()),
+            true => Err(ErrorCode::ILLEGAL_GENERATION),
+            false => Err(ErrorCode::STALE_MEMBER_EPOCH),
         }
     }
 

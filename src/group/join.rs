@@ -61,9 +61,14 @@ impl GroupCoordinator {
             return join.error(turn, Str::new(), ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
         let group_id = join.group_id.clone();
-        if let Some(group) = self.consumers.get(&group_id) {
+        if let Some(group) = self.find(&group_id) {
             let Join { version, member_id, protocol_type, as_member, .. } = &join;
-            if !group.is_empty() {
+            let (is_empty, is_consumer) =
+                (group.size() == 0, self.consumers.get(&group_id).is_some());
+            if !(is_consumer || is_empty && group.has_offsets()) {
+                return join.error(turn, Str::new(), ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+            }
+            if !is_empty {
                 let cx = context(turn, &group_id);
                 let joined = self.join_consumer_group(
                     turn,

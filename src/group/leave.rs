@@ -42,7 +42,7 @@ impl GroupCoordinator {
             });
         }
         if !is_classic {
-            self.remove_consumer_members(turn, context(turn, &id), &removed, "member left")?;
+            self.remove_members(turn, context(turn, &id), &removed, "member left")?;
         } else if let Some((first, _)) =
             leaving.iter().zip(&members).find(|(_, it)| !it.error_code.is_error())
         {

@@ -12,9 +12,10 @@ use protocol::{
 };
 
 use crate::config::GroupConfig;
-use crate::consumer::manager::{ConsumerGroups, Context};
-use crate::consumer::{self, describe::describe};
+use crate::consumer::describe::describe;
+use crate::consumer::manager::ConsumerGroups;
 use crate::group::{Group, GroupState, Member};
+use crate::membership::groups::Context;
 use crate::message::{GroupCall, GroupReply, GroupRequest, heartbeat, join_error, sync_error};
 use crate::offsets::{OffsetAndMetadata, Offsets, TopicPartition};
 use crate::reason::Reason;
@@ -182,7 +183,7 @@ impl GroupCoordinator {
             self.visible.uncommitted_offset_loaded(group.clone());
         }
         let Some(value) = value else { return self.offsets.remove(None, (group, topic_partition)) };
-        if !self.unserved.has(&group) && self.consumers.get(&group).is_none() {
+        if !self.unserved.has(&group) && self.find(&group).is_none() {
             self.groups.entry(group.clone()).or_insert_with(|| Group::new(None));
         }
         let committed = OffsetAndMetadata {
@@ -324,12 +325,10 @@ impl StateMachine for GroupCoordinator {
             }
             // Other records of unsupported group types, and unknown records, are ignored.
             other => {
-                if let Some((id, change)) = consumer::record::decode(other) {
-                    self.consumers.replay(&id, &change);
-                    if value.is_some() {
-                        // Compaction can leave offsets first, which imply a classic group.
-                        self.groups.remove(&id);
-                    }
+                let id = self.typed_mut().into_iter().find_map(|it| it.replay(&other));
+                if let Some(id) = id.filter(|_| value.is_some()) {
+                    // Compaction can leave offsets first, which imply a classic group.
+                    self.groups.remove(&id);
                 }
             }
         }
@@ -345,7 +344,7 @@ impl StateMachine for GroupCoordinator {
 
     fn on_loaded(&mut self, turn: &mut GroupTurn<'_>) {
         self.visible.loaded(turn.position());
-        self.consumers.on_loaded(turn.now, turn.metadata);
+        self.typed_mut().into_iter().for_each(|it| it.on_loaded(turn.now, turn.metadata));
         let ids: Vec<Str> = self.groups.keys().cloned().collect();
         for id in ids {
             self.renew_sessions(turn.now.mono, &id);
@@ -366,20 +365,22 @@ impl StateMachine for GroupCoordinator {
 
     fn on_metadata_update(&mut self, turn: &mut GroupTurn<'_>, previous: &Image) {
         self.remove_deleted_topics(turn, previous);
-        self.consumers.on_metadata_update(turn.now.mono, turn.metadata, previous);
+        for groups in self.typed_mut() {
+            groups.on_metadata_update(turn.now.mono, turn.metadata, previous);
+        }
     }
 
     fn on_commit(&mut self, _: &mut GroupTurn<'_>, position: Position) {
         self.visible.commit(position);
         self.offsets.commit(position);
-        self.consumers.on_commit(position);
+        self.typed_mut().into_iter().for_each(|it| it.on_commit(position));
     }
 
     /// Classic membership is not rolled back, because members have seen it. A group that lost its
     /// assignment rebalances, which writes a new record.
     fn rollback(&mut self, turn: &mut GroupTurn<'_>, position: Position) {
         self.offsets.rollback(position);
-        self.consumers.rollback(turn.now, turn.metadata, position);
+        self.typed_mut().into_iter().for_each(|it| it.rollback(turn.now, turn.metadata, position));
         let mut restored = BTreeSet::new();
         while let Some((id, previous)) = self.visible.undo_after(position) {
             self.evict(turn, &id, ErrorCode::NOT_COORDINATOR);
@@ -468,14 +469,14 @@ impl StateMachine for GroupCoordinator {
     }
 
     fn next_timer(&self) -> Option<Instant> {
-        Instant::earliest([self.timers.next_at(), self.consumers.next_timer()])
+        self.typed().into_iter().filter_map(|it| it.next_timer()).chain(self.timers.next_at()).min()
     }
 
     fn on_timer(&mut self, turn: &mut GroupTurn<'_>) {
         while let Some(kind) = self.timers.expired(turn.now.mono) {
             self.on_timeout(turn, kind);
         }
-        self.run_consumer_timers(turn);
+        self.run_typed_timers(turn);
     }
 
     fn on_unload(&mut self, turn: &mut GroupTurn<'_>) {

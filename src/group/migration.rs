@@ -1,15 +1,14 @@
-//! The operations on consumer groups that can change a group's type: members join, leave or expire.
+//! The operations on consumer groups that can change a group's type: members join or leave.
 //!
 //! | from | when | to |
 //! |---|---|---|
 //! | classic | a member joins with ConsumerGroupHeartbeat | consumer |
 //! | consumer | only classic members remain | classic |
-//! | consumer, empty | a member joins with JoinGroup | classic |
+//! | consumer or streams, empty | a member joins with JoinGroup | classic |
 //!
 //! A conversion is one atomic write. The offsets stay as they are.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use acl::Grants;
 use base::Uuid;
@@ -19,20 +18,18 @@ use protocol::{
     ErrorCode, JoinGroupResponse, Str,
 };
 
-use crate::consumer::group::{Change, ConsumerGroup};
-use crate::consumer::heartbeat::{self, HeartbeatError};
-use crate::consumer::manager::Context;
-use crate::consumer::{classic, convert};
+use crate::consumer::group::Consumer;
+use crate::consumer::{classic, convert, heartbeat};
 use crate::group::{Group, Member};
 use crate::machine::{GroupCoordinator, GroupTurn, context};
 use crate::membership::assignment::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
+use crate::membership::error::HeartbeatError;
+use crate::membership::groups::Context;
 use crate::membership::sessions::RebalanceTimer;
 use crate::message::{GroupCall, own};
 use crate::reason::Reason;
-use crate::record::{group_metadata, group_tombstone, new_group_metadata};
+use crate::record::{group_metadata, new_group_metadata};
 
-/// How many members are removed in one slice.
-const EXPIRATIONS_MAX: usize = 32;
 /// A stored classic group loads as stable. If it needs a rebalance, its record therefore gets a
 /// generation that no member has, which makes them rejoin after a failover. The gap leaves room for
 /// the generations that join phases hand out before the next record is written.
@@ -50,10 +47,7 @@ impl GroupCoordinator {
         heartbeat::validate(self.consumers.config(), call.version, request)?;
         let id = own(&request.group_id);
         let cx = context(turn, &id);
-        let is_new = self.consumers.get(&id).is_none();
-        if is_new && (request.member_epoch != JOIN_EPOCH || self.unserved.has(&id)) {
-            return Err(ErrorCode::GROUP_ID_NOT_FOUND.into());
-        }
+        self.check_type::<Consumer>(&id, request.member_epoch)?;
         if request.member_epoch < JOIN_EPOCH {
             return Ok(self.consumer_leave(turn, cx, request)?);
         }
@@ -61,17 +55,15 @@ impl GroupCoordinator {
             true => Uuid::random(&mut self.random).to_string().into(),
             false => own(&request.member_id),
         };
-        let upgrades = is_new && self.groups.contains_key(&id);
+        let upgrades = self.groups.contains_key(&id);
         if upgrades {
             self.stage_upgrade(cx, request)?;
         }
         let (response, timer) =
             heartbeat::heartbeat(&mut self.consumers, cx, call, request, &member, grants)
                 .inspect_err(|_| self.consumers.discard(cx))?;
-        self.write_staged(turn, cx, [upgrades.then(|| group_tombstone(&id)), None])?;
+        self.write_group::<Consumer>(turn, cx)?;
         if upgrades {
-            tracing::info!(group = ?id, "converted classic group to consumer group");
-            self.drop_group(turn, &id);
             self.consumers.start_sessions(cx);
         }
         self.consumers.renew_session(cx, &member, timer);
@@ -91,7 +83,7 @@ impl GroupCoordinator {
         let was_mixed = !self.consumers.group(cx).has_only_classic_members();
         let (groups, random) = (&mut self.consumers, &mut self.random);
         let mut response = classic::join(groups, cx, random, version, id, protocol_type, member)?;
-        self.write_staged(turn, cx, [None, None])?;
+        self.consumers.write(turn, cx, [None, None])?;
         self.consumers.renew_session(cx, &response.member_id, RebalanceTimer::Restart);
         // A static member may have replaced the last one that used the consumer protocol.
         if was_mixed && self.downgrade(turn, cx, false) {
@@ -100,39 +92,22 @@ impl GroupCoordinator {
         Ok(response)
     }
 
-    pub(crate) fn remove_consumer_members(
+    /// Converts a consumer group in which only classic members remain besides `members`.
+    pub(crate) fn downgrade_without(
         &mut self,
         turn: &mut GroupTurn<'_>,
         cx: Context<'_>,
         members: &BTreeSet<Str>,
-        reason: &str,
-    ) -> Result<(), ErrorCode> {
-        for member in members {
-            tracing::info!(group = ?cx.id, ?member, reason, "removing member");
-            self.consumers.remove_member(cx, member);
+    ) -> bool {
+        if self.consumers.get(cx.id).is_none() {
+            return false;
         }
-        if members.is_empty() || self.downgrade(turn, cx, true) {
-            return Ok(());
-        }
-        // A downgrade that did not fit into a batch has discarded the removals.
+        // The removals stay staged, unless a downgrade does not fit into a batch.
         members.iter().for_each(|member| self.consumers.remove_member(cx, member));
-        self.consumers.update_epoch(cx, true);
-        self.write_staged(turn, cx, [None, None])
+        self.downgrade(turn, cx, true)
     }
 
-    /// Deletes a consumer group, but not its offsets. A classic group's record may follow.
-    pub(crate) fn delete_consumer_group(
-        &mut self,
-        turn: &mut GroupTurn<'_>,
-        id: &Str,
-        successor: Option<KeyValue>,
-    ) -> Result<(), ErrorCode> {
-        let cx = context(turn, id);
-        self.consumers.stage(cx, self.consumers.group(cx).tombstones());
-        self.write_staged(turn, cx, [None, successor])
-    }
-
-    /// Replaces an empty consumer group with an empty classic group.
+    /// Replaces an empty group of another type with an empty classic group.
     pub(crate) fn downgrade_empty(
         &mut self,
         turn: &mut GroupTurn<'_>,
@@ -142,37 +117,6 @@ impl GroupCoordinator {
         self.replace_with_classic(turn, id, new_group_metadata(id, &group), group)
     }
 
-    /// Removes expired members and runs background work, a bounded amount of each.
-    pub(crate) fn run_consumer_timers(&mut self, turn: &mut GroupTurn<'_>) {
-        if !self.consumers.begin_slice(turn.now.mono) {
-            return;
-        }
-        for _ in 0..EXPIRATIONS_MAX {
-            let Some(((id, member), reason)) = self.consumers.pop_expired(turn.now.mono) else {
-                break;
-            };
-            let topics = self.consumers.get(&id).map(ConsumerGroup::topics_version);
-            let cx = context(turn, &id);
-            if self.remove_consumer_members(turn, cx, &BTreeSet::from([member]), reason).is_err() {
-                tracing::warn!(group = ?id, "member tombstones exceed message.max.bytes");
-            }
-            // Hashing the remaining topics has used up the slice.
-            if topics != self.consumers.get(&id).map(ConsumerGroup::topics_version) {
-                return;
-            }
-        }
-        self.consumers.run_background(turn);
-    }
-
-    pub(crate) fn write_staged(
-        &mut self,
-        turn: &mut GroupTurn<'_>,
-        cx: Context<'_>,
-        classic_records: [Option<KeyValue>; 2],
-    ) -> Result<(), ErrorCode> {
-        self.consumers.write(turn, cx, classic_records).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)
-    }
-
     fn consumer_leave(
         &mut self,
         turn: &mut GroupTurn<'_>,
@@ -180,15 +124,11 @@ impl GroupCoordinator {
         request: &Request,
     ) -> Result<Response, ErrorCode> {
         let (id, member_epoch) = (own(&request.member_id), request.member_epoch);
-        let member =
-            self.consumers.group(cx).roster().identify(&id, request.instance_id.as_ref())?;
+        self.consumers.group(cx).roster().identify(&id, request.instance_id.as_ref())?;
         if member_epoch == STATIC_LEAVE_EPOCH {
-            let reserved = Arc::new(member.assignment.reserved());
-            self.consumers.stage(cx, [Change::Assignment(id.clone(), Some(reserved))]);
-            self.write_staged(turn, cx, [None, None])?;
-            self.consumers.renew_session(cx, &id, RebalanceTimer::Stop);
+            self.consumers.reserve(turn, cx, &id)?;
         } else {
-            self.remove_consumer_members(turn, cx, &BTreeSet::from([id.clone()]), "member left")?;
+            self.remove_members(turn, cx, &BTreeSet::from([id.clone()]), "member left")?;
         }
         Ok(Response { member_id: Some(id), member_epoch, ..Default::default() })
     }
@@ -198,7 +138,7 @@ impl GroupCoordinator {
         let upgrade = match group.members().len() {
             0 => return Ok(()),
             _ if !config.allows_upgrade => Err("group.consumer.migration.policy forbids it"),
-            size if size > config.size_max => Err("it exceeds group.consumer.max.size"),
+            size if size > config.membership.size_max => Err("it exceeds group.consumer.max.size"),
             _ => convert::upgrade(group, cx.image),
         };
         let (changes, is_unsettled) = upgrade.map_err(|reason| {
@@ -245,8 +185,9 @@ impl GroupCoordinator {
         record: KeyValue,
         group: Group,
     ) -> Result<(), ErrorCode> {
-        self.delete_consumer_group(turn, id, Some(record))?;
-        tracing::info!(group = ?id, "converted consumer group to classic group");
+        let (cx, kind) = (context(turn, id), self.find(id).map_or("", |it| it.kind()));
+        self.owner(id).delete(turn, cx, Some(record))?;
+        tracing::info!(group = ?id, "converted {kind} group to classic group");
         self.groups.insert(id.clone(), group);
         self.visible.group_created(turn.position(), id.clone());
         Ok(())

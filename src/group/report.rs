@@ -7,7 +7,7 @@ use base::{Offset, PartitionIndex};
 use protocol::Str;
 use telemetry::{CommittedOffset, GroupReport, Groups};
 
-use crate::admin::{CLASSIC, CONSUMER};
+use crate::admin::CLASSIC;
 use crate::machine::GroupCoordinator;
 
 /// What the report of one shard lists.
@@ -32,22 +32,22 @@ impl GroupCoordinator {
         budget: &mut usize,
         report: &mut Groups,
     ) -> Option<ReportPosition> {
-        let consumers = self.consumers.committed();
         loop {
             if report.listed.len() >= GROUPS_MAX {
-                let all = self.groups.len() + consumers.len();
+                let all = self.typed().into_iter().map(|it| it.committed_count()).sum::<usize>()
+                    + self.groups.len();
                 report.omitted += all.saturating_sub(position.groups) as u64;
                 return None;
             }
             let last = position.last_id.as_ref();
-            let id =
-                next_id(&self.groups, last).into_iter().chain(next_id(consumers, last)).min()?;
+            let typed = self.typed().into_iter().filter_map(|it| it.list_committed(last).next());
+            let id = typed.map(|(id, _)| id).chain(next_id(&self.groups, last)).min()?;
             if *budget == 0 {
                 return Some(position);
             }
             let (kind, state, members) = match self.groups.get(id) {
                 Some(group) => (CLASSIC, self.visible.state(group).name(), group.members().len()),
-                None => (CONSUMER, consumers[id].state(), consumers[id].members().len()),
+                None => self.find_committed(id).map(|it| (it.kind(), it.state(), it.size()))?,
             };
             let members = u32::try_from(members).unwrap_or(u32::MAX);
             let offsets = self.report_offsets(id, report);

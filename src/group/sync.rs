@@ -93,7 +93,7 @@ impl GroupCoordinator {
         if self.consumers.get(&id).is_some() {
             let cx = context(turn, &id);
             let result = classic::heartbeat(&mut self.consumers, cx, request, !turn.is_full());
-            return self.write_staged(turn, cx, [None, None]).and(result);
+            return self.consumers.write(turn, cx, [None, None]).and(result);
         }
         let group = self.groups.get(&request.group_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
         group.check_member(&request.member_id, request.group_instance_id.as_ref())?;

@@ -4,7 +4,8 @@ use base::{Duration, Random, TopicPartition};
 use config::BrokerConfig;
 use coordinator::WriteConfig;
 use group::{
-    Assignor, ConsumerConfig, GroupCall, GroupConfig, GroupCoordinator, GroupRequest, Overridable,
+    Assignor, ConsumerConfig, GroupCall, GroupConfig, GroupCoordinator, GroupRequest,
+    MembershipConfig, Overridable,
 };
 use records::Codec;
 
@@ -59,7 +60,7 @@ fn consumer_config(config: &BrokerConfig) -> ConsumerConfig {
     let policy = simple.group_consumer_migration_policy.as_deref().unwrap_or_default();
     let allows = |way| [way, "bidirectional"].iter().any(|it| policy.eq_ignore_ascii_case(it));
     let assignors = simple.group_consumer_assignors.iter();
-    ConsumerConfig {
+    let membership = MembershipConfig {
         node: config.node_id,
         session_timeout: Overridable {
             default_ms: simple.group_consumer_session_timeout_ms,
@@ -77,6 +78,9 @@ fn consumer_config(config: &BrokerConfig) -> ConsumerConfig {
             max_ms: simple.group_consumer_max_assignment_interval_ms,
         },
         size_max: usize::try_from(simple.group_consumer_max_size).unwrap_or(usize::MAX),
+    };
+    ConsumerConfig {
+        membership,
         assignors: assignors.filter_map(|name| Assignor::named(name)).collect(),
         allows_upgrade: allows("upgrade"),
         allows_downgrade: allows("downgrade"),

@@ -13,10 +13,11 @@ use protocol::{
 
 use super::convert::{read_member, write_assignment};
 use super::group::{ClassicDetails, ConsumerGroup};
-use super::manager::{ConsumerGroups, Context};
+use super::manager::ConsumerGroups;
 use crate::assignor::Partition;
 use crate::group::{CONSUMER_PROTOCOL, Member};
 use crate::membership::assignment::{Assignment, MemberState};
+use crate::membership::groups::Context;
 use crate::membership::sessions::RebalanceTimer;
 use crate::message::{JOIN_VERSION_ID_REQUIRED, join_error};
 
@@ -35,7 +36,7 @@ pub(crate) fn join(
     if !config.allows_upgrade && !config.allows_downgrade {
         return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
     }
-    if !group.roster().has_room(id, instance_id, config.size_max) {
+    if !group.roster().has_room(id, instance_id, config.membership.size_max) {
         return Err(ErrorCode::GROUP_MAX_SIZE_REACHED);
     }
     let is_shared = member.protocols.iter().any(|(name, _)| group.supports_classic_protocol(name));

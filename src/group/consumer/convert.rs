@@ -11,13 +11,12 @@ use protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, Message, Reader, Str, static_str,
 };
 
-use super::group::{
-    Change, ClassicDetails, ConsumerGroup, Details, Subscription, by_topic, sorted, topic_names,
-};
+use super::group::{Change, ClassicDetails, ConsumerGroup, Details, Subscription};
 use crate::assignor::Partition;
 use crate::group::{CONSUMER_PROTOCOL, Group, GroupState, Member};
 use crate::membership::assignment::Assignment;
 use crate::membership::metadata_hash::metadata_hash;
+use crate::partitions::{by_topic, sorted, topic_names};
 
 /// Later versions of a subscription or assignment only append fields.
 const PAYLOAD_VERSION_MAX: i16 = 3;
@@ -43,7 +42,7 @@ pub(crate) fn upgrade(group: &Group, image: &Image) -> Result<(Vec<Change>, bool
     let is_complete = taken.len() == existing.map(|topic| topic.partitions.len()).sum::<usize>();
     let is_settled = is_complete && group.state == GroupState::Stable;
     let mut changes = vec![
-        Change::Epoch(Some((epoch, metadata_hash(image, topics.iter())))),
+        Change::Epoch(Some((epoch, metadata_hash(image, topics.iter()), ()))),
         Change::TargetEpoch(Some((epoch, 0))),
     ];
     for (id, member, target, mut reported) in members {

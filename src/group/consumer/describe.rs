@@ -6,9 +6,9 @@ use protocol::consumer_group_describe_response::{
 };
 use protocol::{ErrorCode, Str, static_str};
 
-use super::group::{by_topic, sorted};
 use super::manager::ConsumerGroups;
 use crate::assignor::Partition;
+use crate::partitions::{by_topic, sorted};
 
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;

@@ -5,20 +5,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use metadata::Image;
+use metadata::{Image, Topic};
 use protocol::Str;
 
 use crate::assignor::{Assignor, Computation, Partition, Subscriber, TopicNames};
 use crate::membership::assignment::{Assignment, Reconciliation};
-use crate::membership::roster::{self, Roster};
-use crate::membership::store::Replicated;
+use crate::membership::counts::{Counts, Topics};
+use crate::membership::group::{self, Group, GroupType};
 
-/// The epoch of a new group and of its empty target assignment.
-const INITIAL_EPOCH: i32 = 1;
-/// The values of [`ConsumerGroup::state`].
-pub(crate) const STATES: [&str; 4] = ["Empty", "Assigning", "Reconciling", "Stable"];
-
-pub(crate) type Member = roster::Member<Details, Partition>;
+pub(crate) type ConsumerGroup = Group<Consumer>;
+pub(crate) type Change = group::Change<Consumer>;
 
 /// The topics that a member asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,145 +52,58 @@ pub(crate) struct Resolved {
     pub(crate) timestamp_ms: i64,
 }
 
-/// One record of a consumer group. `None` is a tombstone.
+/// The records that only consumer groups have.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Change {
-    /// The group epoch and the metadata hash. The tombstone deletes the group.
-    Epoch(Option<(i32, i64)>),
-    /// The epoch and the timestamp of the target assignment.
-    TargetEpoch(Option<(i32, i64)>),
-    /// A member's instance id and details.
-    Member(Str, Option<(Option<Str>, Arc<Details>)>),
-    Target(Str, Option<Arc<[Partition]>>),
-    Assignment(Str, Option<Arc<Assignment<Partition>>>),
+pub(crate) enum ConsumerChange {
+    /// `None` is a tombstone.
     Regex(Str, Option<Resolved>),
     /// Removes the record that Kafka 4.0 wrote instead of a metadata hash.
     PartitionMetadataTombstone,
 }
 
-/// A multiset.
+/// The resolved regular expressions of a consumer group, and the indexes of its members.
 #[derive(Clone, Debug, Default)]
-struct Counts<K>(BTreeMap<K, usize>);
-
-impl<K: Ord + Clone> Counts<K> {
-    /// Adds or removes one occurrence. Returns whether it was the first or the last.
-    fn update(&mut self, key: &K, is_added: bool) -> bool {
-        let count = self.0.entry(key.clone()).or_default();
-        *count = if is_added { *count + 1 } else { *count - 1 };
-        if is_added { *count == 1 } else { *count == 0 && self.0.remove(key).is_some() }
-    }
-}
-
-impl Counts<Str> {
-    fn of(&self, key: &str) -> usize {
-        self.0.get(key).copied().unwrap_or(0)
-    }
-}
-
-/// The records of a group, with indexes that keep a heartbeat independent of the group's size.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ConsumerGroup {
-    epoch: Option<(i32, i64)>,
-    target_epoch: Option<(i32, i64)>,
-    roster: Roster<Details, Partition>,
+pub(crate) struct Consumer {
     resolved: BTreeMap<Str, Resolved>,
     subscriptions: Counts<Arc<Subscription>>,
     regexes: Counts<Str>,
-    topics: Counts<Str>,
-    topics_version: u64,
+    topics: Topics,
     assignor_votes: Counts<Str>,
     classic_members: usize,
     classic_protocols: Counts<Str>,
 }
 
 impl ConsumerGroup {
-    pub(crate) fn epoch(&self) -> i32 {
-        self.epoch.map_or(INITIAL_EPOCH, |(epoch, _)| epoch)
-    }
-
-    /// `None` until the group has an epoch record.
-    pub(crate) fn metadata_hash(&self) -> Option<i64> {
-        self.epoch.map(|(_, hash)| hash)
-    }
-
-    pub(crate) fn target_epoch(&self) -> i32 {
-        self.target_epoch.map_or(INITIAL_EPOCH, |(epoch, _)| epoch)
-    }
-
-    /// When the target assignment was computed; zero if no assignor has run.
-    pub(crate) fn target_timestamp_ms(&self) -> i64 {
-        self.target_epoch.map_or(0, |(_, timestamp_ms)| timestamp_ms)
-    }
-
-    pub(crate) fn roster(&self) -> &Roster<Details, Partition> {
-        &self.roster
-    }
-
-    pub(crate) fn members(&self) -> &BTreeMap<Str, Member> {
-        self.roster.members()
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.members().is_empty()
-    }
-
-    pub(crate) fn is_stable(&self) -> bool {
-        self.members().values().all(|member| member.assignment.is_reconciled(self.epoch()))
-    }
-
-    pub(crate) fn state(&self) -> &'static str {
-        let [empty, assigning, reconciling, stable] = STATES;
-        match self {
-            _ if self.is_empty() => empty,
-            _ if self.epoch() > self.target_epoch() => assigning,
-            _ if self.is_stable() => stable,
-            _ => reconciling,
-        }
-    }
-
-    /// The subscribed topics in order, including those that do not exist.
-    pub(crate) fn topics(&self) -> impl Iterator<Item = &Str> {
-        self.topics.0.keys()
-    }
-
-    /// Changes whenever [`Self::topics`] does.
-    pub(crate) fn topics_version(&self) -> u64 {
-        self.topics_version
-    }
-
-    pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.topics.of(topic) > 0
-    }
-
     pub(crate) fn regexes(&self) -> impl ExactSizeIterator<Item = &Str> {
-        self.regexes.0.keys()
+        self.own().regexes.keys()
     }
 
     pub(crate) fn uses_regex(&self, regex: &str) -> bool {
-        self.regexes.of(regex) > 0
+        self.own().regexes.of(regex) > 0
     }
 
     pub(crate) fn resolved(&self, regex: &str) -> Option<&Resolved> {
-        self.resolved.get(regex)
+        self.own().resolved.get(regex)
     }
 
     pub(crate) fn is_unresolved(&self, regex: &str) -> bool {
-        !regex.is_empty() && !self.resolved.contains_key(regex)
+        !regex.is_empty() && !self.own().resolved.contains_key(regex)
     }
 
     /// The assignor with the most votes. A tie goes to the one that is listed first.
     pub(crate) fn assignor(&self, available: &[Assignor]) -> Assignor {
-        let preferred = available.iter().rev().max_by_key(|it| self.assignor_votes.of(it.name()));
+        let preferred =
+            available.iter().rev().max_by_key(|it| self.own().assignor_votes.of(it.name()));
         preferred.copied().unwrap_or(Assignor::Uniform)
     }
 
     pub(crate) fn has_only_classic_members(&self) -> bool {
-        self.classic_members == self.members().len()
+        self.own().classic_members == self.members().len()
     }
 
     /// Whether every classic member supports `protocol`.
     pub(crate) fn supports_classic_protocol(&self, protocol: &str) -> bool {
-        self.classic_protocols.of(protocol) == self.classic_members
+        self.own().classic_protocols.of(protocol) == self.own().classic_members
     }
 
     /// The next assignment of a member, if it can make progress.
@@ -222,18 +131,18 @@ impl ConsumerGroup {
         };
         member.assignment.reconcile(&Reconciliation {
             target_epoch: self.target_epoch(),
-            target: self.roster.target(id),
+            target: self.roster().target(id),
             reported,
             has_resubscribed,
             is_subscribed: &is_subscribed,
-            has_owner: &|partition| self.roster.has_owner(partition),
+            has_owner: &|partition| self.roster().has_owner(partition),
         })
     }
 
     /// Takes the snapshot from which the target assignment of the current epoch is computed.
     pub(crate) fn begin_assignment(&self, image: &Image, available: &[Assignor]) -> Computation {
         let (mut classes, mut indexes) = (Vec::new(), BTreeMap::new());
-        for subscription in self.subscriptions.0.keys() {
+        for subscription in self.own().subscriptions.keys() {
             let matched = self.resolved(&subscription.regex).map(|it| Arc::clone(&it.topics));
             indexes.insert(Arc::as_ptr(subscription), classes.len());
             classes.push([Arc::clone(&subscription.names), matched.unwrap_or_default()]);
@@ -242,39 +151,50 @@ impl ConsumerGroup {
             id: id.clone(),
             instance_id: member.instance_id.clone(),
             class: indexes[&Arc::as_ptr(&member.details.subscription)],
-            target: self.roster.targets().get(id).cloned(),
+            target: self.roster().targets().get(id).cloned(),
         });
         Computation::new(self.assignor(available), image.clone(), classes, members.collect())
     }
+}
 
-    /// The records that delete the group, in the order that Kafka requires at a load.
-    pub(crate) fn tombstones(&self) -> Vec<Change> {
-        let members = || self.members().keys().cloned();
-        let mut changes: Vec<_> = members().map(|id| Change::Assignment(id, None)).collect();
-        changes.extend(self.roster.targets().keys().map(|id| Change::Target(id.clone(), None)));
-        changes.push(Change::TargetEpoch(None));
-        changes.extend(members().map(|id| Change::Member(id, None)));
-        changes.extend(self.resolved.keys().map(|regex| Change::Regex(regex.clone(), None)));
-        changes.extend([Change::PartitionMetadataTombstone, Change::Epoch(None)]);
-        changes
+impl GroupType for Consumer {
+    const NAME: &'static str = "consumer";
+
+    type Unit = Partition;
+    type Details = Details;
+    type EpochDetails = ();
+    type Change = ConsumerChange;
+
+    fn apply(&mut self, change: &ConsumerChange) {
+        let ConsumerChange::Regex(regex, resolved) = change else { return };
+        let previous = self.resolved.remove(regex);
+        if let Some(resolved) = resolved {
+            self.topics.update(&resolved.topics, true);
+            self.resolved.insert(regex.clone(), resolved.clone());
+        }
+        if let Some(previous) = previous {
+            self.topics.update(&previous.topics, false);
+        }
     }
 
-    fn put_member(&mut self, id: &Str, instance_id: Option<Str>, mut details: Arc<Details>) {
-        if let Some((shared, _)) = self.subscriptions.0.get_key_value(&details.subscription)
+    fn is_tombstone(change: &ConsumerChange) -> bool {
+        !matches!(change, ConsumerChange::Regex(_, Some(_)))
+    }
+
+    fn tombstones(&self) -> Vec<ConsumerChange> {
+        let regexes = self.resolved.keys().map(|it| ConsumerChange::Regex(it.clone(), None));
+        regexes.chain([ConsumerChange::PartitionMetadataTombstone]).collect()
+    }
+
+    fn index_member(&mut self, details: &mut Arc<Details>, is_added: bool) {
+        if let Some(shared) = self.subscriptions.get(&details.subscription)
             && !Arc::ptr_eq(shared, &details.subscription)
         {
-            Arc::make_mut(&mut details).subscription = Arc::clone(shared);
+            Arc::make_mut(details).subscription = Arc::clone(shared);
         }
-        self.index_member(&details, true);
-        if let Some(previous) = self.roster.put(id, instance_id, details) {
-            self.index_member(&previous, false);
-        }
-    }
-
-    fn index_member(&mut self, details: &Details, is_added: bool) {
-        let Details { subscription, assignor, classic, .. } = details;
+        let Details { subscription, assignor, classic, .. } = &**details;
         if self.subscriptions.update(subscription, is_added) {
-            self.index_topics(&subscription.names, is_added);
+            self.topics.update(&subscription.names, is_added);
         }
         if !subscription.regex.is_empty() {
             self.regexes.update(&subscription.regex, is_added);
@@ -291,87 +211,24 @@ impl ConsumerGroup {
         }
     }
 
-    fn index_topics(&mut self, names: &[Str], is_added: bool) {
-        for name in names {
-            self.topics_version += u64::from(self.topics.update(name, is_added));
-        }
-    }
-}
-
-impl Replicated for ConsumerGroup {
-    type Change = Change;
-
-    fn is_tombstone(change: &Change) -> bool {
-        matches!(
-            change,
-            Change::Epoch(None)
-                | Change::TargetEpoch(None)
-                | Change::Member(_, None)
-                | Change::Target(_, None)
-                | Change::Assignment(_, None)
-                | Change::Regex(_, None)
-                | Change::PartitionMetadataTombstone
-        )
+    fn topics(&self) -> &Topics {
+        &self.topics
     }
 
-    fn apply(&mut self, change: &Change) -> bool {
-        match change {
-            Change::Epoch(None) => return false,
-            Change::Epoch(epoch) => self.epoch = *epoch,
-            Change::TargetEpoch(epoch) => self.target_epoch = *epoch,
-            Change::Member(id, Some((instance_id, details))) => {
-                self.put_member(id, instance_id.clone(), Arc::clone(details));
-            }
-            Change::Member(id, None) => {
-                if let Some(details) = self.roster.remove(id) {
-                    self.index_member(&details, false);
-                }
-            }
-            Change::Target(id, target) => self.roster.set_target(id, target.clone()),
-            Change::Assignment(id, assignment) => {
-                // In a compacted log the member's own record may come later.
-                if assignment.is_some() && !self.members().contains_key(id) {
-                    self.put_member(id, None, Arc::default());
-                }
-                self.roster.set_assignment(id, assignment.clone().unwrap_or_default());
-            }
-            Change::Regex(regex, resolved) => {
-                let previous = self.resolved.remove(regex);
-                if let Some(resolved) = resolved {
-                    self.index_topics(&resolved.topics, true);
-                    self.resolved.insert(regex.clone(), resolved.clone());
-                }
-                if let Some(previous) = previous {
-                    self.index_topics(&previous.topics, false);
-                }
-            }
-            Change::PartitionMetadataTombstone => {}
-        }
-        true
+    fn owned_since(
+        &self,
+        assignment: &Assignment<Partition>,
+        topic: &Topic,
+        index: i32,
+    ) -> Option<i32> {
+        assignment.owned_since(&(topic.id, index))
     }
-}
 
-/// Sorts and copies names, so that they do not keep a request's frame alive.
-pub(super) fn topic_names(names: &[Str]) -> TopicNames {
-    sorted(names.iter().map(|name| &**name)).into_iter().map(Str::from).collect()
-}
+    fn rebalance_timeout_ms(details: &Details) -> i32 {
+        details.rebalance_timeout_ms
+    }
 
-/// The distinct items in order.
-pub(super) fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
-    let mut items: Vec<T> = items.collect();
-    items.sort_unstable();
-    items.dedup();
-    items
-}
-
-/// Groups sorted partitions by topic.
-pub(super) fn by_topic(
-    partitions: impl Iterator<Item = Partition>,
-) -> impl Iterator<Item = (base::TopicId, Vec<i32>)> {
-    let mut partitions = partitions.peekable();
-    std::iter::from_fn(move || {
-        let topic = partitions.peek()?.0;
-        let of_topic = std::iter::from_fn(|| partitions.next_if(|it| it.0 == topic));
-        Some((topic, of_topic.map(|(_, index)| index).collect()))
-    })
+    fn classic_session_timeout_ms(details: &Details) -> Option<i32> {
+        details.classic.as_ref().map(|classic| classic.session_timeout_ms)
+    }
 }

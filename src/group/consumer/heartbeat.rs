@@ -10,40 +10,22 @@ use protocol::{
 };
 
 use super::config::ConsumerConfig;
-use super::group::{ConsumerGroup, Details, Subscription, by_topic, sorted, topic_names};
-use super::manager::{ConsumerGroups, Context, revocation_timer};
+use super::group::{ConsumerGroup, Details, Subscription};
+use super::manager::ConsumerGroups;
 use super::pattern::Pattern;
 use crate::assignor::Partition;
 use crate::membership::assignment::{JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
+use crate::membership::error::HeartbeatError;
+use crate::membership::groups::{Context, PENDING_INTERVAL_MS, revocation_timer};
 use crate::membership::sessions::RebalanceTimer;
 use crate::message::{GroupCall, own};
+use crate::partitions::{by_topic, sorted, topic_names};
 use crate::record::STRING_BYTES_MAX;
 
 /// From this version on, the client generates its member id (KIP-1082).
 const VERSION_CLIENT_MEMBER_ID: i16 = 1;
-/// The heartbeat interval of a member whose assignment waits for background work.
-const PENDING_INTERVAL_MS: i32 = 100;
 /// A rebalance timeout that has not changed.
 const UNCHANGED: i32 = -1;
-
-/// An error code and its error message.
-#[derive(Debug)]
-pub(crate) struct HeartbeatError(pub(crate) ErrorCode, pub(crate) String);
-
-impl From<ErrorCode> for HeartbeatError {
-    fn from(code: ErrorCode) -> Self {
-        let message = match code {
-            ErrorCode::GROUP_ID_NOT_FOUND => "no consumer group has this id",
-            ErrorCode::UNKNOWN_MEMBER_ID => "the group has no such member",
-            ErrorCode::FENCED_INSTANCE_ID => "the instance id belongs to another member",
-            ErrorCode::UNRELEASED_INSTANCE_ID => "an active member has this instance id",
-            ErrorCode::GROUP_MAX_SIZE_REACHED => "the group has reached group.consumer.max.size",
-            ErrorCode::UNKNOWN_SERVER_ERROR => "the group's records exceed message.max.bytes",
-            _ => "the heartbeat failed",
-        };
-        Self(code, message.into())
-    }
-}
 
 impl From<HeartbeatError> for Response {
     fn from(HeartbeatError(error_code, message): HeartbeatError) -> Self {
@@ -98,7 +80,10 @@ pub(crate) fn heartbeat(
     });
     let absent = ConsumerGroup::default();
     let group = groups.get(cx.id).unwrap_or(&absent);
-    let replaced = admit(group, groups.config(), request, id, reported.as_deref())?;
+    let (instance_id, size_max) =
+        (request.instance_id.as_ref(), groups.config().membership.size_max);
+    let replaced =
+        group.admit(id, instance_id, request.member_epoch, reported.as_deref(), size_max)?;
     if let Some(regex) = &request.subscribed_topic_regex
         && !regex.is_empty()
         && !group.uses_regex(regex)
@@ -114,7 +99,7 @@ pub(crate) fn heartbeat(
     if let Some(replaced) = replaced {
         groups.replace_member(cx, &replaced, id);
     }
-    let resubscribed = groups.put_member(cx, id, request.instance_id.as_ref().map(own), details);
+    let resubscribed = groups.put_member(cx, id, instance_id.map(own), details);
     groups.refresh_regexes(cx, grants);
     // An assignment now would delay the one with this member's topics by the assignment interval.
     let is_resolving = groups.is_resolving(cx, &regex);
@@ -130,8 +115,8 @@ pub(crate) fn heartbeat(
         && reported.is_some();
     let is_outdated =
         request.member_epoch != before.epoch || has_moved && before.assigned != after.assigned;
-    let mut heartbeat_interval_ms = groups.config().heartbeat_interval_ms(cx.image, cx.id);
-    if is_resolving || groups.is_assigning(cx) {
+    let mut heartbeat_interval_ms = groups.heartbeat_interval_ms(cx);
+    if is_resolving {
         heartbeat_interval_ms = heartbeat_interval_ms.min(PENDING_INTERVAL_MS);
     }
     let response = Response {
@@ -142,40 +127,6 @@ pub(crate) fn heartbeat(
         ..Default::default()
     };
     Ok((response, revocation_timer(after, has_moved)))
-}
-
-/// Checks the member's identity and epoch. Returns the static member that it replaces, if any.
-fn admit(
-    group: &ConsumerGroup,
-    config: &ConsumerConfig,
-    request: &Request,
-    id: &Str,
-    reported: Option<&[Partition]>,
-) -> Result<Option<Str>, HeartbeatError> {
-    let (roster, instance_id, epoch) =
-        (group.roster(), request.instance_id.as_ref(), request.member_epoch);
-    if !roster.has_room(id, instance_id, config.size_max) {
-        return Err(ErrorCode::GROUP_MAX_SIZE_REACHED.into());
-    }
-    if epoch != JOIN_EPOCH {
-        let current = &roster.identify(id, instance_id)?.assignment;
-        if current.accepts_epoch(epoch, reported) {
-            return Ok(None);
-        }
-        let message = format!("the member is at epoch {}, not {epoch}", current.epoch);
-        return Err(HeartbeatError(ErrorCode::FENCED_MEMBER_EPOCH, message));
-    }
-    // The holder itself may join again, for example after a lost response.
-    let holder = instance_id.and_then(|it| roster.static_member(it)).filter(|it| *it != id);
-    let Some(holder) = holder else { return Ok(None) };
-    let member = &roster.members()[holder];
-    if member.assignment.epoch != STATIC_LEAVE_EPOCH && member.details.classic.is_none() {
-        return Err(ErrorCode::UNRELEASED_INSTANCE_ID.into());
-    }
-    if roster.members().contains_key(id) {
-        return Err(ErrorCode::FENCED_INSTANCE_ID.into());
-    }
-    Ok(Some(holder.clone()))
 }
 
 fn has_subscription(request: &Request) -> bool {

@@ -20,12 +20,11 @@ use protocol::{
     ConsumerGroupTargetAssignmentMetadataValue as TargetEpochValue, EncodeError, GroupRecord, Str,
 };
 
-use super::group::{
-    Change, ClassicDetails, Details, Resolved, Subscription, by_topic, sorted, topic_names,
-};
+use super::group::{Change, ClassicDetails, ConsumerChange, Details, Resolved, Subscription};
 use crate::assignor::Partition;
 use crate::membership::assignment::{Assignment, MemberState};
 use crate::message::own;
+use crate::partitions::{by_topic, sorted, topic_names};
 
 /// Every value has only this version.
 const VERSION: i16 = 0;
@@ -34,7 +33,7 @@ pub(crate) fn encode(group_id: Str, change: &Change) -> Result<KeyValue, EncodeE
     let record = match change {
         Change::Epoch(value) => GroupRecord::ConsumerGroupMetadata(
             EpochKey { group_id, ..Default::default() },
-            value.map(|(epoch, metadata_hash)| EpochValue {
+            value.map(|(epoch, metadata_hash, ())| EpochValue {
                 epoch,
                 metadata_hash,
                 ..Default::default()
@@ -60,52 +59,60 @@ pub(crate) fn encode(group_id: Str, change: &Change) -> Result<KeyValue, EncodeE
             AssignmentKey { group_id, member_id: id.clone(), ..Default::default() },
             value.as_deref().map(assignment_value),
         ),
-        Change::Regex(regex, value) => GroupRecord::ConsumerGroupRegularExpression(
-            RegexKey { group_id, regular_expression: regex.clone(), ..Default::default() },
-            value.as_ref().map(|it| RegexValue {
-                topics: it.topics.to_vec(),
-                version: it.metadata_offset,
-                timestamp: it.timestamp_ms,
-                ..Default::default()
-            }),
-        ),
-        Change::PartitionMetadataTombstone => GroupRecord::ConsumerGroupPartitionMetadata(
-            ConsumerGroupPartitionMetadataKey { group_id, ..Default::default() },
-            None,
-        ),
+        Change::Own(ConsumerChange::Regex(regex, value)) => {
+            GroupRecord::ConsumerGroupRegularExpression(
+                RegexKey { group_id, regular_expression: regex.clone(), ..Default::default() },
+                value.as_ref().map(|it| RegexValue {
+                    topics: it.topics.to_vec(),
+                    version: it.metadata_offset,
+                    timestamp: it.timestamp_ms,
+                    ..Default::default()
+                }),
+            )
+        }
+        Change::Own(ConsumerChange::PartitionMetadataTombstone) => {
+            GroupRecord::ConsumerGroupPartitionMetadata(
+                ConsumerGroupPartitionMetadataKey { group_id, ..Default::default() },
+                None,
+            )
+        }
     };
     record.encode(VERSION).map(|(key, value)| KeyValue { key, value })
 }
 
 /// The group id and the change, if the record holds state of a consumer group.
-pub(crate) fn decode(record: GroupRecord) -> Option<(Str, Change)> {
-    Some(match record {
+pub(crate) fn decode(record: &GroupRecord) -> Option<(Str, Change)> {
+    let (id, change) = match record {
         GroupRecord::ConsumerGroupMetadata(key, value) => {
-            (key.group_id, Change::Epoch(value.map(|it| (it.epoch, it.metadata_hash))))
+            let value = value.as_ref().map(|it| (it.epoch, it.metadata_hash, ()));
+            (&key.group_id, Change::Epoch(value))
         }
         GroupRecord::ConsumerGroupTargetAssignmentMetadata(key, value) => {
-            let value = value.map(|it| (it.assignment_epoch, it.assignment_timestamp));
-            (key.group_id, Change::TargetEpoch(value))
+            let value = value.as_ref().map(|it| (it.assignment_epoch, it.assignment_timestamp));
+            (&key.group_id, Change::TargetEpoch(value))
         }
         GroupRecord::ConsumerGroupMemberMetadata(key, value) => {
-            (key.group_id, Change::Member(key.member_id, value.map(read_member)))
+            (&key.group_id, Change::Member(key.member_id.clone(), value.as_ref().map(read_member)))
         }
         GroupRecord::ConsumerGroupTargetAssignmentMember(key, value) => {
-            (key.group_id, Change::Target(key.member_id, value.map(read_target)))
+            (&key.group_id, Change::Target(key.member_id.clone(), value.as_ref().map(read_target)))
         }
         GroupRecord::ConsumerGroupCurrentMemberAssignment(key, value) => {
-            (key.group_id, Change::Assignment(key.member_id, value.map(read_assignment)))
+            let value = value.as_ref().map(read_assignment);
+            (&key.group_id, Change::Assignment(key.member_id.clone(), value))
         }
         GroupRecord::ConsumerGroupRegularExpression(key, value) => {
-            let value = value.map(|it| Resolved {
+            let value = value.as_ref().map(|it| Resolved {
                 topics: topic_names(&it.topics),
                 metadata_offset: it.version,
                 timestamp_ms: it.timestamp,
             });
-            (key.group_id, Change::Regex(key.regular_expression, value))
+            let regex = key.regular_expression.clone();
+            (&key.group_id, Change::Own(ConsumerChange::Regex(regex, value)))
         }
         _ => return None,
-    })
+    };
+    Some((id.clone(), change))
 }
 
 fn member_value(instance_id: Option<Str>, details: &Details) -> MemberValue {
@@ -129,10 +136,11 @@ fn member_value(instance_id: Option<Str>, details: &Details) -> MemberValue {
 }
 
 /// Copies the fields, because the record also holds the member's own list of topic names.
-fn read_member(value: MemberValue) -> (Option<Str>, Arc<Details>) {
+fn read_member(value: &MemberValue) -> (Option<Str>, Arc<Details>) {
     let protocol = |it: &ClassicProtocol| (own(&it.name), Bytes::copy_from_slice(&it.metadata));
     // An absent tag decodes as an empty structure.
-    let classic = value.classic_member_metadata.filter(|it| !it.supported_protocols.is_empty());
+    let classic =
+        value.classic_member_metadata.as_ref().filter(|it| !it.supported_protocols.is_empty());
     let details = Details {
         rack_id: value.rack_id.as_ref().map(own),
         client_id: own(&value.client_id),
@@ -160,7 +168,7 @@ fn target_value(target: &[Partition]) -> TargetValue {
     TargetValue { topic_partitions: topics.collect(), ..Default::default() }
 }
 
-fn read_target(value: TargetValue) -> Arc<[Partition]> {
+fn read_target(value: &TargetValue) -> Arc<[Partition]> {
     let topics = value.topic_partitions.iter();
     sorted(topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index)))).into()
 }
@@ -186,7 +194,7 @@ fn assignment_value(assignment: &Assignment<Partition>) -> AssignmentValue {
     }
 }
 
-fn read_assignment(value: AssignmentValue) -> Arc<Assignment<Partition>> {
+fn read_assignment(value: &AssignmentValue) -> Arc<Assignment<Partition>> {
     // Older versions of Kafka store no epoch per partition.
     let fallback = std::iter::repeat(value.member_epoch.max(0));
     let owned = |topics: &[TopicPartitions]| {

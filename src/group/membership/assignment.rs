@@ -53,14 +53,14 @@ impl<P> Default for Assignment<P> {
     }
 }
 
-impl<P: Copy + Ord> Assignment<P> {
+impl<P: Clone + Ord> Assignment<P> {
     pub(crate) fn partitions(&self) -> impl Iterator<Item = P> {
-        self.assigned.iter().map(|(partition, _)| *partition)
+        self.assigned.iter().map(|(partition, _)| partition.clone())
     }
 
     /// The partitions that no other member may get.
     pub(crate) fn owned(&self) -> impl Iterator<Item = P> {
-        self.assigned.iter().chain(&self.revoking).map(|(partition, _)| *partition)
+        self.assigned.iter().chain(&self.revoking).map(|(partition, _)| partition.clone())
     }
 
     /// The epoch since which the member has owned `partition`.
@@ -100,11 +100,11 @@ impl<P: Copy + Ord> Assignment<P> {
         }
         // During a revocation, only an unsubscription takes further partitions away.
         let (assigned, mut revoking): (Vec<_>, Vec<_>) =
-            self.assigned.iter().partition(|(it, _)| {
+            self.assigned.iter().cloned().partition(|(it, _)| {
                 (is_blocked || input.target.binary_search(it).is_ok()) && (input.is_subscribed)(it)
             });
         if is_blocked {
-            revoking.extend(&self.revoking);
+            revoking.extend_from_slice(&self.revoking);
             revoking.sort_unstable();
         }
         let next = if still_owns(&revoking) {
@@ -120,11 +120,11 @@ impl<P: Copy + Ord> Assignment<P> {
         let (mut state, mut assigned) = (MemberState::Stable, Vec::new());
         for partition in input.target.iter().filter(|it| (input.is_subscribed)(it)) {
             if let Some(since) = find(&self.assigned, partition) {
-                assigned.push((*partition, since));
+                assigned.push((partition.clone(), since));
             } else if (input.has_owner)(partition) && find(&self.revoking, partition).is_none() {
                 state = MemberState::Unreleased;
             } else {
-                assigned.push((*partition, input.target_epoch));
+                assigned.push((partition.clone(), input.target_epoch));
             }
         }
         Self { state, epoch: input.target_epoch, assigned, revoking: Vec::new(), ..*self }

@@ -24,7 +24,7 @@ impl<D, P> Clone for Member<D, P> {
 }
 
 /// Accepts changes in any order, because compaction keeps only the last record of each key.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Roster<D, P> {
     members: BTreeMap<Str, Member<D, P>>,
     static_members: BTreeMap<Str, Str>,
@@ -33,7 +33,14 @@ pub(crate) struct Roster<D, P> {
     owners: base::Map<P, u32>,
 }
 
-impl<D, P: Copy + Ord + Hash> Roster<D, P> {
+impl<D, P> Default for Roster<D, P> {
+    fn default() -> Self {
+        let (members, static_members, targets, owners) = Default::default();
+        Self { members, static_members, targets, owners }
+    }
+}
+
+impl<D, P: Clone + Ord + Hash> Roster<D, P> {
     pub(crate) fn members(&self) -> &BTreeMap<Str, Member<D, P>> {
         &self.members
     }

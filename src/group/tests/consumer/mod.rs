@@ -16,12 +16,13 @@ use protocol::{
 
 use super::transactions::in_transaction;
 use super::*;
+use crate::membership::group::GroupType;
 
 const STORAGE_ERROR: Option<ErrorCode> = Some(ErrorCode::KAFKA_STORAGE_ERROR);
 
 fn configured(change: impl FnOnce(&mut GroupConfig)) -> World {
     let mut config = GroupConfig::default();
-    config.consumer.assignment_interval.default_ms = 0;
+    config.consumer.membership.assignment_interval.default_ms = 0;
     change(&mut config);
     World::new(config)
 }
@@ -194,7 +195,7 @@ fn regular_expressions_follow_topics_and_permissions() {
             (None, Some("x.*".into()));
         world.ask(1, GroupRequest::ConsumerHeartbeat(Box::new((request, grants))));
         world.pass(wait_ms);
-        world.coordinator.machine().consumers.get("g").unwrap().topics().count()
+        world.coordinator.machine().consumers.get("g").unwrap().own().topics().names().len()
     };
     let mut world = configured(|_| ());
     (0..1_000).for_each(|id| add_topic(&mut world, &format!("x{id}"), 10 + id, 1));
@@ -217,7 +218,10 @@ fn regular_expressions_follow_topics_and_permissions() {
     publish(&mut world, [acl]);
     assert_eq!(matched(&mut world, 1_000), 890);
     beat(&mut world, "a", -1, &[]);
-    assert_eq!(world.coordinator.machine().consumers.get("g").unwrap().topics().count(), 0);
+    assert_eq!(
+        world.coordinator.machine().consumers.get("g").unwrap().own().topics().names().len(),
+        0
+    );
 }
 
 #[test]

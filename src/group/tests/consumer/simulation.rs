@@ -219,8 +219,9 @@ fn run(seed: u64) {
     let random = &mut Random::new(seed);
     let world = &mut configured(|config| {
         config.initial_rebalance_delay_ms = 100;
-        config.consumer.session_timeout.default_ms = SESSION_MS;
-        config.consumer.assignment_interval.default_ms = if random.chance(50) { 500 } else { 0 };
+        config.consumer.membership.session_timeout.default_ms = SESSION_MS;
+        config.consumer.membership.assignment_interval.default_ms =
+            if random.chance(50) { 500 } else { 0 };
         config.consumer.allows_downgrade = random.chance(80);
         config.consumer.assignors.rotate_left(random.below(2) as usize);
     });

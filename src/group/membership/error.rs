@@ -1,0 +1,21 @@
+//! The error of a heartbeat.
+
+use protocol::ErrorCode;
+
+/// An error code and its error message.
+#[derive(Debug)]
+pub(crate) struct HeartbeatError(pub(crate) ErrorCode, pub(crate) String);
+
+impl From<ErrorCode> for HeartbeatError {
+    fn from(code: ErrorCode) -> Self {
+        let message = match code {
+            ErrorCode::UNKNOWN_MEMBER_ID => "the group has no such member",
+            ErrorCode::FENCED_INSTANCE_ID => "the instance id belongs to another member",
+            ErrorCode::UNRELEASED_INSTANCE_ID => "an active member has this instance id",
+            ErrorCode::GROUP_MAX_SIZE_REACHED => "the group has reached its maximum size",
+            ErrorCode::UNKNOWN_SERVER_ERROR => "the group's records exceed message.max.bytes",
+            _ => "the heartbeat failed",
+        };
+        Self(code, message.into())
+    }
+}
