@@ -1,6 +1,7 @@
 //! A broker in a process of its own: Corelane, or Apache Kafka as the witness.
 
 pub(crate) mod jvm;
+mod program;
 
 use std::env;
 use std::ffi::OsString;
@@ -18,6 +19,7 @@ use std::time::{Duration, Instant};
 use faultfs::{Left, Served};
 use tempfile::TempDir;
 
+pub use self::program::Program;
 use crate::process::{Finished, Running, TIME_MAX, await_that, signal};
 use crate::wire;
 
@@ -58,7 +60,7 @@ pub struct Broker {
     port: u16,
     controller_port: u16,
     /// Whose program runs.
-    program: Target,
+    program: Program,
     /// What starts it: a file of settings, or `dev` with its options.
     arguments: Vec<OsString>,
     /// A program with its arguments that starts the broker's in turn, or nothing.
@@ -124,7 +126,8 @@ impl Broker {
         let properties = server_properties(folder.path(), port, controller_port, settings);
         let path = folder.path().join(SETTINGS);
         fs::write(&path, properties).expect("writing settings");
-        let (program, arguments) = (target(), start_of(target(), &path));
+        let program = Program::from(target());
+        let arguments = program.start_arguments(&path);
         let (wrapper, processes, disk) = (Vec::new(), None, None);
         Broker { port, controller_port, program, arguments, wrapper, folder, processes, disk }
     }
@@ -171,10 +174,20 @@ impl Broker {
     ///
     /// # Panics
     /// When another one runs.
-    pub fn set_program(&mut self, program: Target) {
+    pub fn set_program(&mut self, program: impl Into<Program>) {
         assert!(self.processes.is_none(), "one program at a time has the folder");
-        self.program = program;
-        self.arguments = start_of(program, &self.settings());
+        self.program = program.into();
+        self.arguments = self.program.start_arguments(&self.settings());
+    }
+
+    /// The program that runs, or that the next start uses.
+    pub fn program(&self) -> &Program {
+        &self.program
+    }
+
+    /// Whether its process has ended without being stopped or killed.
+    pub fn has_exited(&mut self) -> bool {
+        self.processes.as_mut().is_some_and(|it| matches!(it.broker.try_wait(), Ok(Some(_))))
     }
 
     /// Sets an environment variable for its later starts.
@@ -189,11 +202,7 @@ impl Broker {
 
     /// Runs `format` with the broker's settings and these options.
     pub fn format(&self, options: &str) -> Finished {
-        let command = match self.program {
-            Target::Corelane => Command::new(corelane()),
-            Target::Kafka => jvm::tool("storage", &[]),
-        };
-        let mut command = wrapped(&self.wrapper, command);
+        let mut command = wrapped(&self.wrapper, self.program.storage_command());
         command.arg("format").args(options.split_whitespace());
         command.arg("--config").arg(self.settings());
         Running::start(&mut command).finish()
@@ -308,7 +317,7 @@ impl Broker {
             vec!["dev".into(), "--data".into(), data, "--port".into(), port.to_string().into()];
         arguments.extend(backend().map(|name| format!("--set=corelane.io.backend={name}").into()));
         let (wrapper, processes, disk) = (Vec::new(), None, None);
-        let program = Target::Corelane;
+        let program = Target::Corelane.into();
         let mut broker =
             Broker { port, controller_port, program, arguments, wrapper, folder, processes, disk };
         broker.start_again();
@@ -327,7 +336,10 @@ impl Broker {
         let (port, controller_port) = (free_port(), free_port());
         let properties = server_properties(like.folder.path(), port, controller_port, settings);
         fs::write(&path, properties).expect("writing settings");
-        Running::start(start_command(target()).args(start_of(target(), &path))).finish().fails()
+        let program = Program::from(target());
+        Running::start(program.start_command().args(program.start_arguments(&path)))
+            .finish()
+            .fails()
     }
 
     /// The same for a broker that runs as a user who owns nothing: Corelane only.
@@ -349,9 +361,7 @@ impl Broker {
         }
         let nobody = ["--reuid=65534", "--regid=65534", "--clear-groups"];
         let mut command = Command::new("setpriv");
-        Running::start(command.args(nobody).arg(&program).args(start_of(Target::Corelane, &path)))
-            .finish()
-            .fails()
+        Running::start(command.args(nobody).arg(&program).arg("start").arg(&path)).finish().fails()
     }
 
     /// A broker with the usual settings that several tests use at once, each with topics and
@@ -507,7 +517,7 @@ impl Broker {
     pub fn launch(&mut self) {
         assert!(self.processes.is_none(), "the broker runs already");
         let log = fs::File::options().create(true).append(true).open(self.log()).expect("a log");
-        let mut command = wrapped(&self.wrapper, start_command(self.program));
+        let mut command = wrapped(&self.wrapper, self.program.start_command());
         command.args(&self.arguments);
         command.stdin(Stdio::null()).stdout(log.try_clone().expect("a second handle")).stderr(log);
         let broker = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
@@ -644,29 +654,12 @@ pub fn corelane() -> PathBuf {
     path
 }
 
-/// The program that is or starts a broker.
-fn start_command(program: Target) -> Command {
-    match program {
-        Target::Corelane => Command::new(corelane()),
-        Target::Kafka => jvm::tool("server-start", &["-Xms256M", "-Dcorelane.log.level=info"]),
-    }
-}
-
 /// The command as an argument of another one.
 fn wrapped(wrapper: &[OsString], command: Command) -> Command {
     let Some((program, arguments)) = wrapper.split_first() else { return command };
     let mut outer = Command::new(program);
     outer.args(arguments).arg(command.get_program()).args(command.get_args());
     outer
-}
-
-/// What lets a broker start with a file of settings.
-fn start_of(program: Target, properties: &Path) -> Vec<OsString> {
-    let file = properties.as_os_str().to_owned();
-    match program {
-        Target::Corelane => vec!["start".into(), file],
-        Target::Kafka => vec![file],
-    }
 }
 
 /// A shell that waits for the end of its input, then ends the broker and removes its folder.

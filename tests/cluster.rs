@@ -109,10 +109,26 @@ impl Cluster {
     /// When a broker has no replica, or one that differs.
     #[track_caller]
     pub fn assert_identical_replicas(&self, topic: &str, partition: i32) -> usize {
-        let name = format!("{topic}-{partition}");
-        let brokers = self.nodes.iter().filter(|(id, _)| *id < FIRST_CONTROLLER);
+        let mut brokers = self.ids();
+        brokers.retain(|id| *id < FIRST_CONTROLLER);
+        let compared = self.compare_logs(&format!("{topic}-{partition}"), &brokers);
+        compared.unwrap_or_else(|difference| panic!("{difference}"))
+    }
+
+    /// Waits until these nodes have the same bytes in the log directory `name`.
+    ///
+    /// # Panics
+    /// When they still differ after `TIME_MAX`.
+    #[track_caller]
+    pub fn await_identical_logs(&self, name: &str, nodes: &[i32]) {
+        let what = format!("{name} is identical on {nodes:?}");
+        await_that(&what, || self.compare_logs(name, nodes).is_ok());
+    }
+
+    /// The size of the logs, or where they differ.
+    fn compare_logs(&self, name: &str, nodes: &[i32]) -> Result<usize, String> {
         let mut logs: Vec<_> =
-            brokers.map(|(id, node)| (id, open_log(&node.data().join(&name)))).collect();
+            nodes.iter().map(|id| (id, open_log(&self.get(*id).data().join(name)))).collect();
         let mut position = 0;
         loop {
             let mut chunks = logs.iter_mut().map(|(id, log)| {
@@ -121,14 +137,32 @@ impl Cluster {
                 (id, chunk)
             });
             let (first, expected) = chunks.next().expect("a broker");
-            for (id, chunk) in chunks {
-                assert!(chunk == expected, "{name} differs on {first} and {id} after {position}");
+            if let Some((id, _)) = chunks.find(|(_, chunk)| *chunk != expected) {
+                return Err(format!("{name} differs on {first} and {id} after {position}"));
             }
             if expected.is_empty() {
-                return position;
+                return Ok(position);
             }
             position += expected.len();
         }
+    }
+
+    /// The ids of all nodes.
+    pub fn ids(&self) -> Vec<i32> {
+        self.nodes.iter().map(|(id, _)| *id).collect()
+    }
+
+    pub(crate) fn get(&self, id: i32) -> &Broker {
+        let node = self.nodes.iter().find(|(known, _)| *known == id);
+        &node.unwrap_or_else(|| panic!("there is no node {id}")).1
+    }
+
+    pub(crate) fn insert(&mut self, id: i32, node: Broker) {
+        self.nodes.push((id, node));
+    }
+
+    pub(crate) fn remove(&mut self, id: i32) {
+        self.nodes.retain(|(known, _)| *known != id);
     }
 
     /// The numbers of the controllers.

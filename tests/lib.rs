@@ -14,13 +14,17 @@
 mod broker;
 mod certificates;
 mod cluster;
+mod mixed;
 mod process;
 mod tools;
 pub mod wire;
 
-pub use broker::{Broker, CLUSTER_ID, Target, backend, corelane, free_port, free_ports, target};
+pub use broker::{
+    Broker, CLUSTER_ID, Program, Target, backend, corelane, free_port, free_ports, target,
+};
 pub use certificates::{Certificates, STORE_PASSWORD};
 pub use cluster::{Cluster, segments};
+pub use mixed::{Layout, MixedCluster, Quorum, Roles};
 pub use process::{Finished, PAUSE, Running, TIME_MAX, allow_open_files, await_that, signal};
 pub use tools::{compiled, kcat, python, quick_java, tool_at};
 

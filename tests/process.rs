@@ -118,6 +118,11 @@ impl Running {
         &self.stdout
     }
 
+    /// Whether it has ended.
+    pub fn has_exited(&mut self) -> bool {
+        matches!(self.child.try_wait(), Ok(Some(_)))
+    }
+
     /// Waits for its end.
     ///
     /// # Panics

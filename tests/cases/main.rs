@@ -33,6 +33,7 @@ mod load;
 mod logs;
 mod metadata_shell;
 mod min_isr_commits;
+mod mixed;
 mod monitoring;
 mod perf;
 mod platform;
