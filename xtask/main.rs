@@ -22,7 +22,7 @@ enum Command {
     Test(test::Options),
     /// Run the long-running tests: `campaign` for all, `campaign recovery` for one.
     Campaign {
-        /// Which one: `fuzz`, `boundaries`, or one of `tests/cases/campaign.rs`.
+        /// Which one: `fuzz`, `boundaries`, or another name in `docs/campaigns.md`.
         name: Option<String>,
     },
     /// Build a tarball and a Debian package.
@@ -92,10 +92,9 @@ fn run_campaign(name: &str) -> Result<(), String> {
     let fuzz: &[&str] = &["run", "--quiet", "--profile", "sim", "-p", "fuzz"];
     let sim = ["run", "--quiet", "--profile", "sim", "-p", "sim"];
     let boundaries = &[&sim[..], &["--", "--boundaries", "--seeds", "0..10"]].concat()[..];
-    let tests: [&[&str]; 2] = [
-        &["build", "--release", "--quiet"],
-        &["test", "--quiet", "-p", "blackbox", "--test", "cases", "--", &filter, "--nocapture"],
-    ];
+    let cases = ["test", "--quiet", "-p", "blackbox", "--test", "cases", "--"];
+    let cases = [&cases[..], &[&filter, "--nocapture", "--include-ignored"]].concat();
+    let tests: [&[&str]; 2] = [&["build", "--release", "--quiet"], &cases];
     let lines = match name {
         "fuzz" => vec![fuzz],
         "boundaries" => vec![boundaries],

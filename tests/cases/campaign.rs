@@ -34,7 +34,7 @@ fn sized<T>(full: T, short: T) -> T {
     if is_full() { full } else { short }
 }
 
-fn say(line: &str) {
+pub(crate) fn say(line: &str) {
     eprintln!("campaign: {line}");
 }
 
@@ -126,7 +126,7 @@ impl Many {
 }
 
 /// The seed of a campaign: that of `CORELANE_SEED`, or in full another one each time.
-fn seed() -> u64 {
+pub(crate) fn seed() -> u64 {
     let given = std::env::var("CORELANE_SEED").ok().and_then(|text| text.parse().ok());
     given.unwrap_or_else(|| {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);

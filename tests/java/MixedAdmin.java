@@ -43,7 +43,8 @@ class MixedAdmin {
         for (var type : List.of(ResourceType.TOPIC, ResourceType.GROUP,
                 ResourceType.TRANSACTIONAL_ID)) {
             var pattern = new ResourcePattern(type, "app-", PatternType.PREFIXED);
-            complete(() -> admin.createAcls(List.of(new AclBinding(pattern, entry))).all().get(), null);
+            var acls = List.of(new AclBinding(pattern, entry));
+            complete(() -> admin.createAcls(acls).all().get(), null);
         }
         // A broker that knows a later topic has the ACLs too.
         create(admin, "app-ready", 1);

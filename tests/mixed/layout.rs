@@ -117,7 +117,8 @@ impl Nodes {
         let mut this =
             Self { cluster, controllers, brokers, layout: *layout, endpoints, certificates };
         let ids = this.cluster.ids();
-        ids.iter().for_each(|id| this.format(*id, program(*id)));
+        ids.iter().for_each(|id| this.configure(*id));
+        ids.iter().for_each(|id| this.format(*id, program(*id), true));
         ids.iter().for_each(|id| this.cluster.node(*id).launch());
         this
     }
@@ -133,7 +134,8 @@ impl Nodes {
         let node = Broker::prepare_at((port, port), &[&own[..], &settings(&self.layout)].concat());
         self.cluster.insert(id, node);
         self.brokers.push(id);
-        self.format(id, program.clone());
+        self.configure(id);
+        self.format(id, program.clone(), false);
         self.cluster.node(id).launch();
     }
 
@@ -160,20 +162,14 @@ impl Nodes {
         voters.map(|(id, endpoint)| format!("{id}@{endpoint}")).collect()
     }
 
-    /// Completes a node's properties file and formats its directory.
-    fn format(&mut self, id: i32, program: Program) {
-        let mut options = format!("--cluster-id {CLUSTER_ID} {}", self.layout.format_options);
-        let voters = self.voters();
+    /// Adds the quorum and security settings to a node's properties file.
+    fn configure(&mut self, id: i32) {
+        let voters = format!("controller.quorum.voters={}", self.voters().join(","));
         let node = self.cluster.node(id);
         if self.layout.quorum == Quorum::Dynamic {
-            let from = format!("controller.quorum.voters={}", voters.join(","));
-            let to = format!("controller.quorum.bootstrap.servers={}", self.endpoints.join(","));
-            node.change_settings(|file| file.replace(&from, &to));
-            if self.controllers.contains(&id) {
-                let voters = voters.iter().zip(DIRECTORY_IDS);
-                let voters: Vec<_> = voters.map(|(voter, id)| format!("{voter}:{id}")).collect();
-                options += &format!(" --initial-controllers {}", voters.join(","));
-            }
+            let servers =
+                format!("controller.quorum.bootstrap.servers={}", self.endpoints.join(","));
+            node.change_settings(|file| file.replace(&voters, &servers));
         }
         if let Some(certificates) = &self.certificates {
             let (stores, login) = (certificates.properties("node"), login("node"));
@@ -181,9 +177,25 @@ impl Nodes {
                 let file = file.replace("PLAINTEXT", "SASL_SSL");
                 format!("{file}{SECURITY}{stores}listener.name.sasl_ssl.scram-sha-256.{login}")
             });
+        }
+    }
+
+    /// `is_initial` is false for a node that joins the running cluster.
+    pub(super) fn format(&mut self, id: i32, program: Program, is_initial: bool) {
+        let mut options = format!("--cluster-id {CLUSTER_ID} {}", self.layout.format_options);
+        let is_dynamic = self.layout.quorum == Quorum::Dynamic && self.controllers.contains(&id);
+        if is_dynamic && is_initial {
+            let voters = self.voters().into_iter().zip(DIRECTORY_IDS);
+            let voters: Vec<_> = voters.map(|(voter, id)| format!("{voter}:{id}")).collect();
+            options += &format!(" --initial-controllers {}", voters.join(","));
+        } else if is_dynamic {
+            options += " --no-initial-controllers";
+        }
+        if self.layout.is_secured {
             options += " --add-scram SCRAM-SHA-256=[name=node,password=node-s3cret] \
                         --add-scram SCRAM-SHA-256=[name=app,password=app-s3cret]";
         }
+        let node = self.cluster.node(id);
         node.set_program(program);
         node.format(&options).ok();
     }

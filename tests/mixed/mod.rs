@@ -80,6 +80,17 @@ impl MixedCluster {
         self.settle();
     }
 
+    /// The same on a newly formatted directory. In a dynamic quorum the node becomes an observer.
+    pub fn replace_disk(&mut self, id: i32, program: &Program) {
+        self.note(&format!("replacing node {id} and its disk with {program:?}"));
+        self.node(id).stop();
+        self.request("progress");
+        fs::remove_dir_all(self.node(id).data()).expect("removing the data directory");
+        self.nodes.format(id, program.clone(), false);
+        self.node(id).launch();
+        self.settle();
+    }
+
     /// Starts an additional node that has only the broker role.
     pub fn add_broker(&mut self, id: i32, program: &Program) {
         self.note(&format!("adding broker {id} with {program:?}"));
