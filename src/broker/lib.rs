@@ -20,6 +20,7 @@ mod reporter;
 mod scheduler;
 mod setup;
 mod shard;
+mod share;
 mod throttle;
 mod topic_traffic;
 mod topics;

@@ -30,7 +30,9 @@ use crate::replication::{AlterPartitionManager, IsrOutcome, ReplicaFetcher};
 use crate::reporter::{Reporter, Sources};
 use crate::scheduler::{Scheduler, Task};
 use crate::setup::Setup;
+use crate::share::Persister;
 use crate::throttle::{Quota, Side};
+use crate::topics::SHARE_TOPIC;
 use crate::transactions::{MarkerChannel, Origin, VerificationChannel};
 
 /// A data shard: client connections, replicas and coordinators on one core.
@@ -130,6 +132,7 @@ impl Machine for Shard {
         held.push(("requests pending at coordinators", coordinators.pending_requests() as u64));
         held.push(("unwritten transaction markers", markers.pending() as u64));
         held.push(("pending transaction verifications", verifications.pending() as u64));
+        held.push(("pending share state operations", self.router.persister.pending() as u64));
         held
     }
 }
@@ -142,6 +145,7 @@ struct Router {
     coordinators: Coordinators,
     markers: MarkerChannel,
     verifications: VerificationChannel,
+    persister: Persister,
     fetcher: ReplicaFetcher,
     alter_partition: AlterPartitionManager,
     client: InterBrokerClient,
@@ -167,6 +171,7 @@ impl Router {
             coordinators: Coordinators::new(setup, random.fork("groups")),
             markers: MarkerChannel::default(),
             verifications: VerificationChannel::default(),
+            persister: Persister::default(),
             fetcher: ReplicaFetcher::new(setup),
             alter_partition: AlterPartitionManager::default(),
             client: InterBrokerClient::new(setup.node, random.fork("fetchers"))
@@ -274,10 +279,12 @@ impl Router {
         // Everything that appends runs first, so that its records are written in this turn.
         self.fetcher.process_responses(cx, &mut self.client, &mut self.replicas);
         self.route_transaction_results(cx);
+        self.route_share_results(cx);
         self.coordinators.end_of_turn(cx, &mut self.replicas);
         self.replicas.end_of_turn(cx);
         self.route_replica_events(cx);
         self.send_transaction_requests(cx);
+        self.send_share_requests(cx);
         if self.lifecycle.is_active() {
             self.assignments.flush(cx);
             self.fetcher.send_fetches(cx, &mut self.client, &self.replicas);
@@ -320,6 +327,7 @@ impl Router {
         self.coordinators.on_time(cx, &mut self.replicas);
         self.markers.on_time(cx);
         self.verifications.on_time(cx);
+        self.persister.on_time(cx);
         self.client.on_time(cx);
         self.acceptor.on_time(cx);
         let retries = self.alter_partition.due_retries(cx.now.mono);
@@ -349,6 +357,7 @@ impl Router {
             self.coordinators.next_timer(now),
             self.markers.next_timer(now),
             self.verifications.next_timer(now),
+            self.persister.next_timer(now),
             self.fetcher.next_timer(),
             self.alter_partition.next_timer(),
             self.client.next_timer(),
@@ -396,6 +405,9 @@ impl Router {
             Message::Reply { id, body } if VerificationChannel::owns(id) => {
                 self.verifications.on_reply(id, body);
             }
+            Message::Reply { id, body } if Persister::owns(id) => {
+                self.persister.on_reply(cx, id, body);
+            }
             Message::Reply { id, body } => {
                 let (handlers, node) = self.handlers();
                 handlers.on_reply(cx, node, from, id, body);
@@ -418,6 +430,10 @@ impl Router {
             Request::Group(parts) => {
                 self.coordinators.handle_groups(cx, &mut self.replicas, requester, parts);
             }
+            Request::ShareState(parts) => {
+                self.coordinators.handle_share_state(cx, &mut self.replicas, requester, parts);
+            }
+            Request::SharePersister(parts) => self.persister.handle(cx.now.mono, requester, parts),
             Request::Checkpoints(report) => {
                 let event = self.log_dir_manager.on_report(cx, requester, report);
                 self.route_log_dir_events(cx, event);
@@ -529,6 +545,21 @@ impl Router {
     }
 }
 
+/// Share groups.
+impl Router {
+    fn send_share_requests(&mut self, cx: &mut Context<'_>) {
+        self.persister.flush(cx, &mut self.client);
+        if self.persister.take_topic_request() {
+            let (handlers, node) = self.handlers();
+            handlers.create_topic(cx, node, SHARE_TOPIC);
+        }
+    }
+
+    fn route_share_results(&mut self, cx: &mut Context<'_>) {
+        self.persister.process_responses(cx, &mut self.client);
+    }
+}
+
 /// Metadata.
 impl Router {
     fn on_metadata(&mut self, cx: &mut Context<'_>, old: Option<&Image>) {
@@ -547,6 +578,7 @@ impl Router {
         self.client.on_metadata(cx);
         self.markers.on_metadata(cx);
         self.verifications.on_metadata(cx);
+        self.persister.on_metadata(cx);
         self.fetcher.close_idle(cx, &mut self.client);
         let Setup { node, shard, .. } = *cx.setup;
         let quota = |side| Quota::of(side, &view.image, &view.placement, node, shard);

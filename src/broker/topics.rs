@@ -7,7 +7,7 @@ pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// Transactions.
 pub(crate) const TRANSACTIONS_TOPIC: &str = txn::TRANSACTION_STATE_TOPIC;
 /// Share groups.
-pub(crate) const SHARE_TOPIC: &str = "__share_group_state";
+pub(crate) const SHARE_TOPIC: &str = share_state::SHARE_STATE_TOPIC;
 
 /// Whether the topic is the broker's own (`Topic.isInternal`).
 pub(crate) fn is_internal(name: &str) -> bool {

@@ -154,6 +154,11 @@ impl<M: StateMachine> Turn<'_, M> {
         self.writer.written()
     }
 
+    /// Everything below this offset is committed. No record written from now on is below it.
+    pub fn high_watermark(&self) -> Offset {
+        self.writer.high_watermark()
+    }
+
     /// Whether the limit on uncommitted bytes is reached. Background work should pause then.
     pub fn is_full(&self) -> bool {
         self.writer.is_full()

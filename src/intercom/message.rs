@@ -89,6 +89,11 @@ pub enum Request {
     Group(Vec<CoordinatorRequest<GroupCall>>),
     /// Requests for transaction coordinators.
     Transaction(Vec<CoordinatorRequest<txn::Request>>),
+    /// Requests for the share coordinators of the receiver.
+    ShareState(Vec<CoordinatorRequest<share_state::Request>>),
+    /// Requests for share coordinators on any broker, which the receiver's persister delivers. The
+    /// reply is [`Reply::ShareState`].
+    SharePersister(Vec<share_state::Request>),
     /// About connections or client quotas. A notification.
     Connections(ConnectionNotice),
     /// Sizes of all logs of the shard.
@@ -135,6 +140,8 @@ pub enum Reply {
     Group(Vec<GroupReply>),
     /// The responses of transaction coordinators, in request order.
     Transaction(Vec<txn::Response>),
+    /// The responses of share coordinators, in request order.
+    ShareState(Vec<share_state::Response>),
     /// Not the final reply: the request is parked and no longer needs this much of its memory.
     Parked {
         /// What the home shard may return to the memory budget.

@@ -97,7 +97,7 @@ pub(crate) struct Budget {
 
 impl Budget {
     pub(crate) fn new(limit: usize) -> Self {
-        let ledgers = Default::default();
+        let ledgers = std::array::from_fn(|_| Ledger::default());
         Self { limit, ledgers, client_bytes: 0, read_ahead_bytes: 0, waiters: 0, next_sequence: 0 }
     }
 

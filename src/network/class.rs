@@ -23,6 +23,8 @@ pub enum Class {
     Marker,
     /// Between nodes: partitions to verify or add, which wait for replication and markers.
     Verification,
+    /// Between nodes: the state of share partitions, which waits for replication.
+    ShareState,
     /// Answered at once with a small response.
     Handshake,
     /// Keeps a group member's session alive, so it must not queue behind offset commits.
@@ -40,10 +42,11 @@ pub enum Class {
 }
 
 impl Class {
-    pub(crate) const ALL: [Class; 10] = [
+    pub(crate) const ALL: [Class; 11] = [
         Class::Cluster,
         Class::Marker,
         Class::Verification,
+        Class::ShareState,
         Class::Handshake,
         Class::Heartbeat,
         Class::Produce,

@@ -135,5 +135,10 @@ error_codes! {
     AddRaftVoterRequest { error_code }
     RemoveRaftVoterRequest { error_code }
     UpdateRaftVoterRequest { error_code }
+    InitializeShareGroupStateRequest { results { partitions { error_code } } }
+    ReadShareGroupStateRequest { results { partitions { error_code } } }
+    WriteShareGroupStateRequest { results { partitions { error_code } } }
+    DeleteShareGroupStateRequest { results { partitions { error_code } } }
+    ReadShareGroupStateSummaryRequest { results { partitions { error_code } } }
     UnregisterControllerRequest { error_code }
 }

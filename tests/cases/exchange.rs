@@ -187,22 +187,6 @@ fn what_is_not_served_is_named_and_kept() {
     broker.kafka(classic).ok().prints("a");
     broker.kafka(classic).ok().prints("b");
     broker.waits_for(CHECKPOINT, "__consumer_offsets 0");
-    if target() == Target::Corelane {
-        for (partition, kept) in [
-            ("__consumer_offsets-0", "share groups: 1 (* records)"),
-            ("__share_group_state-0", "the state of share groups (* records)"),
-        ] {
-            let line = format!("*partition={partition}*");
-            let words = format!("* WARN kept, but not served by this version: {kept}*");
-            let is_it = |it: &&str| fits(it, &line) && fits(it, &words);
-            let count = || {
-                let text = broker.log_text().split_off(exchange.log_bytes);
-                text.lines().filter(is_it).count()
-            };
-            await_that(&words, || count() > 0);
-            assert_eq!(count(), 1, "{partition}: {}", broker.end_of_log());
-        }
-    }
 
     exchange.ends(End::Kill);
     exchange.starts_as(Target::Kafka);

@@ -25,10 +25,12 @@ pub(crate) enum Channel {
     Markers,
     /// AddPartitionsToTxn, which may wait for markers.
     Verification,
+    /// The five APIs of the share coordinator.
+    ShareState,
 }
 
 impl Channel {
-    const ALL: [Self; 3] = [Self::Fetcher, Self::Markers, Self::Verification];
+    const ALL: [Self; 4] = [Self::Fetcher, Self::Markers, Self::Verification, Self::ShareState];
 
     /// Connections per broker. A transaction request waits for replication; with several
     /// connections, the next one need not wait for it.
@@ -36,6 +38,8 @@ impl Channel {
         match self {
             Self::Fetcher => 1,
             Self::Markers | Self::Verification => 4,
+            // A request has only one group.
+            Self::ShareState => 8,
         }
     }
 
@@ -44,6 +48,7 @@ impl Channel {
         match self {
             Self::Fetcher => format!("broker-{node}-fetcher").into(),
             Self::Markers | Self::Verification => format!("broker-{node}-txn").into(),
+            Self::ShareState => format!("broker-{node}-share").into(),
         }
     }
 }
@@ -113,6 +118,18 @@ impl InterBrokerClient {
         request: R,
         timeout: Duration,
     ) -> RequestId {
+        self.send_boxed(cx, channel, broker, PeerRequest::new(request), timeout)
+    }
+
+    /// [`Self::send`] for a request of any API.
+    pub(crate) fn send_boxed(
+        &mut self,
+        cx: &mut Context<'_>,
+        channel: Channel,
+        broker: NodeId,
+        request: PeerRequest,
+        timeout: Duration,
+    ) -> RequestId {
         let first = Connection { channel, broker, index: 0 };
         let connection = self.idle_connection(channel, broker).unwrap_or(first);
         let (listener, _) = &cx.setup.config.inter_broker_listener;
@@ -124,8 +141,7 @@ impl InterBrokerClient {
         }
         let id = RequestId(self.next_id);
         self.next_id += 1;
-        let request = (id, PeerRequest::new(request));
-        self.peers.send(cx.now.mono, connection, request, timeout, cx.effects);
+        self.peers.send(cx.now.mono, connection, (id, request), timeout, cx.effects);
         id
     }
 
@@ -152,7 +168,7 @@ impl InterBrokerClient {
         self.peers.retain(|it| (it.channel, it.broker) != (channel, broker), cx.effects);
     }
 
-    /// Fails the transaction requests to fenced brokers, so that they reach the new leaders without
+    /// Fails the coordinator requests to fenced brokers, so that they reach the new leaders without
     /// waiting for a timeout.
     pub(crate) fn on_metadata(&mut self, cx: &mut Context<'_>) {
         let Some(image) = cx.image else { return };

@@ -8,6 +8,7 @@ mod loader;
 mod log;
 mod offset_verifier;
 mod routing;
+mod shares;
 #[cfg(test)]
 mod tests;
 mod transactions;
@@ -21,6 +22,7 @@ use group::{GroupCall, GroupCoordinator, GroupRequest, ReportPosition};
 use intercom::{CoordinatorRequest, PartitionKey, Reply};
 use metadata::Image;
 use protocol::ErrorCode;
+use share_state::{Prune, ShareCoordinator};
 use telemetry::{Groups, Transactions};
 use txn::{MarkersWritten, TransactionCoordinator, WriteMarkers};
 
@@ -57,6 +59,7 @@ pub(crate) struct Coordinators {
     groups: Host<GroupCoordinator>,
     verifier: OffsetVerifier,
     transactions: Host<TransactionCoordinator>,
+    shares: Host<ShareCoordinator>,
     marker_commands: VecDeque<MarkerCommand>,
     /// Set once an image has shown this process's registration.
     has_registered: bool,
@@ -70,6 +73,7 @@ impl Coordinators {
             Host::new(transactions::config(&setup.config), random.fork("txn"), pending_max);
         Self {
             verifier: OffsetVerifier::new(setup.calls_max, group_config.write.commit_timeout),
+            shares: Host::new(shares::config(&setup.config), random.fork("share"), pending_max),
             groups: Host::new(group_config, random, pending_max),
             transactions,
             marker_commands: VecDeque::new(),
@@ -80,6 +84,7 @@ impl Coordinators {
     pub(crate) fn pending_requests(&self) -> usize {
         self.groups.pending_requests()
             + self.transactions.pending_requests()
+            + self.shares.pending_requests()
             + self.verifier.pending_requests()
     }
 
@@ -162,6 +167,17 @@ impl Coordinators {
         self.transactions.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, parts);
     }
 
+    pub(crate) fn handle_share_state(
+        &mut self,
+        cx: &mut Context<'_>,
+        replicas: &mut ReplicaManager,
+        requester: Requester,
+        parts: Vec<CoordinatorRequest<share_state::Request>>,
+    ) {
+        self.poll(cx, replicas);
+        self.shares.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, parts);
+    }
+
     /// The shard drains these right after [`Self::end_of_turn`].
     pub(crate) fn next_marker_command(&mut self) -> Option<MarkerCommand> {
         self.marker_commands.pop_front()
@@ -190,6 +206,7 @@ impl Coordinators {
             let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
             self.groups.on_partition_event(now, logs, key, &event);
             self.transactions.on_partition_event(now, logs, key, &event);
+            self.shares.on_partition_event(now, logs, key, &event);
         }
     }
 
@@ -205,16 +222,22 @@ impl Coordinators {
         let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
         self.groups.on_file_read(now, logs, key, tag, &result);
         self.transactions.on_file_read(now, logs, key, tag, &result);
+        self.shares.on_file_read(now, logs, key, tag, &result);
     }
 
     pub(crate) fn update_metadata(&mut self, now: Now, image: &Arc<Image>) {
         self.groups.update_metadata(now, image);
         self.transactions.update_metadata(now, image);
+        self.shares.update_metadata(now, image);
     }
 
     /// When the coordinators need their next turn; `now` if they have unflushed work.
     pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {
-        let hosts = [self.groups.next_timer(now), self.transactions.next_timer(now)];
+        let hosts = [
+            self.groups.next_timer(now),
+            self.transactions.next_timer(now),
+            self.shares.next_timer(now),
+        ];
         hosts.into_iter().flatten().chain(self.verifier.next_timer(now)).min()
     }
 
@@ -226,6 +249,7 @@ impl Coordinators {
         }
         self.groups.on_time(now, logs);
         self.transactions.on_time(now, logs);
+        self.shares.on_time(now, logs);
     }
 
     /// Appends this turn's records and sends the replies. Runs before the replicas write.
@@ -233,6 +257,14 @@ impl Coordinators {
         self.poll(cx, replicas);
         self.groups.flush(cx.now, &mut ReplicaLogs { cx, replicas });
         self.transactions.flush(cx.now, &mut ReplicaLogs { cx, replicas });
+        self.shares.flush(cx.now, &mut ReplicaLogs { cx, replicas });
+        while let Some(output) = self.shares.next_output() {
+            match output {
+                HostOutput::Reply(to, responses) => cx.reply(to, Reply::ShareState(responses)),
+                HostOutput::Action(key, Prune(before)) => replicas.prune(cx, key, before),
+                HostOutput::Unloaded(_) => {}
+            }
+        }
         while let Some(output) = self.groups.next_output() {
             match output {
                 HostOutput::Reply(to, responses) => cx.reply(to, Reply::Group(responses)),

@@ -55,6 +55,20 @@ macro_rules! part {
 
 part!(CoordinatorRequest<group::GroupCall> => GroupReply, Group);
 part!(CoordinatorRequest<txn::Request> => txn::Response, Transaction);
+part!(CoordinatorRequest<share_state::Request> => share_state::Response, ShareState);
+
+/// An operation for the receiver's persister, which finds its coordinator.
+impl Part for share_state::Request {
+    type Outcome = share_state::Response;
+
+    fn request(parts: Vec<Self>) -> Request {
+        Request::SharePersister(parts)
+    }
+
+    fn outcomes(reply: Reply) -> Vec<Self::Outcome> {
+        CoordinatorRequest::<Self>::outcomes(reply)
+    }
+}
 
 impl<O: PartitionOperation> Part for (PartitionKey, O) {
     type Outcome = Result<O::Output, ErrorCode>;

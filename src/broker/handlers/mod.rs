@@ -279,6 +279,14 @@ impl Handlers {
         }
     }
 
+    /// Requests the creation of a topic that the broker itself needs.
+    pub(crate) fn create_topic(&mut self, cx: &mut Context<'_>, node: NodeState<'_>, topic: &str) {
+        self.caches.topic_creator.enqueue(cx.now.mono, None, acl::Caller::node(), [topic]);
+        if !node.is_stopping {
+            self.caches.topic_creator.send_next(cx, node.config.current());
+        }
+    }
+
     /// The controller has responded to an automatic topic creation, or failed to.
     pub(crate) fn on_topics_created(
         &mut self,

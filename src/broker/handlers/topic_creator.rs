@@ -12,7 +12,7 @@ use protocol::{ApiKey, CreateTopicsRequest, ErrorCode, Message as _, RequestFram
 
 use super::creation_queue::{Batch, CreationQueue, Requester};
 use crate::context::Context;
-use crate::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use crate::topics::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
 
 /// `timeout_ms` of the requests.
 const TIMEOUT_MS: i32 = 30_000;
@@ -92,6 +92,7 @@ fn new_topic(config: &BrokerConfig, name: &str) -> CreatableTopic {
     match name {
         OFFSETS_TOPIC => return offsets_topic(config),
         TRANSACTIONS_TOPIC => return transactions_topic(config),
+        SHARE_TOPIC => return share_state_topic(config),
         _ => {}
     }
     let is_set = |key: &str| config.settings().originals().contains_key(key);
@@ -134,6 +135,26 @@ fn transactions_topic(config: &BrokerConfig) -> CreatableTopic {
         name: TRANSACTIONS_TOPIC.into(),
         num_partitions: config.simple.transaction_state_log_num_partitions,
         replication_factor: config.simple.transaction_state_log_replication_factor,
+        configs: configs.map(topic_config).into(),
+        ..Default::default()
+    }
+}
+
+/// Updates build on earlier records, so the topic is pruned by its coordinators, not compacted.
+fn share_state_topic(config: &BrokerConfig) -> CreatableTopic {
+    let min_isr = config.simple.share_state_topic_min_isr.to_string();
+    let segment_bytes = config.simple.share_state_topic_segment_bytes.to_string();
+    let configs = [
+        ("cleanup.policy", "delete"),
+        ("compression.type", "producer"),
+        ("min.insync.replicas", &min_isr),
+        ("retention.ms", "-1"),
+        ("segment.bytes", &segment_bytes),
+    ];
+    CreatableTopic {
+        name: SHARE_TOPIC.into(),
+        num_partitions: config.simple.share_state_topic_num_partitions,
+        replication_factor: config.simple.share_state_topic_replication_factor,
         configs: configs.map(topic_config).into(),
         ..Default::default()
     }

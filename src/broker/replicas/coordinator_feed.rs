@@ -9,7 +9,7 @@ use protocol::ErrorCode;
 
 use super::partition::Partition;
 use crate::logs::{LogTable, ManagedLog};
-use crate::topics::{SHARE_TOPIC, is_internal};
+use crate::topics::is_internal;
 
 /// A change of an internal topic's partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,14 +105,5 @@ impl CoordinatorFeed {
 
     pub(super) fn next_event(&mut self) -> Option<(PartitionKey, PartitionEvent)> {
         self.events.pop_front()
-    }
-}
-
-/// Warns of state in a newly opened log that no coordinator of this version serves.
-pub(super) fn warn_of_unserved(log: &ManagedLog) {
-    let (partition, records) = (log.partition(), log.end_offset().0 - log.log_start_offset().0);
-    if &*partition.topic == SHARE_TOPIC && records > 0 {
-        let what = format!("the state of share groups ({records} records)");
-        tracing::warn!(%partition, "kept, but not served by this version: {what}");
     }
 }

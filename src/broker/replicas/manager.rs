@@ -22,14 +22,14 @@ use telemetry::{DataReport, TopicCounters};
 use super::acks::{Milestone, Slot, Waiter};
 use super::append::{Appender, ClientBatch};
 use super::census::Census;
-use super::coordinator_feed::{self, CoordinatorFeed, CoordinatorLog, LoadRead, PartitionEvent};
+use super::coordinator_feed::{CoordinatorFeed, CoordinatorLog, LoadRead, PartitionEvent};
 use super::deferred::{Blocker, Deferred, Retry};
 use super::expiry::Expiry;
 use super::fetch_purgatory::FetchPurgatory;
 use super::follower::{self, FetchPosition, Followers, LeaderData};
 use super::guards::{VerificationGuard, Writer};
 use super::isr::IsrChanges;
-use super::operations::Operations;
+use super::operations::{Operations, delete_records};
 use super::partitions::Partitions;
 use super::produce_purgatory::{PartState, ProducePurgatory};
 use super::read::Reader;
@@ -359,7 +359,6 @@ impl ReplicaManager {
             LogUpdate::AckLimitRaised => self.advance(cx, token),
             LogUpdate::Opened => {
                 partition.on_opened(&mut logs[token]);
-                coordinator_feed::warn_of_unserved(&logs[token]);
                 self.resume(cx, token);
                 self.storage.close_if_awaited(cx, token);
             }
@@ -846,6 +845,18 @@ impl ReplicaManager {
         };
         self.deferred.add(cx, (token, blocker), Retry::CoordinatorLoad);
         LoadRead::Pending
+    }
+
+    /// Deletes the records of a coordinator's log below `before`, without waiting for followers.
+    pub(crate) fn prune(&mut self, cx: &mut Context<'_>, key: PartitionKey, before: Offset) {
+        let logs = self.storage.logs_mut();
+        let Ok(token) = self.partitions.leader(logs, key) else { return };
+        if before > logs[token].log_start_offset()
+            && let Err(error) = delete_records(cx, logs, token, before)
+        {
+            tracing::warn!(partition = %logs[token].partition(), %error, "cannot prune the log");
+        }
+        self.apply_log_updates(cx);
     }
 
     /// Appends a batch that this shard has built. [`PartitionEvent::Appended`] follows a success.

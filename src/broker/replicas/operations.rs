@@ -229,7 +229,7 @@ impl Operations {
 }
 
 /// Advances the log start offset, and returns the offset that the request stands for.
-fn delete_records(
+pub(super) fn delete_records(
     cx: &mut Context<'_>,
     logs: &mut LogSet,
     token: Token,

@@ -14,12 +14,12 @@ use std::sync::Arc;
 
 use base::{Duration, Instant, Map, Timers, Token, TopicPartition};
 use intercom::{PartitionKey, Reply, Request, WriteMarker};
+use network::{PeerRequest, PeerResponse};
 use protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use protocol::{ErrorCode, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use txn::{MarkersWritten, WriteMarkers};
 
-use super::outbox::{Item, Outbox, Route};
-use crate::cluster::{Channel, InterBrokerClient};
+use crate::cluster::{Channel, InterBrokerClient, Item, Outbox, Route};
 use crate::context::Context;
 
 /// The first retry delay. It doubles with each failure.
@@ -221,7 +221,7 @@ impl Marker {
 
 impl Item for RoutedMarker {
     const CHANNEL: Channel = Channel::Markers;
-    type Remote = WriteTxnMarkersRequest;
+    type Response = WriteTxnMarkersResponse;
 
     fn local_request(batch: &mut [Self]) -> Request {
         let operations = batch.iter().map(|Self { key, marker: Marker { action, .. } }| {
@@ -237,7 +237,7 @@ impl Item for RoutedMarker {
         Request::Partitions(operations.collect())
     }
 
-    fn remote_request(batch: &mut [Self]) -> WriteTxnMarkersRequest {
+    fn remote_request(batch: &mut [Self]) -> PeerRequest {
         batch.sort_unstable_by_key(|it| (it.marker.transaction, it.marker.index));
         let transactions = batch.chunk_by(|a, b| a.marker.transaction == b.marker.transaction);
         let markers = transactions.map(|markers| {
@@ -258,7 +258,12 @@ impl Item for RoutedMarker {
                 ..Default::default()
             }
         });
-        WriteTxnMarkersRequest { markers: markers.collect(), ..Default::default() }
+        let markers = markers.collect();
+        PeerRequest::new(WriteTxnMarkersRequest { markers, ..Default::default() })
+    }
+
+    fn decode(_: &[Self], response: &PeerResponse) -> Result<Self::Response, String> {
+        response.decode::<WriteTxnMarkersRequest>().map_err(|error| error.to_string())
     }
 }
 

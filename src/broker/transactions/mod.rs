@@ -4,7 +4,6 @@
 //! channels share no queue, limit or connection.
 
 mod markers;
-mod outbox;
 mod verification;
 
 pub(crate) use markers::MarkerChannel;

@@ -9,14 +9,16 @@ use std::collections::VecDeque;
 
 use base::{Duration, Instant, Map, PartitionIndex, Token, TopicPartition};
 use intercom::{CoordinatorRequest, PartitionKey, Reply, Request};
+use network::{PeerRequest, PeerResponse};
 use protocol::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 use protocol::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ErrorCode};
 use txn::{AddPartitions, Producer, TRANSACTION_STATE_TOPIC, TransactionVersion};
 
-use super::outbox::{BATCH_ITEMS_MAX, Item, Outbox, Route};
-use crate::cluster::{Channel, InterBrokerClient};
+use crate::cluster::{
+    BATCH_ITEMS_MAX, Channel, Destination, InterBrokerClient, Item, Outbox, Route,
+};
 use crate::context::Context;
 use crate::replicas::Verification;
 
@@ -153,10 +155,10 @@ impl VerificationChannel {
 
 impl Item for Pending {
     const CHANNEL: Channel = Channel::Verification;
-    type Remote = AddPartitionsToTxnRequest;
+    type Response = AddPartitionsToTxnResponse;
 
     /// Results are keyed by transactional id, so a batch has one producer and mode for each id.
-    fn batch_len(queue: &VecDeque<Self>) -> usize {
+    fn take_batch(queue: &mut VecDeque<Self>, _: Destination) -> Vec<Self> {
         let (mut sessions, mut weight) = (Map::default(), 0);
         let fits = |Pending { request, .. }: &&Self| {
             let session = (request.producer_id, request.producer_epoch, request.verify_only);
@@ -164,7 +166,8 @@ impl Item for Pending {
             weight <= BATCH_ITEMS_MAX
                 && *sessions.entry(request.transactional_id.clone()).or_insert(session) == session
         };
-        queue.iter().take_while(fits).count().max(1)
+        let count = queue.iter().take_while(fits).count().max(1);
+        queue.drain(..count).collect()
     }
 
     fn local_request(batch: &mut [Self]) -> Request {
@@ -175,7 +178,7 @@ impl Item for Pending {
         Request::Transaction(parts.collect())
     }
 
-    fn remote_request(batch: &mut [Self]) -> AddPartitionsToTxnRequest {
+    fn remote_request(batch: &mut [Self]) -> PeerRequest {
         let topic = |partitions: &[TopicPartition]| AddPartitionsToTxnTopic {
             name: (*partitions[0].topic).into(),
             partitions: partitions.iter().map(|it| it.partition.0).collect(),
@@ -189,7 +192,12 @@ impl Item for Pending {
             topics: add.partitions.chunk_by(|a, b| a.topic == b.topic).map(topic).collect(),
             ..Default::default()
         });
-        AddPartitionsToTxnRequest { transactions: transactions.collect(), ..Default::default() }
+        let transactions = transactions.collect();
+        PeerRequest::new(AddPartitionsToTxnRequest { transactions, ..Default::default() })
+    }
+
+    fn decode(_: &[Self], response: &PeerResponse) -> Result<Self::Response, String> {
+        response.decode::<AddPartitionsToTxnRequest>().map_err(|error| error.to_string())
     }
 }
 

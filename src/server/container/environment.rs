@@ -48,6 +48,8 @@ const SINGLE_NODE: [(&str, &str); 7] = [
     ("offsets.topic.replication.factor", "1"),
     ("transaction.state.log.replication.factor", "1"),
     ("transaction.state.log.min.isr", "1"),
+    ("share.coordinator.state.topic.replication.factor", "1"),
+    ("share.coordinator.state.topic.min.isr", "1"),
 ];
 /// Where Kafka's image stores data by default. One exists only if a volume is mounted there.
 const KAFKA_DIRECTORIES: [&str; 2] = ["/tmp/kafka-logs", "/tmp/kraft-combined-logs"];

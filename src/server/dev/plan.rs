@@ -64,6 +64,8 @@ impl Member {
             ("offsets.topic.replication.factor", replicas.to_string()),
             ("transaction.state.log.replication.factor", replicas.to_string()),
             ("transaction.state.log.min.isr", replicas.div_ceil(2).to_string()),
+            ("share.coordinator.state.topic.replication.factor", replicas.to_string()),
+            ("share.coordinator.state.topic.min.isr", replicas.div_ceil(2).to_string()),
             ("min.insync.replicas", replicas.div_ceil(2).to_string()),
         ];
         settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
@@ -158,6 +160,8 @@ mod tests {
             assert_eq!(settings["offsets.topic.replication.factor"], replicas);
             assert_eq!(settings["transaction.state.log.replication.factor"], replicas);
             assert_eq!(settings["transaction.state.log.min.isr"], min_isr);
+            assert_eq!(settings["share.coordinator.state.topic.replication.factor"], replicas);
+            assert_eq!(settings["share.coordinator.state.topic.min.isr"], min_isr);
             assert_eq!(settings["min.insync.replicas"], min_isr);
             assert_eq!(settings["controller.quorum.voters"].split(',').count(), all.len());
         }

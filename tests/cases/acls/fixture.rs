@@ -44,6 +44,8 @@ impl Secured {
             ("offsets.topic.num.partitions", "1"),
             ("log.retention.ms", "-1"),
             ("transaction.state.log.num.partitions", "1"),
+            ("share.coordinator.state.topic.num.partitions", "1"),
+            ("share.coordinator.state.topic.replication.factor", "1"),
         ];
         let mut nodes = if is_combined {
             vec![Broker::prepare(&settings)]
@@ -70,14 +72,14 @@ impl Secured {
     }
 }
 
-pub(super) struct Client(TcpStream);
+pub(crate) struct Client(TcpStream);
 
 /// The scalars of a response.
 #[derive(Debug)]
-pub(super) struct Response(pub(super) Vec<(&'static str, Value)>);
+pub(crate) struct Response(pub(crate) Vec<(&'static str, Value)>);
 
 impl Client {
-    pub(super) fn connect(port: u16) -> Self {
+    pub(crate) fn connect(port: u16) -> Self {
         Self(wire::connect(port).expect("the listener is open"))
     }
 
@@ -102,12 +104,12 @@ impl Client {
         Some(Response(codec.decode(&body[header_tags..])))
     }
 
-    pub(super) fn call(&mut self, api: &str, version: i16, fields: Value) -> Response {
+    pub(crate) fn call(&mut self, api: &str, version: i16, fields: Value) -> Response {
         self.try_call(api, version, &fields).unwrap_or_else(|| panic!("{api}: disconnected"))
     }
 
     /// Repeats a request until its topic or coordinator is ready.
-    pub(super) fn await_ok(&mut self, api: &str, version: i16, fields: Value) -> Response {
+    pub(crate) fn await_ok(&mut self, api: &str, version: i16, fields: Value) -> Response {
         let mut last = None;
         await_that(api, || {
             last.insert(self.call(api, version, fields.clone())).errors().is_empty()
@@ -146,16 +148,16 @@ pub(super) fn request(api: &str, version: i16, fields: &Value) -> Vec<u8> {
 
 impl Response {
     /// The values of all fields whose name ends with `suffix`.
-    pub(super) fn all(&self, suffix: &str) -> impl Iterator<Item = &Value> {
+    pub(crate) fn all(&self, suffix: &str) -> impl Iterator<Item = &Value> {
         self.0.iter().filter(move |(name, _)| name.ends_with(suffix)).map(|(_, value)| value)
     }
 
-    pub(super) fn get(&self, suffix: &str) -> Value {
+    pub(crate) fn get(&self, suffix: &str) -> Value {
         self.all(suffix).next().unwrap_or_else(|| panic!("no {suffix} in {self:?}")).clone()
     }
 
     /// The names of its error codes other than NONE.
-    pub(super) fn errors(&self) -> Vec<&'static str> {
+    pub(crate) fn errors(&self) -> Vec<&'static str> {
         let name = |code: &Value| {
             let mut lines = include_str!("../../../src/protocol/errors.txt").lines();
             let prefix = format!("{code}|");
@@ -165,7 +167,7 @@ impl Response {
     }
 
     #[track_caller]
-    pub(super) fn ok(self) -> Self {
+    pub(crate) fn ok(self) -> Self {
         assert!(self.errors().is_empty(), "{self:?}");
         self
     }

@@ -17,6 +17,7 @@ use super::fixture::{Client, Response, Secured, request};
 const PROBES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cases/acls/probes.txt");
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/authorization.txt");
 const UNAUTHENTICATED: &str = "unauthenticated";
+const SHARE_KEY: &str = "s:AAAAAAAAAAAAAAAAAAAAAg:0";
 const EVERY_TYPE: &[i8] = &[2, 3, 4, 5, 6, 7];
 
 /// Each user has one operation on all resources of some types.
@@ -127,6 +128,12 @@ impl Run {
         for key_type in [0, 1] {
             admin.await_ok("FindCoordinator", 1, json!({"Key": "k", "KeyType": key_type}));
         }
+        admin.await_ok("FindCoordinator", 6, json!({"KeyType": 2, "CoordinatorKeys": [SHARE_KEY]}));
+        admin.await_ok(
+            "InitializeShareGroupState",
+            0,
+            json!({"GroupId": "s", "TopicId": topic_id}),
+        );
         admin.await_ok("OffsetCommit", 8, json!({"CommittedMetadata": "offset"}));
         let producer = admin.await_ok("InitProducerId", 4, json!({})).get("ProducerId");
         admin.await_ok("AddPartitionsToTxn", 3, json!({"V3AndBelowProducerId": producer}));

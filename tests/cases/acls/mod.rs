@@ -1,7 +1,7 @@
 //! Authorization by ACLs.
 
 mod codec;
-mod fixture;
+pub(crate) mod fixture;
 mod matrix;
 
 use blackbox::wire::{self, Batch};

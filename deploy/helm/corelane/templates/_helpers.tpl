@@ -51,6 +51,8 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
   "transaction.state.log.replication.factor" $replicas
   "min.insync.replicas" $inSync
   "transaction.state.log.min.isr" $inSync
+  "share.coordinator.state.topic.replication.factor" $replicas
+  "share.coordinator.state.topic.min.isr" $inSync
   "corelane.admin.listener" ":9404"
 -}}
 {{- range $key, $value := .Values.config -}}

@@ -1,7 +1,8 @@
-//! FindCoordinator: the leader of the internal partition of a group or a transactional id.
+//! FindCoordinator: the leader of the internal partition of a group, a transactional id or a
+//! share partition.
 
-use acl::Operation::Describe;
-use acl::Resource;
+use acl::Operation::{ClusterAction, Describe};
+use acl::{Access, Resource};
 use base::{Duration, PartitionIndex};
 use network::descriptor;
 use protocol::find_coordinator_response::Coordinator;
@@ -9,14 +10,18 @@ use protocol::{
     DecodeError, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, RequestFrame, Str,
     static_str,
 };
+use share_state::ShareKey;
 
 use super::Api;
 use crate::handlers::exchange::{Continuation, Exchange};
-use crate::topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use crate::topics::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
 
 /// Values of `key_type`.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
+const SHARE: i8 = 2;
+/// The first version with keys of share partitions (KIP-932).
+const SHARE_FIRST_VERSION: i16 = 6;
 /// The first version with several keys (KIP-699).
 const BATCHED_FIRST_VERSION: i16 = 4;
 /// How long a request waits for the internal topic. Waiting spares the first client of a cluster
@@ -25,7 +30,8 @@ const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const API: Api = Api {
     descriptor: descriptor!(
-        FindCoordinatorRequest, Local, Group, [Describe on Group, Describe on TransactionalId],
+        FindCoordinatorRequest, Local, Group,
+        [Describe on Group, Describe on TransactionalId, ClusterAction on Cluster],
         |request, error| {
             response(&request, error.version, |key| failed(key, error.code, error.message.clone()))
         }
@@ -38,8 +44,9 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let (topic, resource) = match request.key_type {
         GROUP => (OFFSETS_TOPIC, Resource::Group),
         TRANSACTION => (TRANSACTIONS_TOPIC, Resource::TransactionalId),
+        SHARE if frame.version >= SHARE_FIRST_VERSION => (SHARE_TOPIC, Resource::Cluster),
         _ => {
-            let message = "only group and transaction coordinators exist";
+            let message = "this version of the request has no such key type";
             exchange.fail(frame, ErrorCode::INVALID_REQUEST, Some(message));
             return Ok(());
         }
@@ -80,31 +87,41 @@ impl Continuation for Lookup {
 }
 
 impl Lookup {
-    /// Whether the client may describe none of its keys, and so causes no topic creation.
+    /// Whether all keys are refused, so that the request causes no topic creation.
     fn is_denied(&self, exchange: &Exchange<'_>) -> bool {
         let keys = match exchange.request().version {
             BATCHED_FIRST_VERSION.. => &self.request.coordinator_keys[..],
             _ => std::slice::from_ref(&self.request.key),
         };
-        !keys.iter().any(|key| exchange.access().quiet().allows(Describe, self.resource, key))
+        keys.iter().all(|key| self.check(exchange.access().quiet(), key).is_err())
+    }
+
+    /// Authorizes and validates a key. Returns the text whose hash selects the partition.
+    fn check(&self, access: Access<'_>, key: &Str) -> Result<Str, ErrorCode> {
+        if self.topic != SHARE_TOPIC {
+            return access.check(Describe, self.resource, key).map(|()| key.clone());
+        }
+        if !access.allows_cluster(ClusterAction) {
+            return Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+        }
+        Ok(ShareKey::parse(key).ok_or(ErrorCode::INVALID_REQUEST)?.to_string().into())
     }
 
     fn respond(&self, exchange: &mut Exchange<'_>) {
         let response = response(&self.request, exchange.request().version, |key| {
-            if let Err(code) = exchange.access().check(Describe, self.resource, key) {
-                return failed(key, code, None);
-            }
-            let unavailable = || failed(key, ErrorCode::COORDINATOR_NOT_AVAILABLE, None);
-            self.leader(exchange, key).unwrap_or_else(unavailable)
+            let found = self.check(exchange.access(), key).and_then(|text| {
+                self.leader(exchange, key, &text).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+            });
+            found.unwrap_or_else(|code| failed(key, code, None))
         });
         exchange.respond::<FindCoordinatorRequest>(&response);
     }
 
-    fn leader(&self, exchange: &Exchange<'_>, key: &Str) -> Option<Coordinator> {
+    fn leader(&self, exchange: &Exchange<'_>, key: &Str, text: &str) -> Option<Coordinator> {
         let image = exchange.cx.image?;
         let topic = image.topic_by_name(self.topic)?;
         let partitions = i32::try_from(topic.partitions.len()).ok()?.max(1);
-        let index = PartitionIndex(group::coordinator_partition(key, partitions));
+        let index = PartitionIndex(group::coordinator_partition(text, partitions));
         let broker = image.broker(topic.partition(index)?.leader).filter(|it| !it.fenced)?;
         let endpoint = broker.endpoint(exchange.listener())?;
         Some(Coordinator {

@@ -29,6 +29,7 @@ mod metadata;
 mod offset_access;
 mod offset_for_leader_epoch;
 mod produce;
+mod share_coordinator;
 mod transactions;
 mod txn_offset_commit;
 mod write_txn_markers;
@@ -89,6 +90,11 @@ static APIS: &[Api] = &[
     list_transactions::API,
     metadata::API,
     offset_for_leader_epoch::API,
+    share_coordinator::DELETE,
+    share_coordinator::INITIALIZE,
+    share_coordinator::READ,
+    share_coordinator::SUMMARY,
+    share_coordinator::WRITE,
     txn_offset_commit::API,
     write_txn_markers::API,
 ];

@@ -6,8 +6,8 @@ use protocol::write_txn_markers_response::{
 use txn::{Producer, TransactionVersion};
 
 use super::*;
+use crate::cluster::{BATCH_ITEMS_MAX, LOCAL_REQUESTS_MAX, REQUEST_TIMEOUT};
 use crate::fixture::{Fixture, Network, SentRequest, TOPIC, key, name};
-use crate::transactions::outbox::{BATCH_ITEMS_MAX, LOCAL_REQUESTS_MAX, REQUEST_TIMEOUT};
 
 struct Harness {
     fixture: Fixture,

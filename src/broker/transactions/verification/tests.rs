@@ -4,8 +4,8 @@ use protocol::add_partitions_to_txn_response::{
 };
 
 use super::*;
+use crate::cluster::REQUEST_TIMEOUT;
 use crate::fixture::{Fixture, Network, SentRequest, TOPIC, key, name};
-use crate::transactions::outbox::REQUEST_TIMEOUT;
 
 const OK: ErrorCode = ErrorCode::NONE;
 const UNAVAILABLE: ErrorCode = ErrorCode::COORDINATOR_NOT_AVAILABLE;

@@ -4,37 +4,37 @@
 //! grow while it has none.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt::Debug;
 
 use base::{Duration, Instant, NodeId, PartitionIndex, ShardId, Token};
 use intercom::{PartitionKey, Request};
+use network::{PeerRequest, PeerResponse};
 
-use crate::cluster::{Channel, InterBrokerClient, RequestId};
+use super::inter_broker::{Channel, InterBrokerClient, RequestId};
 use crate::context::Context;
 
 /// Items per request. It keeps a request's memory charge at the receiver below 1 MiB.
-pub(super) const BATCH_ITEMS_MAX: usize = 256;
+pub(crate) const BATCH_ITEMS_MAX: usize = 256;
 /// Requests in flight to one shard of this node.
-pub(super) const LOCAL_REQUESTS_MAX: usize = 256;
+pub(crate) const LOCAL_REQUESTS_MAX: usize = 256;
 /// Longer than the receiver's own deadline, so that a retry rarely overlaps the first attempt.
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// Where the leader of a partition is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Destination {
+pub(crate) enum Destination {
     Shard(ShardId),
     Broker(NodeId),
 }
 
 /// What the metadata says about a partition.
-pub(super) enum Route {
+pub(crate) enum Route {
     Leader(PartitionKey, Destination),
     Leaderless,
     Unknown,
 }
 
 impl Route {
-    pub(super) fn to(cx: &Context<'_>, topic: &str, partition: PartitionIndex) -> Self {
+    pub(crate) fn to(cx: &Context<'_>, topic: &str, partition: PartitionIndex) -> Self {
         let Some(view) = cx.view else { return Self::Leaderless };
         let Some(topic) = view.image.topic_by_name(topic) else { return Self::Unknown };
         let Some(state) = topic.partition(partition) else { return Self::Unknown };
@@ -49,22 +49,24 @@ impl Route {
 }
 
 /// How items become requests.
-pub(super) trait Item: Sized {
+pub(crate) trait Item: Sized {
     const CHANNEL: Channel;
-    type Remote: protocol::Request + Debug + 'static;
+    const TIMEOUT: Duration = REQUEST_TIMEOUT;
+    /// What another broker responds.
+    type Response;
 
-    /// How many items from the front of a queue fit into one request; at least one.
-    fn batch_len(queue: &VecDeque<Self>) -> usize {
-        queue.len().min(BATCH_ITEMS_MAX)
+    /// Takes the items for one request from a queue; at least the first.
+    fn take_batch(queue: &mut VecDeque<Self>, _: Destination) -> Vec<Self> {
+        queue.drain(..queue.len().min(BATCH_ITEMS_MAX)).collect()
     }
 
     /// May reorder the batch. The completion returns it in that order.
     fn local_request(batch: &mut [Self]) -> Request;
 
-    fn remote_request(batch: &mut [Self]) -> Self::Remote;
-}
+    fn remote_request(batch: &mut [Self]) -> PeerRequest;
 
-type Response<T> = <<T as Item>::Remote as protocol::Request>::Response;
+    fn decode(batch: &[Self], response: &PeerResponse) -> Result<Self::Response, String>;
+}
 
 #[derive(Debug)]
 struct LocalBatch<T> {
@@ -75,7 +77,7 @@ struct LocalBatch<T> {
 
 /// The queued and in-flight items of one channel.
 #[derive(Debug)]
-pub(super) struct Outbox<T> {
+pub(crate) struct Outbox<T> {
     /// No queue is empty.
     queues: BTreeMap<Destination, VecDeque<T>>,
     remote: BTreeMap<RequestId, Vec<T>>,
@@ -108,32 +110,32 @@ impl<T: Item> Outbox<T> {
     const ID_INDEX: u32 = u32::MAX - 1 - T::CHANNEL as u32;
 
     /// Whether a mesh reply with this id belongs to this channel.
-    pub(super) fn owns(id: Token) -> bool {
+    pub(crate) fn owns(id: Token) -> bool {
         id.index() == Self::ID_INDEX as usize
     }
 
-    pub(super) fn push(&mut self, destination: Destination, item: T) {
+    pub(crate) fn push(&mut self, destination: Destination, item: T) {
         self.queues.entry(destination).or_default().push_back(item);
         self.needs_flush = true;
     }
 
-    pub(super) fn queue_len(&self, destination: Destination) -> usize {
+    pub(crate) fn queue_len(&self, destination: Destination) -> usize {
         self.queues.get(&destination).map_or(0, VecDeque::len)
     }
 
     /// The number of queued and in-flight items.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         let in_flight = self.remote.values().chain(self.local.values().map(|batch| &batch.items));
         in_flight.map(Vec::len).chain(self.queues.values().map(VecDeque::len)).sum()
     }
 
     /// The first item of each queue.
-    pub(super) fn heads(&self) -> impl Iterator<Item = &T> {
+    pub(crate) fn heads(&self) -> impl Iterator<Item = &T> {
         self.queues.values().filter_map(VecDeque::front)
     }
 
     /// Removes items from the front of each queue while they match.
-    pub(super) fn take_queued(&mut self, matches: impl Fn(&T) -> bool) -> Vec<T> {
+    pub(crate) fn take_queued(&mut self, matches: impl Fn(&T) -> bool) -> Vec<T> {
         let mut taken = Vec::new();
         self.queues.retain(|_, queue| {
             let count = queue.iter().take_while(|item| matches(item)).count();
@@ -144,14 +146,14 @@ impl<T: Item> Outbox<T> {
     }
 
     /// Sends batches to every destination that has capacity.
-    pub(super) fn flush(&mut self, cx: &mut Context<'_>, client: &mut InterBrokerClient) {
+    pub(crate) fn flush(&mut self, cx: &mut Context<'_>, client: &mut InterBrokerClient) {
         if !std::mem::take(&mut self.needs_flush) {
             return;
         }
         let mut queues = std::mem::take(&mut self.queues);
         queues.retain(|&destination, queue| {
             while !queue.is_empty() && self.has_capacity(client, destination) {
-                let batch = queue.drain(..T::batch_len(queue)).collect();
+                let batch = T::take_batch(queue, destination);
                 self.send(cx, client, destination, batch);
             }
             !queue.is_empty()
@@ -160,7 +162,7 @@ impl<T: Item> Outbox<T> {
     }
 
     /// The items of the mesh request that was replied to.
-    pub(super) fn complete_local(&mut self, id: Token) -> Vec<T> {
+    pub(crate) fn complete_local(&mut self, id: Token) -> Vec<T> {
         let batch = self.local.remove(&id).expect("a mesh request gets exactly one reply");
         *self.local_counts.entry(batch.shard).or_default() -= 1;
         self.needs_flush = !self.queues.is_empty();
@@ -168,16 +170,16 @@ impl<T: Item> Outbox<T> {
     }
 
     /// The items of a completed network request, and its response unless it failed.
-    pub(super) fn poll_remote(
+    pub(crate) fn poll_remote(
         &mut self,
         client: &mut InterBrokerClient,
-    ) -> Option<(Vec<T>, Option<Response<T>>)> {
+    ) -> Option<(Vec<T>, Option<T::Response>)> {
         let completion = client.poll(T::CHANNEL)?;
         let items = self.remote.remove(&completion.id).expect("a request completes exactly once");
         self.needs_flush = !self.queues.is_empty();
-        let error = match completion.result.map(|response| response.decode::<T::Remote>()) {
+        let error = match completion.result.map(|response| T::decode(&items, &response)) {
             Ok(Ok(response)) => return Some((items, Some(response))),
-            Ok(Err(error)) => error.to_string(),
+            Ok(Err(error)) => error,
             Err(error) => error.to_string(),
         };
         let (broker, channel) = (completion.broker, T::CHANNEL);
@@ -185,20 +187,20 @@ impl<T: Item> Outbox<T> {
         Some((items, None))
     }
 
-    pub(super) fn next_timer(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {
         if self.needs_flush { Some(now) } else { (!self.local.is_empty()).then_some(self.check_at) }
     }
 
     /// Tells shards to reply to overdue requests. The items stay in flight until the reply, so a
     /// retry within the node never overlaps the first attempt.
-    pub(super) fn on_time(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {
         if cx.now.mono < self.check_at {
             return;
         }
         self.check_at = Instant::FAR_FUTURE;
         for (id, batch) in &mut self.local {
             if batch.deadline <= cx.now.mono {
-                batch.deadline = cx.now.mono + REQUEST_TIMEOUT;
+                batch.deadline = cx.now.mono + T::TIMEOUT;
                 cx.request(batch.shard, *id, Request::Expire);
             }
             self.check_at = self.check_at.min(batch.deadline);
@@ -222,7 +224,7 @@ impl<T: Item> Outbox<T> {
         match destination {
             Destination::Shard(shard) => {
                 let id = u64::from(Self::ID_INDEX) << 32 | u64::from(self.next_sequence);
-                let (id, deadline) = (Token::from_bits(id), cx.now.mono + REQUEST_TIMEOUT);
+                let (id, deadline) = (Token::from_bits(id), cx.now.mono + T::TIMEOUT);
                 self.next_sequence = self.next_sequence.wrapping_add(1);
                 self.check_at = self.check_at.min(deadline);
                 cx.request(shard, id, T::local_request(&mut items));
@@ -231,7 +233,7 @@ impl<T: Item> Outbox<T> {
             }
             Destination::Broker(broker) => {
                 let request = T::remote_request(&mut items);
-                let id = client.send(cx, T::CHANNEL, broker, request, REQUEST_TIMEOUT);
+                let id = client.send_boxed(cx, T::CHANNEL, broker, request, T::TIMEOUT);
                 self.remote.insert(id, items);
             }
         }

@@ -1,0 +1,58 @@
+//! The share coordinator's APIs, which other brokers call: InitializeShareGroupState,
+//! ReadShareGroupState, WriteShareGroupState, DeleteShareGroupState and ReadShareGroupStateSummary.
+
+use intercom::CoordinatorRequest;
+use network::{ErrorCodes, RequestError, descriptor};
+use protocol::{
+    DecodeError, DeleteShareGroupStateRequest, ErrorCode, InitializeShareGroupStateRequest,
+    ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, RequestFrame,
+    WriteShareGroupStateRequest,
+};
+use share_state::{Request, SHARE_STATE_TOPIC, StateApi};
+
+use super::Api;
+use crate::handlers::exchange::Exchange;
+use crate::handlers::fan_out::{Route, fan_out};
+use crate::share::state_partition;
+
+macro_rules! api {
+    ($request:ty) => {
+        Api {
+            descriptor: descriptor!(
+                $request, Coordinator, ShareState, [ClusterAction on Cluster], error_response
+            ),
+            handle: handle::<$request>,
+        }
+    };
+}
+
+pub(super) const INITIALIZE: Api = api!(InitializeShareGroupStateRequest);
+pub(super) const READ: Api = api!(ReadShareGroupStateRequest);
+pub(super) const WRITE: Api = api!(WriteShareGroupStateRequest);
+pub(super) const DELETE: Api = api!(DeleteShareGroupStateRequest);
+pub(super) const SUMMARY: Api = api!(ReadShareGroupStateSummaryRequest);
+
+fn handle<R: StateApi + ErrorCodes>(
+    exchange: &mut Exchange<'_>,
+    frame: &RequestFrame,
+) -> Result<(), DecodeError> {
+    let request: R = frame.body()?;
+    let operations = if request.is_incomplete() { Vec::new() } else { request.into_operations() };
+    let part = |it: Request| ((it.key.topic, it.key.partition), route(exchange, it));
+    let parts: Vec<_> = operations.into_iter().map(part).collect();
+    fan_out(exchange, parts, |exchange, rows| exchange.respond::<R>(&R::from_rows(rows.collect())));
+    Ok(())
+}
+
+fn route(exchange: &Exchange<'_>, request: Request) -> Route<CoordinatorRequest<Request>> {
+    let index = state_partition(&exchange.cx, &request.key);
+    match index.map(|index| exchange.cx.locate(SHARE_STATE_TOPIC, index)) {
+        Some(Ok((key, owner))) => Ok((owner, CoordinatorRequest { key, request })),
+        _ => Err(Err(ErrorCode::NOT_COORDINATOR.into())),
+    }
+}
+
+fn error_response<R: StateApi>(request: R, error: &RequestError) -> R::Response {
+    let row = |it: Request| ((it.key.topic, it.key.partition), Err(error.code.into()));
+    R::from_rows(request.into_operations().into_iter().map(row).collect())
+}

@@ -1,0 +1,154 @@
+//! Who waits for the persister's operations, and until when.
+
+use std::collections::VecDeque;
+
+use base::{Duration, Instant, Slab, Token};
+use protocol::ErrorCode;
+use share_state::Response;
+
+use crate::mail::Requester;
+
+/// Submissions are refused while this many operations are pending.
+pub(super) const OPERATIONS_MAX: usize = 65_536;
+/// It outlasts the fencing of a failed coordinator, and ends before a client's request times out.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
+/// The least time between two searches for overdue submissions.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Where the responses of a submission go.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Origin {
+    Single(u64),
+    List(u64),
+    Handler(Requester),
+}
+
+/// One operation of a submission.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slot {
+    submission: Token,
+    index: usize,
+}
+
+#[derive(Debug)]
+struct Submission {
+    origin: Origin,
+    deadline: Instant,
+    /// Each is COORDINATOR_NOT_AVAILABLE until its operation completes.
+    responses: Vec<Response>,
+    missing: usize,
+}
+
+/// The pending submissions, and the completed ones that have not been taken.
+#[derive(Debug)]
+pub(super) struct Submissions {
+    pending: Slab<Submission>,
+    operations: usize,
+    expire_at: Instant,
+    singles: VecDeque<(u64, Response)>,
+    lists: VecDeque<(u64, Vec<Response>)>,
+    replies: VecDeque<(Requester, Vec<Response>)>,
+}
+
+impl Default for Submissions {
+    fn default() -> Self {
+        Self {
+            pending: Slab::new(OPERATIONS_MAX),
+            operations: 0,
+            expire_at: Instant::FAR_FUTURE,
+            singles: VecDeque::new(),
+            lists: VecDeque::new(),
+            replies: VecDeque::new(),
+        }
+    }
+}
+
+impl Submissions {
+    /// Returns a slot for each operation, or none if the submission has completed at once.
+    pub(super) fn admit(
+        &mut self,
+        now: Instant,
+        origin: Origin,
+        count: usize,
+    ) -> impl Iterator<Item = Slot> + use<> {
+        let responses = vec![Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into()); count];
+        let (submission, count) = if count == 0 || self.operations >= OPERATIONS_MAX {
+            self.deliver(origin, responses);
+            (Token::NONE, 0)
+        } else {
+            let deadline = now + TIMEOUT;
+            self.operations += count;
+            self.expire_at = self.expire_at.min(deadline);
+            let submission = Submission { origin, deadline, responses, missing: count };
+            (self.pending.insert(submission).expect("each one has an operation"), count)
+        };
+        (0..count).map(move |index| Slot { submission, index })
+    }
+
+    pub(super) fn operations(&self) -> usize {
+        self.operations
+    }
+
+    pub(super) fn is_any_waiting(&self, slots: &[Slot]) -> bool {
+        slots.iter().any(|slot| self.pending.get(slot.submission).is_some())
+    }
+
+    /// Ignores the slots of expired submissions.
+    pub(super) fn complete(&mut self, slots: &[Slot], response: &Response) {
+        for slot in slots {
+            let Some(submission) = self.pending.get_mut(slot.submission) else { continue };
+            submission.responses[slot.index] = response.clone();
+            submission.missing -= 1;
+            if submission.missing == 0 {
+                self.finish(slot.submission);
+            }
+        }
+    }
+
+    /// Completes the overdue submissions. Returns whether there were any.
+    pub(super) fn expire(&mut self, now: Instant) -> bool {
+        if now < self.expire_at {
+            return false;
+        }
+        let overdue = self.pending.iter().filter(|(_, it)| it.deadline <= now);
+        let overdue: Vec<Token> = overdue.map(|(token, _)| token).collect();
+        overdue.iter().for_each(|token| self.finish(*token));
+        let next = self.pending.iter().map(|(_, it)| it.deadline).min();
+        self.expire_at = next.map_or(Instant::FAR_FUTURE, |at| at.max(now + EXPIRY_INTERVAL));
+        !overdue.is_empty()
+    }
+
+    pub(super) fn next_timer(&self, now: Instant) -> Option<Instant> {
+        if self.singles.is_empty() && self.lists.is_empty() && self.replies.is_empty() {
+            (!self.pending.is_empty()).then_some(self.expire_at)
+        } else {
+            Some(now)
+        }
+    }
+
+    pub(super) fn next_single(&mut self) -> Option<(u64, Response)> {
+        self.singles.pop_front()
+    }
+
+    pub(super) fn next_list(&mut self) -> Option<(u64, Vec<Response>)> {
+        self.lists.pop_front()
+    }
+
+    pub(super) fn next_reply(&mut self) -> Option<(Requester, Vec<Response>)> {
+        self.replies.pop_front()
+    }
+
+    fn finish(&mut self, token: Token) {
+        let submission = self.pending.remove(token).expect("a submission finishes once");
+        self.operations -= submission.responses.len();
+        self.deliver(submission.origin, submission.responses);
+    }
+
+    fn deliver(&mut self, origin: Origin, responses: Vec<Response>) {
+        match origin {
+            Origin::Single(tag) => self.singles.extend(responses.into_iter().map(|it| (tag, it))),
+            Origin::List(tag) => self.lists.push_back((tag, responses)),
+            Origin::Handler(requester) => self.replies.push_back((requester, responses)),
+        }
+    }
+}
