@@ -16,6 +16,8 @@ pub(crate) enum FileStep {
     Directory(u16, DirectoryStep),
     /// Of a coordinator that loads, by its partition and its tag.
     Load(PartitionKey, u64),
+    /// A read of the dead-letter task with this token.
+    DeadLetters(Token),
     /// A request's query for the disk space of the log directory with this index.
     Space(Token, u16),
 }

@@ -158,7 +158,7 @@ impl Fixture {
         requests.collect()
     }
 
-    fn replay(&mut self, record: impl Into<MetadataRecord>) {
+    pub(crate) fn replay(&mut self, record: impl Into<MetadataRecord>) {
         Arc::make_mut(&mut self.view.image).replay(&record.into()).expect("a valid record");
     }
 }

@@ -17,12 +17,14 @@ use crate::handlers::Handlers;
 use crate::log_dirs::LogDirs;
 use crate::replicas::ReplicaManager;
 use crate::setup::Setup;
+use crate::share::DeadLetterWriter;
 
 /// The components that a report describes.
 pub(crate) struct Sources<'a> {
     pub(crate) handlers: &'a mut Handlers,
     pub(crate) replicas: &'a mut ReplicaManager,
     pub(crate) coordinators: &'a Coordinators,
+    pub(crate) dead_letters: &'a DeadLetterWriter,
     pub(crate) lifecycle: &'a Lifecycle,
     pub(crate) log_dirs: &'a LogDirs,
 }
@@ -87,6 +89,8 @@ fn complete(cx: &Context<'_>, sources: Sources<'_>, report: &mut DataReport) {
     report.server = sources.handlers.report(cx);
     (report.topics, report.other_topics) = sources.handlers.topic_traffic().report();
     report.transactions = sources.coordinators.report_transactions();
+    report.share_state = sources.coordinators.report_share_state();
+    report.dead_letters = sources.dead_letters.counts();
     let directories = cx.setup.log_directories.iter().enumerate().map(|(index, directory)| {
         // Until they are loaded, only a failure at startup is known.
         let error = sources.log_dirs.all().get(index).map_or(&directory.offline, |it| &it.offline);

@@ -21,7 +21,7 @@ use crate::cluster::{
 use crate::context::Context;
 use crate::coordinators::{Coordinators, MarkerCommand};
 use crate::files::{FileStep, Files};
-use crate::handlers::{Handlers, NodeState};
+use crate::handlers::{Handlers, NodeState, new_topic};
 use crate::log_dirs::{LogDirEvent, LogDirManager, LogDirs};
 use crate::logs::{NewLog, ReplicaEvent, StoredLog};
 use crate::mail::{Mail, Requester};
@@ -30,7 +30,7 @@ use crate::replication::{AlterPartitionManager, IsrOutcome, ReplicaFetcher};
 use crate::reporter::{Reporter, Sources};
 use crate::scheduler::{Scheduler, Task};
 use crate::setup::Setup;
-use crate::share::Persister;
+use crate::share::{DeadLetterWriter, Persister};
 use crate::throttle::{Quota, Side};
 use crate::topics::SHARE_TOPIC;
 use crate::transactions::{MarkerChannel, Origin, VerificationChannel};
@@ -133,6 +133,7 @@ impl Machine for Shard {
         held.push(("unwritten transaction markers", markers.pending() as u64));
         held.push(("pending transaction verifications", verifications.pending() as u64));
         held.push(("pending share state operations", self.router.persister.pending() as u64));
+        held.push(("partitions with dead letters", self.router.dead_letters.pending() as u64));
         held
     }
 }
@@ -146,6 +147,7 @@ struct Router {
     markers: MarkerChannel,
     verifications: VerificationChannel,
     persister: Persister,
+    dead_letters: DeadLetterWriter,
     fetcher: ReplicaFetcher,
     alter_partition: AlterPartitionManager,
     client: InterBrokerClient,
@@ -172,6 +174,7 @@ impl Router {
             markers: MarkerChannel::default(),
             verifications: VerificationChannel::default(),
             persister: Persister::default(),
+            dead_letters: DeadLetterWriter::default(),
             fetcher: ReplicaFetcher::new(setup),
             alter_partition: AlterPartitionManager::default(),
             client: InterBrokerClient::new(setup.node, random.fork("fetchers"))
@@ -300,7 +303,11 @@ impl Router {
         }
         self.coordinators.poll(cx, &mut self.replicas);
         let Self { handlers, replicas, coordinators, lifecycle, log_dirs, reporter, .. } = self;
-        reporter.end_of_turn(cx, Sources { handlers, replicas, coordinators, lifecycle, log_dirs });
+        let dead_letters = &self.dead_letters;
+        reporter.end_of_turn(
+            cx,
+            Sources { handlers, replicas, coordinators, dead_letters, lifecycle, log_dirs },
+        );
     }
 
     fn on_file(&mut self, cx: &mut Context<'_>, token: Token, outcome: FileOutcome) {
@@ -312,6 +319,9 @@ impl Router {
             FileStep::Directory(index, step) => {
                 let events = self.log_dir_manager.on_file(cx, index, step, outcome);
                 self.route_log_dir_events(cx, events);
+            }
+            FileStep::DeadLetters(task) => {
+                self.dead_letters.on_file_read(task, outcome.read().ok())
             }
             FileStep::Space(id, index) => {
                 let (handlers, node) = self.handlers();
@@ -328,6 +338,7 @@ impl Router {
         self.markers.on_time(cx);
         self.verifications.on_time(cx);
         self.persister.on_time(cx);
+        self.dead_letters.on_time(cx);
         self.client.on_time(cx);
         self.acceptor.on_time(cx);
         let retries = self.alter_partition.due_retries(cx.now.mono);
@@ -358,6 +369,7 @@ impl Router {
             self.markers.next_timer(now),
             self.verifications.next_timer(now),
             self.persister.next_timer(now),
+            self.dead_letters.next_timer(now),
             self.fetcher.next_timer(),
             self.alter_partition.next_timer(),
             self.client.next_timer(),
@@ -407,6 +419,9 @@ impl Router {
             }
             Message::Reply { id, body } if Persister::owns(id) => {
                 self.persister.on_reply(cx, id, body);
+            }
+            Message::Reply { id, body } if DeadLetterWriter::owns(id) => {
+                self.dead_letters.on_reply(cx.now.mono, id, body);
             }
             Message::Reply { id, body } => {
                 let (handlers, node) = self.handlers();
@@ -549,14 +564,20 @@ impl Router {
 impl Router {
     fn send_share_requests(&mut self, cx: &mut Context<'_>) {
         self.persister.flush(cx, &mut self.client);
+        self.dead_letters.flush(cx, &mut self.client, self.config.current());
+        let mut topics = self.dead_letters.take_missing_topics();
         if self.persister.take_topic_request() {
+            topics.push(new_topic(self.config.current(), SHARE_TOPIC));
+        }
+        if !topics.is_empty() {
             let (handlers, node) = self.handlers();
-            handlers.create_topic(cx, node, SHARE_TOPIC);
+            handlers.create_topics(cx, node, &topics);
         }
     }
 
     fn route_share_results(&mut self, cx: &mut Context<'_>) {
         self.persister.process_responses(cx, &mut self.client);
+        self.dead_letters.process_responses(cx.now.mono, &mut self.client);
     }
 }
 
@@ -579,6 +600,7 @@ impl Router {
         self.markers.on_metadata(cx);
         self.verifications.on_metadata(cx);
         self.persister.on_metadata(cx);
+        self.dead_letters.on_metadata();
         self.fetcher.close_idle(cx, &mut self.client);
         let Setup { node, shard, .. } = *cx.setup;
         let quota = |side| Quota::of(side, &view.image, &view.placement, node, shard);

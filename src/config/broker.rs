@@ -191,6 +191,8 @@ simple_settings! {
     offsets_topic_replication_factor: i16 = "offsets.topic.replication.factor",
     offsets_topic_segment_bytes: i32 = "offsets.topic.segment.bytes",
     offsets_topic_compression_codec: i32 = "offsets.topic.compression.codec",
+    dead_letter_auto_create_topics: bool = "errors.deadletterqueue.auto.create.topics.enable",
+    dead_letter_topic_prefix: Option<String> = "errors.deadletterqueue.topic.name.prefix",
     share_state_topic_num_partitions: i32 = "share.coordinator.state.topic.num.partitions",
     share_state_topic_replication_factor: i16 = "share.coordinator.state.topic.replication.factor",
     share_state_topic_min_isr: i16 = "share.coordinator.state.topic.min.isr",

@@ -20,7 +20,7 @@ use crate::{configuration, directories, output, start};
 
 /// What a node on its own needs that differs from Kafka's defaults: one replica of everything, and
 /// groups that do not wait for more members. The nodes of a cluster override some of it.
-const SETTINGS: [(&str, &str); 8] = [
+const SETTINGS: [(&str, &str); 10] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
     ("controller.listener.names", "CONTROLLER"),

@@ -132,7 +132,7 @@ mod tests {
         })]
 
         #[test]
-        fn each_offset_gets_its_highest_rank(old in batches(), new in batches(), start in -1..30_i64) {
+        fn the_highest_rank_wins(old in batches(), new in batches(), start in -1..30_i64) {
             let all = [old.clone(), new.clone()].concat();
             let combined = combine(all.clone(), Offset(start));
             for offset in -2..60 {

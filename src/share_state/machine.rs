@@ -58,7 +58,7 @@ impl ShareCoordinator {
                 return Ok(State { batches: Vec::new(), ..entry.current.state });
             }
             (Operation::Delete, Some(_)) => (Change::Tombstone, State::default()),
-            // A read writes even if its epoch is known, so that a deposed coordinator cannot answer.
+            // Every read writes, so that a deposed coordinator cannot answer it.
             (Operation::Read { leader_epoch }, Some(entry)) => {
                 let update = Update { leader_epoch, ..empty_update(entry) };
                 let State { state_epoch, start_offset, batches, .. } = entry.current.state.clone();

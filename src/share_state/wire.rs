@@ -66,8 +66,9 @@ macro_rules! state_api {
                 let mut requests = Vec::new();
                 for topic in self.topics {
                     requests.extend(topic.partitions.into_iter().map(|data| {
-                        let (partition, group) = (PartitionIndex(data.partition), &self.group_id);
-                        let key = ShareKey { topic: topic.topic_id, partition, group: group.clone() };
+                        let partition = PartitionIndex(data.partition);
+                        let group = self.group_id.clone();
+                        let key = ShareKey { topic: topic.topic_id, partition, group };
                         let $data = data;
                         Request { key, operation: $operation }
                     }));

@@ -34,6 +34,10 @@ pub struct DataReport {
     pub groups: Groups,
     /// The transactions that it coordinates.
     pub transactions: Transactions,
+    /// Its share coordinators.
+    pub share_state: ShareStateCounts,
+    /// The dead letters of its share partitions.
+    pub dead_letters: DeadLetterCounts,
     /// The node's log directories. Every shard reports all of them.
     pub log_dirs: Vec<LogDirReport>,
 }
@@ -189,6 +193,24 @@ pub struct CommittedOffset {
     pub partition: PartitionIndex,
     /// The next offset that the group reads.
     pub offset: Offset,
+}
+
+/// The share coordinators of a shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ShareStateCounts {
+    /// Share partitions with state.
+    pub partitions: u64,
+    /// Writes of a share partition's state that were received since the start.
+    pub writes: u64,
+}
+
+/// The dead letters of a shard since its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DeadLetterCounts {
+    /// Records replicated in dead-letter topics.
+    pub written: u64,
+    /// Records that were given up.
+    pub failed: u64,
 }
 
 /// The transactions of a shard's coordinators.

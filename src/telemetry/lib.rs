@@ -17,8 +17,9 @@ mod schedule;
 mod tests;
 
 pub use data::{
-    BrokerState, CommittedOffset, DataReport, GroupReport, Groups, LogDirReport, OpenTransaction,
-    PartitionReport, ReplicaCounts, TopicCounters, TopicReport, Transactions,
+    BrokerState, CommittedOffset, DataReport, DeadLetterCounts, GroupReport, Groups, LogDirReport,
+    OpenTransaction, PartitionReport, ReplicaCounts, ShareStateCounts, TopicCounters, TopicReport,
+    Transactions,
 };
 pub use latency::Latency;
 pub use node::{ClusterCounts, NodeReport};

@@ -6,9 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use blackbox::{
-    Broker, CLUSTER_ID, Running, Target, await_that, compiled, fits, quick_java, target, wire,
-};
+use blackbox::{Broker, CLUSTER_ID, Running, Target, compiled, fits, quick_java, target, wire};
 
 use crate::cleaning::entries;
 use crate::consumer_groups::{SCRIPT_SETTINGS, run_script};

@@ -31,6 +31,7 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, process: &Process) {
         partitions(out, sample);
         groups(out, sample);
         transactions(out, sample);
+        share_state(out, sample);
         omitted(out, sample);
     }
     for (name, help, value) in [
@@ -134,6 +135,18 @@ fn transactions(out: &mut Exposition, sample: &Sample) {
     out.single("corelane_transactions_open", "Transactions not yet completed.", open as f64);
     let oldest = sample.open_transactions().first().map_or(0.0, |(age, _)| age.as_secs_f64());
     out.single("corelane_transaction_oldest_open_seconds", "Age of the oldest, or 0.", oldest);
+}
+
+fn share_state(out: &mut Exposition, sample: &Sample) {
+    let mut single = |name: &str, help: &str, value: u64| out.single(name, help, value as f64);
+    let partitions = sum(sample, |it| it.share_state.partitions);
+    single("corelane_share_state_partitions", "Coordinated share partitions.", partitions);
+    let writes = sum(sample, |it| it.share_state.writes);
+    single("kafka_server_share_coordinator_metrics_write_total", "Share state writes.", writes);
+    let written = sum(sample, |it| it.dead_letters.written);
+    single("corelane_dead_letters_written_total", "Records in dead-letter topics.", written);
+    let failed = sum(sample, |it| it.dead_letters.failed);
+    single("corelane_dead_letters_failed_total", "Dead letters that were given up.", failed);
 }
 
 fn omitted(out: &mut Exposition, sample: &Sample) {

@@ -27,17 +27,20 @@ pub(crate) enum Channel {
     Verification,
     /// The five APIs of the share coordinator.
     ShareState,
+    /// Produce requests to dead-letter topics.
+    DeadLetters,
 }
 
 impl Channel {
-    const ALL: [Self; 4] = [Self::Fetcher, Self::Markers, Self::Verification, Self::ShareState];
+    const ALL: [Self; 5] =
+        [Self::Fetcher, Self::Markers, Self::Verification, Self::ShareState, Self::DeadLetters];
 
     /// Connections per broker. A transaction request waits for replication; with several
     /// connections, the next one need not wait for it.
     fn connections_max(self) -> u8 {
         match self {
             Self::Fetcher => 1,
-            Self::Markers | Self::Verification => 4,
+            Self::Markers | Self::Verification | Self::DeadLetters => 4,
             // A request has only one group.
             Self::ShareState => 8,
         }
@@ -49,6 +52,7 @@ impl Channel {
             Self::Fetcher => format!("broker-{node}-fetcher").into(),
             Self::Markers | Self::Verification => format!("broker-{node}-txn").into(),
             Self::ShareState => format!("broker-{node}-share").into(),
+            Self::DeadLetters => format!("broker-{node}-dlq").into(),
         }
     }
 }

@@ -22,8 +22,8 @@ use group::{GroupCall, GroupCoordinator, GroupRequest, ReportPosition};
 use intercom::{CoordinatorRequest, PartitionKey, Reply};
 use metadata::Image;
 use protocol::ErrorCode;
-use share_state::{Prune, ShareCoordinator};
-use telemetry::{Groups, Transactions};
+use share_state::{Operation, Prune, ShareCoordinator};
+use telemetry::{Groups, ShareStateCounts, Transactions};
 use txn::{MarkersWritten, TransactionCoordinator, WriteMarkers};
 
 use self::host::{Host, HostOutput};
@@ -60,6 +60,7 @@ pub(crate) struct Coordinators {
     verifier: OffsetVerifier,
     transactions: Host<TransactionCoordinator>,
     shares: Host<ShareCoordinator>,
+    share_writes: u64,
     marker_commands: VecDeque<MarkerCommand>,
     /// Set once an image has shown this process's registration.
     has_registered: bool,
@@ -76,6 +77,7 @@ impl Coordinators {
             shares: Host::new(shares::config(&setup.config), random.fork("share"), pending_max),
             groups: Host::new(group_config, random, pending_max),
             transactions,
+            share_writes: 0,
             marker_commands: VecDeque::new(),
             has_registered: false,
         }
@@ -106,6 +108,11 @@ impl Coordinators {
         let mut report = Transactions::default();
         self.transactions.active(None).for_each(|(_, it)| it.report(&mut report));
         report
+    }
+
+    pub(crate) fn report_share_state(&self) -> ShareStateCounts {
+        let partitions = self.shares.active(None).map(|(_, it)| it.share_partitions() as u64).sum();
+        ShareStateCounts { partitions, writes: self.share_writes }
     }
 
     pub(crate) fn handle_groups(
@@ -175,6 +182,8 @@ impl Coordinators {
         parts: Vec<CoordinatorRequest<share_state::Request>>,
     ) {
         self.poll(cx, replicas);
+        let writes = parts.iter().filter(|it| matches!(it.request.operation, Operation::Write(_)));
+        self.share_writes += writes.count() as u64;
         self.shares.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, parts);
     }
 

@@ -3,10 +3,11 @@
 //! One CreateTopics request is in flight at a time, and a topic is queued at most once. A topic
 //! that is dropped because of a limit is queued again when its client retries.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use acl::Caller;
 use base::{Duration, Instant};
+use protocol::create_topics_request::CreatableTopic;
 
 use crate::topics;
 
@@ -30,6 +31,8 @@ pub(crate) struct Requester {
 pub(crate) struct Batch {
     pub(crate) requester: Requester,
     pub(crate) topics: Vec<String>,
+    /// The topics that are not created with the broker's defaults.
+    pub(crate) definitions: BTreeMap<String, CreatableTopic>,
     deadline: Instant,
 }
 
@@ -60,8 +63,23 @@ impl CreationQueue {
             _ => self.queue.push_back(Batch {
                 requester: requester.clone(),
                 topics: vec![topic.to_owned()],
+                definitions: BTreeMap::new(),
                 deadline: now + QUEUE_TIMEOUT,
             }),
+        }
+    }
+
+    /// The same for a topic with its own partition count, replication factor and configs.
+    pub(crate) fn enqueue_defined(
+        &mut self,
+        now: Instant,
+        requester: &Requester,
+        topic: &CreatableTopic,
+    ) {
+        let pending = self.pending.len();
+        self.enqueue(now, requester, &topic.name);
+        if let Some(batch) = self.queue.back_mut().filter(|_| self.pending.len() > pending) {
+            batch.definitions.insert(topic.name.to_string(), topic.clone());
         }
     }
 
@@ -149,6 +167,19 @@ mod tests {
         assert_eq!(drain(&mut creation, later), [["new"]]);
         creation.enqueue(later, &client("one"), "old");
         assert_eq!(drain(&mut creation, later), [["old"]]);
+    }
+
+    #[test]
+    fn a_definition_does_not_replace_a_pending_request() {
+        let mut creation = CreationQueue::default();
+        creation.enqueue(NOW, &client("one"), "a");
+        for name in ["a", "b"] {
+            let topic = CreatableTopic { name: name.into(), ..Default::default() };
+            creation.enqueue_defined(NOW, &client("one"), &topic);
+        }
+        let batch = creation.next_batch(NOW).expect("is queued");
+        assert_eq!(batch.topics, ["a", "b"]);
+        assert_eq!(Vec::from_iter(batch.definitions.keys()), ["b"]);
     }
 
     #[test]

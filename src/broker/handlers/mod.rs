@@ -18,6 +18,7 @@ mod topic_creator;
 
 pub use apis::descriptors as api_descriptors;
 pub(crate) use exchange::NodeState;
+pub(crate) use topic_creator::new_topic;
 
 use std::any::Any;
 use std::net::SocketAddr;
@@ -31,6 +32,7 @@ use intercom::{ConnectionNotice, PartitionUpdate, Reply, SessionReport};
 use metadata::Image;
 use network::{Role, ServerSettings};
 use pending::PendingRequests;
+use protocol::create_topics_request::CreatableTopic;
 use quota::{ClientQuotas, CoreTime, Window};
 use telemetry::ServerReport;
 
@@ -279,9 +281,14 @@ impl Handlers {
         }
     }
 
-    /// Requests the creation of a topic that the broker itself needs.
-    pub(crate) fn create_topic(&mut self, cx: &mut Context<'_>, node: NodeState<'_>, topic: &str) {
-        self.caches.topic_creator.enqueue(cx.now.mono, None, acl::Caller::node(), [topic]);
+    /// Requests the creation of topics that the broker itself needs.
+    pub(crate) fn create_topics(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeState<'_>,
+        topics: &[CreatableTopic],
+    ) {
+        self.caches.topic_creator.enqueue_own(cx.now.mono, topics);
         if !node.is_stopping {
             self.caches.topic_creator.send_next(cx, node.config.current());
         }

@@ -55,11 +55,20 @@ impl TopicCreator {
         self.queue.has_failed(topic)
     }
 
+    /// Queues topics that the broker itself needs.
+    pub(super) fn enqueue_own(&mut self, now: Instant, topics: &[CreatableTopic]) {
+        let requester = Requester { client_id: None, caller: Caller::node() };
+        topics.iter().for_each(|topic| self.queue.enqueue_defined(now, &requester, topic));
+    }
+
     /// Sends the next batch unless one is in flight.
     pub(super) fn send_next(&mut self, cx: &mut Context<'_>, config: &BrokerConfig) {
         let Some(batch) = self.queue.next_batch(cx.now.mono) else { return };
-        let Batch { requester: Requester { client_id, caller }, topics, .. } = batch;
-        let topics = topics.iter().map(|name| new_topic(config, name)).collect();
+        let Batch { requester: Requester { client_id, caller }, topics, mut definitions, .. } =
+            batch;
+        let define =
+            |name: &String| definitions.remove(name).unwrap_or_else(|| new_topic(config, name));
+        let topics = topics.iter().map(define).collect();
         let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
         let frame = RequestFrame::of(0, client_id.map(Str::from), VERSION, &request);
         let frame = frame.expect("the newest version carries everything");
@@ -88,7 +97,7 @@ fn existing_topics(frame: &Bytes) -> Result<Vec<Str>, String> {
 }
 
 /// A default applies if this broker sets it explicitly; -1 selects the controller's default.
-fn new_topic(config: &BrokerConfig, name: &str) -> CreatableTopic {
+pub(crate) fn new_topic(config: &BrokerConfig, name: &str) -> CreatableTopic {
     match name {
         OFFSETS_TOPIC => return offsets_topic(config),
         TRANSACTIONS_TOPIC => return transactions_topic(config),

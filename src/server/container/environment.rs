@@ -40,7 +40,7 @@ const SECRET_FILES: [(&str, &str); 5] = [
 /// A node whose settings have none of these is not part of a cluster.
 const CLUSTER_KEYS: [&str; 3] =
     ["process.roles", "controller.quorum.voters", "controller.quorum.bootstrap.servers"];
-const SINGLE_NODE: [(&str, &str); 7] = [
+const SINGLE_NODE: [(&str, &str); 9] = [
     ("process.roles", "broker,controller"),
     ("controller.listener.names", "CONTROLLER"),
     ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
