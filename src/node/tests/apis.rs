@@ -7,7 +7,7 @@ use base::Random;
 use bytes::Bytes;
 use fuzz::Shape;
 use network::ApiDescriptor;
-use protocol::{ApiKey, ErrorCode, Message, RequestFrame, RequestHeader};
+use protocol::{ApiKey, ErrorCode, Listener, Message, RequestFrame, RequestHeader};
 
 /// Every descriptor with the listeners that serve it.
 fn apis() -> Vec<(&'static ApiDescriptor, &'static str)> {
@@ -88,7 +88,48 @@ fn the_api_page_is_current() {
              {permissions} |"
         );
     }
+    page += &missing_apis();
     check_page(&page);
+}
+
+/// What Kafka's schemas offer on a kind of listener, and no descriptor serves there.
+fn missing_apis() -> String {
+    let mut section = String::from(
+        "\n## Not implemented\n\n\
+         Kafka 4.4.0 can advertise these APIs, and Corelane does not.\n\n\
+         | Key | API | Listener | Consequence |\n|---:|---|---|---|\n",
+    );
+    let served = apis();
+    for key in ApiKey::all().filter(|key| key.advertised_versions(false).is_some()) {
+        for (kind, name) in [(Listener::Broker, "broker"), (Listener::Controller, "controller")] {
+            let is_served =
+                served.iter().any(|(api, on)| api.key == key && [name, "both"].contains(on));
+            if key.is_taken_by(kind) && !is_served {
+                let text = match served.iter().find(|(api, _)| api.key == key) {
+                    Some((_, other)) => format!("Send it to a {other} listener."),
+                    None => consequence(key).to_owned(),
+                };
+                let _ = writeln!(section, "| {} | {key} | {name} | {text} |", key.code());
+            }
+        }
+    }
+    section
+}
+
+fn consequence(key: ApiKey) -> &'static str {
+    match key {
+        ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry => {
+            "Clients push no metrics (KIP-714), as on Kafka without a telemetry plugin."
+        }
+        _ if key.name().contains("TopologyDescription") => {
+            "Streams applications cannot publish their topology, which needs a Java plugin."
+        }
+        _ if key.name().contains("Share") => "Share groups cannot be used.",
+        _ if key.name().contains("Streams") => {
+            "Streams applications need `group.protocol=classic`."
+        }
+        _ => panic!("implement {key}, or describe the consequence of its absence"),
+    }
 }
 
 #[allow(clippy::disallowed_methods, reason = "the test compares a file of the repository")]
