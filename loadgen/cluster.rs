@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use protocol::create_topics_request::CreatableTopic;
 use protocol::{CreateTopicsRequest, ErrorCode, MetadataResponse, Str};
 
-use crate::transport::ClientSettings;
+use crate::transport::{ClientSettings, join_address};
 use crate::wire::{Client, Topic};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
@@ -144,10 +144,8 @@ impl Layout {
         if topic.error_code != ErrorCode::NONE && !topic.error_code.is_retriable() {
             return Err(format!("topic {name:?}: {}", topic.error_code.name()));
         }
-        let brokers = response.brokers.iter().map(|broker| match broker.host.contains(':') {
-            true => (broker.node_id, format!("[{}]:{}", broker.host, broker.port)),
-            false => (broker.node_id, format!("{}:{}", broker.host, broker.port)),
-        });
+        let brokers =
+            response.brokers.iter().map(|it| (it.node_id, join_address(&it.host, it.port)));
         let partitions = topic.partitions.len() as i32;
         Ok(Self {
             topic: Topic { name: name.to_owned(), id: topic.topic_id, partitions },

@@ -301,7 +301,8 @@ fn stop_on_signal() -> io::Result<Arc<AtomicBool>> {
     Ok(stop)
 }
 
-fn read_settings(path: &Path) -> Result<ClientSettings, String> {
+/// Reads the file of `--command-config`. See [`ClientSettings::from_properties`].
+pub fn read_settings(path: &Path) -> Result<ClientSettings, String> {
     let bytes = fs::read(path).map_err(|error| cannot("read", path, error))?;
     let properties = config::parse_properties(&bytes).map_err(|it| cannot("parse", path, it))?;
     let settings =
@@ -331,7 +332,8 @@ fn cannot(verb: &str, path: &Path, error: impl std::fmt::Display) -> String {
     format!("cannot {verb} {}: {error}", path.display())
 }
 
-fn address(text: &str) -> Result<String, &'static str> {
+/// Parses a `HOST:PORT` argument.
+pub fn address(text: &str) -> Result<String, &'static str> {
     match text.trim().rsplit_once(':').map(|(host, port)| (host, port.parse::<u16>())) {
         Some((host, Ok(1..))) if !host.is_empty() && !host.contains('/') => Ok(text.trim().into()),
         _ => Err("expected HOST:PORT"),

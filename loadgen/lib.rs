@@ -1,7 +1,7 @@
 //! `corelane bench`: open-loop produce and end-to-end latency of any Kafka-protocol cluster.
 //!
 //! [`Cluster`] prepares a topic, and [`run_step`] loads it at one rate. `bench/` uses both, and
-//! shares the schedule, the histograms and [`wire`].
+//! shares the schedule, the histograms and [`wire`]. `corelane check` uses [`wire`] too.
 //!
 //! Depends on `protocol` and `records` for frames, and on `tls`, `sasl` and `login` for secured
 //! clusters. It polls with epoll, so that it also runs where io_uring is disabled. It omits groups,
@@ -34,5 +34,5 @@ pub use latency::Latencies;
 pub use results::{Distribution, Interval, Step, number, significant};
 pub use schedule::Schedule;
 pub use step::run_step;
-pub use transport::ClientSettings;
+pub use transport::{ClientSettings, join_address};
 pub use workload::{Acks, Partitioner, Rate, Workload};

@@ -12,6 +12,8 @@ use sasl::ClientMechanism;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TIMED_OUT: &str = "timed out";
+pub(crate) const CLOSED: &str = "the broker closed the connection";
 
 /// How to connect to brokers. The default is PLAINTEXT.
 #[derive(Clone, Default)]
@@ -39,6 +41,11 @@ impl ClientSettings {
     /// Sets the request timeout, which must not be zero.
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
+    }
+
+    /// Sets the client id, unless the properties have one.
+    pub fn with_default_client_id(self, id: &str) -> Self {
+        Self { client_id: self.client_id.or_else(|| Some(id.to_owned())), ..self }
     }
 
     pub(crate) fn timeout(&self) -> Duration {
@@ -96,6 +103,11 @@ impl std::fmt::Debug for ClientSettings {
     }
 }
 
+/// `HOST:PORT`, with brackets around an IPv6 address.
+pub fn join_address(host: &str, port: i32) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
 /// The host of `HOST:PORT`, without the brackets of an IPv6 address.
 pub(crate) fn host(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
@@ -103,8 +115,8 @@ pub(crate) fn host(address: &str) -> &str {
 
 pub(crate) fn describe(error: io::Error) -> String {
     match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => "timed out".to_owned(),
-        ErrorKind::UnexpectedEof => "the broker closed the connection".to_owned(),
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => TIMED_OUT.to_owned(),
+        ErrorKind::UnexpectedEof => CLOSED.to_owned(),
         _ => error.to_string(),
     }
 }

@@ -10,9 +10,9 @@ use base::Uuid;
 use bytes::Bytes;
 use protocol::api_versions_response::SupportedFeatureKey;
 use protocol::{
-    ApiKey, ApiVersionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeQuorumRequest,
-    ErrorCode, IncrementalAlterConfigsRequest, ListOffsetsRequest, Message, MetadataRequest,
-    Reader, Request, SOFTWARE_NAME, Str, UnknownTags, static_str,
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, CreateTopicsRequest, DeleteTopicsRequest,
+    DescribeQuorumRequest, ErrorCode, IncrementalAlterConfigsRequest, ListOffsetsRequest, Message,
+    MetadataRequest, Reader, Request, SOFTWARE_NAME, Str, UnknownTags, static_str,
 };
 use protocol::{
     create_topics_request, delete_topics_request, describe_quorum_request, list_offsets_request,
@@ -20,7 +20,7 @@ use protocol::{
 use protocol::{encode_request, incremental_alter_configs_request, metadata_request};
 use sasl::{ClientLogin, LoginStep};
 
-use crate::transport::{ClientSettings, Stream, describe, host};
+use crate::transport::{CLOSED, ClientSettings, Stream, TIMED_OUT, describe, host};
 
 /// The default client id. Its length is part of every frame's size.
 const CLIENT_ID: &str = "bench";
@@ -32,6 +32,8 @@ const TOPIC_TIME_MAX: Duration = Duration::from_secs(60);
 const TOPIC_PAUSE: Duration = Duration::from_millis(20);
 /// The largest accepted response.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+const LOGIN_FAILED: &str = "SASL authentication failed";
 
 /// What a topic is called where settings are changed (`ConfigResource.Type`).
 const TOPIC_RESOURCE: i8 = 2;
@@ -75,7 +77,7 @@ impl Client {
         if let Some(mechanism) = settings.sasl() {
             let login = ClientLogin::new(mechanism, host(address), client.client_id.clone());
             let result = client.authenticate(login, Instant::now() + settings.timeout());
-            result.map_err(|error| format!("SASL authentication failed: {error}"))?;
+            result.map_err(|error| format!("{LOGIN_FAILED}: {error}"))?;
         }
         Ok(client)
     }
@@ -95,9 +97,10 @@ impl Client {
         }
     }
 
-    fn negotiate(&mut self) -> Result<(), String> {
+    /// The node's APIs and features. A Corelane node lists the feature [`SOFTWARE_NAME`]. Kafka
+    /// before 3.9 lists no features.
+    pub fn api_versions(&mut self) -> Result<ApiVersionsResponse, String> {
         let request = ApiVersionsRequest {
-            // Corelane's controllers accept some requests only under this name.
             client_software_name: static_str(SOFTWARE_NAME),
             client_software_version: static_str("1"),
             ..Default::default()
@@ -110,6 +113,11 @@ impl Client {
             read_response::<ApiVersionsRequest>(frame, API_VERSIONS_VERSION)?.1
         };
         succeeded("ApiVersions", response.error_code)?;
+        Ok(response)
+    }
+
+    fn negotiate(&mut self) -> Result<(), String> {
+        let response = self.api_versions()?;
         let range = |api: &protocol::api_versions_response::ApiVersion| {
             (api.api_key, api.min_version..=api.max_version)
         };
@@ -363,6 +371,12 @@ impl Client {
     pub(crate) fn stream(&mut self) -> &mut Stream {
         &mut self.stream
     }
+}
+
+/// Whether an error of [`Client::open`] is a rejected login or certificate, which a retry repeats.
+pub fn is_rejection(error: &str) -> bool {
+    let is_interrupted = [TIMED_OUT, CLOSED, "(os error"].iter().any(|it| error.contains(it));
+    !is_interrupted && (error.starts_with(LOGIN_FAILED) || error.to_lowercase().contains("cert"))
 }
 
 /// One topic of a CreateTopics request.

@@ -19,6 +19,7 @@ use config::{BrokerConfig, Pairs, SecurityProtocol};
 use sasl::{ClientMechanism, ListenerSasl, NodeSasl, ScramMechanism};
 
 use crate::java::{CHECK_REVOCATION, SystemProperties};
+pub use crate::mechanisms::{check_class, check_mechanism};
 use crate::settings::Settings;
 
 const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";

@@ -9,9 +9,46 @@ use sasl::{
 };
 
 use crate::oauth;
-use crate::settings::{PLAIN_MODULE, SCRAM_MODULE, Settings};
+use crate::settings::{PLAIN_MODULE, SCRAM_MODULE, Settings, known_class};
 
 const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";
+const PLAIN_HANDLER: &str = "plain.internals.PlainServerCallbackHandler";
+const SCRAM_HANDLER: &str = "scram.internals.ScramServerCallbackHandler";
+const KERBEROS_HANDLER: &str = "authenticator.SaslServerCallbackHandler";
+const LOGINS: [&str; 3] = [
+    "authenticator.DefaultLogin",
+    "kerberos.KerberosLogin",
+    "oauthbearer.internals.OAuthBearerRefreshingLogin",
+];
+const CLIENT_HANDLERS: [&str; 3] = [
+    "authenticator.SaslClientCallbackHandler",
+    "kerberos.KerberosClientCallbackHandler",
+    "oauthbearer.internals.OAuthBearerSaslClientCallbackHandler",
+];
+
+/// Rejects a class that no mechanism implements. `key` is a `sasl.*.class` without a prefix.
+pub fn check_class(key: &str, class: &str) -> Result<(), String> {
+    let known: &[&str] = match key {
+        SERVER_HANDLER => {
+            &[PLAIN_HANDLER, SCRAM_HANDLER, KERBEROS_HANDLER, oauth::SIGNED, oauth::UNSECURED]
+        }
+        "sasl.login.class" => &LOGINS,
+        "sasl.client.callback.handler.class" => &CLIENT_HANDLERS,
+        "sasl.login.callback.handler.class" => &oauth::HANDLERS,
+        "sasl.oauthbearer.jwt.retriever.class" => &oauth::RETRIEVERS,
+        "sasl.oauthbearer.jwt.validator.class" => &oauth::VALIDATORS,
+        _ => return Ok(()),
+    };
+    known_class(key, class, known).map(drop)
+}
+
+/// Rejects a mechanism that this binary lacks.
+pub fn check_mechanism(name: &str) -> Result<(), String> {
+    let is_built_in = matches!(name, "PLAIN" | "OAUTHBEARER")
+        || ScramMechanism::of_name(name).is_some()
+        || (name == "GSSAPI" && cfg!(feature = "gssapi"));
+    if is_built_in { Ok(()) } else { Err(unsupported(name)) }
+}
 
 /// `bootstraps` is set for the mechanism that controllers use among themselves.
 pub(crate) fn server(
@@ -21,11 +58,11 @@ pub(crate) fn server(
     check_login_classes(settings)?;
     let (name, server) = match (settings.mechanism, ScramMechanism::of_name(settings.mechanism)) {
         ("PLAIN", _) => {
-            settings.class(SERVER_HANDLER, &["plain.internals.PlainServerCallbackHandler"])?;
+            settings.class(SERVER_HANDLER, &[PLAIN_HANDLER])?;
             ("PLAIN", plain::server(settings.options(&[PLAIN_MODULE])?.prefixed("user_")))
         }
         (_, Some(variant)) => {
-            settings.class(SERVER_HANDLER, &["scram.internals.ScramServerCallbackHandler"])?;
+            settings.class(SERVER_HANDLER, &[SCRAM_HANDLER])?;
             let options = settings.options(&[SCRAM_MODULE, PLAIN_MODULE])?;
             let own = options.get("username").zip(options.get("password")).filter(|_| bootstraps);
             let token_key = settings.get("delegation.token.secret.key").and_then(TokenKey::new);
@@ -34,7 +71,7 @@ pub(crate) fn server(
         ("OAUTHBEARER", _) => ("OAUTHBEARER", oauth::server(settings)?),
         #[cfg(feature = "gssapi")]
         ("GSSAPI", _) => {
-            settings.class(SERVER_HANDLER, &["authenticator.SaslServerCallbackHandler"])?;
+            settings.class(SERVER_HANDLER, &[KERBEROS_HANDLER])?;
             ("GSSAPI", crate::kerberos::server(settings)?)
         }
         (other, _) => return Err(unsupported(other)),
@@ -68,18 +105,8 @@ pub(crate) fn client(settings: &Settings<'_>) -> Result<Arc<dyn ClientMechanism>
 }
 
 fn check_login_classes(settings: &Settings<'_>) -> Result<(), String> {
-    let logins = [
-        "authenticator.DefaultLogin",
-        "kerberos.KerberosLogin",
-        "oauthbearer.internals.OAuthBearerRefreshingLogin",
-    ];
-    let client_handlers = [
-        "authenticator.SaslClientCallbackHandler",
-        "kerberos.KerberosClientCallbackHandler",
-        "oauthbearer.internals.OAuthBearerSaslClientCallbackHandler",
-    ];
-    settings.class("sasl.login.class", &logins)?;
-    settings.class("sasl.client.callback.handler.class", &client_handlers)?;
+    settings.class("sasl.login.class", &LOGINS)?;
+    settings.class("sasl.client.callback.handler.class", &CLIENT_HANDLERS)?;
     oauth::uses_token_endpoint(settings).map(drop)
 }
 

@@ -113,7 +113,11 @@ impl<'a> Settings<'a> {
     }
 }
 
-fn known_class<'a>(what: &str, class: &'a str, known: &[&str]) -> Result<&'a str, String> {
+pub(crate) fn known_class<'a>(
+    what: &str,
+    class: &'a str,
+    known: &[&str],
+) -> Result<&'a str, String> {
     let relative = class.strip_prefix(PACKAGE).or((class == KERBEROS_MODULE).then_some(class));
     relative.filter(|relative| known.contains(relative)).ok_or_else(|| {
         format!("{what}: {class} is not built in for this use, and Java classes cannot be loaded")

@@ -17,6 +17,7 @@ mod tests;
 mod trust;
 
 pub use context::{Context, client_config, server_config};
+pub use properties::check_supported;
 pub use registry::Registry;
 pub use session::Session;
 pub use stores::trusted_certificates;

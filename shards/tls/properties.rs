@@ -34,8 +34,11 @@ pub(crate) fn is(properties: &Properties, key: &str, value: &str) -> bool {
     get(properties, key).is_some_and(|set| set.eq_ignore_ascii_case(value))
 }
 
-/// Rejects settings that cannot be honoured.
-pub(crate) fn check_supported(properties: &Properties) -> Result<(), String> {
+/// Rejects settings that cannot be honoured. The keys have no listener prefix.
+///
+/// # Errors
+/// A message that names the setting and its supported values.
+pub fn check_supported(properties: &Properties) -> Result<(), String> {
     for (key, supported) in IMPLEMENTATIONS {
         if let Some(value) = get(properties, key)
             && !supported.iter().any(|one| one.eq_ignore_ascii_case(value))

@@ -45,7 +45,7 @@ pub use listener::{Listener, ProtocolMap, SecurityProtocol};
 pub use properties::{Pairs, PropertiesError, parse as parse_properties};
 pub use quorum::Voter;
 pub use resources::{apply_to_values, replace_client_metrics, replace_group};
-pub use settings::Settings;
+pub use settings::{Settings, unprefixed};
 pub use tls::{
     admin_tls_properties, altered_tls_listeners, changed_tls_listeners, check_security_settings,
     has_placeholder, is_secured, outbound_tls, tls_listeners,

@@ -148,6 +148,11 @@ pub(crate) fn mechanism_base(name: &str) -> Option<&str> {
     crate::sasl_keys::SASL_KEYS.contains(&key).then_some(key)
 }
 
+/// A broker's key without its listener and mechanism prefixes.
+pub fn unprefixed(name: &str) -> &str {
+    mechanism_base(name).or_else(|| listener_base(name)).unwrap_or(name)
+}
+
 /// The type of a broker's key, also one for a listener, or one that is only ever set dynamically.
 pub(crate) fn type_of(name: &str) -> Option<Type> {
     let exact = |name: &str| {

@@ -144,7 +144,10 @@ fn setup(plan: &NodePlan, shard: ShardId, quorum: ShardId) -> Setup {
 }
 
 /// Refuses what would be started as something else than it was meant.
-fn check(config: &BrokerConfig) -> Result<(), String> {
+///
+/// # Errors
+/// A message that names the setting.
+pub fn check(config: &BrokerConfig) -> Result<(), String> {
     acl::Authorizer::new(config.settings().originals())?;
     let tiered = config.settings().get("remote.log.storage.system.enable");
     if tiered == Some(&Value::Boolean(true)) {

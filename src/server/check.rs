@@ -1,8 +1,10 @@
 //! `corelane check`: reports whether a node would start, and changes nothing.
 
+pub(crate) mod cluster;
 mod storage;
 
 use std::net::SocketAddr;
+use std::path::Path;
 
 use base::LogLevel;
 use config::BrokerConfig;
@@ -10,7 +12,6 @@ use node::NodePlan;
 use rustix::io::Errno;
 use rustix::net::{self, AddressFamily, SocketType};
 
-use crate::cli::CheckOptions;
 use crate::configuration::{self, Warn};
 use crate::listeners::admin_address;
 use crate::start::{self, Prepared};
@@ -18,8 +19,8 @@ use crate::{io_settings, output};
 
 const MIB: usize = 1 << 20;
 
-pub(crate) fn run(options: &CheckOptions) -> Result<(), String> {
-    check_node(|warn| configuration::load(&options.file, &options.settings, warn))
+pub(crate) fn run(file: &Path, settings: &[String]) -> Result<(), String> {
+    check_node(|warn| configuration::load(file, settings, warn))
 }
 
 /// Checks the node of the configuration that `load` returns.

@@ -21,7 +21,8 @@ pub(crate) enum Command {
     Dev(DevOptions),
     /// Starts a node from a Kafka server.properties file.
     Start(StartOptions),
-    /// Checks a node's configuration, kernel, limits and directories without changing anything.
+    /// Checks a node's configuration, kernel, limits and directories, or whether a live cluster
+    /// can migrate and a node can be stopped. Changes nothing.
     Check(CheckOptions),
     /// Starts a node from the KAFKA_* variables and CLUSTER_ID of Kafka's container image, and
     /// formats it on its first start.
@@ -70,13 +71,45 @@ pub(crate) struct StartOptions {
 }
 
 #[derive(Debug, Args)]
+#[command(override_usage = "corelane check <server.properties> [--override <KEY=VALUE>]\n       \
+    corelane check --bootstrap-server <HOST:PORT> [--node <ID>] [OPTIONS]")]
+#[command(after_help = "Exit status: 0 if the check passed, 3 if a live cluster may pass later, \
+    otherwise 1.")]
 pub(crate) struct CheckOptions {
     /// Configuration file in Kafka's format.
-    #[arg(value_name = "server.properties")]
-    pub(crate) file: PathBuf,
+    #[arg(value_name = "server.properties", required_unless_present = "bootstrap_server")]
+    #[arg(conflicts_with = "ClusterCheckOptions")]
+    pub(crate) file: Option<PathBuf>,
     /// Override a config from the file (repeatable).
-    #[arg(long = "override", value_name = "KEY=VALUE")]
+    #[arg(long = "override", value_name = "KEY=VALUE", conflicts_with = "bootstrap_server")]
     pub(crate) settings: Vec<String>,
+    #[command(flatten, next_help_heading = "Live cluster")]
+    pub(crate) cluster: ClusterCheckOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ClusterCheckOptions {
+    /// Check whether the cluster of these brokers, separated by commas, can migrate to Corelane.
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    #[arg(value_parser = loadgen::command::address)]
+    pub(crate) bootstrap_server: Vec<String>,
+    /// Check instead whether this node can be stopped now.
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
+    #[arg(allow_negative_numbers = true)]
+    pub(crate) node: Option<i32>,
+    /// Kafka client properties: security.protocol, ssl.*, sasl.* and client.id.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) command_config: Option<PathBuf>,
+    /// Client properties for dedicated controllers [default: those of --command-config].
+    #[arg(long, value_name = "FILE")]
+    pub(crate) controller_config: Option<PathBuf>,
+    /// Repeat the check for up to this long while the cluster may still pass it.
+    #[arg(long, default_value_t = 0, value_name = "SECONDS")]
+    pub(crate) wait: u32,
+    /// Longest duration of one check. Each request gets a sixth of it.
+    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) timeout: u32,
 }
 
 #[derive(Debug, Args)]

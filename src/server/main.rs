@@ -33,7 +33,10 @@ fn main() -> ExitCode {
     let result = match cli.command {
         cli::Command::Dev(options) => dev::run(&options),
         cli::Command::Start(options) => start::run(&options),
-        cli::Command::Check(options) => check::run(&options),
+        cli::Command::Check(options) => match &options.file {
+            Some(file) => check::run(file, &options.settings),
+            None => return check::cluster::run(&options.cluster),
+        },
         cli::Command::Container(options) => container::run(&options),
         cli::Command::Format(options) => format::run(&options),
         cli::Command::RandomUuid => format::random_uuid(),

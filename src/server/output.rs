@@ -148,6 +148,11 @@ pub(crate) fn say(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
+/// What a command is doing, apart from its result.
+pub(crate) fn progress(line: &str) {
+    let _ = writeln!(std::io::stderr(), "{line}");
+}
+
 /// A warning of a command that does not log.
 pub(crate) fn warning(message: &str) {
     let _ = writeln!(std::io::stderr(), "corelane: warning: {message}");

@@ -7,5 +7,5 @@ mod refresh;
 mod tokens;
 mod validator;
 
-pub(crate) use tokens::{client, uses_token_endpoint};
-pub(crate) use validator::server;
+pub(crate) use tokens::{HANDLERS, RETRIEVERS, client, uses_token_endpoint};
+pub(crate) use validator::{SIGNED, UNSECURED, VALIDATORS, server};

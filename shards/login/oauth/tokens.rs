@@ -15,12 +15,12 @@ use super::refresh::{Backoff, Refreshed};
 use crate::settings::{OAUTH_MODULE, Settings};
 
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
-const HANDLERS: [&str; 3] = [
+pub(crate) const HANDLERS: [&str; 3] = [
     "oauthbearer.OAuthBearerLoginCallbackHandler",
     "oauthbearer.internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler",
     "authenticator.AbstractLogin$DefaultLoginCallbackHandler",
 ];
-const RETRIEVERS: [&str; 3] = [
+pub(crate) const RETRIEVERS: [&str; 3] = [
     "oauthbearer.DefaultJwtRetriever",
     "oauthbearer.ClientCredentialsJwtRetriever",
     "oauthbearer.FileJwtRetriever",

@@ -14,10 +14,11 @@ use crate::settings::{OAUTH_MODULE, Settings};
 
 const HANDLER: &str = "sasl.server.callback.handler.class";
 const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
-const SIGNED: &str = "oauthbearer.OAuthBearerValidatorCallbackHandler";
-const UNSECURED: &str =
+pub(crate) const SIGNED: &str = "oauthbearer.OAuthBearerValidatorCallbackHandler";
+pub(crate) const UNSECURED: &str =
     "oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
-const VALIDATORS: [&str; 2] = ["oauthbearer.DefaultJwtValidator", "oauthbearer.BrokerJwtValidator"];
+pub(crate) const VALIDATORS: [&str; 2] =
+    ["oauthbearer.DefaultJwtValidator", "oauthbearer.BrokerJwtValidator"];
 const FILE_RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// Bounds the JSON that a shard parses for an unauthenticated client.
 const TOKEN_BYTES_MAX: usize = 64 << 10;

@@ -5,6 +5,7 @@
 
 mod chart;
 mod check;
+mod cluster_check;
 mod container;
 mod loopback;
 mod package;

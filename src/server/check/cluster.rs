@@ -1,0 +1,105 @@
+//! `corelane check --bootstrap-server`: whether a live cluster can migrate to Corelane, or a node
+//! can be stopped now.
+//!
+//! [`collect`] does the I/O. [`migration`] and [`stopping`] turn its [`facts`] into [`findings`].
+#![allow(clippy::disallowed_methods, reason = "a command-line client reads clocks and waits")]
+
+mod collect;
+mod facts;
+mod findings;
+mod migration;
+mod settings;
+mod stopping;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use self::collect::Collector;
+use self::facts::{Facts, Gap, Known};
+use self::findings::{Findings, Verdict};
+use crate::cli::ClusterCheckOptions;
+use crate::output;
+
+const CLIENT_ID: &str = "corelane-check";
+/// The exit status if the cluster may pass later. Usage errors have status 2.
+const NOT_YET: u8 = 3;
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// How many requests in a row can time out within `--timeout`.
+const TIMEOUTS_PER_CHECK: u32 = 6;
+
+pub(crate) fn run(options: &ClusterCheckOptions) -> ExitCode {
+    let timeout = Duration::from_secs(options.timeout.into());
+    let collector = match collector(options, timeout / TIMEOUTS_PER_CHECK) {
+        Ok(collector) => collector,
+        Err(message) => {
+            output::error(&message);
+            return ExitCode::FAILURE;
+        }
+    };
+    let deadline = Instant::now() + Duration::from_secs(options.wait.into());
+    let mut reported = None;
+    loop {
+        let findings = decide(&collect_within(&collector, timeout), options.node);
+        if findings.verdict() != Verdict::NotYet || Instant::now() >= deadline {
+            return finish(&findings, options.node);
+        }
+        let obstacle = findings.first_obstacle();
+        if let Some(obstacle) = obstacle.as_ref().filter(|_| obstacle != reported) {
+            output::progress(&format!("waiting   {obstacle}"));
+        }
+        reported = obstacle;
+        thread::sleep(RETRY_BACKOFF);
+    }
+}
+
+fn decide(facts: &Known<Facts>, node: Option<i32>) -> Findings {
+    let mut findings = Findings::default();
+    if let Some(facts) = findings.require("cluster", facts) {
+        migration::describe(facts, &mut findings);
+        match node {
+            Some(id) => stopping::check(facts, id, &mut findings),
+            None => migration::check(facts, &mut findings),
+        }
+    }
+    findings
+}
+
+fn collector(options: &ClusterCheckOptions, timeout: Duration) -> Result<Collector, String> {
+    let read = |path: &Option<PathBuf>| path.as_deref().map(loadgen::command::read_settings);
+    let brokers = read(&options.command_config).transpose()?.unwrap_or_default();
+    let controllers = read(&options.controller_config).transpose()?.unwrap_or(brokers.clone());
+    let [brokers, controllers] =
+        [brokers, controllers].map(|it| it.with_timeout(timeout).with_default_client_id(CLIENT_ID));
+    Ok(Collector {
+        bootstrap: options.bootstrap_server.clone(),
+        brokers,
+        controllers: options.node.is_none().then_some(controllers),
+    })
+}
+
+/// Socket timeouts bound neither a name lookup nor a response that trickles in.
+fn collect_within(collector: &Collector, timeout: Duration) -> Known<Facts> {
+    let (collector, (sender, receiver)) = (collector.clone(), mpsc::sync_channel(1));
+    thread::spawn(move || drop(sender.send(collector.collect())));
+    receiver.recv_timeout(timeout).unwrap_or_else(|_| {
+        Err(Gap::transient(format!("no result within {} s (--timeout)", timeout.as_secs())))
+    })
+}
+
+fn finish(findings: &Findings, node: Option<i32>) -> ExitCode {
+    findings.lines().for_each(|line| output::say(&line));
+    let subject = node.map_or("The cluster".to_owned(), |id| format!("Node {id}"));
+    let action = if node.is_some() { "be stopped" } else { "migrate" };
+    let (answer, status) = match findings.verdict() {
+        Verdict::Yes => (format!("can {action}"), ExitCode::SUCCESS),
+        Verdict::NotYet => (format!("is not ready to {action} yet"), ExitCode::from(NOT_YET)),
+        Verdict::No => (format!("is not ready to {action}"), ExitCode::FAILURE),
+    };
+    output::say(&format!("{subject} {answer} ({}).", findings.counts()));
+    status
+}

@@ -1,0 +1,163 @@
+//! What a cluster said about itself, and what it did not.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use config::Pairs;
+
+pub(super) const MIN_ISR: &str = "min.insync.replicas";
+
+pub(super) type Known<T> = Result<T, Gap>;
+
+/// Why a fact is missing.
+#[derive(Clone, Debug)]
+pub(super) struct Gap {
+    pub(super) cause: String,
+    /// Whether another attempt may succeed.
+    pub(super) is_transient: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Facts {
+    pub(super) cluster_id: String,
+    /// The finalized feature levels.
+    pub(super) features: BTreeMap<String, i16>,
+    /// Every broker and voter, running or not.
+    pub(super) nodes: BTreeMap<i32, Node>,
+    /// The topics that the client may describe, by name.
+    pub(super) topics: BTreeMap<String, Topic>,
+    /// Topics that occur in a log directory, but that the client may not describe.
+    pub(super) hidden_topics: BTreeSet<String>,
+    pub(super) quorum: Known<Quorum>,
+    /// The partitions that are being reassigned, as `TOPIC-INDEX`.
+    pub(super) reassignments: Known<BTreeSet<String>>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Node {
+    /// An unfenced broker.
+    Broker(Known<Process>),
+    /// A voter that is not an unfenced broker.
+    Controller(Known<Process>),
+    /// Such a voter, when only the quorum's view of it is needed.
+    Voter,
+    /// A broker that is registered or has replicas, but is fenced or stopped.
+    Fenced,
+}
+
+/// What a node said about itself.
+#[derive(Clone, Debug)]
+pub(super) struct Process {
+    pub(super) software: Software,
+    pub(super) is_migrating_from_zookeeper: bool,
+    pub(super) configs: Known<Configs>,
+    /// Empty for a controller.
+    pub(super) log_dirs: Known<LogDirs>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Software {
+    Corelane,
+    /// In KRaft mode, with the highest metadata.version that it supports. Releases before 3.9 do
+    /// not tell it to this client.
+    Kafka(Option<i16>),
+    KafkaWithZooKeeper,
+}
+
+/// The configs of a node that are set, statically or dynamically.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Configs {
+    pub(super) visible: Pairs,
+    /// The keys whose values are sensitive.
+    pub(super) hidden: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct LogDirs {
+    pub(super) offline: Vec<String>,
+    pub(super) topics: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Topic {
+    pub(super) partitions: Vec<Partition>,
+    pub(super) configs: Known<TopicConfigs>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct TopicConfigs {
+    /// As the bootstrap broker applies it.
+    pub(super) min_isr: usize,
+    pub(super) overrides: Pairs,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Partition {
+    pub(super) index: i32,
+    pub(super) has_leader: bool,
+    pub(super) replicas: Vec<i32>,
+    pub(super) isr: Vec<i32>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Quorum {
+    pub(super) leader: i32,
+    pub(super) voters: Vec<Voter>,
+    pub(super) observers: Vec<i32>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Voter {
+    pub(super) id: i32,
+    /// Whether it reached the leader's log end during the check.
+    pub(super) is_caught_up: bool,
+}
+
+impl Gap {
+    pub(super) fn transient(cause: String) -> Self {
+        Self { cause, is_transient: true }
+    }
+
+    pub(super) fn permanent(cause: String) -> Self {
+        Self { cause, is_transient: false }
+    }
+}
+
+impl Facts {
+    /// The nodes that responded.
+    pub(super) fn processes(&self) -> impl Iterator<Item = (i32, &Process)> {
+        self.nodes.iter().filter_map(|(id, node)| Some((*id, node.process()?)))
+    }
+
+    pub(super) fn uses_zookeeper(&self) -> bool {
+        self.processes().any(|(_, it)| it.software == Software::KafkaWithZooKeeper)
+    }
+
+    /// The ISR size that `acks=all` needs, whichever replica leads. Brokers may have different
+    /// defaults, and they never demand more than all replicas.
+    pub(super) fn min_isr(&self, configs: &TopicConfigs, partition: &Partition) -> usize {
+        let default_of = |id: &i32| -> Option<usize> {
+            self.nodes.get(id)?.process()?.configs.as_ref().ok()?.visible.get(MIN_ISR)?.parse().ok()
+        };
+        let defaults = partition.replicas.iter().filter_map(default_of);
+        let wanted = match configs.overrides.contains_key(MIN_ISR) {
+            true => configs.min_isr,
+            false => defaults.fold(configs.min_isr, usize::max),
+        };
+        wanted.min(partition.replicas.len()).max(1)
+    }
+}
+
+impl Node {
+    pub(super) fn process(&self) -> Option<&Process> {
+        match self {
+            Self::Broker(process) | Self::Controller(process) => process.as_ref().ok(),
+            Self::Voter | Self::Fenced => None,
+        }
+    }
+}
+
+impl Quorum {
+    pub(super) fn majority(&self) -> usize {
+        self.voters.len() / 2 + 1
+    }
+}

@@ -1,0 +1,238 @@
+//! Decides whether a cluster's nodes can be replaced with Corelane, one at a time.
+
+use std::collections::BTreeMap;
+
+use metadata::{METADATA_VERSION, MetadataVersion, supported_features};
+
+use super::facts::{Facts, Gap, Node, Process, Software, TopicConfigs};
+use super::findings::{Findings, all, counted, plural};
+use super::settings::{self, is_true};
+
+/// The highest metadata.version of Kafka 3.9, the oldest release that Corelane runs beside.
+const KAFKA_3_9_LEVEL: i16 = 21;
+pub(super) const ZOOKEEPER: &str = "Corelane cannot join a cluster that uses ZooKeeper. Upgrade to \
+    Kafka 3.9 and complete its migration to KRaft first";
+
+/// Lists the nodes by their software.
+pub(super) fn describe(facts: &Facts, findings: &mut Findings) {
+    let partitions = facts.topics.values().map(|it| it.partitions.len()).sum();
+    let (nodes, topics) = (plural(facts.nodes.len(), "node"), plural(facts.topics.len(), "topic"));
+    let text =
+        format!("{}, {nodes}, {topics}, {}", facts.cluster_id, plural(partitions, "partition"));
+    findings.ok("cluster", text);
+    for (id, process) in facts.processes() {
+        let is_voter = facts.quorum.iter().flat_map(|it| &it.voters).any(|it| it.id == id);
+        let roles = match facts.nodes.get(&id) {
+            Some(Node::Broker(_)) if is_voter => "broker and controller",
+            Some(Node::Broker(_)) => "broker",
+            _ => "controller",
+        };
+        findings.ok(id, format!("{}, {roles}", software_name(process.software)));
+    }
+}
+
+pub(super) fn check(facts: &Facts, findings: &mut Findings) {
+    for (&id, node) in &facts.nodes {
+        match node {
+            Node::Broker(Ok(process)) | Node::Controller(Ok(process)) => {
+                check_process(id, process, findings);
+            }
+            Node::Broker(Err(gap)) => findings.unchecked(id, gap),
+            Node::Controller(Err(gap)) => {
+                let advice = "If its listener needs other settings, pass --controller-config";
+                let cause = format!("{}. {advice}", gap.cause);
+                findings.unchecked(id, &Gap { cause, is_transient: gap.is_transient });
+            }
+            Node::Voter | Node::Fenced => {
+                let cause = "stopped or fenced. Start it, or move its replicas and unregister it";
+                findings.unchecked(id, &Gap::transient(cause.to_owned()));
+            }
+        }
+    }
+    if !facts.uses_zookeeper() {
+        check_features(facts, findings);
+        check_quorum(facts, findings);
+    }
+    check_topics(facts, findings);
+    check_partitions(facts, findings);
+}
+
+/// Reports the topics that could not be checked, grouped by the cause.
+pub(super) fn report_topic_gaps<'a>(
+    hidden: impl Iterator<Item = &'a String>,
+    gaps: impl Iterator<Item = (&'a String, &'a Gap)>,
+    findings: &mut Findings,
+) {
+    let denied = "Metadata was denied. Grant Describe and DescribeConfigs on all topics";
+    let mut causes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let gaps = gaps.map(|(name, gap)| (name, (gap.cause.as_str(), gap.is_transient)));
+    for (name, cause) in hidden.map(|name| (name, (denied, false))).chain(gaps) {
+        causes.entry(cause).or_default().push(name);
+    }
+    for ((cause, is_transient), names) in causes {
+        let cause = format!("{}: {cause}", counted(&names, "topic"));
+        findings.unchecked("topics", &Gap { cause, is_transient });
+    }
+}
+
+fn software_name(software: Software) -> String {
+    let release = |version: MetadataVersion| version.name().split('-').next().unwrap_or_default();
+    match software {
+        Software::Corelane => "Corelane".to_owned(),
+        Software::KafkaWithZooKeeper => "Kafka in ZooKeeper mode".to_owned(),
+        Software::Kafka(Some(level @ KAFKA_3_9_LEVEL..)) => {
+            match MetadataVersion::of_level(level) {
+                Some(version) => format!("Kafka {}", release(version)),
+                None => format!("Kafka newer than {}", release(MetadataVersion::LATEST)),
+            }
+        }
+        Software::Kafka(_) => "Kafka older than 3.9, or other software".to_owned(),
+    }
+}
+
+fn check_process(id: i32, process: &Process, findings: &mut Findings) {
+    let mut is_kraft = true;
+    match process.software {
+        Software::KafkaWithZooKeeper => {
+            is_kraft = false;
+            findings.blocker(id, ZOOKEEPER);
+        }
+        Software::Kafka(None | Some(..KAFKA_3_9_LEVEL)) => {
+            findings.blocker(id, "this release is too old. Upgrade to Kafka 3.9 or later first");
+        }
+        Software::Kafka(Some(KAFKA_3_9_LEVEL)) => {
+            let text = "as in an upgrade to Kafka 4, clients before 2.1 will be rejected, and by \
+                        default so will timestamps over an hour ahead";
+            findings.warning(id, text);
+        }
+        Software::Kafka(Some(level)) if level > MetadataVersion::LATEST.level() => {
+            let text = "this release is too new, or has unstable features enabled. Use a Corelane \
+                        release that supports it";
+            findings.blocker(id, text);
+        }
+        Software::Kafka(_) | Software::Corelane => {}
+    }
+    let migration = "zookeeper.metadata.migration.enable";
+    if process.is_migrating_from_zookeeper
+        || process.configs.as_ref().is_ok_and(|it| is_true(&it.visible, migration))
+    {
+        let text = format!(
+            "the migration from ZooKeeper is unfinished. Finalize it: remove {migration} and \
+             restart the node"
+        );
+        findings.blocker(id, text);
+    }
+    if let Some(configs) = findings.require(id, &process.configs) {
+        settings::check_node(id, configs, is_kraft, findings);
+    }
+    if let Some(dirs) = findings.require(id, &process.log_dirs).filter(|it| !it.offline.is_empty())
+    {
+        let text = format!("offline log directories: {}. Replace the disks", all(&dirs.offline));
+        findings.blocker(id, text);
+    }
+}
+
+fn check_features(facts: &Facts, findings: &mut Findings) {
+    let (supported, obstacles) = (supported_features(), findings.obstacles());
+    let enabled = || facts.features.iter().filter(|(_, level)| **level > 0);
+    for (name, level) in enabled() {
+        let text = match supported.iter().find(|(known, _)| known == name) {
+            Some((_, range)) if (range.min..=range.max).contains(level) => continue,
+            Some((_, range)) if *level < range.min => {
+                format!("is too low. Upgrade it to {} or more with kafka-features.sh", range.min)
+            }
+            Some((_, range)) => format!(
+                "is above Corelane's {}. Downgrade it, or use a Corelane release that supports it",
+                range.max
+            ),
+            None => "is unknown to Corelane. Disable it with kafka-features.sh".to_owned(),
+        };
+        findings.blocker("features", format!("{name}={level} {text}"));
+    }
+    if !facts.features.contains_key(METADATA_VERSION) {
+        let cause = format!("the bootstrap server tells no {METADATA_VERSION}");
+        findings.unchecked("features", &Gap::transient(cause));
+    } else if findings.obstacles() == obstacles {
+        let levels = enabled().map(|(name, level)| match MetadataVersion::of_level(*level) {
+            Some(version) if name == METADATA_VERSION => format!("{name}={version}"),
+            _ => format!("{name}={level}"),
+        });
+        findings.ok("features", all(levels));
+    }
+}
+
+fn check_quorum(facts: &Facts, findings: &mut Findings) {
+    let Some(quorum) = findings.require("quorum", &facts.quorum) else { return };
+    let lagging: Vec<_> =
+        quorum.voters.iter().filter(|it| !it.is_caught_up).map(|it| it.id).collect();
+    let voters = plural(quorum.voters.len(), "voter");
+    if lagging.is_empty() {
+        findings.ok("quorum", format!("{voters} caught up, node {} leads", quorum.leader));
+    } else {
+        let text = format!("{} not caught up. Start them, or wait", counted(&lagging, "voter"));
+        findings.not_yet("quorum", text);
+    }
+    if quorum.voters.len() <= quorum.majority() {
+        let text = format!("with {voters}, there is no active controller while one restarts");
+        findings.warning("quorum", text);
+    }
+}
+
+fn check_topics(facts: &Facts, findings: &mut Findings) {
+    let gaps =
+        facts.topics.iter().filter_map(|(name, it)| Some((name, it.configs.as_ref().err()?)));
+    report_topic_gaps(facts.hidden_topics.iter(), gaps, findings);
+    let is_tiered = |it: &TopicConfigs| is_true(&it.overrides, "remote.storage.enable");
+    let tiered = facts.topics.iter().filter(|(_, it)| it.configs.as_ref().is_ok_and(is_tiered));
+    let tiered: Vec<_> = tiered.map(|(name, _)| name).collect();
+    if !tiered.is_empty() {
+        let text = format!(
+            "tiered storage holds data of {}, which Corelane cannot read. Copy what you need to \
+             untiered topics, then delete these or turn remote.storage.enable off",
+            counted(&tiered, "topic")
+        );
+        findings.blocker("topics", text);
+    }
+}
+
+fn check_partitions(facts: &Facts, findings: &mut Findings) {
+    let obstacles = findings.obstacles();
+    let moving = findings.require("partitions", &facts.reassignments);
+    let (mut offline, mut lagging, mut fragile) = (Vec::new(), Vec::new(), Vec::new());
+    for (topic_name, topic) in &facts.topics {
+        for partition in &topic.partitions {
+            let name = format!("{topic_name}-{}", partition.index);
+            let replicas = partition.replicas.len();
+            if topic.configs.as_ref().is_ok_and(|it| replicas <= facts.min_isr(it, partition)) {
+                fragile.push(name.clone());
+            }
+            if !partition.has_leader {
+                offline.push(name);
+            } else if partition.isr.len() < replicas && !moving.is_some_and(|it| it.contains(&name))
+            {
+                lagging.push(name);
+            }
+        }
+    }
+    let moving = moving.into_iter().flatten().cloned().collect();
+    for (names, state) in [
+        (offline, "offline. Start the brokers of their last ISR"),
+        (lagging, "under-replicated. Wait until every replica is in sync"),
+        (moving, "being reassigned. Wait, or cancel the reassignment"),
+    ] {
+        if !names.is_empty() {
+            findings.not_yet("partitions", format!("{} {state}", counted(&names, "partition")));
+        }
+    }
+    if findings.obstacles() == obstacles && facts.hidden_topics.is_empty() {
+        findings.ok("partitions", "none offline, under-replicated or being reassigned");
+    }
+    if !fragile.is_empty() {
+        let text = format!(
+            "{} would be unavailable while a replica restarts. Raise the replication factor \
+             above min.insync.replicas",
+            counted(&fragile, "partition")
+        );
+        findings.warning("partitions", text);
+    }
+}

@@ -1,0 +1,139 @@
+//! Decides whether a node can be stopped now without making anything unavailable.
+
+use super::facts::{Facts, Gap, Node, Partition, Quorum, Voter};
+use super::findings::{Findings, all, counted, plural};
+use super::migration::{ZOOKEEPER, report_topic_gaps};
+
+/// What stopping the node does to one of its partitions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Impact {
+    None,
+    /// It stays available, but another replica is out of sync too.
+    Degraded,
+    /// It loses its last in-sync replica.
+    Offline,
+    UnderMinIsr,
+    /// It needs all its replicas, so waiting does not help.
+    TooFewReplicas,
+}
+
+pub(super) fn check(facts: &Facts, id: i32, findings: &mut Findings) {
+    if facts.uses_zookeeper() {
+        return findings.blocker("cluster", ZOOKEEPER);
+    }
+    let Some(quorum) = findings.require("quorum", &facts.quorum) else { return };
+    let node = facts.nodes.get(&id);
+    if node.is_none() && !quorum.observers.contains(&id) {
+        let text = format!("the cluster has no such node, only {}", all(facts.nodes.keys()));
+        return findings.blocker(id, text);
+    }
+    for (&other, node) in facts.nodes.iter().filter(|(other, _)| **other != id) {
+        match node {
+            Node::Broker(Err(gap)) => {
+                findings.warning(other, format!("counted as stopped: {}", gap.cause));
+            }
+            Node::Fenced => findings.warning(other, "stopped or fenced"),
+            _ => {}
+        }
+    }
+    check_quorum(facts, quorum, id, findings);
+    match node {
+        Some(Node::Broker(process)) => {
+            let obstacles = findings.obstacles();
+            // Only its log directories reveal the topics that the client may not describe.
+            let dirs = findings.require(id, process);
+            let dirs = dirs.and_then(|process| findings.require(id, &process.log_dirs));
+            let hidden =
+                dirs.into_iter().flat_map(|it| it.topics.intersection(&facts.hidden_topics));
+            report_topic_gaps(hidden, topic_gaps(facts, id), findings);
+            check_partitions(facts, id, findings);
+            if findings.obstacles() == obstacles {
+                findings.ok("partitions", "all keep min.insync.replicas without the node");
+            }
+        }
+        _ => findings.ok("partitions", "the node serves none"),
+    }
+}
+
+fn check_quorum(facts: &Facts, quorum: &Quorum, id: i32, findings: &mut Findings) {
+    if quorum.voters.iter().all(|it| it.id != id) {
+        return findings.ok("quorum", "the node is not a voter");
+    }
+    let is_unreachable = |id| matches!(facts.nodes.get(&id), Some(Node::Broker(Err(_))));
+    let others = quorum.voters.iter().filter(|it| it.id != id);
+    let (ready, lagging): (Vec<&Voter>, Vec<&Voter>) =
+        others.partition(|it| it.is_caught_up && !is_unreachable(it.id));
+    let (voters, needed) = (plural(quorum.voters.len(), "voter"), quorum.majority());
+    let remain = format!("{} of {voters} would remain caught up", ready.len());
+    if ready.len() >= needed {
+        let role = if quorum.leader == id { "; the node leads, so another is elected" } else { "" };
+        findings.ok("quorum", format!("{remain}{role}"));
+    } else if quorum.voters.len() <= needed {
+        let text = format!("{remain}, which is no majority. Add voters, or accept the outage");
+        findings.blocker("quorum", text);
+    } else {
+        let lagging: Vec<_> = lagging.iter().map(|it| it.id).collect();
+        let lagging = counted(&lagging, "voter");
+        findings.not_yet("quorum", format!("{remain}, which is no majority. Wait for {lagging}"));
+    }
+}
+
+fn topic_gaps(facts: &Facts, id: i32) -> impl Iterator<Item = (&String, &Gap)> {
+    let topics = facts.topics.iter().filter(move |(_, topic)| {
+        topic.partitions.is_empty() || topic.partitions.iter().any(|it| it.replicas.contains(&id))
+    });
+    topics.filter_map(|(name, topic)| Some((name, topic.configs.as_ref().err()?)))
+}
+
+fn check_partitions(facts: &Facts, id: i32, findings: &mut Findings) {
+    let mut impacts = Vec::new();
+    for (name, topic) in &facts.topics {
+        let Ok(configs) = &topic.configs else { continue };
+        for partition in topic.partitions.iter().filter(|it| it.replicas.contains(&id)) {
+            let impact = impact(facts, partition, facts.min_isr(configs, partition), id);
+            impacts.push((impact, name, partition.index));
+        }
+    }
+    let with = |wanted: Impact| {
+        let found = impacts.iter().filter(|(impact, ..)| *impact == wanted);
+        let names: Vec<_> = found.map(|(_, name, index)| format!("{name}-{index}")).collect();
+        (!names.is_empty()).then(|| counted(&names, "partition"))
+    };
+    if let Some(names) = with(Impact::TooFewReplicas) {
+        let text = format!(
+            "{names} would go offline or below min.insync.replicas even with every other replica \
+             in sync. Add replicas, or accept the outage"
+        );
+        findings.blocker("partitions", text);
+    }
+    for (impact, result) in
+        [(Impact::Offline, "go offline"), (Impact::UnderMinIsr, "be below min.insync.replicas")]
+    {
+        if let Some(names) = with(impact) {
+            let text = format!("{names} would {result}. Wait until the other replicas are in sync");
+            findings.not_yet("partitions", text);
+        }
+    }
+    if let Some(names) = with(Impact::Degraded) {
+        findings.warning("partitions", format!("another replica is out of sync in {names}"));
+    }
+}
+
+/// A broker that has just died stays in the ISR until it is fenced, so only those that responded
+/// count. The node need not be in the ISR: a partition may be waiting for it to catch up.
+fn impact(facts: &Facts, partition: &Partition, min_isr: usize, id: i32) -> Impact {
+    let responded = |it: &i32| matches!(facts.nodes.get(it), Some(Node::Broker(Ok(_))));
+    let remaining = partition.isr.iter().filter(|it| **it != id && responded(it)).count();
+    let others = partition.replicas.len() - 1;
+    if others < min_isr {
+        Impact::TooFewReplicas
+    } else if remaining == 0 {
+        Impact::Offline
+    } else if remaining < min_isr {
+        Impact::UnderMinIsr
+    } else if remaining < others {
+        Impact::Degraded
+    } else {
+        Impact::None
+    }
+}
