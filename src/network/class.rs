@@ -64,16 +64,19 @@ impl Class {
     }
 }
 
-/// Whether the client id is that of an inter-broker client or a node's controller connection. A
-/// Fetch names its replica only at the end of the frame, too late for admission.
+/// Whether the client id is that of an inter-broker client or a node's controller connection, in
+/// Corelane or Kafka. A Fetch names its replica only at the end of the frame, too late for
+/// admission.
 pub(crate) fn is_from_node(role: Role, prefix: &[u8]) -> bool {
     let Some((head, rest)) = prefix.split_first_chunk::<CLIENT_ID_POSITION>() else { return false };
     let length = usize::try_from(i16::from_be_bytes([head[8], head[9]])).unwrap_or(0);
     let mut words = rest[..length.min(rest.len())].split(|byte| *byte == b'-');
-    let (kind, id, purpose) = (words.next(), words.next(), words.next());
+    let id = match (role, [(); 3].map(|()| words.next())) {
+        (Role::Broker, [Some(b"broker"), id, Some(b"fetcher" | b"txn")]) => id,
+        (Role::Broker, [Some(b"AddPartitionsManager" | b"Persister"), Some(b"client"), id]) => id,
+        (Role::Controller, [Some(b"node"), id, None] | [id, None, _]) => id,
+        (Role::Controller, [Some(b"raft"), Some(b"client"), id]) => id,
+        _ => None,
+    };
     id.is_some_and(|id| !id.is_empty() && id.iter().all(u8::is_ascii_digit))
-        && match role {
-            Role::Broker => kind == Some(b"broker") && matches!(purpose, Some(b"fetcher" | b"txn")),
-            Role::Controller => kind == Some(b"node") && purpose.is_none(),
-        }
 }

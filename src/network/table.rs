@@ -99,6 +99,29 @@ mod tests {
     }
 
     #[test]
+    fn kafka_nodes_get_the_classes_of_corelane_nodes() {
+        const VERIFY: ApiDescriptor =
+            descriptor!(protocol::AddPartitionsToTxnRequest, Coordinator, Group, Anyone)
+                .with_node_class(Class::Verification);
+        let broker = &ApiTable::new(Role::Broker, &[&VERIFY, &apis::API_VERSIONS]);
+        let controller = &ApiTable::new(Role::Controller, apis::CONTROLLER);
+        let (verify, versions) = (ApiKey::AddPartitionsToTxn, ApiKey::ApiVersions);
+        for (table, key, client_id, expected) in [
+            (broker, verify, "AddPartitionsManager-client-2", Class::Verification),
+            (broker, verify, "AddPartitionsManager-client-x", Class::Group),
+            (broker, verify, "2", Class::Group),
+            (broker, versions, "broker-2-txn-marker-sender", Class::Cluster),
+            (broker, versions, "Persister-client-2", Class::Cluster),
+            (broker, versions, "raft-client-2", Class::Handshake),
+            (controller, versions, "raft-client-2", Class::Cluster),
+            (controller, versions, "2", Class::Cluster),
+            (controller, versions, "", Class::Handshake),
+        ] {
+            assert_eq!(class(table, key, client_id, "ANONYMOUS"), expected, "{key} of {client_id}");
+        }
+    }
+
+    #[test]
     fn cluster_classes_need_cluster_action() {
         let settings = [
             ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),

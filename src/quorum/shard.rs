@@ -247,7 +247,10 @@ impl Quorum {
             }
             let from = Requester::Client(id);
             match handlers::destination(&frame) {
-                Destination::Raft(request) => self.driver.on_request(now, from, request),
+                Destination::Raft(mut request) => {
+                    request.listener = Some(self.listeners.context(id).client.listener.clone());
+                    self.driver.on_request(now, from, request);
+                }
                 Destination::Controller if self.is_active() => {
                     self.queue.push(self.listeners.hold(now, id, frame));
                 }

@@ -482,8 +482,10 @@ impl Raft {
         }
     }
 
+    /// Another leader is named only with an endpoint: a Kafka node that has none for it exits.
     fn known(&self) -> Known {
-        let leader = self.leader();
+        let can_be_named = |id: NodeId| id == self.own.key.id || !self.endpoints_of(id).is_empty();
+        let leader = self.leader().filter(|leader| can_be_named(leader.id));
         Known {
             epoch: self.epoch,
             leader: leader.map(|leader| leader.id),

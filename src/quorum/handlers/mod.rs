@@ -43,9 +43,7 @@ pub(crate) enum Destination {
 pub(crate) fn destination(frame: &RequestFrame) -> Destination {
     match table::find(frame) {
         Ok((_, Handler::Node(_))) => Destination::ThisNode,
-        Ok((_, Handler::Raft(codec))) => {
-            Destination::Raft(RaftRequest { codec, frame: frame.clone(), envelope: None })
-        }
+        Ok((_, Handler::Raft(codec))) => Destination::Raft(RaftRequest::new(codec, frame.clone())),
         _ => Destination::Controller,
     }
 }
@@ -220,7 +218,7 @@ fn dispatch(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> Result<Outcome, 
         (api, Handler::Raft(codec)) if api.is_forwarded() => {
             // Reject a malformed request here, where the error cannot close a broker's connection.
             let _ = (codec.decode_request)(frame)?;
-            Ok(Outcome::Raft(RaftRequest { codec, frame: frame.clone(), envelope: None }))
+            Ok(Outcome::Raft(RaftRequest::new(codec, frame.clone())))
         }
         (api, Handler::Raft(_)) => Err(format!("{} cannot be forwarded", api.key)),
         (_, Handler::Envelope) => dispatch_envelope(cx, frame),

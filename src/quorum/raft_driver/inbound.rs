@@ -27,6 +27,14 @@ pub(crate) struct RaftRequest {
     pub(crate) frame: RequestFrame,
     /// The Envelope around it, if a broker forwarded it.
     pub(crate) envelope: Option<Box<RequestFrame>>,
+    /// The listener on which it arrived. The response names the leader's endpoint for it.
+    pub(crate) listener: Option<Arc<str>>,
+}
+
+impl RaftRequest {
+    pub(crate) fn new(codec: Codec, frame: RequestFrame) -> Self {
+        Self { codec, frame, envelope: None, listener: None }
+    }
 }
 
 #[derive(Debug)]
@@ -144,8 +152,9 @@ impl InboundRequests {
     }
 
     fn respond(&mut self, entry: Entry, reply: &Result<Reply, ErrorCode>) {
-        let RaftRequest { codec, frame, envelope } = entry.request;
-        let mut response = (codec.encode_response)(&frame, &self.listener, reply);
+        let RaftRequest { codec, frame, envelope, listener } = entry.request;
+        let listener = listener.as_ref().unwrap_or(&self.listener);
+        let mut response = (codec.encode_response)(&frame, listener, reply);
         if let Some(envelope) = envelope {
             response = response.and_then(|inner| envelope::wrap_response(&envelope, &inner));
         }
@@ -155,7 +164,9 @@ impl InboundRequests {
 
 #[cfg(test)]
 mod tests {
-    use protocol::RemoveRaftVoterRequest;
+    use base::NodeId;
+    use protocol::{FetchRequest, RemoveRaftVoterRequest};
+    use raft::{Known, VoterEndpoint};
 
     use super::*;
     use crate::raft_driver::wire;
@@ -164,11 +175,28 @@ mod tests {
     /// The error code if the request is not admitted.
     fn admit(inbound: &mut InboundRequests, is_running: bool) -> Option<ErrorCode> {
         let frame = frame(&RemoveRaftVoterRequest::default());
-        let request = RaftRequest { codec: wire::REMOVE_VOTER, frame, envelope: None };
+        let request = RaftRequest::new(wire::REMOVE_VOTER, frame);
         let admitted = inbound.admit(SHARD, request, is_running);
         let response = inbound.next_response();
         assert_ne!(admitted.is_some(), response.is_some());
         response.map(|(_, frame)| response_body::<RemoveRaftVoterRequest>(frame).error_code)
+    }
+
+    #[test]
+    fn a_response_names_the_leaders_endpoint_for_the_listener_of_the_request() {
+        let mut inbound = InboundRequests::new(&config());
+        let endpoints = [(Arc::clone(&inbound.listener), 1), ("SECOND".into(), 2)]
+            .map(|(listener, port)| VoterEndpoint { listener, host: "leader".into(), port });
+        let known =
+            Known { leader: Some(NodeId(2)), endpoints: endpoints.into(), ..Known::default() };
+        let reply = Ok(Reply { known, body: Err(Refusal::NotLeaderOrFollower) });
+        for (listener, port) in [(None, 1), (Some("SECOND".into()), 2)] {
+            let frame = frame(&FetchRequest::default());
+            let request = RaftRequest { codec: wire::FETCH, frame, envelope: None, listener };
+            inbound.respond(Entry { from: SHARD, request, reply: None }, &reply);
+            let (_, response) = inbound.next_response().unwrap();
+            assert_eq!(response_body::<FetchRequest>(response).node_endpoints[0].port, port);
+        }
     }
 
     #[test]

@@ -209,6 +209,11 @@ impl Raft {
                 role.heard_from_leader(now.mono + self.timing.fetch_timeout);
                 true
             }
+            // An older leader rejects UpdateRaftVoter in a static quorum. Repeating is useless.
+            (Role::Follower(_), Refusal::UnsupportedVersion) => {
+                self.voter_update_is_known();
+                true
+            }
             // The node is another one than the voter that was meant.
             (_, Refusal::InvalidVoterKey) => {
                 if let Peer::Node(id) = from {

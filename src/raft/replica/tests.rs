@@ -1028,6 +1028,35 @@ fn the_version_is_raised_once_every_voter_has_said_what_it_can_do() {
 }
 
 #[test]
+fn a_leader_without_an_endpoint_is_not_named() {
+    for (leader, expected) in [(3, Some(NodeId(3))), (9, None)] {
+        let mut one =
+            One::new(1, ElectionState { epoch: EPOCH, leader: NodeId(leader), voted: None });
+        assert_eq!(one.is_fetched(4, at(0, 0)), Some(Err(Refusal::NotLeaderOrFollower)));
+        let named = one.out.iter().rev().find_map(|out| match out {
+            Output::Reply { reply, .. } => Some(reply.known.leader),
+            _ => None,
+        });
+        assert_eq!(named, Some(expected));
+    }
+}
+
+#[test]
+fn an_unsupported_voter_update_is_sent_once() {
+    let mut one = One::new(0, ElectionState { epoch: EPOCH, leader: NodeId(3), voted: None });
+    let mut updates = 0;
+    for _ in 0..20 {
+        one.wait(500);
+        if matches!(one.sent(3), Some((_, RequestBody::UpdateVoter { .. }))) {
+            one.is_answered(3, Err(Refusal::UnsupportedVersion));
+            updates += 1;
+        }
+        one.is_answered(3, fetched(None, FetchContent::Records(Bytes::new())));
+    }
+    assert_eq!((updates, one.role()), (1, "follower"));
+}
+
+#[test]
 fn answers_that_come_too_late_say_nothing() {
     let mut one = One::prospective();
     let (id, _) = one.sent(2).expect("it asks");
