@@ -359,6 +359,7 @@ fn series_and_lists_are_bounded() {
         ("kafka_server_brokertopicmetrics_messagesin_total{", TOPICS_MAX),
         ("kafka_log_log_size{", PARTITIONS_MAX),
         ("corelane_consumer_group_members{", GROUPS_MAX),
+        ("corelane_consumer_group_info{", GROUPS_MAX),
         ("corelane_consumer_group_committed_offset{", OFFSETS_MAX),
     ] {
         assert_eq!(metrics.lines().filter(|line| line.starts_with(prefix)).count(), limit);

@@ -30,7 +30,7 @@ use crate::replication::{AlterPartitionManager, IsrOutcome, ReplicaFetcher};
 use crate::reporter::{Reporter, Sources};
 use crate::scheduler::{Scheduler, Task};
 use crate::setup::Setup;
-use crate::share::{DeadLetterWriter, Persister};
+use crate::share::{DeadLetterWriter, EndOffsets, Persister};
 use crate::throttle::{Quota, Side};
 use crate::topics::SHARE_TOPIC;
 use crate::transactions::{MarkerChannel, Origin, VerificationChannel};
@@ -148,6 +148,7 @@ struct Router {
     verifications: VerificationChannel,
     persister: Persister,
     dead_letters: DeadLetterWriter,
+    end_offsets: EndOffsets,
     fetcher: ReplicaFetcher,
     alter_partition: AlterPartitionManager,
     client: InterBrokerClient,
@@ -175,6 +176,7 @@ impl Router {
             verifications: VerificationChannel::default(),
             persister: Persister::default(),
             dead_letters: DeadLetterWriter::default(),
+            end_offsets: EndOffsets::default(),
             fetcher: ReplicaFetcher::new(setup),
             alter_partition: AlterPartitionManager::default(),
             client: InterBrokerClient::new(setup.node, random.fork("fetchers"))
@@ -449,6 +451,9 @@ impl Router {
                 self.coordinators.handle_share_state(cx, &mut self.replicas, requester, parts);
             }
             Request::SharePersister(parts) => self.persister.handle(cx.now.mono, requester, parts),
+            Request::EndOffsets(parts) => {
+                self.end_offsets.handle(cx, &mut self.client, requester, parts)
+            }
             Request::Checkpoints(report) => {
                 let event = self.log_dir_manager.on_report(cx, requester, report);
                 self.route_log_dir_events(cx, event);
@@ -563,6 +568,9 @@ impl Router {
 /// Share groups.
 impl Router {
     fn send_share_requests(&mut self, cx: &mut Context<'_>) {
+        while let Some((tag, requests)) = self.coordinators.next_state_requests() {
+            self.persister.submit_all(cx.now.mono, tag, requests);
+        }
         self.persister.flush(cx, &mut self.client);
         self.dead_letters.flush(cx, &mut self.client, self.config.current());
         let mut topics = self.dead_letters.take_missing_topics();
@@ -578,6 +586,10 @@ impl Router {
     fn route_share_results(&mut self, cx: &mut Context<'_>) {
         self.persister.process_responses(cx, &mut self.client);
         self.dead_letters.process_responses(cx.now.mono, &mut self.client);
+        while let Some((tag, responses)) = self.persister.next_results() {
+            self.coordinators.state_requests_completed(cx.now, tag, responses);
+        }
+        self.end_offsets.process_responses(cx, &mut self.client);
     }
 }
 

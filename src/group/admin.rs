@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use base::Token;
 use protocol::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use protocol::list_groups_response::ListedGroup;
 use protocol::{
@@ -80,11 +81,15 @@ impl GroupCoordinator {
         &mut self,
         turn: &mut GroupTurn<'_>,
         request: &DeleteGroupsRequest,
+        ticket: Token,
     ) -> DeleteGroupsResponse {
         let names: BTreeSet<&Str> = request.groups_names.iter().collect();
         let mut results = Vec::new();
         for id in names {
-            let outcome = self.delete_one(turn, id);
+            let outcome = match self.shares.get(id) {
+                Some(_) => self.delete_share_group(turn, id, ticket),
+                None => self.delete_one(turn, id),
+            };
             results.push(deleted(id, outcome.err().unwrap_or(ErrorCode::NONE)));
         }
         DeleteGroupsResponse { results, ..Default::default() }

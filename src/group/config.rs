@@ -3,6 +3,7 @@
 use coordinator::WriteConfig;
 
 use crate::consumer::config::ConsumerConfig;
+use crate::membership::config::MembershipConfig;
 
 /// Group coordinator settings. `Default` gives Kafka's defaults.
 #[derive(Clone, Debug)]
@@ -23,6 +24,8 @@ pub struct GroupConfig {
     pub retention_check_interval_ms: i64,
     /// `group.consumer.*`.
     pub consumer: ConsumerConfig,
+    /// `group.share.*`.
+    pub share: MembershipConfig,
     /// How batches are written to `__consumer_offsets`.
     pub write: WriteConfig,
 }
@@ -38,6 +41,7 @@ impl Default for GroupConfig {
             offsets_retention_ms: 7 * 24 * 3_600_000,
             retention_check_interval_ms: 600_000,
             consumer: ConsumerConfig::default(),
+            share: MembershipConfig { size_max: 200, ..MembershipConfig::default() },
             write: WriteConfig::default(),
         }
     }

@@ -14,20 +14,22 @@ use crate::membership::error::HeartbeatError;
 use crate::membership::group::GroupType;
 use crate::membership::groups::Context;
 use crate::record::group_tombstone;
+use crate::share::group::Share;
 
 /// How many members are removed in one slice.
 const EXPIRATIONS_MAX: usize = 32;
 
 /// The name and the states of each type, in the order of [`GroupCoordinator::typed`].
-pub(crate) const TYPES: &[(&str, &[&str])] = &[(Consumer::NAME, Consumer::STATES)];
+pub(crate) const TYPES: &[(&str, &[&str])] =
+    &[(Consumer::NAME, Consumer::STATES), (Share::NAME, Share::STATES)];
 
 impl GroupCoordinator {
     pub(crate) fn typed(&self) -> [&dyn AnyGroups; TYPES.len()] {
-        [&self.consumers]
+        [&self.consumers, &self.shares]
     }
 
     pub(crate) fn typed_mut(&mut self) -> [&mut dyn AnyGroups; TYPES.len()] {
-        [&mut self.consumers]
+        [&mut self.consumers, &mut self.shares]
     }
 
     /// The group with this id, unless it is a classic one.

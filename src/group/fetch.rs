@@ -24,12 +24,10 @@ struct Fetch<'a> {
 }
 
 impl GroupCoordinator {
-    /// Validates the group's type, and the member epoch unless the group is a classic one.
+    /// Validates the member epoch, unless the group is a classic one or has no offsets.
     pub(crate) fn may_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
-        let Some(group) = self.find_committed(&request.group_id) else { return Ok(()) };
-        if !group.has_offsets() {
-            return Err(ErrorCode::GROUP_ID_NOT_FOUND);
-        }
+        let group = self.find_committed(&request.group_id).filter(|it| it.has_offsets());
+        let Some(group) = group else { return Ok(()) };
         if request.member_id.is_none() && request.member_epoch < 0 {
             return Ok(());
         }

@@ -1,12 +1,12 @@
-//! Groups and committed offsets: classic and consumer groups, as records in `__consumer_offsets`.
+//! Groups of every type and committed offsets, as records in `__consumer_offsets`.
 //!
 //! [`GroupCoordinator`] is the state machine for one partition of that topic (Kafka's
 //! `GroupMetadataManager`, `ClassicGroup` and `OffsetMetadataManager`). [`coordinator_partition`]
 //! maps a group to its partition.
 //!
-//! Depends on `base`, `protocol`, `metadata`, `acl`, `telemetry` and `coordinator`. Deliberately
-//! absent: the authorization of requests, and share and streams groups. Their records stay
-//! untouched, and other groups cannot use their ids.
+//! Depends on `base`, `protocol`, `metadata`, `acl`, `telemetry` and `coordinator`, and on
+//! `share_state` for the requests to the share coordinator. Deliberately absent: the authorization
+//! of requests, and the delivery of records to share groups.
 
 mod admin;
 mod assignor;
@@ -30,6 +30,8 @@ mod reason;
 mod rebalance;
 mod record;
 mod report;
+mod share;
+mod share_requests;
 mod sync;
 mod unserved;
 mod visible;
@@ -40,7 +42,10 @@ pub use config::GroupConfig;
 pub use consumer::config::ConsumerConfig;
 pub use machine::GroupCoordinator;
 pub use membership::config::{MembershipConfig, Overridable};
-pub use message::{GroupCall, GroupReply, GroupRequest, OffsetTransaction};
+pub use message::{
+    GroupCall, GroupReply, GroupRequest, OffsetTransaction, ShareReply, ShareRequest,
+    StateRequests, StateResponses,
+};
 pub use placement::{by_partition, coordinator_partition, join_offset_fetch, split_offset_fetch};
 pub use report::ReportPosition;
 

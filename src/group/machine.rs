@@ -1,7 +1,6 @@
 //! The state machine for one partition of `__consumer_offsets`: replay and request dispatch.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 
 use base::{Instant, Random, TimerId, Timers, Token, millis};
 use bytes::Bytes;
@@ -16,10 +15,15 @@ use crate::consumer::describe::describe;
 use crate::consumer::manager::ConsumerGroups;
 use crate::group::{Group, GroupState, Member};
 use crate::membership::groups::Context;
-use crate::message::{GroupCall, GroupReply, GroupRequest, heartbeat, join_error, sync_error};
+use crate::message::{
+    GroupCall, GroupReply, GroupRequest, StateRequests, StateResponses, heartbeat, join_error,
+    sync_error,
+};
 use crate::offsets::{OffsetAndMetadata, Offsets, TopicPartition};
 use crate::reason::Reason;
 use crate::record::STRING_BYTES_MAX;
+use crate::share::jobs::Jobs;
+use crate::share::manager::ShareGroups;
 use crate::unserved::Unserved;
 use crate::visible::Visible;
 
@@ -48,6 +52,8 @@ pub struct GroupCoordinator {
     /// The classic groups. An id belongs to at most one group of any type.
     pub(crate) groups: BTreeMap<Str, Group>,
     pub(crate) consumers: ConsumerGroups,
+    pub(crate) shares: ShareGroups,
+    pub(crate) share_jobs: Jobs,
     /// Groups of unsupported types.
     pub(crate) unserved: Unserved,
     pub(crate) offsets: Offsets,
@@ -60,6 +66,8 @@ impl GroupCoordinator {
     pub fn new(config: GroupConfig, random: Random) -> Self {
         Self {
             consumers: ConsumerGroups::new(config.consumer.clone()),
+            shares: ShareGroups::new(config.share.clone()),
+            share_jobs: Jobs::default(),
             config,
             random,
             groups: BTreeMap::new(),
@@ -293,8 +301,8 @@ impl GroupCoordinator {
 impl StateMachine for GroupCoordinator {
     type Request = GroupCall;
     type Response = GroupReply;
-    type Action = Infallible;
-    type Event = Infallible;
+    type Action = StateRequests;
+    type Event = StateResponses;
     type Metadata = Image;
 
     fn replay(&mut self, record: &Replayed<'_>) -> Result<(), String> {
@@ -317,9 +325,6 @@ impl StateMachine for GroupCoordinator {
                 self.replay_offset(record, key.group, (key.topic, key.partition), value);
             }
             GroupRecord::GroupMetadata(key, value) => self.replay_group(key.group, value),
-            GroupRecord::ShareGroupMetadata(key, value) => {
-                self.replay_foreign(key.group_id, "share", value.is_some());
-            }
             GroupRecord::StreamsGroupMetadata(key, value) => {
                 self.replay_foreign(key.group_id, "streams", value.is_some());
             }
@@ -359,12 +364,13 @@ impl StateMachine for GroupCoordinator {
         self.offsets.end_transaction(Some(turn.position()), marker.producer_id, marker.is_commit);
     }
 
-    fn on_event(&mut self, _: &mut GroupTurn<'_>, event: Infallible) {
-        match event {}
+    fn on_event(&mut self, turn: &mut GroupTurn<'_>, event: StateResponses) {
+        self.on_state_responses(turn, event);
     }
 
     fn on_metadata_update(&mut self, turn: &mut GroupTurn<'_>, previous: &Image) {
         self.remove_deleted_topics(turn, previous);
+        self.forget_deleted_share_topics(turn, previous);
         for groups in self.typed_mut() {
             groups.on_metadata_update(turn.now.mono, turn.metadata, previous);
         }
@@ -380,6 +386,7 @@ impl StateMachine for GroupCoordinator {
     /// assignment rebalances, which writes a new record.
     fn rollback(&mut self, turn: &mut GroupTurn<'_>, position: Position) {
         self.offsets.rollback(position);
+        self.share_jobs.rollback(turn, position);
         self.typed_mut().into_iter().for_each(|it| it.rollback(turn.now, turn.metadata, position));
         let mut restored = BTreeSet::new();
         while let Some((id, previous)) = self.visible.undo_after(position) {
@@ -451,7 +458,10 @@ impl StateMachine for GroupCoordinator {
             GroupRequest::Describe(request) => {
                 GroupReply::Describe(self.describe(version, request))
             }
-            GroupRequest::Delete(request) => GroupReply::Delete(self.delete(turn, request)),
+            GroupRequest::Delete(request) => GroupReply::Delete(self.delete(turn, request, ticket)),
+            GroupRequest::Share(request) => {
+                GroupReply::Share(self.handle_share(turn, &call, request, ticket))
+            }
             GroupRequest::ConsumerHeartbeat(heartbeat) => {
                 let (request, grants) = &**heartbeat;
                 let response = self.consumer_heartbeat(turn, &call, request, grants);
@@ -464,12 +474,13 @@ impl StateMachine for GroupCoordinator {
         if call.request.is_read() {
             turn.respond_now(ticket, response);
         } else {
-            turn.respond(ticket, response);
+            self.share_jobs.respond(turn, ticket, response);
         }
     }
 
     fn next_timer(&self) -> Option<Instant> {
-        self.typed().into_iter().filter_map(|it| it.next_timer()).chain(self.timers.next_at()).min()
+        let typed = self.typed().into_iter().map(|it| it.next_timer());
+        typed.chain([self.timers.next_at(), self.share_jobs.next_timer()]).flatten().min()
     }
 
     fn on_timer(&mut self, turn: &mut GroupTurn<'_>) {
@@ -477,9 +488,11 @@ impl StateMachine for GroupCoordinator {
             self.on_timeout(turn, kind);
         }
         self.run_typed_timers(turn);
+        self.share_jobs.on_timer(turn);
     }
 
     fn on_unload(&mut self, turn: &mut GroupTurn<'_>) {
+        self.share_jobs.on_unload(turn);
         while let Some(id) = self.groups.keys().next().cloned() {
             self.evict(turn, &id, ErrorCode::NOT_COORDINATOR);
             tracing::debug!(group = ?id, "unloaded group");

@@ -1,5 +1,7 @@
 //! The requests and responses of the group coordinator.
 
+mod share;
+
 use acl::Grants;
 use base::{ProducerEpoch, ProducerId};
 use coordinator::CoordinatorError;
@@ -21,6 +23,8 @@ use protocol::{
     SyncGroupResponse,
 };
 use protocol::{Str, static_str};
+
+pub use self::share::{ShareReply, ShareRequest, StateRequests, StateResponses};
 
 /// From this version on, LeaveGroup names several members, with one result each.
 pub(crate) const LEAVE_VERSION_MEMBERS: i16 = 3;
@@ -74,6 +78,8 @@ pub enum GroupRequest {
     ConsumerHeartbeat(Box<(ConsumerGroupHeartbeatRequest, Grants)>),
     /// One group's part of a ConsumerGroupDescribe.
     ConsumerDescribe(Str),
+    /// A request for a share group.
+    Share(ShareRequest),
 }
 
 /// The transaction in which offsets are committed.
@@ -117,11 +123,16 @@ pub enum GroupReply {
     ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
     /// To [`GroupRequest::ConsumerDescribe`].
     ConsumerDescribe(Box<DescribedConsumerGroup>),
+    /// To [`GroupRequest::Share`].
+    Share(ShareReply),
 }
 
 impl GroupRequest {
     /// Whether it is served from committed state, without waiting for any write.
     pub(crate) fn is_read(&self) -> bool {
+        if let Self::Share(request) = self {
+            return request.is_read();
+        }
         matches!(
             self,
             Self::Fetch { .. } | Self::List(_) | Self::Describe(_) | Self::ConsumerDescribe(_)
@@ -136,6 +147,7 @@ impl GroupCall {
             GroupRequest::Join(request) => {
                 GroupReply::Join(join_error(request.member_id.clone(), error))
             }
+            GroupRequest::Share(request) => GroupReply::Share(request.refuse(error)),
             GroupRequest::Sync(_) => GroupReply::Sync(sync_error(error)),
             GroupRequest::Heartbeat(_) => GroupReply::Heartbeat(heartbeat(error)),
             GroupRequest::Leave(request) => {
@@ -200,6 +212,7 @@ impl GroupReply {
         };
         match self {
             GroupReply::Join(_) => GroupReply::Join(join_error(Str::new(), error)),
+            GroupReply::Share(reply) => GroupReply::Share(reply.into_error(error)),
             GroupReply::Sync(_) => GroupReply::Sync(sync_error(error)),
             // A heartbeat may have waited behind another client's rejected batch.
             GroupReply::Heartbeat(_) if is_rejected => self,

@@ -11,8 +11,7 @@ const UNKNOWN: &str = "unknown";
 /// The group type that a record belongs to, or `None` for a supported type.
 fn kind_of(record: &GroupRecord) -> Option<&'static str> {
     match record.kind() {
-        0..=8 | 16 => None,
-        10..=15 => Some("share"),
+        0..=8 | 10..=16 => None,
         17..=23 => Some("streams"),
         _ => Some(UNKNOWN),
     }
@@ -52,7 +51,7 @@ impl Unserved {
 
     /// A summary for the log, if there is anything to report. Uncompacted records count too.
     ///
-    /// `share groups: 2 (12 records), streams groups: 1 (3 records)`
+    /// `streams groups: 1 (3 records)`
     pub(crate) fn summary(&self) -> Option<String> {
         let parts = self.records.iter().filter_map(|(kind, records)| {
             let groups = self.kinds.values().filter(|own| *own == kind).count();

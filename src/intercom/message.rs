@@ -11,7 +11,7 @@ use protocol::ErrorCode;
 use crate::connections::ConnectionNotice;
 use crate::partition::{
     AppendRequest, AppendResult, FetchParams, Fetched, LogSize, Operation, OperationOutput,
-    PartitionUpdate, WantedDirectory,
+    PartitionUpdate, RemotePartition, WantedDirectory,
 };
 use crate::placement::{PartitionKey, Placement};
 use crate::quorum::{QuorumReply, QuorumRequest};
@@ -94,6 +94,8 @@ pub enum Request {
     /// Requests for share coordinators on any broker, which the receiver's persister delivers. The
     /// reply is [`Reply::ShareState`].
     SharePersister(Vec<share_state::Request>),
+    /// The high watermarks of partitions that other brokers lead.
+    EndOffsets(Vec<RemotePartition>),
     /// About connections or client quotas. A notification.
     Connections(ConnectionNotice),
     /// Sizes of all logs of the shard.
@@ -142,6 +144,8 @@ pub enum Reply {
     Transaction(Vec<txn::Response>),
     /// The responses of share coordinators, in request order.
     ShareState(Vec<share_state::Response>),
+    /// The high watermarks, in request order.
+    EndOffsets(Vec<Result<Offset, ErrorCode>>),
     /// Not the final reply: the request is parked and no longer needs this much of its memory.
     Parked {
         /// What the home shard may return to the memory budget.

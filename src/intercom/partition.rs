@@ -428,6 +428,17 @@ pub struct WantedDirectory {
     pub directory: u16,
 }
 
+/// A partition that another broker leads.
+#[derive(Debug)]
+pub struct RemotePartition {
+    /// Its leader.
+    pub broker: base::NodeId,
+    /// The topic's name.
+    pub topic: protocol::Str,
+    /// The partition's index.
+    pub index: i32,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

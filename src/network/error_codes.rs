@@ -128,6 +128,11 @@ error_codes! {
     AllocateProducerIdsRequest { error_code }
     ConsumerGroupHeartbeatRequest { error_code }
     ConsumerGroupDescribeRequest { groups { error_code } }
+    ShareGroupHeartbeatRequest { error_code }
+    ShareGroupDescribeRequest { groups { error_code } }
+    DescribeShareGroupOffsetsRequest { groups { error_code, topics { partitions { error_code } } } }
+    AlterShareGroupOffsetsRequest { error_code, responses { partitions { error_code } } }
+    DeleteShareGroupOffsetsRequest { error_code, responses { error_code } }
     ControllerRegistrationRequest { error_code }
     AssignReplicasToDirsRequest { error_code, directories { topics { partitions { error_code } } } }
     ListConfigResourcesRequest { error_code }

@@ -174,7 +174,7 @@ pub struct Groups {
 pub struct GroupReport {
     /// The group id. A client chose it.
     pub id: Str,
-    /// `classic` or `consumer`.
+    /// `classic`, `consumer`, `share` or `streams`.
     pub kind: &'static str,
     /// Its state, as ListGroups names it.
     pub state: &'static str,

@@ -15,7 +15,13 @@ pub(crate) const SCRIPT_SETTINGS: [(&str, &str); 6] = [
 /// Checks every response of a script for `GroupScript.java`.
 #[track_caller]
 pub(crate) fn run_script(broker: &Broker, script: &str) {
-    let mut command = quick_java("GroupScript");
+    run_script_of("GroupScript", broker, script);
+}
+
+/// The same for a subclass.
+#[track_caller]
+pub(crate) fn run_script_of(class: &str, broker: &Broker, script: &str) {
+    let mut command = quick_java(class);
     let printed = Running::start_with_input(command.arg(broker.address()), script).finish().ok();
     let lines = printed.stdout.lines().zip(script.lines());
     let differences: Vec<_> = lines.filter(|(actual, expected)| actual != expected).collect();

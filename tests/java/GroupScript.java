@@ -30,6 +30,7 @@ public class GroupScript {
     static Admin admin;
     static Socket socket;
     static Uuid topicId;
+    static java.util.function.Function<String, GroupScript> parser = GroupScript::new;
     /** The member ids that the coordinator has generated. */
     static final Map<String, String> IDS = new HashMap<>();
 
@@ -72,7 +73,7 @@ public class GroupScript {
     static String run(String[] line) throws Exception {
         long deadline = System.currentTimeMillis() + (line[0].startsWith("await") ? 15_000 : 0);
         while (true) {
-            String response = new GroupScript(line[0].trim()).send();
+            String response = parser.apply(line[0].trim()).send();
             if (response.equals(line[1]) || System.currentTimeMillis() >= deadline) return response;
             Thread.sleep(20);
         }

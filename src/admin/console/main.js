@@ -124,7 +124,7 @@ async function topicPage(topic) {
 /** @param {string} filter */
 async function groupsPage(filter) {
   const groups = tables.groups(await get("groups", filter));
-  return [card("Consumer groups", "coordinated by this node", 12, groups)];
+  return [card("Groups", "coordinated by this node", 12, groups)];
 }
 
 /** @param {string} filter */

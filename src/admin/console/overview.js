@@ -59,7 +59,7 @@ export async function overview(node, cluster) {
     card("Core load", "last 10 s", 3, cores(node)),
     card("Produce stages", "mean", 3, stages(produce)),
     card("Topics", all("topics", topics), 6, tables.topics(first(largest), true)),
-    card("Consumer groups", all("groups", groups), 6, tables.groups(first(groups), true)),
+    card("Groups", all("groups", groups), 6, tables.groups(first(groups), true)),
     card("Slowest requests", tables.stageLegend(), 12, tables.slowRequests(first(slow))),
   ];
 }

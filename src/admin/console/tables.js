@@ -77,7 +77,7 @@ export function groups(list, isBrief = false) {
   const lagMax = Math.max(...list.items.map((it) => it.known_lag ?? 0));
   /** @type {Column<Group>[]} */
   const details = [
-    ["Protocol", (it) => it.type],
+    ["Type", (it) => it.type],
     ["Topics", (it) => name(it.topics.join(", "))],
     ["Partitions", (it) => count(it.partitions), "number"],
   ];

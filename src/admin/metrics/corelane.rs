@@ -97,6 +97,11 @@ fn groups(out: &mut Exposition, sample: &Sample) {
     let groups = sample.groups().into_values().take(GROUPS_MAX);
     let members = groups.map(|it| (labels([("group", &shown(&it.id))]), f64::from(it.members)));
     out.family("corelane_consumer_group_members", "Members of the group.", members);
+    let groups = sample.groups().into_values().take(GROUPS_MAX);
+    let info = groups.map(|it| {
+        (labels([("group", &shown(&it.id)), ("type", &it.kind), ("state", &it.state)]), 1.0)
+    });
+    out.family("corelane_consumer_group_info", "The group's type and state.", info);
     let groups = groups_with_offsets(sample);
     let committed =
         groups.iter().flat_map(|group| per_offset(group, |it| Some(it.offset.0 as f64)));

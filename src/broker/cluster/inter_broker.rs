@@ -29,17 +29,25 @@ pub(crate) enum Channel {
     ShareState,
     /// Produce requests to dead-letter topics.
     DeadLetters,
+    /// ListOffsets, for the lag of share partitions.
+    EndOffsets,
 }
 
 impl Channel {
-    const ALL: [Self; 5] =
-        [Self::Fetcher, Self::Markers, Self::Verification, Self::ShareState, Self::DeadLetters];
+    const ALL: [Self; 6] = [
+        Self::Fetcher,
+        Self::Markers,
+        Self::Verification,
+        Self::ShareState,
+        Self::DeadLetters,
+        Self::EndOffsets,
+    ];
 
     /// Connections per broker. A transaction request waits for replication; with several
     /// connections, the next one need not wait for it.
     fn connections_max(self) -> u8 {
         match self {
-            Self::Fetcher => 1,
+            Self::Fetcher | Self::EndOffsets => 1,
             Self::Markers | Self::Verification | Self::DeadLetters => 4,
             // A request has only one group.
             Self::ShareState => 8,
@@ -53,6 +61,7 @@ impl Channel {
             Self::Markers | Self::Verification => format!("broker-{node}-txn").into(),
             Self::ShareState => format!("broker-{node}-share").into(),
             Self::DeadLetters => format!("broker-{node}-dlq").into(),
+            Self::EndOffsets => format!("share-lag-{node}").into(),
         }
     }
 }

@@ -44,6 +44,7 @@ pub(super) fn config(config: &BrokerConfig) -> GroupConfig {
         offsets_retention_ms: i64::from(simple.offsets_retention_minutes) * 60_000,
         retention_check_interval_ms: simple.offsets_retention_check_interval_ms,
         consumer: consumer_config(config),
+        share: share_config(config),
         write: WriteConfig {
             compression: codec.unwrap_or(Codec::None).into(),
             batch_bytes_max: usize::try_from(simple.message_max_bytes).unwrap_or(0),
@@ -85,5 +86,28 @@ fn consumer_config(config: &BrokerConfig) -> ConsumerConfig {
         allows_upgrade: allows("upgrade"),
         allows_downgrade: allows("downgrade"),
         regex_refresh_interval_ms: simple.group_consumer_regex_refresh_interval_ms,
+    }
+}
+
+fn share_config(config: &BrokerConfig) -> MembershipConfig {
+    let simple = &config.simple;
+    MembershipConfig {
+        node: config.node_id,
+        session_timeout: Overridable {
+            default_ms: simple.group_share_session_timeout_ms,
+            min_ms: simple.group_share_min_session_timeout_ms,
+            max_ms: simple.group_share_max_session_timeout_ms,
+        },
+        heartbeat_interval: Overridable {
+            default_ms: simple.group_share_heartbeat_interval_ms,
+            min_ms: simple.group_share_min_heartbeat_interval_ms,
+            max_ms: simple.group_share_max_heartbeat_interval_ms,
+        },
+        assignment_interval: Overridable {
+            default_ms: simple.group_share_assignment_interval_ms,
+            min_ms: simple.group_share_min_assignment_interval_ms,
+            max_ms: simple.group_share_max_assignment_interval_ms,
+        },
+        size_max: usize::try_from(simple.group_share_max_size).unwrap_or(usize::MAX),
     }
 }

@@ -13,15 +13,17 @@ mod shares;
 mod tests;
 mod transactions;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use api::FileOutcome;
 use base::{Instant, Now, Random, Token};
-use group::{GroupCall, GroupCoordinator, GroupRequest, ReportPosition};
+use group::{
+    GroupCall, GroupCoordinator, GroupRequest, ReportPosition, StateRequests, StateResponses,
+};
 use intercom::{CoordinatorRequest, PartitionKey, Reply};
 use metadata::Image;
-use protocol::ErrorCode;
+use protocol::{ErrorCode, Str};
 use share_state::{Operation, Prune, ShareCoordinator};
 use telemetry::{Groups, ShareStateCounts, Transactions};
 use txn::{MarkersWritten, TransactionCoordinator, WriteMarkers};
@@ -62,6 +64,11 @@ pub(crate) struct Coordinators {
     shares: Host<ShareCoordinator>,
     share_writes: u64,
     marker_commands: VecDeque<MarkerCommand>,
+    /// What group coordinators have for the persister, with a tag each.
+    state_requests: VecDeque<(u64, Vec<share_state::Request>)>,
+    /// The coordinator and the group that wait for each tag.
+    state_waiters: BTreeMap<u64, (PartitionKey, Str)>,
+    last_state_tag: u64,
     /// Set once an image has shown this process's registration.
     has_registered: bool,
 }
@@ -79,6 +86,9 @@ impl Coordinators {
             transactions,
             share_writes: 0,
             marker_commands: VecDeque::new(),
+            state_requests: VecDeque::new(),
+            state_waiters: BTreeMap::new(),
+            last_state_tag: 0,
             has_registered: false,
         }
     }
@@ -192,6 +202,23 @@ impl Coordinators {
         self.marker_commands.pop_front()
     }
 
+    /// The shard drains these right after [`Self::end_of_turn`].
+    pub(crate) fn next_state_requests(&mut self) -> Option<(u64, Vec<share_state::Request>)> {
+        self.state_requests.pop_front()
+    }
+
+    /// Completes one of [`Self::next_state_requests`], unless its coordinator is gone.
+    pub(crate) fn state_requests_completed(
+        &mut self,
+        now: Now,
+        tag: u64,
+        responses: Vec<share_state::Response>,
+    ) {
+        if let Some((key, group)) = self.state_waiters.remove(&tag) {
+            self.groups.on_event(now, key, StateResponses { group, responses });
+        }
+    }
+
     /// Completes a [`MarkerCommand::Write`].
     pub(crate) fn markers_written(
         &mut self,
@@ -277,7 +304,12 @@ impl Coordinators {
         while let Some(output) = self.groups.next_output() {
             match output {
                 HostOutput::Reply(to, responses) => cx.reply(to, Reply::Group(responses)),
-                HostOutput::Unloaded(_) => {}
+                HostOutput::Action(key, StateRequests { group, requests }) => {
+                    self.last_state_tag += 1;
+                    self.state_waiters.insert(self.last_state_tag, (key, group));
+                    self.state_requests.push_back((self.last_state_tag, requests));
+                }
+                HostOutput::Unloaded(key) => self.state_waiters.retain(|_, it| it.0 != key),
             }
         }
         while let Some(output) = self.transactions.next_output() {

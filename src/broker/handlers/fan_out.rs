@@ -55,6 +55,7 @@ macro_rules! part {
 
 part!(CoordinatorRequest<group::GroupCall> => GroupReply, Group);
 part!(CoordinatorRequest<txn::Request> => txn::Response, Transaction);
+part!(intercom::RemotePartition => Result<base::Offset, ErrorCode>, EndOffsets);
 part!(CoordinatorRequest<share_state::Request> => share_state::Response, ShareState);
 
 /// An operation for the receiver's persister, which finds its coordinator.

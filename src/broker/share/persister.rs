@@ -70,12 +70,10 @@ impl Persister {
     }
 
     /// Starts any number of operations. Their responses come together from [`Self::next_results`].
-    #[cfg_attr(not(test), expect(dead_code))]
     pub(crate) fn submit_all(&mut self, now: Instant, tag: u64, requests: Vec<Request>) {
         self.enqueue(now, Origin::List(tag), requests);
     }
 
-    #[cfg_attr(not(test), expect(dead_code))]
     pub(crate) fn next_results(&mut self) -> Option<(u64, Vec<Response>)> {
         self.submissions.next_list()
     }

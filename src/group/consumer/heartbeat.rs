@@ -15,12 +15,11 @@ use super::manager::ConsumerGroups;
 use super::pattern::Pattern;
 use crate::assignor::Partition;
 use crate::membership::assignment::{JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
-use crate::membership::error::HeartbeatError;
+use crate::membership::error::{HeartbeatError, is_invalid_id};
 use crate::membership::groups::{Context, PENDING_INTERVAL_MS, revocation_timer};
 use crate::membership::sessions::RebalanceTimer;
 use crate::message::{GroupCall, own};
 use crate::partitions::{by_topic, sorted, topic_names};
-use crate::record::STRING_BYTES_MAX;
 
 /// From this version on, the client generates its member id (KIP-1082).
 const VERSION_CLIENT_MEMBER_ID: i16 = 1;
@@ -40,15 +39,14 @@ pub(crate) fn validate(
     request: &Request,
 ) -> Result<(), HeartbeatError> {
     let Request { group_id, member_id, instance_id, rack_id, member_epoch: epoch, .. } = request;
-    let is_invalid = |id: &Str| id.bytes().all(|it| it <= b' ') || id.len() > STRING_BYTES_MAX;
     let needs_id = version >= VERSION_CLIENT_MEMBER_ID || *epoch > 0 || *epoch == LEAVE_EPOCH;
     let joins = *epoch == JOIN_EPOCH;
     let owns_nothing = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
     let rules = [
-        (needs_id && is_invalid(member_id), "the member id is blank or too long"),
-        (is_invalid(group_id), "the group id is blank or too long"),
-        (instance_id.as_ref().is_some_and(is_invalid), "the instance id is blank or too long"),
-        (rack_id.as_ref().is_some_and(is_invalid), "the rack id is blank or too long"),
+        (needs_id && is_invalid_id(member_id), "the member id is blank or too long"),
+        (is_invalid_id(group_id), "the group id is blank or too long"),
+        (instance_id.as_ref().is_some_and(is_invalid_id), "the instance id is blank or too long"),
+        (rack_id.as_ref().is_some_and(is_invalid_id), "the rack id is blank or too long"),
         (joins && request.rebalance_timeout_ms == UNCHANGED, "a join needs a rebalance timeout"),
         (joins && !owns_nothing, "a join needs an empty list of owned partitions"),
         (joins && !has_subscription(request), "a join needs topic names or a regular expression"),

@@ -1,6 +1,8 @@
 //! The error of a heartbeat.
 
-use protocol::ErrorCode;
+use protocol::{ErrorCode, Str};
+
+use crate::record::STRING_BYTES_MAX;
 
 /// An error code and its error message.
 #[derive(Debug)]
@@ -18,4 +20,9 @@ impl From<ErrorCode> for HeartbeatError {
         };
         Self(code, message.into())
     }
+}
+
+/// Whether an id is blank, or too long for a record.
+pub(crate) fn is_invalid_id(id: &Str) -> bool {
+    id.bytes().all(|it| it <= b' ') || id.len() > STRING_BYTES_MAX
 }

@@ -29,7 +29,7 @@ pub(crate) struct Roster<D, P> {
     members: BTreeMap<Str, Member<D, P>>,
     static_members: BTreeMap<Str, Str>,
     targets: BTreeMap<Str, Arc<[P]>>,
-    /// The number of owners. It exceeds one only part-way through a compacted log.
+    /// The number of owners. It exceeds one in share groups and part-way through a compacted log.
     owners: base::Map<P, u32>,
 }
 

@@ -5,6 +5,7 @@ mod properties;
 mod repetitions;
 mod report;
 mod rollback;
+mod share;
 mod transactions;
 mod uncommitted;
 mod world;
@@ -823,30 +824,18 @@ fn offsets_of_transactions_count_when_they_end() {
 }
 
 #[test]
-fn groups_of_other_kinds_are_left_alone() {
-    let key = ShareGroupMetadataKey { group_id: "new".into(), ..Default::default() };
-    let value = ShareGroupMetadataValue { epoch: 3, ..Default::default() };
-    let record = GroupRecord::ShareGroupMetadata(key, Some(value));
-    let (key, value) = record.encode(0).unwrap();
+fn records_of_unknown_types_are_reported_and_left_alone() {
     let unknown = KeyValue {
         key: Bytes::from_static(&[0x40, 0, 9]),
         value: Some(Bytes::from_static(&[1, 2, 3])),
     };
     let mut world = world();
-    world.log =
-        batch(0, None, &[offset_record("new", 0, 4), KeyValue { key, value }, unknown]).to_vec();
-    world.end = 3;
+    (world.log, world.end) = (batch(0, None, &[unknown]).to_vec(), 1);
     world.restart();
-    let response = world.ask(9, join("new", "", None));
-    assert_eq!(join_code(&response), ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
-    let unknown = ErrorCode::UNKNOWN_MEMBER_ID;
-    assert_eq!(commit_codes(world.ask(9, commit("new", "", -1, &[(TOPIC, 0, 5)]))), [unknown]);
-    assert_eq!(fetch(&mut world, 8, "new", None), [(0, 4, ErrorCode::NONE)]);
-    assert_eq!(delete(&mut world, "new"), ErrorCode::GROUP_ID_NOT_FOUND);
-    let (_, _, _, message) = describe(&mut world, 6, "new");
-    assert_eq!(message.as_deref(), Some("group 'new' uses an unsupported protocol"));
+    let unserved = world.coordinator.machine().unserved();
+    assert_eq!(unserved.as_deref(), Some("records of unknown types: 1"));
     world.pass(30 * 24 * 3_600_000);
-    assert_eq!(world.end, 3, "nothing is written over it");
+    assert_eq!(world.end, 1, "nothing is written over it");
 }
 
 #[test]

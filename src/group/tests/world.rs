@@ -1,6 +1,6 @@
 //! Test harness: a coordinator with an in-memory log and a fake clock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use base::{Instant, LeaderEpoch, Now, Offset, Random, Token, Uuid};
@@ -16,7 +16,7 @@ use protocol::{
     TopicRecord, VersionedRecord,
 };
 
-use crate::{GroupCall, GroupConfig, GroupCoordinator, GroupReply, GroupRequest};
+use crate::{GroupCall, GroupConfig, GroupCoordinator, GroupReply, GroupRequest, StateRequests};
 
 pub(crate) const TOPIC: &str = "t";
 pub(crate) const TOPIC_ID: Uuid = Uuid([7; 16]);
@@ -30,6 +30,8 @@ pub(crate) struct World {
     pub(crate) log: Vec<u8>,
     pub(crate) end: i64,
     pub(crate) responses: BTreeMap<u64, GroupReply>,
+    /// What the share coordinator has not answered.
+    pub(crate) actions: VecDeque<StateRequests>,
     /// Whether the high watermark stays where it is.
     pub(crate) holds_back: bool,
     /// The error with which appends fail.
@@ -65,6 +67,7 @@ impl World {
             log: Vec::new(),
             end: 0,
             responses: BTreeMap::new(),
+            actions: VecDeque::new(),
             holds_back: false,
             append_error: None,
             tickets: 0,
@@ -91,6 +94,7 @@ impl World {
     pub(crate) fn restart(&mut self) {
         self.coordinator.unload(self.now());
         self.pump();
+        self.actions.clear();
         self.coordinator = self.reloaded();
     }
 
@@ -125,9 +129,14 @@ impl World {
                 None => batches.iter().for_each(|batch| self.append(batch)),
             }
         }
-        while let Some(Output::Response { ticket, response }) = self.coordinator.next_output() {
-            let former = self.responses.insert(ticket.to_bits(), response);
-            assert!(former.is_none(), "a ticket gets one response");
+        while let Some(output) = self.coordinator.next_output() {
+            match output {
+                Output::Response { ticket, response } => {
+                    let former = self.responses.insert(ticket.to_bits(), response);
+                    assert!(former.is_none(), "a ticket gets one response");
+                }
+                Output::Action(requests) => self.actions.push_back(requests),
+            }
         }
     }
 

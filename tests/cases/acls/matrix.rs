@@ -137,13 +137,17 @@ impl Run {
         admin.await_ok("OffsetCommit", 8, json!({"CommittedMetadata": "offset"}));
         let producer = admin.await_ok("InitProducerId", 4, json!({})).get("ProducerId");
         admin.await_ok("AddPartitionsToTxn", 3, json!({"V3AndBelowProducerId": producer}));
-        let mut member = json!({"GroupId": "modern", "MemberId": "m", "TopicPartitions": [],
-            "RebalanceTimeoutMs": 600_000, "SubscribedTopicNames": ["t"]});
-        blackbox::await_that("the member has its assignment", || {
-            let response = admin.call("ConsumerGroupHeartbeat", 1, member.clone()).ok();
-            member["MemberEpoch"] = response.get("MemberEpoch");
-            response.all("TopicId").count() == 1
-        });
+        for (api, group) in [("ConsumerGroupHeartbeat", "modern"), ("ShareGroupHeartbeat", "queue")]
+        {
+            let mut member = json!({"GroupId": group, "MemberId": "m", "TopicPartitions": [],
+                "RebalanceTimeoutMs": 600_000, "SubscribedTopicNames": ["t"]});
+            blackbox::await_that("the member has its assignment", || {
+                let response = admin.call(api, 1, member.clone()).ok();
+                member["MemberEpoch"] = response.get("MemberEpoch");
+                response.all("TopicId").count() == 1
+            });
+        }
+        admin.await_ok("AlterShareGroupOffsets", 0, json!({"GroupId": "idle", "TopicName": "t"}));
         Self { cluster, topic_id, doomed_id: Value::Null, fresh_names: 0 }
     }
 

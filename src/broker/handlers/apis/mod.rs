@@ -14,6 +14,7 @@ mod describe_configs;
 mod describe_delegation_token;
 mod describe_log_dirs;
 mod describe_producers;
+mod describe_share_group_offsets;
 mod describe_topic_partitions;
 mod describe_transactions;
 mod end_txn;
@@ -30,6 +31,7 @@ mod offset_access;
 mod offset_for_leader_epoch;
 mod produce;
 mod share_coordinator;
+mod share_groups;
 mod transactions;
 mod txn_offset_commit;
 mod write_txn_markers;
@@ -68,6 +70,7 @@ static APIS: &[Api] = &[
     describe_delegation_token::API,
     describe_log_dirs::API,
     describe_producers::API,
+    describe_share_group_offsets::API,
     describe_topic_partitions::API,
     describe_transactions::API,
     end_txn::API,
@@ -95,6 +98,10 @@ static APIS: &[Api] = &[
     share_coordinator::READ,
     share_coordinator::SUMMARY,
     share_coordinator::WRITE,
+    share_groups::ALTER_OFFSETS,
+    share_groups::DELETE_OFFSETS,
+    share_groups::DESCRIBE,
+    share_groups::HEARTBEAT,
     txn_offset_commit::API,
     write_txn_markers::API,
 ];

@@ -80,19 +80,25 @@ fn publish<R: Into<MetadataRecord>>(world: &mut World, records: impl IntoIterato
     world.pump();
 }
 
-fn add_partitions(world: &mut World, topic_id: Uuid, indexes: std::ops::Range<i32>) {
+pub(super) fn add_partitions(world: &mut World, topic_id: Uuid, indexes: std::ops::Range<i32>) {
     let record =
         PartitionRecord { topic_id, replicas: vec![1], isr: vec![1], ..Default::default() };
     publish(world, indexes.map(|partition_id| PartitionRecord { partition_id, ..record.clone() }));
 }
 
-fn add_topic(world: &mut World, name: &str, id: u128, partitions: i32) {
+pub(super) fn add_topic(world: &mut World, name: &str, id: u128, partitions: i32) {
     let topic_id = Uuid(id.to_be_bytes());
     publish(world, [TopicRecord { name: name.into(), topic_id, ..Default::default() }]);
     add_partitions(world, topic_id, 0..partitions);
 }
 
-fn set_config(world: &mut World, resource_type: i8, resource: &str, name: &str, value: &str) {
+pub(super) fn set_config(
+    world: &mut World,
+    resource_type: i8,
+    resource: &str,
+    name: &str,
+    value: &str,
+) {
     let (resource_name, name, value) = (resource.into(), name.into(), Some(value.into()));
     publish(
         world,

@@ -1,0 +1,194 @@
+//! DescribeShareGroupOffsets, in three steps: the group coordinator lists a group's partitions
+//! unless the request does, the share coordinators return their start offsets, and the partitions'
+//! leaders return the end offsets for the lag.
+
+use std::collections::BTreeSet;
+
+use acl::{Operation, Resource};
+use base::{LeaderEpoch, Offset, PartitionIndex};
+use group::{GroupReply, GroupRequest, ShareReply, ShareRequest};
+use intercom::{ListOffset, RemotePartition};
+use network::{RequestError, descriptor};
+use protocol::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic;
+use protocol::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponseGroup as Group,
+    DescribeShareGroupOffsetsResponsePartition as Partition,
+    DescribeShareGroupOffsetsResponseTopic as Topic,
+};
+use protocol::{
+    DecodeError, DescribeShareGroupOffsetsRequest as Request,
+    DescribeShareGroupOffsetsResponse as Response, ErrorCode, RequestFrame, Str,
+};
+use share_state::ShareKey;
+
+use super::Api;
+use super::groups::route_group;
+use super::share_groups::check_group;
+use crate::cluster::{Destination, Route};
+use crate::handlers::exchange::Exchange;
+use crate::handlers::fan_out::fan_out;
+use crate::share::LATEST;
+
+/// The first version whose response has the lag.
+const VERSION_LAG: i16 = 1;
+const UNKNOWN_OFFSET: i64 = -1;
+
+pub(super) const API: Api = Api {
+    descriptor: descriptor!(
+        Request, Coordinator, Query, [Describe on Group, Describe on Topic], error_response
+    )
+    .with_large_response(),
+    handle,
+};
+
+/// The indexes of a group, its topic and its partition in the response.
+type Row = (usize, usize, usize);
+/// A row with the end offset at which its lag would be zero.
+type Progress = (Row, i64);
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: Request = frame.body()?;
+    let (mut seen, mut groups, mut parts) = (BTreeSet::new(), Vec::new(), Vec::new());
+    for requested in request.groups {
+        let mut group = Group { group_id: requested.group_id, ..Default::default() };
+        let id = &group.group_id;
+        match (check_group(exchange, Operation::Describe, id), requested.topics) {
+            (Err(code), _) => group.error_code = code,
+            (Ok(()), Some(topics)) => {
+                group.topics = topics.into_iter().map(|it| topic(exchange, it)).collect()
+            }
+            // A repeated id gets one result, so that a small request cannot cause a huge response.
+            (Ok(()), None) if !seen.insert(id.clone()) => continue,
+            (Ok(()), None) => {
+                let request = GroupRequest::Share(ShareRequest::Partitions(id.clone()));
+                parts.push((groups.len(), route_group(exchange, frame, id, request)));
+            }
+        }
+        groups.push(group);
+    }
+    fan_out(exchange, parts, move |exchange, outcomes| {
+        for (index, reply) in outcomes {
+            match reply {
+                GroupReply::Share(ShareReply::Partitions(Ok(topics))) => {
+                    let topics = topics.into_iter().map(|it| topic(exchange, it));
+                    groups[index].topics = topics.filter(|it| !it.topic_id.is_zero()).collect();
+                }
+                GroupReply::Share(ShareReply::Partitions(Err(code))) => {
+                    groups[index].error_code = code
+                }
+                other => unreachable!("unexpected {other:?}"),
+            }
+        }
+        read_start_offsets(exchange, groups);
+    });
+    Ok(())
+}
+
+/// A topic without offsets. It has an id only if it exists and the client may describe it.
+fn topic(exchange: &Exchange<'_>, requested: DescribeShareGroupOffsetsRequestTopic) -> Topic {
+    let DescribeShareGroupOffsetsRequestTopic { topic_name, partitions, .. } = requested;
+    let allowed = exchange.access().check(Operation::Describe, Resource::Topic, &topic_name);
+    let topic_id = allowed.ok().and_then(|()| exchange.cx.image?.topic_id(&topic_name));
+    let partitions = partitions.into_iter().map(|partition_index| Partition {
+        partition_index,
+        start_offset: UNKNOWN_OFFSET,
+        error_code: allowed.err().unwrap_or(ErrorCode::NONE),
+        ..Default::default()
+    });
+    let (topic_id, partitions) = (topic_id.unwrap_or_default(), partitions.collect());
+    Topic { topic_name, topic_id, partitions, ..Default::default() }
+}
+
+fn read_start_offsets(exchange: &mut Exchange<'_>, mut groups: Vec<Group>) {
+    let (mut parts, shard) = (Vec::new(), exchange.cx.setup.shard);
+    for (g, group) in groups.iter().enumerate().filter(|(_, it)| !it.group_id.is_empty()) {
+        let id = Str::from(&*group.group_id);
+        for (t, topic) in group.topics.iter().enumerate() {
+            let Some(known) = exchange.cx.image.and_then(|it| it.topic(topic.topic_id)) else {
+                continue;
+            };
+            let indexes = topic.partitions.iter().map(|it| PartitionIndex(it.partition_index));
+            for (p, partition) in indexes.enumerate().filter(|it| known.partition(it.1).is_some()) {
+                let key = ShareKey { topic: known.id, partition, group: id.clone() };
+                let request =
+                    share_state::Request { key, operation: share_state::Operation::Summary };
+                parts.push(((g, t, p), Ok((shard, request))));
+            }
+        }
+    }
+    fan_out(exchange, parts, move |exchange, outcomes| {
+        let (mut progress, has_lag) = (Vec::new(), exchange.request().version >= VERSION_LAG);
+        for (row, response) in outcomes {
+            let partition = &mut groups[row.0].topics[row.1].partitions[row.2];
+            match response {
+                Ok(state) => {
+                    let (start, complete) = (state.start_offset.0, state.delivery_complete_count);
+                    (partition.start_offset, partition.leader_epoch) =
+                        (start, state.leader_epoch.0);
+                    if has_lag && start >= 0 && complete >= 0 {
+                        progress.push((row, start.saturating_add(complete.into())));
+                    }
+                }
+                // The share coordinator's metadata is older or newer.
+                Err(failure) if failure.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {}
+                Err(failure) => {
+                    (partition.error_code, partition.error_message) =
+                        (failure.code, Some(failure.message));
+                }
+            }
+        }
+        read_end_offsets(exchange, groups, progress);
+    });
+}
+
+fn read_end_offsets(exchange: &mut Exchange<'_>, mut groups: Vec<Group>, progress: Vec<Progress>) {
+    let (mut local, mut remote) = (Vec::new(), Vec::new());
+    for label @ ((g, t, p), _) in progress {
+        let topic = &groups[g].topics[t];
+        let (topic, index) = (topic.topic_name.clone(), topic.partitions[p].partition_index);
+        match Route::to(&exchange.cx, &topic, PartitionIndex(index)) {
+            Route::Leader(key, Destination::Shard(owner)) => {
+                let (leader_epoch, timestamp) = (LeaderEpoch(-1), LATEST);
+                let part = ListOffset {
+                    leader_epoch,
+                    timestamp,
+                    read_committed: false,
+                    is_follower: false,
+                };
+                local.push((label, Ok((owner, (key, part)))));
+            }
+            Route::Leader(_, Destination::Broker(broker)) => {
+                let part = RemotePartition { broker, topic, index };
+                remote.push((label, Ok((exchange.cx.setup.shard, part))));
+            }
+            Route::Leaderless => set_lag(&mut groups, label, Err(ErrorCode::LEADER_NOT_AVAILABLE)),
+            Route::Unknown => {
+                set_lag(&mut groups, label, Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
+            }
+        }
+    }
+    fan_out(exchange, local, move |exchange, outcomes| {
+        outcomes.for_each(|(label, found)| set_lag(&mut groups, label, found.map(|it| it.offset)));
+        fan_out(exchange, remote, move |exchange, outcomes| {
+            outcomes.for_each(|(label, end)| set_lag(&mut groups, label, end));
+            exchange.respond::<Request>(&Response { groups, ..Default::default() });
+        });
+    });
+}
+
+fn set_lag(groups: &mut [Group], ((g, t, p), done): Progress, end: Result<Offset, ErrorCode>) {
+    let partition = &mut groups[g].topics[t].partitions[p];
+    match end {
+        Ok(end) => partition.lag = end.0.saturating_sub(done),
+        Err(code) => partition.error_code = code,
+    }
+}
+
+fn error_response(request: Request, error: &RequestError) -> Response {
+    let groups = request.groups.into_iter().map(|it| Group {
+        group_id: it.group_id,
+        error_code: error.code,
+        ..Default::default()
+    });
+    Response { groups: groups.collect(), ..Default::default() }
+}

@@ -1,0 +1,223 @@
+//! ShareGroupHeartbeat, ShareGroupDescribe, AlterShareGroupOffsets and DeleteShareGroupOffsets
+//! (KIP-932).
+#![allow(clippy::result_large_err, reason = "an error is the whole response, moved once")]
+
+use std::collections::BTreeSet;
+
+use acl::{Access, Operation, Resource};
+use group::{GroupReply, GroupRequest, ShareReply, ShareRequest};
+use network::{RequestError, descriptor};
+use protocol::alter_share_group_offsets_response::{
+    AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
+};
+use protocol::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic;
+use protocol::share_group_describe_response::DescribedGroup;
+use protocol::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DecodeError,
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, ErrorCode, RequestFrame,
+    ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
+    ShareGroupHeartbeatResponse, Str, static_str,
+};
+
+use super::Api;
+use super::groups::route_group;
+use crate::handlers::exchange::Exchange;
+use crate::handlers::fan_out::fan_out;
+
+pub(super) const HEARTBEAT: Api = Api {
+    descriptor: descriptor!(
+        ShareGroupHeartbeatRequest, Coordinator, Heartbeat, [Read on Group, Describe on Topic],
+        |_, error| ShareGroupHeartbeatResponse { error_code: error.code, ..Default::default() }
+    ),
+    handle: heartbeat,
+};
+
+pub(super) const DESCRIBE: Api = Api {
+    descriptor: descriptor!(
+        ShareGroupDescribeRequest, Coordinator, Query,
+        [Describe on Group, Describe on Topic], describe_error
+    )
+    .with_large_response(),
+    handle: describe,
+};
+
+pub(super) const ALTER_OFFSETS: Api = Api {
+    descriptor: descriptor!(
+        AlterShareGroupOffsetsRequest, Coordinator, Group, [Read on Group, Read on Topic],
+        |_, error| AlterShareGroupOffsetsResponse { error_code: error.code, ..Default::default() }
+    ),
+    handle: alter_offsets,
+};
+
+pub(super) const DELETE_OFFSETS: Api = Api {
+    descriptor: descriptor!(
+        DeleteShareGroupOffsetsRequest, Coordinator, Group, [Delete on Group, Read on Topic],
+        |_, error| DeleteShareGroupOffsetsResponse { error_code: error.code, ..Default::default() }
+    ),
+    handle: delete_offsets,
+};
+
+/// Checks that share groups are enabled and that the client may use the group.
+pub(super) fn check_group(
+    exchange: &Exchange<'_>,
+    operation: Operation,
+    group: &str,
+) -> Result<(), ErrorCode> {
+    if exchange.cx.image.is_some_and(|image| share_state::share_version(image) < 1) {
+        return Err(ErrorCode::UNSUPPORTED_VERSION);
+    }
+    exchange.access().check(operation, Resource::Group, group)
+}
+
+fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: ShareGroupHeartbeatRequest = frame.body()?;
+    let group = request.group_id.clone();
+    let allowed = check_group(exchange, Operation::Read, &group).and_then(|()| {
+        let (access, mut topics) =
+            (exchange.access(), request.subscribed_topic_names.iter().flatten());
+        topics.try_for_each(|name| access.check(Operation::Describe, Resource::Topic, name))
+    });
+    if let Err(code) = allowed {
+        exchange.fail(frame, code, None);
+        return Ok(());
+    }
+    send(exchange, frame, &group, ShareRequest::Heartbeat(request), |exchange, reply| {
+        let ShareReply::Heartbeat(response) = reply else { unreachable!("unexpected {reply:?}") };
+        exchange.respond::<ShareGroupHeartbeatRequest>(&response);
+    });
+    Ok(())
+}
+
+fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: ShareGroupDescribeRequest = frame.body()?;
+    let (mut seen, mut groups, mut parts) = (BTreeSet::new(), Vec::new(), Vec::new());
+    // A repeated id gets one result, so that a small request cannot cause a huge response.
+    for id in request.group_ids.iter().filter(|id| seen.insert(*id)) {
+        match check_group(exchange, Operation::Describe, id) {
+            Err(code) => groups.push(failed(id.clone(), code)),
+            Ok(()) if id.is_empty() => groups.push(failed(id.clone(), ErrorCode::INVALID_GROUP_ID)),
+            Ok(()) => {
+                let request = GroupRequest::Share(ShareRequest::Describe(id.clone()));
+                parts.push(((), route_group(exchange, frame, id, request)));
+            }
+        }
+    }
+    let with_operations = request.include_authorized_operations;
+    fan_out(exchange, parts, move |exchange, outcomes| {
+        groups.extend(outcomes.map(|((), reply)| match reply {
+            GroupReply::Share(ShareReply::Describe(group)) => {
+                authorize(exchange.access(), *group, with_operations)
+            }
+            other => unreachable!("unexpected {other:?}"),
+        }));
+        let response = ShareGroupDescribeResponse { groups, ..Default::default() };
+        exchange.respond::<ShareGroupDescribeRequest>(&response);
+    });
+    Ok(())
+}
+
+fn alter_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let mut request: AlterShareGroupOffsetsRequest = frame.body()?;
+    let group = request.group_id.clone();
+    if let Err(code) = check_group(exchange, Operation::Read, &group) {
+        exchange.fail(frame, code, None);
+        return Ok(());
+    }
+    let denied = request.topics.extract_if(.., |it| !may_read(exchange, &it.topic_name));
+    let denied = denied.map(|topic| {
+        let partitions =
+            topic.partitions.iter().map(|it| AlterShareGroupOffsetsResponsePartition {
+                partition_index: it.partition_index,
+                error_code: Resource::Topic.error(),
+                ..Default::default()
+            });
+        let (partitions, topic_name) = (partitions.collect(), topic.topic_name);
+        AlterShareGroupOffsetsResponseTopic { topic_name, partitions, ..Default::default() }
+    });
+    let denied: Vec<_> = denied.collect();
+    send(exchange, frame, &group, ShareRequest::AlterOffsets(request), |exchange, reply| {
+        let ShareReply::AlterOffsets(mut response) = reply else {
+            unreachable!("unexpected {reply:?}")
+        };
+        if !response.error_code.is_error() {
+            response.responses.extend(denied);
+        }
+        exchange.respond::<AlterShareGroupOffsetsRequest>(&response);
+    });
+    Ok(())
+}
+
+fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let mut request: DeleteShareGroupOffsetsRequest = frame.body()?;
+    let group = request.group_id.clone();
+    if let Err(code) = check_group(exchange, Operation::Delete, &group) {
+        exchange.fail(frame, code, None);
+        return Ok(());
+    }
+    let denied = request.topics.extract_if(.., |it| !may_read(exchange, &it.topic_name));
+    let denied = denied.map(|topic| DeleteShareGroupOffsetsResponseTopic {
+        topic_name: topic.topic_name,
+        error_code: Resource::Topic.error(),
+        ..Default::default()
+    });
+    let denied: Vec<_> = denied.collect();
+    send(exchange, frame, &group, ShareRequest::DeleteOffsets(request), |exchange, reply| {
+        let ShareReply::DeleteOffsets(mut response) = reply else {
+            unreachable!("unexpected {reply:?}")
+        };
+        if !response.error_code.is_error() {
+            response.responses.extend(denied);
+        }
+        exchange.respond::<DeleteShareGroupOffsetsRequest>(&response);
+    });
+    Ok(())
+}
+
+fn send(
+    exchange: &mut Exchange<'_>,
+    frame: &RequestFrame,
+    group: &str,
+    request: ShareRequest,
+    finish: impl FnOnce(&mut Exchange<'_>, ShareReply) + 'static,
+) {
+    let part = route_group(exchange, frame, group, GroupRequest::Share(request));
+    fan_out(exchange, [((), part)], |exchange, outcomes| match outcomes.last() {
+        Some(((), GroupReply::Share(reply))) => finish(exchange, reply),
+        other => unreachable!("unexpected {other:?}"),
+    });
+}
+
+fn may_read(exchange: &Exchange<'_>, topic: &str) -> bool {
+    exchange.access().allows(Operation::Read, Resource::Topic, topic)
+}
+
+/// Withholds a group whose assignments name a topic that the client may not describe.
+fn authorize(
+    access: Access<'_>,
+    mut group: DescribedGroup,
+    with_operations: bool,
+) -> DescribedGroup {
+    let assigned = group.members.iter().flat_map(|it| &it.assignment.topic_partitions);
+    let topics: BTreeSet<&Str> = assigned.map(|it| &it.topic_name).collect();
+    if !topics.into_iter().all(|name| access.allows(Operation::Describe, Resource::Topic, name)) {
+        let error_message =
+            Some(static_str("describing the group needs Describe on all its topics"));
+        return DescribedGroup { error_message, ..failed(group.group_id, Resource::Topic.error()) };
+    }
+    if with_operations && !group.error_code.is_error() {
+        group.authorized_operations = access.operations(Resource::Group, &group.group_id);
+    }
+    group
+}
+
+fn describe_error(
+    request: ShareGroupDescribeRequest,
+    error: &RequestError,
+) -> ShareGroupDescribeResponse {
+    let groups = request.group_ids.into_iter().map(|id| failed(id, error.code)).collect();
+    ShareGroupDescribeResponse { groups, ..Default::default() }
+}
+
+fn failed(group_id: Str, error_code: ErrorCode) -> DescribedGroup {
+    DescribedGroup { group_id, error_code, ..Default::default() }
+}
