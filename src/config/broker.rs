@@ -494,6 +494,13 @@ impl BrokerConfig {
         Ok(TopicConfig::from_values(&values))
     }
 
+    /// The configuration of a topic whose overrides come from the metadata, and a message for each
+    /// one that is invalid and ignored.
+    pub fn stored_topic_config(&self, overrides: &Pairs) -> (TopicConfig, Vec<String>) {
+        let (values, left_out) = self.topic_defaults.with_stored(overrides);
+        (TopicConfig::from_values(&values), left_out)
+    }
+
     /// The values of a topic without overrides.
     pub(crate) fn topic_defaults(&self) -> &TopicValues {
         &self.topic_defaults
@@ -555,6 +562,26 @@ mod tests {
         assert_eq!(topic.compression, Compression::Zstd);
         let plain = config.topic_config(&Pairs::new()).expect("defaults are valid");
         assert_eq!(plain.compression, Compression::Lz4);
+    }
+
+    #[test]
+    fn overrides_from_an_older_kafka_cost_a_topic_none_of_its_others() {
+        let config = parse("").expect("the file is right");
+        for (name, value, segment_bytes, errors) in [
+            ("segment.bytes", "1000", 1000, 0),
+            ("segment.bytes", "13", 1 << 30, 1),
+            ("flush.ms", "soon", 1 << 30, 1),
+            ("message.format.version", "3.0-IV1", 1 << 30, 0),
+        ] {
+            let old = Pairs::from([(name.to_owned(), value.to_owned())]);
+            let mut new = old.clone();
+            new.insert("retention.ms".to_owned(), "-1".to_owned());
+            let (topic, left_out) = config.stored_topic_config(&new);
+            let found = (topic.retention_ms, topic.segment_bytes, left_out.len());
+            assert_eq!(found, (-1, segment_bytes, errors), "{name}={value}");
+            assert!(crate::replace_topic(&config, &old, &new).is_ok(), "{name}={value}");
+            assert!(crate::check_new_topic(&config, &old).is_err(), "{name}={value}");
+        }
     }
 
     #[test]

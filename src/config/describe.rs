@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::broker::ConfigError;
 use crate::key::{self, Default, Key, Table, Type, Update};
 use crate::layers::Layers;
 use crate::properties::Pairs;
@@ -74,11 +73,11 @@ pub struct Entry {
     pub synonyms: Vec<Synonym>,
 }
 
-/// Describes a topic, sorted by key. The error is of overrides that are not valid.
-pub fn describe_topic(layers: &Layers, overrides: &Pairs) -> Result<Vec<Entry>, ConfigError> {
-    let values = layers.current().topic_defaults().with(overrides).map_err(ConfigError)?;
+/// Describes a topic, sorted by key. It shows the values in effect.
+pub fn describe_topic(layers: &Layers, overrides: &Pairs) -> Vec<Entry> {
+    let (values, _) = layers.current().topic_defaults().with_stored(overrides);
     let text = |key: &Key| values.get(key.name).and_then(|value| value.to_text());
-    Ok(describe(&key::TOPIC, Source::Topic, layers, overrides, text))
+    describe(&key::TOPIC, Source::Topic, layers, overrides, text)
 }
 
 /// Describes a group, sorted by key: what is not set has the broker's value.

@@ -5,6 +5,9 @@ use crate::properties::Pairs;
 use crate::settings::Settings;
 use crate::value::{self, Value, invalid};
 
+/// The smallest `segment.bytes` that Kafka 3.9 and 4.0 accept.
+const STORED_SEGMENT_BYTES_MIN: i64 = 14;
+
 /// How a topic's records are stored compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
@@ -61,6 +64,21 @@ impl TopicValues {
         values.collect::<Result<_, _>>().map(TopicValues)
     }
 
+    /// The same for overrides from the metadata, which another release may have accepted. One that
+    /// is invalid is left out with a message. The others must stay in effect, or the default
+    /// retention would delete records that the topic is to keep.
+    pub(crate) fn with_stored(&self, overrides: &Pairs) -> (Self, Vec<String>) {
+        let (mut values, mut left_out) = (self.clone(), Vec::new());
+        for (key, current) in key::TOPIC.keys().iter().zip(&mut values.0) {
+            match overrides.get(key.name).map(|text| read_stored(key, text)) {
+                Some(Ok(value)) => *current = value,
+                Some(Err(message)) => left_out.push(message),
+                None => {}
+            }
+        }
+        (values, left_out)
+    }
+
     /// The value of a key.
     pub fn get(&self, name: &str) -> Option<&Value> {
         key::TOPIC.position(name).and_then(|index| self.0.get(index))
@@ -105,6 +123,13 @@ impl TopicValues {
             ));
         }
         Ok(())
+    }
+}
+
+fn read_stored(key: &key::Key, text: &str) -> Result<Value, String> {
+    match (key.name, value::parse(key.name, key.kind, text)?) {
+        ("segment.bytes", bytes @ Value::Integer(STORED_SEGMENT_BYTES_MIN..)) => Ok(bytes),
+        _ => value::read(key, Some(text)),
     }
 }
 
@@ -237,10 +262,14 @@ pub(crate) fn check(
     new: &Pairs,
     remote_system_enabled: bool,
 ) -> Result<(), String> {
-    if let Some(name) = new.keys().find(|name| key::TOPIC.get(name).is_none()) {
+    // What an older Kafka accepted, such as `message.format.version`, must not block other changes.
+    let mut changed = new.clone();
+    changed.retain(|name, value| old.get(name) != Some(&*value));
+    if let Some(name) = changed.keys().find(|name| key::TOPIC.get(name).is_none()) {
         return Err(format!("'{name}' is not a topic config"));
     }
-    let values = defaults.with(new)?;
+    defaults.with(&changed)?;
+    let (values, _) = defaults.with_stored(new);
     values.check_compaction_lag()?;
     if values.boolean("remote.storage.enable") {
         if !remote_system_enabled {

@@ -113,9 +113,7 @@ fn describe_topic(layers: &Layers, image: &Image, name: &str) -> Described {
         return Err((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, String::new()));
     }
     let overrides = pairs_of(image, &Resource::topic(name));
-    let entries = config::describe_topic(layers, &overrides);
-    let entries = entries.map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
-    Ok(entries.into_iter().map(entry).collect())
+    Ok(config::describe_topic(layers, &overrides).into_iter().map(entry).collect())
 }
 
 fn describe_broker(node: NodeId, layers: &Layers, name: &str) -> Described {

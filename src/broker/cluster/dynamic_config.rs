@@ -62,14 +62,14 @@ impl DynamicConfig {
         self.warnings = warnings;
     }
 
-    /// A topic's overrides on top of the broker's defaults. If one is invalid, all are ignored.
+    /// A topic's overrides on top of the broker's defaults. An invalid one is ignored.
     pub(crate) fn topic(&self, image: &Image, topic: &str) -> Arc<PartitionConfig> {
         let broker = self.current();
-        let config = broker.topic_config(&overrides(image, &Resource::topic(topic)));
-        let config = config.unwrap_or_else(|error| {
-            tracing::error!(topic, error = ?error.to_string(), "ignoring invalid topic config");
-            broker.topic_config(&Pairs::new()).expect("the broker's defaults were validated")
-        });
+        let (config, errors) =
+            broker.stored_topic_config(&overrides(image, &Resource::topic(topic)));
+        for error in errors {
+            tracing::error!(topic, ?error, "ignoring invalid topic config");
+        }
         Arc::new(PartitionConfig::new(&config, broker))
     }
 }

@@ -213,7 +213,7 @@ impl Node {
 
     fn describe(&self, kind: &str, name: &str) -> Vec<Entry> {
         match (kind, name) {
-            ("TOPIC", _) => describe::describe_topic(&self.layers, &self.topic).expect("valid"),
+            ("TOPIC", _) => describe::describe_topic(&self.layers, &self.topic),
             (_, "-") => describe::describe_all_brokers(&self.layers),
             (_, _) => describe::describe_broker(&self.layers),
         }
