@@ -190,7 +190,7 @@ fn validate(image: &Image, creation: &AclCreation) -> Result<(), ApiError> {
     } else if host.contains('/') && !acl::is_subnet(host) {
         "The host is not a subnet such as 10.0.0.0/8."
     } else {
-        return Ok(());
+        return crate::older_nodes::check_acl_operation(image, creation.operation);
     };
     Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
 }

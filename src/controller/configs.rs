@@ -15,10 +15,9 @@ use protocol::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, Str,
 };
 
-use crate::loggers;
 use crate::outcome::{code_and_message, too_many_records, v0};
 use crate::params::{Params, RECORDS_PER_REQUEST_MAX, pairs_of};
-use crate::{ApiError, Proposal};
+use crate::{ApiError, Proposal, loggers, older_nodes};
 
 /// The key that decides who is eligible to lead (KIP-966).
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";
@@ -380,6 +379,9 @@ fn records_of(
     for (key, value) in &altered {
         check_min_isr(image, resource, key, value.as_deref())?;
         check_cordon(image, resource, key)?;
+        if value.is_some() {
+            older_nodes::check_config(image, resource.resource_type, key)?;
+        }
     }
     check_sizes(altered.iter().filter_map(|(_, value)| value.as_ref()))?;
     if resource.resource_type == ResourceType::Topic {

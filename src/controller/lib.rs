@@ -23,6 +23,7 @@ mod features;
 mod leaders;
 mod loggers;
 mod mutation_quota;
+mod older_nodes;
 mod outcome;
 mod params;
 mod partition_change;

@@ -142,6 +142,9 @@ fn check_new(params: &Params, image: &Image, topic: &CreatableTopic) -> Result<P
         crate::configs::check_sizes(configs.values())?;
         config::check_new_topic(&params.config, &configs).map_err(crate::configs::refused)?;
     }
+    for name in configs.keys() {
+        crate::older_nodes::check_config(image, metadata::ResourceType::Topic, name)?;
+    }
     Ok(configs)
 }
 

@@ -46,6 +46,10 @@ const LEVELS: [(&str, bool); 27] = [
 impl MetadataVersion {
     /// 3.3-IV3, the first of KRaft.
     pub const MINIMUM: MetadataVersion = MetadataVersion(7);
+    /// 4.0-IV0, the first that Apache Kafka 3.9 lacks.
+    pub const KAFKA_4_0: MetadataVersion = MetadataVersion(22);
+    /// 4.1-IV0, the first that Apache Kafka 4.0 lacks.
+    pub const KAFKA_4_1: MetadataVersion = MetadataVersion(26);
     /// 4.4-IV2, that of Apache Kafka 4.4.0.
     pub const LATEST: MetadataVersion = MetadataVersion(33);
 
