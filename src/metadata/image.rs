@@ -36,6 +36,8 @@ impl Default for Provenance {
 pub struct Image {
     pub(crate) provenance: Provenance,
     pub(crate) features: Arc<BTreeMap<Arc<str>, i16>>,
+    /// The state of a migration from ZooKeeper (KIP-866); 0 if there never was one.
+    pub(crate) zk_migration_state: i8,
     pub(crate) brokers: SharedMap<NodeId, Arc<Broker>>,
     pub(crate) controllers: SharedMap<NodeId, Arc<Controller>>,
     pub(crate) topics: SharedMap<TopicId, Arc<Topic>>,

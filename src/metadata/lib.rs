@@ -21,6 +21,7 @@ mod replay;
 mod security;
 mod shared_map;
 mod snapshot;
+mod support;
 mod timeline;
 mod topic;
 mod topic_name;
@@ -41,6 +42,7 @@ pub use replay::ReplayError;
 pub use security::{Acl, DelegationToken, QuotaEntity, Quotas, ScramCredential, ScramUser};
 pub use shared_map::{Change, SharedMap};
 pub use snapshot::ImageRecords;
+pub use support::Unsupported;
 pub use timeline::{Batch, ReplayFailure, Timeline};
 pub use topic::{
     DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, LEADER_UNCHANGED, LeaderRecovery,

@@ -15,6 +15,9 @@ use crate::security::{Acl, DelegationToken, QuotaEntity, ScramCredential, ScramU
 use crate::{Broker, Controller, Image, METADATA_VERSION, MetadataVersion, Partition, Record};
 use crate::{Resource, ResourceType, Topic};
 
+/// The type that Kafka 3.9 gives the configs of groups in its snapshots. Nothing can read those.
+const UNKNOWN_RESOURCE_TYPE: i8 = 0;
+
 /// A record that does not fit what was replayed before it: the log is broken, or was written by
 /// software of another time. A node that meets one must not go on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -67,9 +70,13 @@ pub enum ReplayError {
     },
     /// A metadata.version that this software does not know.
     #[error(
-        "metadata.version {level} is outside the supported range {min} to {max}: the log was \
-         written by newer software",
-        min = MetadataVersion::MINIMUM.level(), max = MetadataVersion::LATEST.level()
+        "metadata.version {level} is outside the supported range {min} to {max}: {advice}",
+        min = MetadataVersion::MINIMUM.level(), max = MetadataVersion::LATEST.level(),
+        advice = if *level < MetadataVersion::MINIMUM.level() {
+            "raise it under Kafka, and wait for the next metadata snapshot"
+        } else {
+            "the log was written by newer software"
+        }
     )]
     MetadataVersion {
         /// The level.
@@ -147,8 +154,11 @@ impl Image {
                 self.tokens.remove(&*record.token_id);
                 Ok(())
             }
+            Record::ZkMigrationState(record) => {
+                self.zk_migration_state = record.zk_migration_state;
+                Ok(())
+            }
             Record::NoOp(_)
-            | Record::ZkMigrationState(_)
             | Record::BeginTransaction(_)
             | Record::EndTransaction(_)
             | Record::AbortTransaction(_) => Ok(()),
@@ -307,6 +317,9 @@ impl Image {
 
     fn replay_config(&mut self, record: &ConfigRecord) -> Result<(), ReplayError> {
         let code = record.resource_type;
+        if code == UNKNOWN_RESOURCE_TYPE {
+            return Ok(());
+        }
         let resource_type =
             ResourceType::of_code(code).ok_or(ReplayError::ResourceType { code })?;
         let resource = Resource::new(resource_type, &*record.resource_name);

@@ -7,10 +7,12 @@ use protocol::client_quota_record::EntityData;
 use protocol::{
     AccessControlEntryRecord, ClientQuotaRecord, ConfigRecord, DelegationTokenRecord,
     FeatureLevelRecord, ProducerIdsRecord, TopicRecord, UserScramCredentialRecord,
+    ZkMigrationStateRecord,
 };
 
 use crate::{
-    Configs, Image, METADATA_VERSION, Record, Resource, SharedMap, Topic, VersionedRecord,
+    Configs, Image, METADATA_VERSION, MetadataVersion, Record, Resource, SharedMap, Topic,
+    VersionedRecord,
 };
 
 /// About how many records one portion has: what is encoded within one turn of a core.
@@ -113,6 +115,11 @@ impl Image {
                 feature_level: *level,
                 ..FeatureLevelRecord::default()
             }));
+        }
+        // Without it, a Kafka 3.9 controller that still has its migration settings does not start.
+        let zk_migration_state = self.zk_migration_state;
+        if zk_migration_state != 0 && self.metadata_version() < MetadataVersion::KAFKA_4_0 {
+            records.push(v0(ZkMigrationStateRecord { zk_migration_state, ..Default::default() }));
         }
     }
 

@@ -27,6 +27,7 @@ mod peers;
 mod server;
 mod table;
 mod throttling;
+mod versions;
 
 pub use acl::{Operation, Permission, Resource};
 pub use base::Principal;
@@ -44,3 +45,4 @@ pub use peers::{
     RESPONSE_BYTES_MAX, ResponseError,
 };
 pub use server::{Server, ServerSettings};
+pub use versions::PeerVersions;

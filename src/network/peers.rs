@@ -8,12 +8,13 @@ use api::{Effects, IoErrorKind, IoResult, Part, SocketEffect, SocketId};
 use base::{Duration, HostPort, Instant, Random, Slab, Token};
 use bytes::Bytes;
 use protocol::{
-    ApiKey, ApiVersionsRequest, ApiVersionsResponse, DecodeError, EncodeError, ErrorCode, Message,
-    Reader, Request, ResponseHeader, SOFTWARE_NAME, Str, encode_request, static_str,
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, DecodeError, ErrorCode, Message, Reader,
+    Request, ResponseHeader, SOFTWARE_NAME, Str, encode_request, static_str,
 };
 use sasl::{ClientLogin, ClientMechanism, LoginStep, POLL_INTERVAL};
 
 use crate::frames::Frames;
+use crate::versions::PeerVersions;
 
 /// Incomplete requests per peer. Further ones fail at once.
 pub const PEER_REQUESTS_MAX: usize = 64;
@@ -88,6 +89,8 @@ pub struct PeerResponse {
     pub api_key: ApiKey,
     /// The negotiated version.
     pub version: i16,
+    /// The versions of the peer that sent it; empty if it did not come from a connection.
+    pub peer_versions: PeerVersions,
     pub(crate) body: Reader,
 }
 
@@ -108,14 +111,14 @@ impl PeerResponse {
     pub fn of_frame(api_key: ApiKey, version: i16, frame: &Bytes) -> Result<Self, ResponseError> {
         let mut body = Reader::new(frame.slice(frame.len().min(4)..));
         match ResponseHeader::decode(&mut body, api_key.response_header_version(version)) {
-            Ok(_) => Ok(Self { api_key, version, body }),
+            Ok(_) => Ok(Self::new(api_key, version, body)),
             Err(error) => Err(ResponseError { api_key, version, error }),
         }
     }
 
     /// Wraps a body whose header was already read.
     pub fn new(api_key: ApiKey, version: i16, body: Reader) -> Self {
-        Self { api_key, version, body }
+        Self { api_key, version, peer_versions: PeerVersions::default(), body }
     }
 
     /// Reads the body.
@@ -168,40 +171,51 @@ pub enum PeerEvent<P, T> {
 }
 
 /// A request that is encoded once the version has been negotiated.
-#[derive(Debug)]
-pub struct PeerRequest(Box<dyn Write>);
+pub struct PeerRequest {
+    api_key: ApiKey,
+    encode: Box<Encode>,
+}
+
+/// Takes the peer's versions, the correlation id, the client id and the version of the request.
+type Encode = dyn FnOnce(&PeerVersions, i32, Str, i16) -> Result<Bytes, PeerError>;
 
 impl PeerRequest {
-    /// Wraps a request of any API.
-    pub fn new<R: Request + Debug + 'static>(request: R) -> Self {
-        Self(Box::new(request))
+    /// Wraps a request of any API. It fails if it sets a field that the peer's version lacks and
+    /// cannot ignore.
+    pub fn new<R: Request + 'static>(request: R) -> Self {
+        Self::negotiated(|_| Ok(request))
+    }
+
+    /// A request that `build` makes once the peer's versions are known.
+    pub fn negotiated<R: Request + 'static>(
+        build: impl FnOnce(&PeerVersions) -> Result<R, PeerError> + 'static,
+    ) -> Self {
+        let encode = |versions: &PeerVersions, correlation_id, client_id, version| {
+            let frame = encode_request(correlation_id, Some(client_id), version, &build(versions)?);
+            frame.map(|frame| frame.into_bytes()).map_err(|_| PeerError::NotCarried)
+        };
+        Self { api_key: R::API_KEY, encode: Box::new(encode) }
+    }
+
+    /// Encodes the request in the highest common version. Returns that and the length-prefixed
+    /// frame.
+    ///
+    /// # Errors
+    /// If there is no such version, or it cannot express the request.
+    pub fn encode(
+        self,
+        versions: &PeerVersions,
+        correlation_id: i32,
+        client_id: Str,
+    ) -> Result<(i16, Bytes), PeerError> {
+        let version = versions.highest_common(self.api_key).ok_or(PeerError::Unsupported)?;
+        Ok((version, (self.encode)(versions, correlation_id, client_id, version)?))
     }
 }
 
-/// A request of some API.
-trait Write: Debug {
-    fn api_key(&self) -> ApiKey;
-    fn write(
-        &self,
-        correlation_id: i32,
-        client_id: &Str,
-        version: i16,
-    ) -> Result<Bytes, EncodeError>;
-}
-
-impl<R: Request + Debug> Write for R {
-    fn api_key(&self) -> ApiKey {
-        R::API_KEY
-    }
-
-    fn write(
-        &self,
-        correlation_id: i32,
-        client_id: &Str,
-        version: i16,
-    ) -> Result<Bytes, EncodeError> {
-        let frame = encode_request(correlation_id, Some(client_id.clone()), version, self)?;
-        Ok(frame.into_bytes())
+impl Debug for PeerRequest {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_tuple("PeerRequest").field(&self.api_key).finish()
     }
 }
 
@@ -249,8 +263,7 @@ struct Peer<T> {
     /// Set once the connection has a session that expires.
     reauthenticate_at: Option<Instant>,
     frames: Frames,
-    /// The supported version range of each API key.
-    versions: BTreeMap<i16, (i16, i16)>,
+    versions: PeerVersions,
     next_correlation: i32,
     /// Consecutive connection failures.
     failures: u32,
@@ -357,7 +370,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             login: None,
             reauthenticate_at: None,
             frames: Frames::default(),
-            versions: BTreeMap::new(),
+            versions: PeerVersions::default(),
             next_correlation: 0,
             failures: 0,
             is_incompatible: false,
@@ -582,8 +595,9 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             client_software_version: static_str(env!("CARGO_PKG_VERSION")),
             ..ApiVersionsRequest::default()
         };
-        let frame = handshake.write(correlation_id, &known.client_id, HANDSHAKE_VERSION);
-        let parts = vec![Part::Bytes(frame.expect("its version carries it"))];
+        let client_id = Some(known.client_id.clone());
+        let frame = encode_request(correlation_id, client_id, HANDSHAKE_VERSION, &handshake);
+        let parts = vec![Part::Bytes(frame.expect("its version carries it").into_bytes())];
         effects.socket(SocketEffect::Send { socket, parts });
     }
 
@@ -646,7 +660,8 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             return Err(format!("expected correlation id {}, got {received}", sent.correlation_id));
         }
         let token = known.sent.pop_front().expect("it was looked at").token;
-        let response = PeerResponse { api_key, version, body };
+        let response =
+            PeerResponse { api_key, version, peer_versions: known.versions.clone(), body };
         self.events.push_back(PeerEvent::Response { peer, token, response });
         Ok(())
     }
@@ -762,31 +777,19 @@ impl<T> Peer<T> {
     /// Encodes a request in the highest common version and marks it as in flight.
     fn write(&mut self, unsent: Unsent<T>) -> Result<Bytes, (T, PeerError)> {
         let Unsent { token, deadline, request } = unsent;
-        let api_key = request.0.api_key();
-        let theirs = self.versions.get(&api_key.code());
-        let Some(version) = theirs.and_then(|theirs| highest_common(api_key, *theirs)) else {
-            return Err((token, PeerError::Unsupported));
-        };
-        let correlation_id = self.correlate();
-        let Ok(frame) = request.0.write(correlation_id, &self.client_id, version) else {
-            return Err((token, PeerError::NotCarried));
+        let (api_key, correlation_id) = (request.api_key, self.correlate());
+        let encoded = request.encode(&self.versions, correlation_id, self.client_id.clone());
+        let (version, frame) = match encoded {
+            Ok(encoded) => encoded,
+            Err(error) => return Err((token, error)),
         };
         self.sent.push_back(Sent { token, deadline, correlation_id, api_key, version });
         Ok(frame)
     }
 }
 
-fn highest_common(api_key: ApiKey, (first, last): (i16, i16)) -> Option<i16> {
-    let (own_first, own_last) = api_key.versions()?;
-    let version = own_last.min(last);
-    (version >= own_first.max(first)).then_some(version)
-}
-
 /// Reads the peer's API versions from the handshake response.
-fn read_handshake(
-    body: &mut Reader,
-    correlation_id: i32,
-) -> Result<BTreeMap<i16, (i16, i16)>, String> {
+fn read_handshake(body: &mut Reader, correlation_id: i32) -> Result<PeerVersions, String> {
     let header_version = ApiKey::ApiVersions.response_header_version(HANDSHAKE_VERSION);
     let header = ResponseHeader::decode(body, header_version);
     let received = header.map_err(|error| error.to_string())?.correlation_id;
@@ -798,8 +801,7 @@ fn read_handshake(
     if response.error_code != ErrorCode::NONE {
         return Err(format!("ApiVersions failed: {}", response.error_code));
     }
-    let versions = response.api_keys.into_iter();
-    Ok(versions.map(|one| (one.api_key, (one.min_version, one.max_version))).collect())
+    Ok(PeerVersions::new(&response.api_keys))
 }
 
 #[cfg(test)]

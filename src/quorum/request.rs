@@ -85,6 +85,11 @@ impl ControllerRequest {
         Self { purpose, body: Box::new(request) }
     }
 
+    /// A request for another node, which may depend on that node's versions.
+    pub(crate) fn remote(purpose: Purpose, request: PeerRequest) -> Self {
+        Self { purpose, body: Box::new(Remote(request)) }
+    }
+
     pub(crate) fn into_remote(self) -> (Purpose, PeerRequest) {
         (self.purpose, self.body.into_peer_request())
     }
@@ -111,6 +116,19 @@ impl<R: Request + Debug + 'static> Body for R {
     fn to_frame(&self) -> (ApiKey, RequestFrame) {
         let frame = RequestFrame::of(0, None, *R::VERSIONS.end(), self);
         (R::API_KEY, frame.expect("the latest version has every field"))
+    }
+}
+
+#[derive(Debug)]
+struct Remote(PeerRequest);
+
+impl Body for Remote {
+    fn into_peer_request(self: Box<Self>) -> PeerRequest {
+        self.0
+    }
+
+    fn to_frame(&self) -> (ApiKey, RequestFrame) {
+        unreachable!("the active controller handles its broker's requests without an Envelope")
     }
 }
 

@@ -229,6 +229,15 @@ impl Quorum {
                 self.broker.shut_down(now.mono, from, self.driver.is_disk_full());
                 self.route_broker_events(now, effects);
             }
+            // The shard repeats it after every metadata change, so also after an upgrade.
+            QuorumRequest::AssignDirectories(_)
+                if self
+                    .publisher
+                    .image()
+                    .is_some_and(|it| !it.metadata_version().has_directories()) =>
+            {
+                self.reply(now, from, QuorumReply::AssignDirectories(false), effects);
+            }
             QuorumRequest::Api(frame, _)
                 if matches!(handlers::destination(&frame), Destination::ThisNode) =>
             {
@@ -464,6 +473,12 @@ impl Quorum {
         if !self.publisher.has_published(image) {
             if let Err(message) = self.broker.check_not_replaced(image) {
                 return self.driver.fail(message, effects);
+            }
+            // A new or lagging node learns only now what the cluster uses.
+            if self.publisher.image().is_none()
+                && let Err(error) = image.check_supported()
+            {
+                return self.driver.fail(error.to_string(), effects);
             }
             self.tls.on_image(&self.params, image, effects);
             self.exits.update(image);

@@ -6,8 +6,9 @@ use base::{Duration, Instant, Now, Random, ShardId, Token, Uuid};
 use config::{BrokerConfig, Pairs};
 use intercom::QuorumRequest;
 use metadata::{Image, METADATA_VERSION, MetadataVersion, Record};
-use network::{PeerError, PeerResponse};
-use protocol::{FeatureLevelRecord, Request, RequestFrame, encode_response};
+use network::{PeerError, PeerResponse, PeerVersions};
+use protocol::api_versions_response::ApiVersion;
+use protocol::{ApiKey, FeatureLevelRecord, Request, RequestFrame, encode_response};
 
 use crate::QuorumParams;
 use crate::format::{Controllers, FormatRequest};
@@ -113,4 +114,26 @@ pub(crate) fn peer_response<R: Request>(body: &R::Response) -> Result<PeerRespon
 pub(crate) fn response_body<R: Request>(frame: ResponseFrame) -> R::Response {
     let response = PeerResponse::of_frame(R::API_KEY, *R::VERSIONS.end(), &frame.unwrap());
     response.unwrap().decode::<R>().unwrap()
+}
+
+/// Some of the versions that a controller of Kafka 3.9 lists.
+pub(crate) fn kafka_3_9_controller() -> PeerVersions {
+    let latest = [
+        (ApiKey::AddRaftVoter, 0),
+        (ApiKey::AlterPartitionReassignments, 0),
+        (ApiKey::BeginQuorumEpoch, 1),
+        (ApiKey::CreateTopics, 7),
+        (ApiKey::EndQuorumEpoch, 1),
+        (ApiKey::Fetch, 17),
+        (ApiKey::FetchSnapshot, 1),
+        (ApiKey::RemoveRaftVoter, 0),
+        (ApiKey::UpdateFeatures, 1),
+        (ApiKey::UpdateRaftVoter, 0),
+        (ApiKey::Vote, 1),
+    ];
+    PeerVersions::new(&latest.map(|(key, max_version)| ApiVersion {
+        api_key: key.code(),
+        max_version,
+        ..Default::default()
+    }))
 }

@@ -830,6 +830,32 @@ fn a_directory_written_by_kafka_is_loaded() {
     assert_eq!(last.image.config(&resource, "retention.ms").map(|value| &**value), Some("10000"));
 }
 
+/// Kafka 3.9 and 4.0 write no snapshot when they format a static quorum.
+#[test]
+fn a_controller_needs_no_snapshot_if_its_log_is_complete() {
+    let start = |files: &[(&str, &[u8])]| {
+        let mut cluster = Cluster::new(6, FaultPlan::calm());
+        let (disk, directory) =
+            (cluster.world.disk(cluster.node), Path::new("/data/__cluster_metadata-0"));
+        disk.uninstall(&directory.join("00000000000000000000-0000000000.checkpoint"));
+        for (name, bytes) in files {
+            disk.install(&directory.join(name), bytes);
+        }
+        cluster.directory_id = "4rrYtq7BToiZRRu0fVVEog".parse().expect("is an id");
+        let received = cluster.start(vec![ready(), create("orders", 1)]);
+        (cluster, received)
+    };
+    let segment = "00000000000000000000.log";
+    let (mut cluster, received) = start(&[
+        (segment, include_bytes!("testdata/kafka/00000000000000000000.log")),
+        ("quorum-state", include_bytes!("testdata/kafka/quorum-state")),
+    ]);
+    cluster.run_until(&received, 2);
+    assert_eq!(code(&received.borrow().replies[1]), ErrorCode::TOPIC_ALREADY_EXISTS);
+    let Exit::Failed(message) = start(&[(segment, &[])]).0.exit() else { panic!("it is empty") };
+    assert!(message.contains("holds no snapshot"), "{message}");
+}
+
 #[test]
 fn the_report_follows_the_node_from_loading_to_leading() {
     let mut cluster = Cluster::new(1, FaultPlan::calm());

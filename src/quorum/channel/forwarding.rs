@@ -4,7 +4,7 @@
 
 use base::{Instant, NodeId, ProducerId, Token, Uuid};
 use intercom::{PartitionKey, ProducerIdBlock, QuorumReply, QuorumRequest};
-use network::{PeerError, PeerResponse, ResponseError};
+use network::{PeerError, PeerRequest, PeerResponse, ResponseError};
 use protocol::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
 use protocol::{
     AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionResponse,
@@ -12,6 +12,7 @@ use protocol::{
 };
 
 use super::queue::RequestQueue;
+use super::translation;
 use crate::request::{ControllerRequest, PendingRequest, Requester, Traffic};
 use crate::{envelope, handlers};
 
@@ -27,7 +28,10 @@ pub(crate) fn start(
     let (broker_id, broker_epoch) = (broker.0, broker_epoch.unwrap_or(-1));
     match body {
         QuorumRequest::Api(frame, caller) => {
-            ControllerRequest::new(purpose, envelope::wrap_request(&frame, &caller))
+            let envelope = PeerRequest::negotiated(move |controller| {
+                Ok(envelope::wrap_request(&translation::request(&frame, controller)?, &caller))
+            });
+            ControllerRequest::remote(purpose, envelope)
         }
         QuorumRequest::AllocateProducerIds => ControllerRequest::new(
             purpose,
@@ -59,6 +63,13 @@ pub(crate) fn finish(
     response: Result<PeerResponse, PeerError>,
 ) -> Option<(Requester, QuorumReply)> {
     let request = queue.complete(traffic, slot)?;
+    if let (Err(PeerError::Unsupported | PeerError::NotCarried), QuorumRequest::Api(frame, _)) =
+        (&response, &*request.body)
+    {
+        let message = "The active controller runs an older release, which lacks this operation.";
+        let response = handlers::error_response(frame, ErrorCode::UNSUPPORTED_VERSION, message);
+        return Some((request.from, QuorumReply::Api(response)));
+    }
     let reply = match response.map_or(Ok(None), |response| to_reply(&request.body, &response)) {
         Ok(Some(reply)) => reply,
         // The ISR may have changed by the time of a retry, so the partition's leader decides.
@@ -108,11 +119,15 @@ fn to_reply(
     response: &PeerResponse,
 ) -> Result<Option<QuorumReply>, ResponseError> {
     let (code, reply) = match request {
-        QuorumRequest::Api(..) => {
+        QuorumRequest::Api(frame, _) => {
+            let controller = &response.peer_versions;
             let response = response.decode::<EnvelopeRequest>()?;
             let code = response.error_code;
             let reply = match response.response_data {
-                Some(data) => QuorumReply::Api(Ok(envelope::unwrap_response(&data))),
+                Some(data) => {
+                    let response = envelope::unwrap_response(&data);
+                    QuorumReply::Api(translation::response(frame, controller, response))
+                }
                 None if code == ErrorCode::REQUEST_TIMED_OUT => timeout_reply(request),
                 None => QuorumReply::Api(Err(format!("the controller rejected it: {code}"))),
             };
@@ -142,11 +157,11 @@ fn to_reply(
 
 #[cfg(test)]
 mod tests {
-    use protocol::{CreateTopicsRequest, EnvelopeResponse};
+    use protocol::{CreateTopicsRequest, EnvelopeResponse, UnregisterControllerRequest};
 
     use super::*;
     use crate::request::Purpose;
-    use crate::testing::{api, at_ms, peer_response, pending};
+    use crate::testing::{api, at_ms, peer_response, pending, response_body};
 
     /// The reply after one attempt, or `None` if the request is queued again.
     fn attempt(
@@ -159,6 +174,15 @@ mod tests {
         let done = finish(&mut queue, at_ms(0), traffic, slot, response);
         assert_ne!(done.is_some(), queue.pop(at_ms(1_000)).is_some());
         done.map(|(_, reply)| reply)
+    }
+
+    #[test]
+    fn a_request_that_the_controller_lacks_fails_at_once() {
+        let request = api(&UnregisterControllerRequest::default());
+        let reply = attempt(request, Err(PeerError::Unsupported));
+        let Some(QuorumReply::Api(response)) = reply else { panic!("{reply:?}") };
+        let response = response_body::<UnregisterControllerRequest>(response);
+        assert_eq!(response.error_code, ErrorCode::UNSUPPORTED_VERSION);
     }
 
     #[test]

@@ -4,3 +4,4 @@ pub(crate) mod forwarding;
 pub(crate) mod lifecycle;
 pub(crate) mod queue;
 pub(crate) mod registration;
+mod translation;

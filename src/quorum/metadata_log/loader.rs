@@ -8,13 +8,12 @@
 
 use std::fmt::Display;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use api::Effects;
 use base::{NodeId, Now, Offset, Uuid};
 use bytes::Bytes;
 use intercom::Message;
-use metadata::{Image, Resource, Timeline, VersionedRecord};
+use metadata::{Timeline, VersionedRecord};
 use raft::snapshot::{Snapshot, SnapshotId};
 use raft::{ElectionState, Output, Raft, RaftError};
 use records::Batches;
@@ -24,8 +23,8 @@ use super::snapshots::Snapshots;
 use super::store::{COMMITTED_FILE, ELECTION_FILE, Store, StoreEvent};
 use crate::params::QuorumParams;
 
-/// Enables tiered storage for a topic (KIP-405).
-const REMOTE_STORAGE: &str = "remote.storage.enable";
+/// The segment that makes a snapshot unnecessary.
+const FIRST_SEGMENT: &str = "00000000000000000000.log";
 
 #[derive(Debug)]
 pub(crate) struct Loader {
@@ -86,7 +85,11 @@ impl Loader {
             }
             StoreEvent::Opened => {}
             StoreEvent::Loaded(bytes) if bytes.is_empty() => {
-                reject_tiered_topics(timeline.applied())?;
+                let supported = timeline.applied().check_supported();
+                supported.map_err(|error| format!("{error}. Nothing was changed"))?;
+                if raft.is_voter() {
+                    self.check_has_metadata(timeline, store)?;
+                }
                 assert_eq!(store.offsets().1, raft.end_offset(), "raft has seen the whole log");
                 return Ok(true);
             }
@@ -138,17 +141,33 @@ impl Loader {
         Ok(std::mem::take(&mut self.bootstrap_records))
     }
 
+    /// Older releases of Kafka keep the bootstrap records in a file of their own. A voter that
+    /// has neither those nor a log would start a cluster without features if it were elected.
+    fn check_has_metadata(&self, timeline: &Timeline, store: &Store) -> Result<(), String> {
+        let is_empty = timeline.applied().features().is_empty();
+        if is_empty && self.bootstrap_records.is_empty() {
+            return Err(format!(
+                "{} holds no metadata yet. Start the node once with the Kafka that formatted it",
+                store.directory().display()
+            ));
+        }
+        Ok(())
+    }
+
     fn open_files(
         &mut self,
         files: &[(String, u64)],
         store: &mut Store,
         effects: &mut Effects<Message>,
     ) -> Result<(), String> {
+        let has_first_segment = files.iter().any(|(name, size)| name == FIRST_SEGMENT && *size > 0);
         match self.snapshot {
             Some((id, size)) => {
                 store.read_snapshot(&id.file_name(), size, effects);
                 self.outstanding += 1;
             }
+            // Older releases of Kafka format a static quorum without a snapshot.
+            None if has_first_segment => {}
             None if self.is_controller => {
                 return Err(format!(
                     "{} holds no snapshot: format the directory before starting the node",
@@ -240,18 +259,4 @@ fn replay_batches(
         }
     }
     Ok(next)
-}
-
-/// A topic must not be served without its remote segments.
-fn reject_tiered_topics(image: &Image) -> Result<(), String> {
-    let is_tiered = |name: &&Arc<str>| {
-        let value = image.config(&Resource::topic(Arc::clone(name)), REMOTE_STORAGE);
-        value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-    };
-    image.topic_ids().keys().find(is_tiered).map_or(Ok(()), |name| {
-        Err(format!(
-            "The topic {name} has {REMOTE_STORAGE}=true, but tiered storage is not supported. \
-             Nothing was changed"
-        ))
-    })
 }

@@ -83,7 +83,14 @@ pub(crate) fn encode_request(request: &raft::Request) -> PeerRequest {
             PeerRequest::new(log::fetch_snapshot(cluster_id, *epoch, *replica, part))
         }
         AddVoter { voter, endpoints, ack_when_committed } => {
-            PeerRequest::new(voters::add(cluster_id, *voter, endpoints, *ack_when_committed))
+            let mut request = voters::add(cluster_id, *voter, endpoints, *ack_when_committed);
+            PeerRequest::negotiated(|leader| {
+                // Version 0 always waits for the commit. If that needs this replica's next Fetch,
+                // the request times out first, and the change commits afterwards.
+                request.ack_when_committed |=
+                    leader.highest_common(ApiKey::AddRaftVoter) == Some(0);
+                Ok(request)
+            })
         }
         RemoveVoter { voter } => PeerRequest::new(voters::remove(cluster_id, *voter)),
         UpdateVoter { epoch, voter } => PeerRequest::new(voters::update(cluster_id, *epoch, voter)),

@@ -205,6 +205,22 @@ fn the_oldest_versions_omit_newer_fields() {
 }
 
 #[test]
+fn kafka_3_9_can_receive_every_request_but_a_pre_vote() {
+    let encode = |body| {
+        let request = encode_request(&raft::Request { cluster_id: None, body });
+        let encoded = request.encode(&crate::testing::kafka_3_9_controller(), 1, "node-1".into());
+        encoded.map(|(version, _)| version)
+    };
+    let mut requests = requests();
+    let RequestBody::Vote(vote) = requests.remove(0) else { panic!("the first one is a Vote") };
+    let election = raft::VoteRequest { pre_vote: false, ..vote };
+    assert_eq!(encode(RequestBody::Vote(election)), Ok(1));
+    assert_eq!(encode(RequestBody::Vote(vote)), Err(network::PeerError::NotCarried));
+    let versions: Vec<_> = requests.into_iter().map(encode).collect();
+    assert_eq!(versions, [1, 1, 17, 17, 1, 0, 0, 0].map(Ok));
+}
+
+#[test]
 fn requests_for_other_partitions_get_a_top_level_error() {
     let fetch = FetchRequest::default();
     assert_eq!(decode_request(&frame(None, &fetch)), Ok(Err(ErrorCode::INVALID_REQUEST)));
