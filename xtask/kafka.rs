@@ -55,13 +55,6 @@ pub const TOOLS: &[(&str, &str)] = &[
     ("verifiable-share-consumer", "org.apache.kafka.tools.VerifiableShareConsumer"),
 ];
 
-/// Kafka with its tools, and what lets it log as Kafka's distribution does.
-const ARTIFACTS: &[(&str, &str, &str)] = &[
-    ("org.apache.kafka", "kafka_2.13", VERSION),
-    ("org.apache.kafka", "kafka-tools", VERSION),
-    ("org.apache.logging.log4j", "log4j-slf4j-impl", "2.25.5"),
-];
-
 const LOG_CONFIGURATION: &str = "\
 status = warn
 appender.console.type = Console
@@ -71,6 +64,16 @@ appender.console.layout.type = PatternLayout
 appender.console.layout.pattern = [%d] %p %m (%c)%n
 rootLogger.level = ${sys:corelane.log.level:-warn}
 rootLogger.appenderRef.console.ref = console
+";
+
+/// The same for Kafka 3, which logs with Log4j 1.
+const LOG_CONFIGURATION_OF_3: &str = "\
+log4j.appender.console = org.apache.log4j.ConsoleAppender
+log4j.appender.console.Target = System.err
+log4j.appender.console.layout = org.apache.log4j.PatternLayout
+log4j.appender.console.layout.ConversionPattern = [%d] %p %m (%c)%n
+corelane.log.level = warn
+log4j.rootLogger = ${corelane.log.level}, console
 ";
 
 /// Runs a tool in the foreground and gives its exit code.
@@ -116,6 +119,19 @@ pub fn tool_with(name: &str, options: &[&str]) -> Result<Command, String> {
     java(options, None, find(name)?.1)
 }
 
+/// The command that starts `server-start` or `storage` of another release of Kafka.
+///
+/// # Errors
+/// As [`tool`].
+pub fn tool_of_release(version: &str, name: &str, options: &[&str]) -> Result<Command, String> {
+    prerequisites::require(Prerequisite::Java)?;
+    let (property, file, _) = logging(version);
+    let mut command = Command::new("java");
+    command.args(options).arg(format!("-D{property}{}", folder_of(version).join(file).display()));
+    command.arg("-cp").arg(jar_folder_of(version)?.join("*")).arg(find(name)?.1);
+    Ok(command)
+}
+
 /// The command that starts a class with Kafka's jars, and with one more folder of classes.
 ///
 /// # Errors
@@ -147,16 +163,43 @@ pub fn class_path() -> Result<OsString, String> {
 /// # Errors
 /// When Maven is missing or fails.
 pub fn jar_folder() -> Result<PathBuf, String> {
-    let libraries = folder().join("libs");
-    if !libraries.is_dir() {
-        fetch(&folder(), &libraries)?;
-    }
-    Ok(libraries)
+    jar_folder_of(VERSION)
 }
 
 /// Where Kafka's jars, and what was made from them, are kept.
 pub fn folder() -> PathBuf {
-    workspace_root().join("target/kafka").join(VERSION)
+    folder_of(VERSION)
+}
+
+fn jar_folder_of(version: &str) -> Result<PathBuf, String> {
+    let libraries = folder_of(version).join("libs");
+    if !libraries.is_dir() {
+        fetch(version, &libraries)?;
+    }
+    Ok(libraries)
+}
+
+fn folder_of(version: &str) -> PathBuf {
+    workspace_root().join("target/kafka").join(version)
+}
+
+/// The start of the JVM option that names the log configuration, its file name and its content.
+fn logging(version: &str) -> (&'static str, &'static str, &'static str) {
+    match version.starts_with("3.") {
+        true => ("log4j.configuration=file:", "log4j.properties", LOG_CONFIGURATION_OF_3),
+        false => ("log4j2.configurationFile=", "log4j2.properties", LOG_CONFIGURATION),
+    }
+}
+
+/// Kafka with its logging backend. Only the reference release needs its tools.
+fn artifacts(version: &str) -> Vec<(&str, &str, &str)> {
+    let mut artifacts = vec![("org.apache.kafka", "kafka_2.13", version)];
+    artifacts.extend((version == VERSION).then_some(("org.apache.kafka", "kafka-tools", version)));
+    artifacts.push(match version.starts_with("3.") {
+        true => ("org.slf4j", "slf4j-reload4j", "1.7.36"),
+        false => ("org.apache.logging.log4j", "log4j-slf4j-impl", "2.25.5"),
+    });
+    artifacts
 }
 
 /// The short name and the class of a tool.
@@ -169,7 +212,8 @@ fn find(name: &str) -> Result<(&'static str, &'static str), String> {
 }
 
 /// Lets Maven copy Kafka and all that it needs. One process fetches, the others wait for it.
-fn fetch(folder: &Path, libraries: &Path) -> Result<(), String> {
+fn fetch(version: &str, libraries: &Path) -> Result<(), String> {
+    let folder = &folder_of(version);
     let io = |what: &'static str| move |error| format!("{what} in target/kafka: {error}");
     fs::create_dir_all(folder).map_err(io("creating directories"))?;
     let lock = fs::File::create(folder.join("lock")).map_err(io("creating the lock file"))?;
@@ -178,10 +222,10 @@ fn fetch(folder: &Path, libraries: &Path) -> Result<(), String> {
         return Ok(());
     }
     prerequisites::require(Prerequisite::Maven)?;
-    eprintln!("fetching Apache Kafka {VERSION} through Maven into {} …", folder.display());
-    fs::write(folder.join("pom.xml"), pom()).map_err(io("writing the pom"))?;
-    let log = folder.join("log4j2.properties");
-    fs::write(log, LOG_CONFIGURATION).map_err(io("writing the log configuration"))?;
+    eprintln!("fetching Apache Kafka {version} through Maven into {} …", folder.display());
+    fs::write(folder.join("pom.xml"), pom(version)).map_err(io("writing the pom"))?;
+    let (_, file, configuration) = logging(version);
+    fs::write(folder.join(file), configuration).map_err(io("writing the log configuration"))?;
     let partial = folder.join("libs.partial");
     let output = Command::new("mvn")
         .args(["--quiet", "--batch-mode", "dependency:copy-dependencies"])
@@ -193,19 +237,19 @@ fn fetch(folder: &Path, libraries: &Path) -> Result<(), String> {
         .map_err(|error| format!("starting mvn: {error}"))?;
     if !output.status.success() {
         let words = String::from_utf8_lossy(&output.stdout);
-        return Err(format!("Maven could not fetch Apache Kafka {VERSION}:\n{words}"));
+        return Err(format!("Maven could not fetch Apache Kafka {version}:\n{words}"));
     }
     fs::rename(&partial, libraries).map_err(io("renaming the directory"))
 }
 
-fn pom() -> String {
+fn pom(version: &str) -> String {
     let dependency = |(group, artifact, version): &(&str, &str, &str)| {
         format!(
             "<dependency><groupId>{group}</groupId><artifactId>{artifact}</artifactId>\
              <version>{version}</version></dependency>\n"
         )
     };
-    let dependencies: String = ARTIFACTS.iter().map(dependency).collect();
+    let dependencies: String = artifacts(version).iter().map(dependency).collect();
     format!(
         "<project xmlns=\"http://maven.apache.org/POM/4.0.0\">\n\
          <modelVersion>4.0.0</modelVersion>\n\
