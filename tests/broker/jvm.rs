@@ -46,6 +46,12 @@ pub(crate) fn tool(name: &str, extra: &[&str]) -> Command {
     kafka::tool_with(name, &[&options(), extra].concat()).unwrap_or_else(|error| panic!("{error}"))
 }
 
+/// The same for another release, which has no archive.
+pub(crate) fn tool_of_release(version: &str, name: &str, extra: &[&str]) -> Command {
+    kafka::tool_of_release(version, name, &[OPTIONS, extra].concat())
+        .unwrap_or_else(|error| panic!("{error}"))
+}
+
 fn archive_option() -> String {
     let class_path = kafka::class_path().unwrap_or_else(|error| panic!("{error}"));
     let lock = fs::File::create(kafka::folder().join("classes.lock")).expect("creating a lock");

@@ -56,6 +56,8 @@ impl Program {
 }
 
 fn kafka_tool(version: &str, name: &str, options: &[&str]) -> Command {
-    assert_eq!(version, kafka::VERSION, "no other version of Kafka is available");
-    jvm::tool(name, options)
+    match version {
+        kafka::VERSION => jvm::tool(name, options),
+        _ => jvm::tool_of_release(version, name, options),
+    }
 }
