@@ -857,6 +857,28 @@ fn a_controller_needs_no_snapshot_if_its_log_is_complete() {
 }
 
 #[test]
+fn a_node_without_a_snapshot_writes_none_before_it_knows_what_is_committed() {
+    let mut cluster = Cluster::new(6, FaultPlan::calm());
+    cluster.config = Arc::new(node_config(&[
+        ("process.roles", "broker"),
+        ("node.id", "2"),
+        ("listeners", "PLAINTEXT://127.0.0.1:9092"),
+        ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
+        ("metadata.log.max.record.bytes.between.snapshots", "1"),
+    ]));
+    let directory = Path::new("/data/__cluster_metadata-0");
+    let disk = cluster.world.disk(cluster.node);
+    disk.uninstall(&directory.join("00000000000000000000-0000000000.checkpoint"));
+    let log = include_bytes!("testdata/kafka/00000000000000000000.log");
+    disk.install(&directory.join("00000000000000000000.log"), log);
+    disk.install(&directory.join("quorum-state"), include_bytes!("testdata/kafka/quorum-state"));
+    cluster.start(vec![]);
+    cluster.run_for(Duration::from_secs(1));
+    let files = cluster.world.disk(cluster.node).files();
+    assert!(files.iter().all(|it| it.extension() != Some("checkpoint".as_ref())), "{files:?}");
+}
+
+#[test]
 fn the_report_follows_the_node_from_loading_to_leading() {
     let mut cluster = Cluster::new(1, FaultPlan::calm());
     cluster.report_interval = Some(telemetry::REPORT_INTERVAL);

@@ -134,7 +134,9 @@ impl Snapshots {
             end_offset: last.last_offset.plus(1),
             epoch: LeaderEpoch(last.last_epoch),
         };
-        if self.retained.keys().next_back().is_some_and(|it| id.end_offset <= it.end_offset) {
+        // Without a snapshot, the image is empty until the node learns the high watermark.
+        let latest = self.retained.keys().next_back().unwrap_or(&SnapshotId::BOOTSTRAP);
+        if id.end_offset <= latest.end_offset {
             return;
         }
         self.appended_at_last = store.appended_bytes();
