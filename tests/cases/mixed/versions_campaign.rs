@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::process::Command;
 
-use blackbox::{Broker, Layout, MixedCluster, Program, Quorum, Roles, wire};
+use blackbox::{Broker, Layout, MixedCluster, Program, Quorum, wire};
 
 use super::corelane;
 use crate::campaign::say;
@@ -35,12 +35,7 @@ fn from_kafka_3_9_static() {
 #[test]
 #[ignore = "a campaign"]
 fn from_kafka_3_9_dynamic() {
-    let layout = Layout {
-        roles: Roles::Separate,
-        quorum: Quorum::Dynamic,
-        clients: "classic",
-        ..Layout::default()
-    };
+    let layout = Layout { quorum: Quorum::Dynamic, clients: "classic", ..Layout::default() };
     roll_and_return(MixedCluster::start(&layout, |_| KAFKA_3_9), &KAFKA_3_9);
 }
 
