@@ -137,10 +137,15 @@ impl<W: Work> Load<W> {
     /// # Errors
     /// A sentence: the kernel or the broker refuses.
     pub fn connect(address: SocketAddr, connections: usize, work: W) -> Result<Self, String> {
+        Self::connect_each(&vec![address; connections], work)
+    }
+
+    /// Opens one connection for each entry of `addresses`.
+    pub(crate) fn connect_each(addresses: &[SocketAddr], work: W) -> Result<Self, String> {
         let fail = |error: std::io::Error| format!("opening the connections of a load: {error}");
         let mut ring = Ring::new().map_err(fail)?;
-        let mut opened = Vec::with_capacity(connections);
-        for index in 0..connections {
+        let mut opened = Vec::with_capacity(addresses.len());
+        for (index, address) in addresses.iter().enumerate() {
             let stream = TcpStream::connect(address).map_err(fail)?;
             stream.set_nonblocking(true).map_err(fail)?;
             let socket = Arc::new(Socket::accepted(OwnedFd::from(stream)).map_err(fail)?);
@@ -148,6 +153,16 @@ impl<W: Work> Load<W> {
             opened.push(Connection::new(socket));
         }
         Ok(Self { ring, connections: opened, work })
+    }
+
+    pub(crate) fn work(&mut self) -> &mut W {
+        &mut self.work
+    }
+
+    /// A plan that keeps one request in flight on each connection.
+    pub(crate) fn closed_loop(&self, duration: Duration) -> Plan {
+        let connections = self.connections.len();
+        Plan { connections, depth: 1, pace: Pace::Saturate, duration, requests_max: u64::MAX }
     }
 
     /// Sends the load and awaits the answers.

@@ -1,7 +1,9 @@
 //! `bench suite`: runs the rows of the benchmark page, one cluster at a time, and renders it.
 
 mod acls;
+mod groups;
 mod java;
+mod members;
 mod monitoring;
 mod native;
 mod page;
@@ -10,6 +12,7 @@ mod rows;
 mod security;
 mod session;
 mod shards;
+mod share;
 mod soak;
 mod store;
 mod testbed;

@@ -37,6 +37,7 @@ const LOGIN_FAILED: &str = "SASL authentication failed";
 
 /// What a topic is called where settings are changed (`ConfigResource.Type`).
 const TOPIC_RESOURCE: i8 = 2;
+const GROUP_RESOURCE: i8 = 32;
 
 /// A topic as a load names it.
 #[derive(Clone, Debug)]
@@ -244,14 +245,28 @@ impl Client {
 
     /// Changes a setting of a topic.
     pub fn set_config(&mut self, topic: &Topic, name: &str, value: &str) -> Result<(), String> {
+        self.alter_config((TOPIC_RESOURCE, &topic.name), name, value)
+    }
+
+    /// Changes a setting of a group.
+    pub fn set_group_config(&mut self, group: &str, name: &str, value: &str) -> Result<(), String> {
+        self.alter_config((GROUP_RESOURCE, group), name, value)
+    }
+
+    fn alter_config(
+        &mut self,
+        (resource_type, resource_name): (i8, &str),
+        name: &str,
+        value: &str,
+    ) -> Result<(), String> {
         let config = incremental_alter_configs_request::AlterableConfig {
             name: Str::from(name),
             value: Some(Str::from(value)),
             ..Default::default()
         };
         let resource = incremental_alter_configs_request::AlterConfigsResource {
-            resource_type: TOPIC_RESOURCE,
-            resource_name: Str::from(topic.name.as_str()),
+            resource_type,
+            resource_name: Str::from(resource_name),
             configs: vec![config],
             ..Default::default()
         };

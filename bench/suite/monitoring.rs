@@ -5,9 +5,8 @@ use std::net::TcpStream;
 use std::time::Duration;
 use std::{fs, thread};
 
-use loadgen::{Rate, Workload, significant};
-
-use super::session::{Round, Session};
+use super::native;
+use super::session::Session;
 use super::store::Measurement;
 use crate::cluster::Node;
 
@@ -23,29 +22,17 @@ pub(super) fn p99_beside_scrapes(
     session: &mut Session<'_>,
     scrapes: u32,
 ) -> Result<Measurement, String> {
+    let partitions = session.count(IDLE_PARTITIONS_PER_TOPIC) as i32;
     for name in IDLE_TOPICS {
-        if session.bed.cluster.layout(name)?.topic.partitions == 0 {
-            let partitions = session.count(IDLE_PARTITIONS_PER_TOPIC) as i32;
-            session.bed.create_topic(name, partitions, &[])?;
-        }
+        session.bed.ensure_topic(name, partitions)?;
     }
-    let (duration, address) = (session.seconds(3.0), admin_address(&session.bed.nodes[0])?);
-    let load = Workload { duration, warmup: 0.3, producers: 4, linger_ms: 0, ..Default::default() };
-    session.rounds(|Session { bed, .. }| {
-        let (topic, before) = (bed.topic(6)?.name, bed.cpu_seconds()?);
-        let (step, scraped) = thread::scope(|scope| {
-            let scraper = scope.spawn(|| {
-                (0..scrapes).try_fold(0, |_, _| {
-                    thread::sleep(Duration::from_secs_f64(duration) / (scrapes + 1));
-                    scrape(&address)
-                })
-            });
-            (bed.step(&topic, &load, Rate(Some(2_000))), scraper.join().expect("it does not panic"))
-        });
-        let megabytes = scraped.map_err(|error| format!("scraping: {error}"))? as f64 / 1e6;
-        let latency = step?.produce.ok_or("nothing was acknowledged")?;
-        let note = format!("scrapes of {megabytes:.1} MB, p50 {} ms", significant(latency.p50_ms));
-        Ok(Round { value: latency.p99_ms, cost: bed.cpu_seconds()? - before, note })
+    let address = admin_address(&session.bed.nodes[0])?;
+    native::p99_beside(session, |length| {
+        let bytes = (0..scrapes).try_fold(0, |_, _| {
+            thread::sleep(length / (scrapes + 1));
+            scrape(&address).map_err(|error| format!("scraping: {error}"))
+        })?;
+        Ok(format!("scrapes of {:.1} MB", bytes as f64 / 1e6))
     })
 }
 

@@ -1,5 +1,6 @@
 //! Loads from the project's own clients.
 
+use std::thread;
 use std::time::Duration;
 
 use loadgen::wire::Client;
@@ -48,6 +49,26 @@ pub(super) fn single(
         let [p50, p99] = [50.0, 99.0].map(|percent| outcome.latencies.percentile_ms(percent));
         let value = megabytes_per_second.map_or(outcome.megabytes_per_second(), |_| p99);
         Ok(Round { value, cost, note: note(outcome.megabytes_per_second(), p50) })
+    })
+}
+
+/// The produce p99 in milliseconds while `disturb` runs on another thread. It gets the length of
+/// the round, and returns a note on what it did.
+pub(super) fn p99_beside(
+    session: &mut Session<'_>,
+    disturb: impl Fn(Duration) -> Result<String, String> + Sync,
+) -> Result<Measurement, String> {
+    let (duration, warmup) = (session.seconds(3.0), 0.3);
+    let load = Workload { duration, warmup, producers: 4, linger_ms: 0, ..Default::default() };
+    session.rounds(|Session { bed, .. }| {
+        let (topic, before) = (bed.topic(6)?.name, bed.cpu_seconds()?);
+        let (step, note) = thread::scope(|scope| {
+            let other = scope.spawn(|| disturb(Duration::from_secs_f64(duration + warmup)));
+            (bed.step(&topic, &load, Rate(Some(2_000))), other.join().expect("it does not panic"))
+        });
+        let (note, latency) = (note?, step?.produce.ok_or("nothing was acknowledged")?);
+        let note = format!("{note}, p50 {} ms", significant(latency.p50_ms));
+        Ok(Round { value: latency.p99_ms, cost: bed.cpu_seconds()? - before, note })
     })
 }
 

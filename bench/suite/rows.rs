@@ -4,7 +4,7 @@ use super::perf::{self, Perf};
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
-use super::{acls, monitoring, native, security, shards, soak};
+use super::{acls, groups, monitoring, native, security, shards, share, soak};
 use crate::cluster::Roles::{Broker, Combined};
 use crate::scenario::Bound::{self, AtLeast, AtMost};
 use crate::servers::Target;
@@ -96,6 +96,14 @@ pub(super) const ROWS: &[Row] = &[
     alone("Produce p99 beside scrapes of 10,000 partitions", SCRAPES, ADMIN)
         .against((NO_SCRAPES, ADMIN), "without them")
         .goal(AtMost(1.1)),
+    versus("Consumer group heartbeats", HEARTBEATS, CORELANE_GROUPS, KAFKA_GROUPS)
+        .goal(AtLeast(5.0)),
+    versus("RF 3: offset commits", COMMITS, CORELANE_GROUPS, KAFKA_GROUPS).goal(AtLeast(5.0)),
+    versus("RF 3: share consumption", SHARE, CORELANE_GROUPS, KAFKA_GROUPS).goal(AtLeast(3.0)),
+    versus("1,000 members converge on 10,000 partitions", CONVERGE, CORELANE_LARGE, KAFKA_LARGE)
+        .goal(AtMost(1.0)),
+    alone("The same: memory growth", GROUP_MEMORY, CORELANE_LARGE).goal(AtMost(50.0)),
+    alone("The same: longest hold of the shard", GROUP_HOLD, LARGE_PINNED).goal(AtMost(5.0)),
 ];
 
 pub(super) const CORELANE_1: Setup = Setup {
@@ -123,6 +131,13 @@ const ADMIN_PINNED: Setup = Setup { name: "corelane-admin-pinned", pinned: true,
 const CORELANE_TLS: Setup =
     Setup { name: "corelane-tls", secure: Some(security::tls), ..CORELANE_1 };
 const KAFKA_TLS: Setup = Setup { name: "kafka-tls", target: Target::Kafka, ..CORELANE_TLS };
+const CORELANE_GROUPS: Setup = Setup { name: "corelane-groups", ..CORELANE_3 };
+const KAFKA_GROUPS: Setup = Setup { name: "kafka-groups", ..KAFKA_3 };
+const CORELANE_LARGE: Setup =
+    Setup { name: "corelane-large-group", settings: groups::SINGLE_NODE, ..CORELANE_1 };
+const KAFKA_LARGE: Setup =
+    Setup { name: "kafka-large-group", target: Target::Kafka, ..CORELANE_LARGE };
+const LARGE_PINNED: Setup = Setup { name: "corelane-group-pinned", pinned: true, ..CORELANE_LARGE };
 const ONE_CORE: Setup =
     Setup { name: "corelane-cores-1", settings: &[("corelane.cores", "1")], ..CORELANE_1 };
 const TWO_CORES: Setup =
@@ -173,6 +188,13 @@ const METRICS: Load = Load { name: "metrics", ..KEYED };
 const SCRAPES: Load = load("scrapes", "ms", |it| monitoring::p99_beside_scrapes(it, 2));
 const NO_SCRAPES: Load = load("no-scrapes", "ms", |it| monitoring::p99_beside_scrapes(it, 0));
 const ELECTION: Load = last("election", "ms", native::election);
+const HEARTBEATS: Load = load("heartbeats", "requests/CPU s", groups::heartbeats);
+const COMMITS: Load = load("commits", "requests/CPU s", groups::commits);
+const SHARE: Load = last("share", "records/CPU s", share::consume);
+const CONVERGE: Load = last("converge", "ms", groups::convergence);
+const GROUP_MEMORY: Load =
+    Load { order: Order::First, ..load("group-memory", "MB", groups::memory) };
+const GROUP_HOLD: Load = last("group-hold", "ms", groups::longest_hold);
 
 pub(super) const SOAK: Job = (
     last("soak", "MB", soak::run),

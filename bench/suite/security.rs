@@ -5,9 +5,10 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use loadgen::ClientSettings;
 use loadgen::wire::Client;
-use loadgen::{ClientSettings, Rate, Workload, significant};
 
+use super::native;
 use super::perf::{self, Perf};
 use super::session::{Round, Session};
 use super::store::Measurement;
@@ -87,15 +88,11 @@ pub(super) fn p99_beside_handshakes(
     session: &mut Session<'_>,
     per_second: u32,
 ) -> Result<Measurement, String> {
-    let (duration, warmup) = (session.seconds(3.0), 0.3);
-    let load = Workload { duration, warmup, producers: 4, linger_ms: 0, ..Default::default() };
-    let total = (f64::from(per_second) * (duration + warmup)) as u32;
-    session.rounds(|Session { bed, smoke, .. }| {
-        let topic = bed.topic(6)?.name;
-        let (address, settings) =
-            &(bed.nodes[0].address.to_string(), bed.cluster.settings().clone());
-        let (before, started) = (bed.cpu_seconds()?, Instant::now());
-        let (step, ended) = thread::scope(|scope| {
+    let (address, is_smoke) = (&session.bed.nodes[0].address.to_string(), session.smoke);
+    let settings = &session.bed.cluster.settings().clone();
+    native::p99_beside(session, |length| {
+        let (total, started) = ((length * per_second).as_secs() as u32, Instant::now());
+        let ended = thread::scope(|scope| {
             let spawn = |first| {
                 let numbers = (first..total).step_by(HANDSHAKE_THREADS as usize);
                 let due =
@@ -103,18 +100,15 @@ pub(super) fn p99_beside_handshakes(
                 scope.spawn(move || connect_at(due, address, settings))
             };
             let threads: Vec<_> = (0..HANDSHAKE_THREADS).map(spawn).collect();
-            let step = bed.step(&topic, &load, Rate(Some(2_000)));
             let ends = threads.into_iter().map(|it| it.join().expect("it does not panic"));
-            (step, ends.collect::<Result<Vec<_>, _>>())
+            ends.collect::<Result<Vec<_>, _>>()
         });
         let seconds = ended?.into_iter().fold(started, Instant::max).duration_since(started);
         let reached = f64::from(total) / seconds.as_secs_f64();
-        if !*smoke && reached < f64::from(per_second) * 0.9 {
+        if !is_smoke && reached < f64::from(per_second) * 0.9 {
             return Err(format!("only {reached:.0} of {per_second} handshakes/s were reached"));
         }
-        let latency = step?.produce.ok_or("nothing was acknowledged")?;
-        let note = format!("{reached:.0} handshakes/s, p50 {} ms", significant(latency.p50_ms));
-        Ok(Round { value: latency.p99_ms, cost: bed.cpu_seconds()? - before, note })
+        Ok(format!("{reached:.0} handshakes/s"))
     })
 }
 

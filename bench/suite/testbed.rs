@@ -2,19 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use loadgen::wire::{Topic, new_topic};
+use loadgen::wire::{Client, Topic, new_topic, succeeded};
 use loadgen::{ClientSettings, Cluster, Partitioner, Rate, Step, Workload};
+use protocol::{FindCoordinatorRequest, Str};
 use tempfile::TempDir;
 
 use crate::cluster::{self, Node, Roles, Secured, retry};
 use crate::process::Process;
 use crate::servers::{Place, Target};
-use crate::warmup::CpuUsage;
 
 /// Deleted topics leave the disk at once. Nothing else differs from the defaults.
 const PROMPT_DELETION: [(&str, &str); 2] =
@@ -129,6 +130,14 @@ impl Testbed {
         Ok(self.cluster.await_leaders(name)?.0.topic)
     }
 
+    /// The topic with this name, which is created unless an earlier load has done so.
+    pub(super) fn ensure_topic(&mut self, name: &str, partitions: i32) -> Result<Topic, String> {
+        match self.cluster.layout(name)?.topic {
+            Topic { partitions: 0, .. } => self.create_topic(name, partitions, &[]),
+            topic => Ok(topic),
+        }
+    }
+
     pub(super) fn delete_loaded_topic(&mut self) -> Result<(), String> {
         self.topic.take().map_or(Ok(()), |topic| self.delete_topic(&topic.name))
     }
@@ -158,7 +167,24 @@ impl Testbed {
 
     /// Summed over the running nodes.
     pub(super) fn cpu_seconds(&self) -> Result<f64, String> {
-        CpuUsage::of(&self.nodes).map(|usage| usage.total)
+        self.nodes.iter().flat_map(|node| &node.process).map(Process::cpu_seconds).sum()
+    }
+
+    pub(super) fn address_of(&self, id: i32) -> Result<SocketAddr, String> {
+        let node = self.nodes.iter().find(|node| node.id == id);
+        node.map(|node| node.address).ok_or_else(|| format!("no node has the id {id}"))
+    }
+
+    /// The address of a group's coordinator. Waits until there is one.
+    pub(super) fn coordinator(&self, group: &Str) -> Result<SocketAddr, String> {
+        let mut client = Client::connect(self.nodes[0].address)?;
+        let request =
+            FindCoordinatorRequest { coordinator_keys: vec![group.clone()], ..Default::default() };
+        retry(|| {
+            let found = client.call(&request)?.coordinators.pop().ok_or("no coordinator")?;
+            succeeded("FindCoordinator", found.error_code)?;
+            self.address_of(found.node_id)
+        })
     }
 
     fn log_bytes(&self, topic: &str) -> u64 {

@@ -1,0 +1,226 @@
+//! The cost of share consumption, with consumers that send what the Java client sends in its
+//! implicit acknowledgement mode.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use base::TopicId;
+use bytes::Bytes;
+use loadgen::significant;
+use loadgen::wire::{Client, Topic, read_response, request_frame, succeeded};
+use protocol::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
+use protocol::{ShareFetchRequest, ShareGroupHeartbeatRequest, Str};
+
+use super::members::{LEAVE_EPOCH, member_id};
+use super::perf::{self, Perf};
+use super::session::{Round, Session};
+use super::store::Measurement;
+use super::testbed::Testbed;
+use crate::cluster::retry;
+use crate::load::{Answer, Load, Plan, Work};
+
+const BACKLOG: Perf =
+    Perf { partitions: 6, records: 1_000_000, record_bytes: 100, throughput: -1, properties: &[] };
+const GROUPS: u64 = 10;
+const MEMBERS: usize = 12;
+const ROUND_SECONDS: f64 = 2.0;
+const FETCH_VERSION: i16 = 2;
+/// The default `max.poll.records`.
+const FETCH_RECORDS: i32 = 500;
+const ACCEPT: i8 = 1;
+
+/// Accepted records per CPU second. In each round, new groups read the same backlog.
+pub(super) fn consume(session: &mut Session<'_>) -> Result<Measurement, String> {
+    let (topic, records) = (session.bed.topic(BACKLOG.partitions)?, session.count(BACKLOG.records));
+    perf::produce(session, &topic.name, Perf { records, ..BACKLOG })?;
+    let (count, mut round) = (session.count(GROUPS), 0);
+    let duration = Duration::from_secs_f64(session.seconds(ROUND_SECONDS));
+    session.rounds(|Session { bed, .. }| {
+        round += 1;
+        let join = |index| Group::new(bed, format!("share{round}-{index}").into());
+        let mut groups = (0..count).map(join).collect::<Result<Vec<_>, _>>()?;
+        retry(|| {
+            let results: Vec<_> = groups.iter_mut().map(|it| it.heartbeat(&topic)).collect();
+            results.into_iter().collect::<Result<(), _>>()
+        })?;
+        let mut load = connect(bed, &topic, &groups)?;
+        let plan = load.closed_loop(duration);
+        // This opens the sessions and loads the share partitions.
+        load.run(Plan { requests_max: plan.connections as u64, ..plan })?;
+        // Half of the backlog, so that few partitions run dry.
+        let requests_max = count * records / FETCH_RECORDS as u64 / 2;
+        let before = bed.cpu_seconds()?;
+        let outcome = load.run(Plan { requests_max, ..plan })?;
+        let cost = (bed.cpu_seconds()? - before) / outcome.records as f64;
+        groups.into_iter().try_for_each(Group::leave)?;
+        if outcome.records == 0 {
+            return Err("no record was accepted".to_owned());
+        }
+        let rate = significant(outcome.records as f64 / outcome.elapsed.as_secs_f64());
+        let note = format!("{rate} records/s, {} per request", outcome.records / outcome.requests);
+        Ok(Round { value: 1.0 / cost, cost, note })
+    })
+}
+
+struct Member {
+    id: Str,
+    epoch: i32,
+    partitions: Vec<i32>,
+}
+
+struct Group {
+    id: Str,
+    coordinator: Client,
+    members: Vec<Member>,
+}
+
+impl Group {
+    fn new(bed: &Testbed, id: Str) -> Result<Self, String> {
+        let mut coordinator = Client::connect(bed.coordinator(&id)?)?;
+        coordinator.set_group_config(&id, "share.auto.offset.reset", "earliest")?;
+        let member = |index| Member { id: member_id(&id, index), epoch: 0, partitions: Vec::new() };
+        Ok(Self { members: (0..MEMBERS).map(member).collect(), id, coordinator })
+    }
+
+    /// Sends a heartbeat for each member. Fails until the group has converged.
+    fn heartbeat(&mut self, topic: &Topic) -> Result<(), String> {
+        for member in &mut self.members {
+            let topics = (member.epoch == 0).then(|| vec![topic.name.as_str().into()]);
+            let response = self.coordinator.call(&ShareGroupHeartbeatRequest {
+                group_id: self.id.clone(),
+                member_id: member.id.clone(),
+                member_epoch: member.epoch,
+                subscribed_topic_names: topics,
+                ..Default::default()
+            })?;
+            succeeded("ShareGroupHeartbeat", response.error_code)?;
+            member.epoch = response.member_epoch;
+            if let Some(assignment) = response.assignment {
+                let topics = assignment.topic_partitions.into_iter();
+                member.partitions = topics.flat_map(|it| it.partitions).collect();
+            }
+        }
+        let assigned: BTreeSet<_> = self.members.iter().flat_map(|it| &it.partitions).collect();
+        let is_settled =
+            |it: &Member| it.epoch == self.members[0].epoch && !it.partitions.is_empty();
+        match assigned.len() == topic.partitions as usize && self.members.iter().all(is_settled) {
+            true => Ok(()),
+            false => Err(format!("the share group {} has not converged", self.id)),
+        }
+    }
+
+    fn leave(mut self) -> Result<(), String> {
+        self.members.into_iter().try_for_each(|member| {
+            let response = self.coordinator.call(&ShareGroupHeartbeatRequest {
+                group_id: self.id.clone(),
+                member_id: member.id,
+                member_epoch: LEAVE_EPOCH,
+                ..Default::default()
+            })?;
+            succeeded("ShareGroupHeartbeat", response.error_code)
+        })
+    }
+}
+
+/// Connects every member to the leaders of its partitions.
+fn connect(bed: &mut Testbed, topic: &Topic, groups: &[Group]) -> Result<Load<Fetchers>, String> {
+    let layout = bed.cluster.layout(&topic.name)?;
+    let (mut addresses, mut sessions) = (Vec::<SocketAddr>::new(), Vec::new());
+    for (group, member) in groups.iter().flat_map(|it| it.members.iter().map(move |own| (it, own)))
+    {
+        for node in &bed.nodes {
+            let led = layout.led_by(node.id).filter(|it| member.partitions.contains(it));
+            let partitions: Vec<_> = led.map(|index| fetch_partition(index, Vec::new())).collect();
+            if !partitions.is_empty() {
+                addresses.push(node.address);
+                let (group, member) = (group.id.clone(), member.id.clone());
+                sessions.push(ShareSession { group, member, epoch: 0, partitions, accepting: 0 });
+            }
+        }
+    }
+    Load::connect_each(&addresses, Fetchers { topic_id: topic.id, sessions })
+}
+
+fn fetch_partition(
+    partition_index: i32,
+    acknowledgement_batches: Vec<AcknowledgementBatch>,
+) -> FetchPartition {
+    FetchPartition { partition_index, acknowledgement_batches, ..Default::default() }
+}
+
+struct ShareSession {
+    group: Str,
+    member: Str,
+    epoch: i32,
+    /// For the next request: at first the partitions to add, then the acknowledgements.
+    partitions: Vec<FetchPartition>,
+    /// The records in these acknowledgements.
+    accepting: u64,
+}
+
+/// One share session on each connection.
+struct Fetchers {
+    topic_id: TopicId,
+    sessions: Vec<ShareSession>,
+}
+
+impl Work for Fetchers {
+    fn next(&mut self, connection: usize) -> Result<Bytes, String> {
+        let session = &mut self.sessions[connection];
+        let partitions = std::mem::take(&mut session.partitions);
+        let topic = FetchTopic { topic_id: self.topic_id, partitions, ..Default::default() };
+        let request = ShareFetchRequest {
+            group_id: Some(session.group.clone()),
+            member_id: Some(session.member.clone()),
+            share_session_epoch: session.epoch,
+            max_wait_ms: 500,
+            min_bytes: 1,
+            max_bytes: 50 << 20,
+            max_records: FETCH_RECORDS,
+            batch_size: FETCH_RECORDS,
+            topics: if topic.partitions.is_empty() { Vec::new() } else { vec![topic] },
+            ..Default::default()
+        };
+        session.epoch += 1;
+        request_frame(0, FETCH_VERSION, &request)
+    }
+
+    fn answer(&mut self, connection: usize, frame: Bytes) -> Result<Answer, String> {
+        let (session, bytes) = (&mut self.sessions[connection], frame.len() as u64);
+        let response = read_response::<ShareFetchRequest>(frame, FETCH_VERSION)?.1;
+        succeeded("ShareFetch", response.error_code)?;
+        let records = std::mem::take(&mut session.accepting);
+        for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
+            succeeded("an acknowledgement", data.acknowledge_error_code)?;
+            if !data.error_code.is_retriable() {
+                succeeded("ShareFetch", data.error_code)?;
+            }
+            let mut batches = Vec::new();
+            for acquired in &data.acquired_records {
+                if acquired.delivery_count != 1 {
+                    return Err(format!("offset {} was redelivered", acquired.first_offset));
+                }
+                session.accepting += (acquired.last_offset - acquired.first_offset + 1) as u64;
+                batches.push(AcknowledgementBatch {
+                    first_offset: acquired.first_offset,
+                    last_offset: acquired.last_offset,
+                    acknowledge_types: vec![ACCEPT],
+                    ..Default::default()
+                });
+            }
+            if !batches.is_empty() {
+                session.partitions.push(fetch_partition(data.partition_index, batches));
+            }
+        }
+        Ok(Answer { bytes, records })
+    }
+
+    fn unanswered(&self) -> Option<Answer> {
+        None
+    }
+
+    fn answer_bytes(&self) -> usize {
+        256 << 10
+    }
+}
