@@ -18,6 +18,8 @@ pub(crate) enum FileStep {
     Load(PartitionKey, u64),
     /// A read of the dead-letter task with this token.
     DeadLetters(Token),
+    /// A share partition's read of batch headers.
+    ShareBatches(Token),
     /// A request's query for the disk space of the log directory with this index.
     Space(Token, u16),
 }

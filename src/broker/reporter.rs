@@ -17,12 +17,13 @@ use crate::handlers::Handlers;
 use crate::log_dirs::LogDirs;
 use crate::replicas::ReplicaManager;
 use crate::setup::Setup;
-use crate::share::DeadLetterWriter;
+use crate::share::{DeadLetterWriter, SharePartitions};
 
 /// The components that a report describes.
 pub(crate) struct Sources<'a> {
     pub(crate) handlers: &'a mut Handlers,
     pub(crate) replicas: &'a mut ReplicaManager,
+    pub(crate) shares: &'a SharePartitions,
     pub(crate) coordinators: &'a Coordinators,
     pub(crate) dead_letters: &'a DeadLetterWriter,
     pub(crate) lifecycle: &'a Lifecycle,
@@ -87,6 +88,7 @@ fn complete(cx: &Context<'_>, sources: Sources<'_>, report: &mut DataReport) {
     report.wall_ms = cx.now.wall_ms;
     report.state = sources.lifecycle.broker_state();
     report.server = sources.handlers.report(cx);
+    report.share_partitions = sources.shares.report(sources.handlers.share_session_counts());
     (report.topics, report.other_topics) = sources.handlers.topic_traffic().report();
     report.transactions = sources.coordinators.report_transactions();
     report.share_state = sources.coordinators.report_share_state();

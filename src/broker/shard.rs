@@ -30,7 +30,7 @@ use crate::replication::{AlterPartitionManager, IsrOutcome, ReplicaFetcher};
 use crate::reporter::{Reporter, Sources};
 use crate::scheduler::{Scheduler, Task};
 use crate::setup::Setup;
-use crate::share::{DeadLetterWriter, EndOffsets, Persister};
+use crate::share::{DeadLetterWriter, EndOffsets, Persister, SharePartitions};
 use crate::throttle::{Quota, Side};
 use crate::topics::SHARE_TOPIC;
 use crate::transactions::{MarkerChannel, Origin, VerificationChannel};
@@ -134,6 +134,7 @@ impl Machine for Shard {
         held.push(("pending transaction verifications", verifications.pending() as u64));
         held.push(("pending share state operations", self.router.persister.pending() as u64));
         held.push(("partitions with dead letters", self.router.dead_letters.pending() as u64));
+        held.push(("requests at share partitions", self.router.shares.pending_requests() as u64));
         held
     }
 }
@@ -143,6 +144,7 @@ impl Machine for Shard {
 struct Router {
     handlers: Handlers,
     replicas: ReplicaManager,
+    shares: SharePartitions,
     coordinators: Coordinators,
     markers: MarkerChannel,
     verifications: VerificationChannel,
@@ -171,6 +173,7 @@ impl Router {
         Self {
             handlers: Handlers::new(setup, &random),
             replicas: ReplicaManager::new(setup, &random.fork("groups")),
+            shares: SharePartitions::default(),
             coordinators: Coordinators::new(setup, random.fork("groups")),
             markers: MarkerChannel::default(),
             verifications: VerificationChannel::default(),
@@ -305,11 +308,10 @@ impl Router {
         }
         self.coordinators.poll(cx, &mut self.replicas);
         let Self { handlers, replicas, coordinators, lifecycle, log_dirs, reporter, .. } = self;
-        let dead_letters = &self.dead_letters;
-        reporter.end_of_turn(
-            cx,
-            Sources { handlers, replicas, coordinators, dead_letters, lifecycle, log_dirs },
-        );
+        let (shares, dead_letters) = (&self.shares, &self.dead_letters);
+        let sources =
+            Sources { handlers, replicas, shares, coordinators, dead_letters, lifecycle, log_dirs };
+        reporter.end_of_turn(cx, sources);
     }
 
     fn on_file(&mut self, cx: &mut Context<'_>, token: Token, outcome: FileOutcome) {
@@ -317,6 +319,9 @@ impl Router {
             FileStep::Replica(step) => self.replicas.on_file(cx, step, outcome),
             FileStep::Load(key, tag) => {
                 self.coordinators.on_file_read(cx, &mut self.replicas, key, tag, outcome)
+            }
+            FileStep::ShareBatches(id) => {
+                self.shares.on_file(cx, &mut self.replicas.share_logs(), id, outcome);
             }
             FileStep::Directory(index, step) => {
                 let events = self.log_dir_manager.on_file(cx, index, step, outcome);
@@ -336,6 +341,7 @@ impl Router {
         let (handlers, node) = self.handlers();
         handlers.on_time(cx, node);
         self.replicas.on_time(cx);
+        self.shares.on_time(cx.now.mono);
         self.coordinators.on_time(cx, &mut self.replicas);
         self.markers.on_time(cx);
         self.verifications.on_time(cx);
@@ -367,6 +373,7 @@ impl Router {
         let timers = [
             self.handlers.next_timer(now),
             self.replicas.next_timer(),
+            self.shares.next_timer(now),
             self.coordinators.next_timer(now),
             self.markers.next_timer(now),
             self.verifications.next_timer(now),
@@ -469,6 +476,11 @@ impl Router {
                 self.acceptor.on_listener_known(cx, listener);
             }
             Request::Connections(notice) => self.handlers.on_notice(cx, notice),
+            Request::SharePartitions(request) => {
+                self.handlers.on_share_action(&request.1);
+                self.shares.handle(cx, &mut self.replicas.share_logs(), requester, *request);
+            }
+            Request::Expire if self.shares.expire(cx, requester) => {}
             Request::CloseLogs => self.close_logs(cx),
             Request::MoveReplicas(moves) => self.move_replicas(cx, requester, &moves),
             request => self.replicas.handle_request(cx, requester, request),
@@ -571,6 +583,8 @@ impl Router {
         while let Some((tag, requests)) = self.coordinators.next_state_requests() {
             self.persister.submit_all(cx.now.mono, tag, requests);
         }
+        let logs = &mut self.replicas.share_logs();
+        self.shares.end_of_turn(cx, logs, &mut self.persister, &mut self.dead_letters);
         self.persister.flush(cx, &mut self.client);
         self.dead_letters.flush(cx, &mut self.client, self.config.current());
         let mut topics = self.dead_letters.take_missing_topics();
@@ -590,6 +604,12 @@ impl Router {
             self.coordinators.state_requests_completed(cx.now, tag, responses);
         }
         self.end_offsets.process_responses(cx, &mut self.client);
+        while let Some((tag, response)) = self.persister.next_result() {
+            self.shares.on_response(cx, tag, response);
+        }
+        while let Some(tag) = self.dead_letters.next_result() {
+            self.shares.on_dead_letters_written(tag);
+        }
     }
 }
 
@@ -607,6 +627,7 @@ impl Router {
             Some(old) if self.lifecycle.is_active() => self.apply_delta(cx, old, view),
             _ => self.start_when_loaded(cx),
         }
+        self.shares.on_metadata(cx);
         self.acceptor.on_metadata(cx);
         self.client.on_metadata(cx);
         self.markers.on_metadata(cx);

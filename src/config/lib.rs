@@ -19,6 +19,7 @@ mod group_checks;
 pub mod key;
 mod layers;
 mod listener;
+mod offset_reset;
 pub mod properties;
 mod quorum;
 mod resources;
@@ -42,6 +43,7 @@ pub use describe::{
 pub use documentation::documentation;
 pub use layers::Layers;
 pub use listener::{Listener, ProtocolMap, SecurityProtocol};
+pub use offset_reset::OffsetReset;
 pub use properties::{Pairs, PropertiesError, parse as parse_properties};
 pub use quorum::Voter;
 pub use resources::{apply_to_values, replace_client_metrics, replace_group};

@@ -5,6 +5,7 @@ use std::fmt;
 use base::java_double;
 
 use crate::key::{Bound, Default, Key, Rule, Type};
+use crate::offset_reset::OffsetReset;
 use crate::quorum;
 
 /// Why a class name is rejected.
@@ -271,40 +272,10 @@ fn check_throttled_replicas(name: &str, value: &Value) -> Result<(), String> {
 
 fn check_share_auto_offset_reset(name: &str, value: &Value) -> Result<(), String> {
     let Value::Text(text) = value else { return Ok(()) };
-    let known = matches!(text.as_str(), "earliest" | "latest");
-    if known || text.strip_prefix("by_duration:").is_some_and(is_iso_duration) {
+    if OffsetReset::parse(text).is_some() {
         return Ok(());
     }
     Err(invalid(name, text, "expected earliest, latest, or by_duration: and an ISO 8601 duration"))
-}
-
-/// Whether it is a duration that is not negative, of days, hours, minutes and seconds, in this
-/// order (`java.time.Duration.parse`).
-fn is_iso_duration(text: &str) -> bool {
-    let upper = text.to_ascii_uppercase();
-    let Some(rest) = upper.strip_prefix('P') else { return false };
-    let (days, time) = match rest.split_once('T') {
-        Some((days, time)) => (days, Some(time)),
-        None => (rest, None),
-    };
-    let mut parts = 0;
-    let mut take = |text: &mut &str, unit: char| {
-        let Some((number, rest)) = text.split_once(unit) else { return true };
-        parts += 1;
-        *text = rest;
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        let digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
-        let may_have_fraction = unit == 'S' || !number.contains('.');
-        !whole.is_empty() && digits(whole) && digits(fraction) && may_have_fraction
-    };
-    let mut days = days;
-    let mut whole = take(&mut days, 'D') && days.is_empty();
-    if let Some(mut time) = time {
-        whole &= !time.is_empty();
-        whole &= take(&mut time, 'H') && take(&mut time, 'M') && take(&mut time, 'S');
-        whole &= time.is_empty();
-    }
-    whole && parts > 0
 }
 
 /// `Double.parseDouble`, but for hexadecimal numbers.
@@ -346,16 +317,6 @@ mod tests {
         }
         for text in ["", "f", "inf", "nan", "1_0", "0x", "1e", "."] {
             assert_eq!(parse_java_double(text), None, "{text}");
-        }
-    }
-
-    #[test]
-    fn durations_are_iso_8601() {
-        for text in ["P1D", "PT1H", "pt5m", "P1DT2H3M4.5S", "PT0S"] {
-            assert!(is_iso_duration(text), "{text}");
-        }
-        for text in ["", "P", "PT", "1D", "PTS", "P1H", "PT1S1H", "PT1.5H", "P1DT", "PT-1S"] {
-            assert!(!is_iso_duration(text), "{text}");
         }
     }
 }

@@ -16,6 +16,7 @@ mod placement;
 mod quorum;
 mod session;
 mod shard_loads;
+mod share;
 
 pub use connections::ConnectionNotice;
 pub use listener::ListenerSetup;
@@ -28,3 +29,6 @@ pub use partition::*;
 pub use placement::{PartitionKey, Placement};
 pub use quorum::{ProducerIdBlock, QuorumReply, QuorumRequest};
 pub use session::{SentOffsets, SessionFetch, SessionPartition, SessionReport, SessionSlot};
+pub use share::{
+    AcknowledgeFailure, ShareAction, ShareDemand, ShareMember, ShareRecords, ShareReply,
+};

@@ -16,6 +16,7 @@ use crate::partition::{
 use crate::placement::{PartitionKey, Placement};
 use crate::quorum::{QuorumReply, QuorumRequest};
 use crate::session::{SessionFetch, SessionReport};
+use crate::share::{ShareAction, ShareMember, ShareReply};
 
 /// What one shard sends another.
 #[derive(Debug)]
@@ -83,6 +84,8 @@ pub enum Request {
     Session(SessionFetch),
     /// The sender has closed the fetch session with this id. A notification.
     CloseSession(i32),
+    /// From a share session to the share partitions of the receiver.
+    SharePartitions(Box<(ShareMember, ShareAction)>),
     /// Runs one operation on each partition.
     Partitions(Vec<(PartitionKey, Operation)>),
     /// Of the coordinators of groups.
@@ -136,6 +139,8 @@ pub enum Reply {
     Session(Option<SessionReport>),
     /// A notification, without a request id. It uses the lane of replies to keep its order.
     SessionUpdate(SessionReport),
+    /// To [`Request::SharePartitions`].
+    SharePartitions(ShareReply),
     /// The result of each operation, in request order.
     Partitions(Vec<Result<OperationOutput, ErrorCode>>),
     /// Of the coordinators, in the order of what they were asked.

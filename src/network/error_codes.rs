@@ -56,6 +56,10 @@ fn decode<R: ErrorCodes>(response: &PeerResponse, mut visit: &mut dyn FnMut(Erro
 error_codes! {
     ProduceRequest { responses { partition_responses { error_code } } }
     FetchRequest { error_code, responses { partitions { error_code } } }
+    ShareFetchRequest {
+        error_code, responses { partitions { error_code, acknowledge_error_code } }
+    }
+    ShareAcknowledgeRequest { error_code, responses { partitions { error_code } } }
     ListOffsetsRequest { topics { partitions { error_code } } }
     MetadataRequest { error_code, topics { error_code, partitions { error_code } } }
     OffsetCommitRequest { topics { partitions { error_code } } }

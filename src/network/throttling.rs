@@ -135,7 +135,7 @@ fn client(request: &RequestContext) -> (&Str, &Str) {
 fn estimate(api: ApiKey, request_bytes: usize, response_bytes: usize) -> Duration {
     let (encoded, records) = match api {
         ApiKey::Produce => (response_bytes, request_bytes),
-        ApiKey::Fetch => (request_bytes, response_bytes),
+        ApiKey::Fetch | ApiKey::ShareFetch => (request_bytes, response_bytes),
         _ => (request_bytes + response_bytes, 0),
     };
     let nanos = encoded as u64 * NANOS_PER_ENCODED_BYTE + records as u64 / RECORD_BYTES_PER_NANO;

@@ -30,6 +30,8 @@ pub struct DataReport {
     pub partitions: Vec<PartitionReport>,
     /// Replicas beyond the limit of that list.
     pub partitions_omitted: u64,
+    /// Its share sessions and the share partitions that it leads.
+    pub share_partitions: SharePartitionsReport,
     /// The groups that it coordinates.
     pub groups: Groups,
     /// The transactions that it coordinates.
@@ -40,6 +42,25 @@ pub struct DataReport {
     pub dead_letters: DeadLetterCounts,
     /// The node's log directories. Every shard reports all of them.
     pub log_dirs: Vec<LogDirReport>,
+}
+
+/// Share consumption on one shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SharePartitionsReport {
+    /// The share sessions of its connections.
+    pub sessions: u64,
+    /// The partitions in those sessions.
+    pub session_partitions: u64,
+    /// The share partitions that it has in memory.
+    pub partitions: u64,
+    /// Fetches that wait for records of those.
+    pub waiting_fetches: u64,
+    /// Counts acknowledged records, indexed by the code of the acknowledge type.
+    pub acknowledgements: [u64; 5],
+    /// Counts records whose acquisition lock has expired.
+    pub expired_locks: u64,
+    /// Counts reads and writes that the share coordinator has not completed.
+    pub state_failures: u64,
 }
 
 /// Kafka's `BrokerState`. The discriminant is the value of its metric.

@@ -18,8 +18,8 @@ mod tests;
 
 pub use data::{
     BrokerState, CommittedOffset, DataReport, DeadLetterCounts, GroupReport, Groups, LogDirReport,
-    OpenTransaction, PartitionReport, ReplicaCounts, ShareStateCounts, TopicCounters, TopicReport,
-    Transactions,
+    OpenTransaction, PartitionReport, ReplicaCounts, SharePartitionsReport, ShareStateCounts,
+    TopicCounters, TopicReport, Transactions,
 };
 pub use latency::Latency;
 pub use node::{ClusterCounts, NodeReport};

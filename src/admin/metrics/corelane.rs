@@ -29,6 +29,7 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, process: &Process) {
     quorum_lag(out, sample);
     if !sample.node.data.is_empty() {
         partitions(out, sample);
+        super::share::write(out, sample);
         groups(out, sample);
         transactions(out, sample);
         share_state(out, sample);

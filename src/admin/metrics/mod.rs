@@ -3,6 +3,7 @@
 mod corelane;
 mod exposition;
 mod kafka;
+mod share;
 
 use self::exposition::Exposition;
 use crate::{History, Process, Sample};

@@ -15,6 +15,7 @@ use telemetry::TopicCounters;
 use super::fetch_sessions::Sessions;
 use super::pending::PendingRequests;
 use super::replica_polls::ReplicaPolls;
+use super::share_sessions::ShareSessions;
 use super::topic_creator::TopicCreator;
 use crate::context::Context;
 use crate::files::FileStep;
@@ -38,6 +39,7 @@ pub(super) struct Caches {
     pub(super) sessions: Sessions,
     pub(super) producer_ids: ProducerIds,
     pub(super) replica_polls: ReplicaPolls,
+    pub(super) share_sessions: ShareSessions,
     pub(super) topic_creator: TopicCreator,
     pub(super) topic_traffic: TopicTraffic,
 }
@@ -180,6 +182,11 @@ impl Exchange<'_> {
     /// Sends a part of the request to a shard.
     pub(super) fn send(&mut self, to: ShardId, body: Request) {
         self.requests.send(&mut self.cx, self.id, to, body);
+    }
+
+    /// Charges the request for partitions that are in its session and not in its frame.
+    pub(super) fn count_partitions(&mut self, count: usize) {
+        self.requests.count_partitions(self.id, count);
     }
 
     /// Sends a request to the quorum shard and waits for the reply.

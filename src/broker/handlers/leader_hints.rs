@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 
 use base::{NodeId, PartitionIndex, TopicId};
 use metadata::Image;
-use protocol::{ErrorCode, FetchResponse, ProduceResponse, Str, fetch_response, produce_response};
+use protocol::{
+    ErrorCode, FetchResponse, ProduceResponse, ShareAcknowledgeResponse, ShareFetchResponse, Str,
+    fetch_response, produce_response, share_acknowledge_response, share_fetch_response,
+};
 
 use crate::handlers::exchange::Exchange;
 
@@ -45,6 +48,43 @@ pub(super) fn add_to_fetch(exchange: &Exchange<'_>, response: &mut FetchResponse
     }
     response.node_endpoints = hints.endpoints(|node_id, host, port, rack| {
         fetch_response::NodeEndpoint { node_id, host, port, rack, ..Default::default() }
+    });
+}
+
+/// Adds hints to the partitions that failed with `NOT_LEADER_OR_FOLLOWER`.
+pub(super) fn add_to_share_fetch(exchange: &Exchange<'_>, response: &mut ShareFetchResponse) {
+    let Some(mut hints) = Hints::new(exchange, 0) else { return };
+    for topic in &mut response.responses {
+        for row in &mut topic.partitions {
+            if row.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER {
+                let hint = &mut row.current_leader;
+                (hint.leader_id, hint.leader_epoch) =
+                    hints.leader_of(topic.topic_id, row.partition_index);
+            }
+        }
+    }
+    response.node_endpoints = hints.endpoints(|node_id, host, port, rack| {
+        share_fetch_response::NodeEndpoint { node_id, host, port, rack, ..Default::default() }
+    });
+}
+
+/// Adds hints to the partitions that failed with `NOT_LEADER_OR_FOLLOWER`.
+pub(super) fn add_to_share_acknowledge(
+    exchange: &Exchange<'_>,
+    response: &mut ShareAcknowledgeResponse,
+) {
+    let Some(mut hints) = Hints::new(exchange, 0) else { return };
+    for topic in &mut response.responses {
+        for row in &mut topic.partitions {
+            if row.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER {
+                let hint = &mut row.current_leader;
+                (hint.leader_id, hint.leader_epoch) =
+                    hints.leader_of(topic.topic_id, row.partition_index);
+            }
+        }
+    }
+    response.node_endpoints = hints.endpoints(|node_id, host, port, rack| {
+        share_acknowledge_response::NodeEndpoint { node_id, host, port, rack, ..Default::default() }
     });
 }
 

@@ -12,6 +12,7 @@ mod fetch_sessions;
 mod leader_hints;
 mod pending;
 mod replica_polls;
+mod share_sessions;
 #[cfg(test)]
 mod tests;
 mod topic_creator;
@@ -28,7 +29,7 @@ use base::{Instant, Random, ShardId, Token};
 use bytes::Bytes;
 use exchange::{Caches, Continuation, Exchange};
 use fetch_sessions::Sessions;
-use intercom::{ConnectionNotice, PartitionUpdate, Reply, SessionReport};
+use intercom::{ConnectionNotice, PartitionUpdate, Reply, SessionReport, ShareAction};
 use metadata::Image;
 use network::{Role, ServerSettings};
 use pending::PendingRequests;
@@ -73,6 +74,7 @@ impl Handlers {
             sessions: Sessions::new(slots, random.fork("sessions")),
             producer_ids: Default::default(),
             replica_polls: Default::default(),
+            share_sessions: Default::default(),
             topic_creator: Default::default(),
             topic_traffic: Default::default(),
         };
@@ -123,6 +125,7 @@ impl Handlers {
         connection_notices::report_closed(cx, self.requests.server_mut());
         self.caches.sessions.disconnected(socket);
         self.caches.sessions.close_subscriptions(cx);
+        self.caches.share_sessions.disconnected(cx, socket);
     }
 
     /// Closes every connection once its responses are sent.
@@ -139,6 +142,14 @@ impl Handlers {
 
     pub(crate) fn on_notice(&mut self, cx: &mut Context<'_>, notice: ConnectionNotice) {
         connection_notices::apply(cx, self.requests.server_mut(), notice);
+    }
+
+    pub(crate) fn on_share_action(&mut self, action: &ShareAction) {
+        self.caches.share_sessions.on_action(action);
+    }
+
+    pub(crate) fn share_session_counts(&self) -> (u64, u64) {
+        self.caches.share_sessions.counts()
     }
 
     pub(crate) fn measures_time(&self) -> bool {

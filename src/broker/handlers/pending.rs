@@ -107,6 +107,12 @@ impl<C> PendingRequests<C> {
         }
     }
 
+    pub(super) fn count_partitions(&mut self, id: Token, count: usize) {
+        if let Some(state) = self.server.state_mut(id) {
+            state.fetch_partitions += count;
+        }
+    }
+
     pub(super) fn wait(&mut self, id: Token, continuation: C) {
         if let Some(state) = self.server.state_mut(id) {
             state.continuation = Some(continuation);

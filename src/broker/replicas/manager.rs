@@ -33,6 +33,7 @@ use super::operations::{Operations, delete_records};
 use super::partitions::Partitions;
 use super::produce_purgatory::{PartState, ProducePurgatory};
 use super::read::Reader;
+use super::share_feed::{ShareFeed, ShareLogs};
 use super::subscriptions::{SubscriptionId, Subscriptions};
 use super::verifier::{Verification, Verifier};
 use crate::context::Context;
@@ -60,6 +61,7 @@ pub(crate) struct ReplicaManager {
     isr_changes: IsrChanges,
     followers: Followers,
     feed: CoordinatorFeed,
+    share_feed: ShareFeed,
     census: Census,
     /// Scratch buffers, empty between calls.
     positions: Vec<FetchPartition>,
@@ -84,6 +86,7 @@ impl ReplicaManager {
             isr_changes: IsrChanges::default(),
             followers: Followers::default(),
             feed: CoordinatorFeed::default(),
+            share_feed: ShareFeed::default(),
             census: Census::default(),
             positions: Vec::new(),
             completed: Vec::new(),
@@ -147,6 +150,7 @@ impl ReplicaManager {
             || self.verifier.has_requests()
             || self.fetches.has_woken()
             || self.subscriptions.has_woken()
+            || self.share_feed.has_changes()
     }
 
     pub(crate) fn next_timer(&self) -> Option<Instant> {
@@ -255,6 +259,7 @@ impl ReplicaManager {
     }
 
     fn wake_fetches(&mut self, token: Token) {
+        self.share_feed.wake(token);
         self.fetches.wake_log(token);
         self.subscriptions.wake_log(&mut self.partitions, token);
     }
@@ -327,6 +332,7 @@ impl ReplicaManager {
         while let Some((token, update)) = self.storage.next_update(cx) {
             if self.partitions.get(token).is_some() {
                 self.notify_sessions(token, update);
+                self.share_feed.on_update(token, update);
                 self.on_log_update(cx, token, update);
             }
         }
@@ -526,6 +532,7 @@ impl ReplicaManager {
         state: &metadata::Partition,
     ) {
         let Some(token) = self.logs().find(key) else { return };
+        self.share_feed.wake(token);
         self.subscriptions.wake_log(&mut self.partitions, token);
         let (log, partition) = (&mut self.storage.logs_mut()[token], &mut self.partitions[token]);
         let before = (partition.leader_epoch(), log.high_watermark());
@@ -576,6 +583,11 @@ impl ReplicaManager {
 
     pub(crate) fn logs(&self) -> &LogSet {
         self.storage.logs()
+    }
+
+    pub(crate) fn share_logs(&mut self) -> ShareLogs<'_> {
+        let (logs, feed) = (self.storage.logs_mut(), &mut self.share_feed);
+        ShareLogs { logs, partitions: &self.partitions, feed }
     }
 
     /// Whether any partition would restart from its checkpointed high watermark.

@@ -21,6 +21,7 @@ mod partition;
 mod partitions;
 mod produce_purgatory;
 mod read;
+mod share_feed;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ pub(crate) use coordinator_feed::{CoordinatorLog, LoadRead, PartitionEvent};
 pub(crate) use follower::{FetchPosition, LeaderData};
 pub(crate) use guards::VerificationGuard;
 pub(crate) use manager::ReplicaManager;
+pub(crate) use share_feed::ShareLogs;
 pub(crate) use verifier::Verification;
 
 /// Requests that each purgatory holds. The home shards' memory budgets keep the number far lower.

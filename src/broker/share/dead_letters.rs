@@ -21,6 +21,7 @@ use intercom::Reply;
 use metadata::Image;
 use protocol::ErrorCode;
 use protocol::create_topics_request::CreatableTopic;
+use share_partition::DeadLetterCause;
 use share_state::{ShareKey, share_version};
 use telemetry::DeadLetterCounts;
 
@@ -45,17 +46,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Whether the records that a group gives up on pass through the dead-letter writer.
-#[allow(dead_code)]
 pub(crate) fn dead_letters_enabled(image: &Image, group: &str) -> bool {
     share_version(image) >= FIRST_SHARE_VERSION && topic_name(image, group).is_some()
-}
-
-/// Why a group gives up on records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(dead_code)]
-pub(crate) enum DeadLetterCause {
-    Rejected,
-    DeliveryLimit,
 }
 
 /// Consecutive offsets of a share partition that this shard leads.
@@ -112,7 +104,6 @@ impl Default for DeadLetterWriter {
 
 impl DeadLetterWriter {
     /// `tag` comes back from [`Self::next_result`] once the letters are replicated or given up.
-    #[allow(dead_code)]
     pub(crate) fn submit(&mut self, now: Instant, tag: u64, letters: DeadLetters) {
         let DeadLetters { key, first_offset, last_offset, delivery_count, cause } = letters;
         assert!(first_offset <= last_offset, "a range has an offset");
@@ -124,7 +115,6 @@ impl DeadLetterWriter {
         queue.push_back(Range { tag, next, last: last_offset, delivery_count, cause, deadline });
     }
 
-    #[allow(dead_code)]
     pub(crate) fn next_result(&mut self) -> Option<u64> {
         self.results.pop_front()
     }

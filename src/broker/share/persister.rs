@@ -59,12 +59,10 @@ pub(crate) fn state_partition(cx: &Context<'_>, key: &ShareKey) -> Option<Partit
 
 impl Persister {
     /// Starts one operation. Its response comes from [`Self::next_result`].
-    #[cfg_attr(not(test), expect(dead_code))]
     pub(crate) fn submit(&mut self, now: Instant, tag: u64, request: Request) {
         self.enqueue(now, Origin::Single(tag), vec![request]);
     }
 
-    #[cfg_attr(not(test), expect(dead_code))]
     pub(crate) fn next_result(&mut self) -> Option<(u64, Response)> {
         self.submissions.next_single()
     }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use api::{FileSlice, Part};
+use api::{FileRef, FileSlice, Part};
 use base::Offset;
 use records::BatchHeader;
 
@@ -104,6 +104,16 @@ impl Log {
             return Ok(Read::Plan(plan));
         }
         self.read_file(request, up_to, out)
+    }
+
+    /// Whether slices of this file can still be read.
+    pub fn has_file(&self, file: &FileRef) -> bool {
+        self.segments.iter().rev().any(|segment| segment.log == *file)
+    }
+
+    /// Whether `offset` is still where an earlier read has found it.
+    pub fn is_in_file(&self, offset: Offset, file: &FileRef) -> bool {
+        self.segments.get(self.segment_of(offset)).is_some_and(|segment| segment.log == *file)
     }
 
     fn read_file(

@@ -31,6 +31,7 @@ mod offset_access;
 mod offset_for_leader_epoch;
 mod produce;
 mod share_coordinator;
+mod share_fetch;
 mod share_groups;
 mod transactions;
 mod txn_offset_commit;
@@ -53,6 +54,8 @@ struct Api {
 static APIS: &[Api] = &[
     produce::API,
     fetch::API,
+    share_fetch::FETCH,
+    share_fetch::ACKNOWLEDGE,
     add_offsets_to_txn::API,
     add_partitions_to_txn::API,
     alter_configs::API,

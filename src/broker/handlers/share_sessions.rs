@@ -1,0 +1,133 @@
+//! The share sessions of this shard's connections (KIP-932).
+//!
+//! A session ends with the connection that opened it, and a connection that fetches stays on its
+//! shard. Every data shard is told of each session, so it can count them and release their locks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::SocketId;
+use base::{Map, ShardId, Token};
+use intercom::{PartitionKey, Request, ShareAction, ShareMember};
+use protocol::ErrorCode;
+
+use crate::context::Context;
+
+/// The epoch of the request that opens a session.
+pub(super) const INITIAL_EPOCH: i32 = 0;
+/// The epoch of the request that closes it.
+pub(super) const FINAL_EPOCH: i32 = -1;
+/// Partitions in all sessions of a shard. They need not exist, so nothing else bounds them.
+const PARTITIONS_MAX: usize = 1 << 20;
+
+#[derive(Debug, Default)]
+pub(super) struct ShareSessions {
+    sessions: BTreeMap<ShareMember, Session>,
+    by_connection: Map<SocketId, BTreeSet<ShareMember>>,
+    partition_count: usize,
+    /// The sessions of all shards, as far as they have been announced.
+    node_count: usize,
+}
+
+#[derive(Debug)]
+struct Session {
+    connection: SocketId,
+    next_epoch: i32,
+    partitions: BTreeSet<PartitionKey>,
+    fetches: usize,
+}
+
+impl ShareSessions {
+    /// The sessions of this shard, and their partitions.
+    pub(super) fn counts(&self) -> (u64, u64) {
+        (self.sessions.len() as u64, self.partition_count as u64)
+    }
+
+    /// Counts a shard's announcement of a session.
+    pub(super) fn on_action(&mut self, action: &ShareAction) {
+        match action {
+            ShareAction::OpenSession => self.node_count += 1,
+            ShareAction::CloseSession => self.node_count -= 1,
+            _ => {}
+        }
+    }
+
+    /// Opens an empty session. A member whose session is replaced keeps its locks.
+    pub(super) fn open(
+        &mut self,
+        cx: &mut Context<'_>,
+        member: &ShareMember,
+        connection: SocketId,
+    ) -> Result<(), ErrorCode> {
+        let limit = usize::try_from(cx.setup.config.simple.group_share_max_share_sessions);
+        if self.node_count >= limit.unwrap_or(0) && !self.sessions.contains_key(member) {
+            return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+        }
+        announce(cx, member, || ShareAction::OpenSession);
+        self.close(cx, member);
+        let session =
+            Session { connection, next_epoch: 1, partitions: BTreeSet::new(), fetches: 0 };
+        self.sessions.insert(member.clone(), session);
+        self.by_connection.entry(connection).or_default().insert(member.clone());
+        Ok(())
+    }
+
+    /// Checks and counts the epoch of a request within a session.
+    pub(super) fn resume(&mut self, member: &ShareMember, epoch: i32) -> Result<(), ErrorCode> {
+        if epoch == INITIAL_EPOCH {
+            return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
+        }
+        let session = self.sessions.get_mut(member).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
+        if epoch != session.next_epoch && epoch != FINAL_EPOCH {
+            return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
+        }
+        session.next_epoch = session.next_epoch.checked_add(1).unwrap_or(1);
+        Ok(())
+    }
+
+    /// Changes the partitions of a session and returns them, each fetch starting with another.
+    /// A session that exceeds the limit is closed.
+    pub(super) fn update(
+        &mut self,
+        cx: &mut Context<'_>,
+        member: &ShareMember,
+        added: impl Iterator<Item = PartitionKey>,
+        forgotten: impl Iterator<Item = PartitionKey>,
+    ) -> Result<Vec<PartitionKey>, ErrorCode> {
+        let session = self.sessions.get_mut(member).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
+        self.partition_count -= session.partitions.len();
+        session.partitions.extend(added);
+        for key in forgotten {
+            session.partitions.remove(&key);
+        }
+        self.partition_count += session.partitions.len();
+        if self.partition_count > PARTITIONS_MAX {
+            self.close(cx, member);
+            return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+        }
+        let mut partitions = Vec::from_iter(session.partitions.iter().copied());
+        partitions.rotate_left(session.fetches % session.partitions.len().max(1));
+        session.fetches += 1;
+        Ok(partitions)
+    }
+
+    pub(super) fn close(&mut self, cx: &mut Context<'_>, member: &ShareMember) {
+        let Some(session) = self.sessions.remove(member) else { return };
+        self.partition_count -= session.partitions.len();
+        if let Some(members) = self.by_connection.get_mut(&session.connection) {
+            members.remove(member);
+        }
+        announce(cx, member, || ShareAction::CloseSession);
+    }
+
+    pub(super) fn disconnected(&mut self, cx: &mut Context<'_>, connection: SocketId) {
+        for member in self.by_connection.remove(&connection).unwrap_or_default() {
+            self.close(cx, &member);
+        }
+    }
+}
+
+fn announce(cx: &mut Context<'_>, member: &ShareMember, action: impl Fn() -> ShareAction) {
+    for to in (0..cx.setup.data_shards).map(ShardId) {
+        cx.request(to, Token::NONE, Request::SharePartitions(Box::new((member.clone(), action()))));
+    }
+}

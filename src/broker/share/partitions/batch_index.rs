@@ -1,0 +1,132 @@
+//! The positions of the batches in and just above a share partition's window.
+//!
+//! Records are acquired by offset but sent as whole batches, so the owner needs the batch headers.
+//! It reads them once, ahead of the consumers, and responses then use file slices as Fetch does.
+
+use std::collections::BTreeMap;
+
+use api::{FileSlice, Part};
+use base::{Offset, ProducerId};
+use commitlog::Log;
+use protocol::ErrorCode;
+use records::{BatchHeader, MAGIC};
+use share_partition::LogBatch;
+
+/// Batches by their last offset.
+#[derive(Debug, Default)]
+pub(super) struct BatchIndex {
+    batches: BTreeMap<Offset, Indexed>,
+}
+
+#[derive(Debug)]
+struct Indexed {
+    /// The log has no other batch from this offset on.
+    from: Offset,
+    first: Offset,
+    /// Set for the records of a transaction, but not for its marker.
+    transaction: Option<ProducerId>,
+    part: Part,
+}
+
+impl BatchIndex {
+    /// Adds the batches of `part`, which a read from offset `from` has returned. `head` has its
+    /// bytes, at least up to the last header. Returns the offset after the last complete batch.
+    pub(super) fn add(
+        &mut self,
+        from: Offset,
+        part: &Part,
+        head: &[u8],
+    ) -> Result<Offset, ErrorCode> {
+        let (mut next, mut position) = (from, 0_usize);
+        while let Some(header) = head.get(position..).and_then(BatchHeader::stored)
+            && let Some(size) = header.batch_bytes().filter(|size| position + size <= part.len())
+            && (next..Offset(i64::MAX)).contains(&header.last_offset())
+        {
+            let is_transactional = header.is_transactional() && !header.is_control();
+            let batch = Indexed {
+                from: next.min(header.base_offset),
+                // A compressed message of an older format shows only its last offset.
+                first: if header.magic < MAGIC { next } else { header.base_offset },
+                transaction: is_transactional.then_some(header.producer_id),
+                part: slice(part, position, size),
+            };
+            // Compaction may have removed batches that are still indexed.
+            while let Some((&stale, _)) = self.batches.range(next..header.last_offset()).next() {
+                self.batches.remove(&stale);
+            }
+            self.batches.insert(header.last_offset(), batch);
+            (next, position) = (header.next_offset(), position + size);
+        }
+        if next == from { Err(ErrorCode::CORRUPT_MESSAGE) } else { Ok(next) }
+    }
+
+    /// The first batch that ends at or above `offset`, if it is indexed and its file is current.
+    pub(super) fn find(&self, log: &Log, offset: Offset, read_committed: bool) -> Option<LogBatch> {
+        let (&last, batch) = self.batches.range(offset..).next()?;
+        if batch.from > offset
+            || matches!(&batch.part, Part::File(slice) if !log.is_in_file(last, &slice.file))
+        {
+            return None;
+        }
+        let is_aborted = batch.transaction.filter(|_| read_committed).is_some_and(|producer| {
+            log.aborted_transactions(batch.first, last.plus(1)).any(|it| it.producer_id == producer)
+        });
+        let bytes = u32::try_from(batch.part.len()).expect("a segment is below 2 GB");
+        Some(LogBatch { first: batch.first, last, bytes, is_aborted })
+    }
+
+    /// The offset after the highest batch.
+    pub(super) fn end(&self) -> Option<Offset> {
+        self.batches.last_key_value().map(|(last, _)| last.plus(1))
+    }
+
+    /// What to send for batches that [`Self::find`] has returned. Neighbours share a file slice.
+    pub(super) fn parts(&self, batches: &[LogBatch]) -> Vec<Part> {
+        let mut parts = Vec::new();
+        for batch in batches {
+            match (parts.last_mut(), &self.batches[&batch.last].part) {
+                (Some(Part::File(run)), Part::File(next))
+                    if run.file == next.file
+                        && run.position + u64::from(run.length) == next.position =>
+                {
+                    run.length += next.length;
+                }
+                (_, part) => parts.push(part.clone()),
+            }
+        }
+        parts
+    }
+
+    /// Drops those of `batches` that pin memory and end below `end`. A redelivery reads them again.
+    pub(super) fn unpin(&mut self, batches: &[LogBatch], end: Offset) {
+        for batch in batches.iter().filter(|batch| batch.last < end) {
+            if matches!(self.batches[&batch.last].part, Part::Bytes(_)) {
+                self.batches.remove(&batch.last);
+            }
+        }
+    }
+
+    pub(super) fn forget_below(&mut self, start: Offset) {
+        while let Some(first) = self.batches.first_entry().filter(|it| *it.key() < start) {
+            first.remove();
+        }
+    }
+
+    /// Drops everything if the batch for `offset` was in a file that has been replaced.
+    pub(super) fn forget_if_stale(&mut self, offset: Offset) {
+        if self.batches.range(offset..).next().is_some_and(|(_, batch)| batch.from <= offset) {
+            self.batches.clear();
+        }
+    }
+}
+
+fn slice(part: &Part, position: usize, size: usize) -> Part {
+    match part {
+        Part::Bytes(bytes) => Part::Bytes(bytes.slice(position..position + size)),
+        Part::File(whole) => Part::File(FileSlice {
+            file: whole.file.clone(),
+            position: whole.position + position as u64,
+            length: u32::try_from(size).expect("it is within the slice"),
+        }),
+    }
+}
