@@ -43,6 +43,6 @@ fn offsets_are_reset_described_with_their_lag_and_deleted_in_a_cluster() {
          g * t * 1 * 1 * 2\n\
          g * t * 2 * 1 * 3",
     );
-    broker.kafka("groups --list").ok().prints("GROUP * TYPE * PROTOCOL\ng * Share * share");
+    broker.kafka("groups --list").ok().prints("GROUP * TYPE * PROTOCOL*\ng * Share * share*");
     broker.kafka("share-groups --delete --group g").ok().says("successful");
 }

@@ -131,8 +131,13 @@ fn alter_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<()
                 error_code: Resource::Topic.error(),
                 ..Default::default()
             });
-        let (partitions, topic_name) = (partitions.collect(), topic.topic_name);
-        AlterShareGroupOffsetsResponseTopic { topic_name, partitions, ..Default::default() }
+        let topic_id = exchange.cx.image.and_then(|image| image.topic_id(&topic.topic_name));
+        AlterShareGroupOffsetsResponseTopic {
+            topic_id: topic_id.unwrap_or_default(),
+            partitions: partitions.collect(),
+            topic_name: topic.topic_name,
+            ..Default::default()
+        }
     });
     let denied: Vec<_> = denied.collect();
     send(exchange, frame, &group, ShareRequest::AlterOffsets(request), |exchange, reply| {
