@@ -146,10 +146,9 @@ const GROUPS_AFTER: &str = "\
     describe up => Reconciling 2/2 range; 2 [] to [2,3]; classic 1 [0,1,2,3] to [0,1]
     list down => classic Stable";
 
-/// Consumer groups continue on each broker. Share groups survive one that does not serve them, and
-/// its compaction of their topic.
+/// Consumer groups and share groups continue on each broker, after a compaction of their records.
 #[test]
-fn what_is_not_served_is_named_and_kept() {
+fn groups_continue_on_each_broker() {
     const CHECKPOINT: &str = "data/cleaner-offset-checkpoint";
     let settings = [
         ("log.cleaner.backoff.ms", "100"),
@@ -179,6 +178,7 @@ fn what_is_not_served_is_named_and_kept() {
     exchange.starts_as(target());
     let broker = &exchange.broker;
     run_script(broker, GROUPS_BETWEEN);
+    broker.kafka(&format!("{share} 1")).ok().prints("b");
     let alter = "configs --alter --entity-type topics --entity-name __consumer_offsets";
     broker.kafka(&format!("{alter} --add-config segment.ms=1")).ok();
     let classic = "console-consumer --topic x-kept --group x-old --from-beginning --max-messages 1";
@@ -196,7 +196,7 @@ fn what_is_not_served_is_named_and_kept() {
         .ok()
         .says("x-new           x-kept          0          2               3");
     broker.kafka(&format!("{new} 1")).ok().prints("c");
-    broker.kafka(&format!("{share} 2")).ok().prints("b\nc");
+    broker.kafka(&format!("{share} 1")).ok().prints("c");
     broker.kafka(transact).ok();
     exchange.ends(End::Stop);
     exchange.files_are_whole();

@@ -46,6 +46,7 @@ mod replication;
 mod sasl;
 mod secured_cluster;
 mod separate_roles;
+mod share_failover;
 mod share_membership;
 mod share_state;
 mod smoke;
