@@ -15,7 +15,7 @@ const BATCH_SIZE_MAX: usize = 2_000;
 pub(crate) struct DirectoryAssignments {
     pending: BTreeMap<PartitionKey, Uuid>,
     in_flight: Vec<(PartitionKey, Uuid)>,
-    /// The last request failed because the broker was not registered.
+    /// The controller rejected the last request.
     awaits_metadata: bool,
 }
 
@@ -37,6 +37,10 @@ impl DirectoryAssignments {
     /// Sends the next batch, if one may be sent.
     pub(crate) fn flush(&mut self, cx: &mut Context<'_>) {
         if self.pending.is_empty() || !self.in_flight.is_empty() || self.awaits_metadata {
+            return;
+        }
+        // The controller would reject the request, and Kafka's logs that as an error.
+        if cx.view.is_none_or(|view| view.broker_epoch.is_none()) {
             return;
         }
         let batch = std::iter::from_fn(|| self.pending.pop_first()).take(BATCH_SIZE_MAX);
@@ -67,6 +71,17 @@ impl DirectoryAssignments {
 mod tests {
     use super::*;
     use crate::fixture::{DIRECTORY_IDS, Fixture, key};
+
+    #[test]
+    fn assignments_wait_for_the_registration() {
+        let (mut fixture, mut assignments) = (Fixture::new(""), DirectoryAssignments::default());
+        assignments.assign(&fixture.cx(), key(0), 0);
+        for (epoch, requests) in [(None, 0), (Some(7), 1)] {
+            fixture.view.broker_epoch = epoch;
+            assignments.flush(&mut fixture.cx());
+            assert_eq!(fixture.quorum_requests().len(), requests);
+        }
+    }
 
     #[test]
     fn a_rejected_batch_waits_for_metadata_and_keeps_newer_assignments() {
