@@ -72,7 +72,7 @@ pub(crate) fn is_from_node(role: Role, prefix: &[u8]) -> bool {
     let length = usize::try_from(i16::from_be_bytes([head[8], head[9]])).unwrap_or(0);
     let mut words = rest[..length.min(rest.len())].split(|byte| *byte == b'-');
     let id = match (role, [(); 3].map(|()| words.next())) {
-        (Role::Broker, [Some(b"broker"), id, Some(b"fetcher" | b"txn")]) => id,
+        (Role::Broker, [Some(b"broker"), id, Some(b"fetcher" | b"txn" | b"share")]) => id,
         (Role::Broker, [Some(b"AddPartitionsManager" | b"Persister"), Some(b"client"), id]) => id,
         (Role::Controller, [Some(b"node"), id, None] | [id, None, _]) => id,
         (Role::Controller, [Some(b"raft"), Some(b"client"), id]) => id,

@@ -112,6 +112,7 @@ mod tests {
             (broker, verify, "2", Class::Group),
             (broker, versions, "broker-2-txn-marker-sender", Class::Cluster),
             (broker, versions, "Persister-client-2", Class::Cluster),
+            (broker, versions, "broker-2-share", Class::Cluster),
             (broker, versions, "raft-client-2", Class::Handshake),
             (controller, versions, "raft-client-2", Class::Cluster),
             (controller, versions, "2", Class::Cluster),
