@@ -24,6 +24,12 @@ fn mixed_secured() {
     roll_and_return(&Layout { is_secured: true, ..Layout::default() });
 }
 
+#[test]
+#[ignore = "a campaign"]
+fn mixed_share() {
+    roll_and_return(&Layout { clients: "share", ..Layout::default() });
+}
+
 fn roll_and_return(layout: &Layout) {
     let mut cluster = MixedCluster::start(layout, |_| kafka());
     cluster.roll(&corelane());
