@@ -16,7 +16,7 @@ use share_partition::{
 use share_state::{Operation, Response};
 
 use super::confirmations::{Outcome, Slot};
-use super::reader::{Reader, Wanted};
+use super::reader::{Reader, Reads, Wanted};
 use crate::context::Context;
 use crate::replicas::ShareLogs;
 use crate::share::settings::GroupSettings;
@@ -276,19 +276,27 @@ impl Leader {
         window.release_member(&self.settings.limits, member) > 0
     }
 
-    /// Looks for the batches of the next acquisition. `records` is the `MaxRecords` of a fetch.
+    /// Takes the `MaxRecords` of a fetch.
+    pub(super) fn want(&mut self, records: u32) {
+        self.records_wanted = records;
+    }
+
+    /// Looks for the batches of the next acquisition. `id` is its token in the shard's table.
     pub(super) fn read_ahead(
         &mut self,
         cx: &mut Context<'_>,
         logs: &mut ShareLogs<'_>,
+        reads: &mut Reads,
         id: Token,
-        records: Option<u32>,
     ) {
-        self.records_wanted = records.unwrap_or(self.records_wanted);
         self.follow_log_start(logs);
         if let Some(wanted) = self.wanted() {
-            self.reader.read_ahead(cx, logs, (id, self.log), wanted);
+            self.reader.read_ahead(cx, logs, reads, (id, self.log), wanted);
         }
+    }
+
+    pub(super) fn on_read_admitted(&mut self) {
+        self.reader.is_queued = false;
     }
 
     pub(super) fn on_read(&mut self, logs: &ShareLogs<'_>, result: IoResult<Bytes>) {

@@ -20,6 +20,7 @@ use intercom::{
 };
 use leader::Leader;
 use protocol::{ErrorCode, Str};
+use reader::Reads;
 use share_partition::{Acknowledgements, Budget, DeadLetter, Member};
 use share_state::{Response, ShareKey};
 use telemetry::SharePartitionsReport;
@@ -49,6 +50,7 @@ pub(crate) struct SharePartitions {
     changed: VecDeque<Token>,
     timers: Timers<Token>,
     watches: Watches,
+    reads: Reads,
     confirmations: Confirmations,
     /// What the dead-letter writer has, by tag.
     letters: Map<u64, (Token, DeadLetter)>,
@@ -86,6 +88,7 @@ impl Default for SharePartitions {
             changed: VecDeque::new(),
             timers: Timers::default(),
             watches: Watches::default(),
+            reads: Reads::default(),
             confirmations: Confirmations::default(),
             letters: Map::default(),
             next_letter_tag: 0,
@@ -192,10 +195,11 @@ impl SharePartitions {
                 Err(error) => results.push((key, Err(error))),
             }
             for (id, key) in ready.extract_if(.., |_| bytes >= enough) {
-                let entry = self.mark_changed(id);
+                self.mark_changed(id);
+                let entry = self.entries.get_mut(id).expect("it was prepared");
                 entry.offered_until = None;
                 let records = entry.leader.acquire(cx.now.mono, logs, &member.id, &mut budget);
-                entry.leader.read_ahead(cx, logs, id, None);
+                entry.leader.read_ahead(cx, logs, &mut self.reads, id);
                 results.extend(records.map(|records| (key, Ok(records))));
             }
         }
@@ -215,7 +219,8 @@ impl SharePartitions {
         let id = found.map_or_else(|| self.add(cx, logs, group, key), Ok)?;
         let entry = self.entries.get_mut(id).expect("it was just found");
         entry.fetched_at = cx.now.mono;
-        entry.leader.read_ahead(cx, logs, id, Some(records));
+        entry.leader.want(records);
+        entry.leader.read_ahead(cx, logs, &mut self.reads, id);
         entry
             .leader
             .take_error()
@@ -285,6 +290,14 @@ impl SharePartitions {
     ) {
         if self.check_leadership(cx, logs, id) {
             self.mark_changed(id).leader.on_read(logs, outcome.read());
+        }
+        self.reads.on_completed();
+        while let Some(id) = self.reads.next_admitted() {
+            if self.check_leadership(cx, logs, id) {
+                self.mark_changed(id).leader.on_read_admitted();
+                let entry = self.entries.get_mut(id).expect("it was checked");
+                entry.leader.read_ahead(cx, logs, &mut self.reads, id);
+            }
         }
     }
 
@@ -366,7 +379,7 @@ impl SharePartitions {
         let is_watched = self.watches.of(id).next().is_some();
         if is_watched {
             entry.fetched_at = now;
-            entry.leader.read_ahead(cx, logs, id, None);
+            entry.leader.read_ahead(cx, logs, &mut self.reads, id);
         }
         // Offsets can be altered or deleted while a group is empty, so its state is read again.
         let is_abandoned = self.groups[&entry.group].sessions.is_empty();
