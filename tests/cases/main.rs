@@ -47,6 +47,7 @@ mod sasl;
 mod secured_cluster;
 mod separate_roles;
 mod share_failover;
+mod share_fetch;
 mod share_membership;
 mod share_state;
 mod smoke;

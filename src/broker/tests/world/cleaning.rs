@@ -9,7 +9,7 @@ use records::{BatchBuilder, Compression, NewRecord};
 
 use crate::client::{self, DIRECTORY, World};
 
-fn keyed(timestamp: i64, key: &str, value: &str) -> Bytes {
+pub(crate) fn keyed(timestamp: i64, key: &str, value: &str) -> Bytes {
     let mut builder = BatchBuilder::new(Offset(0), Compression::None);
     let (key, value) = (Some(key.as_bytes()), Some(value.as_bytes()));
     builder.append(&NewRecord { timestamp, key, value, ..Default::default() });

@@ -94,7 +94,7 @@ impl World {
         Self::with(seed, 1, faults, directories, Setup::CALLS_MAX, settings)
     }
 
-    fn with(
+    pub(crate) fn with(
         seed: u64,
         shards: u16,
         faults: FaultPlan,
@@ -492,6 +492,13 @@ impl World {
 
     /// The answer to a request.
     pub(crate) fn end<R: Request>(&mut self, version: i16, begun: Begun) -> R::Response {
+        let response = self.receive::<R>(version, &begun);
+        self.fake.close(begun.0, false);
+        response
+    }
+
+    /// Waits for the response, and keeps the connection open.
+    pub(crate) fn receive<R: Request>(&mut self, version: i16, begun: &Begun) -> R::Response {
         let until = self.now() + Duration::from_secs(300);
         loop {
             let inbox = self.inboxes.iter().position(|(socket, _)| *socket == begun.0);
@@ -499,7 +506,6 @@ impl World {
                 && let Some(response) = response::<R>(version, &self.inboxes[inbox].1)
             {
                 self.inboxes.swap_remove(inbox);
-                self.fake.close(begun.0, false);
                 return response;
             }
             match self.next_event(until) {

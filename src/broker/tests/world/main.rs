@@ -12,6 +12,7 @@ mod recreated;
 mod replicas;
 mod script;
 mod sessions;
+mod share_fetch;
 mod transactions;
 
 use base::Duration;

@@ -22,7 +22,7 @@ fn node() -> World {
     world
 }
 
-fn set_quota(world: &mut World, key: &str, value: Option<f64>) {
+pub(crate) fn set_quota(world: &mut World, key: &str, value: Option<f64>) {
     let user = EntityData { entity_type: "user".into(), entity_name: None, ..Default::default() };
     let (entity, remove, value) = (vec![user], value.is_none(), value.unwrap_or_default());
     world.publish(ClientQuotaRecord {
