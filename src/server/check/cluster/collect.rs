@@ -51,14 +51,17 @@ struct Connection(Known<Client>);
 
 impl Collector {
     pub(super) fn collect(&self) -> Known<Facts> {
-        let (mut bootstrap, cluster) = self.bootstrap()?;
+        let mut bootstrap = self.bootstrap()?;
         let versions = bootstrap.client()?.api_versions().map_err(Gap::transient)?;
         let features = versions.finalized_features.iter();
         let features = features.map(|it| (it.name.to_string(), it.max_version_level)).collect();
-        let fenced = bootstrap.fenced_brokers()?;
         // The controller answers these. They can time out, so each has its own connection.
-        let reassignments = self.bootstrap().and_then(|(mut it, _)| it.reassignments());
-        let quorum = self.bootstrap().and_then(|(mut it, _)| it.quorum());
+        let (reassignments, quorum) = thread::scope(|scope| {
+            let reassignments = scope.spawn(|| self.bootstrap()?.reassignments());
+            let quorum = self.bootstrap().and_then(|mut it| it.quorum());
+            (reassignments.join().expect("it does not panic"), quorum)
+        });
+        let (fenced, cluster) = (bootstrap.fenced_brokers()?, bootstrap.brokers()?);
         let mut nodes = self.nodes(&cluster, quorum.as_ref().ok());
         // The ISRs are read last, so that they are as recent as possible.
         let (topics, hidden_topics) = bootstrap.topics(&nodes)?;
@@ -78,13 +81,13 @@ impl Collector {
         Ok(Facts { cluster_id, features, nodes, topics, hidden_topics, quorum, reassignments })
     }
 
-    /// The first bootstrap server that responds, and the brokers that it lists.
-    fn bootstrap(&self) -> Known<(Connection, MetadataResponse)> {
+    /// The first bootstrap server that responds.
+    fn bootstrap(&self) -> Known<Connection> {
         let mut gaps = Vec::new();
         for address in &self.bootstrap {
             let mut connection = Connection::open(address, &self.brokers);
             match connection.brokers() {
-                Ok(cluster) => return Ok((connection, cluster)),
+                Ok(_) => return Ok(connection),
                 Err(gap) => gaps.push((format!("{address}: {}", gap.cause), gap.is_transient)),
             }
         }
