@@ -66,7 +66,6 @@ impl GroupCoordinator {
         }
         let why = match self.find_committed(id) {
             Some(group) => &format!("is a {} group, not a classic one", group.kind()),
-            None if self.unserved.has(id) => "uses an unsupported protocol",
             None => "does not exist",
         };
         DescribedGroup {

@@ -196,11 +196,9 @@ impl GroupCoordinator {
     ) -> Result<(), ErrorCode> {
         let generation = request.generation_id_or_member_epoch;
         let Some(group) = self.groups.get(&request.group_id) else {
-            let is_foreign = self.unserved.has(&request.group_id);
             return match generation {
                 // A simple consumer. The commit creates the group.
-                ..0 if !is_foreign => Ok(()),
-                ..0 => Err(ErrorCode::UNKNOWN_MEMBER_ID),
+                ..0 => Ok(()),
                 _ if options.knows_member_epochs => Err(ErrorCode::GROUP_ID_NOT_FOUND),
                 _ => Err(ErrorCode::ILLEGAL_GENERATION),
             };

@@ -4,6 +4,7 @@ use coordinator::WriteConfig;
 
 use crate::consumer::config::ConsumerConfig;
 use crate::membership::config::MembershipConfig;
+use crate::streams::config::StreamsConfig;
 
 /// Group coordinator settings. `Default` gives Kafka's defaults.
 #[derive(Clone, Debug)]
@@ -26,6 +27,8 @@ pub struct GroupConfig {
     pub consumer: ConsumerConfig,
     /// `group.share.*`.
     pub share: MembershipConfig,
+    /// `group.streams.*`.
+    pub streams: StreamsConfig,
     /// How batches are written to `__consumer_offsets`.
     pub write: WriteConfig,
 }
@@ -42,6 +45,7 @@ impl Default for GroupConfig {
             retention_check_interval_ms: 600_000,
             consumer: ConsumerConfig::default(),
             share: MembershipConfig { size_max: 200, ..MembershipConfig::default() },
+            streams: StreamsConfig::default(),
             write: WriteConfig::default(),
         }
     }

@@ -15,21 +15,25 @@ use crate::membership::group::GroupType;
 use crate::membership::groups::Context;
 use crate::record::group_tombstone;
 use crate::share::group::Share;
+use crate::streams::group::Streams;
 
 /// How many members are removed in one slice.
 const EXPIRATIONS_MAX: usize = 32;
 
 /// The name and the states of each type, in the order of [`GroupCoordinator::typed`].
-pub(crate) const TYPES: &[(&str, &[&str])] =
-    &[(Consumer::NAME, Consumer::STATES), (Share::NAME, Share::STATES)];
+pub(crate) const TYPES: &[(&str, &[&str])] = &[
+    (Consumer::NAME, Consumer::STATES),
+    (Share::NAME, Share::STATES),
+    (Streams::NAME, Streams::STATES),
+];
 
 impl GroupCoordinator {
     pub(crate) fn typed(&self) -> [&dyn AnyGroups; TYPES.len()] {
-        [&self.consumers, &self.shares]
+        [&self.consumers, &self.shares, &self.streams]
     }
 
     pub(crate) fn typed_mut(&mut self) -> [&mut dyn AnyGroups; TYPES.len()] {
-        [&mut self.consumers, &mut self.shares]
+        [&mut self.consumers, &mut self.shares, &mut self.streams]
     }
 
     /// The group with this id, unless it is a classic one.
@@ -57,9 +61,7 @@ impl GroupCoordinator {
         let reason = match (self.find(id), self.groups.get(id)) {
             (Some(group), _) if group.kind() == K::NAME => return Ok(()),
             (Some(group), _) => format!("the id belongs to a {} group", group.kind()),
-            _ if epoch != JOIN_EPOCH || self.unserved.has(id) => {
-                format!("no {} group has this id", K::NAME)
-            }
+            _ if epoch != JOIN_EPOCH => format!("no {} group has this id", K::NAME),
             (None, Some(classic)) if !converts(classic.members().is_empty()) => {
                 "the id belongs to a classic group".into()
             }

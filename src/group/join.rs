@@ -57,9 +57,6 @@ impl GroupCoordinator {
             return turn.respond_now(ticket, call.refuse(error));
         }
         let join = read(&call, request, ticket);
-        if self.unserved.has(&join.group_id) {
-            return join.error(turn, Str::new(), ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
-        }
         let group_id = join.group_id.clone();
         if let Some(group) = self.find(&group_id) {
             let Join { version, member_id, protocol_type, as_member, .. } = &join;

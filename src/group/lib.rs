@@ -32,8 +32,9 @@ mod record;
 mod report;
 mod share;
 mod share_requests;
+mod streams;
+mod streams_requests;
 mod sync;
-mod unserved;
 mod visible;
 
 pub use admin::reduce_list_filters;
@@ -44,10 +45,12 @@ pub use machine::GroupCoordinator;
 pub use membership::config::{MembershipConfig, Overridable};
 pub use message::{
     GroupCall, GroupReply, GroupRequest, OffsetTransaction, ShareReply, ShareRequest,
-    StateRequests, StateResponses,
+    StateRequests, StateResponses, StreamsHeartbeatReply,
 };
 pub use placement::{by_partition, coordinator_partition, join_offset_fetch, split_offset_fetch};
 pub use report::ReportPosition;
+pub use streams::config::StreamsConfig;
+pub use streams::status::{StreamsStatus, abbreviate};
 
 #[cfg(test)]
 mod tests;

@@ -24,7 +24,7 @@ use crate::reason::Reason;
 use crate::record::STRING_BYTES_MAX;
 use crate::share::jobs::Jobs;
 use crate::share::manager::ShareGroups;
-use crate::unserved::Unserved;
+use crate::streams::manager::StreamsGroups;
 use crate::visible::Visible;
 
 pub(crate) type GroupTurn<'a> = Turn<'a, GroupCoordinator>;
@@ -54,8 +54,9 @@ pub struct GroupCoordinator {
     pub(crate) consumers: ConsumerGroups,
     pub(crate) shares: ShareGroups,
     pub(crate) share_jobs: Jobs,
-    /// Groups of unsupported types.
-    pub(crate) unserved: Unserved,
+    pub(crate) streams: StreamsGroups,
+    /// The loaded records of types that Kafka 4.4 does not have. They stay in the log.
+    unknown_records: u64,
     pub(crate) offsets: Offsets,
     pub(crate) visible: Visible,
     pub(crate) timers: Timers<Timer>,
@@ -68,19 +69,21 @@ impl GroupCoordinator {
             consumers: ConsumerGroups::new(config.consumer.clone()),
             shares: ShareGroups::new(config.share.clone()),
             share_jobs: Jobs::default(),
+            streams: StreamsGroups::new(config.streams.clone()),
             config,
             random,
             groups: BTreeMap::new(),
-            unserved: Unserved::default(),
+            unknown_records: 0,
             offsets: Offsets::default(),
             visible: Visible::default(),
             timers: Timers::default(),
         }
     }
 
-    /// A summary of the loaded groups of unsupported types, if there are any.
+    /// A summary of the loaded records that were skipped, if there are any.
     pub fn unserved(&self) -> Option<String> {
-        self.unserved.summary()
+        (self.unknown_records > 0)
+            .then(|| format!("records of unknown types: {}", self.unknown_records))
     }
 
     /// A group that is known to exist.
@@ -191,7 +194,7 @@ impl GroupCoordinator {
             self.visible.uncommitted_offset_loaded(group.clone());
         }
         let Some(value) = value else { return self.offsets.remove(None, (group, topic_partition)) };
-        if !self.unserved.has(&group) && self.find(&group).is_none() {
+        if self.find(&group).is_none() {
             self.groups.entry(group.clone()).or_insert_with(|| Group::new(None));
         }
         let committed = OffsetAndMetadata {
@@ -243,15 +246,6 @@ impl GroupCoordinator {
         group.leader = value.leader;
         group.subscribed = group.read_subscriptions();
         self.groups.insert(id, group);
-    }
-
-    fn replay_foreign(&mut self, id: Str, kind: &'static str, exists: bool) {
-        if exists {
-            self.groups.remove(&id);
-            self.unserved.add(id, kind);
-        } else {
-            self.unserved.remove(&id);
-        }
     }
 
     /// Validates the group id.
@@ -310,7 +304,8 @@ impl StateMachine for GroupCoordinator {
         let value = record.value.map(Bytes::copy_from_slice);
         let decoded = GroupRecord::decode(&key, value.as_ref());
         let decoded = decoded.map_err(|error| error.to_string())?;
-        self.unserved.count(&decoded, value.is_none());
+        self.unknown_records +=
+            u64::from(value.is_some() && !matches!(decoded.kind(), 0..=8 | 10..=23));
         match decoded {
             GroupRecord::OffsetCommit(key, value) => {
                 self.replay_offset(record, key.group, (key.topic, key.partition), value);
@@ -325,10 +320,6 @@ impl StateMachine for GroupCoordinator {
                 self.replay_offset(record, key.group, (key.topic, key.partition), value);
             }
             GroupRecord::GroupMetadata(key, value) => self.replay_group(key.group, value),
-            GroupRecord::StreamsGroupMetadata(key, value) => {
-                self.replay_foreign(key.group_id, "streams", value.is_some());
-            }
-            // Other records of unsupported group types, and unknown records, are ignored.
             other => {
                 let id = self.typed_mut().into_iter().find_map(|it| it.replay(&other));
                 if let Some(id) = id.filter(|_| value.is_some()) {
@@ -462,6 +453,8 @@ impl StateMachine for GroupCoordinator {
             GroupRequest::Share(request) => {
                 GroupReply::Share(self.handle_share(turn, &call, request, ticket))
             }
+            GroupRequest::StreamsHeartbeat(request) => self.streams_heartbeat(turn, &call, request),
+            GroupRequest::StreamsDescribe(id) => self.streams_describe(turn, id),
             GroupRequest::ConsumerHeartbeat(heartbeat) => {
                 let (request, grants) = &**heartbeat;
                 let response = self.consumer_heartbeat(turn, &call, request, grants);

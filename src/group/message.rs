@@ -2,10 +2,13 @@
 
 mod share;
 
+use std::sync::Arc;
+
 use acl::Grants;
 use base::{ProducerEpoch, ProducerId};
 use coordinator::CoordinatorError;
 use protocol::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
+use protocol::create_topics_request::CreatableTopic;
 use protocol::delete_groups_response::DeletableGroupResult;
 use protocol::describe_groups_response::DescribedGroup;
 use protocol::leave_group_response::MemberResponse;
@@ -14,6 +17,7 @@ use protocol::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
+use protocol::streams_group_describe_response::DescribedGroup as DescribedStreamsGroup;
 use protocol::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DeleteGroupsRequest,
     DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, ErrorCode,
@@ -22,7 +26,7 @@ use protocol::{
     OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest,
     SyncGroupResponse,
 };
-use protocol::{Str, static_str};
+use protocol::{Str, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, static_str};
 
 pub use self::share::{ShareReply, ShareRequest, StateRequests, StateResponses};
 
@@ -74,6 +78,10 @@ pub enum GroupRequest {
     Describe(DescribeGroupsRequest),
     /// DeleteGroups.
     Delete(DeleteGroupsRequest),
+    /// StreamsGroupHeartbeat.
+    StreamsHeartbeat(Box<StreamsGroupHeartbeatRequest>),
+    /// One group's part of a StreamsGroupDescribe.
+    StreamsDescribe(Str),
     /// ConsumerGroupHeartbeat, with the permissions that limit what regular expressions match.
     ConsumerHeartbeat(Box<(ConsumerGroupHeartbeatRequest, Grants)>),
     /// One group's part of a ConsumerGroupDescribe.
@@ -94,6 +102,15 @@ pub struct OffsetTransaction {
     /// Whether the transaction includes the group's partition (KIP-890), with the verification
     /// guard if one is needed. The host sets it.
     pub verification: Result<Option<u64>, ErrorCode>,
+}
+
+/// The result of a StreamsGroupHeartbeat.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StreamsHeartbeatReply {
+    /// For the client.
+    pub response: StreamsGroupHeartbeatResponse,
+    /// The internal topics that the broker should create on behalf of the client.
+    pub missing_topics: Option<Arc<[CreatableTopic]>>,
 }
 
 /// A response, filled in for the request's version.
@@ -119,6 +136,10 @@ pub enum GroupReply {
     Describe(DescribeGroupsResponse),
     /// To [`GroupRequest::Delete`].
     Delete(DeleteGroupsResponse),
+    /// To [`GroupRequest::StreamsHeartbeat`].
+    StreamsHeartbeat(Box<StreamsHeartbeatReply>),
+    /// To [`GroupRequest::StreamsDescribe`].
+    StreamsDescribe(Box<DescribedStreamsGroup>),
     /// To [`GroupRequest::ConsumerHeartbeat`].
     ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
     /// To [`GroupRequest::ConsumerDescribe`].
@@ -135,7 +156,11 @@ impl GroupRequest {
         }
         matches!(
             self,
-            Self::Fetch { .. } | Self::List(_) | Self::Describe(_) | Self::ConsumerDescribe(_)
+            Self::Fetch { .. }
+                | Self::List(_)
+                | Self::Describe(_)
+                | Self::ConsumerDescribe(_)
+                | Self::StreamsDescribe(_)
         )
     }
 }
@@ -183,6 +208,8 @@ impl GroupCall {
                     ..Default::default()
                 }))
             }
+            GroupRequest::StreamsHeartbeat(_) => streams_heartbeat_error(error, None),
+            GroupRequest::StreamsDescribe(id) => streams_describe_error(id, error),
             GroupRequest::Delete(request) => {
                 let results = request.groups_names.iter();
                 let results = results.map(|group| deleted(group, error)).collect();
@@ -218,6 +245,7 @@ impl GroupReply {
             GroupReply::Heartbeat(_) if is_rejected => self,
             GroupReply::Heartbeat(_) => GroupReply::Heartbeat(heartbeat(error)),
             GroupReply::ConsumerHeartbeat(_) => consumer_heartbeat_error(error),
+            GroupReply::StreamsHeartbeat(_) => streams_heartbeat_error(error, None),
             GroupReply::Leave(_) => {
                 GroupReply::Leave(LeaveGroupResponse { error_code: error, ..Default::default() })
             }
@@ -236,6 +264,7 @@ impl GroupReply {
             }),
             GroupReply::Fetch(_)
             | GroupReply::List(_)
+            | GroupReply::StreamsDescribe(_)
             | GroupReply::Describe(_)
             | GroupReply::ConsumerDescribe(_) => {
                 unreachable!("a read is never deferred")
@@ -372,6 +401,20 @@ pub(crate) fn deleted(group: &Str, error: ErrorCode) -> DeletableGroupResult {
 fn consumer_heartbeat_error(error_code: ErrorCode) -> GroupReply {
     let response = ConsumerGroupHeartbeatResponse { error_code, ..Default::default() };
     GroupReply::ConsumerHeartbeat(response)
+}
+
+pub(crate) fn streams_heartbeat_error(
+    error_code: ErrorCode,
+    error_message: Option<Str>,
+) -> GroupReply {
+    let response =
+        StreamsGroupHeartbeatResponse { error_code, error_message, ..Default::default() };
+    GroupReply::StreamsHeartbeat(Box::new(StreamsHeartbeatReply { response, missing_topics: None }))
+}
+
+fn streams_describe_error(id: &Str, error_code: ErrorCode) -> GroupReply {
+    let group = DescribedStreamsGroup { group_id: id.clone(), error_code, ..Default::default() };
+    GroupReply::StreamsDescribe(Box::new(group))
 }
 
 /// Copies a string, so that it does not keep the request's frame alive.

@@ -19,12 +19,15 @@ const VERSION_GROUPS: i16 = 8;
 /// Without partitions.
 pub fn coordinator_partition(group: &str, partitions: i32) -> i32 {
     assert!(partitions > 0, "the topic of offsets has partitions");
-    // Java's String.hashCode over UTF-16, and Kafka's Utils.abs, which drops the sign bit.
-    let hash = group
-        .encode_utf16()
-        .fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
+    // Kafka's Utils.abs drops the sign bit.
+    let hash = java_hash(group);
     let positive = if hash == i32::MIN { 0 } else { hash.abs() };
     positive % partitions
+}
+
+/// Java's `String.hashCode`.
+pub(crate) fn java_hash(text: &str) -> i32 {
+    text.encode_utf16().fold(0, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 
 /// The distinct groups by the partition of `__consumer_offsets`, which has `partitions`.

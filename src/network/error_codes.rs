@@ -138,6 +138,8 @@ error_codes! {
     AlterShareGroupOffsetsRequest { error_code, responses { partitions { error_code } } }
     DeleteShareGroupOffsetsRequest { error_code, responses { error_code } }
     ControllerRegistrationRequest { error_code }
+    StreamsGroupHeartbeatRequest { error_code }
+    StreamsGroupDescribeRequest { groups { error_code } }
     AssignReplicasToDirsRequest { error_code, directories { topics { partitions { error_code } } } }
     ListConfigResourcesRequest { error_code }
     DescribeTopicPartitionsRequest { topics { error_code, partitions { error_code } } }

@@ -10,6 +10,7 @@ use group::{
 use records::Codec;
 
 use super::host::Hosted;
+use super::streams_config::streams_config;
 use crate::topics::OFFSETS_TOPIC;
 
 impl Hosted for GroupCoordinator {
@@ -45,6 +46,7 @@ pub(super) fn config(config: &BrokerConfig) -> GroupConfig {
         retention_check_interval_ms: simple.offsets_retention_check_interval_ms,
         consumer: consumer_config(config),
         share: share_config(config),
+        streams: streams_config(config),
         write: WriteConfig {
             compression: codec.unwrap_or(Codec::None).into(),
             batch_bytes_max: usize::try_from(simple.message_max_bytes).unwrap_or(0),

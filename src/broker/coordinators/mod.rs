@@ -9,6 +9,7 @@ mod log;
 mod offset_verifier;
 mod routing;
 mod shares;
+mod streams_config;
 #[cfg(test)]
 mod tests;
 mod transactions;

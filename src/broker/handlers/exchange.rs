@@ -9,9 +9,11 @@ use bytes::Bytes;
 use config::{BrokerConfig, Layers};
 use intercom::{Fetched, LogDirectory, QuorumReply, QuorumRequest, Reply, Request};
 use network::{ErrorCodes, RequestContext};
+use protocol::create_topics_request::CreatableTopic;
 use protocol::{ErrorCode, RequestFrame};
 use telemetry::TopicCounters;
 
+use super::creation_queue::Requester;
 use super::fetch_sessions::Sessions;
 use super::pending::PendingRequests;
 use super::replica_polls::ReplicaPolls;
@@ -250,6 +252,23 @@ impl Exchange<'_> {
     ) {
         let config = self.config();
         self.caches.topic_creator.enqueue(self.cx.now.mono, client_id, caller, topics);
+        if !self.node.is_stopping {
+            self.caches.topic_creator.send_next(&mut self.cx, config);
+        }
+    }
+
+    /// Creates topics with their own settings in the background, as the client. After a failure a
+    /// topic is skipped for `backoff`.
+    pub(super) fn create_topics(
+        &mut self,
+        client_id: Option<&str>,
+        topics: &[CreatableTopic],
+        backoff: Duration,
+    ) {
+        let config = self.config();
+        let requester =
+            Requester { client_id: client_id.map(str::to_owned), caller: self.caller() };
+        self.caches.topic_creator.enqueue_defined(self.cx.now.mono, &requester, topics, backoff);
         if !self.node.is_stopping {
             self.caches.topic_creator.send_next(&mut self.cx, config);
         }

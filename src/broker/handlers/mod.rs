@@ -5,6 +5,7 @@
 
 mod apis;
 mod connection_notices;
+mod creation_errors;
 mod creation_queue;
 mod exchange;
 mod fan_out;
@@ -312,7 +313,7 @@ impl Handlers {
         node: NodeState<'_>,
         response: Result<Bytes, String>,
     ) {
-        self.caches.topic_creator.on_response(response);
+        self.caches.topic_creator.on_response(cx.now.mono, response);
         // No image will wake the requests that wait for a topic that was refused.
         self.on_metadata(cx, node);
         if !node.is_stopping {

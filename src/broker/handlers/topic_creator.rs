@@ -2,14 +2,16 @@
 //! client request that triggered them.
 
 use acl::Caller;
-use base::Instant;
+use base::{Duration, Instant};
 use bytes::Bytes;
 use config::BrokerConfig;
 use intercom::QuorumRequest;
 use network::PeerResponse;
 use protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use protocol::create_topics_response::CreatableTopicResult;
 use protocol::{ApiKey, CreateTopicsRequest, ErrorCode, Message as _, RequestFrame, Str};
 
+use super::creation_errors::CreationErrors;
 use super::creation_queue::{Batch, CreationQueue, Requester};
 use crate::context::Context;
 use crate::topics::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
@@ -23,6 +25,7 @@ const VERSION: i16 = *CreateTopicsRequest::VERSIONS.end();
 #[derive(Debug, Default)]
 pub(super) struct TopicCreator {
     queue: CreationQueue,
+    errors: CreationErrors,
 }
 
 impl TopicCreator {
@@ -41,13 +44,38 @@ impl TopicCreator {
         }
     }
 
+    /// Queues topics with their own settings, except those that failed within `backoff`.
+    pub(super) fn enqueue_defined(
+        &mut self,
+        now: Instant,
+        requester: &Requester,
+        topics: &[CreatableTopic],
+        backoff: Duration,
+    ) {
+        for topic in topics {
+            if self.errors.get(now, &topic.name).is_none_or(|(at, _)| at + backoff <= now) {
+                self.queue.enqueue_defined(now, requester, topic);
+            }
+        }
+    }
+
     /// Handles the controller's response, or the reason why there is none.
-    pub(super) fn on_response(&mut self, response: Result<Bytes, String>) {
-        let existing = response.and_then(|frame| existing_topics(&frame)).unwrap_or_else(|error| {
+    pub(super) fn on_response(&mut self, now: Instant, response: Result<Bytes, String>) {
+        let results = response.and_then(|frame| read_results(&frame)).unwrap_or_else(|error| {
             tracing::warn!("automatic topic creation failed: {error}");
             Vec::new()
         });
-        self.queue.complete(|topic| existing.iter().any(|name| **name == *topic));
+        for result in &results {
+            let message = result.error_message.as_deref().unwrap_or_default();
+            let error = (!exists(result)).then(|| format!("{}: {message}", result.error_code));
+            self.errors.set(now, &result.name, error);
+        }
+        self.queue.complete(|topic| results.iter().any(|it| *it.name == *topic && exists(it)));
+    }
+
+    /// Why the controller recently refused to create `topic`.
+    pub(super) fn error(&self, now: Instant, topic: &str) -> Option<&str> {
+        self.errors.get(now, topic).map(|(_, message)| message)
     }
 
     /// Whether the last request failed to create `topic`.
@@ -76,14 +104,16 @@ impl TopicCreator {
     }
 }
 
-/// The topics that exist according to a response. Logs the first failure.
-fn existing_topics(frame: &Bytes) -> Result<Vec<Str>, String> {
+fn exists(result: &CreatableTopicResult) -> bool {
+    [ErrorCode::NONE, ErrorCode::TOPIC_ALREADY_EXISTS].contains(&result.error_code)
+}
+
+/// Decodes a response and logs its first failure.
+fn read_results(frame: &Bytes) -> Result<Vec<CreatableTopicResult>, String> {
     let response = PeerResponse::of_frame(ApiKey::CreateTopics, VERSION, frame)
         .and_then(|response| response.decode::<CreateTopicsRequest>())
         .map_err(|error| error.to_string())?;
-    let exists = [ErrorCode::NONE, ErrorCode::TOPIC_ALREADY_EXISTS];
-    let (existing, failed): (Vec<_>, Vec<_>) =
-        response.topics.into_iter().partition(|topic| exists.contains(&topic.error_code));
+    let failed: Vec<_> = response.topics.iter().filter(|it| !exists(it)).collect();
     if let Some(first) = failed.first() {
         tracing::warn!(
             topic = %first.name,
@@ -93,7 +123,7 @@ fn existing_topics(frame: &Bytes) -> Result<Vec<Str>, String> {
             first.error_message.as_deref().unwrap_or_default()
         );
     }
-    Ok(existing.into_iter().map(|topic| topic.name).collect())
+    Ok(response.topics)
 }
 
 /// A default applies if this broker sets it explicitly; -1 selects the controller's default.

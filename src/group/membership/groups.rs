@@ -167,6 +167,12 @@ impl<K: Managed> Groups<K> {
         &mut self.background.entry(cx.id.clone()).or_default().cache
     }
 
+    /// The stored metadata hash, if none of the group's topics has changed since it was computed.
+    pub(crate) fn current_hash(&self, cx: Context<'_>) -> Option<i64> {
+        let (group, version) = (self.get(cx.id)?, self.background.get(cx.id)?.hashed_version?);
+        group.metadata_hash().filter(|_| version == group.own().topics().version())
+    }
+
     /// When topics or ACLs were last added or removed.
     pub(crate) fn visibility_changed_at(&self) -> Option<Instant> {
         self.visibility_changed_at

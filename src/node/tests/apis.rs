@@ -124,9 +124,6 @@ fn consequence(key: ApiKey) -> &'static str {
         _ if key.name().contains("TopologyDescription") => {
             "Streams applications cannot publish their topology, which needs a Java plugin."
         }
-        _ if key.name().contains("Streams") => {
-            "Streams applications need `group.protocol=classic`."
-        }
         _ => panic!("implement {key}, or describe the consequence of its absence"),
     }
 }

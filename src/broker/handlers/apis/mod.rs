@@ -33,6 +33,7 @@ mod produce;
 mod share_coordinator;
 mod share_fetch;
 mod share_groups;
+mod streams_groups;
 mod transactions;
 mod txn_offset_commit;
 mod write_txn_markers;
@@ -105,6 +106,8 @@ static APIS: &[Api] = &[
     share_groups::DELETE_OFFSETS,
     share_groups::DESCRIBE,
     share_groups::HEARTBEAT,
+    streams_groups::DESCRIBE,
+    streams_groups::HEARTBEAT,
     txn_offset_commit::API,
     write_txn_markers::API,
 ];

@@ -1,0 +1,75 @@
+//! What tasks add to the reconciliation of [`Assignment`].
+//!
+//! A task is active on one member of the group, and a process has it in one role. A member changes
+//! a task's role in a single step, so that the client keeps the task's state.
+
+use super::group::StreamsGroup;
+use super::task::{ROLES, Role, Task};
+use crate::membership::assignment::{Assignment, MemberState, Reconciliation};
+
+/// The next assignment of a member, if it can make progress.
+pub(super) fn reconcile(
+    group: &StreamsGroup,
+    id: &str,
+    reported: Option<&[Task]>,
+) -> Option<Assignment<Task>> {
+    let member = group.members().get(id)?;
+    let (current, target) = (&*member.assignment, group.roster().target(id));
+    if current.is_reconciled(group.target_epoch()) {
+        return None;
+    }
+    let is_targeted = |task: &Task, role| target.binary_search(&task.in_role(role)).is_ok();
+    // A replica stays until it is promoted.
+    let replicas = current.partitions().filter(|it| it.role != Role::Active);
+    let mut extended: Vec<Task> = replicas.filter(|it| is_targeted(it, Role::Active)).collect();
+    extended.extend_from_slice(target);
+    extended.sort();
+    let has_owner = |task: &Task| {
+        task.role == Role::Active && group.roster().has_owner(task)
+            || is_held_nearby(group, id, task)
+    };
+    let mut next = current.reconcile(&Reconciliation {
+        target_epoch: group.target_epoch(),
+        target: &extended,
+        reported,
+        has_resubscribed: false,
+        is_subscribed: &|_| true,
+        has_owner: &has_owner,
+    })?;
+    // A demoted task becomes a standby in the response that revokes it.
+    let revoked = next.revoking.iter().map(|(task, _)| task).filter(|it| it.role == Role::Active);
+    let demoted = revoked.filter(|it| is_targeted(it, Role::Standby));
+    let demoted: Vec<_> = demoted.map(|it| (it.in_role(Role::Standby), 0)).collect();
+    next.assigned.extend(demoted);
+    next.assigned.sort();
+    let replicas = next.assigned.split_off(next.assigned.partition_point(is_active));
+    let is_promoted = |task: &Task| {
+        let active = task.in_role(Role::Active);
+        next.assigned.binary_search_by(|(it, _)| it.cmp(&active)).is_ok()
+    };
+    // Only an active task has an epoch, which fences its offset commits.
+    let replicas = replicas.into_iter().filter(|(task, _)| !is_promoted(task));
+    let replicas: Vec<_> = replicas.map(|(task, _)| (task, 0)).collect();
+    next.assigned.extend(replicas);
+    Some(next)
+}
+
+/// The assignment of a member that has rejoined in another process, if it has to give up tasks
+/// because that process has them. A member that joins runs no task, so nothing is revoked.
+pub(super) fn without_conflicts(group: &StreamsGroup, id: &str) -> Option<Assignment<Task>> {
+    let current = &group.members().get(id)?.assignment;
+    let mut next = Assignment { state: MemberState::Unreleased, ..(**current).clone() };
+    next.assigned.retain(|(task, _)| !is_held_nearby(group, id, task));
+    (next.assigned.len() < current.assigned.len()).then_some(next)
+}
+
+/// Whether another member of the same process owns the task, in any role.
+fn is_held_nearby(group: &StreamsGroup, id: &str, task: &Task) -> bool {
+    let member = &group.members()[id];
+    let own = ROLES.iter().filter_map(|role| member.assignment.owned_since(&task.in_role(*role)));
+    group.own().holders(task, &member.details.process_id) > own.count()
+}
+
+fn is_active((task, _): &(Task, i32)) -> bool {
+    task.role == Role::Active
+}

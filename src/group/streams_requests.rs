@@ -1,0 +1,58 @@
+//! The coordinator's requests for streams groups. A join may replace an empty classic group.
+
+use std::collections::BTreeSet;
+
+use protocol::{Str, StreamsGroupHeartbeatRequest as Request};
+
+use crate::machine::{GroupCoordinator, GroupTurn, context};
+use crate::membership::assignment::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
+use crate::membership::error::HeartbeatError;
+use crate::message::{GroupCall, GroupReply, StreamsHeartbeatReply, own, streams_heartbeat_error};
+use crate::streams::describe::describe;
+use crate::streams::group::Streams;
+use crate::streams::heartbeat::{heartbeat, prepare_leave};
+use crate::streams::request::Heartbeat;
+
+impl GroupCoordinator {
+    /// Handles StreamsGroupHeartbeat. An error changes nothing.
+    pub(crate) fn streams_heartbeat(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        call: &GroupCall,
+        request: &Request,
+    ) -> GroupReply {
+        match self.try_streams_heartbeat(turn, call, request) {
+            Ok(reply) => GroupReply::StreamsHeartbeat(Box::new(reply)),
+            Err(HeartbeatError(code, text)) => streams_heartbeat_error(code, Some(text.into())),
+        }
+    }
+
+    pub(crate) fn streams_describe(&self, turn: &GroupTurn<'_>, id: &Str) -> GroupReply {
+        GroupReply::StreamsDescribe(Box::new(describe(&self.streams, context(turn, id))))
+    }
+
+    fn try_streams_heartbeat(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        call: &GroupCall,
+        request: &Request,
+    ) -> Result<StreamsHeartbeatReply, HeartbeatError> {
+        let beat = Heartbeat::read(call, request)?;
+        let (id, member) = (own(&request.group_id), &beat.member_id);
+        let cx = context(turn, &id);
+        self.check_type::<Streams>(&id, request.member_epoch)?;
+        if request.member_epoch >= JOIN_EPOCH {
+            let (reply, timer) = heartbeat(&mut self.streams, cx, &beat)?;
+            self.write_group::<Streams>(turn, cx)?;
+            self.streams.renew_session(cx, member, timer);
+            return Ok(reply);
+        }
+        let reply = prepare_leave(&mut self.streams, cx, &beat)?;
+        if request.member_epoch == STATIC_LEAVE_EPOCH {
+            self.streams.reserve(turn, cx, member)?;
+        } else {
+            self.remove_members(turn, cx, &BTreeSet::from([member.clone()]), "member left")?;
+        }
+        Ok(reply)
+    }
+}
