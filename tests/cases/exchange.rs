@@ -11,6 +11,7 @@ use blackbox::{Broker, CLUSTER_ID, Running, Target, compiled, fits, quick_java, 
 use crate::cleaning::entries;
 use crate::consumer_groups::{SCRIPT_SETTINGS, run_script};
 use crate::directories::create;
+use crate::streams_groups;
 
 /// What Kafka complains of on its own directory, too.
 const USUAL_COMPLAINTS: &[&str] = &[
@@ -161,9 +162,12 @@ fn groups_continue_on_each_broker() {
     let new = "console-consumer --topic x-kept --group x-new --from-beginning \
                --command-property group.protocol=consumer --max-messages";
     let share = "console-share-consumer --topic x-kept --group x-share --max-messages";
-    let mut exchange = Exchange::prepare(&[settings, SCRIPT_SETTINGS].concat(), Target::Kafka);
+    let settings = [&settings[..], &streams_groups::SETTINGS].concat();
+    let mut exchange =
+        Exchange::prepare(&[&settings[..], &SCRIPT_SETTINGS].concat(), Target::Kafka);
     let broker = &exchange.broker;
     run_script(broker, GROUPS_BEFORE);
+    streams_groups::run_script(broker, streams_groups::EXCHANGE[0]);
     create(broker, "x-kept");
     broker.kafka_reads("console-producer --topic x-kept", "a\nb\nc\n").ok();
     broker.kafka(&format!("{new} 2")).ok().prints("a\nb");
@@ -178,6 +182,7 @@ fn groups_continue_on_each_broker() {
     exchange.starts_as(target());
     let broker = &exchange.broker;
     run_script(broker, GROUPS_BETWEEN);
+    streams_groups::run_script(broker, streams_groups::EXCHANGE[1]);
     broker.kafka(&format!("{share} 1")).ok().prints("b");
     let alter = "configs --alter --entity-type topics --entity-name __consumer_offsets";
     broker.kafka(&format!("{alter} --add-config segment.ms=1")).ok();
@@ -190,6 +195,7 @@ fn groups_continue_on_each_broker() {
     exchange.starts_as(Target::Kafka);
     let broker = &exchange.broker;
     run_script(broker, GROUPS_AFTER);
+    streams_groups::run_script(broker, streams_groups::EXCHANGE[2]);
     let describe = "consumer-groups --describe --group x-new";
     broker
         .kafka(describe)

@@ -71,7 +71,8 @@ public class GroupScript {
     }
 
     static String run(String[] line) throws Exception {
-        long deadline = System.currentTimeMillis() + (line[0].startsWith("await") ? 15_000 : 0);
+        boolean awaits = line[0].trim().startsWith("await");
+        long deadline = System.currentTimeMillis() + (awaits ? 15_000 : 0);
         while (true) {
             String response = parser.apply(line[0].trim()).send();
             if (response.equals(line[1]) || System.currentTimeMillis() >= deadline) return response;

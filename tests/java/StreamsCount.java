@@ -14,8 +14,8 @@ import org.apache.kafka.streams.state.Stores;
 /**
  * A Kafka Streams word count with {@code exactly_once_v2}, and a checker of its output.
  *
- * <p>Arguments: the brokers' addresses, then {@code count STATE_DIRECTORY} for the application or
- * {@code check SIGNAL_DIRECTORY} for the checker.
+ * <p>Arguments: the brokers' addresses, then {@code check SIGNAL_DIRECTORY} for the checker, or
+ * the group protocol and {@code STATE_DIRECTORY} for the application.
  */
 public class StreamsCount {
     static final int PARTITIONS = 3;
@@ -24,21 +24,24 @@ public class StreamsCount {
     static final int BACKLOG_MAX = 200;
 
     public static void main(String[] arguments) throws Exception {
-        if (arguments[1].equals("count")) count(arguments[0], arguments[2]);
-        else check(arguments[0], new File(arguments[2]));
+        if (arguments[1].equals("check")) check(arguments[0], new File(arguments[2]));
+        else count(arguments[0], arguments[1], arguments[2]);
     }
 
-    static void count(String addresses, String stateDirectory) {
+    static void count(String addresses, String protocol, String stateDirectory) {
         StreamsBuilder builder = new StreamsBuilder();
         builder.stream("words", Consumed.with(Serdes.String(), Serdes.String()))
             .groupBy((key, word) -> word, Grouped.with(Serdes.String(), Serdes.String()))
             .count(Materialized.<String, Long>as(Stores.inMemoryKeyValueStore("store"))
                 .withCachingDisabled())
             .toStream().to("counts", Produced.with(Serdes.String(), Serdes.Long()));
-        // Static membership lets a restarted instance take over without a session timeout.
-        KafkaStreams streams = new KafkaStreams(builder.build(), new StreamsConfig(Map.of(
+        Map<String, String> settings = new HashMap<>(Map.of(
             "bootstrap.servers", addresses, "application.id", "count", "state.dir", stateDirectory,
-            "processing.guarantee", "exactly_once_v2", "group.instance.id", "only")));
+            "processing.guarantee", "exactly_once_v2", "group.protocol", protocol));
+        // In a classic group, a static member replaces a killed one without a session timeout.
+        if (protocol.equals("classic")) settings.put("group.instance.id", "only");
+        else settings.put("num.stream.threads", "2");
+        KafkaStreams streams = new KafkaStreams(builder.build(), new StreamsConfig(settings));
         streams.setUncaughtExceptionHandler(error -> {
             error.printStackTrace();
             System.out.println("fatal: " + error);

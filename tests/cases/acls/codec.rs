@@ -83,7 +83,9 @@ impl Codec {
         match (of, value) {
             (Type::Structure(_), Value::Null) => vec![0xff],
             (Type::Structure(_), _) => {
-                self.encode_fields(self.members(field), &[scopes, &[value]].concat())
+                let is_nullable = field.of == *of && field.nullable.contains(self.version);
+                let fields = self.encode_fields(self.members(field), &[scopes, &[value]].concat());
+                is_nullable.then_some(1).into_iter().chain(fields).collect()
             }
             (_, Value::Null) => length(None),
             (Type::Array(of), Value::Array(all)) => {

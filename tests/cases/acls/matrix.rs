@@ -148,6 +148,11 @@ impl Run {
             });
         }
         admin.await_ok("AlterShareGroupOffsets", 0, json!({"GroupId": "idle", "TopicName": "t"}));
+        let join = json!({"GroupId": "app", "MemberId": "m", "RebalanceTimeoutMs": 600_000,
+            "ActiveTasks": [], "StandbyTasks": [], "WarmupTasks": [], "Topology": {},
+            "SourceTopics": ["t"], "StateChangelogTopics": [], "RepartitionSourceTopics": [],
+            "CopartitionGroups": []});
+        admin.call("StreamsGroupHeartbeat", 1, join).ok();
         Self { cluster, topic_id, doomed_id: Value::Null, fresh_names: 0 }
     }
 

@@ -35,15 +35,29 @@ fn producer_perf_test() {
 
 #[test]
 fn kafka_streams_counts_exactly_while_processes_are_killed() {
+    count_while_processes_are_killed("classic");
+}
+
+#[test]
+fn a_streams_group_counts_exactly_while_processes_are_killed() {
+    count_while_processes_are_killed("streams");
+}
+
+fn count_while_processes_are_killed(protocol: &str) {
     let quick_failover = [
         ("broker.session.timeout.ms", "3000"),
         ("broker.heartbeat.interval.ms", "300"),
         ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "500"),
         ("transaction.state.log.num.partitions", "3"),
+        ("group.streams.initial.rebalance.delay.ms", "0"),
+        ("group.streams.min.heartbeat.interval.ms", "500"),
+        ("group.streams.heartbeat.interval.ms", "500"),
+        ("group.streams.min.session.timeout.ms", "6000"),
+        ("group.streams.session.timeout.ms", "6000"),
     ];
     let mut cluster = Cluster::start_combined(3, &[&REPLICATED[..], &quick_failover].concat());
     let addresses = [1, 2, 3].map(|id| cluster.node(id).address()).join(",");
-    let directory = tempfile::TempDir::new().unwrap();
+    let directory = tempfile::TempDir::new().expect("a temporary directory");
     let start = |role: &str, file: &str| {
         let mut command = java_with("kafka-streams", kafka::VERSION, "StreamsCount");
         Running::start(command.args([&addresses, role]).arg(directory.path().join(file)))
@@ -56,16 +70,16 @@ fn kafka_streams_counts_exactly_while_processes_are_killed() {
     let mut checker = start("check", "");
     checker.wait_for("created");
     let mut await_progress = || {
-        fs::write(directory.path().join("report"), "").unwrap();
+        fs::write(directory.path().join("report"), "").expect("writing a signal");
         checker.wait_for("counted");
     };
-    let mut application = start("count", "state");
+    let mut application = start(protocol, "state");
     await_progress();
     for id in 1..=3 {
         cluster.node(id).kill();
         if id == 2 {
             kill(application);
-            application = start("count", "state");
+            application = start(protocol, "state");
         }
         await_progress();
         cluster.node(id).start_again();
@@ -74,7 +88,8 @@ fn kafka_streams_counts_exactly_while_processes_are_killed() {
             cluster.node(id).kafka(lagging).ok().stdout.is_empty()
         });
     }
-    fs::write(directory.path().join("stop"), "").unwrap();
+    fs::write(directory.path().join("stop"), "").expect("writing a signal");
     checker.finish().ok().says("exact");
+    cluster.node(1).kafka(&format!("groups --list --group-type {protocol}")).ok().says("count");
     kill(application);
 }
