@@ -1,7 +1,9 @@
 //! The membership of share groups (KIP-932) and the administration of their offsets.
 
 use blackbox::{Broker, Cluster, Running, kcat};
+use serde_json::json;
 
+use crate::acls::fixture::Client;
 use crate::consumer_groups::{SCRIPT_SETTINGS, run_script_of};
 
 #[test]
@@ -17,6 +19,30 @@ fn responses_are_those_of_kafka() {
     ];
     let broker = Broker::start(&[&SCRIPT_SETTINGS[..], &settings].concat());
     run_script_of("ShareScript", &broker, include_str!("../golden/share_membership.txt"));
+}
+
+/// The request has more rows than the persister has room for, and more groups than one slice.
+#[test]
+fn a_huge_offsets_request_is_answered_in_full() {
+    let broker = Broker::start(&[
+        ("offsets.topic.num.partitions", "1"),
+        ("share.coordinator.state.topic.num.partitions", "1"),
+        ("share.coordinator.state.topic.replication.factor", "1"),
+    ]);
+    let mut client = Client::connect(broker.port());
+    client.call("CreateTopics", 7, json!({})).ok();
+    client.await_ok("FindCoordinator", 1, json!({"Key": "z"}));
+    let offset = json!({"GroupId": "z", "TopicName": "t", "StartOffset": 7});
+    client.await_ok("AlterShareGroupOffsets", 0, offset);
+    let group = |id: String, repeats: usize| {
+        let topic = json!({"TopicName": "t", "Partitions": vec![0; repeats]});
+        json!({"GroupId": id, "Topics": [topic]})
+    };
+    let groups = (0..3_000).map(|id| group(id.to_string(), 1)).chain([group("z".into(), 70_000)]);
+    let request = json!({"Groups": groups.collect::<Vec<_>>()});
+    let response = client.call("DescribeShareGroupOffsets", 0, request);
+    let count = |offset: i64| response.all("StartOffset").filter(|it| **it == offset).count();
+    assert_eq!((response.errors().len(), count(-1), count(7)), (0, 3_000, 70_000));
 }
 
 /// Each broker leads a partition, so two of the end offsets come from other brokers.

@@ -2,7 +2,7 @@
 //! unless the request does, the share coordinators return their start offsets, and the partitions'
 //! leaders return the end offsets for the lag.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use acl::{Operation, Resource};
 use base::{LeaderEpoch, Offset, PartitionIndex};
@@ -32,6 +32,8 @@ use crate::share::LATEST;
 /// The first version whose response has the lag.
 const VERSION_LAG: i16 = 1;
 const UNKNOWN_OFFSET: i64 = -1;
+/// How many summaries one request has at the persister at a time.
+const SUMMARIES_MAX: usize = 2_048;
 
 pub(super) const API: Api = Api {
     descriptor: descriptor!(
@@ -79,7 +81,8 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
                 other => unreachable!("unexpected {other:?}"),
             }
         }
-        read_start_offsets(exchange, groups);
+        let unread = share_partitions(exchange, &groups);
+        read_start_offsets(exchange, groups, unread, Vec::new());
     });
     Ok(())
 }
@@ -99,8 +102,9 @@ fn topic(exchange: &Exchange<'_>, requested: DescribeShareGroupOffsetsRequestTop
     Topic { topic_name, topic_id, partitions, ..Default::default() }
 }
 
-fn read_start_offsets(exchange: &mut Exchange<'_>, mut groups: Vec<Group>) {
-    let (mut parts, shard) = (Vec::new(), exchange.cx.setup.shard);
+/// The existing partitions in the response, each with the rows that name it.
+fn share_partitions(exchange: &Exchange<'_>, groups: &[Group]) -> BTreeMap<ShareKey, Vec<Row>> {
+    let mut rows: BTreeMap<ShareKey, Vec<Row>> = BTreeMap::new();
     for (g, group) in groups.iter().enumerate().filter(|(_, it)| !it.group_id.is_empty()) {
         let id = Str::from(&*group.group_id);
         for (t, topic) in group.topics.iter().enumerate() {
@@ -110,35 +114,66 @@ fn read_start_offsets(exchange: &mut Exchange<'_>, mut groups: Vec<Group>) {
             let indexes = topic.partitions.iter().map(|it| PartitionIndex(it.partition_index));
             for (p, partition) in indexes.enumerate().filter(|it| known.partition(it.1).is_some()) {
                 let key = ShareKey { topic: known.id, partition, group: id.clone() };
-                let request =
-                    share_state::Request { key, operation: share_state::Operation::Summary };
-                parts.push(((g, t, p), Ok((shard, request))));
+                rows.entry(key).or_default().push((g, t, p));
             }
         }
     }
+    rows
+}
+
+/// Reads the summaries in slices, because acknowledgements need the same persister.
+fn read_start_offsets(
+    exchange: &mut Exchange<'_>,
+    mut groups: Vec<Group>,
+    mut unread: BTreeMap<ShareKey, Vec<Row>>,
+    mut progress: Vec<Progress>,
+) {
+    if unread.is_empty() {
+        return read_end_offsets(exchange, groups, progress);
+    }
+    let shard = exchange.cx.setup.shard;
+    let slice = std::iter::from_fn(|| unread.pop_first()).take(SUMMARIES_MAX);
+    let parts = slice.map(|(key, rows)| {
+        let operation = share_state::Operation::Summary;
+        (rows, Ok((shard, share_state::Request { key, operation })))
+    });
+    let parts: Vec<_> = parts.collect();
     fan_out(exchange, parts, move |exchange, outcomes| {
-        let (mut progress, has_lag) = (Vec::new(), exchange.request().version >= VERSION_LAG);
-        for (row, response) in outcomes {
-            let partition = &mut groups[row.0].topics[row.1].partitions[row.2];
-            match response {
-                Ok(state) => {
-                    let (start, complete) = (state.start_offset.0, state.delivery_complete_count);
-                    (partition.start_offset, partition.leader_epoch) =
-                        (start, state.leader_epoch.0);
-                    if has_lag && start >= 0 && complete >= 0 {
-                        progress.push((row, start.saturating_add(complete.into())));
-                    }
-                }
-                // The share coordinator's metadata is older or newer.
-                Err(failure) if failure.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {}
-                Err(failure) => {
-                    (partition.error_code, partition.error_message) =
-                        (failure.code, Some(failure.message));
-                }
+        let mut outcomes: Vec<(Vec<Row>, share_state::Response)> = outcomes.collect();
+        // Each further slice could wait as long as this one.
+        let unavailable = ErrorCode::COORDINATOR_NOT_AVAILABLE;
+        if outcomes.iter().any(|it| it.1.as_ref().is_err_and(|it| it.code == unavailable)) {
+            let rest = std::mem::take(&mut unread).into_values().flatten().collect();
+            outcomes.push((rest, Err(unavailable.into())));
+        }
+        let has_lag = exchange.request().version >= VERSION_LAG;
+        for (rows, response) in outcomes {
+            for row in rows {
+                let partition = &mut groups[row.0].topics[row.1].partitions[row.2];
+                let done = set_summary(partition, &response).filter(|_| has_lag);
+                progress.extend(done.map(|done| (row, done)));
             }
         }
-        read_end_offsets(exchange, groups, progress);
+        read_start_offsets(exchange, groups, unread, progress);
     });
+}
+
+/// Returns the end offset at which the lag would be zero, if it is known.
+fn set_summary(partition: &mut Partition, response: &share_state::Response) -> Option<i64> {
+    match response {
+        Ok(state) => {
+            let (start, complete) = (state.start_offset.0, state.delivery_complete_count);
+            (partition.start_offset, partition.leader_epoch) = (start, state.leader_epoch.0);
+            (start >= 0 && complete >= 0).then(|| start.saturating_add(complete.into()))
+        }
+        // The share coordinator's metadata is older or newer.
+        Err(failure) if failure.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => None,
+        Err(failure) => {
+            partition.error_code = failure.code;
+            partition.error_message = Some(failure.message.clone());
+            None
+        }
+    }
 }
 
 fn read_end_offsets(exchange: &mut Exchange<'_>, mut groups: Vec<Group>, progress: Vec<Progress>) {
