@@ -93,7 +93,13 @@ impl Script {
         for line in script.lines().filter(|line| !line.is_empty()) {
             match (line.split_once("=>"), &Vec::from_iter(line.split_whitespace())[..]) {
                 (Some((request, expected)), _) => {
-                    assert_eq!(self.call(request), expected.trim(), "{request}");
+                    let mut actual = String::new();
+                    // Kafka may respond without records while a release is being written.
+                    await_that(request, || {
+                        actual = self.call(request);
+                        !actual.is_empty() || expected.is_empty() || request.contains("Acks")
+                    });
+                    assert_eq!(actual, expected.trim(), "{request}");
                 }
                 (_, [member, "disconnect"]) => drop(self.members.remove(*member)),
                 (_, [_, "restart"]) => {
