@@ -315,3 +315,17 @@ fn a_throttled_member_locks_nothing() {
     quotas::set_quota(&mut world, "consumer_byte_rate", None);
     assert_eq!(acquired(&Member::new(&mut world, "b").fetch(&mut world)), [(0, 1, 1, 1)]);
 }
+
+#[test]
+fn a_session_that_collects_unknown_partitions_is_closed() {
+    let mut world = node(1, FaultPlan::calm(), "");
+    let mut member = Member::new(&mut world, "a");
+    for (first, rows) in [(100, 3_000), (10_000, 6_000)] {
+        let partition = |partition_index| FetchPartition { partition_index, ..Default::default() };
+        member.request.topics[0].partitions = (first..first + 3_000).map(partition).collect();
+        let response = member.fetch(&mut world);
+        assert_eq!(errors(&response).0, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        assert_eq!(response.responses[0].partitions.len(), rows);
+    }
+    assert_eq!(member.fetch(&mut world).error_code, ErrorCode::SHARE_SESSION_NOT_FOUND);
+}

@@ -25,6 +25,8 @@ use crate::handlers::share_sessions::{FINAL_EPOCH, INITIAL_EPOCH};
 
 /// In UTF-16 units: the length of a UUID as text.
 const MEMBER_ID_LENGTH_MAX: usize = 36;
+/// A session with more unknown or unauthorized partitions gets their errors and is then closed.
+const UNUSABLE_PARTITIONS_MAX: usize = 4096;
 /// `ShareAcquireMode` values (KIP-1206).
 const BATCH_OPTIMIZED: i8 = 0;
 const RECORD_LIMIT: i8 = 1;
@@ -119,22 +121,25 @@ fn fetch(
         FINAL_EPOCH => Vec::new(),
         _ => sessions.update(&mut exchange.cx, &member, listed.clone(), forgotten)?,
     };
+    let routes = Vec::from_iter(partitions.into_iter().map(|key| (key, locate(exchange, key))));
+    let errors = routes.iter().filter_map(|(_, route)| route.err());
+    let unusable = errors.filter(|code| *code != ErrorCode::NOT_LEADER_OR_FOLLOWER).count();
+    let closes_session = epoch == FINAL_EPOCH || unusable > UNUSABLE_PARTITIONS_MAX;
     let count = |value: i32| u32::try_from(value).unwrap_or(0);
     let bytes = count(request.max_bytes.min(exchange.config().simple.fetch_max_bytes));
     let budget = Budget {
-        records: if bytes == 0 { 0 } else { count(request.max_records) },
+        records: if bytes == 0 || closes_session { 0 } else { count(request.max_records) },
         bytes: bytes.min(quota_bytes_max),
         batch_size: count(request.batch_size),
         is_record_limit: request.share_acquire_mode == RECORD_LIMIT,
         has_records: false,
     };
     let wait = Wait { bytes_min: count(request.min_bytes).min(budget.bytes), until };
-    let mut delivery = Delivery::new(member, Response::to_fetch(listed), epoch == FINAL_EPOCH);
+    let mut delivery = Delivery::new(member, Response::to_fetch(listed), closes_session);
     acknowledge(exchange, &mut delivery, acknowledged);
     if !request.is_renew_ack {
-        exchange.count_partitions(partitions.len());
-        let routes = partitions.into_iter().map(|key| (key, locate(exchange, key)));
-        delivery.fetch(exchange.cx.now.mono, routes, budget, wait);
+        exchange.count_partitions(routes.len());
+        delivery.fetch(exchange.cx.now.mono, routes.into_iter(), budget, wait);
     }
     delivery.start(exchange);
     Ok(())
