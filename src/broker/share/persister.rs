@@ -1,7 +1,7 @@
 //! Carries operations on share state to their coordinators, on this node or another.
 //!
 //! Every submission completes exactly once. The operations of one share partition run in order, one
-//! at a time, and writes that queue behind each other are merged.
+//! at a time, and writes or summaries that queue behind each other are merged.
 //!
 //! | Result of an attempt | Action |
 //! |---|---|
@@ -166,17 +166,14 @@ impl Persister {
     }
 
     fn enqueue(&mut self, now: Instant, origin: Origin, requests: Vec<Request>) {
-        let slots = self.submissions.admit(now, origin, requests.len());
+        let slots = self.submissions.admit(now, origin, &requests);
         for (slot, mut request) in slots.zip(requests) {
             let queue = self.queues.entry(request.key.clone()).or_insert_with(|| {
                 self.ready.push(request.key.clone());
                 VecDeque::with_capacity(1)
             });
             if let Some(last) = queue.back_mut()
-                && let Operation::Write(earlier) = &mut last.request.operation
-                && let Operation::Write(later) = &mut request.operation
-                && earlier.batches.len() < MERGED_BATCHES_MAX
-                && earlier.absorb(later)
+                && merge(&mut last.request.operation, &mut request.operation)
             {
                 last.slots.push(slot);
             } else {
@@ -230,5 +227,16 @@ impl Persister {
     fn retry(&mut self, now: Instant, call: Call) {
         let backoff = (call.backoff * 2).min(BACKOFF_MAX);
         self.retries.set(now + call.backoff, Call { backoff, ..call });
+    }
+}
+
+/// Makes `earlier` do the work of both operations, if it can.
+fn merge(earlier: &mut Operation, later: &mut Operation) -> bool {
+    match (earlier, later) {
+        (Operation::Write(earlier), Operation::Write(later)) => {
+            earlier.batches.len() < MERGED_BATCHES_MAX && earlier.absorb(later)
+        }
+        (Operation::Summary, Operation::Summary) => true,
+        _ => false,
     }
 }

@@ -20,7 +20,7 @@ const SEARCH_ITEMS_MAX: usize = 4 * BATCH_ITEMS_MAX;
 /// A write counts as one more item of its request for each this many state batches.
 const STATE_BATCHES_PER_ITEM: usize = 16;
 
-/// One operation for the coordinator. It has several slots if writes were merged.
+/// One operation for the coordinator. It has several slots if operations were merged.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) request: Request,

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 
 use base::{Duration, Instant, Slab, Token};
 use protocol::ErrorCode;
-use share_state::Response;
+use share_state::{Operation, Request, Response};
 
 use crate::mail::Requester;
 
-/// Submissions are refused while this many operations are pending.
+/// Submissions are refused while this many operations of their [`Pool`] are pending.
 pub(super) const OPERATIONS_MAX: usize = 65_536;
 /// It outlasts the fencing of a failed coordinator, and ends before a client's request times out.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -23,6 +23,28 @@ pub(super) enum Origin {
     Handler(Requester),
 }
 
+/// Each has its own limit, so that a flood of reads or queries cannot fail acknowledgements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pool {
+    Writes,
+    Reads,
+    Groups,
+    Handlers,
+}
+
+impl Pool {
+    const COUNT: usize = Self::Handlers as usize + 1;
+
+    fn of(origin: Origin, requests: &[Request]) -> Self {
+        match (origin, requests) {
+            (Origin::Single(_), [Request { operation: Operation::Write(_), .. }]) => Self::Writes,
+            (Origin::Single(_), _) => Self::Reads,
+            (Origin::List(_), _) => Self::Groups,
+            (Origin::Handler(_), _) => Self::Handlers,
+        }
+    }
+}
+
 /// One operation of a submission.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot {
@@ -33,6 +55,7 @@ pub(super) struct Slot {
 #[derive(Debug)]
 struct Submission {
     origin: Origin,
+    pool: Pool,
     deadline: Instant,
     /// Each is COORDINATOR_NOT_AVAILABLE until its operation completes.
     responses: Vec<Response>,
@@ -43,7 +66,7 @@ struct Submission {
 #[derive(Debug)]
 pub(super) struct Submissions {
     pending: Slab<Submission>,
-    operations: usize,
+    operations: [usize; Pool::COUNT],
     expire_at: Instant,
     singles: VecDeque<(u64, Response)>,
     lists: VecDeque<(u64, Vec<Response>)>,
@@ -53,8 +76,8 @@ pub(super) struct Submissions {
 impl Default for Submissions {
     fn default() -> Self {
         Self {
-            pending: Slab::new(OPERATIONS_MAX),
-            operations: 0,
+            pending: Slab::new(OPERATIONS_MAX * Pool::COUNT),
+            operations: [0; Pool::COUNT],
             expire_at: Instant::FAR_FUTURE,
             singles: VecDeque::new(),
             lists: VecDeque::new(),
@@ -69,24 +92,28 @@ impl Submissions {
         &mut self,
         now: Instant,
         origin: Origin,
-        count: usize,
+        requests: &[Request],
     ) -> impl Iterator<Item = Slot> + use<> {
+        let (pool, count) = (Pool::of(origin, requests), requests.len());
+        // A client chooses the size of a handler's list. A group's may exceed the limit once.
+        let needed = if pool == Pool::Handlers { count } else { 1 };
+        let is_full = self.operations[pool as usize] + needed > OPERATIONS_MAX;
         let responses = vec![Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into()); count];
-        let (submission, count) = if count == 0 || self.operations >= OPERATIONS_MAX {
+        let (submission, count) = if count == 0 || is_full {
             self.deliver(origin, responses);
             (Token::NONE, 0)
         } else {
             let deadline = now + TIMEOUT;
-            self.operations += count;
+            self.operations[pool as usize] += count;
             self.expire_at = self.expire_at.min(deadline);
-            let submission = Submission { origin, deadline, responses, missing: count };
+            let submission = Submission { origin, pool, deadline, responses, missing: count };
             (self.pending.insert(submission).expect("each one has an operation"), count)
         };
         (0..count).map(move |index| Slot { submission, index })
     }
 
     pub(super) fn operations(&self) -> usize {
-        self.operations
+        self.operations.iter().sum()
     }
 
     pub(super) fn is_any_waiting(&self, slots: &[Slot]) -> bool {
@@ -140,7 +167,7 @@ impl Submissions {
 
     fn finish(&mut self, token: Token) {
         let submission = self.pending.remove(token).expect("a submission finishes once");
-        self.operations -= submission.responses.len();
+        self.operations[submission.pool as usize] -= submission.responses.len();
         self.deliver(submission.origin, submission.responses);
     }
 

@@ -190,3 +190,18 @@ fn a_submission_over_the_limit_fails_at_once() {
     (0..=OPERATIONS_MAX as u64).for_each(|tag| harness.submit(tag, write(1, 0, &[])));
     assert_eq!(harness.results(), [(OPERATIONS_MAX as u64, UNAVAILABLE)]);
 }
+
+#[test]
+fn floods_of_summaries_and_reads_neither_refuse_nor_hold_up_a_write() {
+    let mut harness = Harness::new(Some(2));
+    let requester = Requester { shard: ShardId(1), id: Token::from_bits(3) };
+    for (count, is_refused) in [(OPERATIONS_MAX + 1, true), (OPERATIONS_MAX, false), (1, true)] {
+        let summaries = vec![request("g", 0, Operation::Summary); count];
+        harness.persister.handle(Instant::ZERO, requester, summaries);
+        assert_eq!(harness.persister.submissions.next_reply().is_some(), is_refused, "{count}");
+    }
+    (0..=OPERATIONS_MAX).for_each(|_| harness.submit(1, read("unknown", 0)));
+    harness.submit(2, write(1, 0, &[]));
+    assert_eq!(harness.results(), [(1, UNAVAILABLE)]);
+    assert_eq!(harness.persister.queues[&read("g", 0).key].len(), 2);
+}
