@@ -338,11 +338,12 @@ impl Connection {
 }
 
 fn partition(partition: &MetadataResponsePartition) -> Partition {
+    let is_online = |id: &i32| !partition.offline_replicas.contains(id);
     Partition {
         index: partition.partition_index,
         has_leader: partition.leader_id >= 0,
         replicas: partition.replica_nodes.clone(),
-        isr: partition.isr_nodes.clone(),
+        isr: partition.isr_nodes.iter().copied().filter(is_online).collect(),
     }
 }
 
@@ -373,4 +374,17 @@ fn succeeded(api: ApiKey, code: ErrorCode) -> Known<()> {
 
 fn empty(api: ApiKey) -> Gap {
     Gap::permanent(format!("{api}: the response is empty"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offline_replica_is_not_in_sync() {
+        let (isr_nodes, offline_replicas) = (vec![1, 2, 3], vec![2]);
+        let described =
+            MetadataResponsePartition { isr_nodes, offline_replicas, ..Default::default() };
+        assert_eq!(partition(&described).isr, [1, 3]);
+    }
 }

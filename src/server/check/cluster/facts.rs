@@ -95,6 +95,7 @@ pub(super) struct Partition {
     pub(super) index: i32,
     pub(super) has_leader: bool,
     pub(super) replicas: Vec<i32>,
+    /// Without the replicas whose broker or log directory is offline.
     pub(super) isr: Vec<i32>,
 }
 

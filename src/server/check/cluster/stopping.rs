@@ -46,6 +46,10 @@ pub(super) fn check(facts: &Facts, id: i32, findings: &mut Findings) {
             let hidden =
                 dirs.into_iter().flat_map(|it| it.topics.intersection(&facts.hidden_topics));
             report_topic_gaps(hidden, topic_gaps(facts, id), findings);
+            // Any other broker may become a leader, with its own min.insync.replicas.
+            for (other, process) in facts.processes().filter(|(other, _)| *other != id) {
+                findings.require(other, &process.configs);
+            }
             check_partitions(facts, id, findings);
             if findings.obstacles() == obstacles {
                 findings.ok("partitions", "all keep min.insync.replicas without the node");

@@ -245,6 +245,7 @@ fn a_node_can_stop_if_partitions_and_quorum_do_without_it() {
         (|it| it.quorum = refused(), NotYet, "unchecked quorum"),
         (|it| it.topic().configs = denied(), No, "unchecked topics"),
         (|it| it.process(1).log_dirs = denied(), No, "unchecked node 1"),
+        (|it| it.process(3).configs = denied(), No, "unchecked node 3"),
         (|it| it.hide(1), No, "1 topic (secret)"),
         (|it| it.hide(2), Yes, "all keep"),
         (|it| it.process(2).software = Software::KafkaWithZooKeeper, No, "uses ZooKeeper"),
