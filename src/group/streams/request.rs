@@ -15,6 +15,8 @@ use crate::record::STRING_BYTES_MAX;
 
 /// A rebalance timeout that has not changed.
 const UNCHANGED: i32 = -1;
+/// Every owned task is indexed by its process's id, which Kafka Streams sets to a UUID.
+const PROCESS_ID_BYTES_MAX: usize = 255;
 /// Task offsets are kept in memory only, so no record size limits them.
 const OFFSETS_BYTES_MAX: usize = 1 << 20;
 /// The size of a task offset in a request, besides its subtopology's id.
@@ -98,6 +100,7 @@ fn validate(request: &Request) -> Result<(), &'static str> {
     let (joins, lists) = (*epoch == JOIN_EPOCH, task_lists(request));
     let owns_nothing = lists.iter().all(|list| list.is_some_and(<[_]>::is_empty));
     let mut subtopologies = request.topology.iter().flat_map(|it| &it.subtopologies);
+    let process_id = request.process_id.as_deref().unwrap_or_default();
     let rules = [
         (
             subtopologies.any(|it| !it.source_topic_regex.is_empty()),
@@ -107,6 +110,7 @@ fn validate(request: &Request) -> Result<(), &'static str> {
         (is_invalid(group_id), "the group id is blank or too long"),
         (instance_id.as_ref().is_some_and(is_invalid), "the instance id is blank or too long"),
         (rack_id.as_ref().is_some_and(is_invalid), "the rack id is blank or too long"),
+        (process_id.len() > PROCESS_ID_BYTES_MAX, "the process id is too long"),
         (joins && request.rebalance_timeout_ms == UNCHANGED, "a join needs a rebalance timeout"),
         (joins && !owns_nothing, "a join needs empty lists of owned tasks"),
         (joins != request.topology.is_some(), "a join needs a topology, and only a join has one"),

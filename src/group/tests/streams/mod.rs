@@ -288,6 +288,7 @@ fn invalid_and_huge_joins_change_nothing() {
     let offsets = (0..80_000).map(|partition| TaskOffset { partition, ..Default::default() });
     let others = [
         (oversized, ErrorCode::UNKNOWN_SERVER_ERROR),
+        (joining(&"p".repeat(256), vec![stateful()]), ErrorCode::INVALID_REQUEST),
         (
             Request { task_offsets: Some(offsets.collect()), ..changed(&|_| ()) },
             ErrorCode::INVALID_REQUEST,
