@@ -53,9 +53,9 @@ const SCRIPT: &str = "
     c Acknowledge Acks=[[10,14,[1]]] =>
     c restart
     d Fetch MaxRecords=5 ShareAcquireMode=1 => 15-19:3
-    d delete 125
-    d Fetch MaxRecords=5 => 125-129:1
-    d Acknowledge Acks=[[15,19,[1]],[125,129,[1]]] =>
+    d delete 120
+    d Fetch MaxRecords=5 => 120-129:1
+    d Acknowledge Acks=[[15,19,[1]],[120,129,[1]]] =>
     d Fetch MinBytes=1000000 MaxWaitMs=1000 => 130-149:1";
 
 struct Script {
