@@ -285,6 +285,18 @@ pub struct Counts {
     pub transactions: u64,
     /// Transactions that were committed.
     pub transactions_committed: u64,
+    /// Partitions that a coordinator assigned to a member of a consumer group.
+    pub partitions_assigned: u64,
+    /// Tasks that a coordinator assigned to a member of a streams group.
+    pub tasks_assigned: u64,
+    /// Records of a share group with a confirmed acknowledgement.
+    pub share_acknowledged: u64,
+    /// Records of a share group that were delivered more than once.
+    pub share_redelivered: u64,
+    /// Records of a share group that were archived at the delivery limit.
+    pub share_archived: u64,
+    /// Records of a share group that were found in its dead-letter topic.
+    pub dead_letters: u64,
 }
 
 impl Counts {
@@ -305,6 +317,12 @@ impl Counts {
         self.moves += other.moves;
         self.transactions += other.transactions;
         self.transactions_committed += other.transactions_committed;
+        self.partitions_assigned += other.partitions_assigned;
+        self.tasks_assigned += other.tasks_assigned;
+        self.share_acknowledged += other.share_acknowledged;
+        self.share_redelivered += other.share_redelivered;
+        self.share_archived += other.share_archived;
+        self.dead_letters += other.dead_letters;
     }
 }
 
@@ -314,6 +332,8 @@ impl fmt::Display for Counts {
         let Self { starts_moved, topics_deleted, session_answers, .. } = self;
         let Self { generations, commits, compacted, moves, snapshots, .. } = self;
         let Self { transactions, transactions_committed, .. } = self;
+        let Self { partitions_assigned, tasks_assigned, .. } = self;
+        let Self { share_acknowledged, share_redelivered, share_archived, dead_letters, .. } = self;
         write!(
             formatter,
             "{requests} requests, {acknowledged} batches acknowledged, {read} records read, \
@@ -321,6 +341,9 @@ impl fmt::Display for Counts {
              {session_answers} answers in sessions, {generations} generations, {commits} commits, \
              {compacted} records compacted, {moves} moves between directories, \
              {transactions_committed} of {transactions} transactions committed, \
+             {partitions_assigned} partitions and {tasks_assigned} tasks assigned, \
+             {share_acknowledged} share records acknowledged, {share_redelivered} redelivered \
+             and {share_archived} archived, {dead_letters} dead letters, \
              {snapshots} snapshots compared, {crashes} crashes, {power_losses} losses of power"
         )
     }

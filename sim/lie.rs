@@ -26,4 +26,8 @@ pub enum Lie {
     CommitIsAborted,
     /// The last stable offset never reaches the high watermark.
     TransactionHangs,
+    /// A confirmed acknowledgement was executed as a release.
+    AcknowledgementIsLost,
+    /// An acquisition lock expires before its time.
+    LockExpiresEarly,
 }

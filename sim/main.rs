@@ -38,6 +38,9 @@ struct Arguments {
     /// Run clusters with transactional applications.
     #[arg(long, conflicts_with_all = ["boundaries", "cluster", "focus"])]
     transactions: bool,
+    /// Run clusters with consumer, streams and share groups.
+    #[arg(long, conflicts_with_all = ["boundaries", "cluster", "focus", "transactions"])]
+    groups: bool,
     /// Run only the cluster seeds with this focus.
     #[arg(long, requires = "cluster", conflicts_with = "seed")]
     focus: Option<Focus>,
@@ -54,6 +57,8 @@ impl Arguments {
     fn cluster_focus(&self, seed: u64) -> Option<Focus> {
         if self.transactions {
             Some(Focus::Transactions)
+        } else if self.groups {
+            Some(Focus::Groups)
         } else {
             self.cluster.then(|| Focus::of(seed))
         }
@@ -93,6 +98,10 @@ enum Plant {
     CommitIsAborted,
     /// The last stable offset never reaches the high watermark.
     TransactionHangs,
+    /// A confirmed acknowledgement was executed as a release.
+    AcknowledgementIsLost,
+    /// An acquisition lock expires before its time.
+    LockExpiresEarly,
 }
 
 impl Plant {
@@ -115,6 +124,8 @@ impl Plant {
             Plant::AbortIsOmitted => lie(Lie::AbortIsOmitted),
             Plant::CommitIsAborted => lie(Lie::CommitIsAborted),
             Plant::TransactionHangs => lie(Lie::TransactionHangs),
+            Plant::AcknowledgementIsLost => lie(Lie::AcknowledgementIsLost),
+            Plant::LockExpiresEarly => lie(Lie::LockExpiresEarly),
         }
     }
 }
@@ -247,6 +258,7 @@ fn show(seed: u64, arguments: &Arguments) {
     let plant = plant.map(|value| format!(" --plant {}", value.get_name())).unwrap_or_default();
     let cluster = match arguments.cluster_focus(seed) {
         Some(Focus::Transactions) => " --transactions",
+        Some(Focus::Groups) => " --groups",
         Some(_) => " --cluster",
         None => "",
     };

@@ -63,7 +63,7 @@ impl Script {
                 script.stall(plan, place, *leader, followers, dice)
             }
             (Focus::QuorumLoss, [leader, ..]) => script.lose_quorum(plan, place, *leader, dice),
-            (Focus::Transactions, _) => script.transaction_faults(plan, dice),
+            (Focus::Transactions | Focus::Groups, _) => script.coordinator_faults(plan, dice),
             _ => script.random_faults(plan, dice),
         }
         script
@@ -110,12 +110,13 @@ impl Script {
         }
     }
 
-    fn transaction_faults(&mut self, plan: &Plan, dice: &mut Random) {
+    fn coordinator_faults(&mut self, plan: &Plan, dice: &mut Random) {
         let length_ms = 6_000 + dice.below(12_000);
         self.length = ms(length_ms);
         for _ in 0..1 + dice.below(8) {
             let fault = match random_fault(plan, dice) {
-                // Transaction timeouts use the wall clock, and the run has to wait for them.
+                // Transaction timeouts and assignment intervals use the wall clock, and the run has
+                // to wait for them.
                 Action::Clock(node, skew_ms) => Action::Clock(node, skew_ms / 200),
                 fault => fault,
             };

@@ -8,10 +8,12 @@
 //! At last the logs of all nodes are compared. Each seed has a [`Focus`], which selects its faults
 //! and its bursts of pipelining clients.
 
+mod actors;
 mod book;
 mod burst;
 mod caller;
 mod checkers;
+mod groups;
 mod incidents;
 mod limits;
 mod load;
@@ -31,15 +33,17 @@ use fakeworld::{Crash, Exit, FaultPlan, World, WorldEvent, WorldOptions};
 use metadata::Image;
 use node::Message;
 
+use self::actors::Phase;
 use self::book::Book;
 use self::checkers::quiet::Quiet;
 use self::checkers::resources::Resources;
 use self::checkers::{overload, replicas, sends};
+use self::groups::Groups;
 use self::incidents::{Action, Script};
 use self::load::Load;
 pub use self::plan::Focus;
 use self::plan::Plan;
-use self::transactions::{Phase, Transactions};
+use self::transactions::Transactions;
 use self::worker::Worker;
 use crate::history::{Counts, Violation, ensure};
 use crate::node::RealNode;
@@ -49,8 +53,8 @@ use crate::simulation::{Node, Options, Report, guarded};
 const CONVERGES_WITHIN: Duration = Duration::from_secs(120);
 /// How long an orderly stop may take.
 const STOPS_WITHIN: Duration = Duration::from_secs(90);
-/// The limit for each fault-free stage of the transactional workload.
-const TRANSACTION_STAGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The limit for each fault-free stage of the transactional and group workloads.
+const STAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest time between two deeds of a worker, in microseconds.
 const PACE_US_MAX: u64 = 60_000;
 /// Events after which a run counts as a busy loop: several times those of the heaviest seeds.
@@ -74,6 +78,7 @@ struct ClusterRun {
     workers: Vec<Worker>,
     load: Load,
     transactions: Transactions,
+    groups: Groups,
     book: Book,
     /// The newest committed metadata that any node has published.
     image: Rc<RefCell<Arc<Image>>>,
@@ -118,7 +123,7 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
         snapshots: run.snapshots,
         transactions: run.transactions.ledger().begun_count() as u64,
         transactions_committed: run.transactions.ledger().committed_count() as u64,
-        ..Counts::default()
+        ..run.groups.ledger().counts()
     };
     Report { outcome: outcome.map(|()| counts), hash: trace.hash(), lines }
 }
@@ -160,7 +165,12 @@ impl ClusterRun {
             world,
             nodes: (0..plan.members.len()).map(|index| plan.node(index)).collect(),
             load: Load::new(&plan, random.fork("load")),
-            transactions: Transactions::new(random.fork("transactions"), options.lie),
+            transactions: Transactions::new(
+                Default::default(),
+                random.fork("transactions"),
+                options.lie,
+            ),
+            groups: Groups::of(&plan, random.fork("groups"), options.lie),
             image,
             quiet: Quiet::new(plan.replica_lag_max),
             downtimes: vec![Duration::ZERO; plan.members.len()],
@@ -193,6 +203,8 @@ impl ClusterRun {
         }
         if self.plan.focus == Focus::Transactions {
             self.run_transactions()?;
+        } else if self.plan.focus == Focus::Groups {
+            self.run_groups()?;
         } else {
             self.run_incidents()?;
             self.calm_down()?;
@@ -257,9 +269,45 @@ impl ClusterRun {
         failure: &str,
         is_done: impl Fn(&Transactions) -> bool,
     ) -> Result<(), Violation> {
-        let until = self.world.now() + TRANSACTION_STAGE_TIMEOUT;
+        let until = self.world.now() + STAGE_TIMEOUT;
         let is_done = self.pump(until, |run| is_done(&run.transactions))?;
         ensure(is_done, || format!("{failure}: {}", self.transactions.describe_clients()))
+    }
+
+    /// Runs the group workload through the faults, and audits the result.
+    fn run_groups(&mut self) -> Result<(), Violation> {
+        self.groups.create_topics(&self.plan);
+        self.await_groups(|it, _| ensure(it.is_idle(), || "topics are not created".to_owned()))?;
+        self.groups.start(&self.plan);
+        self.run_incidents()?;
+        self.calm_down()?;
+        self.groups.enter(Phase::Recovery);
+        let since = self.world.now();
+        self.await_groups(|it, image| it.ledger().ownership.check_converged(image, since))?;
+        self.await_groups(|it, _| ensure(it.ledger().is_produced, || "no progress".to_owned()))?;
+        self.await_groups(|it, _| it.ledger().deliveries.check_finished())?;
+        self.groups.audit();
+        self.await_groups(|it, _| ensure(it.ledger().is_audited, || "lasting lag".to_owned()))?;
+        if self.plan.groups.has_dead_letters {
+            self.await_groups(|it, _| it.ledger().deliveries.check_dead_letters())?;
+        }
+        self.groups.enter(Phase::Shutdown);
+        self.await_groups(|it, _| ensure(it.is_idle(), || "a member cannot leave".to_owned()))
+    }
+
+    /// Waits until `check` passes.
+    fn await_groups(
+        &mut self,
+        check: impl Fn(&Groups, &Image) -> Result<(), Violation>,
+    ) -> Result<(), Violation> {
+        let until = self.world.now() + STAGE_TIMEOUT;
+        while let Err(violation) = check(&self.groups, &self.image()) {
+            ensure(self.world.now() < until, || {
+                format!("{violation}; clients: {}", self.groups.describe_clients())
+            })?;
+            self.pump(self.world.now() + TICK * 10, |_| false)?;
+        }
+        Ok(())
     }
 
     fn act(&mut self, action: Action) {
@@ -314,6 +362,7 @@ impl ClusterRun {
         let image = self.image();
         if self.load.handle(&mut self.world, &mut self.book, &event)?
             || self.transactions.handle(&mut self.world, &image, &event)?
+            || self.groups.handle(&mut self.world, &image, &event)?
         {
             return Ok(());
         }
@@ -370,6 +419,7 @@ impl ClusterRun {
                 ensure(events < EVENTS_MAX, || format!("busy loop: no end after {events} events"))?;
                 let image = self.image();
                 self.transactions.tick(&mut self.world, &image)?;
+                self.groups.tick(&mut self.world, &image)?;
                 self.quiet.observe(self.world.now(), image)?;
                 self.load.tick(&mut self.world)
             }

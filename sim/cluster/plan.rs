@@ -1,17 +1,20 @@
 //! What a cluster is made of and what happens to it, drawn from its seed.
 
+mod groups;
+
 use base::{Duration, Random};
 use clap::ValueEnum;
 use fakeworld::{FaultPlan, World};
 use node::Message;
 
+pub(crate) use self::groups::GroupSettings;
 use crate::cluster::limits::{self, pick};
 use crate::node::{NodeLimits, RealNode};
 use crate::simulation::{CONTROLLER_PORT, PORT};
 use crate::terms::FIRST_DIRECTORY;
 
-/// The partitions of each topic that the transactional workload uses, internal ones included.
-pub(crate) const TRANSACTION_PARTITIONS: i32 = 3;
+/// The partitions of each topic of the transactional and group workloads, internal ones included.
+pub(crate) const WORKLOAD_PARTITIONS: i32 = 3;
 pub(crate) const TRANSACTION_VERSION: &str = "transaction.version";
 
 /// What a seed concentrates on. Independent random faults almost never line up into the longer
@@ -33,10 +36,13 @@ pub enum Focus {
     /// Transactional applications under random faults. It has a seed space of its own.
     #[value(skip)]
     Transactions,
+    /// Consumer, streams and share groups under random faults, also with its own seeds.
+    #[value(skip)]
+    Groups,
 }
 
 impl Focus {
-    /// The focus of a seed. Any ten consecutive seeds cover all but `Transactions`.
+    /// The focus of a seed. Any ten consecutive seeds cover all but `Transactions` and `Groups`.
     pub fn of(seed: u64) -> Self {
         match seed % 10 {
             0..4 => Self::Faults,
@@ -49,7 +55,7 @@ impl Focus {
     }
 
     fn has_random_faults(self) -> bool {
-        matches!(self, Self::Faults | Self::FaultsUnderLoad | Self::Transactions)
+        matches!(self, Self::Faults | Self::FaultsUnderLoad | Self::Transactions | Self::Groups)
     }
 }
 
@@ -88,6 +94,7 @@ pub(crate) struct Plan {
     pub(crate) limits: NodeLimits,
     /// `replica.lag.time.max.ms`.
     pub(crate) replica_lag_max: Duration,
+    pub(crate) groups: GroupSettings,
     /// Settings of every node.
     settings: Vec<(&'static str, String)>,
     /// Feature levels at formatting that differ from the default.
@@ -121,9 +128,14 @@ impl Plan {
             ("min.insync.replicas", brokers.min(2).to_string()),
         ]);
         let mut features = Vec::new();
+        let groups = GroupSettings::draw(&mut random.fork("group settings"));
         if focus == Focus::Transactions {
-            settings.extend(transaction_settings(&mut dice, loses_power));
+            let own = transaction_settings(&mut dice);
+            settings.extend(coordinator_settings(own, &mut dice, loses_power));
             features.push((TRANSACTION_VERSION.to_owned(), pick(&mut dice, &[0, 1, 2, 2])));
+        } else if focus == Focus::Groups {
+            let own = groups.broker_settings(&mut dice);
+            settings.extend(coordinator_settings(own, &mut dice, loses_power));
         } else {
             settings.push(("offsets.topic.num.partitions", "1".to_owned()));
         }
@@ -137,6 +149,7 @@ impl Plan {
             loses_power,
             limits,
             replica_lag_max,
+            groups,
             settings,
             features,
         }
@@ -200,7 +213,7 @@ fn members(dice: &mut Random, focus: Focus) -> Vec<Member> {
 
 fn topic(dice: &mut Random, focus: Focus, brokers: usize, loses_power: bool) -> TopicPlan {
     let replicas = match focus {
-        Focus::Failover | Focus::Transactions => 3,
+        Focus::Failover | Focus::Transactions | Focus::Groups => 3,
         Focus::StalledFollowers => pick(dice, &[2, 3]),
         _ => pick(dice, &[1, 2, 3, 3]).min(brokers),
     };
@@ -238,12 +251,20 @@ fn timeouts(dice: &mut Random, focus: Focus) -> Vec<(&'static str, String)> {
     ]
 }
 
-fn transaction_settings(dice: &mut Random, loses_power: bool) -> Vec<(&'static str, String)> {
-    let mut settings = vec![
-        ("offsets.topic.num.partitions", TRANSACTION_PARTITIONS),
-        ("transaction.state.log.num.partitions", TRANSACTION_PARTITIONS),
+fn transaction_settings(dice: &mut Random) -> Vec<(&'static str, i32)> {
+    vec![
+        ("transaction.state.log.num.partitions", WORKLOAD_PARTITIONS),
         ("transaction.abort.timed.out.transaction.cleanup.interval.ms", pick(dice, &[100, 1_000])),
-    ];
+    ]
+}
+
+/// Adds what every workload of coordinators needs.
+fn coordinator_settings(
+    mut settings: Vec<(&'static str, i32)>,
+    dice: &mut Random,
+    loses_power: bool,
+) -> Vec<(&'static str, String)> {
+    settings.push(("offsets.topic.num.partitions", WORKLOAD_PARTITIONS));
     if loses_power {
         settings.push(("log.flush.interval.messages", 1));
     }

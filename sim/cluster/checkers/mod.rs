@@ -1,9 +1,12 @@
 //! What must hold in a cluster, each rule in a file of its own.
 
 pub(crate) mod deadlines;
+pub(crate) mod offsets;
 pub(crate) mod overload;
+pub(crate) mod ownership;
 pub(crate) mod quiet;
 pub(crate) mod replicas;
 pub(crate) mod resources;
 pub(crate) mod sends;
+pub(crate) mod share;
 pub(crate) mod transactions;

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::actors::Partition;
 use crate::history::{Violation, ensure};
 
 pub(crate) const INPUT: &str = "input";
 pub(crate) const OUTPUT: &str = "output";
 
-pub(crate) type Partition = (&'static str, i32);
 pub(crate) type TransactionId = usize;
 /// Also the record's value.
 pub(crate) type RecordId = usize;

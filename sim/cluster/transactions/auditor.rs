@@ -4,11 +4,12 @@
 use bytes::Bytes;
 use protocol::{ErrorCode, ListTransactionsRequest};
 
-use super::actor::{Actor, Call, Context, Next, Outcome, Progress, Target, retry};
+use super::Context;
 use super::consumer::Consumer;
 use super::requests;
-use crate::cluster::checkers::transactions::{INPUT, OUTPUT};
-use crate::cluster::plan::TRANSACTION_PARTITIONS;
+use crate::cluster::actors::{Actor, Call, Next, Outcome, Progress, Target, retry};
+use crate::cluster::checkers::transactions::{INPUT, Ledger, OUTPUT};
+use crate::cluster::plan::WORKLOAD_PARTITIONS;
 use crate::lie::Lie;
 use crate::operations::reply;
 
@@ -30,7 +31,7 @@ impl Auditor {
     pub(super) fn new(brokers: Vec<usize>) -> Self {
         let mut steps: Vec<_> =
             brokers.into_iter().map(|node| Step::ListTransactions { node }).collect();
-        for index in 0..TRANSACTION_PARTITIONS {
+        for index in 0..WORKLOAD_PARTITIONS {
             steps.extend([INPUT, OUTPUT].map(|topic| Step::Read(Consumer::new((topic, index)))));
             steps.push(Step::FetchOffset(index));
         }
@@ -38,7 +39,7 @@ impl Auditor {
     }
 }
 
-impl Actor for Auditor {
+impl Actor<Ledger> for Auditor {
     fn next(&mut self, cx: &mut Context<'_>) -> Next {
         Next::Call(match self.steps.first() {
             None => return Next::Exit,

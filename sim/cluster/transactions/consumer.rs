@@ -6,9 +6,12 @@ use protocol::fetch_response::AbortedTransaction;
 use protocol::{ErrorCode, FetchRequest, Records};
 use records::{Batch, Batches, ControlKey, ControlType};
 
-use super::actor::{Actor, Call, Context, Next, Outcome, Phase, Progress, Target, retry};
-use super::requests::{Decoded, only};
-use crate::cluster::checkers::transactions::{Partition, RecordId};
+use super::Context;
+use super::requests::Decoded;
+use crate::cluster::actors::{
+    Actor, Call, Next, Outcome, Partition, Phase, Progress, Target, only, retry,
+};
+use crate::cluster::checkers::transactions::{Ledger, RecordId};
 use crate::cluster::limits::pick;
 use crate::cluster::requests::FETCH_VERSION;
 use crate::history::{Violation, ensure};
@@ -97,7 +100,7 @@ impl Consumer {
 }
 
 /// On its own it follows the end of the partition, and sometimes seeks back.
-impl Actor for Consumer {
+impl Actor<Ledger> for Consumer {
     fn next(&mut self, cx: &mut Context<'_>) -> Next {
         if cx.phase == Phase::Shutdown {
             return Next::Exit;

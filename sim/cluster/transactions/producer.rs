@@ -6,14 +6,15 @@ use base::{Duration, Random};
 use bytes::Bytes;
 use protocol::ErrorCode;
 
-use super::actor::{Actor, Call, Context, LateCall, Next, Outcome, Phase, Progress};
+use super::Context;
 use super::consumer::Consumer;
 use super::requests::{self, Decoded, Protocol, Session};
+use crate::cluster::actors::{Actor, Call, LateCall, Next, Outcome, Partition, Phase, Progress};
 use crate::cluster::checkers::transactions::{
-    INPUT, Identity, OUTPUT, Partition, RecordId, TransactionId,
+    INPUT, Identity, Ledger, OUTPUT, RecordId, TransactionId,
 };
 use crate::cluster::limits::pick;
-use crate::cluster::plan::{TRANSACTION_PARTITIONS, TRANSACTION_VERSION};
+use crate::cluster::plan::{TRANSACTION_VERSION, WORKLOAD_PARTITIONS};
 use crate::history::ensure;
 use crate::lie::Lie;
 
@@ -69,7 +70,7 @@ pub(super) struct Producer {
     is_zombie: bool,
 }
 
-impl Actor for Producer {
+impl Actor<Ledger> for Producer {
     fn next(&mut self, cx: &mut Context<'_>) -> Next {
         let is_idle = matches!(self.steps.front(), None | Some(Step::Consume | Step::FetchOffset));
         // An abandoned transaction is left to the coordinator's timeout.
@@ -205,7 +206,7 @@ impl Producer {
         self.transaction = cx.ledger.begin(self.application, self.session.identity, consumed);
         let mut writes: BTreeMap<Partition, Vec<RecordId>> = BTreeMap::new();
         for source in sources {
-            let partition = (topic, cx.random.below(TRANSACTION_PARTITIONS as u64) as i32);
+            let partition = (topic, cx.random.below(WORKLOAD_PARTITIONS as u64) as i32);
             let record = cx.ledger.add_record(self.transaction, partition, source);
             writes.entry(partition).or_default().push(record);
         }

@@ -15,14 +15,13 @@ use protocol::{
 };
 use records::{BatchBuilder, Compression, NewRecord};
 
-use super::actor::{Call, Target};
-use crate::cluster::checkers::transactions::{INPUT, Identity, Partition, RecordId};
-use crate::cluster::plan::TRANSACTION_PARTITIONS;
+use crate::cluster::actors::{
+    Call, OFFSETS_TOPIC, Partition, STATE_TOPIC, Target, only, partition_of,
+};
+use crate::cluster::checkers::transactions::{INPUT, Identity, RecordId};
 use crate::history::Violation;
 use crate::operations::{frame, reply};
 
-pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
-pub(super) const STATE_TOPIC: &str = "__transaction_state";
 const GROUP: &str = "processors";
 const ADD_VERSION: i16 = 3;
 const INIT_VERSION: i16 = 4;
@@ -256,20 +255,6 @@ pub(super) fn decode_offset(bytes: &Bytes) -> Decoded<i64> {
     decoded(partition.error_code, partition.committed_offset.max(0))
 }
 
-pub(super) fn only<T>(entries: &[T]) -> Result<&T, Violation> {
-    match entries {
-        [entry] => Ok(entry),
-        _ => Err(Violation(format!("a response has {} entries instead of one", entries.len()))),
-    }
-}
-
 fn decoded<T>(code: ErrorCode, content: T) -> Decoded<T> {
     Ok(if code == ErrorCode::NONE { Ok(content) } else { Err(code) })
-}
-
-/// Kafka's mapping of an ASCII key to a partition, computed independently of the broker.
-fn partition_of(topic: &'static str, key: &str) -> Partition {
-    let hash =
-        key.bytes().fold(0_i32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
-    (topic, hash.checked_abs().unwrap_or(0) % TRANSACTION_PARTITIONS)
 }

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
-use base::{Duration, Instant, PartitionIndex};
+use base::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use fakeworld::{ClientSocket, World, WorldEvent};
 use metadata::Image;
 use node::Message;
 use protocol::ErrorCode;
 
-use super::actor::{Actor, Call, Context, Next, Progress, Target};
-use crate::cluster::checkers::transactions::Partition;
+use super::actor::{Actor, Call, Context, Exchange, Next, Partition, Progress, Target, leader};
 use crate::history::Violation;
 use crate::simulation::PORT;
 
@@ -24,10 +24,12 @@ struct InFlight {
     responses: Vec<Bytes>,
     buffer: BytesMut,
     deadline: Instant,
+    exchange: Exchange,
+    is_sent: bool,
 }
 
-pub(super) struct Client {
-    actor: Box<dyn Actor>,
+pub(super) struct Client<L> {
+    actor: Box<dyn Actor<L>>,
     /// By node.
     sockets: BTreeMap<usize, ClientSocket>,
     /// Cached until an error.
@@ -38,14 +40,14 @@ pub(super) struct Client {
     has_exited: bool,
 }
 
-impl fmt::Debug for Client {
+impl<L> fmt::Debug for Client<L> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{:?} (last error {})", self.actor, self.last_error)
     }
 }
 
-impl Client {
-    pub(super) fn new(actor: Box<dyn Actor>, wake_at: Instant) -> Self {
+impl<L> Client<L> {
+    pub(super) fn new(actor: Box<dyn Actor<L>>, wake_at: Instant) -> Self {
         Self {
             actor,
             sockets: BTreeMap::new(),
@@ -65,7 +67,7 @@ impl Client {
         self.has_exited
     }
 
-    pub(super) fn poll(&mut self, world: &mut World<Message>, cx: &mut Context<'_>) {
+    pub(super) fn poll(&mut self, world: &mut World<Message>, cx: &mut Context<'_, L>) {
         if let Some(InFlight { socket, deadline, .. }) = self.in_flight
             && deadline <= cx.now
         {
@@ -89,7 +91,7 @@ impl Client {
         &mut self,
         world: &mut World<Message>,
         event: &WorldEvent,
-        cx: &mut Context<'_>,
+        cx: &mut Context<'_, L>,
     ) -> Result<(), Violation> {
         match event {
             WorldEvent::Connected(_) => self.flush(world),
@@ -100,7 +102,7 @@ impl Client {
         Ok(())
     }
 
-    fn send(&mut self, world: &mut World<Message>, call: Call, cx: &mut Context<'_>) {
+    fn send(&mut self, world: &mut World<Message>, call: Call, cx: &mut Context<'_, L>) {
         let Some(node) = self.route(call.target, cx.image) else {
             return self.back_off(ErrorCode::LEADER_NOT_AVAILABLE, cx);
         };
@@ -113,6 +115,8 @@ impl Client {
             responses: Vec::new(),
             buffer: BytesMut::new(),
             deadline: cx.now + REQUEST_TIMEOUT,
+            exchange: Exchange { node, sent_at: cx.now, image: Arc::clone(cx.image) },
+            is_sent: false,
         });
         if is_connected {
             self.flush(world);
@@ -120,21 +124,18 @@ impl Client {
     }
 
     fn route(&mut self, target: Target, image: &Image) -> Option<usize> {
-        let leader = |(topic, index): Partition| {
-            let partition = image.topic_by_name(topic)?.partition(PartitionIndex(index))?;
-            usize::try_from(partition.leader.0 - 1).ok()
-        };
         match target {
             Target::Node(node) => Some(node),
             Target::Leader(partition) => {
-                Some(*self.leaders.entry(partition).or_insert(leader(partition)?))
+                Some(*self.leaders.entry(partition).or_insert(leader(image, partition)?))
             }
-            Target::CurrentLeader(partition) => leader(partition),
+            Target::CurrentLeader(partition) => leader(image, partition),
         }
     }
 
-    fn flush(&self, world: &mut World<Message>) {
-        let call = self.in_flight.as_ref().expect("only a call opens a connection");
+    fn flush(&mut self, world: &mut World<Message>) {
+        let call = self.in_flight.as_mut().expect("only a call opens a connection");
+        call.is_sent = true;
         world.send(call.socket, call.requests.concat().into());
     }
 
@@ -142,7 +143,7 @@ impl Client {
         &mut self,
         world: &mut World<Message>,
         bytes: &Bytes,
-        cx: &mut Context<'_>,
+        cx: &mut Context<'_, L>,
     ) -> Result<(), Violation> {
         let call = self
             .in_flight
@@ -159,6 +160,7 @@ impl Client {
         else {
             return Ok(());
         };
+        cx.exchange = Some(call.exchange);
         let outcome = self.actor.on_responses(cx, &call.responses);
         world.note(format_args!("c{} completes its call: {outcome:?}", call.socket.0), &[]);
         match outcome.map_err(|violation| Violation(format!("{violation}; in {self:?}")))? {
@@ -168,15 +170,16 @@ impl Client {
         Ok(())
     }
 
-    fn on_closed(&mut self, socket: ClientSocket, cx: &mut Context<'_>) {
+    fn on_closed(&mut self, socket: ClientSocket, cx: &mut Context<'_, L>) {
         self.sockets.retain(|_, own| *own != socket);
-        if self.in_flight.take_if(|call| call.socket == socket).is_some() {
+        if let Some(call) = self.in_flight.take_if(|call| call.socket == socket) {
+            cx.exchange = call.is_sent.then_some(call.exchange);
             self.actor.on_timeout(cx);
             self.back_off(ErrorCode::NETWORK_EXCEPTION, cx);
         }
     }
 
-    fn back_off(&mut self, error: ErrorCode, cx: &mut Context<'_>) {
+    fn back_off(&mut self, error: ErrorCode, cx: &mut Context<'_, L>) {
         self.last_error = error;
         self.leaders.clear();
         self.wake_at = cx.now + cx.up_to_ms(RETRY_BACKOFF_MS_MAX);

@@ -1,0 +1,124 @@
+//! The group workload: a consumer group, a streams group and a share group, whose members come and
+//! go. The checkers `ownership`, `offsets` and `share` judge what the members observe.
+
+mod auditor;
+mod dead_letters;
+mod heartbeats;
+mod member;
+mod operator;
+mod producer;
+mod share;
+
+use base::Random;
+
+use self::auditor::Auditor;
+use self::dead_letters::DeadLetterConsumer;
+use self::member::Member;
+use self::operator::{ConfigureShareGroup, Operator};
+use self::producer::Producer;
+use crate::cluster::actors::{self, Clients, OFFSETS_TOPIC, Partition, Setup, partition_of};
+use crate::cluster::checkers::offsets::Offsets;
+use crate::cluster::checkers::ownership::{GroupType, Ownership};
+use crate::cluster::checkers::share::Deliveries;
+use crate::cluster::plan::{GroupSettings, Plan, WORKLOAD_PARTITIONS};
+use crate::history::{Counts, Violation};
+use crate::lie::Lie;
+
+/// It gains partitions. The share group reads it.
+const ORDERS: &str = "orders";
+/// The input of the streams group.
+const PAYMENTS: &str = "payments";
+/// The coordinator creates it.
+const REPARTITION: &str = "streams-totals-repartition";
+/// The share group uses it in half of the seeds.
+const DEAD_LETTERS: &str = "dlq.orders";
+
+type Context<'a> = actors::Context<'a, Ledger>;
+pub(crate) type Groups = Clients<Ledger>;
+
+#[derive(Debug)]
+pub(crate) struct Ledger {
+    settings: GroupSettings,
+    pub(crate) ownership: Ownership,
+    pub(crate) offsets: Offsets,
+    pub(crate) deliveries: Deliveries,
+    /// The producer has written to every partition after the faults, and has exited.
+    pub(crate) is_produced: bool,
+    pub(crate) is_audited: bool,
+}
+
+impl Ledger {
+    pub(crate) fn counts(&self) -> Counts {
+        Counts {
+            commits: self.offsets.acknowledged_count(),
+            partitions_assigned: self.ownership.assignment_count(GroupType::Consumer),
+            tasks_assigned: self.ownership.assignment_count(GroupType::Streams),
+            share_acknowledged: self.deliveries.confirmed_count(),
+            share_redelivered: self.deliveries.redelivered_count(),
+            share_archived: self.deliveries.archived_count(),
+            dead_letters: self.deliveries.dead_letter_count(),
+            ..Counts::default()
+        }
+    }
+}
+
+impl actors::Workload for Ledger {
+    const TOPICS: &[&str] = &[ORDERS, PAYMENTS, DEAD_LETTERS, OFFSETS_TOPIC];
+}
+
+impl Groups {
+    /// A workload without clients.
+    pub(crate) fn of(plan: &Plan, random: Random, lie: Option<Lie>) -> Self {
+        let ledger = Ledger {
+            settings: plan.groups,
+            ownership: Ownership::new(plan.groups.session_timeout),
+            offsets: Offsets::default(),
+            deliveries: Deliveries::new(plan.groups.delivery_limit),
+            is_produced: false,
+            is_audited: false,
+        };
+        Self::new(ledger, random, lie)
+    }
+
+    pub(crate) fn create_topics(&mut self, plan: &Plan) {
+        self.spawn(Setup::new(plan));
+        self.spawn(ConfigureShareGroup::new(plan.brokers()[0]));
+    }
+
+    pub(crate) fn start(&mut self, plan: &Plan) {
+        for group in [GroupType::Consumer, GroupType::Streams, GroupType::Share] {
+            for slot in 0..2 + self.random.below(3) {
+                let member = Member::draw(group, slot, &mut self.ledger, &mut self.random);
+                self.spawn(member);
+            }
+        }
+        self.spawn(Producer::default());
+        self.spawn(Operator::new(plan.brokers()));
+    }
+
+    pub(crate) fn audit(&mut self) {
+        self.spawn(Auditor::of_everything());
+        for partition in 0..WORKLOAD_PARTITIONS {
+            self.spawn(DeadLetterConsumer::new(partition));
+        }
+    }
+}
+
+fn group_id(group: GroupType) -> &'static str {
+    match group {
+        GroupType::Consumer => "consumers",
+        GroupType::Streams => "streams",
+        GroupType::Share => "sharers",
+    }
+}
+
+/// The partition whose leader coordinates the group.
+fn coordinator(group: GroupType) -> Partition {
+    partition_of(OFFSETS_TOPIC, group_id(group))
+}
+
+/// The topic that a response names.
+fn known_topic(name: &str) -> Result<&'static str, Violation> {
+    let found = [ORDERS, PAYMENTS, REPARTITION].into_iter().find(|it| *it == name);
+    found.ok_or_else(|| Violation(format!("unexpected topic {name:?}")))
+}
