@@ -17,6 +17,8 @@ pub(crate) const STATE_TOPIC: &str = "__transaction_state";
 pub(crate) trait Workload {
     /// The topics that [`Setup`] creates.
     const TOPICS: &[&str];
+    /// Those whose batches can exceed a small segment.
+    const LARGE_BATCH_TOPICS: &[&str] = &[];
 }
 
 /// Exits when the metadata has all topics.
@@ -46,8 +48,9 @@ impl<L: Workload> Actor<L> for Setup {
             Some(STATE_TOPIC) => find_coordinator(1),
             Some(name) => {
                 // Small segments make transactions span several.
+                let small = if L::LARGE_BATCH_TOPICS.contains(&name) { 1 << 20 } else { 2_000 };
                 let topic =
-                    TopicPlan { segment_bytes: pick(cx.random, &[2_000, 1 << 30]), ..self.topic };
+                    TopicPlan { segment_bytes: pick(cx.random, &[small, 1 << 30]), ..self.topic };
                 Call::new(self.broker, CREATE_VERSION, &requests::create_topic(name, topic))
             }
         })

@@ -64,6 +64,7 @@ impl Ledger {
 
 impl actors::Workload for Ledger {
     const TOPICS: &[&str] = &[ORDERS, PAYMENTS, DEAD_LETTERS, OFFSETS_TOPIC];
+    const LARGE_BATCH_TOPICS: &[&str] = &[DEAD_LETTERS];
 }
 
 impl Groups {
