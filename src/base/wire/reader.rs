@@ -168,7 +168,12 @@ impl Reader {
         self.count_elements(length.div_ceil(STRING_BYTES_PER_ELEMENT))?;
         self.element_weight =
             if length > NAME_BYTES_MAX { length / NAME_BYTES_PER_ELEMENT } else { 1 };
-        Ok(Some(lossy(self.take(length)?)))
+        let text = lossy(self.take(length)?);
+        // A replacement character takes three bytes. Whatever is decoded must encode again.
+        if text.len() > STRING_BYTES_MAX {
+            return Err(DecodeError::StringTooLong { field, bytes: text.len() });
+        }
+        Ok(Some(text))
     }
 
     /// Bytes that must not be null.

@@ -67,6 +67,16 @@ fn what_is_not_utf8_is_replaced_as_in_java() {
 }
 
 #[test]
+fn the_string_limit_applies_after_replacement() {
+    let decode = |length: u16| {
+        let bytes = [&length.to_be_bytes()[..], &vec![0xff; length.into()]].concat();
+        reader(&bytes).string(false, "a").map(|text| text.len())
+    };
+    assert_eq!(decode(10_922), Ok(32_766));
+    assert_eq!(decode(10_923), Err(DecodeError::StringTooLong { field: "a", bytes: 32_769 }));
+}
+
+#[test]
 fn large_records_are_parts_and_files_are_gaps() {
     let large = Bytes::from(vec![7; RECORDS_APART_BYTES_MIN]);
     let write = |mut writer: Writer| {
