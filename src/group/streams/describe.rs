@@ -9,7 +9,8 @@ use protocol::{ErrorCode, Str, static_str};
 
 use super::group::Streams;
 use super::layout::partition_count;
-use super::manager::{Progress, StreamsGroups};
+use super::manager::StreamsGroups;
+use super::progress::Progress;
 use super::task::{Task, TaskOffset, by_role};
 use super::topology::Topology;
 use crate::membership::group::Member;
@@ -29,8 +30,8 @@ pub(crate) fn describe(groups: &StreamsGroups, cx: Context<'_>) -> DescribedGrou
         };
     };
     let members = group.members().iter().map(|(id, it)| {
-        let progress = groups.cache(cx).and_then(|cache| cache.progress.get(id));
-        member(id, it, group.roster().target(id), &progress.cloned().unwrap_or_default())
+        let progress = groups.cache(cx).map(|cache| cache.progress.get(id));
+        member(id, it, group.roster().target(id), &progress.unwrap_or_default())
     });
     let validated = group.epoch_details().map(|it| it.validated_topology_epoch);
     let topology = group.own().topology();

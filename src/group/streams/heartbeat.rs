@@ -177,12 +177,7 @@ fn update_cache(
     let hash = groups.group(cx).metadata_hash();
     let cache = groups.cache_mut(cx);
     cache.layout = hash.map(|hash| (hash, Arc::clone(layout)));
-    if beat.offsets.is_some() || beat.end_offsets.is_some() {
-        let progress = cache.progress.entry(beat.member_id.clone()).or_default();
-        progress.offsets = Arc::clone(beat.offsets.as_ref().unwrap_or(&progress.offsets));
-        progress.end_offsets =
-            Arc::clone(beat.end_offsets.as_ref().unwrap_or(&progress.end_offsets));
-    }
+    cache.progress.update(&beat.member_id, beat.offsets.as_ref(), beat.end_offsets.as_ref());
     if beat.request.shutdown_application {
         cache.request_shutdown(cx.id, &beat.member_id);
     }
@@ -249,8 +244,8 @@ fn statuses(
         statuses.push(StreamsStatus::AssignmentDelayed.with_detail(detail));
     }
     statuses.extend(layout.status.clone());
-    if let Some(member) = groups.cache(cx).and_then(|it| it.shutdown_requester.as_ref()) {
-        let detail = format!("member {member} has asked the application to shut down");
+    if groups.cache(cx).is_some_and(|it| it.is_shutting_down) {
+        let detail = "a member has asked the application to shut down; the broker's log names it";
         statuses.push(StreamsStatus::ShutdownApplication.with_detail(detail));
     }
     let mut tags = GroupSettings::new(groups.config(), cx.image, cx.id).rack_aware_tags();

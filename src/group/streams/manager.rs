@@ -1,6 +1,5 @@
 //! The streams groups of one coordinator.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::Instant;
@@ -12,19 +11,13 @@ use super::assignor::{Candidate, Computation};
 use super::config::{GroupSettings, StreamsConfig};
 use super::group::{Change, Details, Streams, StreamsGroup};
 use super::layout::Layout;
-use super::task::{Task, TaskOffset};
+use super::progress::Reports;
+use super::task::Task;
 use super::{reconcile, record};
 use crate::membership::assignment::Assignment;
 use crate::membership::groups::{Context, Groups, Managed, Targets};
 
 pub(crate) type StreamsGroups = Groups<Streams>;
-
-/// What a member last reported about its local state.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Progress {
-    pub(super) offsets: Arc<[TaskOffset]>,
-    pub(super) end_offsets: Arc<[TaskOffset]>,
-}
 
 /// The state of a group that has no record, as in Kafka.
 #[derive(Debug, Default)]
@@ -33,17 +26,15 @@ pub(crate) struct Cache {
     pub(super) layout: Option<(i64, Arc<Layout>)>,
     /// The end of the initial rebalance delay.
     pub(super) delayed_until: Option<Instant>,
-    /// The first member that asked for the application's shutdown.
-    pub(super) shutdown_requester: Option<Str>,
-    pub(super) progress: BTreeMap<Str, Progress>,
+    pub(super) is_shutting_down: bool,
+    pub(super) progress: Reports,
 }
 
 impl Cache {
     pub(super) fn request_shutdown(&mut self, group: &Str, member: &Str) {
-        self.shutdown_requester.get_or_insert_with(|| {
+        if !std::mem::replace(&mut self.is_shutting_down, true) {
             tracing::info!(?group, ?member, "member requested the application's shutdown");
-            member.clone()
-        });
+        }
     }
 }
 
@@ -71,7 +62,7 @@ impl Managed for Streams {
             id: id.clone(),
             process_id: member.details.process_id.clone(),
             target: group.roster().targets().get(id).cloned(),
-            offsets: cache.progress.get(id).map(|it| Arc::clone(&it.offsets)).unwrap_or_default(),
+            offsets: cache.progress.get(id).offsets,
         });
         let standbys = GroupSettings::new(config, cx.image, cx.id).standby_replicas();
         let standbys = usize::try_from(standbys).unwrap_or(0);
@@ -98,14 +89,9 @@ impl Managed for Streams {
 }
 
 impl StreamsGroups {
-    /// Forgets the reports of former members once they could be the majority, so that the cost
-    /// per member is constant.
     pub(super) fn prune_progress(&mut self, cx: Context<'_>) {
         let mut progress = std::mem::take(&mut self.cache_mut(cx).progress);
-        let members = self.group(cx).members();
-        if progress.len() > 2 * members.len() {
-            progress.retain(|id, _| members.contains_key(id));
-        }
+        progress.prune(self.group(cx).members());
         self.cache_mut(cx).progress = progress;
     }
 }

@@ -12,6 +12,7 @@ pub(crate) mod group;
 pub(crate) mod heartbeat;
 pub(crate) mod layout;
 pub(crate) mod manager;
+mod progress;
 mod reconcile;
 pub(crate) mod record;
 pub(crate) mod request;
