@@ -25,7 +25,7 @@ const DEFAULT_LEVEL: LogLevel = LogLevel::Info;
 const WAITING_LINES_MAX: usize = 1 << 14;
 
 /// The audit log and the crates that write log lines.
-const LOGGERS: [&str; 14] = [
+const LOGGERS: [&str; 15] = [
     base::AUDIT_LOGGER,
     "broker",
     "commitlog",
@@ -38,6 +38,7 @@ const LOGGERS: [&str; 14] = [
     "quorum",
     "raft",
     "runtime",
+    "share_state",
     "tls",
     "txn",
 ];
