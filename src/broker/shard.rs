@@ -33,7 +33,7 @@ use crate::setup::Setup;
 use crate::share::{DeadLetterWriter, EndOffsets, Persister, SharePartitions};
 use crate::throttle::{Quota, Side};
 use crate::topics::SHARE_TOPIC;
-use crate::transactions::{MarkerChannel, Origin, VerificationChannel};
+use crate::transactions::{Handovers, MarkerChannel, Origin, VerificationChannel};
 
 /// A data shard: client connections, replicas and coordinators on one core.
 #[derive(Debug)]
@@ -148,6 +148,7 @@ struct Router {
     coordinators: Coordinators,
     markers: MarkerChannel,
     verifications: VerificationChannel,
+    handovers: Handovers,
     persister: Persister,
     dead_letters: DeadLetterWriter,
     end_offsets: EndOffsets,
@@ -177,6 +178,7 @@ impl Router {
             coordinators: Coordinators::new(setup, random.fork("groups")),
             markers: MarkerChannel::default(),
             verifications: VerificationChannel::default(),
+            handovers: Handovers::default(),
             persister: Persister::default(),
             dead_letters: DeadLetterWriter::default(),
             end_offsets: EndOffsets::default(),
@@ -377,6 +379,7 @@ impl Router {
             self.coordinators.next_timer(now),
             self.markers.next_timer(now),
             self.verifications.next_timer(now),
+            self.handovers.next_timer(),
             self.persister.next_timer(now),
             self.dead_letters.next_timer(now),
             self.fetcher.next_timer(),
@@ -561,6 +564,9 @@ impl Router {
     }
 
     fn route_transaction_results(&mut self, cx: &mut Context<'_>) {
+        for key in self.handovers.poll(cx, &mut self.client) {
+            self.coordinators.release_transactions(cx, &mut self.replicas, key);
+        }
         self.markers.process_responses(cx.now.mono, &mut self.client);
         while let Some((source, written)) = self.markers.next_completed() {
             self.coordinators.markers_written(cx.now, source, written);
@@ -618,6 +624,9 @@ impl Router {
     fn on_metadata(&mut self, cx: &mut Context<'_>, old: Option<&Image>) {
         let view = cx.view.expect("an image was just published");
         self.coordinators.update_metadata(cx.now, &view.image);
+        for key in old.map(|old| self.handovers.on_metadata(cx, old)).unwrap_or_default() {
+            self.coordinators.hold_transactions(key);
+        }
         if let Some(old) = old.filter(|_| cx.setup.report_interval.is_some()) {
             self.handlers.topic_traffic().on_metadata(old, &view.image);
         }

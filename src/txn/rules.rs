@@ -200,6 +200,8 @@ pub(crate) fn may_be_stale_rejection(
             | Request::EndTxn(EndTxn { producer, .. }),
             Response::Producer(Err(code)),
         ) => (*producer, std::slice::from_ref(code)),
+        // The probe of a succeeding coordinator.
+        (Request::AddPartitions(add), _) if add.producer == Producer::NONE => return false,
         (Request::AddPartitions(add), Response::Partitions(codes)) => (add.producer, &codes[..]),
         _ => return false,
     };

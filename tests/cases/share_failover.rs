@@ -36,7 +36,7 @@ mod campaign {
     /// Each program stores state and dead letters for the other.
     #[test]
     #[ignore = "a campaign"]
-    fn mixed_shares() {
+    fn mixed_share_failover() {
         kill_each_node([target(), Target::Kafka, target()]);
     }
 }

@@ -31,23 +31,26 @@ pub(crate) enum Channel {
     DeadLetters,
     /// ListOffsets, for the lag of share partitions.
     EndOffsets,
+    /// Probes of a previous transaction coordinator.
+    Handover,
 }
 
 impl Channel {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Fetcher,
         Self::Markers,
         Self::Verification,
         Self::ShareState,
         Self::DeadLetters,
         Self::EndOffsets,
+        Self::Handover,
     ];
 
     /// Connections per broker. A transaction request waits for replication; with several
     /// connections, the next one need not wait for it.
     fn connections_max(self) -> u8 {
         match self {
-            Self::Fetcher | Self::EndOffsets => 1,
+            Self::Fetcher | Self::EndOffsets | Self::Handover => 1,
             Self::Markers | Self::Verification | Self::DeadLetters => 4,
             // A request has only one group.
             Self::ShareState => 8,
@@ -58,7 +61,9 @@ impl Channel {
     fn client_id(self, node: NodeId) -> Str {
         match self {
             Self::Fetcher => format!("broker-{node}-fetcher").into(),
-            Self::Markers | Self::Verification => format!("broker-{node}-txn").into(),
+            Self::Markers | Self::Verification | Self::Handover => {
+                format!("broker-{node}-txn").into()
+            }
             Self::ShareState => format!("broker-{node}-share").into(),
             Self::DeadLetters => format!("broker-{node}-dlq").into(),
             Self::EndOffsets => format!("share-lag-{node}").into(),

@@ -1,6 +1,6 @@
 //! Runs one coordinator on each partition of an internal topic that this shard leads.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ use crate::replicas::PartitionEvent;
 const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The delay before a failed load starts again.
 const LOAD_BACKOFF: Duration = Duration::from_secs(30);
-/// How long a request waits for its partition's log to open.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a request waits for its partition's log to open, or for [`Host::release`].
+const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A state machine that a [`Host`] can run.
 pub(super) trait Hosted: StateMachine<Metadata = Image> {
@@ -53,8 +53,9 @@ pub(super) struct Host<M: Hosted> {
     image: Arc<Image>,
     partitions: BTreeMap<PartitionKey, Instance<M>>,
     router: Router<M::Response>,
-    /// Requests for logs that are still opening, with their deadlines, oldest first.
-    awaiting_open: VecDeque<(Instant, Token, CoordinatorRequest<M::Request>)>,
+    held: BTreeSet<PartitionKey>,
+    /// Requests for partitions that are held or still opening, with their deadlines, oldest first.
+    waiting: VecDeque<(Instant, Token, CoordinatorRequest<M::Request>)>,
     timers: Timers<PartitionKey>,
     /// The partitions whose coordinators had input since the last flush.
     dirty: Vec<PartitionKey>,
@@ -85,7 +86,8 @@ impl<M: Hosted> Host<M> {
             image: Arc::default(),
             partitions: BTreeMap::new(),
             router: Router::new(pending_max),
-            awaiting_open: VecDeque::new(),
+            held: BTreeSet::new(),
+            waiting: VecDeque::new(),
             timers: Timers::default(),
             dirty: Vec::new(),
             last_tag: 0,
@@ -123,8 +125,18 @@ impl<M: Hosted> Host<M> {
             return self.outputs.push_back(HostOutput::Reply(requester, responses.collect()));
         };
         for (ticket, part) in tickets.into_iter().zip(parts) {
-            self.dispatch(now, logs, now.mono + OPEN_TIMEOUT, ticket, part);
+            self.dispatch(now, logs, now.mono + WAIT_TIMEOUT, ticket, part);
         }
+    }
+
+    /// Makes a partition's requests wait. Its coordinator loads and runs meanwhile.
+    pub(super) fn hold(&mut self, key: PartitionKey) {
+        self.held.insert(key);
+    }
+
+    pub(super) fn release(&mut self, now: Now, logs: &impl Logs, key: PartitionKey) {
+        self.held.remove(&key);
+        self.dispatch_waiting(now, logs, key);
     }
 
     /// Ignores the events of other topics.
@@ -207,8 +219,8 @@ impl<M: Hosted> Host<M> {
         if !self.dirty.is_empty() || !self.outputs.is_empty() {
             return Some(now);
         }
-        let awaiting = self.awaiting_open.front().map(|(deadline, ..)| *deadline);
-        self.timers.next_at().into_iter().chain(awaiting).min()
+        let waiting = self.waiting.front().map(|(deadline, ..)| *deadline);
+        self.timers.next_at().into_iter().chain(waiting).min()
     }
 
     pub(super) fn on_time(&mut self, now: Now, logs: &mut impl Logs) {
@@ -221,7 +233,7 @@ impl<M: Hosted> Host<M> {
             }
         }
         while let Some((deadline, ticket, part)) =
-            self.awaiting_open.pop_front_if(|(deadline, ..)| *deadline <= now.mono)
+            self.waiting.pop_front_if(|(deadline, ..)| *deadline <= now.mono)
         {
             self.dispatch(now, logs, deadline, ticket, part);
         }
@@ -261,12 +273,13 @@ impl<M: Hosted> Host<M> {
         ticket: Token,
         part: CoordinatorRequest<M::Request>,
     ) {
-        let error = if let Some(instance) = self.touch(part.key) {
+        let is_held = self.held.contains(&part.key);
+        let error = if !is_held && let Some(instance) = self.touch(part.key) {
             return instance.coordinator.handle(now, part.request, ticket);
-        } else if !logs.is_opening(part.key) {
+        } else if !is_held && !logs.is_opening(part.key) {
             CoordinatorError::NotCoordinator
         } else if now.mono < deadline {
-            return self.awaiting_open.push_back((deadline, ticket, part));
+            return self.waiting.push_back((deadline, ticket, part));
         } else {
             CoordinatorError::Loading
         };
@@ -296,11 +309,15 @@ impl<M: Hosted> Host<M> {
         instance.continue_load(now, logs, key);
         self.partitions.insert(key, instance);
         self.touch(key);
-        for (deadline, ticket, part) in std::mem::take(&mut self.awaiting_open) {
+        self.dispatch_waiting(now, logs, key);
+    }
+
+    fn dispatch_waiting(&mut self, now: Now, logs: &impl Logs, key: PartitionKey) {
+        for (deadline, ticket, part) in std::mem::take(&mut self.waiting) {
             if part.key == key {
                 self.dispatch(now, logs, deadline, ticket, part);
             } else {
-                self.awaiting_open.push_back((deadline, ticket, part));
+                self.waiting.push_back((deadline, ticket, part));
             }
         }
     }

@@ -185,6 +185,21 @@ impl Coordinators {
         self.transactions.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, parts);
     }
 
+    /// Makes the requests for a transaction coordinator wait for [`Self::release_transactions`].
+    pub(crate) fn hold_transactions(&mut self, key: PartitionKey) {
+        self.transactions.hold(key);
+    }
+
+    pub(crate) fn release_transactions(
+        &mut self,
+        cx: &mut Context<'_>,
+        replicas: &mut ReplicaManager,
+        key: PartitionKey,
+    ) {
+        self.poll(cx, replicas);
+        self.transactions.release(cx.now, &ReplicaLogs { cx, replicas }, key);
+    }
+
     pub(crate) fn handle_share_state(
         &mut self,
         cx: &mut Context<'_>,

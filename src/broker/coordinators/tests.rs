@@ -211,6 +211,22 @@ fn a_reply_waits_for_all_parts_and_excess_requests_get_a_retriable_error() {
 }
 
 #[test]
+fn requests_for_a_held_partition_wait_for_its_release_or_their_deadline() {
+    let mut fixture = Fixture::new();
+    fixture.host.hold(KEY);
+    fixture.request(&[KEY]);
+    fixture.elect(Counter::TOPIC, 1);
+    fixture.run_timer();
+    fixture.request(&[KEY]);
+    fixture.commit();
+    assert_eq!(fixture.replies, [[LOADING]]);
+    fixture.host.release(fixture.now, &fixture.log, KEY);
+    fixture.end_turn();
+    fixture.commit();
+    assert_eq!(fixture.replies, [[LOADING], [Ok(1)]]);
+}
+
+#[test]
 fn partitions_of_other_topics_are_not_hosted() {
     let mut fixture = Fixture::new();
     fixture.elect("other", 1);

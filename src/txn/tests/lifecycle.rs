@@ -233,6 +233,8 @@ fn only_a_confirmed_leader_rejects_what_a_successor_might_accept() {
     harness.call(request("commit 0/0"));
     let zombie = harness.send(request("add 0/0 1"));
     assert_eq!(harness.response(zombie), "PRODUCER_FENCED", "an older epoch costs no write");
+    let probe = harness.send(request_for("unknown", "verify -1/-1 1"));
+    assert_eq!(harness.response(probe), "INVALID_PRODUCER_ID_MAPPING", "nor does a probe");
 }
 
 #[test]

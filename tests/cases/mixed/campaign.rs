@@ -26,7 +26,7 @@ fn mixed_secured() {
 
 #[test]
 #[ignore = "a campaign"]
-fn mixed_share() {
+fn mixed_share_roll() {
     roll_and_return(&Layout { clients: "share", ..Layout::default() });
 }
 

@@ -3,6 +3,7 @@
 mod clients;
 mod cluster;
 mod extra_jars;
+mod handover;
 mod migration;
 mod sequences;
 
