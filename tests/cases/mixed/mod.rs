@@ -41,7 +41,17 @@ fn canary(cluster: &mut MixedCluster) {
         assignments.iter().map(|(name, _)| cluster.node(CANARY).data().join(name)).collect();
     assert!(directories.iter().all(|directory| directory.is_dir()));
 
-    cluster.request(&format!("reassign {}", before.replace('\n', " ")));
+    // The quorum's leader is replaced last, so it hands the transactions to a Corelane node.
+    // A handover between two Kafka nodes can fail a commit with INVALID_TXN_STATE.
+    let last = cluster.quorum_leader();
+    let returned = assignments.iter().map(|(partition, replicas)| {
+        if partition.starts_with("__transaction_state") {
+            format!("{partition} {last},{},{}", last % 3 + 1, (last + 1) % 3 + 1)
+        } else {
+            format!("{partition} {replicas}")
+        }
+    });
+    cluster.request(&format!("reassign {}", returned.collect::<Vec<_>>().join(" ")));
     cluster.settle();
     await_that("the canary deletes its replicas", || !directories.iter().any(|it| it.exists()));
     cluster.remove_broker(CANARY);
