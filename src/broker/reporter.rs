@@ -1,7 +1,7 @@
 //! Builds and publishes the shard's report (decision 0032).
 //!
-//! Replicas and groups are visited in slices, one per turn, to keep turns short. The last turn
-//! copies the rest at once: up to 10,000 topics' counters and every histogram that has changed.
+//! Groups, share state and replicas are visited in slices, one per turn. The last turn copies the
+//! rest at once: up to 10,000 topics' counters and every histogram that has changed.
 //! Publishing then frees the previous report on the core, unless a reader still holds it.
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use telemetry::{DataReport, LogDirReport, Schedule};
 
 use crate::cluster::Lifecycle;
 use crate::context::Context;
-use crate::coordinators::{Coordinators, GroupCursor};
+use crate::coordinators::{Coordinators, GroupCursor, ShareCursor};
 use crate::handlers::Handlers;
 use crate::log_dirs::LogDirs;
 use crate::replicas::ReplicaManager;
@@ -32,8 +32,9 @@ pub(crate) struct Sources<'a> {
 
 #[derive(Debug)]
 enum Stage {
-    /// Groups come first: a lag is never computed from an offset newer than the high watermark.
+    /// Offsets come first: a lag is never computed from one newer than the high watermark.
     Groups(GroupCursor),
+    ShareOffsets(ShareCursor),
     Replicas,
     Rest,
 }
@@ -66,7 +67,12 @@ impl Reporter {
         let next = match stage {
             Stage::Groups(cursor) => {
                 let cursor = sources.coordinators.report_groups(cursor, &mut report.groups);
-                cursor.map_or(Stage::Replicas, Stage::Groups)
+                cursor.map_or(Stage::ShareOffsets(ShareCursor::default()), Stage::Groups)
+            }
+            Stage::ShareOffsets(cursor) => {
+                let offsets = &mut report.share_offsets;
+                let cursor = sources.coordinators.report_share_offsets(cursor, offsets);
+                cursor.map_or(Stage::Replicas, Stage::ShareOffsets)
             }
             Stage::Replicas => {
                 let traffic = sources.handlers.topic_traffic();
@@ -90,6 +96,7 @@ fn complete(cx: &Context<'_>, sources: Sources<'_>, report: &mut DataReport) {
     report.server = sources.handlers.report(cx);
     report.share_partitions = sources.shares.report(sources.handlers.share_session_counts());
     (report.topics, report.other_topics) = sources.handlers.topic_traffic().report();
+    report.group_counters = sources.coordinators.group_counters();
     report.transactions = sources.coordinators.report_transactions();
     report.share_state = sources.coordinators.report_share_state();
     report.dead_letters = sources.dead_letters.counts();

@@ -182,6 +182,7 @@ impl GroupCoordinator {
             self.groups.insert(group_id.clone(), Group::new(Some(turn.now.wall_ms)));
             self.visible.group_created(turn.position(), group_id.clone());
         }
+        self.counters.offset_commits += kept.len() as u64;
         for Accepted { topic_partition, committed, .. } in kept {
             let key = (group_id.clone(), topic_partition);
             self.offsets.put(Some(turn.position()), key, committed, producer.map(|it| it.id));
@@ -256,7 +257,8 @@ impl GroupCoordinator {
                 };
                 if !error.is_error() {
                     let topic_partition = (own(&requested.name), partition.partition_index);
-                    self.remove_offset(turn, &group_id, &topic_partition);
+                    let is_removed = self.remove_offset(turn, &group_id, &topic_partition);
+                    self.counters.offset_deletions += u64::from(is_removed);
                 }
                 partitions.push(OffsetDeleteResponsePartition {
                     partition_index: partition.partition_index,
@@ -286,22 +288,24 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Removes an offset if there is one.
+    /// Removes an offset if there is one. Returns whether it did.
     pub(crate) fn remove_offset(
         &mut self,
         turn: &mut GroupTurn<'_>,
         group: &Str,
         topic_partition: &TopicPartition,
-    ) {
+    ) -> bool {
         let key = (group.clone(), topic_partition.clone());
         if !self.offsets.contains(&key) {
-            return;
+            return false;
         }
-        match turn.write(&[offset_tombstone(group, topic_partition)]) {
-            Ok(()) => self.offsets.remove(Some(turn.position()), key),
-            Err(_) => tracing::warn!(group = ?group, topic = ?topic_partition.0,
-                "offset tombstone exceeds the batch size limit"),
+        if turn.write(&[offset_tombstone(group, topic_partition)]).is_err() {
+            tracing::warn!(group = ?group, topic = ?topic_partition.0,
+                "offset tombstone exceeds the batch size limit");
+            return false;
         }
+        self.offsets.remove(Some(turn.position()), key);
+        true
     }
 }
 

@@ -29,7 +29,8 @@ impl GroupCoordinator {
         for id in ids {
             let (expired, all) = self.expired_of(&id, turn.now.wall_ms);
             for topic_partition in &expired {
-                self.remove_offset(turn, &id, topic_partition);
+                let is_removed = self.remove_offset(turn, &id, topic_partition);
+                self.counters.offset_expirations += u64::from(is_removed);
             }
             if all && self.delete_one(turn, &id).is_ok() {
                 tracing::info!(group = ?id, "deleted empty group with no offsets");

@@ -9,6 +9,7 @@ use metadata::Image;
 use protocol::{
     ErrorCode, GroupMetadataValue, GroupRecord, OffsetCommitValue, OffsetDeleteResponse, Str,
 };
+use telemetry::GroupCounters;
 
 use crate::config::GroupConfig;
 use crate::consumer::describe::describe;
@@ -60,6 +61,8 @@ pub struct GroupCoordinator {
     pub(crate) offsets: Offsets,
     pub(crate) visible: Visible,
     pub(crate) timers: Timers<Timer>,
+    /// Without the rebalances that the other group types count themselves.
+    pub(crate) counters: GroupCounters,
 }
 
 impl GroupCoordinator {
@@ -77,6 +80,7 @@ impl GroupCoordinator {
             offsets: Offsets::default(),
             visible: Visible::default(),
             timers: Timers::default(),
+            counters: GroupCounters::default(),
         }
     }
 

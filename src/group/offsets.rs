@@ -51,6 +51,7 @@ struct Pending {
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
     by_group: BTreeMap<Str, GroupOffsets>,
+    count: u64,
     undo: Uncommitted<OffsetKey, OffsetAndMetadata>,
     /// In log order, with one entry per producer.
     pending: BTreeMap<OffsetKey, Vec<Pending>>,
@@ -61,6 +62,11 @@ pub(crate) struct Offsets {
 impl Offsets {
     pub(crate) fn is_empty(&self) -> bool {
         self.by_group.is_empty() && self.pending.is_empty()
+    }
+
+    /// The number of offsets, without the pending ones.
+    pub(crate) fn count(&self) -> u64 {
+        self.count
     }
 
     /// The latest offsets of a group.
@@ -179,10 +185,12 @@ impl Offsets {
     fn set(&mut self, at: Option<Position>, key: OffsetKey, value: Option<OffsetAndMetadata>) {
         let (group, partition) = &key;
         let offsets = self.by_group.entry(group.clone()).or_default();
+        self.count += u64::from(value.is_some());
         let previous = match value {
             Some(value) => offsets.insert(partition.clone(), value),
             None => offsets.remove(partition),
         };
+        self.count -= u64::from(previous.is_some());
         if offsets.is_empty() {
             self.by_group.remove(group);
         }

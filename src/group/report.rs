@@ -1,80 +1,178 @@
 //! A coordinator's groups and offsets, for the shard's report.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use base::{Offset, PartitionIndex};
 use protocol::Str;
-use telemetry::{CommittedOffset, GroupReport, Groups};
+use telemetry::{CommittedOffset, GroupCounters, GroupReport, Groups};
 
 use crate::admin::CLASSIC;
+use crate::dispatch::TYPES;
+use crate::group::Group;
 use crate::machine::GroupCoordinator;
+use crate::membership::any::AnyGroup;
 
 /// What the report of one shard lists.
 const GROUPS_MAX: usize = 2_000;
 const OFFSETS_MAX: usize = 20_000;
-/// The cost of a group, in offsets.
+/// The cost of listing a group, in offsets.
 const GROUP_COST: usize = 8;
+/// How many groups or members are visited for the cost of one offset.
+const VISITS_PER_OFFSET: usize = 4;
 
 /// How far the groups of one coordinator are reported.
 #[derive(Debug, Default)]
 pub struct ReportPosition {
-    last_id: Option<Str>,
-    groups: usize,
+    last_listed: Option<Str>,
+    /// The groups after that one are only counted, one type after the other.
+    counted_types: usize,
+    last_counted: Option<Str>,
 }
 
+/// The type, the state and the number of members.
+type Summary = (&'static str, &'static str, usize);
+
 impl GroupCoordinator {
+    /// The counters since the coordinator was created.
+    pub fn counters(&self) -> GroupCounters {
+        GroupCounters {
+            consumer_rebalances: self.consumers.rebalances(),
+            share_rebalances: self.shares.rebalances(),
+            streams_rebalances: self.streams.rebalances(),
+            ..self.counters
+        }
+    }
+
     /// Adds the groups from `position` on, until they have used up `budget`, which counts offsets.
     /// Returns where to continue, if any are left.
     pub fn report(
+        &self,
+        position: ReportPosition,
+        budget: &mut usize,
+        report: &mut Groups,
+    ) -> Option<ReportPosition> {
+        let rest = self.list_groups(position, budget, report);
+        if rest.is_none() {
+            report.offsets += self.offsets.count();
+        }
+        rest
+    }
+
+    fn list_groups(
         &self,
         mut position: ReportPosition,
         budget: &mut usize,
         report: &mut Groups,
     ) -> Option<ReportPosition> {
-        loop {
-            if report.listed.len() >= GROUPS_MAX {
-                let all = self.typed().into_iter().map(|it| it.committed_count()).sum::<usize>()
-                    + self.groups.len();
-                report.omitted += all.saturating_sub(position.groups) as u64;
-                return None;
-            }
-            let last = position.last_id.as_ref();
+        while report.listed.len() < GROUPS_MAX {
+            let last = position.last_listed.as_ref();
             let typed = self.typed().into_iter().filter_map(|it| it.list_committed(last).next());
-            let id = typed.map(|(id, _)| id).chain(next_id(&self.groups, last)).min()?;
+            let classic = self.classic_after(last).next();
+            let id = typed.map(|(id, _)| id).chain(classic.map(|(id, _)| id)).min()?;
             if *budget == 0 {
                 return Some(position);
             }
             let (kind, state, members) = match self.groups.get(id) {
-                Some(group) => (CLASSIC, self.visible.state(group).name(), group.members().len()),
-                None => self.find_committed(id).map(|it| (it.kind(), it.state(), it.size()))?,
+                Some(group) => self.classic_summary(group),
+                None => summary(self.find_committed(id)?),
             };
+            let offsets = self.report_offsets(id, budget, report);
+            *budget = budget.saturating_sub(GROUP_COST + members / VISITS_PER_OFFSET);
+            *report.counts.entry((kind, state)).or_default() += 1;
             let members = u32::try_from(members).unwrap_or(u32::MAX);
-            let offsets = self.report_offsets(id, report);
-            *budget = budget.saturating_sub(GROUP_COST + offsets.len());
             report.listed.push(GroupReport { id: id.clone(), kind, state, members, offsets });
-            position = ReportPosition { last_id: Some(id.clone()), groups: position.groups + 1 };
+            position.last_listed = Some(id.clone());
+        }
+        self.count_unlisted(position, budget, report)
+    }
+
+    fn count_unlisted(
+        &self,
+        mut position: ReportPosition,
+        budget: &mut usize,
+        report: &mut Groups,
+    ) -> Option<ReportPosition> {
+        let mut visits = std::mem::take(budget).saturating_mul(VISITS_PER_OFFSET);
+        for index in position.counted_types..=TYPES.len() {
+            let after = position.last_counted.take().or_else(|| position.last_listed.clone());
+            let mut last = after.as_ref();
+            for (id, (kind, state, members)) in self.summaries(index, after.as_ref()) {
+                if visits == 0 {
+                    let last_counted = last.cloned();
+                    return Some(ReportPosition { counted_types: index, last_counted, ..position });
+                }
+                (visits, last) = (visits.saturating_sub(1 + members), Some(id));
+                *report.counts.entry((kind, state)).or_default() += 1;
+                report.omitted += 1;
+            }
+        }
+        *budget = visits / VISITS_PER_OFFSET;
+        None
+    }
+
+    /// The groups of one of [`TYPES`]. The index after those stands for the classic groups.
+    fn summaries(
+        &self,
+        index: usize,
+        after: Option<&Str>,
+    ) -> Box<dyn Iterator<Item = (&Str, Summary)> + '_> {
+        match self.typed().get(index) {
+            Some(groups) => Box::new(groups.list_committed(after).map(|it| (it.0, summary(it.1)))),
+            None => {
+                Box::new(self.classic_after(after).map(|it| (it.0, self.classic_summary(it.1))))
+            }
         }
     }
 
-    /// All offsets of a group or none, because a part would understate its lag.
-    fn report_offsets(&self, id: &str, report: &mut Groups) -> Vec<CommittedOffset> {
-        let Some(offsets) = self.offsets.of(id) else { return Vec::new() };
-        if report.offsets_listed + offsets.len() > OFFSETS_MAX {
-            report.offsets_omitted += offsets.len() as u64;
-            return Vec::new();
+    fn classic_after(&self, id: Option<&Str>) -> impl Iterator<Item = (&Str, &Group)> + use<'_> {
+        self.groups
+            .range::<Str, _>((id.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+    }
+
+    fn classic_summary(&self, group: &Group) -> Summary {
+        (CLASSIC, self.visible.state(group).name(), group.members().len())
+    }
+
+    fn report_offsets(
+        &self,
+        id: &str,
+        budget: &mut usize,
+        report: &mut Groups,
+    ) -> Vec<CommittedOffset> {
+        if let Some(group) = self.shares.committed().get(id) {
+            let topics = &group.own().partitions().initialized;
+            *budget = budget.saturating_sub(topics.len());
+            let count = topics.values().map(|(_, indexes)| indexes.len()).sum();
+            let each = topics.values().flat_map(|it| it.1.iter().map(|index| (&it.0, *index, -1)));
+            return all_or_none(count, each, budget, report);
         }
-        report.offsets_listed += offsets.len();
-        let offsets = offsets.iter().map(|((topic, partition), value)| CommittedOffset {
-            topic: topic.clone(),
-            partition: PartitionIndex(*partition),
-            offset: Offset(value.offset),
-        });
-        offsets.collect()
+        let Some(offsets) = self.offsets.of(id) else { return Vec::new() };
+        let each = offsets.iter().map(|((topic, index), value)| (topic, *index, value.offset));
+        all_or_none(offsets.len(), each, budget, report)
     }
 }
 
-fn next_id<'a, G>(groups: &'a BTreeMap<Str, G>, after: Option<&Str>) -> Option<&'a Str> {
-    let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-    groups.range::<Str, _>((from, Bound::Unbounded)).next().map(|(id, _)| id)
+fn summary(group: &dyn AnyGroup) -> Summary {
+    (group.kind(), group.state(), group.size())
+}
+
+/// A part of a group's offsets would understate its lag.
+fn all_or_none<'a>(
+    count: usize,
+    offsets: impl Iterator<Item = (&'a Str, i32, i64)>,
+    budget: &mut usize,
+    report: &mut Groups,
+) -> Vec<CommittedOffset> {
+    if report.offsets_listed + count > OFFSETS_MAX {
+        report.offsets_omitted += count as u64;
+        return Vec::new();
+    }
+    report.offsets_listed += count;
+    *budget = budget.saturating_sub(count);
+    let offsets = offsets.map(|(topic, partition, offset)| CommittedOffset {
+        topic: topic.clone(),
+        partition: PartitionIndex(partition),
+        offset: Offset(offset),
+    });
+    offsets.collect()
 }

@@ -80,6 +80,7 @@ impl GroupCoordinator {
         group.assigned_at = turn.position();
         group.transition(GroupState::Stable, turn.now.wall_ms);
         log_completion(id, group);
+        self.counters.classic_rebalances += 1;
         self.respond_to_syncs(turn, id);
     }
 

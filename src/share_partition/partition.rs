@@ -70,6 +70,11 @@ impl SharePartition {
         self.spans.end()
     }
 
+    /// The number of offsets between those two, whatever their state. It saturates.
+    pub fn in_flight_records(&self) -> u32 {
+        u32::try_from(self.end_offset().0.abs_diff(self.start_offset().0)).unwrap_or(u32::MAX)
+    }
+
     /// The lowest offset that a fetch could acquire, if the log has it.
     pub fn next_available(&self, limits: &Limits) -> Option<Offset> {
         let released = self.spans.iter().find(|span| span.delivery.is_acquirable());

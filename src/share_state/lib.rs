@@ -4,8 +4,8 @@
 //! fences stale leaders, writes snapshots and updates, and finds the prefix of its log that is no
 //! longer needed. [`StateApi`] converts its requests to and from the five wire APIs.
 //!
-//! Depends on `base`, `protocol`, `metadata` and `coordinator`. Deliberately absent: acquisition
-//! and delivery, group membership, routing to the coordinator, and I/O.
+//! Depends on `base`, `protocol`, `metadata`, `coordinator` and `telemetry`. Deliberately absent:
+//! acquisition and delivery, group membership, routing to the coordinator, and I/O.
 
 mod batches;
 mod config;
@@ -13,6 +13,7 @@ mod entry;
 mod machine;
 mod message;
 mod record;
+mod report;
 mod store;
 mod sweep;
 #[cfg(test)]
@@ -23,6 +24,7 @@ pub use batches::StateBatch;
 pub use config::Config;
 pub use machine::{Prune, ShareCoordinator};
 pub use message::{Failure, Operation, Request, Response, ShareKey, State, Write};
+pub use report::ReportPosition;
 pub use wire::StateApi;
 
 /// The internal topic that holds the state of share partitions.

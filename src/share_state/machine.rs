@@ -21,7 +21,7 @@ type Turn<'a> = coordinator::Turn<'a, ShareCoordinator>;
 #[derive(Debug)]
 pub struct ShareCoordinator {
     updates_per_snapshot: u32,
-    store: Store,
+    pub(crate) store: Store,
     sweeper: Sweeper,
 }
 

@@ -120,6 +120,14 @@ pub struct State {
     pub batches: Vec<StateBatch>,
 }
 
+impl State {
+    /// The high watermark at which the lag would be zero, if it is known.
+    pub fn progress(&self) -> Option<Offset> {
+        let (start, complete) = (self.start_offset.0, self.delivery_complete_count);
+        (start >= 0 && complete >= 0).then(|| Offset(start.saturating_add(complete.into())))
+    }
+}
+
 impl Default for State {
     fn default() -> Self {
         Self {

@@ -8,6 +8,7 @@ use coordinator::{Coordinator, Output};
 use metadata::Image;
 use protocol::{ErrorCode, PartitionRecord, RemoveTopicRecord, TopicRecord};
 use records::{BatchBuilder, Batches, Compression, NewRecord};
+use telemetry::ShareOffsets;
 
 use crate::entry::Change;
 use crate::*;
@@ -321,4 +322,27 @@ fn a_key_of_find_coordinator_ends_with_a_topic_id_and_a_partition() {
     {
         assert_eq!(ShareKey::parse(invalid), None, "{invalid}");
     }
+}
+
+#[test]
+fn positions_are_reported_in_slices_up_to_a_limit() {
+    let mut harness = Harness::new(500);
+    for (partition, start) in [(0, 10), (1, -1), (2, 7)] {
+        harness.call(partition, initialize(1, start)).unwrap();
+    }
+    harness.call(0, write((1, 0), 12, 3, &[batch(13, 15, 2, 1)])).unwrap();
+    let report = |mut offsets: ShareOffsets| {
+        let (mut position, mut slices) = (Some(ReportPosition::default()), 0);
+        while let Some(from) = position {
+            position = harness.coordinator.machine().report(from, &mut 1, &mut offsets);
+            slices += 1;
+        }
+        (offsets, slices)
+    };
+    let (all, slices) = report(ShareOffsets::default());
+    let rows = Vec::from_iter(all.listed.iter().map(|it| (it.partition.0, it.progress.0)));
+    assert_eq!((rows, all.omitted, slices), (vec![(0, 15), (1, -1), (2, 7)], 0, 3));
+    let (full, _) =
+        report(ShareOffsets { listed: vec![all.listed[0].clone(); 19_998], omitted: 0 });
+    assert_eq!((full.listed.len(), full.omitted), (20_000, 1));
 }

@@ -1,10 +1,11 @@
 //! The report of a data shard.
 
+use std::collections::BTreeMap;
 use std::ops::AddAssign;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use base::{Offset, PartitionIndex, ProducerId, ShardId, TopicPartition};
+use base::{Offset, PartitionIndex, ProducerId, ShardId, TopicId, TopicPartition};
 use protocol::Str;
 
 use crate::ServerReport;
@@ -34,10 +35,14 @@ pub struct DataReport {
     pub share_partitions: SharePartitionsReport,
     /// The groups that it coordinates.
     pub groups: Groups,
+    /// What its group coordinators have done, including those that have moved away.
+    pub group_counters: GroupCounters,
     /// The transactions that it coordinates.
     pub transactions: Transactions,
     /// Its share coordinators.
     pub share_state: ShareStateCounts,
+    /// The share partitions whose state they store.
+    pub share_offsets: ShareOffsets,
     /// The dead letters of its share partitions.
     pub dead_letters: DeadLetterCounts,
     /// The node's log directories. Every shard reports all of them.
@@ -55,6 +60,8 @@ pub struct SharePartitionsReport {
     pub partitions: u64,
     /// Fetches that wait for records of those.
     pub waiting_fetches: u64,
+    /// The records between their start offsets and the last offsets that were delivered.
+    pub in_flight_records: u64,
     /// Counts acknowledged records, indexed by the code of the acknowledge type.
     pub acknowledgements: [u64; 5],
     /// Counts records whose acquisition lock has expired.
@@ -152,6 +159,26 @@ summable! {
     }
 }
 
+summable! {
+    /// The counters of Kafka's `group-coordinator-metrics`. They include writes that later fail.
+    GroupCounters {
+        /// Assignments that the leaders of classic groups have sent.
+        classic_rebalances,
+        /// New epochs of consumer groups.
+        consumer_rebalances,
+        /// New epochs of share groups.
+        share_rebalances,
+        /// New epochs of streams groups.
+        streams_rebalances,
+        /// Offsets written, in transactions too.
+        offset_commits,
+        /// Offsets that have outlived their retention.
+        offset_expirations,
+        /// Offsets that OffsetDelete has removed.
+        offset_deletions,
+    }
+}
+
 /// One hosted replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionReport {
@@ -184,6 +211,10 @@ pub struct Groups {
     pub listed: Vec<GroupReport>,
     /// Groups beyond the limit.
     pub omitted: u64,
+    /// The number of groups by type and state, listed or not.
+    pub counts: BTreeMap<(&'static str, &'static str), u64>,
+    /// The number of committed offsets, listed or not.
+    pub offsets: u64,
     /// The number of offsets in `listed`.
     pub offsets_listed: usize,
     /// The offsets of listed groups that did not fit. Such a group lists none.
@@ -201,8 +232,16 @@ pub struct GroupReport {
     pub state: &'static str,
     /// Its number of members.
     pub members: u32,
-    /// Its offsets, ordered by topic and partition.
+    /// Its offsets, topic by topic. Those of a share group only name its partitions and are -1,
+    /// because its positions are [`ShareOffset`]s.
     pub offsets: Vec<CommittedOffset>,
+}
+
+impl GroupReport {
+    /// Whether it is a share group.
+    pub fn is_share(&self) -> bool {
+        self.kind == "share"
+    }
 }
 
 /// A group's position in one partition.
@@ -223,6 +262,28 @@ pub struct ShareStateCounts {
     pub partitions: u64,
     /// Writes of a share partition's state that were received since the start.
     pub writes: u64,
+}
+
+/// The positions that a shard's share coordinators store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShareOffsets {
+    /// The share partitions, up to a limit.
+    pub listed: Vec<ShareOffset>,
+    /// Share partitions beyond the limit.
+    pub omitted: u64,
+}
+
+/// A share group's position in one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareOffset {
+    /// The group id. A client chose it.
+    pub group: Str,
+    /// The topic.
+    pub topic: TopicId,
+    /// The partition.
+    pub partition: PartitionIndex,
+    /// The start offset plus the records after it that are acknowledged or archived; -1 if unknown.
+    pub progress: Offset,
 }
 
 /// The dead letters of a shard since its start.

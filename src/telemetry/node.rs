@@ -99,11 +99,17 @@ impl NodeReport {
         self.data.iter().flat_map(|shard| &shard.partitions)
     }
 
-    /// A function that gives the records between a committed offset and the high watermark.
+    /// [`Self::lag`] for committed offsets.
+    pub fn consumer_lag(&self, node: NodeId) -> impl Fn(&CommittedOffset) -> Option<u64> {
+        let lag = self.lag(node);
+        move |it: &CommittedOffset| lag(&it.topic, it.partition, it.offset)
+    }
+
+    /// A function that gives the records between an offset and its partition's high watermark.
     ///
     /// It returns none unless `node`, the reporting node, has an in-sync replica of the partition.
     /// Any other replica's high watermark could be arbitrarily old.
-    pub fn consumer_lag(&self, node: NodeId) -> impl Fn(&CommittedOffset) -> Option<u64> {
+    pub fn lag(&self, node: NodeId) -> impl Fn(&str, PartitionIndex, Offset) -> Option<u64> {
         let is_in_sync = |replica: &&PartitionReport| {
             let topic = self.image().and_then(|image| image.topic_by_name(&replica.name.topic));
             let partition = topic.and_then(|topic| topic.partition(replica.name.partition));
@@ -113,10 +119,10 @@ impl NodeReport {
         for PartitionReport { name, high_watermark, .. } in self.partitions().filter(is_in_sync) {
             ends.entry(&name.topic).or_default().insert(name.partition, *high_watermark);
         }
-        move |committed: &CommittedOffset| {
-            let end = ends.get(&*committed.topic)?.get(&committed.partition)?;
-            // A negative offset is a commit of "no position".
-            (committed.offset.0 >= 0).then(|| (end.0 - committed.offset.0).max(0).unsigned_abs())
+        move |topic: &str, partition, offset: Offset| {
+            let end = ends.get(topic)?.get(&partition)?;
+            // A negative offset means "no position".
+            (offset.0 >= 0).then(|| (end.0 - offset.0).max(0).unsigned_abs())
         }
     }
 }

@@ -8,6 +8,7 @@ use group::{
     MembershipConfig, Overridable,
 };
 use records::Codec;
+use telemetry::GroupCounters;
 
 use super::host::Hosted;
 use super::streams_config::streams_config;
@@ -16,6 +17,7 @@ use crate::topics::OFFSETS_TOPIC;
 impl Hosted for GroupCoordinator {
     const TOPIC: &str = OFFSETS_TOPIC;
     type Config = GroupConfig;
+    type Counters = GroupCounters;
 
     fn create(config: &GroupConfig, random: Random) -> (Self, WriteConfig) {
         (Self::new(config.clone(), random), config.write)
@@ -25,6 +27,10 @@ impl Hosted for GroupCoordinator {
         if let Some(unserved) = self.unserved() {
             tracing::warn!(%partition, "kept, but not served by this version: {unserved}");
         }
+    }
+
+    fn add_counters(&self, totals: &mut GroupCounters) {
+        *totals += self.counters();
     }
 }
 

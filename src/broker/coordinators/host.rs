@@ -28,12 +28,17 @@ pub(super) trait Hosted: StateMachine<Metadata = Image> {
     /// The topic that stores its records.
     const TOPIC: &str;
     type Config;
+    /// Totals that outlive a coordinator.
+    type Counters: Copy + Default;
 
     /// An empty state machine and the settings for its writes.
     fn create(config: &Self::Config, random: Random) -> (Self, WriteConfig);
 
     /// Logs anything in the loaded state that needs the operator's attention.
     fn report_load(&self, _partition: &TopicPartition) {}
+
+    /// Adds what it has counted since its creation.
+    fn add_counters(&self, _totals: &mut Self::Counters) {}
 }
 
 /// Something for the host's parent to deliver.
@@ -60,6 +65,8 @@ pub(super) struct Host<M: Hosted> {
     dirty: Vec<PartitionKey>,
     last_tag: u64,
     outputs: VecDeque<HostOutput<M>>,
+    /// The counters of the coordinators that were unloaded.
+    retired: M::Counters,
 }
 
 /// The coordinator of one partition.
@@ -90,11 +97,19 @@ impl<M: Hosted> Host<M> {
             dirty: Vec::new(),
             last_tag: 0,
             outputs: VecDeque::new(),
+            retired: M::Counters::default(),
         }
     }
 
     pub(super) fn pending_requests(&self) -> usize {
         self.router.pending()
+    }
+
+    /// The totals of all coordinators that it has run.
+    pub(super) fn counters(&self) -> M::Counters {
+        let mut totals = self.retired;
+        self.partitions.values().for_each(|it| it.coordinator.machine().add_counters(&mut totals));
+        totals
     }
 
     /// The loaded state machines in order of their partitions, from `first` on.
@@ -309,6 +324,7 @@ impl<M: Hosted> Host<M> {
         let Some(instance) = self.partitions.get_mut(&key) else { return };
         tracing::debug!(partition = %instance.name, "unloading coordinator");
         instance.coordinator.unload(now);
+        instance.coordinator.machine().add_counters(&mut self.retired);
         if let Some((_, timer)) = instance.timer {
             self.timers.cancel(timer);
         }

@@ -19,17 +19,15 @@ use std::sync::Arc;
 
 use api::FileOutcome;
 use base::{Instant, Now, Random, Token};
-use group::{
-    GroupCall, GroupCoordinator, GroupRequest, ReportPosition, StateRequests, StateResponses,
-};
+use group::{GroupCall, GroupCoordinator, GroupRequest, StateRequests, StateResponses};
 use intercom::{CoordinatorRequest, PartitionKey, Reply};
 use metadata::Image;
 use protocol::{ErrorCode, Str};
 use share_state::{Operation, Prune, ShareCoordinator};
-use telemetry::{Groups, ShareStateCounts, Transactions};
+use telemetry::{GroupCounters, Groups, ShareOffsets, ShareStateCounts, Transactions};
 use txn::{MarkersWritten, TransactionCoordinator, WriteMarkers};
 
-use self::host::{Host, HostOutput};
+use self::host::{Host, HostOutput, Hosted};
 use self::log::ReplicaLogs;
 use self::offset_verifier::{Commit, OffsetVerifier};
 use crate::context::Context;
@@ -41,12 +39,14 @@ use crate::setup::Setup;
 /// outlives its connection and is outside the memory budget. Excess requests get a retriable error.
 const PENDING_PER_CALL_MAX: usize = 8;
 
-/// Committed offsets that one turn adds to a report. A larger group is not split.
+/// Offsets that one turn adds to a report. The committed offsets of one group are not split.
 const OFFSETS_PER_SLICE: usize = 512;
 
-/// Where the report of the groups continues. The default is the start.
+/// Where the report of one type of coordinator continues. The default is the start.
 #[derive(Debug, Default)]
-pub(crate) struct GroupCursor(Option<(PartitionKey, ReportPosition)>);
+pub(crate) struct Cursor<P>(Option<(PartitionKey, P)>);
+pub(crate) type GroupCursor = Cursor<group::ReportPosition>;
+pub(crate) type ShareCursor = Cursor<share_state::ReportPosition>;
 
 /// An instruction for the marker channel from the transaction coordinator on a partition.
 #[derive(Debug)]
@@ -104,15 +104,23 @@ impl Coordinators {
     /// Adds a slice of the groups to a report. Returns where to continue, if any are left.
     pub(crate) fn report_groups(
         &self,
-        GroupCursor(mut from): GroupCursor,
+        from: GroupCursor,
         report: &mut Groups,
     ) -> Option<GroupCursor> {
-        let mut budget = OFFSETS_PER_SLICE;
-        self.groups.active(from.as_ref().map(|(key, _)| *key)).find_map(|(key, groups)| {
-            let position = from.take().filter(|(at, _)| *at == key).map(|(_, position)| position);
-            let rest = groups.report(position.unwrap_or_default(), &mut budget, report)?;
-            Some(GroupCursor(Some((key, rest))))
-        })
+        report_slice(&self.groups, from, |it, position, budget| it.report(position, budget, report))
+    }
+
+    /// The same for the share partitions that have state.
+    pub(crate) fn report_share_offsets(
+        &self,
+        from: ShareCursor,
+        report: &mut ShareOffsets,
+    ) -> Option<ShareCursor> {
+        report_slice(&self.shares, from, |it, position, budget| it.report(position, budget, report))
+    }
+
+    pub(crate) fn group_counters(&self) -> GroupCounters {
+        self.groups.counters()
     }
 
     pub(crate) fn report_transactions(&self) -> Transactions {
@@ -325,6 +333,19 @@ impl Coordinators {
             }
         }
     }
+}
+
+fn report_slice<M: Hosted, P: Default>(
+    host: &Host<M>,
+    Cursor(mut from): Cursor<P>,
+    mut report: impl FnMut(&M, P, &mut usize) -> Option<P>,
+) -> Option<Cursor<P>> {
+    let mut budget = OFFSETS_PER_SLICE;
+    host.active(from.as_ref().map(|(key, _)| *key)).find_map(|(key, machine)| {
+        let position = from.take().filter(|(at, _)| *at == key).map(|(_, position)| position);
+        let rest = report(machine, position.unwrap_or_default(), &mut budget)?;
+        Some(Cursor(Some((key, rest))))
+    })
 }
 
 fn is_registered(cx: &Context<'_>) -> bool {

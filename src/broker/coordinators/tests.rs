@@ -85,6 +85,7 @@ impl StateMachine for Counter {
 impl Hosted for Counter {
     const TOPIC: &str = "counts";
     type Config = ();
+    type Counters = ();
 
     fn create((): &(), _: Random) -> (Self, WriteConfig) {
         // One record per batch.

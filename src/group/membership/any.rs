@@ -39,7 +39,6 @@ pub(crate) trait AnyGroups {
     fn get_committed(&self, id: &str) -> Option<&dyn AnyGroup>;
     fn list(&self) -> Listing<'_>;
     fn list_committed(&self, after: Option<&Str>) -> Listing<'_>;
-    fn committed_count(&self) -> usize;
     fn replay(&mut self, record: &GroupRecord) -> Option<Str>;
     fn on_loaded(&mut self, now: Now, image: &Image);
     fn on_commit(&mut self, position: Position);
@@ -120,10 +119,6 @@ impl<K: Managed> AnyGroups for Groups<K> {
 
     fn list_committed(&self, after: Option<&Str>) -> Listing<'_> {
         listing(self.committed(), after)
-    }
-
-    fn committed_count(&self) -> usize {
-        self.committed().len()
     }
 
     fn replay(&mut self, record: &GroupRecord) -> Option<Str> {

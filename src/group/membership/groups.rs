@@ -122,6 +122,9 @@ pub(crate) struct Groups<K: Managed> {
     runnable: VecDeque<Str>,
     paused_until: Option<Instant>,
     visibility_changed_at: Option<Instant>,
+    /// Whether the staged changes bump a group epoch.
+    stages_rebalance: bool,
+    rebalances: u64,
 }
 
 impl<K: Managed> Groups<K> {
@@ -134,6 +137,8 @@ impl<K: Managed> Groups<K> {
             runnable: VecDeque::new(),
             paused_until: None,
             visibility_changed_at: None,
+            stages_rebalance: false,
+            rebalances: 0,
         }
     }
 
@@ -176,6 +181,11 @@ impl<K: Managed> Groups<K> {
     /// When topics or ACLs were last added or removed.
     pub(crate) fn visibility_changed_at(&self) -> Option<Instant> {
         self.visibility_changed_at
+    }
+
+    /// How many writes have bumped a group epoch.
+    pub(crate) fn rebalances(&self) -> u64 {
+        self.rebalances
     }
 
     /// Applies a record of this type and returns the id of its group.
@@ -266,12 +276,14 @@ impl<K: Managed> Groups<K> {
             }
         }
         self.store.mark_written(cx.id, position);
+        self.rebalances += u64::from(std::mem::take(&mut self.stages_rebalance));
         Ok(())
     }
 
     pub(crate) fn discard(&mut self, cx: Context<'_>) {
         if !self.store.staged().is_empty() {
             self.store.discard(cx.id);
+            self.stages_rebalance = false;
             self.resume(cx);
         }
     }
@@ -367,6 +379,7 @@ impl<K: Managed> Groups<K> {
         }
         let (epoch, is_empty) = (group.epoch().saturating_add(bumps.into()), group.is_empty());
         self.stage(cx, [Change::Epoch(Some((epoch, hash, details)))]);
+        self.stages_rebalance |= bumps;
         if is_empty {
             self.background.remove(cx.id);
             self.stage(cx, [Change::TargetEpoch(Some((epoch, 0)))]);

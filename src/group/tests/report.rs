@@ -1,6 +1,6 @@
 //! The groups in a shard's report.
 
-use telemetry::Groups;
+use telemetry::{GroupCounters, GroupReport, Groups};
 
 use super::*;
 
@@ -12,6 +12,17 @@ pub(super) fn report(world: &World, budget: usize, mut groups: Groups) -> (Group
         slices += 1;
     }
     (groups, slices)
+}
+
+/// A report that has room for so many further groups.
+pub(super) fn with_room(groups: usize) -> Groups {
+    let (id, offsets) = (Str::new(), Vec::new());
+    let other = GroupReport { id, kind: "classic", state: "Empty", members: 0, offsets };
+    Groups { listed: vec![other; 2_000 - groups], ..Groups::default() }
+}
+
+pub(super) fn counters(world: &World) -> GroupCounters {
+    world.coordinator.machine().counters()
 }
 
 fn three_groups() -> World {
@@ -46,4 +57,33 @@ fn what_exceeds_the_limits_is_counted() {
     let nearly_full = Groups { listed: vec![groups.listed[0].clone(); 1_999], ..Groups::default() };
     let (groups, _) = report(&world, 100, nearly_full);
     assert_eq!((groups.listed.len(), groups.omitted), (2_000, 2));
+}
+
+#[test]
+fn offsets_and_classic_rebalances_are_counted() {
+    let mut world = three_groups();
+    let offsets = |world: &World| report(world, 1, Groups::default()).0.offsets;
+    world.ask(8, commit("c", "", -1, &[(TOPIC, 0, 10), ("unknown", 0, 1)]));
+    assert_eq!(offsets(&world), 3);
+    for _ in 0..2 {
+        delete_offsets(&mut world, "a", TOPIC);
+    }
+    assert_eq!(offsets(&world), 2);
+    world.pass(world.config.offsets_retention_ms + 600_000);
+    let expected = GroupCounters {
+        classic_rebalances: 1,
+        offset_commits: 4,
+        offset_deletions: 1,
+        offset_expirations: 2,
+        ..Default::default()
+    };
+    assert_eq!((counters(&world), offsets(&world)), (expected, 0));
+}
+
+#[test]
+fn a_load_counts_no_commits() {
+    let mut world = three_groups();
+    world.restart();
+    let (groups, _) = report(&world, 1, Groups::default());
+    assert_eq!((counters(&world), groups.offsets), (GroupCounters::default(), 3));
 }

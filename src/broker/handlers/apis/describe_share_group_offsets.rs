@@ -162,9 +162,9 @@ fn read_start_offsets(
 fn set_summary(partition: &mut Partition, response: &share_state::Response) -> Option<i64> {
     match response {
         Ok(state) => {
-            let (start, complete) = (state.start_offset.0, state.delivery_complete_count);
-            (partition.start_offset, partition.leader_epoch) = (start, state.leader_epoch.0);
-            (start >= 0 && complete >= 0).then(|| start.saturating_add(complete.into()))
+            partition.start_offset = state.start_offset.0;
+            partition.leader_epoch = state.leader_epoch.0;
+            state.progress().map(|it| it.0)
         }
         // The share coordinator's metadata is older or newer.
         Err(failure) if failure.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => None,

@@ -77,6 +77,8 @@ struct Entry {
     /// Set while a woken fetch is on its way.
     offered_until: Option<Instant>,
     timer: Option<(Instant, TimerId)>,
+    /// Its part of the shard's count.
+    in_flight_records: u64,
 }
 
 impl Default for SharePartitions {
@@ -376,6 +378,10 @@ impl SharePartitions {
         entry.has_changed = false;
         entry.offered_until.take_if(|at| *at <= now);
         self.counters.expired_locks += entry.leader.advance(cx, logs);
+        let in_flight = entry.leader.window().map_or(0, |it| it.in_flight_records().into());
+        self.counters.in_flight_records -=
+            std::mem::replace(&mut entry.in_flight_records, in_flight);
+        self.counters.in_flight_records += in_flight;
         let is_watched = self.watches.of(id).next().is_some();
         if is_watched {
             entry.fetched_at = now;
@@ -514,6 +520,7 @@ impl SharePartitions {
             fetched_at: cx.now.mono,
             offered_until: None,
             timer: None,
+            in_flight_records: 0,
         };
         let id = self.entries.insert(entry).expect("the table is not full");
         self.group(cx, group).partitions.insert(key, id);
@@ -524,7 +531,9 @@ impl SharePartitions {
     }
 
     fn evict(&mut self, cx: &mut Context<'_>, logs: &mut ShareLogs<'_>, id: Token) {
-        let Entry { leader, group, timer, .. } = self.entries.remove(id).expect("it was checked");
+        let entry = self.entries.remove(id).expect("it was checked");
+        self.counters.in_flight_records -= entry.in_flight_records;
+        let Entry { leader, group, timer, .. } = entry;
         timer.and_then(|(_, timer)| self.timers.cancel(timer));
         self.groups
             .get_mut(&group)

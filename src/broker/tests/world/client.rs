@@ -28,6 +28,7 @@ use protocol::{
     Reader, Records, RemoveTopicRecord, Request, ResponseHeader, TopicRecord, encode_request,
 };
 use records::Batches;
+use telemetry::{NodeReport, REPORT_INTERVAL};
 
 use crate::script::{Cluster, Script, replay};
 
@@ -51,6 +52,7 @@ pub(crate) struct World {
     settings: &'static str,
     seed: u64,
     starts: u64,
+    report_interval: Option<Duration>,
     /// What has arrived on connections whose answer nobody has taken yet.
     inboxes: Vec<(ClientSocket, BytesMut)>,
 }
@@ -126,6 +128,7 @@ impl World {
             settings,
             seed,
             starts,
+            report_interval: None,
             inboxes,
         };
         world.start();
@@ -224,6 +227,22 @@ impl World {
         panic!("the node goes on");
     }
 
+    /// Restarts the node so that its shards publish reports.
+    pub(crate) fn start_reporting(&mut self) {
+        self.stop();
+        self.report_interval = Some(REPORT_INTERVAL);
+        self.start();
+    }
+
+    /// A report that was begun after this call.
+    pub(crate) fn report(&mut self) -> NodeReport {
+        let until = self.now() + REPORT_INTERVAL + Duration::from_millis(10);
+        while self.now() < until {
+            self.pause();
+        }
+        NodeReport::new(self.fake.reports(self.node))
+    }
+
     pub(crate) fn now(&self) -> Instant {
         self.fake.now()
     }
@@ -296,7 +315,10 @@ impl World {
         let mut seats = Vec::new();
         for shard in 0..self.shards {
             let setup = setup(shard, self.shards, self.directories, self.calls_max, self.settings);
-            let machine = Shard::new(setup, random.fork(&shard.to_string()));
+            let machine = Shard::new(
+                Setup { report_interval: self.report_interval, ..setup },
+                random.fork(&shard.to_string()),
+            );
             seats.push(Seat { core: usize::from(shard), machine: Box::new(machine) as Box<_> });
         }
         let cluster = Arc::clone(&self.cluster);

@@ -96,3 +96,17 @@ fn commits_beyond_the_uncommitted_limit_wait_and_succeed() {
         assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::NONE);
     }
 }
+
+#[test]
+fn counters_outlive_their_coordinator() {
+    let mut world = world(FaultPlan::calm());
+    world.start_reporting();
+    for expected in [100, 200] {
+        committed(&mut world, 0);
+        world.call(8, &commit(0, 1));
+        world.set_leader(OFFSETS, -1);
+        let report = &world.report().data[0];
+        assert_eq!((report.group_counters.offset_commits, report.groups.offsets), (expected, 0));
+        world.set_leader(OFFSETS, 1);
+    }
+}

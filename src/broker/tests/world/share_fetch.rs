@@ -329,3 +329,26 @@ fn a_session_that_collects_unknown_partitions_is_closed() {
     }
     assert_eq!(member.fetch(&mut world).error_code, ErrorCode::SHARE_SESSION_NOT_FOUND);
 }
+
+#[test]
+fn reports_have_the_records_in_flight_and_the_stored_progress() {
+    let mut world = node(1, FaultPlan::calm(), "");
+    world.start_reporting();
+    produced(&mut world, "t", 0, &["a", "b", "c", "d"]);
+    let mut member = Member::new(&mut world, "a");
+    assert_eq!(acquired(&member.fetch(&mut world)), [(0, 0, 3, 1)]);
+    let figures = |world: &mut World| {
+        let shards = world.report().data;
+        let in_flight: u64 = shards.iter().map(|it| it.share_partitions.in_flight_records).sum();
+        let stored = shards.iter().flat_map(|it| &it.share_offsets.listed);
+        (in_flight, Vec::from_iter(stored.map(|it| it.progress.0)))
+    };
+    assert_eq!(figures(&mut world), (4, vec![0, 0, 0]));
+    member.acknowledge(0, (0, 0), ACCEPT);
+    member.acknowledge(0, (2, 2), ACCEPT);
+    member.request.max_wait_ms = 0;
+    member.fetch(&mut world);
+    assert_eq!(figures(&mut world), (3, vec![2, 0, 0]));
+    world.set_leader("t", -1);
+    assert_eq!(figures(&mut world), (0, vec![2, 0, 0]));
+}

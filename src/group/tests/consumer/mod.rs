@@ -402,3 +402,31 @@ fn a_consumer_group_is_reported_among_the_classic_ones() {
     let rows: Vec<_> = groups.listed.iter().map(|it| (&*it.id, it.kind, it.members)).collect();
     assert_eq!(rows, [("a", "classic", 1), ("g", "consumer", 1), ("z", "classic", 0)]);
 }
+
+#[test]
+fn unlisted_groups_of_all_types_are_counted_once_in_slices() {
+    let mut world = configured(|_| ());
+    for index in 0..20 {
+        world.ask(8, commit(&format!("{index}-classic"), "", -1, &[(TOPIC, 0, 5)]));
+        let group_id = format!("{index}-consumer").into();
+        send(&mut world, Request { group_id, ..request("m", 0, &[]) });
+    }
+    for (room, slices) in [(0, 15), (3, 17), (40, 40)] {
+        let (groups, taken) = report::report(&world, 1, report::with_room(room));
+        let expected = [(("classic", "Empty"), 20), (("consumer", "Stable"), 20)];
+        assert_eq!(groups.counts, BTreeMap::from(expected));
+        assert_eq!((groups.omitted, groups.offsets, taken), (40 - room as u64, 20, slices));
+    }
+}
+
+#[test]
+fn only_a_written_epoch_counts_as_a_rebalance() {
+    let mut world = configured(|config| config.write.batch_bytes_max = 2_000);
+    beat(&mut world, "a", 0, &[]);
+    assert!(send(&mut world, request(&"b".repeat(999), 0, &[])).error_code.is_error());
+    let rack_id = Some("r".into());
+    send(&mut world, Request { rack_id, ..request("a", 2, &[0, 1]) });
+    assert_eq!(report::counters(&world).consumer_rebalances, 1);
+    beat(&mut world, "a", -1, &[]);
+    assert_eq!(report::counters(&world).consumer_rebalances, 2);
+}

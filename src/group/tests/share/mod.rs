@@ -313,3 +313,14 @@ fn a_group_is_deleted_after_its_state_unless_a_member_has_joined() {
         stored::pairs(&world.log).into_iter().map(|it| (it.key, it.value)).collect();
     assert!(last.values().all(Option::is_none), "every key ends with a tombstone");
 }
+
+#[test]
+fn a_report_has_the_initialized_partitions_and_the_rebalances() {
+    let world = idle_group();
+    let (groups, _) = report::report(&world, 100, Default::default());
+    let offsets =
+        groups.listed[0].offsets.iter().map(|it| (&*it.topic, it.partition.0, it.offset.0));
+    assert_eq!(Vec::from_iter(offsets), [(TOPIC, 0, -1), (TOPIC, 1, -1)]);
+    assert!(groups.listed[0].is_share());
+    assert_eq!((groups.offsets, report::counters(&world).share_rebalances), (0, 2));
+}

@@ -396,6 +396,7 @@ fn a_group_is_reported_until_it_expires_with_its_offsets() {
     let (report, _) = report::report(&world, 100, Default::default());
     let rows = report.listed.iter().map(|it| (it.kind, it.state, it.members, it.offsets.len()));
     assert_eq!(Vec::from_iter(rows), [("streams", "Stable", 1, 1)]);
+    assert_eq!(report::counters(&world).streams_rebalances, 1);
     beat(&mut world, "a", -1, None);
     world.pass(600_000);
     world.restart();
