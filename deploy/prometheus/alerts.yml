@@ -12,6 +12,16 @@ groups:
             0
           )
 
+      # The same for corelane_share_group_lag and the share coordinator.
+      - record: corelane:share_group_lag
+        expr: |-
+          clamp_min(
+            max by (job, topic, partition) (corelane_partition_high_watermark{job=~".*corelane.*"})
+            - on (job, topic, partition) group_right
+            max by (job, group, topic, partition) (corelane_share_group_progress_offset),
+            0
+          )
+
       - alert: CorelaneNodeDown
         expr: up{job=~".*corelane.*"} == 0
         for: 1m

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{Duration, NodeId, ShardId, TopicPartition};
+use base::{Duration, NodeId, Offset, PartitionIndex, ShardId, TopicPartition};
 use config::ProcessRoles;
 use ring::digest::{SHA256, digest};
 use telemetry::{GroupReport, NodeReport, OpenTransaction, PartitionReport};
 
 /// Longer ids are shortened. A client may choose up to 32 KiB, and labels repeat in every series.
 const ID_BYTES_MAX: usize = 200;
+
+/// A share group's positions by topic and partition.
+pub(crate) type SharePositions<'a> = BTreeMap<(&'a str, PartitionIndex), Offset>;
 
 /// What does not change while a node runs.
 #[derive(Clone, Debug)]
@@ -73,6 +76,17 @@ impl Sample {
     pub(crate) fn groups(&self) -> BTreeMap<&str, &GroupReport> {
         let groups = self.node.data.iter().flat_map(|shard| &shard.groups.listed);
         groups.map(|group| (&*group.id, group)).collect()
+    }
+
+    /// The positions that this node's share coordinators store, by group.
+    pub(crate) fn share_positions(&self) -> BTreeMap<&str, SharePositions<'_>> {
+        let mut groups = BTreeMap::<&str, SharePositions<'_>>::new();
+        for it in self.node.data.iter().flat_map(|shard| &shard.share_offsets.listed) {
+            if let Some(topic) = self.node.image().and_then(|image| image.topic_name(it.topic)) {
+                groups.entry(&it.group).or_default().insert((topic, it.partition), it.progress);
+            }
+        }
+        groups
     }
 
     /// The hosted replicas by name.

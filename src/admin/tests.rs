@@ -9,10 +9,10 @@ use protocol::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
 use serde_json::{Value, json};
 use telemetry::{
     ApiReport, BrokerState, CommittedOffset, DataReport, GroupReport, Latency, NodeReport,
-    PartitionReport, QuorumReport, RaftReport, Stage, TopicCounters, TopicReport,
+    PartitionReport, QuorumReport, RaftReport, ShareOffset, Stage, TopicCounters, TopicReport,
 };
 
-use crate::metrics::{GROUPS_MAX, OFFSETS_MAX, PARTITIONS_MAX, TOPICS_MAX};
+use crate::metrics::{GROUPS_MAX, OFFSETS_MAX, PARTITIONS_MAX, SHARE_PARTITIONS_MAX, TOPICS_MAX};
 use crate::sample::shown;
 use crate::{Access, History, Identity, Probe, Process, Route, Sample, Settings, Thread};
 
@@ -97,6 +97,12 @@ fn group(id: &str, partitions: std::ops::Range<i32>) -> GroupReport {
     };
     let offsets = partitions.map(offset).collect();
     GroupReport { id: id.into(), kind: "classic", state: "Empty", members: 0, offsets }
+}
+
+/// A share group's position in a partition of `t`.
+fn share_offset(group: &str, partition: i32, progress: i64) -> ShareOffset {
+    let (topic, partition) = (Uuid([7; 16]), PartitionIndex(partition));
+    ShareOffset { group: group.into(), topic, partition, progress: Offset(progress) }
 }
 
 fn body(path: &str, sample: &Sample, history: &History) -> String {
@@ -320,6 +326,79 @@ fn the_offset_limit_omits_whole_groups() {
     let is_exported = |id| metrics.contains(&format!("committed_offset{{group=\"{id}\""));
     assert_eq!(["a", "b", "c"].map(is_exported), [true, false, true]);
     assert_lines(&metrics, &[r#"corelane_metrics_omitted{kind="offset"} 2"#]);
+}
+
+#[test]
+fn a_share_lag_needs_the_stored_position_and_an_in_sync_replica() {
+    let share_group = |id, partitions| {
+        let mut group = GroupReport { kind: "share", ..group(id, partitions) };
+        group.offsets.iter_mut().for_each(|it| it.offset = Offset(-1));
+        group
+    };
+    let sample = sample(1, |data| {
+        data.partitions = vec![replica(0), replica(1)];
+        let groups = [("a", 0..1), ("b", 0..2), ("unstarted", 0..1), ("unstored", 0..1)];
+        data.groups.listed = groups.map(|(id, partitions)| share_group(id, partitions)).into();
+        let stored = [("a", 0, 3), ("b", 0, 8), ("b", 1, 1), ("far", 0, 1), ("unstarted", 0, -1)];
+        data.share_offsets.listed = stored.map(|it| share_offset(it.0, it.1, it.2)).into();
+        let deleted = ShareOffset { topic: Uuid([8; 16]), ..share_offset("a", 0, 0) };
+        data.share_offsets.listed.push(deleted);
+    });
+    let metrics = body("/metrics", &sample, &History::default());
+    let series = |name| Vec::from_iter(metrics.lines().filter_map(|it| it.strip_prefix(name)));
+    let lag = |(id, lag)| format!(r#"{{group="{id}",topic="t",partition="0"}} {lag}"#);
+    assert_eq!(series("corelane_share_group_lag"), [("a", 7), ("b", 2), ("far", 9)].map(lag));
+    assert_eq!(series("corelane_share_group_progress_offset").len(), 4);
+    assert!(series("corelane_consumer_group_committed_offset").is_empty());
+    let rows = |resource, fields: [&str; 3]| {
+        let items = api(resource, &sample, &History::default())["items"].take();
+        let row = |it: &Value| Value::from_iter(fields.map(|field| it[field].clone()));
+        Value::from_iter(items.as_array().unwrap().iter().map(row))
+    };
+    assert_eq!(
+        rows("groups", ["id", "lag", "known_lag"]),
+        json!([["a", 7, 7], ["b", null, 2], ["unstarted", null, null], ["unstored", null, null]])
+    );
+    assert_eq!(
+        rows("share-partitions?filter=a", ["group", "progress_offset", "lag"]),
+        json!([["far", 1, 9], ["a", 3, 7], ["unstarted", null, null]])
+    );
+}
+
+#[test]
+fn the_share_partition_limit_omits_whole_groups() {
+    let sample = sample(1, |data| {
+        let sizes = [("a", SHARE_PARTITIONS_MAX as i32 - 1), ("b", 2), ("c", 1)].into_iter();
+        let each = sizes.flat_map(|(id, size)| (0..size).map(move |it| share_offset(id, it, 0)));
+        (data.share_offsets.listed, data.share_offsets.omitted) = (each.collect(), 10);
+    });
+    let metrics = body("/metrics", &sample, &History::default());
+    let is_exported = |id| metrics.contains(&format!("progress_offset{{group=\"{id}\""));
+    assert_eq!(["a", "b", "c"].map(is_exported), [true, false, true]);
+    assert_lines(&metrics, &[r#"corelane_metrics_omitted{kind="share_partition"} 12"#]);
+}
+
+#[test]
+fn group_counts_and_counters_are_summed_over_the_shards() {
+    let mut sample = sample(1, |data| {
+        let counts =
+            [("classic", "Stable", 1), ("streams", "Stable", 2), ("streams", "NotReady", 3)];
+        data.groups.counts = counts.map(|(kind, state, count)| ((kind, state), count)).into();
+        (data.groups.offsets, data.group_counters.share_rebalances) = (4, 7);
+    });
+    sample.node.data.push(Arc::clone(&sample.node.data[0]));
+    assert_lines(
+        &body("/metrics", &sample, &History::default()),
+        &[
+            r#"kafka_server_group_coordinator_metrics_group_count{protocol="streams"} 10"#,
+            r#"kafka_server_group_coordinator_metrics_streams_group_count{state="NotReady"} 6"#,
+            r#"kafka_server_group_coordinator_metrics_consumer_group_count{state="Stable"} 0"#,
+            "# TYPE kafka_server_group_coordinator_metrics_share_group_rebalance_count counter",
+            "kafka_server_group_coordinator_metrics_share_group_rebalance_count 14",
+            "kafka_coordinator_group_groupmetadatamanager_numgroupsstable 2",
+            "kafka_coordinator_group_groupmetadatamanager_numoffsets 8",
+        ],
+    );
 }
 
 #[test]

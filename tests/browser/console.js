@@ -52,6 +52,13 @@ try {
 
   await page.goto(`${facts.groupCoordinator}#groups`);
   await showsHostileId("Empty", "orders", "1,234");
+  await page.goto(`${facts.streamsGroupCoordinator}#groups`);
+  await row("app", "NotReady", "streams", "orders", "1,134");
+  await page.goto(`${facts.shareGroupCoordinator}#groups`);
+  const hasShareState = facts.shareGroupCoordinator === facts.shareCoordinator;
+  await row("jobs", "Empty", "share", "orders", hasShareState ? "1,034" : "unknown");
+  await page.goto(`${facts.shareCoordinator}#groups`);
+  await row("jobs", "orders", "200", "1,034");
   await page.goto(`${facts.transactionCoordinator}#transactions`);
   await showsHostileId("Ongoing", "15 min");
 

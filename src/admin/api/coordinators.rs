@@ -1,8 +1,9 @@
-//! The groups and transactions that this node coordinates.
+//! The groups, share partitions and transactions that this node coordinates.
 
 use std::cmp::Reverse;
 
 use serde_json::{Value, json};
+use telemetry::CommittedOffset;
 
 use super::{list, millis};
 use crate::Sample;
@@ -12,10 +13,16 @@ use crate::sample::shown;
 const TOPICS_MAX: usize = 20;
 
 pub(super) fn groups(sample: &Sample, filter: &str) -> Value {
-    let lag_of = sample.node.consumer_lag(sample.identity.node_id);
+    let lag = sample.node.lag(sample.identity.node_id);
+    let share_positions = sample.share_positions();
     let mut groups = Vec::new();
     for group in sample.groups().into_values().filter(|group| group.id.contains(filter)) {
-        let lags: Vec<u64> = group.offsets.iter().filter_map(&lag_of).collect();
+        let stored = share_positions.get(&*group.id).filter(|_| group.is_share());
+        let lag_of = |it: &CommittedOffset| {
+            let stored = stored.and_then(|stored| stored.get(&(&*it.topic, it.partition)).copied());
+            lag(&it.topic, it.partition, stored.unwrap_or(it.offset))
+        };
+        let lags: Vec<u64> = group.offsets.iter().filter_map(lag_of).collect();
         let known = lags.iter().copied().reduce(u64::saturating_add);
         groups.push((group, known, group.offsets.len() - lags.len()));
     }
@@ -34,6 +41,27 @@ pub(super) fn groups(sample: &Sample, filter: &str) -> Value {
             "lag": known.filter(|_| unknown == 0),
             "known_lag": known,
             "partitions_with_unknown_lag": unknown,
+        })
+    })
+}
+
+pub(super) fn share_partitions(sample: &Sample, filter: &str) -> Value {
+    let lag_of = sample.node.lag(sample.identity.node_id);
+    let mut partitions = Vec::new();
+    for (id, positions) in sample.share_positions().into_iter().filter(|it| it.0.contains(filter)) {
+        for ((topic, partition), progress) in positions {
+            partitions.push((lag_of(topic, partition, progress), id, topic, partition, progress));
+        }
+    }
+    partitions.sort_by_key(|(lag, ..)| Reverse(*lag));
+    let unlisted = sample.node.data.iter().map(|shard| shard.share_offsets.omitted).sum();
+    list(partitions, unlisted, |(lag, id, topic, partition, progress)| {
+        json!({
+            "group": shown(id),
+            "topic": topic,
+            "partition": partition.0,
+            "progress_offset": Some(progress.0).filter(|it| *it >= 0),
+            "lag": lag,
         })
     })
 }

@@ -30,6 +30,7 @@ pub(crate) fn render(
         "slow-requests" => requests::slow(sample, filter),
         "topics" => topics::topics(sample, history, filter),
         "groups" => coordinators::groups(sample, filter),
+        "share-partitions" => coordinators::share_partitions(sample, filter),
         "transactions" => coordinators::transactions(sample, filter),
         _ => topics::partitions(sample, resource.strip_prefix("topics/")?)?,
     })

@@ -149,6 +149,15 @@
  */
 
 /**
+ * @typedef {object} SharePartition
+ * @property {string} group
+ * @property {string} topic
+ * @property {number} partition
+ * @property {number | null} progress_offset The start offset plus the finished records after it.
+ * @property {number | null} lag
+ */
+
+/**
  * @typedef {object} Transaction
  * @property {string} id
  * @property {number} producer_id
@@ -167,6 +176,7 @@
  *   "slow-requests": List<SlowRequest>,
  *   topics: List<Topic>,
  *   groups: List<Group>,
+ *   "share-partitions": List<SharePartition>,
  *   transactions: List<Transaction>,
  *   [topic: `topics/${string}`]: List<Partition>,
  * }} Resources

@@ -123,8 +123,16 @@ async function topicPage(topic) {
 
 /** @param {string} filter */
 async function groupsPage(filter) {
-  const groups = tables.groups(await get("groups", filter));
-  return [card("Groups", "coordinated by this node", 12, groups)];
+  const [groups, shares] = await Promise.all([
+    get("groups", filter),
+    get("share-partitions", filter),
+  ]);
+  const cards = [card("Groups", "coordinated by this node", 12, tables.groups(groups))];
+  if (shares.total > 0) {
+    const note = "whose state this node stores, largest lag first";
+    cards.push(card("Share partitions", note, 12, tables.sharePartitions(shares)));
+  }
+  return cards;
 }
 
 /** @param {string} filter */

@@ -4,6 +4,7 @@ import { badge, bar, element, legendEntry, link, name, table } from "./dom.js";
 import { byteRate, bytes, clock, count, duration, rate } from "./format.js";
 
 /** @import { Api, Group, List, Partition, SlowRequest, Topic, Transaction } from "./api.js" */
+/** @import { SharePartition } from "./api.js" */
 /** @import { Column, Tone } from "./dom.js" */
 
 /** The stages of a request in order, with their labels and colours. */
@@ -108,12 +109,34 @@ function rounded(value) {
 }
 
 /** @param {Group} group */
-function lagText({ known_lag: lag, partitions_with_unknown_lag: unknown }) {
+function lagText({ type, known_lag: lag, partitions_with_unknown_lag: unknown }) {
   if (unknown === 0) {
     return count(lag);
   }
-  const reason = `This node has no in-sync replica of ${count(unknown)} of its partitions.`;
+  const missing = type === "share" ? "no stored start offset or no" : "no";
+  const reason = `This node has ${missing} in-sync replica of ${count(unknown)} of its partitions.`;
   return name(lag === null ? "unknown" : `≥ ${count(lag)}`, reason);
+}
+
+/** @param {List<SharePartition>} list */
+export function sharePartitions(list) {
+  const lagMax = list.items[0]?.lag ?? 0;
+  /** @param {SharePartition} partition */
+  const lagText = ({ lag, progress_offset: progress }) => {
+    if (lag !== null) {
+      return count(lag);
+    }
+    const reason = progress === null ? "a stored start offset" : "an in-sync replica";
+    return name("unknown", `This node lacks ${reason}.`);
+  };
+  return table(list, "No share partitions.", [
+    ["Group", (it) => name(it.group)],
+    ["Topic", (it) => name(it.topic)],
+    ["Partition", (it) => `${it.partition}`, "number"],
+    ["Progress offset", (it) => count(it.progress_offset), "number"],
+    ["Lag", lagText, "number"],
+    ["", (it) => bar([{ share: (it.lag ?? 0) / lagMax, color: "amber" }]), "gauge"],
+  ]);
 }
 
 /** @param {List<Transaction>} list */

@@ -30,6 +30,7 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, process: &Process) {
     if !sample.node.data.is_empty() {
         partitions(out, sample);
         super::share::write(out, sample);
+        super::groups::write(out, sample);
         groups(out, sample);
         transactions(out, sample);
         share_state(out, sample);
@@ -116,6 +117,7 @@ fn groups(out: &mut Exposition, sample: &Sample) {
 fn groups_with_offsets(sample: &Sample) -> Vec<&GroupReport> {
     let mut groups: Vec<_> = sample.groups().into_values().take(GROUPS_MAX).collect();
     let mut room = OFFSETS_MAX;
+    groups.retain(|it| !it.is_share());
     groups.retain(|it| room.checked_sub(it.offsets.len()).map(|left| room = left).is_some());
     groups
 }
@@ -158,7 +160,8 @@ fn share_state(out: &mut Exposition, sample: &Sample) {
 fn omitted(out: &mut Exposition, sample: &Sample) {
     let beyond = |count: usize, limit: usize| count.saturating_sub(limit) as u64;
     let groups = sample.groups();
-    let offsets: usize = groups.values().map(|it| it.offsets.len()).sum();
+    let offsets: usize =
+        groups.values().filter(|it| !it.is_share()).map(|it| it.offsets.len()).sum();
     let listed: usize = groups_with_offsets(sample).iter().map(|it| it.offsets.len()).sum();
     let partitions = beyond(sample.node.partitions().count(), PARTITIONS_MAX);
     let offsets = beyond(offsets, listed);
@@ -167,6 +170,7 @@ fn omitted(out: &mut Exposition, sample: &Sample) {
         ("partition", partitions + sum(sample, |it| it.partitions_omitted)),
         ("group", beyond(groups.len(), GROUPS_MAX) + sum(sample, |it| it.groups.omitted)),
         ("offset", offsets + sum(sample, |it| it.groups.offsets_omitted)),
+        ("share_partition", super::share::omitted(sample)),
     ];
     let each = each.map(|(kind, count)| (labels([("kind", &kind)]), count as f64));
     out.family("corelane_metrics_omitted", "Objects beyond the limits on series.", each);

@@ -47,7 +47,13 @@ impl Exposition {
         help: &str,
         series: impl IntoIterator<Item = (Labels, f64)>,
     ) {
-        self.numbers(name, help, &mut series.into_iter());
+        let is_counter = name.ends_with("_total") || name.ends_with("timems_count");
+        self.numbers(name, help, is_counter, &mut series.into_iter());
+    }
+
+    /// A counter without labels, whatever its name.
+    pub(super) fn counter(&mut self, name: &str, help: &str, value: f64) {
+        self.numbers(name, help, true, &mut std::iter::once((Labels::new(), value)));
     }
 
     pub(super) fn histograms(&mut self, name: &str, help: &str, series: Vec<(Labels, &Latency)>) {
@@ -73,8 +79,13 @@ impl Exposition {
         self.0
     }
 
-    fn numbers(&mut self, name: &str, help: &str, series: &mut dyn Iterator<Item = (Labels, f64)>) {
-        let is_counter = name.ends_with("_total") || name.ends_with("timems_count");
+    fn numbers(
+        &mut self,
+        name: &str,
+        help: &str,
+        is_counter: bool,
+        series: &mut dyn Iterator<Item = (Labels, f64)>,
+    ) {
         let metrics = series.map(|(labels, value)| {
             let mut metric = Metric::from_label(labels);
             if is_counter {

@@ -2,6 +2,7 @@
 
 mod corelane;
 mod exposition;
+mod groups;
 mod kafka;
 mod share;
 
@@ -16,6 +17,7 @@ pub(crate) const TOPICS_MAX: usize = 10_000;
 pub(crate) const PARTITIONS_MAX: usize = 20_000;
 pub(crate) const GROUPS_MAX: usize = 5_000;
 pub(crate) const OFFSETS_MAX: usize = 20_000;
+pub(crate) const SHARE_PARTITIONS_MAX: usize = 20_000;
 
 pub(crate) fn render(sample: &Sample, history: &History, process: &Process) -> String {
     let mut out = Exposition::default();

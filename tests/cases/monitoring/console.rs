@@ -22,12 +22,18 @@ fn a_browser_shows_the_cluster_and_treats_ids_as_text() {
     let mut nodes = Monitored::start(&[("corelane.admin.password", PASSWORD)]);
     nodes.produce(1234);
     let (group, transaction) = (nodes.commit(HOSTILE, 0), nodes.begin_transaction(HOSTILE));
+    let (share_group, share_state) = nodes.reset_share_group("jobs", 200);
+    nodes.commit("app", 100);
+    let streams_group = nodes.join_streams_group("app");
     let victim = nodes.leader % 3 + 1;
 
     let url = |node| format!("http://127.0.0.1:{}/", nodes.admin_port(node));
     let facts = json!({
         "leader": url(nodes.leader),
         "groupCoordinator": url(group),
+        "shareGroupCoordinator": url(share_group),
+        "shareCoordinator": url(share_state),
+        "streamsGroupCoordinator": url(streams_group),
         "transactionCoordinator": url(transaction),
         "password": PASSWORD,
         "hostile": HOSTILE,

@@ -9,8 +9,9 @@ use std::io::{Read, Write};
 
 use blackbox::wire::{self, Batch, Bytes, NONE, Rest};
 use blackbox::{Cluster, Target, await_that, free_port, target};
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use crate::acls::fixture;
 use crate::load::Client;
 
 const TOPIC: &str = "orders";
@@ -32,6 +33,10 @@ impl Monitored {
             ("corelane.shards", "2"),
             ("min.insync.replicas", "2"),
             ("offsets.topic.replication.factor", "3"),
+            ("share.coordinator.state.topic.num.partitions", "1"),
+            ("share.coordinator.state.topic.replication.factor", "3"),
+            ("group.streams.session.timeout.ms", "600000"),
+            ("group.streams.max.session.timeout.ms", "600000"),
             ("transaction.state.log.num.partitions", "1"),
             ("transaction.state.log.replication.factor", "3"),
         ];
@@ -83,6 +88,40 @@ impl Monitored {
             add.string(id).i64(producer).i16(epoch).i32(1).string(TOPIC).i32(1).i32(0);
             client.call(ADD_PARTITIONS_TO_TXN, 0, &add.0)?.ends_with(&[0, 0]).then_some(())
         })
+    }
+
+    /// Creates an empty share group. Returns its group coordinator and its share coordinator.
+    fn reset_share_group(&mut self, group: &str, offset: i64) -> (i32, i32) {
+        let fields = json!({"GroupId": group, "TopicName": TOPIC, "StartOffset": offset});
+        let (coordinator, response) = self.call_coordinator("AlterShareGroupOffsets", &fields);
+        let fields = json!({"GroupId": group, "TopicId": response.get("TopicId")});
+        (coordinator, self.call_coordinator("ReadShareGroupStateSummary", &fields).0)
+    }
+
+    /// Adds a member to a streams group, which stays `NotReady`. Returns its coordinator.
+    fn join_streams_group(&mut self, group: &str) -> i32 {
+        let subtopology = json!({
+            "SubtopologyId": "0", "SourceTopics": [TOPIC, "missing"], "SourceTopicRegex": [],
+            "StateChangelogTopics": [], "RepartitionSinkTopics": [], "RepartitionSourceTopics": [],
+            "CopartitionGroups": [],
+        });
+        let fields = json!({
+            "GroupId": group, "MemberId": "m", "ProcessId": "p", "RebalanceTimeoutMs": 60_000,
+            "ActiveTasks": [], "StandbyTasks": [], "WarmupTasks": [],
+            "Topology": {"Subtopologies": [subtopology]},
+        });
+        self.call_coordinator("StreamsGroupHeartbeat", &fields).0
+    }
+
+    /// Tries the nodes in turn. The offsets topic has to exist.
+    fn call_coordinator(&mut self, api: &str, fields: &Value) -> (i32, fixture::Response) {
+        let (mut node, mut last) = (0, None);
+        await_that(api, || {
+            node = node % 3 + 1;
+            let mut client = fixture::Client::connect(self.cluster.node(node).port());
+            last.insert(client.call(api, 0, fields.clone())).errors().is_empty()
+        });
+        (node, last.expect("there was a response"))
     }
 
     fn on_some_node(&mut self, what: &str, attempt: impl Fn(&mut Client) -> Option<()>) -> i32 {

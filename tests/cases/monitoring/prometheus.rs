@@ -30,6 +30,8 @@ fn three_nodes_fill_the_dashboard_and_a_killed_one_fires_alerts() {
     let (mut batches, mut bytes) = (1, nodes.produce(10));
     nodes.commit(HOSTILE, 4);
     nodes.commit("line\nbreak\0", 1);
+    nodes.reset_share_group("jobs", 3);
+    nodes.join_streams_group("line\nbreak\0");
     nodes.begin_transaction(HOSTILE);
     let corrupt = Batch { checksum_flip: 1, ..Batch::default() }.encode();
     assert_eq!(nodes.producer.produce(TOPIC, 0, &corrupt).map(|it| it.0), Some(2));
@@ -49,6 +51,8 @@ fn three_nodes_fill_the_dashboard_and_a_killed_one_fires_alerts() {
     assert_eq!(nodes.producer.read_all(TOPIC, 0).len(), 10 * batches);
     let of_topic = |name| format!("sum(kafka_server_brokertopicmetrics_{name}{{topic='{TOPIC}'}})");
     let of_group = |name| format!("{name}{{group={HOSTILE:?}, topic='{TOPIC}', partition='0'}}");
+    let of_jobs = |name| format!("{name}{{group='jobs', topic='{TOPIC}', partition='0'}}");
+    let of_coordinators = |name| format!("sum(kafka_server_group_coordinator_metrics_{name})");
     let stage = "corelane_request_stage_seconds_count{request='Produce', stage='total'}";
     for (query, expected) in [
         (of_topic("messagesin_total"), 10 * batches),
@@ -61,7 +65,14 @@ fn three_nodes_fill_the_dashboard_and_a_killed_one_fires_alerts() {
         (stage.into(), batches + 1),
         (of_group("corelane_consumer_group_lag"), 10 * batches - 4),
         (of_group("corelane:consumer_group_lag"), 10 * batches - 4),
-        ("count(corelane_consumer_group_members)".into(), 2),
+        (of_jobs("corelane_share_group_lag"), 10 * batches - 3),
+        (of_jobs("corelane:share_group_lag"), 10 * batches - 3),
+        ("count(corelane_consumer_group_members)".into(), 3),
+        (of_coordinators("group_count{protocol='classic'}"), 1),
+        (of_coordinators("share_group_count{state='Empty'}"), 1),
+        (of_coordinators("streams_group_count{state='NotReady'}"), 1),
+        (of_coordinators("streams_group_rebalance_count"), 1),
+        ("sum(kafka_coordinator_group_groupmetadatamanager_numoffsets)".into(), 2),
         ("sum(corelane_transactions_open)".into(), 1),
         ("count(corelane_transaction_oldest_open_seconds > 0)".into(), 1),
         ("sum(kafka_controller_kafkacontroller_activecontrollercount)".into(), 1),
