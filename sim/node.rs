@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use base::Random;
+use base::{Duration, Random};
 use commitlog::MetaProperties;
 use config::{BrokerConfig, Pairs};
 use fakeworld::{Disk, Seat, World};
@@ -15,6 +15,7 @@ use crate::simulation::{CONTROLLER_PORT, Node, PORT};
 use crate::terms::{FIRST_DIRECTORY, SECOND_DIRECTORY};
 
 const LOG_DIRECTORIES: [&str; 2] = [FIRST_DIRECTORY, SECOND_DIRECTORY];
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0ZQ";
 /// The date of formatting, in milliseconds since 1970, and as `meta.properties` has it.
 const FORMATTED_AT_MS: i64 = 1_767_225_600_000;
@@ -152,7 +153,8 @@ impl Node for RealNode {
             listeners.collect::<Arc<[ListenerSetup]>>()
         };
         let plan = NodePlan {
-            report_interval: None,
+            // An admin listener makes the shards send further messages.
+            report_interval: (self.index % 2 == 1).then_some(REPORT_INTERVAL),
             sasl: Default::default(),
             config: Arc::clone(&self.config),
             cluster_id: CLUSTER_ID.into(),

@@ -423,6 +423,9 @@ impl Router {
                 let (handlers, node) = self.handlers();
                 handlers.on_session_update(cx, node, from, report);
             }
+            Message::Reply { id, body: Reply::Progress(progress) } => {
+                self.handlers.on_progress(id, &progress);
+            }
             Message::Reply { id, body } if MarkerChannel::owns(id) => {
                 self.markers.on_reply(cx.now.mono, id, body);
             }

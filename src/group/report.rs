@@ -144,11 +144,14 @@ impl GroupCoordinator {
             *budget = budget.saturating_sub(topics.len());
             let count = topics.values().map(|(_, indexes)| indexes.len()).sum();
             let each = topics.values().flat_map(|it| it.1.iter().map(|index| (&it.0, *index, -1)));
-            return all_or_none(count, each, budget, report);
+            let listed = &mut report.share_partitions_listed;
+            return all_or_none(count, each, budget, listed).unwrap_or_default();
         }
         let Some(offsets) = self.offsets.of(id) else { return Vec::new() };
         let each = offsets.iter().map(|((topic, index), value)| (topic, *index, value.offset));
-        all_or_none(offsets.len(), each, budget, report)
+        let listed = all_or_none(offsets.len(), each, budget, &mut report.offsets_listed);
+        report.offsets_omitted += if listed.is_none() { offsets.len() as u64 } else { 0 };
+        listed.unwrap_or_default()
     }
 }
 
@@ -161,18 +164,17 @@ fn all_or_none<'a>(
     count: usize,
     offsets: impl Iterator<Item = (&'a Str, i32, i64)>,
     budget: &mut usize,
-    report: &mut Groups,
-) -> Vec<CommittedOffset> {
-    if report.offsets_listed + count > OFFSETS_MAX {
-        report.offsets_omitted += count as u64;
-        return Vec::new();
+    listed: &mut usize,
+) -> Option<Vec<CommittedOffset>> {
+    if *listed + count > OFFSETS_MAX {
+        return None;
     }
-    report.offsets_listed += count;
+    *listed += count;
     *budget = budget.saturating_sub(count);
     let offsets = offsets.map(|(topic, partition, offset)| CommittedOffset {
         topic: topic.clone(),
         partition: PartitionIndex(partition),
         offset: Offset(offset),
     });
-    offsets.collect()
+    Some(offsets.collect())
 }

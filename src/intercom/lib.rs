@@ -22,7 +22,7 @@ pub use connections::ConnectionNotice;
 pub use listener::ListenerSetup;
 pub use message::{
     CheckpointReport, CoordinatorRequest, FoundFuture, FoundLog, LogDirectory, LogPosition,
-    Message, Published, Reply, Request,
+    Message, Progress, Published, Reply, Request,
 };
 pub use metadata::Endpoint;
 pub use partition::*;

@@ -7,6 +7,7 @@ use base::{LeaderEpoch, LogLevels, Map, NodeId, Offset, Token, TopicId, TopicPar
 use group::{GroupCall, GroupReply};
 use metadata::Image;
 use protocol::ErrorCode;
+use telemetry::AppendTimes;
 
 use crate::connections::ConnectionNotice;
 use crate::partition::{
@@ -151,11 +152,8 @@ pub enum Reply {
     ShareState(Vec<share_state::Response>),
     /// The high watermarks, in request order.
     EndOffsets(Vec<Result<Offset, ErrorCode>>),
-    /// Not the final reply: the request is parked and no longer needs this much of its memory.
-    Parked {
-        /// What the home shard may return to the memory budget.
-        released_bytes: usize,
-    },
+    /// Not the final reply.
+    Progress(Progress),
     /// The sizes.
     LogSizes(Vec<LogSize>),
     /// What comes of the moves of those replicas that the answering shard owns, by their indexes in
@@ -163,6 +161,18 @@ pub enum Reply {
     MoveReplicas(Vec<(usize, ErrorCode)>),
     /// The checkpoints are written; the offset is that of the request.
     Checkpointed(Offset),
+}
+
+/// What the home shard of a client's request learns before the final reply.
+#[derive(Debug)]
+pub enum Progress {
+    /// The request is parked and no longer needs this much of its memory.
+    Parked {
+        /// What the home shard may return to the memory budget.
+        released_bytes: usize,
+    },
+    /// The stages that an unfinished append has reached.
+    Append(AppendTimes),
 }
 
 /// A request for the coordinator on one partition of an internal topic.

@@ -215,8 +215,10 @@ pub struct Groups {
     pub counts: BTreeMap<(&'static str, &'static str), u64>,
     /// The number of committed offsets, listed or not.
     pub offsets: u64,
-    /// The number of offsets in `listed`.
+    /// The number of committed offsets in `listed`.
     pub offsets_listed: usize,
+    /// The number of share groups' partitions in `listed`.
+    pub share_partitions_listed: usize,
     /// The offsets of listed groups that did not fit. Such a group lists none.
     pub offsets_omitted: u64,
 }

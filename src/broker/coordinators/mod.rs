@@ -20,7 +20,7 @@ use std::sync::Arc;
 use api::FileOutcome;
 use base::{Instant, Now, Random, Token};
 use group::{GroupCall, GroupCoordinator, GroupRequest, StateRequests, StateResponses};
-use intercom::{CoordinatorRequest, PartitionKey, Reply};
+use intercom::{CoordinatorRequest, PartitionKey, Progress, Reply};
 use metadata::Image;
 use protocol::{ErrorCode, Str};
 use share_state::{Operation, Prune, ShareCoordinator};
@@ -155,7 +155,7 @@ impl Coordinators {
         }
         if parts.iter().any(|part| groups::waits_for_members(&part.request)) {
             // The other members' requests need the same memory budget.
-            cx.reply(requester, Reply::Parked { released_bytes: usize::MAX });
+            cx.reply(requester, Reply::Progress(Progress::Parked { released_bytes: usize::MAX }));
         }
         self.groups.handle(cx.now, &ReplicaLogs { cx, replicas }, requester, parts);
     }

@@ -30,7 +30,7 @@ use base::{Instant, Random, ShardId, Token};
 use bytes::Bytes;
 use exchange::{Caches, Continuation, Exchange};
 use fetch_sessions::Sessions;
-use intercom::{ConnectionNotice, PartitionUpdate, Reply, SessionReport, ShareAction};
+use intercom::{ConnectionNotice, PartitionUpdate, Progress, Reply, SessionReport, ShareAction};
 use metadata::Image;
 use network::{Role, ServerSettings};
 use pending::PendingRequests;
@@ -214,6 +214,10 @@ impl Handlers {
         if let Some(continuation) = self.requests.on_reply(id, &reply) {
             continuation.on_reply(&mut self.exchange(cx, node, id), from, reply);
         }
+    }
+
+    pub(crate) fn on_progress(&mut self, id: Token, progress: &Progress) {
+        self.requests.on_progress(id, progress);
     }
 
     /// Partitions that delayed fetches wait for have changed.

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use api::{Part, SocketId};
 use base::{Duration, Instant, Map, ShardId, TimerId, Timers, Token};
 use bytes::Bytes;
-use intercom::{AppendResult, Reply, Request};
+use intercom::{AppendResult, Progress, Reply, Request};
 use network::{Class, Routing, Server, ServerSettings};
 
 use crate::context::Context;
@@ -153,19 +153,16 @@ impl<C> PendingRequests<C> {
         self.next_deadline_check.get_or_insert(cx.now.mono + DEADLINE_CHECK_INTERVAL);
     }
 
-    /// Accounts for a shard's reply, and returns the continuation that is to handle it.
+    /// Ignores an id that is not that of a client's request.
+    pub(super) fn on_progress(&mut self, id: Token, progress: &Progress) {
+        match *progress {
+            Progress::Parked { released_bytes } => self.server.release_bytes(id, released_bytes),
+            Progress::Append(times) => self.server.set_append_times(id, times),
+        }
+    }
+
+    /// Accounts for a shard's final reply, and returns the continuation that is to handle it.
     pub(super) fn on_reply(&mut self, id: Token, reply: &Reply) -> Option<C> {
-        if let Reply::Parked { released_bytes } = reply {
-            self.server.release_bytes(id, *released_bytes);
-            return None;
-        }
-        // Times without partitions are provisional: the final reply is still to come.
-        if let Reply::Append(AppendResult { partitions, times: Some(times) }) = reply
-            && partitions.is_empty()
-        {
-            self.server.set_append_times(id, *times);
-            return None;
-        }
         self.server.drop_hold(id);
         // The stages of a Produce are those of the owner that replies last.
         if let Reply::Append(AppendResult { times: Some(times), .. }) = reply

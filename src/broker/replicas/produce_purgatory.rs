@@ -1,7 +1,7 @@
 //! Append requests that wait for the results of their partitions (`DelayedProduce`).
 
 use base::{Instant, Offset, Set, Slab, Token};
-use intercom::{AppendRequest, AppendResult, Appended, PartitionKey, Reply};
+use intercom::{AppendRequest, AppendResult, Appended, PartitionKey, Progress, Reply};
 use protocol::ErrorCode;
 use telemetry::AppendTimes;
 
@@ -129,7 +129,7 @@ impl ProducePurgatory {
             let is_stored = milestone == Some(Milestone::Stored);
             if is_stored && delayed.charged_bytes > 0 {
                 let released_bytes = std::mem::take(&mut delayed.charged_bytes);
-                cx.reply(delayed.requester, Reply::Parked { released_bytes });
+                cx.reply(delayed.requester, Reply::Progress(Progress::Parked { released_bytes }));
             }
             match (is_stored, expired.contains(&delayed.requester)) {
                 (true, true) => timed_out.push(token),
@@ -148,9 +148,9 @@ impl ProducePurgatory {
 }
 
 impl DelayedProduce {
-    /// Sends provisional times, as a result without partitions, so that the home shard knows what
-    /// the request waits for if it ends before the reply. They are repeated whenever its age has
-    /// doubled, because those of another owner may have replaced them.
+    /// Sends provisional times, so that the home shard knows what the request waits for if it ends
+    /// before the reply. They are repeated whenever its age has doubled, because those of another
+    /// owner may have replaced them.
     fn announce(&mut self, cx: &mut Context<'_>, key: PartitionKey, reached: Option<Milestone>) {
         let (now, arrived, never) = (cx.now.mono, self.arrived, Instant::FAR_FUTURE);
         if self.announced.is_some_and(|(last, repeat_at)| last == reached && now < repeat_at) {
@@ -164,8 +164,8 @@ impl DelayedProduce {
             Some(Milestone::Stored) => (written, self.stored.unwrap_or(arrived)),
         };
         let PartitionKey { topic, partition } = key;
-        let times = Some(AppendTimes { arrived, written, stored, done: never, topic, partition });
-        cx.reply(self.requester, Reply::Append(AppendResult { partitions: Vec::new(), times }));
+        let times = AppendTimes { arrived, written, stored, done: never, topic, partition };
+        cx.reply(self.requester, Reply::Progress(Progress::Append(times)));
     }
 
     fn reply(self, cx: &mut Context<'_>, unfinished: ErrorCode) {
@@ -216,7 +216,7 @@ mod tests {
             let expired = expiry.take_due(Instant::FAR_FUTURE).unwrap();
             purgatory.sweep(&mut shard.cx(), &expired, &mut expiry, |_, _| reached);
         }
-        assert!(matches!(shard.reply(), Some((1, Reply::Parked { .. }))));
+        assert!(matches!(shard.reply(), Some((1, Reply::Progress(Progress::Parked { .. })))));
         assert_eq!(shard.appended(), [(1, ErrorCode::REQUEST_TIMED_OUT, -1)]);
         assert_eq!((purgatory.len(), expiry.next_sweep()), (0, None));
     }

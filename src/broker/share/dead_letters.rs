@@ -5,6 +5,7 @@
 //! queue into a batch and produces it with `acks=all`. Nothing is dropped for lack of room: a range
 //! counts against its share partition's record locks until it completes, which bounds the queues.
 
+mod admission;
 mod batch;
 mod originals;
 mod produce;
@@ -25,6 +26,7 @@ use share_partition::DeadLetterCause;
 use share_state::{ShareKey, share_version};
 use telemetry::DeadLetterCounts;
 
+use self::admission::Admission;
 use self::batch::{Draft, Progress, Range};
 use self::produce::Append;
 use self::target::{Target, topic_name};
@@ -40,7 +42,7 @@ const TURN_BYTES_MAX: usize = 256 << 10;
 /// The first retry delay. It doubles with each failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-/// A range is given up at its first failed attempt after this time.
+/// A batch is given up at its first failed attempt after this time.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The least time between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -65,7 +67,7 @@ pub(crate) struct DeadLetters {
 pub(crate) struct DeadLetterWriter {
     /// What is in no batch yet. A key is present while it is `waiting` or has a task.
     queues: Map<ShareKey, VecDeque<Range>>,
-    waiting: VecDeque<ShareKey>,
+    waiting: Admission,
     tasks: Slab<Task>,
     /// The tasks that can continue.
     runnable: VecDeque<Token>,
@@ -89,7 +91,7 @@ impl Default for DeadLetterWriter {
     fn default() -> Self {
         Self {
             queues: Map::default(),
-            waiting: VecDeque::new(),
+            waiting: Admission::default(),
             tasks: Slab::new(TASKS_MAX),
             runnable: VecDeque::new(),
             retries: Timers::default(),
@@ -104,15 +106,20 @@ impl Default for DeadLetterWriter {
 
 impl DeadLetterWriter {
     /// `tag` comes back from [`Self::next_result`] once the letters are replicated or given up.
-    pub(crate) fn submit(&mut self, now: Instant, tag: u64, letters: DeadLetters) {
+    pub(crate) fn submit(&mut self, tag: u64, letters: DeadLetters) {
         let DeadLetters { key, first_offset, last_offset, delivery_count, cause } = letters;
         assert!(first_offset <= last_offset, "a range has an offset");
         let queue = self.queues.entry(key.clone()).or_insert_with(|| {
-            self.waiting.push_back(key);
+            self.waiting.push(key);
             VecDeque::new()
         });
-        let (next, deadline) = (first_offset, now + TIMEOUT);
-        queue.push_back(Range { tag, next, last: last_offset, delivery_count, cause, deadline });
+        queue.push_back(Range {
+            tag,
+            next: first_offset,
+            last: last_offset,
+            delivery_count,
+            cause,
+        });
     }
 
     pub(crate) fn next_result(&mut self) -> Option<u64> {
@@ -141,9 +148,9 @@ impl DeadLetterWriter {
         config: &BrokerConfig,
     ) {
         while !self.tasks.is_full()
-            && let Some(key) = self.waiting.pop_front()
+            && let Some(key) = self.waiting.start()
         {
-            let deadline = self.queues[&key][0].deadline;
+            let deadline = cx.now.mono + TIMEOUT;
             let task = Task { key, deadline, backoff: BACKOFF_MIN, draft: Draft::new() };
             self.runnable.push_back(self.tasks.insert(task).expect("the slab has room"));
         }
@@ -177,7 +184,6 @@ impl DeadLetterWriter {
                 task.draft.originals().on_located(fetched.into_iter().flat_map(|it| it.parts));
                 self.runnable.push_back(token);
             }
-            Reply::Parked { .. } => {}
             other => unreachable!("unexpected reply to dead letters: {other:?}"),
         }
     }
@@ -207,7 +213,7 @@ impl DeadLetterWriter {
     }
 
     pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {
-        let can_start = !self.waiting.is_empty() && !self.tasks.is_full();
+        let can_start = self.waiting.can_start() && !self.tasks.is_full();
         if can_start || !self.runnable.is_empty() || !self.results.is_empty() {
             return Some(now);
         }
@@ -284,10 +290,11 @@ impl DeadLetterWriter {
     fn finish(&mut self, token: Token) {
         let Task { key, draft, .. } = self.tasks.remove(token).expect("a task finishes once");
         self.results.extend(draft.into_finished_tags());
+        self.waiting.finish(&key);
         if self.queues[&key].is_empty() {
             self.queues.remove(&key);
         } else {
-            self.waiting.push_back(key);
+            self.waiting.push(key);
         }
     }
 }

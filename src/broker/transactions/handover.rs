@@ -46,6 +46,8 @@ struct Handover {
 enum Probe {
     Due(Instant),
     InFlight(RequestId),
+    /// The partition has moved on, and its next coordinator may be probing this broker.
+    Needless,
 }
 
 impl Handovers {
@@ -57,6 +59,12 @@ impl Handovers {
             return Vec::new();
         };
         let (node, now) = (cx.setup.node, cx.now.mono);
+        for (key, handover) in &mut self.pending {
+            let leader = topic.partition(key.partition).map(|it| it.leader);
+            if leader != Some(node) {
+                handover.probe = Probe::Needless;
+            }
+        }
         let is_running = |id: &NodeId| view.image.broker(*id).is_some_and(|it| !it.fenced);
         let count = cx.partition_count(TRANSACTION_STATE_TOPIC);
         let started = (0..count).map(PartitionIndex).filter_map(|partition| {
@@ -81,7 +89,8 @@ impl Handovers {
         client: &mut InterBrokerClient,
     ) -> Vec<PartitionKey> {
         let now = cx.now.mono;
-        let mut completed = Vec::new();
+        let needless = self.pending.extract_if(.., |_, it| it.probe == Probe::Needless);
+        let mut completed: Vec<_> = needless.collect();
         while let Some(completion) = client.poll(Channel::Handover) {
             let response = completion.result.ok();
             let response = response.and_then(|it| it.decode::<AddPartitionsToTxnRequest>().ok());
@@ -112,6 +121,7 @@ impl Handovers {
         let next = |handover: &Handover| match handover.probe {
             Probe::Due(at) => at.min(handover.deadline),
             Probe::InFlight(_) => handover.deadline,
+            Probe::Needless => Instant::ZERO,
         };
         self.pending.values().map(next).min()
     }

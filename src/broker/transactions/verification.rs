@@ -78,11 +78,7 @@ impl VerificationChannel {
 
     /// Takes the reply of a shard of this node.
     pub(crate) fn on_reply(&mut self, id: Token, reply: Reply) {
-        let responses = match reply {
-            Reply::Transaction(responses) => responses,
-            Reply::Parked { .. } => return,
-            other => unreachable!("unexpected reply to verifications: {other:?}"),
-        };
+        let Reply::Transaction(responses) = reply else { unreachable!("unexpected {reply:?}") };
         let mut codes = responses.into_iter().flat_map(|response| match response {
             txn::Response::Partitions(codes) => codes,
             other => unreachable!("unexpected response to AddPartitions: {other:?}"),

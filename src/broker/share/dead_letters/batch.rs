@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use base::{Instant, Offset, Token};
+use base::{Offset, Token};
 use bytes::Bytes;
 use records::{BatchBuilder, Compression, HEADER_BYTES, NewRecord, RecordHeader};
 use share_state::ShareKey;
@@ -23,7 +23,6 @@ pub(super) struct Range {
     pub(super) last: Offset,
     pub(super) delivery_count: i16,
     pub(super) cause: DeadLetterCause,
-    pub(super) deadline: Instant,
 }
 
 /// How far [`Draft::build`] got.

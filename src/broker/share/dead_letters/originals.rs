@@ -57,6 +57,8 @@ pub(super) struct Originals {
     chunk: BytesMut,
     /// The offset of the last read. A second read there would fail as well.
     read_from: Option<Offset>,
+    /// Whether a file read has failed. The first one is repeated.
+    has_failed: bool,
 }
 
 /// The id of the mesh request by which a task locates records.
@@ -120,7 +122,14 @@ impl Originals {
     pub(super) fn on_file_read(&mut self, bytes: Option<Bytes>) {
         match bytes {
             Some(bytes) => self.chunk.extend_from_slice(&bytes),
-            None => self.parts.clear(),
+            None => {
+                self.parts.clear();
+                // Compaction or a move may have replaced the file.
+                if !std::mem::replace(&mut self.has_failed, true) {
+                    self.chunk.clear();
+                    self.read_from = None;
+                }
+            }
         }
     }
 

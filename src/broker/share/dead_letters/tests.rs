@@ -37,7 +37,7 @@ impl Harness {
 
     fn configure(&mut self, resource: &str, name: &str, value: &str) {
         self.fixture.replay(ConfigRecord {
-            resource_type: if resource == "g" { 32 } else { 2 },
+            resource_type: if resource.len() == 1 { 32 } else { 2 },
             resource_name: resource.into(),
             name: name.into(),
             value: Some(value.into()),
@@ -46,14 +46,19 @@ impl Harness {
     }
 
     fn submit(&mut self, tag: u64, first: i64, last: i64) {
+        self.submit_for("g", 3, tag, (first, last));
+    }
+
+    fn submit_for(&mut self, group: &str, partition: i32, tag: u64, (first, last): (i64, i64)) {
+        let (partition, group) = (PartitionIndex(partition), group.into());
         let letters = DeadLetters {
-            key: ShareKey { topic: TOPIC, partition: PartitionIndex(3), group: "g".into() },
+            key: ShareKey { topic: TOPIC, partition, group },
             first_offset: Offset(first),
             last_offset: Offset(last),
             delivery_count: 2,
             cause: DeadLetterCause::Rejected,
         };
-        self.writer.submit(self.fixture.cx().now.mono, tag, letters);
+        self.writer.submit(tag, letters);
     }
 
     fn turn(&mut self) -> Vec<SentRequest> {
@@ -174,6 +179,26 @@ fn ranges_share_a_batch_that_is_retried_until_its_deadline() {
     harness.fixture.advance(TIMEOUT);
     harness.respond(&sent, ErrorCode::NOT_ENOUGH_REPLICAS);
     assert_eq!((harness.outcome(), harness.writer.pending()), ((vec![3], 3, 4), 0));
+}
+
+#[test]
+fn a_group_with_an_unwritable_topic_does_not_stop_another() {
+    let mut harness = Harness::new("", Some(2));
+    harness.fixture.create_topic("dlq.offline", Uuid([6; 16]), &[-1]);
+    harness.configure("dlq.offline", ENABLED, "true");
+    harness.configure("h", TOPIC_NAME, "dlq.offline");
+    (0..TASKS_MAX as i32).for_each(|partition| harness.submit_for("h", partition, 0, (0, 0)));
+    harness.submit(1, 0, 0);
+    let sent = harness.turn().remove(0);
+    harness.respond(&sent, ErrorCode::NONE);
+    assert_eq!(harness.outcome(), (vec![1], 1, 0));
+    // Every batch has the whole timeout, however long it has waited for a task.
+    for round in 1..=TASKS_MAX / admission::TASKS_PER_GROUP_MAX {
+        harness.fixture.advance(TIMEOUT);
+        (0..2).for_each(|_| drop(harness.turn()));
+        assert_eq!(harness.outcome().2, (round * admission::TASKS_PER_GROUP_MAX) as u64);
+    }
+    assert_eq!(harness.writer.pending(), 0);
 }
 
 #[test]

@@ -342,7 +342,7 @@ impl SharePartitions {
         for _ in 0..CHANGES_PER_TURN {
             let Some(id) = self.changed.pop_front() else { break };
             if self.check_leadership(cx, logs, id) {
-                self.submit_dead_letters(cx.now.mono, dead_letters, id);
+                self.submit_dead_letters(logs, dead_letters, id);
                 self.advance(cx, logs, persister, id);
             }
         }
@@ -406,14 +406,23 @@ impl SharePartitions {
         self.set_timer(now, id);
     }
 
-    fn submit_dead_letters(&mut self, now: Instant, writer: &mut DeadLetterWriter, id: Token) {
+    fn submit_dead_letters(
+        &mut self,
+        logs: &ShareLogs<'_>,
+        writer: &mut DeadLetterWriter,
+        id: Token,
+    ) {
         let entry = self.entries.get_mut(id).expect("it was checked");
+        // Records above a stale high watermark could not be copied.
+        if logs.latest_offset(entry.leader.log()).is_none() {
+            return;
+        }
         for letter in entry.leader.take_dead_letters() {
             let DeadLetter { first: first_offset, last: last_offset, delivery_count, cause } =
                 letter;
             let key = entry.state_key.clone();
             let letters = DeadLetters { key, first_offset, last_offset, delivery_count, cause };
-            writer.submit(now, self.next_letter_tag, letters);
+            writer.submit(self.next_letter_tag, letters);
             self.letters.insert(self.next_letter_tag, (id, letter));
             self.next_letter_tag += 1;
         }

@@ -107,6 +107,15 @@ fn a_closed_connection_ends_the_wait() {
 }
 
 #[test]
+fn losing_the_partition_ends_the_wait() {
+    let mut harness = Harness::new(2);
+    let started = harness.elect(1);
+    harness.probe();
+    assert_eq!(harness.elect(2), []);
+    assert_eq!(harness.poll(), started);
+}
+
+#[test]
 fn the_timeout_ends_the_wait() {
     let mut harness = Harness::new(2);
     let started = harness.elect(1);

@@ -322,5 +322,6 @@ fn a_report_has_the_initialized_partitions_and_the_rebalances() {
         groups.listed[0].offsets.iter().map(|it| (&*it.topic, it.partition.0, it.offset.0));
     assert_eq!(Vec::from_iter(offsets), [(TOPIC, 0, -1), (TOPIC, 1, -1)]);
     assert!(groups.listed[0].is_share());
+    assert_eq!((groups.offsets_listed, groups.share_partitions_listed), (0, 2));
     assert_eq!((groups.offsets, report::counters(&world).share_rebalances), (0, 2));
 }
