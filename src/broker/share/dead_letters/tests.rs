@@ -5,6 +5,7 @@ use protocol::produce_response::{PartitionProduceResponse, TopicProduceResponse}
 use protocol::{ConfigRecord, FeatureLevelRecord, ProduceRequest, ProduceResponse, Records};
 use records::{BatchBuilder, Batches, Codec, NewRecord};
 
+use super::originals::{Originals, Seek};
 use super::*;
 use crate::fixture::{Fixture, Network, SentRequest, TOPIC};
 
@@ -244,6 +245,24 @@ fn copies_respect_the_size_limit_and_skip_what_is_missing() {
         ["1 g 2 k1 400", "2 g 2 k2 500", "3 g 2", "4 g 2", "5 g 2 k5 2", "6 g 2", "0 g 2 k0 1"];
     assert_eq!(letters(&batches), expected.map(|it| format!("t 3 {it}")));
     assert_eq!(harness.outcome(), (vec![1, 2], 7, 0));
+}
+
+#[test]
+fn a_failed_file_read_is_repeated_once() {
+    let fixture = &mut Harness::new("", Some(1)).fixture;
+    let key = ShareKey { topic: TOPIC, partition: PartitionIndex(3), group: "g".into() };
+    for (second_read, is_found) in [(Some(source(&[(0, 1)])), true), (None, false)] {
+        let mut originals = Originals::default();
+        let mut seek = |originals: &mut Originals| {
+            let mut budget = TURN_BYTES_MAX;
+            originals.seek(&mut fixture.cx(), (Token::NONE, &key), Offset(0), &mut budget)
+        };
+        for read in [None, second_read] {
+            assert_eq!(seek(&mut originals), Seek::Reading);
+            originals.on_file_read(read);
+        }
+        assert_eq!((seek(&mut originals), originals.current().is_some()), (Seek::Done, is_found));
+    }
 }
 
 #[test]

@@ -7,6 +7,8 @@ mod batch_index;
 mod confirmations;
 mod leader;
 mod reader;
+#[cfg(test)]
+mod tests;
 mod watches;
 
 use std::collections::{BTreeMap, VecDeque};

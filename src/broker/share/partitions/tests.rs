@@ -1,0 +1,58 @@
+//! Share partitions on real replicas.
+
+use base::{Offset, Random};
+use intercom::Request;
+use share_state::{State, StateBatch};
+
+use super::*;
+use crate::logs::testing::{
+    TestShard, append_request, batch, config, key, new_log, requester, state,
+};
+use crate::replicas::ReplicaManager;
+
+const ARCHIVING: i8 = 3;
+
+fn settle(shard: &mut TestShard, replicas: &mut ReplicaManager) {
+    replicas.end_of_turn(&mut shard.cx());
+    while let Some(completions) = Some(shard.perform_io()).filter(|it| !it.is_empty()) {
+        for (step, outcome) in completions {
+            replicas.on_file(&mut shard.cx(), step, outcome);
+        }
+    }
+}
+
+#[test]
+fn a_restored_dead_letter_waits_for_a_current_high_watermark() {
+    let (shard, mut shares) = (&mut TestShard::new(), SharePartitions::default());
+    let replicas = &mut ReplicaManager::new(shard.cx().setup, &Random::new(1));
+    replicas.add_partition(&mut shard.cx(), new_log(0, config(&[])), &state(&[1, 2], 1, 0));
+    settle(shard, replicas);
+    let append = Request::Append(append_request(0, batch(b"value")));
+    replicas.handle_request(&mut shard.cx(), requester(1), append);
+    settle(shard, replicas);
+    for (leader, epoch) in [(2, 1), (1, 2)] {
+        replicas.update_partition(&mut shard.cx(), key(0), &state(&[1, 2], leader, epoch));
+    }
+
+    let group = Arc::from("g");
+    let settings = &mut shares.group(&shard.cx(), &group).settings;
+    settings.limits.has_dead_letter_topic = true;
+    let id = shares.add(&mut shard.cx(), &mut replicas.share_logs(), &group, key(0)).unwrap();
+    let (first_offset, last_offset) = (Offset(0), Offset(0));
+    let batches = vec![StateBatch {
+        first_offset,
+        last_offset,
+        delivery_state: ARCHIVING,
+        delivery_count: 1,
+    }];
+    let stored = State { start_offset: Offset(0), batches, ..State::default() };
+    shares.on_response(&mut shard.cx(), id.to_bits(), Ok(stored));
+
+    let (persister, writer) = (&mut Persister::default(), &mut DeadLetterWriter::default());
+    for (in_sync, submitted) in [(&[1, 2][..], 0), (&[1], 1)] {
+        replicas.update_partition(&mut shard.cx(), key(0), &state(in_sync, 1, 2));
+        settle(shard, replicas);
+        shares.end_of_turn(&mut shard.cx(), &mut replicas.share_logs(), persister, writer);
+        assert_eq!(writer.pending(), submitted);
+    }
+}
