@@ -33,7 +33,7 @@ fn a_new_coordinator_waits_for_its_predecessor_until_the_timeout() {
 
 /// Kafka's tool would also contact the paused broker.
 fn reassign(broker: &Broker, replicas: &[i32]) {
-    let compact_length = |length: usize| i8::try_from(length + 1).unwrap();
+    let compact_length = |length: usize| i8::try_from(length + 1).expect("a short array");
     let mut body = Bytes::default();
     body.i32(60_000).i8(2).i8(compact_length(TOPIC.len())).raw(TOPIC.as_bytes());
     body.i8(2).i32(0).i8(compact_length(replicas.len()));

@@ -37,7 +37,7 @@ fn a_restored_dead_letter_waits_for_a_current_high_watermark() {
     let group = Arc::from("g");
     let settings = &mut shares.group(&shard.cx(), &group).settings;
     settings.limits.has_dead_letter_topic = true;
-    let id = shares.add(&mut shard.cx(), &mut replicas.share_logs(), &group, key(0)).unwrap();
+    let id = shares.add(&shard.cx(), &mut replicas.share_logs(), &group, key(0)).unwrap();
     let (first_offset, last_offset) = (Offset(0), Offset(0));
     let batches = vec![StateBatch {
         first_offset,
