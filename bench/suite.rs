@@ -212,8 +212,8 @@ fn publish(output: &Path, store: &Store) -> Result<(), String> {
 
 /// Builds the release binary, unless `CORELANE_BIN` names one.
 fn build() -> Result<(), String> {
-    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["build", "--release"]).current_dir(workspace_root());
+    let mut cargo = xtask::cargo();
+    cargo.args(["build", "--release"]);
     match env::var_os("CORELANE_BIN").is_some() || cargo.status().is_ok_and(|it| it.success()) {
         true => Ok(()),
         false => Err("`cargo build --release` failed".to_owned()),

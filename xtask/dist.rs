@@ -78,7 +78,7 @@ pub fn build(options: &Options) -> Result<Packages, String> {
 }
 
 fn release_binary(root: &Path) -> Result<PathBuf, String> {
-    let (mut cargo, target) = (Command::new("cargo"), root.join("target"));
+    let (mut cargo, target) = (crate::cargo(), root.join("target"));
     cargo.args(["build", "--locked", "--release", "--bin", "corelane", "--target-dir"]);
     output(cargo.arg(&target).current_dir(root).stderr(Stdio::inherit()))?;
     Ok(target.join("release/corelane"))

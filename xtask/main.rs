@@ -102,9 +102,9 @@ fn run_campaign(name: &str) -> Result<(), String> {
         _ => tests.to_vec(),
     };
     for line in lines {
-        let mut command = std::process::Command::new("cargo");
+        let mut command = xtask::cargo();
         command.args(line).env("CORELANE_CAMPAIGN", "full").env("RUST_TEST_THREADS", "1");
-        let status = command.current_dir(workspace_root()).status();
+        let status = command.status();
         if !status.map_err(|error| format!("starting cargo: {error}"))?.success() {
             return Err(format!("`cargo {}` failed", line.join(" ")));
         }
@@ -118,8 +118,8 @@ fn run_chart() -> Result<(), String> {
     let test = "test --quiet -p blackbox --test cases -- --ignored deployment::chart::";
     let is_built = std::env::var_os("CORELANE_BIN").is_some();
     for line in (!is_built).then_some(build).into_iter().chain([test]) {
-        let mut command = std::process::Command::new("cargo");
-        let status = command.args(line.split(' ')).current_dir(workspace_root()).status();
+        let mut command = xtask::cargo();
+        let status = command.args(line.split(' ')).status();
         if !status.map_err(|error| format!("starting cargo: {error}"))?.success() {
             return Err(format!("`cargo {line}` failed"));
         }
@@ -128,9 +128,9 @@ fn run_chart() -> Result<(), String> {
 }
 
 fn run_bench(line: &[String]) -> Result<(), String> {
-    let mut command = std::process::Command::new("cargo");
+    let mut command = xtask::cargo();
     command.args(["run", "--release", "--quiet", "-p", "bench", "--"]).args(line);
-    let status = command.current_dir(workspace_root()).status();
+    let status = command.status();
     match status.map_err(|error| format!("starting cargo: {error}"))?.success() {
         true => Ok(()),
         false => Err("the benchmark failed".to_owned()),

@@ -2,9 +2,8 @@
 
 mod binaries;
 
-use std::env;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
@@ -260,10 +259,8 @@ fn cargo(root: &Path, arguments: &[&str]) -> Result<(), String> {
     succeed(&mut cargo_command(root, arguments), &format!("cargo {}", arguments.join(" ")))
 }
 
-/// The cargo that runs us, so that a pinned toolchain stays the same one.
 fn cargo_command(root: &Path, arguments: &[&str]) -> Command {
-    let program = env::var_os("CARGO").map_or_else(|| PathBuf::from("cargo"), PathBuf::from);
-    let mut command = Command::new(program);
+    let mut command = crate::cargo();
     command.args(arguments).current_dir(root).stdin(Stdio::null());
     command
 }
