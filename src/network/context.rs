@@ -40,11 +40,17 @@ pub struct Client {
     pub listener: Arc<str>,
     /// Its address.
     pub address: SocketAddr,
+    /// Its IP address as groups store and describe it, such as `/10.0.0.1`.
+    pub host: Str,
     /// The client id of the request header.
     pub id: Option<Str>,
 }
 
 impl Client {
+    pub(crate) fn new(principal: Principal, listener: Arc<str>, address: SocketAddr) -> Self {
+        Self { principal, listener, address, host: format!("/{}", address.ip()).into(), id: None }
+    }
+
     /// What a forwarded request carries of it.
     pub fn caller(&self) -> Caller {
         Caller { principal: self.principal.clone(), address: self.address.ip() }

@@ -208,7 +208,7 @@ impl RequestMetrics {
         let describe = |(end, trace): (Instant, &Trace)| {
             let mut stages = Vec::new();
             trace.visit_stages(end, |stage, duration| stages.push((stage, duration)));
-            let Client { principal, listener, address, id } = Client::clone(&trace.client);
+            let Client { principal, listener, address, id, .. } = Client::clone(&trace.client);
             let id = id.as_deref().unwrap_or_default();
             let partition = trace.append.and_then(|AppendTimes { topic, partition, .. }| {
                 Some(TopicPartition { topic: Arc::clone(image?.topic_name(topic)?), partition })

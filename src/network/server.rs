@@ -197,8 +197,7 @@ impl<S: Default> Server<S> {
     /// A connection was handed to this shard.
     pub fn opened(&mut self, now: Instant, socket: SocketId, listener: u16, peer: SocketAddr) {
         let name = self.settings.listeners.get(usize::from(listener)).cloned().unwrap_or_default();
-        let client =
-            Client { principal: Principal::anonymous(), listener: name, address: peer, id: None };
+        let client = Client::new(Principal::anonymous(), name, peer);
         let connection = Connection::new(socket, listener, client, now);
         let token = self.connections.insert(connection).expect("the driver bounds connections");
         assert!(self.by_socket.insert(socket, token).is_none(), "{socket:?} was opened twice");
@@ -260,12 +259,15 @@ impl<S: Default> Server<S> {
     /// Counts a part of a request that shard `from` sends to its owner `to`.
     pub fn count_route(&mut self, now: Instant, request: Token, from: ShardId, to: ShardId) {
         let Some(entry) = self.requests.get(request) else { return };
-        // A consumer stays: its home shard sends the records, whoever owns them.
-        if matches!(entry.account.class, Class::Produce | Class::Cluster)
+        let class = entry.account.class;
+        // Consumers fetch on other connections, which stay: the home shard sends the records.
+        let follows_owner = matches!(class, Class::Produce | Class::Cluster | Class::Heartbeat)
+            || entry.context.api.key == ApiKey::OffsetCommit;
+        if follows_owner
             && let Some(connection) = self.connections.get_mut(entry.connection)
             && let Some(deadline) = connection.locality.count(now, from, to)
             // A follower sends nothing behind its fetch, so it can wait for a long poll.
-            && entry.account.class == Class::Produce
+            && class != Class::Cluster
         {
             self.timers.set(deadline, Timer::CancelMove(entry.connection));
         }

@@ -144,12 +144,8 @@ mod tests {
         let length = (client_id.len() as i16).to_be_bytes();
         let header =
             [&key.code().to_be_bytes()[..], &[0; 6], &length, client_id.as_bytes(), b"body"];
-        let client = Client {
-            principal: base::Principal::user(user),
-            listener: "".into(),
-            address: ([127, 0, 0, 1], 1).into(),
-            id: None,
-        };
+        let client =
+            Client::new(base::Principal::user(user), "".into(), ([127, 0, 0, 1], 1).into());
         table.classify(&header.concat(), &client).0
     }
 

@@ -149,12 +149,8 @@ fn pending_logins_are_limited_and_time_out() {
 
 #[test]
 fn failed_logins_over_the_log_limit_are_counted() {
-    let client = crate::context::Client {
-        principal: Principal::anonymous(),
-        listener: "L".into(),
-        address: ([127, 0, 0, 1], 1).into(),
-        id: None,
-    };
+    let client =
+        crate::context::Client::new(Principal::anonymous(), "L".into(), ([127, 0, 0, 1], 1).into());
     let connection = Connection::new(SocketId(Token::NONE), 0, client, Instant::ZERO);
     let log = AuditLog::default();
     for _ in 0..130 {

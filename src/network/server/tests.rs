@@ -7,13 +7,17 @@ use api::Effect;
 use base::Random;
 use protocol::{
     AddPartitionsToTxnRequest, ApiVersionsRequest, CreateTopicsRequest, CreateTopicsResponse,
-    FetchRequest, MetadataRequest, WriteTxnMarkersRequest, encode_request, encode_response,
+    EndTxnRequest, FetchRequest, HeartbeatRequest, MetadataRequest, OffsetCommitRequest,
+    WriteTxnMarkersRequest, encode_request, encode_response,
 };
 
 use super::*;
 
 const MB: usize = 1 << 20;
-const APIS: [&ApiDescriptor; 7] = [
+const APIS: [&ApiDescriptor; 10] = [
+    &crate::descriptor!(HeartbeatRequest, Coordinator, Heartbeat, Anyone),
+    &crate::descriptor!(OffsetCommitRequest, Coordinator, Group, Anyone, |_, _| Default::default()),
+    &crate::descriptor!(EndTxnRequest, Coordinator, Group, Anyone),
     &crate::descriptor!(WriteTxnMarkersRequest, Partitions, Marker, Anyone, |_, _| {
         Default::default()
     }),

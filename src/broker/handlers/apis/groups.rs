@@ -43,7 +43,7 @@ macro_rules! group_api {
                 return Ok(());
             }
             let part = route_group(exchange, frame, &group, GroupRequest::$variant(request));
-            send_to_coordinators::<$request>(exchange, vec![part], |_, replies| {
+            send_to_coordinators::<$request>(exchange, [part], |_, replies| {
                 replies_as!($variant, replies).next().expect("each part has a reply")
             });
             Ok(())
@@ -112,7 +112,7 @@ fn commit(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     }
     let denied = take_denied_commits(exchange, &mut request);
     let part = route_group(exchange, frame, &group, GroupRequest::Commit(request));
-    send_to_coordinators::<OffsetCommitRequest>(exchange, vec![part], |_, replies| {
+    send_to_coordinators::<OffsetCommitRequest>(exchange, [part], |_, replies| {
         let mut response = replies_as!(Commit, replies).next().expect("each part has a reply");
         response.topics.extend(denied);
         response
@@ -128,7 +128,7 @@ fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(
     }
     let denied = take_denied_deletions(exchange, &mut request);
     let part = route_group(exchange, frame, &group, GroupRequest::DeleteOffsets(request));
-    send_to_coordinators::<OffsetDeleteRequest>(exchange, vec![part], |_, replies| {
+    send_to_coordinators::<OffsetDeleteRequest>(exchange, [part], |_, replies| {
         let mut response =
             replies_as!(DeleteOffsets, replies).next().expect("each part has a reply");
         if !response.error_code.is_error() {
@@ -172,7 +172,7 @@ fn list(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeE
     let request = group::reduce_list_filters(&frame.body()?);
     let led = exchange.cx.led_partitions(OFFSETS_TOPIC);
     let parts = led.map(|index| route(exchange, frame, index, GroupRequest::List(request.clone())));
-    let parts = parts.collect();
+    let parts: Vec<_> = parts.collect();
     let grants = exchange.access().grants();
     send_to_coordinators::<ListGroupsRequest>(exchange, parts, move |_, replies| {
         let mut response = ListGroupsResponse::default();
@@ -242,7 +242,7 @@ fn delete(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 /// Sends the parts, and responds with `response(version, replies)`.
 pub(super) fn send_to_coordinators<R: ErrorCodes>(
     exchange: &mut Exchange<'_>,
-    parts: Vec<GroupRoute>,
+    parts: impl IntoIterator<Item = GroupRoute>,
     response: impl FnOnce(i16, &mut dyn Iterator<Item = GroupReply>) -> R::Response + 'static,
 ) {
     let parts = parts.into_iter().map(|part| ((), part));
@@ -310,7 +310,7 @@ fn route(
 
 /// The request with the client details that a coordinator stores.
 fn group_call(exchange: &Exchange<'_>, frame: &RequestFrame, request: GroupRequest) -> GroupCall {
-    let client_id = exchange.request().client.id.clone().unwrap_or_default();
-    let client_host = format!("/{}", exchange.request().client.address.ip()).into();
+    let client = &exchange.request().client;
+    let (client_id, client_host) = (client.id.clone().unwrap_or_default(), client.host.clone());
     GroupCall { client_id, client_host, version: frame.version, request }
 }

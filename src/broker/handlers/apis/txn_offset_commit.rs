@@ -43,7 +43,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let (mut commit, transaction) = split(request);
     let denied = take_denied_commits(exchange, &mut commit);
     let part = route_group(exchange, frame, &group, GroupRequest::TxnCommit(commit, transaction));
-    send_to_coordinators::<TxnOffsetCommitRequest>(exchange, vec![part], |version, replies| {
+    send_to_coordinators::<TxnOffsetCommitRequest>(exchange, [part], |version, replies| {
         response(version, replies.next().expect("each part has a reply"), denied)
     });
     Ok(())

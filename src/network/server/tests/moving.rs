@@ -94,3 +94,23 @@ fn a_connection_that_has_consumed_stays_with_its_fetch_session() {
     source.settle();
     assert!(source.client(socket).moved.is_none());
 }
+
+#[test]
+fn a_consumers_coordinator_connection_follows_its_group() {
+    for (request, moves) in [
+        (frame("client", &HeartbeatRequest::default(), 0), true),
+        (frame("client", &OffsetCommitRequest::default(), 0), true),
+        // A producer sends it on the connection that follows its records.
+        (frame("client", &EndTxnRequest::default(), 0), false),
+    ] {
+        let mut source = Harness::new(64 * MB);
+        let socket = source.connect(&[request]);
+        source.settle();
+        let (id, api) = source.pending.pop_front().unwrap();
+        (0..100).for_each(|_| source.server.count_route(source.now, id, ShardId(0), ShardId(1)));
+        source.respond(id, b"response");
+        source.settle();
+        assert_eq!(source.client(socket).output, b"response");
+        assert_eq!(source.client(socket).moved.is_some(), moves, "{api}");
+    }
+}
