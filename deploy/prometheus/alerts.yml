@@ -122,6 +122,30 @@ groups:
         annotations:
           summary: "A group has members and lag, but its offsets do not advance."
 
+      - alert: CorelaneShareGroupStuck
+        expr: |-
+          count by (job, group) (
+            corelane:share_group_lag > 100
+            and on (job, group, topic, partition) changes(corelane_share_group_progress_offset{job=~".*corelane.*"}[5m]) == 0
+            and on (job, group) corelane_consumer_group_members > 0
+          )
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A share group has members and lag, but completes no records."
+
+      - alert: CorelaneCoordinatorUnavailable
+        # A failed load is retried, so the partition alternates between the two states.
+        expr: |-
+          sum by (job, instance) (kafka_server_group_coordinator_metrics_num_partitions{job=~".*corelane.*", state!="active"})
+          + sum by (job, instance) (kafka_server_share_coordinator_metrics_num_partitions{state!="active"})
+          + sum by (job, instance) (corelane_transaction_coordinator_partitions{state!="active"})
+          > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "A coordinator on {{ $labels.instance }} does not finish loading."
+
       - alert: CorelaneLongTransaction
         expr: corelane_transaction_oldest_open_seconds{job=~".*corelane.*"} > 960
         for: 1m

@@ -234,6 +234,60 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'corelane_partition_high_watermark{job="corelane", instance="b", topic="t", partition="0"}'
+        values: 1000+10x60
+      - series: 'corelane_share_group_progress_offset{job="corelane", instance="c", group="g", topic="t", partition="0"}'
+        values: 5x60
+      - series: 'corelane_consumer_group_members{job="corelane", instance="a", group="g"}'
+        values: 1x60
+      - series: 'corelane_partition_high_watermark{job="corelane-healthy", instance="b", topic="t", partition="0"}'
+        values: 1000+10x60
+      - series: 'corelane_share_group_progress_offset{job="corelane-healthy", instance="c", group="g", topic="t", partition="0"}'
+        values: 5+10x60
+      - series: 'corelane_consumer_group_members{job="corelane-healthy", instance="a", group="g"}'
+        values: 1x60
+      - series: 'corelane_share_group_progress_offset{job="corelane", instance="c", group="empty", topic="t", partition="0"}'
+        values: 5x60
+      - series: 'corelane_consumer_group_members{job="corelane", instance="a", group="empty"}'
+        values: 0x60
+    alert_rule_test:
+      - { alertname: CorelaneShareGroupStuck, eval_time: 9m, exp_alerts: [] }
+      - alertname: CorelaneShareGroupStuck
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: corelane, group: g, severity: warning }
+            exp_annotations:
+              summary: "A share group has members and lag, but completes no records."
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_server_group_coordinator_metrics_num_partitions{job="corelane", instance="a", state="failed"}'
+        values: 0x10
+      - series: 'kafka_server_share_coordinator_metrics_num_partitions{job="corelane", instance="a", state="failed"}'
+        values: 1 1 0 1 1 0 1
+      - series: 'kafka_server_share_coordinator_metrics_num_partitions{job="corelane", instance="a", state="loading"}'
+        values: 0 0 1 0 0 1 0
+      - series: 'corelane_transaction_coordinator_partitions{job="corelane", instance="a", state="failed"}'
+        values: 0x10
+      - series: 'kafka_server_group_coordinator_metrics_num_partitions{job="corelane", instance="b", state="active"}'
+        values: 9x10
+      - series: 'kafka_server_group_coordinator_metrics_num_partitions{job="corelane", instance="b", state="loading"}'
+        values: 9 9 0x8
+      - series: 'kafka_server_share_coordinator_metrics_num_partitions{job="corelane", instance="b", state="failed"}'
+        values: 0x10
+      - series: 'corelane_transaction_coordinator_partitions{job="corelane", instance="b", state="failed"}'
+        values: 0x10
+    alert_rule_test:
+      - { alertname: CorelaneCoordinatorUnavailable, eval_time: 4m, exp_alerts: [] }
+      - alertname: CorelaneCoordinatorUnavailable
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, severity: critical }
+            exp_annotations:
+              summary: "A coordinator on a does not finish loading."
+
+  - interval: 1m
+    input_series:
       - series: 'corelane_transaction_oldest_open_seconds{job="corelane", instance="a"}'
         values: 1000x60
       - series: 'corelane_transaction_oldest_open_seconds{job="corelane-healthy", instance="a"}'

@@ -8,8 +8,9 @@ use metadata::Image;
 use protocol::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
 use serde_json::{Value, json};
 use telemetry::{
-    ApiReport, BrokerState, CommittedOffset, DataReport, GroupReport, Latency, NodeReport,
-    PartitionReport, QuorumReport, RaftReport, ShareOffset, Stage, TopicCounters, TopicReport,
+    ApiReport, BrokerState, CommittedOffset, DataReport, GroupReport, Latency, LedSharePartition,
+    NodeReport, PartitionReport, QuorumReport, RaftReport, ShareOffset, Stage, TopicCounters,
+    TopicReport,
 };
 
 use crate::metrics::{GROUPS_MAX, OFFSETS_MAX, PARTITIONS_MAX, SHARE_PARTITIONS_MAX, TOPICS_MAX};
@@ -379,12 +380,56 @@ fn the_share_partition_limit_omits_whole_groups() {
 }
 
 #[test]
+fn led_share_partitions_get_one_series_each_up_to_the_limit() {
+    let sample = sample(1, |data| {
+        let led = |partition| LedSharePartition {
+            group: "g".into(),
+            topic: Uuid([7; 16]),
+            partition: PartitionIndex(partition),
+            in_flight_records: 4,
+            expired_locks: 2,
+        };
+        data.led_share_partitions = (0..=SHARE_PARTITIONS_MAX as i32).chain([0]).map(led).collect();
+        data.share_partitions.partitions = SHARE_PARTITIONS_MAX as u64 + 3;
+    });
+    let metrics = body("/metrics", &sample, &History::default());
+    let (prefix, labels) =
+        ("kafka_server_sharepartitionmetrics", r#"group="g",topic="t",partition="0""#);
+    assert_lines(
+        &metrics,
+        &[
+            &format!("{prefix}_inflightmessagecount{{{labels}}} 4"),
+            &format!("{prefix}_acquisitionlocktimeout_total{{{labels}}} 2"),
+            r#"corelane_metrics_omitted{kind="led_share_partition"} 3"#,
+        ],
+    );
+    assert_eq!(metrics.matches("inflightmessagecount{").count(), SHARE_PARTITIONS_MAX);
+}
+
+#[test]
+fn only_topics_with_share_requests_get_their_series() {
+    let sample = sample(1, |data| {
+        let topic = |(name, share_fetch_requests): (&str, u64)| TopicReport {
+            name: name.into(),
+            counters: TopicCounters { share_fetch_requests, ..Default::default() },
+        };
+        data.topics = [("jobs", 2), ("t", 0)].map(topic).into();
+    });
+    let metrics = body("/metrics", &sample, &History::default());
+    let name = "kafka_server_brokertopicmetrics_totalsharefetchrequests_total";
+    let series = Vec::from_iter(metrics.lines().filter_map(|it| it.strip_prefix(name)));
+    assert_eq!(series, [" 2", r#"{topic="jobs"} 2"#]);
+}
+
+#[test]
 fn group_counts_and_counters_are_summed_over_the_shards() {
     let mut sample = sample(1, |data| {
         let counts =
             [("classic", "Stable", 1), ("streams", "Stable", 2), ("streams", "NotReady", 3)];
         data.groups.counts = counts.map(|(kind, state, count)| ((kind, state), count)).into();
         (data.groups.offsets, data.group_counters.share_rebalances) = (4, 7);
+        (data.group_coordinators.failed, data.share_coordinators.loading) = (1, 2);
+        data.transaction_coordinators.active = 3;
     });
     sample.node.data.push(Arc::clone(&sample.node.data[0]));
     assert_lines(
@@ -397,6 +442,11 @@ fn group_counts_and_counters_are_summed_over_the_shards() {
             "kafka_server_group_coordinator_metrics_share_group_rebalance_count 14",
             "kafka_coordinator_group_groupmetadatamanager_numgroupsstable 2",
             "kafka_coordinator_group_groupmetadatamanager_numoffsets 8",
+            "kafka_server_group_coordinator_metrics_offset_count 8",
+            r#"kafka_server_group_coordinator_metrics_classic_group_count{state="Stable"} 2"#,
+            r#"kafka_server_group_coordinator_metrics_num_partitions{state="failed"} 2"#,
+            r#"kafka_server_share_coordinator_metrics_num_partitions{state="loading"} 4"#,
+            r#"corelane_transaction_coordinator_partitions{state="active"} 6"#,
         ],
     );
 }

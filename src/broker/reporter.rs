@@ -1,7 +1,7 @@
 //! Builds and publishes the shard's report (decision 0032).
 //!
-//! Groups, share state and replicas are visited in slices, one per turn. The last turn copies the
-//! rest at once: up to 10,000 topics' counters and every histogram that has changed.
+//! Groups, share partitions and replicas are visited in slices, one per turn. The last turn copies
+//! the rest at once: up to 10,000 topics' counters and every histogram that has changed.
 //! Publishing then frees the previous report on the core, unless a reader still holds it.
 
 use std::sync::Arc;
@@ -35,6 +35,7 @@ enum Stage {
     /// Offsets come first: a lag is never computed from one newer than the high watermark.
     Groups(GroupCursor),
     ShareOffsets(ShareCursor),
+    LedSharePartitions(usize),
     Replicas,
     Rest,
 }
@@ -72,7 +73,11 @@ impl Reporter {
             Stage::ShareOffsets(cursor) => {
                 let offsets = &mut report.share_offsets;
                 let cursor = sources.coordinators.report_share_offsets(cursor, offsets);
-                cursor.map_or(Stage::Replicas, Stage::ShareOffsets)
+                cursor.map_or(Stage::LedSharePartitions(0), Stage::ShareOffsets)
+            }
+            Stage::LedSharePartitions(from) => {
+                let cursor = sources.shares.list(from, &mut report.led_share_partitions);
+                cursor.map_or(Stage::Replicas, Stage::LedSharePartitions)
             }
             Stage::Replicas => {
                 let traffic = sources.handlers.topic_traffic();
@@ -96,9 +101,7 @@ fn complete(cx: &Context<'_>, sources: Sources<'_>, report: &mut DataReport) {
     report.server = sources.handlers.report(cx);
     report.share_partitions = sources.shares.report(sources.handlers.share_session_counts());
     (report.topics, report.other_topics) = sources.handlers.topic_traffic().report();
-    report.group_counters = sources.coordinators.group_counters();
-    report.transactions = sources.coordinators.report_transactions();
-    report.share_state = sources.coordinators.report_share_state();
+    sources.coordinators.report_totals(report);
     report.dead_letters = sources.dead_letters.counts();
     let directories = cx.setup.log_directories.iter().enumerate().map(|(index, directory)| {
         // Until they are loaded, only a failure at startup is known.

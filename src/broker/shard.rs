@@ -436,7 +436,7 @@ impl Router {
                 self.persister.on_reply(cx, id, body);
             }
             Message::Reply { id, body } if DeadLetterWriter::owns(id) => {
-                self.dead_letters.on_reply(cx.now.mono, id, body);
+                self.dead_letters.on_reply(cx, id, body);
             }
             Message::Reply { id, body } => {
                 let (handlers, node) = self.handlers();
@@ -608,7 +608,7 @@ impl Router {
 
     fn route_share_results(&mut self, cx: &mut Context<'_>) {
         self.persister.process_responses(cx, &mut self.client);
-        self.dead_letters.process_responses(cx.now.mono, &mut self.client);
+        self.dead_letters.process_responses(cx, &mut self.client);
         while let Some((tag, responses)) = self.persister.next_results() {
             self.coordinators.state_requests_completed(cx.now, tag, responses);
         }

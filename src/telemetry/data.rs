@@ -33,6 +33,14 @@ pub struct DataReport {
     pub partitions_omitted: u64,
     /// Its share sessions and the share partitions that it leads.
     pub share_partitions: SharePartitionsReport,
+    /// The share partitions that it leads, up to a limit.
+    pub led_share_partitions: Vec<LedSharePartition>,
+    /// Its partitions of `__consumer_offsets`.
+    pub group_coordinators: CoordinatorCounts,
+    /// Its partitions of `__share_group_state`.
+    pub share_coordinators: CoordinatorCounts,
+    /// Its partitions of `__transaction_state`.
+    pub transaction_coordinators: CoordinatorCounts,
     /// The groups that it coordinates.
     pub groups: Groups,
     /// What its group coordinators have done, including those that have moved away.
@@ -68,6 +76,21 @@ pub struct SharePartitionsReport {
     pub expired_locks: u64,
     /// Counts reads and writes that the share coordinator has not completed.
     pub state_failures: u64,
+}
+
+/// A share partition in the memory of its leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LedSharePartition {
+    /// The group id. A client chose it.
+    pub group: Arc<str>,
+    /// The topic.
+    pub topic: TopicId,
+    /// The partition.
+    pub partition: PartitionIndex,
+    /// The records between its start offset and the last offset that was delivered.
+    pub in_flight_records: u64,
+    /// Counts records whose acquisition lock has expired since it was loaded.
+    pub expired_locks: u64,
 }
 
 /// Kafka's `BrokerState`. The discriminant is the value of its metric.
@@ -112,7 +135,8 @@ macro_rules! summable {
 }
 
 summable! {
-    /// Kafka's `BrokerTopicMetrics`. As there, a request counts once per partition.
+    /// Kafka's `BrokerTopicMetrics`. As there, a request counts once per partition, and one of a
+    /// share group once per topic.
     TopicCounters {
         /// Records appended as the leader.
         messages_in,
@@ -132,6 +156,26 @@ summable! {
         fetch_requests,
         /// Those that got an error.
         failed_fetch_requests,
+        /// ShareFetch requests.
+        share_fetch_requests,
+        /// Those in which a partition got an error.
+        failed_share_fetch_requests,
+        /// ShareFetch and ShareAcknowledge requests that acknowledge records.
+        share_acknowledgement_requests,
+        /// Those in which the acknowledgements of a partition failed.
+        failed_share_acknowledgement_requests,
+    }
+}
+
+summable! {
+    /// The led partitions of an internal topic, by the state of their coordinators.
+    CoordinatorCounts {
+        /// The log is being replayed.
+        loading,
+        /// Requests are handled.
+        active,
+        /// The load has failed and will be retried.
+        failed,
     }
 }
 

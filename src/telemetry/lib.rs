@@ -17,9 +17,10 @@ mod schedule;
 mod tests;
 
 pub use data::{
-    BrokerState, CommittedOffset, DataReport, DeadLetterCounts, GroupCounters, GroupReport, Groups,
-    LogDirReport, OpenTransaction, PartitionReport, ReplicaCounts, ShareOffset, ShareOffsets,
-    SharePartitionsReport, ShareStateCounts, TopicCounters, TopicReport, Transactions,
+    BrokerState, CommittedOffset, CoordinatorCounts, DataReport, DeadLetterCounts, GroupCounters,
+    GroupReport, Groups, LedSharePartition, LogDirReport, OpenTransaction, PartitionReport,
+    ReplicaCounts, ShareOffset, ShareOffsets, SharePartitionsReport, ShareStateCounts,
+    TopicCounters, TopicReport, Transactions,
 };
 pub use latency::Latency;
 pub use node::{ClusterCounts, NodeReport};

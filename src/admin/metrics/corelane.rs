@@ -3,7 +3,7 @@
 use telemetry::{CommittedOffset, DataReport, GroupReport, ServerReport};
 
 use super::exposition::{Definition, Exposition, Labels, labels, partition_labels};
-use super::{GROUPS_MAX, OFFSETS_MAX, PARTITIONS_MAX, TOPICS_MAX};
+use super::{GROUPS_MAX, OFFSETS_MAX, PARTITIONS_MAX, TOPICS_MAX, retain_whole};
 use crate::sample::shown;
 use crate::{Probe, Process, Sample, Thread};
 
@@ -29,12 +29,13 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, process: &Process) {
     quorum_lag(out, sample);
     if !sample.node.data.is_empty() {
         partitions(out, sample);
-        super::share::write(out, sample);
+        let omitted_shares = super::share::write(out, sample);
+        super::coordinators::write(out, sample);
         super::groups::write(out, sample);
         groups(out, sample);
         transactions(out, sample);
         share_state(out, sample);
-        omitted(out, sample);
+        omitted(out, sample, omitted_shares);
     }
     for (name, help, value) in [
         ("cpu_seconds_total", "User and system CPU time.", process.cpu_seconds),
@@ -116,9 +117,8 @@ fn groups(out: &mut Exposition, sample: &Sample) {
 /// The groups whose offsets are exported. The limit omits whole groups, so no sum is too low.
 fn groups_with_offsets(sample: &Sample) -> Vec<&GroupReport> {
     let mut groups: Vec<_> = sample.groups().into_values().take(GROUPS_MAX).collect();
-    let mut room = OFFSETS_MAX;
     groups.retain(|it| !it.is_share());
-    groups.retain(|it| room.checked_sub(it.offsets.len()).map(|left| room = left).is_some());
+    retain_whole(&mut groups, OFFSETS_MAX, |it| it.offsets.len());
     groups
 }
 
@@ -157,7 +157,7 @@ fn share_state(out: &mut Exposition, sample: &Sample) {
     single("corelane_dead_letters_failed_total", "Dead letters that were given up.", failed);
 }
 
-fn omitted(out: &mut Exposition, sample: &Sample) {
+fn omitted(out: &mut Exposition, sample: &Sample, shares: super::share::Omitted) {
     let beyond = |count: usize, limit: usize| count.saturating_sub(limit) as u64;
     let groups = sample.groups();
     let offsets: usize =
@@ -170,7 +170,8 @@ fn omitted(out: &mut Exposition, sample: &Sample) {
         ("partition", partitions + sum(sample, |it| it.partitions_omitted)),
         ("group", beyond(groups.len(), GROUPS_MAX) + sum(sample, |it| it.groups.omitted)),
         ("offset", offsets + sum(sample, |it| it.groups.offsets_omitted)),
-        ("share_partition", super::share::omitted(sample)),
+        ("share_partition", shares.stored),
+        ("led_share_partition", shares.led),
     ];
     let each = each.map(|(kind, count)| (labels([("kind", &kind)]), count as f64));
     out.family("corelane_metrics_omitted", "Objects beyond the limits on series.", each);

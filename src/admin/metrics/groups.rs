@@ -11,7 +11,8 @@ const CLASSIC_PREFIX: &str = "kafka_coordinator_group_groupmetadatamanager";
 /// The states that Kafka has series for. No group is ever `Dead`.
 const CLASSIC_STATES: [&str; 5] =
     ["Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Dead"];
-const STATES: [(&str, &[&str]); 3] = [
+const STATES: [(&str, &[&str]); 4] = [
+    ("classic", &CLASSIC_STATES),
     ("consumer", &["Empty", "Assigning", "Reconciling", "Stable", "Dead"]),
     ("share", &["Empty", "Stable", "Dead"]),
     ("streams", &["Empty", "NotReady", "Assigning", "Reconciling", "Stable", "Dead"]),
@@ -34,8 +35,7 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample) {
         let counts = counts.filter(|(key, _)| key.0 == kind && state.is_none_or(|it| key.1 == it));
         counts.map(|(_, count)| count).sum::<u64>() as f64
     };
-    let kinds = ["classic"].into_iter().chain(STATES.map(|(kind, _)| kind));
-    let each = kinds.map(|kind| (labels([("protocol", &kind)]), count(kind, None)));
+    let each = STATES.map(|(kind, _)| (labels([("protocol", &kind)]), count(kind, None)));
     out.family(&format!("{PREFIX}_group_count"), "Coordinated groups by type.", each);
     for (kind, states) in STATES {
         let each = states.iter().map(|it| (labels([("state", it)]), count(kind, Some(it))));
@@ -51,5 +51,7 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample) {
         out.single(&name, "Classic groups in this state.", count("classic", Some(state)));
     }
     let offsets: u64 = shards().map(|shard| shard.groups.offsets).sum();
-    out.single(&format!("{CLASSIC_PREFIX}_numoffsets"), "Offsets of all groups.", offsets as f64);
+    for name in [format!("{PREFIX}_offset_count"), format!("{CLASSIC_PREFIX}_numoffsets")] {
+        out.single(&name, "Offsets of all groups.", offsets as f64);
+    }
 }

@@ -24,6 +24,20 @@ const TOPIC: [Definition<TopicCounters>; 7] = [
     ("failedfetchrequests", "Failed Fetch partitions.", |it| it.failed_fetch_requests),
 ];
 
+/// Most topics have no share group, so only values above zero get a series.
+const SHARE_TOPIC: [Definition<TopicCounters>; 4] = [
+    ("totalsharefetchrequests", "ShareFetch requests.", |it| it.share_fetch_requests),
+    ("failedsharefetchrequests", "Failed ShareFetch requests.", |it| {
+        it.failed_share_fetch_requests
+    }),
+    ("totalshareacknowledgementrequests", "Requests with acknowledgements.", |it| {
+        it.share_acknowledgement_requests
+    }),
+    ("failedshareacknowledgementrequests", "Requests with failed acknowledgements.", |it| {
+        it.failed_share_acknowledgement_requests
+    }),
+];
+
 const REPLICATION: [Definition<TopicCounters>; 2] = [
     ("replicationbytesin", "Bytes appended as a follower.", |it| it.replication_bytes_in),
     ("replicationbytesout", "Bytes sent to followers.", |it| it.replication_bytes_out),
@@ -119,8 +133,9 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, history: &History, pr
 fn topics(out: &mut Exposition, sample: &Sample) {
     let (all, topics) = (sample.node.all_topics(), sample.node.topics());
     let full_name = |name| format!("kafka_server_brokertopicmetrics_{name}_total");
-    for (name, help, value) in TOPIC {
-        let each = topics.iter().take(TOPICS_MAX);
+    let definitions = TOPIC.map(|it| (it, 0)).into_iter().chain(SHARE_TOPIC.map(|it| (it, 1)));
+    for ((name, help, value), value_min) in definitions {
+        let each = topics.iter().take(TOPICS_MAX).filter(|(_, it)| value(it) >= value_min);
         let each = each.map(|(topic, it)| (labels([("topic", topic)]), value(it) as f64));
         let sum = (Labels::new(), value(&all) as f64);
         out.family(&full_name(name), help, std::iter::once(sum).chain(each));

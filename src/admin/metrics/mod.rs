@@ -1,5 +1,6 @@
 //! `/metrics`, in the Prometheus text format.
 
+mod coordinators;
 mod corelane;
 mod exposition;
 mod groups;
@@ -18,6 +19,21 @@ pub(crate) const PARTITIONS_MAX: usize = 20_000;
 pub(crate) const GROUPS_MAX: usize = 5_000;
 pub(crate) const OFFSETS_MAX: usize = 20_000;
 pub(crate) const SHARE_PARTITIONS_MAX: usize = 20_000;
+
+/// Removes the groups whose series do not all fit into `limit`, so that no group's sum is too low.
+/// Returns the number of their series.
+fn retain_whole<T>(groups: &mut Vec<T>, limit: usize, series: impl Fn(&T) -> usize) -> u64 {
+    let (mut room, mut omitted) = (limit, 0);
+    groups.retain(|group| {
+        let left = room.checked_sub(series(group));
+        match left {
+            Some(left) => room = left,
+            None => omitted += series(group) as u64,
+        }
+        left.is_some()
+    });
+    omitted
+}
 
 pub(crate) fn render(sample: &Sample, history: &History, process: &Process) -> String {
     let mut out = Exposition::default();

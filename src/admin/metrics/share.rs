@@ -1,10 +1,12 @@
 //! The metrics of share sessions and share partitions, and the lag of share groups.
 
-use base::{Offset, PartitionIndex};
-use telemetry::SharePartitionsReport;
+use std::collections::BTreeMap;
 
-use super::SHARE_PARTITIONS_MAX;
+use base::{Offset, PartitionIndex};
+use telemetry::{LedSharePartition, SharePartitionsReport};
+
 use super::exposition::{Definition, Exposition, Labels, labels};
+use super::{SHARE_PARTITIONS_MAX, retain_whole};
 use crate::Sample;
 use crate::sample::{SharePositions, shown};
 
@@ -22,11 +24,23 @@ const TOTALS: [Definition<SharePartitionsReport>; 7] = [
     }),
 ];
 
+const LED: [Definition<LedSharePartition>; 2] = [
+    ("inflightmessagecount", "In-flight records.", |it| it.in_flight_records),
+    ("acquisitionlocktimeout_total", "Records whose lock expired.", |it| it.expired_locks),
+];
+
 /// With the code of each type in requests. Kafka does not count gaps.
 const ACKNOWLEDGE_TYPES: [(usize, &str); 4] =
     [(1, "Accept"), (2, "Release"), (3, "Reject"), (4, "Renew")];
 
-pub(super) fn write(out: &mut Exposition, sample: &Sample) {
+/// The share partitions that the limits leave without series.
+#[derive(Clone, Copy)]
+pub(super) struct Omitted {
+    pub(super) led: u64,
+    pub(super) stored: u64,
+}
+
+pub(super) fn write(out: &mut Exposition, sample: &Sample) -> Omitted {
     let shards = || sample.node.data.iter().map(|shard| &shard.share_partitions);
     for (name, help, value) in TOTALS {
         out.single(name, help, shards().map(|it| value(it) as f64).sum::<f64>());
@@ -39,17 +53,31 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample) {
     });
     let name = "kafka_server_sharegroupmetrics_recordacknowledgements_total";
     out.family(name, "Acknowledged records.", each);
-    lag(out, sample);
+    Omitted { led: led(out, sample), stored: lag(out, sample) }
 }
 
-/// The share partitions that the limits leave without series.
-pub(super) fn omitted(sample: &Sample) -> u64 {
-    let unlisted: u64 = sample.node.data.iter().map(|shard| shard.share_offsets.omitted).sum();
-    unlisted + exported(sample).1
+/// Returns how many share partitions it omits.
+fn led(out: &mut Exposition, sample: &Sample) -> u64 {
+    let shards = || sample.node.data.iter();
+    // A partition that was loaded again while its shard built the report is listed twice.
+    let by_name = shards().flat_map(|shard| &shard.led_share_partitions).filter_map(|it| {
+        Some(((&*it.group, sample.node.image()?.topic_name(it.topic)?, it.partition), it))
+    });
+    let by_name = BTreeMap::from_iter(by_name);
+    for (name, help, value) in LED {
+        let each = by_name.iter().take(SHARE_PARTITIONS_MAX).map(|((id, topic, partition), it)| {
+            (series_labels(&shown(id), topic, *partition), value(it) as f64)
+        });
+        out.family(&format!("kafka_server_sharepartitionmetrics_{name}"), help, each);
+    }
+    let all: u64 = shards().map(|shard| shard.share_partitions.partitions).sum();
+    all.saturating_sub(by_name.len().min(SHARE_PARTITIONS_MAX) as u64)
 }
 
-fn lag(out: &mut Exposition, sample: &Sample) {
-    let (groups, _) = exported(sample);
+/// Returns how many share partitions it omits.
+fn lag(out: &mut Exposition, sample: &Sample) -> u64 {
+    let mut groups = Vec::from_iter(sample.share_positions());
+    let omitted = retain_whole(&mut groups, SHARE_PARTITIONS_MAX, |(_, it)| it.len());
     let progress = groups.iter().flat_map(|it| series(it, |_, _, offset| Some(offset.0 as f64)));
     let help = "The start offset plus the acknowledged or archived records after it.";
     out.family("corelane_share_group_progress_offset", help, progress);
@@ -57,20 +85,7 @@ fn lag(out: &mut Exposition, sample: &Sample) {
     let lag_of = |topic: &str, partition, offset| Some(lag_of(topic, partition, offset)? as f64);
     let lags = groups.iter().flat_map(|it| series(it, lag_of));
     out.family("corelane_share_group_lag", "Records that are not acknowledged or archived.", lags);
-}
-
-/// The groups that fit into the limit, and the number of the others' share partitions.
-fn exported(sample: &Sample) -> (Vec<(&str, SharePositions<'_>)>, u64) {
-    let (mut groups, mut room, mut omitted) = (Vec::new(), SHARE_PARTITIONS_MAX, 0);
-    for (id, positions) in sample.share_positions() {
-        if let Some(left) = room.checked_sub(positions.len()) {
-            room = left;
-            groups.push((id, positions));
-        } else {
-            omitted += positions.len() as u64;
-        }
-    }
-    (groups, omitted)
+    omitted + sample.node.data.iter().map(|shard| shard.share_offsets.omitted).sum::<u64>()
 }
 
 /// A series for each position whose value is known. Other nodes have the rest of the group, so
@@ -82,8 +97,11 @@ fn series(
     let id = shown(id);
     let known = positions.iter().filter(|(_, offset)| offset.0 >= 0);
     let series = known.filter_map(|((topic, partition), offset)| {
-        let labels = labels([("group", &id), ("topic", topic), ("partition", partition)]);
-        Some((labels, value(topic, *partition, *offset)?))
+        Some((series_labels(&id, topic, *partition), value(topic, *partition, *offset)?))
     });
     series.collect()
+}
+
+fn series_labels(group: &str, topic: &str, partition: PartitionIndex) -> Labels {
+    labels([("group", &group), ("topic", &topic), ("partition", &partition)])
 }

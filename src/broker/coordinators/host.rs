@@ -9,6 +9,7 @@ use bytes::Bytes;
 use coordinator::{Coordinator, CoordinatorError, Output, Phase, StateMachine, WriteConfig};
 use intercom::{CoordinatorRequest, PartitionKey};
 use metadata::Image;
+use telemetry::CoordinatorCounts;
 
 use super::loader::{Loader, Progress};
 use super::log::Logs;
@@ -114,6 +115,19 @@ impl<M: Hosted> Host<M> {
         totals
     }
 
+    pub(super) fn counts(&self) -> CoordinatorCounts {
+        let mut counts = CoordinatorCounts::default();
+        for instance in self.partitions.values() {
+            match instance.coordinator.phase() {
+                Phase::Active => counts.active += 1,
+                Phase::Unloaded if instance.load_at.is_some() => counts.failed += 1,
+                // The next flush reloads a coordinator that has unloaded itself.
+                Phase::Loading | Phase::Unloaded => counts.loading += 1,
+            }
+        }
+        counts
+    }
+
     /// The loaded state machines in order of their partitions, from `first` on.
     pub(super) fn active(
         &self,
@@ -134,12 +148,13 @@ impl<M: Hosted> Host<M> {
         requester: Requester,
         parts: Vec<CoordinatorRequest<M::Request>>,
     ) {
-        let Some(tickets) = self.router.admit(requester, parts.len()) else {
+        let Some(request) = self.router.admit(requester, parts.len()) else {
             let error = CoordinatorError::NotCoordinator;
             let responses = parts.iter().map(|part| M::error_response(&part.request, error));
             return self.outputs.push_back(HostOutput::Reply(requester, responses.collect()));
         };
-        for (ticket, part) in tickets.into_iter().zip(parts) {
+        for (index, part) in parts.into_iter().enumerate() {
+            let ticket = self.router.ticket(request, index);
             self.dispatch(now, logs, now.mono + WAIT_TIMEOUT, ticket, part);
         }
     }

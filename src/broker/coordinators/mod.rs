@@ -24,7 +24,7 @@ use intercom::{CoordinatorRequest, PartitionKey, Progress, Reply};
 use metadata::Image;
 use protocol::{ErrorCode, Str};
 use share_state::{Operation, Prune, ShareCoordinator};
-use telemetry::{GroupCounters, Groups, ShareOffsets, ShareStateCounts, Transactions};
+use telemetry::{DataReport, Groups, ShareOffsets};
 use txn::{MarkersWritten, TransactionCoordinator, WriteMarkers};
 
 use self::host::{Host, HostOutput, Hosted};
@@ -119,19 +119,16 @@ impl Coordinators {
         report_slice(&self.shares, from, |it, position, budget| it.report(position, budget, report))
     }
 
-    pub(crate) fn group_counters(&self) -> GroupCounters {
-        self.groups.counters()
-    }
-
-    pub(crate) fn report_transactions(&self) -> Transactions {
-        let mut report = Transactions::default();
-        self.transactions.active(None).for_each(|(_, it)| it.report(&mut report));
-        report
-    }
-
-    pub(crate) fn report_share_state(&self) -> ShareStateCounts {
-        let partitions = self.shares.active(None).map(|(_, it)| it.share_partitions() as u64).sum();
-        ShareStateCounts { partitions, writes: self.share_writes }
+    /// Adds what needs no slices: the totals and the open transactions.
+    pub(crate) fn report_totals(&self, report: &mut DataReport) {
+        report.group_coordinators = self.groups.counts();
+        report.share_coordinators = self.shares.counts();
+        report.transaction_coordinators = self.transactions.counts();
+        report.group_counters = self.groups.counters();
+        self.transactions.active(None).for_each(|(_, it)| it.report(&mut report.transactions));
+        report.share_state.partitions =
+            self.shares.active(None).map(|(_, it)| it.share_partitions() as u64).sum();
+        report.share_state.writes = self.share_writes;
     }
 
     pub(crate) fn handle_groups(

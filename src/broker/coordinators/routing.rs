@@ -32,15 +32,18 @@ impl<R> Router<R> {
         self.requests.len()
     }
 
-    /// Issues a ticket for each part. Returns `None` if there are no parts or too many.
-    pub(super) fn admit(&mut self, requester: Requester, parts: usize) -> Option<Vec<Token>> {
+    /// Registers a request, whose parts then each take a [`Self::ticket`]. Returns `None` if there
+    /// are no parts or too many.
+    pub(super) fn admit(&mut self, requester: Requester, parts: usize) -> Option<Token> {
         if parts == 0 || self.tickets.len() + parts > self.tickets_max {
             return None;
         }
         let responses = (0..parts).map(|_| None).collect();
-        let request =
-            self.requests.insert(Pending { requester, responses, missing: parts }).ok()?;
-        (0..parts).map(|index| self.tickets.insert((request, index)).ok()).collect()
+        self.requests.insert(Pending { requester, responses, missing: parts }).ok()
+    }
+
+    pub(super) fn ticket(&mut self, request: Token, index: usize) -> Token {
+        self.tickets.insert((request, index)).expect("admission has checked the limit")
     }
 
     /// Records a response. After the last one, returns all of them in request order.
@@ -53,6 +56,7 @@ impl<R> Router<R> {
             return None;
         }
         let Pending { requester, responses, .. } = self.requests.remove(request)?;
-        Some((requester, responses.into_iter().flatten().collect()))
+        // Unlike `flatten`, this reuses the allocation.
+        Some((requester, responses.into_iter().map_while(|response| response).collect()))
     }
 }

@@ -14,6 +14,7 @@ use coordinator::{
 use intercom::{CoordinatorRequest, PartitionKey};
 use metadata::Image;
 use protocol::ErrorCode;
+use telemetry::CoordinatorCounts;
 
 use super::host::{Host, HostOutput, Hosted};
 use super::log::Logs;
@@ -309,10 +310,14 @@ fn a_pending_load_resumes_and_a_failed_load_restarts() {
     fixture.log.next_read = Some(LoadRead::Pending);
     fixture.elect(Counter::TOPIC, 1);
     fixture.request(&[KEY]);
+    let none = CoordinatorCounts::default();
+    assert_eq!(fixture.host.counts(), CoordinatorCounts { loading: 1, ..none });
     fixture.log.next_read = Some(LoadRead::Failed("I/O error".into()));
     fixture.event(PartitionEvent::Ready);
     fixture.request(&[KEY]);
+    assert_eq!(fixture.host.counts(), CoordinatorCounts { failed: 1, ..none });
     fixture.run_timer();
+    assert_eq!(fixture.host.counts(), CoordinatorCounts { active: 1, ..none });
     fixture.request(&[KEY]);
     fixture.commit();
     assert_eq!(fixture.replies, [[LOADING], [NOT_COORDINATOR], [Ok(1)]]);

@@ -1,5 +1,6 @@
 //! A handler's interface to one request.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use acl::{Access, AuditLog, Caller, Operation, Resource};
@@ -313,6 +314,19 @@ impl Exchange<'_> {
         if self.cx.setup.report_interval.is_some() {
             let by_name = self.cx.image.filter(|_| id.is_zero()).and_then(|it| it.topic_id(name));
             self.caches.topic_traffic.add(self.cx.image, by_name.unwrap_or(id), counters);
+        }
+    }
+
+    /// Counts a request once for each topic, however often `topics` repeats it.
+    pub(super) fn count_per_topic(
+        &mut self,
+        topics: impl Iterator<Item = TopicId>,
+        counters: TopicCounters,
+    ) {
+        if self.cx.setup.report_interval.is_some() {
+            BTreeSet::from_iter(topics)
+                .into_iter()
+                .for_each(|id| self.count_traffic("", id, counters));
         }
     }
 

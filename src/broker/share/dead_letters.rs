@@ -169,13 +169,13 @@ impl DeadLetterWriter {
     }
 
     /// Takes the reply of a shard of this node.
-    pub(crate) fn on_reply(&mut self, now: Instant, id: Token, reply: Reply) {
+    pub(crate) fn on_reply(&mut self, cx: &Context<'_>, id: Token, reply: Reply) {
         match reply {
             Reply::Append(result) => {
                 for (append, outcome) in
                     self.outbox.complete_local(id).iter().zip(result.partitions)
                 {
-                    self.on_produced(now, append.task, outcome.error);
+                    self.on_produced(cx, append.task, outcome.error);
                 }
             }
             Reply::Fetch(fetched) => {
@@ -196,12 +196,12 @@ impl DeadLetterWriter {
     }
 
     /// Takes the responses of other brokers.
-    pub(crate) fn process_responses(&mut self, now: Instant, client: &mut InterBrokerClient) {
+    pub(crate) fn process_responses(&mut self, cx: &Context<'_>, client: &mut InterBrokerClient) {
         while let Some((batch, codes)) = self.outbox.poll_remote(client) {
             let mut codes = codes.into_iter().flatten();
             for append in batch {
                 let code = codes.next().unwrap_or(ErrorCode::NETWORK_EXCEPTION);
-                self.on_produced(now, append.task, code);
+                self.on_produced(cx, append.task, code);
             }
         }
     }
@@ -232,10 +232,10 @@ impl DeadLetterWriter {
         token: Token,
         budget: &mut usize,
     ) {
-        let (now, task) = (cx.now.mono, self.tasks.get_mut(token).expect("the task is running"));
+        let task = self.tasks.get_mut(token).expect("the task is running");
         let target = match Target::of(cx.image, config, &task.key) {
             Ok(target) => target,
-            Err(reason) => return self.give_up(now, token, reason),
+            Err(reason) => return self.give_up(cx, token, reason),
         };
         let queue = self.queues.get_mut(&task.key).expect("a task has a queue");
         let records = match task.draft.build(cx, token, (&task.key, &target), queue, budget) {
@@ -245,17 +245,18 @@ impl DeadLetterWriter {
         };
         let Some(partition) = target.partition else {
             self.missing_topics.push(target.definition());
-            return self.on_produced(now, token, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+            return self.on_produced(cx, token, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         };
         match Route::to(cx, &target.topic, partition) {
             Route::Leader(key, leader) => {
                 self.outbox.push(leader, Append { task: token, topic: target.topic, key, records });
             }
-            _ => self.on_produced(now, token, ErrorCode::LEADER_NOT_AVAILABLE),
+            _ => self.on_produced(cx, token, ErrorCode::LEADER_NOT_AVAILABLE),
         }
     }
 
-    fn on_produced(&mut self, now: Instant, token: Token, error: ErrorCode) {
+    fn on_produced(&mut self, cx: &Context<'_>, token: Token, error: ErrorCode) {
+        let now = cx.now.mono;
         let task = self.tasks.get_mut(token).expect("a task outlives its request");
         if error == ErrorCode::NONE {
             self.counts.written += task.draft.record_count();
@@ -264,18 +265,19 @@ impl DeadLetterWriter {
             self.retries.set(now + task.backoff, token);
             task.backoff = (task.backoff * 2).min(BACKOFF_MAX);
         } else {
-            self.give_up(now, token, &error.to_string());
+            self.give_up(cx, token, &error.to_string());
         }
     }
 
     /// Drops a task's batch. Without one, the configuration is unusable, so it drops the queue.
-    fn give_up(&mut self, now: Instant, token: Token, reason: &str) {
+    fn give_up(&mut self, cx: &Context<'_>, token: Token, reason: &str) {
         let Task { key, draft, .. } = self.tasks.get(token).expect("the task is running");
         self.counts.failed += draft.record_count();
-        if now >= self.next_warning {
-            self.next_warning = now + WARNING_INTERVAL;
+        if cx.now.mono >= self.next_warning {
+            self.next_warning = cx.now.mono + WARNING_INTERVAL;
             tracing::warn!(
-                group = ?&*key.group, topic_id = %key.topic, partition = %key.partition, reason,
+                group = ?&*key.group, topic = cx.topic_name(key.topic), topic_id = %key.topic,
+                partition = %key.partition, reason,
                 "cannot write dead letters; archiving the records without them"
             );
         }

@@ -69,6 +69,8 @@ fn three_nodes_fill_the_dashboard_and_a_killed_one_fires_alerts() {
         (of_jobs("corelane:share_group_lag"), 10 * batches - 3),
         ("count(corelane_consumer_group_members)".into(), 3),
         (of_coordinators("group_count{protocol='classic'}"), 1),
+        (of_coordinators("num_partitions{state!='active'}"), 0),
+        ("count(kafka_server_group_coordinator_metrics_num_partitions > 0)".into(), 3),
         (of_coordinators("share_group_count{state='Empty'}"), 1),
         (of_coordinators("streams_group_count{state='NotReady'}"), 1),
         (of_coordinators("streams_group_rebalance_count"), 1),

@@ -66,7 +66,7 @@ impl Harness {
         let config = self.fixture.setup.config.clone();
         let (cx, client) = (&mut self.fixture.cx(), &mut self.network.client);
         self.writer.on_time(cx);
-        self.writer.process_responses(cx.now.mono, client);
+        self.writer.process_responses(cx, client);
         self.writer.flush(cx, client, &config);
         self.network.requests(&mut self.fixture)
     }
@@ -104,7 +104,7 @@ impl Harness {
                     other => panic!("unexpected {other:?}"),
                 };
                 assert!(DeadLetterWriter::owns(id));
-                self.writer.on_reply(Instant::ZERO, id, reply);
+                self.writer.on_reply(&self.fixture.cx(), id, reply);
             }
         }
         (appended, turns)

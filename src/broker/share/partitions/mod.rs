@@ -25,7 +25,7 @@ use protocol::{ErrorCode, Str};
 use reader::Reads;
 use share_partition::{Acknowledgements, Budget, DeadLetter, Member};
 use share_state::{Response, ShareKey};
-use telemetry::SharePartitionsReport;
+use telemetry::{LedSharePartition, SharePartitionsReport};
 use watches::{Watch, Watches};
 
 use super::dead_letters::{DeadLetterWriter, DeadLetters};
@@ -39,6 +39,9 @@ use crate::replicas::ShareLogs;
 const PARTITIONS_MAX: usize = 1 << 18;
 /// How many changed partitions one turn handles.
 const CHANGES_PER_TURN: usize = 1024;
+/// How many partitions a report lists, and how many one turn adds to it.
+const LISTED_MAX: usize = 20_000;
+const LISTED_PER_TURN: usize = 512;
 /// How long a woken fetch has to take the records before the next one is woken.
 const OFFER_DURATION: Duration = Duration::from_millis(5);
 /// How long a partition that nobody fetches is kept while its group has sessions.
@@ -79,8 +82,9 @@ struct Entry {
     /// Set while a woken fetch is on its way.
     offered_until: Option<Instant>,
     timer: Option<(Instant, TimerId)>,
-    /// Its part of the shard's count.
+    /// Its parts of the shard's counts.
     in_flight_records: u64,
+    expired_locks: u64,
 }
 
 impl Default for SharePartitions {
@@ -369,6 +373,20 @@ impl SharePartitions {
         }
     }
 
+    /// Adds a slice of the partitions to a report. Returns where to continue, if any are left.
+    pub(crate) fn list(&self, from: usize, listed: &mut Vec<LedSharePartition>) -> Option<usize> {
+        let end = self.entries.places().min(from + LISTED_PER_TURN);
+        let entries = (from..end).filter_map(|index| self.entries.at(index));
+        listed.extend(entries.take(LISTED_MAX - listed.len()).map(|(_, it)| LedSharePartition {
+            group: Arc::clone(&it.group),
+            topic: it.state_key.topic,
+            partition: it.state_key.partition,
+            in_flight_records: it.in_flight_records,
+            expired_locks: it.expired_locks,
+        }));
+        (end < self.entries.places() && listed.len() < LISTED_MAX).then_some(end)
+    }
+
     fn advance(
         &mut self,
         cx: &mut Context<'_>,
@@ -379,7 +397,9 @@ impl SharePartitions {
         let (entry, now) = (self.entries.get_mut(id).expect("it was checked"), cx.now.mono);
         entry.has_changed = false;
         entry.offered_until.take_if(|at| *at <= now);
-        self.counters.expired_locks += entry.leader.advance(cx, logs);
+        let expired = entry.leader.advance(cx, logs);
+        entry.expired_locks += expired;
+        self.counters.expired_locks += expired;
         let in_flight = entry.leader.window().map_or(0, |it| it.in_flight_records().into());
         self.counters.in_flight_records -=
             std::mem::replace(&mut entry.in_flight_records, in_flight);
@@ -532,6 +552,7 @@ impl SharePartitions {
             offered_until: None,
             timer: None,
             in_flight_records: 0,
+            expired_locks: 0,
         };
         let id = self.entries.insert(entry).expect("the table is not full");
         self.group(cx, group).partitions.insert(key, id);

@@ -352,3 +352,34 @@ fn reports_have_the_records_in_flight_and_the_stored_progress() {
     world.set_leader("t", -1);
     assert_eq!(figures(&mut world), (0, vec![2, 0, 0]));
 }
+
+#[test]
+fn reports_count_requests_per_topic_and_expired_locks_per_partition() {
+    let mut world = node(1, FaultPlan::calm(), "");
+    world.start_reporting();
+    produced(&mut world, "t", 1, &["a", "b", "c"]);
+    let mut member = Member::new(&mut world, "a");
+    assert_eq!(acquired(&member.fetch(&mut world)), [(1, 0, 2, 1)]);
+    member.acknowledge(1, (0, 0), ACCEPT);
+    member.request.max_wait_ms = 60_000;
+    assert_eq!(acquired(&member.fetch(&mut world)), [(1, 1, 2, 2)], "the locks have expired");
+    // Two partitions fail in each way.
+    member.acknowledge(0, (7, 7), ACCEPT);
+    member.acknowledge(2, (7, 7), ACCEPT);
+    let unknown = |partition_index| FetchPartition { partition_index, ..Default::default() };
+    member.request.topics[0].partitions.extend([100, 101].map(unknown));
+    member.request.max_wait_ms = 0;
+    member.fetch(&mut world);
+
+    let report = world.report();
+    let topic = report.topics()["t"];
+    assert_eq!((topic.share_fetch_requests, topic.failed_share_fetch_requests), (3, 1));
+    let failed = topic.failed_share_acknowledgement_requests;
+    assert_eq!((topic.share_acknowledgement_requests, failed), (2, 1));
+    let led = report.data.iter().flat_map(|shard| &shard.led_share_partitions);
+    let mut led =
+        Vec::from_iter(led.map(|it| (it.partition.0, it.in_flight_records, it.expired_locks)));
+    led.sort_unstable();
+    assert_eq!(led, [(0, 0, 0), (1, 2, 2), (2, 0, 0)]);
+    assert_eq!(report.data.iter().map(|shard| shard.share_coordinators.active).sum::<u64>(), 1);
+}

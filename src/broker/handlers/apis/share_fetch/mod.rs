@@ -17,6 +17,7 @@ use protocol::{
 };
 use response::Response;
 use share_partition::{AcknowledgeError, Acknowledgements, Budget};
+use telemetry::TopicCounters;
 
 use super::Api;
 use super::share_groups::check_group;
@@ -139,6 +140,8 @@ fn fetch(
     acknowledge(exchange, &mut delivery, acknowledged);
     if !request.is_renew_ack {
         exchange.count_partitions(routes.len());
+        let counters = TopicCounters { share_fetch_requests: 1, ..Default::default() };
+        exchange.count_per_topic(routes.iter().map(|(key, _)| key.topic), counters);
         delivery.fetch(exchange.cx.now.mono, routes.into_iter(), budget, wait);
     }
     delivery.start(exchange);
@@ -203,7 +206,9 @@ fn member_of(
     Ok(ShareMember { group: Arc::from(group), id: Arc::from(id) })
 }
 
-fn acknowledge(exchange: &Exchange<'_>, delivery: &mut Delivery, acknowledged: Acknowledged) {
+fn acknowledge(exchange: &mut Exchange<'_>, delivery: &mut Delivery, acknowledged: Acknowledged) {
+    let counters = TopicCounters { share_acknowledgement_requests: 1, ..Default::default() };
+    exchange.count_per_topic(acknowledged.keys().map(|key| key.topic), counters);
     for (key, acknowledgements) in acknowledged {
         let route = match (locate(exchange, key), acknowledgements) {
             (Ok(owner), Ok(acknowledgements)) => Ok((owner, acknowledgements)),

@@ -54,11 +54,23 @@ impl Response {
         let settings =
             GroupSettings::read(&exchange.cx.setup.config.simple, exchange.cx.image, group);
         let lock_ms = i32::try_from(settings.limits.lock_duration.as_millis()).unwrap_or(i32::MAX);
+        self.count_failures(exchange);
         if self.is_fetch {
             self.send_fetch(exchange, lock_ms);
         } else {
             self.send_acknowledge(exchange, lock_ms);
         }
+    }
+
+    fn count_failures(&self, exchange: &mut Exchange<'_>) {
+        let topics = |has_failed: fn(&Row) -> bool| {
+            self.rows.iter().filter(move |(_, row)| has_failed(row)).map(|(key, _)| key.topic)
+        };
+        let none = TopicCounters::default();
+        let counters = TopicCounters { failed_share_fetch_requests: 1, ..none };
+        exchange.count_per_topic(topics(|row| matches!(row.fetched, Some(Err(_)))), counters);
+        let counters = TopicCounters { failed_share_acknowledgement_requests: 1, ..none };
+        exchange.count_per_topic(topics(|row| row.unconfirmed.is_some()), counters);
     }
 
     fn send_fetch(self, exchange: &mut Exchange<'_>, acquisition_lock_timeout_ms: i32) {
