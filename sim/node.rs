@@ -3,19 +3,19 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use base::{Duration, Random};
+use base::Random;
 use commitlog::MetaProperties;
 use config::{BrokerConfig, Pairs};
 use fakeworld::{Disk, Seat, World};
 use node::format::{Controllers, FormatRequest};
 use node::{ListenerSetup, LogDirectorySetup, Message, NodePlan, SecurityProtocol};
+use telemetry::REPORT_INTERVAL;
 
 use crate::scenario::Scenario;
 use crate::simulation::{CONTROLLER_PORT, Node, PORT};
 use crate::terms::{FIRST_DIRECTORY, SECOND_DIRECTORY};
 
 const LOG_DIRECTORIES: [&str; 2] = [FIRST_DIRECTORY, SECOND_DIRECTORY];
-const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0ZQ";
 /// The date of formatting, in milliseconds since 1970, and as `meta.properties` has it.
 const FORMATTED_AT_MS: i64 = 1_767_225_600_000;

@@ -94,9 +94,15 @@ impl Socket {
     /// # Errors
     /// `WouldBlock` when the kernel takes nothing now; else the connection has failed.
     pub fn send<'a>(&self, pieces: impl Iterator<Item = &'a [u8]>) -> io::Result<usize> {
-        let mut vectors = [IoSlice::new(&[]); SEND_PIECES_MAX];
-        let mut count = 0;
-        for (vector, piece) in vectors.iter_mut().zip(pieces) {
+        let mut pieces = pieces.peekable();
+        let first = pieces.next().unwrap_or_default();
+        if pieces.peek().is_none() {
+            // The kernel then has no message header and no vector to copy.
+            return retry(|| net::send(&self.0, first, SendFlags::NOSIGNAL));
+        }
+        let mut vectors = [IoSlice::new(first); SEND_PIECES_MAX];
+        let mut count = 1;
+        for (vector, piece) in vectors[1..].iter_mut().zip(pieces) {
             *vector = IoSlice::new(piece);
             count += 1;
         }

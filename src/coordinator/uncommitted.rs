@@ -1,5 +1,6 @@
 //! The committed values of entries that uncommitted records have changed.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::position::Position;
@@ -33,10 +34,10 @@ impl<K: Ord + Clone, V> Uncommitted<K, V> {
     /// Everything up to `position` is committed.
     pub fn commit(&mut self, position: Position) {
         while let Some((_, key)) = self.changes.pop_front_if(|(at, _)| *at <= position) {
-            let values = self.previous.get_mut(&key).expect("every change has a previous value");
-            values.pop_front();
-            if values.is_empty() {
-                self.previous.remove(&key);
+            match self.previous.entry(key) {
+                Entry::Occupied(values) if values.get().len() == 1 => drop(values.remove()),
+                Entry::Occupied(mut values) => drop(values.get_mut().pop_front()),
+                Entry::Vacant(_) => unreachable!("every change has a previous value"),
             }
         }
     }

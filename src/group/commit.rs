@@ -95,11 +95,12 @@ impl GroupCoordinator {
             Some(group) => check_member_epoch(group, turn.metadata, request, options),
             None => self.may_commit(request, options),
         });
-        let mut topics = Vec::new();
+        let mut topics = Vec::with_capacity(request.topics.len());
         let mut accepted = Vec::new();
         for requested in &request.topics {
             let topic = find_topic(turn.metadata, options.uses_topic_ids, requested);
-            let mut partitions = Vec::new();
+            let name = topic.map(|topic| Str::from(&*topic.name)).unwrap_or_default();
+            let mut partitions = Vec::with_capacity(requested.partitions.len());
             for partition in &requested.partitions {
                 let checked = match &topic {
                     Ok(topic) => check_partition(topic, partition),
@@ -110,7 +111,7 @@ impl GroupCoordinator {
                     let mut committed = read(topic, partition, turn.now.wall_ms);
                     committed.expire_timestamp_ms = expire_timestamp_ms;
                     accepted.push(Accepted {
-                        topic_partition: (Str::from(&*topic.name), partition.partition_index),
+                        topic_partition: (name.clone(), partition.partition_index),
                         committed,
                         index: (topics.len(), partitions.len()),
                     });
@@ -129,7 +130,7 @@ impl GroupCoordinator {
         let mut response = OffsetCommitResponse { topics, ..Default::default() };
         if allowed.is_ok() && !accepted.is_empty() {
             if options.producer.is_none() {
-                self.renew_session(turn.now.mono, &group_id, &own(&request.member_id));
+                self.renew_session(turn.now.mono, &group_id, &request.member_id);
             }
             self.write_offsets(turn, options.producer, group_id, accepted, &mut response);
         }
@@ -142,48 +143,49 @@ impl GroupCoordinator {
         turn: &mut GroupTurn<'_>,
         producer: Option<TransactionalProducer>,
         group_id: Str,
-        accepted: Vec<Accepted>,
+        mut accepted: Vec<Accepted>,
         response: &mut OffsetCommitResponse,
     ) {
         let mut set_error = |(topic, partition): (usize, usize), error: ErrorCode| {
             response.topics[topic].partitions[partition].error_code = error;
         };
-        let (mut records, mut kept) = (Vec::new(), Vec::new());
-        let mut key_bytes = 0;
-        for offset in accepted {
+        let (mut records, mut key_bytes) = (Vec::with_capacity(accepted.len()), 0);
+        accepted.retain(|offset| {
             // Every key repeats the group id. Encoding stops once the write is bound to fail.
             if key_bytes > self.config.write.batch_bytes_max {
-                kept.push(offset);
-                continue;
+                return true;
             }
             match offset_commit(&group_id, &offset.topic_partition, &offset.committed) {
                 Ok(record) => {
                     key_bytes += record.key.len();
                     records.push(record);
-                    kept.push(offset);
+                    true
                 }
-                Err(_) => set_error(offset.index, ErrorCode::OFFSET_METADATA_TOO_LARGE),
+                Err(_) => {
+                    set_error(offset.index, ErrorCode::OFFSET_METADATA_TOO_LARGE);
+                    false
+                }
             }
-        }
+        });
         let written = match producer {
             Some(producer) => turn.write_transactional(producer, &records),
             None => turn.write(&records),
         };
         if written.is_err() {
-            for offset in kept {
+            for offset in accepted {
                 set_error(offset.index, ErrorCode::UNKNOWN_SERVER_ERROR);
             }
             return;
         }
-        if kept.is_empty() {
+        if accepted.is_empty() {
             return;
         }
         if !self.groups.contains_key(&group_id) && self.find(&group_id).is_none() {
             self.groups.insert(group_id.clone(), Group::new(Some(turn.now.wall_ms)));
             self.visible.group_created(turn.position(), group_id.clone());
         }
-        self.counters.offset_commits += kept.len() as u64;
-        for Accepted { topic_partition, committed, .. } in kept {
+        self.counters.offset_commits += accepted.len() as u64;
+        for Accepted { topic_partition, committed, .. } in accepted {
             let key = (group_id.clone(), topic_partition);
             self.offsets.put(Some(turn.position()), key, committed, producer.map(|it| it.id));
         }

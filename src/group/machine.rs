@@ -115,11 +115,11 @@ impl GroupCoordinator {
     }
 
     /// Restarts a member's session timer with its session timeout.
-    pub(crate) fn renew_session(&mut self, now: Instant, group_id: &Str, id: &Str) {
-        let group = self.groups.get(group_id);
-        if let Some(member) = group.and_then(|group| group.member(id)) {
-            let within_ms = member.session_timeout_ms;
-            self.set_session_timer(now, group_id, id, within_ms);
+    pub(crate) fn renew_session(&mut self, now: Instant, group_id: &str, id: &str) {
+        if let Some((group_id, group)) = self.groups.get_key_value(group_id)
+            && let Some((id, member)) = group.members().get_key_value(id)
+        {
+            self.set_session_timer(now, &group_id.clone(), &id.clone(), member.session_timeout_ms);
         }
     }
 

@@ -184,10 +184,16 @@ impl Offsets {
 
     fn set(&mut self, at: Option<Position>, key: OffsetKey, value: Option<OffsetAndMetadata>) {
         let (group, partition) = &key;
-        let offsets = self.by_group.entry(group.clone()).or_default();
+        let offsets = match self.by_group.get_mut(group) {
+            Some(offsets) => offsets,
+            None => self.by_group.entry(group.clone()).or_default(),
+        };
         self.count += u64::from(value.is_some());
         let previous = match value {
-            Some(value) => offsets.insert(partition.clone(), value),
+            Some(value) => match offsets.get_mut(partition) {
+                Some(stored) => Some(std::mem::replace(stored, value)),
+                None => offsets.insert(partition.clone(), value),
+            },
             None => offsets.remove(partition),
         };
         self.count -= u64::from(previous.is_some());

@@ -90,8 +90,8 @@ impl GroupCoordinator {
         turn: &mut GroupTurn<'_>,
         request: &HeartbeatRequest,
     ) -> Result<(), ErrorCode> {
-        let id = own(&request.group_id);
-        if self.consumers.get(&id).is_some() {
+        if self.consumers.get(&request.group_id).is_some() {
+            let id = own(&request.group_id);
             let cx = context(turn, &id);
             let result = classic::heartbeat(&mut self.consumers, cx, request, !turn.is_full());
             return self.consumers.write(turn, cx, [None, None]).and(result);
@@ -102,7 +102,7 @@ impl GroupCoordinator {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
         let state = group.state;
-        self.renew_session(turn.now.mono, &id, &own(&request.member_id));
+        self.renew_session(turn.now.mono, &request.group_id, &request.member_id);
         match state {
             GroupState::Empty => Err(ErrorCode::UNKNOWN_MEMBER_ID),
             GroupState::PreparingRebalance => Err(ErrorCode::REBALANCE_IN_PROGRESS),

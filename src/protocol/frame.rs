@@ -79,7 +79,7 @@ impl RequestFrame {
     ) -> Result<Self, EncodeError> {
         let mut body = Writer::with_capacity(0);
         request.encode(&mut body, version);
-        let body = Reader::new(body.finish()?.into_bytes());
+        let body = Reader::new(body.into_bytes()?);
         let decoded = Cell::new(0);
         let (api_code, api_key) = (R::API_KEY.code(), Some(R::API_KEY));
         Ok(Self { api_code, api_key, version, correlation_id, client_id, body, decoded })
@@ -105,7 +105,7 @@ impl RequestFrame {
         };
         let mut writer = Writer::with_capacity(self.body.remaining());
         header.encode(&mut writer, key.request_header_version(self.version));
-        let header = writer.finish().expect("it was read from a header").into_bytes();
+        let header = writer.into_bytes().expect("it was read from a header");
         [header, self.body.clone().rest()].concat().into()
     }
 

@@ -30,7 +30,7 @@ pub trait Message: Sized {
         let mut writer = Writer::with_capacity(prefix.len() + self.encoded_size(version)?);
         writer.put(prefix);
         self.encode(&mut writer, version);
-        Ok(writer.finish()?.into_bytes())
+        writer.into_bytes()
     }
 
     /// The message in `version` as one slice.

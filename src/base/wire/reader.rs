@@ -168,7 +168,10 @@ impl Reader {
         self.count_elements(length.div_ceil(STRING_BYTES_PER_ELEMENT))?;
         self.element_weight =
             if length > NAME_BYTES_MAX { length / NAME_BYTES_PER_ELEMENT } else { 1 };
-        let text = lossy(self.take(length)?);
+        let text = Str::try_from(self.take(length)?).unwrap_or_else(|_| {
+            let bytes = self.frame.get(self.position - length..self.position).unwrap_or_default();
+            String::from_utf8_lossy(bytes).into_owned().into()
+        });
         // A replacement character takes three bytes. Whatever is decoded must encode again.
         if text.len() > STRING_BYTES_MAX {
             return Err(DecodeError::StringTooLong { field, bytes: text.len() });
@@ -331,12 +334,5 @@ impl Reader {
     #[cold]
     fn truncated(&self, wanted: usize) -> DecodeError {
         DecodeError::Truncated { wanted, left: self.remaining() }
-    }
-}
-
-fn lossy(bytes: Bytes) -> Str {
-    match Str::try_from(bytes.clone()) {
-        Ok(text) => text,
-        Err(_) => Str::from(String::from_utf8_lossy(&bytes).into_owned()),
     }
 }

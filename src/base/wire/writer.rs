@@ -143,6 +143,17 @@ impl Writer {
         }
     }
 
+    /// What was written as one slice, or the first error.
+    ///
+    /// # Panics
+    /// If there is a gap.
+    pub fn into_bytes(self) -> Result<Bytes, EncodeError> {
+        if self.parts.is_empty() && self.error.is_none() {
+            return Ok(self.buffer.freeze());
+        }
+        self.finish().map(Encoded::into_bytes)
+    }
+
     /// Bytes as they are, without a length.
     #[inline]
     pub fn put(&mut self, bytes: &[u8]) {

@@ -1,6 +1,5 @@
 //! Sends the parts of a request to the shards that own them, and gathers the outcomes.
 
-use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 use std::iter::Map;
 use std::vec::IntoIter;
@@ -114,7 +113,8 @@ pub(super) fn fan_out<L: 'static, P: Part>(
     parts: impl IntoIterator<Item = (L, Route<P>)>,
     finish: impl FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static,
 ) {
-    let mut routed = Routed::default();
+    let (mut routed, parts) = (Routed::default(), parts.into_iter());
+    routed.slots.reserve_exact(parts.size_hint().0);
     for (label, route) in parts {
         routed.add(label, route);
     }
@@ -180,12 +180,13 @@ pub(super) enum Slot<T> {
 /// The parts of a request, grouped by owner.
 struct Routed<L, P: Part> {
     slots: Vec<(L, Slot<P::Outcome>)>,
-    by_owner: BTreeMap<ShardId, Vec<P>>,
+    /// Sorted by owner.
+    by_owner: Vec<(ShardId, Vec<P>)>,
 }
 
 impl<L, P: Part> Default for Routed<L, P> {
     fn default() -> Self {
-        Self { slots: Vec::new(), by_owner: BTreeMap::new() }
+        Self { slots: Vec::new(), by_owner: Vec::new() }
     }
 }
 
@@ -194,7 +195,10 @@ impl<L: 'static, P: Part> Routed<L, P> {
     fn add(&mut self, label: L, route: Route<P>) {
         let slot = match route {
             Ok((owner, part)) => {
-                self.by_owner.entry(owner).or_default().push(part);
+                match self.by_owner.binary_search_by_key(&owner, |(owner, _)| *owner) {
+                    Ok(index) => self.by_owner[index].1.push(part),
+                    Err(index) => self.by_owner.insert(index, (owner, vec![part])),
+                }
                 Slot::Sent(owner)
             }
             Err(outcome) => Slot::Done(outcome),

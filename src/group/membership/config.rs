@@ -80,5 +80,6 @@ pub(crate) fn lookup(image: &Image, kind: ResourceType, name: &str, key: &str) -
 }
 
 fn of_group(image: &Image, kind: &str, group: &str, suffix: &str) -> Option<i32> {
-    lookup(image, ResourceType::Group, group, &[kind, suffix].concat())
+    let configs = image.configs(&Resource::new(ResourceType::Group, group))?;
+    configs.get([kind, suffix].concat().as_str())?.trim().parse().ok()
 }
