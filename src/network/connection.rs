@@ -70,7 +70,7 @@ pub(crate) enum Stage {
     Open,
     /// The server has closed it; earlier responses are still being sent.
     Closing,
-    /// The peer has closed it; `acks=0` requests that it sent are still to be stored.
+    /// The peer has closed it; some of its buffered requests have yet to run.
     Draining,
 }
 
@@ -534,12 +534,12 @@ impl Connection {
     pub(crate) fn closed(
         &mut self,
         budget: &mut Budget,
-        keep: impl Fn(&Bytes) -> bool,
+        keep: impl Fn(usize, &Bytes) -> bool,
         mut finish_trace: impl FnMut(Token),
     ) -> Vec<Token> {
         let (mut input, mut kept) = (self.take_input(budget), BytesMut::new());
-        while let Ok(Some(frame)) = input.next(i32::MAX) {
-            if !self.awaits_login && keep(&frame) {
+        for (index, frame) in std::iter::from_fn(|| input.next(i32::MAX).ok()?).enumerate() {
+            if !self.awaits_login && keep(index, &frame) {
                 kept.put_u32(u32::try_from(frame.len()).expect("it had such a length"));
                 kept.put(frame);
             }

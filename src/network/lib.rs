@@ -16,6 +16,7 @@ mod class;
 mod connection;
 mod context;
 mod descriptor;
+mod disconnect;
 mod error_codes;
 mod frames;
 mod gate;

@@ -12,8 +12,26 @@ const MOVE_INTERVAL: Duration = Duration::from_secs(1);
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(60);
 /// A move is cancelled if the requests in flight take longer, because it delays the next ones.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(20);
-/// A shard accepts connections up to twice the sender's count plus this.
+/// What a shard may have on top of its multiple of the sender's connections.
 const CROWDED_SLACK: usize = 16;
+
+/// What a connection moves for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Traffic {
+    /// Produce and the requests of other nodes.
+    Records,
+    /// Heartbeats and offset commits.
+    Group,
+}
+
+/// Where an arriving connection comes from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Source {
+    pub(crate) shard: ShardId,
+    pub(crate) traffic: Traffic,
+    /// The connections that stay there.
+    pub(crate) connections: usize,
+}
 
 /// Where the requests of one connection go.
 #[derive(Debug, Default)]
@@ -28,13 +46,19 @@ pub(crate) struct Locality {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Route {
     /// None on the way back, which is never refused.
-    pub(crate) from: Option<ShardId>,
+    pub(crate) from: Option<(ShardId, Traffic)>,
     pub(crate) to: ShardId,
 }
 
 impl Locality {
     /// Counts a part of a request. Returns the deadline of the move that it starts, if any.
-    pub(crate) fn count(&mut self, now: Instant, from: ShardId, to: ShardId) -> Option<Instant> {
+    pub(crate) fn count(
+        &mut self,
+        now: Instant,
+        from: ShardId,
+        to: ShardId,
+        traffic: Traffic,
+    ) -> Option<Instant> {
         if self.candidate == Some(to) {
             self.score = (self.score + 1).min(SCORE_TO_MOVE);
         } else if self.score > MISS_PENALTY {
@@ -46,7 +70,7 @@ impl Locality {
             return None;
         }
         (self.route, self.stays_until) =
-            (Some(Route { from: Some(from), to }), now + MOVE_INTERVAL);
+            (Some(Route { from: Some((from, traffic)), to }), now + MOVE_INTERVAL);
         Some(now + DRAIN_TIMEOUT)
     }
 
@@ -66,14 +90,14 @@ impl Locality {
 
     /// Sends an arriving connection back, by the two shards' connection counts. Otherwise all
     /// producers of one hot partition would gather on its core and leave the others idle.
-    pub(crate) fn return_if_crowded(
-        &mut self,
-        now: Instant,
-        source: (ShardId, usize),
-        here: usize,
-    ) {
-        if here >= 2 * source.1 + CROWDED_SLACK {
-            self.route = Some(Route { from: None, to: source.0 });
+    pub(crate) fn return_if_crowded(&mut self, now: Instant, source: Source, here: usize) {
+        let limit = match source.traffic {
+            Traffic::Records => 2 * source.connections + CROWDED_SLACK,
+            // The members of a large group must leave room for producers and followers.
+            Traffic::Group => source.connections + source.connections / 4 + CROWDED_SLACK / 2,
+        };
+        if here >= limit {
+            self.route = Some(Route { from: None, to: source.shard });
             self.stays_until = now + REFUSAL_BACKOFF;
         }
     }
@@ -93,13 +117,24 @@ mod tests {
             (&[0], None),
         ] {
             let mut locality = Locality::default();
-            let moves = owners
-                .iter()
-                .cycle()
-                .take(1000)
-                .filter_map(|owner| locality.count(Instant::ZERO, ShardId(0), ShardId(*owner)));
+            let moves = owners.iter().cycle().take(1000).filter_map(|owner| {
+                locality.count(Instant::ZERO, ShardId(0), ShardId(*owner), Traffic::Records)
+            });
             assert_eq!(moves.count(), expected.iter().count(), "{owners:?}");
             assert_eq!(locality.take_route().map(|route| route.to.0), expected, "{owners:?}");
+        }
+    }
+
+    #[test]
+    fn groups_fill_a_shard_less_than_records_do() {
+        for (traffic, limit) in [(Traffic::Records, 216), (Traffic::Group, 133)] {
+            let returns = [limit - 1, limit].map(|here| {
+                let mut locality = Locality::default();
+                let source = Source { shard: ShardId(0), traffic, connections: 100 };
+                locality.return_if_crowded(Instant::ZERO, source, here);
+                locality.is_moving()
+            });
+            assert_eq!(returns, [false, true], "{traffic:?}");
         }
     }
 }

@@ -16,7 +16,7 @@ use api::{Effects, Part, SocketEffect, SocketId};
 use base::{Duration, Instant, Map, Now, Principal, ShardId, Slab, TimerId, Timers, Token};
 use bytes::Bytes;
 use metadata::Image;
-use protocol::{ApiKey, ProduceRequest, RequestFrame};
+use protocol::{ApiKey, RequestFrame};
 use quota::{ClientQuotas, Window};
 use sasl::{ListenerSasl, NodeSasl};
 
@@ -26,7 +26,8 @@ use crate::class::{Class, Role};
 use crate::connection::{Claim, Connection, Poll, Stage};
 use crate::context::{Client, RequestContext};
 use crate::descriptor::ApiDescriptor;
-use crate::locality::Route;
+use crate::disconnect::outlives_connection;
+use crate::locality::{Route, Source, Traffic};
 use crate::log_rate::LogRateLimiter;
 use crate::metrics::RequestMetrics;
 use crate::table::ApiTable;
@@ -35,7 +36,7 @@ use reporting::ListenerCounts;
 
 /// Size of the tables. The driver bounds connections, and the budget requests, far below it.
 const TABLE_SLOTS: usize = 1 << 30;
-/// Closed connections whose `acks=0` requests still wait for memory.
+/// Closed connections with requests that have yet to run.
 const DRAINING_MAX: usize = 1 << 14;
 /// Memory of one decoded array element, with its routing state and its result.
 const ELEMENT_BYTES: usize = 256;
@@ -98,8 +99,8 @@ enum Timer {
 /// A connection between two shards.
 struct InTransit {
     connection: Connection,
-    /// Its previous shard and that shard's connection count, unless it was sent back.
-    source: Option<(ShardId, usize)>,
+    /// None if it was sent back.
+    source: Option<Source>,
 }
 
 /// The inbound connections of one shard, and their requests.
@@ -242,7 +243,7 @@ impl<S: Default> Server<S> {
         let connection = self.connections.get_mut(token).expect("it was open");
         self.released.push((connection.listener, connection.client.address.ip()));
         self.listener_counts.of(connection.listener).open -= 1;
-        let keep = |frame: &Bytes| may_drain && expects_no_response(frame);
+        let keep = |index, frame: &Bytes| may_drain && outlives_connection(index, frame);
         let pending =
             connection.closed(&mut self.budget, keep, |trace| self.metrics.finish(now, trace));
         // A request that its client has given up on is among the slowest.
@@ -260,12 +261,14 @@ impl<S: Default> Server<S> {
     pub fn count_route(&mut self, now: Instant, request: Token, from: ShardId, to: ShardId) {
         let Some(entry) = self.requests.get(request) else { return };
         let class = entry.account.class;
-        // Consumers fetch on other connections, which stay: the home shard sends the records.
-        let follows_owner = matches!(class, Class::Produce | Class::Cluster | Class::Heartbeat)
-            || entry.context.api.key == ApiKey::OffsetCommit;
-        if follows_owner
-            && let Some(connection) = self.connections.get_mut(entry.connection)
-            && let Some(deadline) = connection.locality.count(now, from, to)
+        let traffic = match (class, entry.context.api.key) {
+            (Class::Produce | Class::Cluster, _) => Traffic::Records,
+            (Class::Heartbeat, _) | (_, ApiKey::OffsetCommit) => Traffic::Group,
+            // A consumer's Fetch stays: its home shard sends the records, whoever owns them.
+            _ => return,
+        };
+        if let Some(connection) = self.connections.get_mut(entry.connection)
+            && let Some(deadline) = connection.locality.count(now, from, to, traffic)
             // A follower sends nothing behind its fetch, so it can wait for a long poll.
             && class != Class::Cluster
         {
@@ -303,7 +306,8 @@ impl<S: Default> Server<S> {
         self.connection_timers.remove(&token).and_then(|timer| self.timers.cancel(timer));
         self.departed.push(socket);
         tracing::debug!(peer = %connection.client.address, to = %route.to, "moving a connection");
-        let source = route.from.map(|from| (from, self.connection_count()));
+        let connections = self.connection_count();
+        let source = route.from.map(|(shard, traffic)| Source { shard, traffic, connections });
         let state = Box::new(InTransit { connection, source });
         effects.socket(SocketEffect::Move { socket, to: route.to, state });
     }
@@ -765,12 +769,4 @@ impl<S: Default> Server<S> {
         let replaced = self.connection_timers.insert(token, self.timers.set(at, timer));
         replaced.and_then(|timer| self.timers.cancel(timer));
     }
-}
-
-/// Whether the frame is a Produce with `acks=0`, whose client may disconnect right after sending.
-fn expects_no_response(frame: &Bytes) -> bool {
-    RequestFrame::decode(frame.clone()).is_ok_and(|frame| {
-        frame.api_key == Some(ApiKey::Produce)
-            && frame.body::<ProduceRequest>().is_ok_and(|request| request.acks == 0)
-    })
 }

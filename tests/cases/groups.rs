@@ -5,6 +5,8 @@ use std::io::Write;
 use blackbox::wire::{self, Bytes, Rest};
 use blackbox::{Broker, Running};
 
+use crate::load::Client;
+
 #[test]
 fn a_group_is_described_reset_and_deleted() {
     let broker = Broker::shared();
@@ -84,4 +86,22 @@ fn a_topic_of_offsets_that_cannot_be_made_leaves_groups_without_a_coordinator() 
         let answer = wire::answer(&mut stream, 1).expect("an answer to FindCoordinator");
         assert_eq!(Rest(&answer).i16(), COORDINATOR_NOT_AVAILABLE);
     }
+}
+
+#[test]
+fn the_commit_behind_the_one_in_flight_survives_a_disconnect() {
+    let (broker, name) = (Broker::shared(), "groups-hurried");
+    let mut client = Client::new(broker.port());
+    assert_eq!(client.create_topic(name, 1, &[]), Some(0));
+    client.insist("take a commit", |client| {
+        client.find_coordinator(name);
+        client.commit(name, name, 0).filter(|error| *error == 0)
+    });
+    let commits = [1, 2].map(|offset| {
+        let mut body = Bytes::default();
+        body.string(name).i32(-1).string("").i64(-1).i32(1).string(name);
+        wire::request(wire::OFFSET_COMMIT, 2, 1, &body.i32(1).i32(0).i64(offset).i16(-1).0)
+    });
+    broker.connect().write_all(&commits.concat()).expect("the broker reads");
+    client.insist("store the second", |client| client.committed(name, name).filter(|it| *it == 2));
 }

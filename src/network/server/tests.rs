@@ -7,14 +7,15 @@ use api::Effect;
 use base::Random;
 use protocol::{
     AddPartitionsToTxnRequest, ApiVersionsRequest, CreateTopicsRequest, CreateTopicsResponse,
-    EndTxnRequest, FetchRequest, HeartbeatRequest, MetadataRequest, OffsetCommitRequest,
-    WriteTxnMarkersRequest, encode_request, encode_response,
+    EndTxnRequest, FetchRequest, HeartbeatRequest, LeaveGroupRequest, MetadataRequest,
+    OffsetCommitRequest, ProduceRequest, WriteTxnMarkersRequest, encode_request, encode_response,
 };
 
 use super::*;
 
 const MB: usize = 1 << 20;
-const APIS: [&ApiDescriptor; 10] = [
+const APIS: [&ApiDescriptor; 11] = [
+    &crate::descriptor!(LeaveGroupRequest, Coordinator, Group, Anyone),
     &crate::descriptor!(HeartbeatRequest, Coordinator, Heartbeat, Anyone),
     &crate::descriptor!(OffsetCommitRequest, Coordinator, Group, Anyone, |_, _| Default::default()),
     &crate::descriptor!(EndTxnRequest, Coordinator, Group, Anyone),
@@ -527,4 +528,26 @@ fn parked_transaction_traffic_leaves_room_for_what_it_waits_for() {
     }
     harness.answer_everything();
     harness.assert_nothing_held();
+}
+
+#[test]
+fn the_next_commit_and_a_leave_run_in_order_after_a_disconnect() {
+    let mut harness = Harness::new(64 * MB);
+    let commit = frame("client", &OffsetCommitRequest::default(), 0);
+    let leave = frame("client", &LeaveGroupRequest::default(), 0);
+    let socket = harness.connect(&[commit.clone(), commit.clone(), commit, leave]);
+    harness.settle();
+    harness.pending.clear();
+    assert_eq!(harness.disconnect(socket), 1, "the first commit was in flight");
+    for expected in [ApiKey::OffsetCommit, ApiKey::LeaveGroup] {
+        harness.settle();
+        let [(id, api)] = Vec::from_iter(harness.pending.drain(..))[..] else {
+            panic!("{expected}")
+        };
+        assert_eq!(api, expected);
+        harness.respond(id, b"response");
+    }
+    harness.settle();
+    assert_eq!(harness.started, 3);
+    assert!(harness.server.held().iter().all(|(_, held)| *held == 0));
 }
