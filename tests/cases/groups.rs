@@ -89,7 +89,7 @@ fn a_topic_of_offsets_that_cannot_be_made_leaves_groups_without_a_coordinator() 
 }
 
 #[test]
-fn the_commit_behind_the_one_in_flight_survives_a_disconnect() {
+fn a_commit_behind_a_pending_request_survives_a_disconnect() {
     let (broker, name) = (Broker::shared(), "groups-hurried");
     let mut client = Client::new(broker.port());
     assert_eq!(client.create_topic(name, 1, &[]), Some(0));
@@ -97,11 +97,16 @@ fn the_commit_behind_the_one_in_flight_survives_a_disconnect() {
         client.find_coordinator(name);
         client.commit(name, name, 0).filter(|error| *error == 0)
     });
-    let commits = [1, 2].map(|offset| {
-        let mut body = Bytes::default();
-        body.string(name).i32(-1).string("").i64(-1).i32(1).string(name);
-        wire::request(wire::OFFSET_COMMIT, 2, 1, &body.i32(1).i32(0).i64(offset).i16(-1).0)
-    });
-    broker.connect().write_all(&commits.concat()).expect("the broker reads");
-    client.insist("store the second", |client| client.committed(name, name).filter(|it| *it == 2));
+    // The fetch of an empty partition is still waiting when the connection closes.
+    let (mut fetch, mut commit) = (Bytes::default(), Bytes::default());
+    fetch.i32(-1).i32(1_000).i32(1).i32(1_000).i8(0);
+    fetch.i32(1).string(name).i32(1).i32(0).i64(0).i32(1_000);
+    commit.string(name).i32(-1).string("").i64(-1);
+    commit.i32(1).string(name).i32(1).i32(0).i64(7).i16(-1);
+    let requests = [
+        wire::request(wire::FETCH, 4, 1, &fetch.0),
+        wire::request(wire::OFFSET_COMMIT, 2, 2, &commit.0),
+    ];
+    broker.connect().write_all(&requests.concat()).expect("the broker reads");
+    client.insist("store the commit", |client| client.committed(name, name).filter(|it| *it == 7));
 }
