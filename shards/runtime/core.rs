@@ -25,6 +25,9 @@ const COMPLETIONS_A_TURN_MAX: usize = 4096;
 /// How often the backlog of a full lane is retried.
 const BACKLOG_RETRY: Duration = Duration::from_micros(200);
 
+/// The least time between two calls of [`Settings::release_memory`].
+const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
+
 /// One machine and its place on the core.
 struct Seated<M> {
     machine: Box<dyn Machine<Message = M>>,
@@ -67,6 +70,8 @@ pub(crate) struct Core<M> {
     shared: Arc<Shared>,
     counters: Arc<Counters>,
     set_log_levels: fn(&LogLevels),
+    release_memory: fn(),
+    release_at: Instant,
     monitor: Option<Monitor>,
     load: LoadMeter,
     stop_told: bool,
@@ -124,6 +129,8 @@ impl<M: Send + 'static> Core<M> {
             shared,
             counters,
             set_log_levels: settings.set_log_levels,
+            release_memory: settings.release_memory,
+            release_at: Instant::ZERO,
             monitor: settings.monitor.clone(),
             load: LoadMeter::default(),
             stop_told: false,
@@ -371,6 +378,13 @@ impl<M: Send + 'static> Core<M> {
             return self.ring.enter(Wait::No);
         }
         let idle_since = self.clock.mono();
+        if idle_since >= self.release_at {
+            self.release_at = idle_since + RELEASE_INTERVAL;
+            // Submits what the turn has started, so that it does not wait for the release.
+            self.ring.enter(Wait::No)?;
+            (self.release_memory)();
+            return Ok(());
+        }
         self.load.end_turn(idle_since, &self.counters);
         let deadline = self.deadline();
         let spin = self.spinner.time();

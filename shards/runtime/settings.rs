@@ -38,6 +38,9 @@ pub struct Settings {
     pub handshake_timeout: Duration,
     /// What gives the log of the process other levels, when a machine asks for it.
     pub set_log_levels: fn(&LogLevels),
+    /// Returns the calling thread's free memory to the kernel. A core calls it every few seconds,
+    /// when it has nothing else to do.
+    pub release_memory: fn(),
     /// Where the machines' reports go. Without it they are dropped.
     pub monitor: Option<Monitor>,
 }
@@ -58,6 +61,7 @@ impl Default for Settings {
             tls: None,
             handshake_timeout: Duration::from_secs(10),
             set_log_levels: |_| {},
+            release_memory: || {},
             monitor: None,
         }
     }

@@ -321,3 +321,27 @@ fn a_node_runs_on_the_backend_that_it_is_given() {
     assert_eq!(["anon_inode:[eventpoll]", "anon_inode:[io_uring]"].map(has), [is_epoll, !is_epoll]);
     stop(node);
 }
+
+#[test]
+fn an_idle_core_releases_memory_but_not_after_every_turn() {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    static RELEASES: AtomicU32 = AtomicU32::new(0);
+    let ((tell, woken), mut wakes) = (told(), 0);
+    let sleeper = machine(move |now, event, effects: &mut Effects<u64>| {
+        wakes += u32::from(matches!(event, Event::WakeUp));
+        match event {
+            Event::WakeUp if wakes == 100 => tell.send(()).expect("the test waits"),
+            Event::Started | Event::WakeUp => {
+                effects.push(Effect::WakeAt(now.mono + Duration::from_micros(500)));
+            }
+            _ => {}
+        }
+    });
+    let release_memory = || _ = RELEASES.fetch_add(1, Ordering::Relaxed);
+    let node = start(vec![vec![sleeper]], Settings { release_memory, ..Settings::default() });
+    next(&woken);
+    stop(node);
+    // One is expected. More need a machine so slow that a hundred wake-ups take many seconds.
+    assert!((1..10).contains(&RELEASES.load(Ordering::Relaxed)), "{RELEASES:?}");
+}
