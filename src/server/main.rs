@@ -5,6 +5,7 @@
 //! pinned threads of the [`runtime`]. Apart from that it shows people the metadata in their files.
 
 mod admin_listener;
+mod allocator;
 mod check;
 mod cli;
 mod configuration;
@@ -28,10 +29,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> ExitCode {
+    allocator::configure();
     let cli = cli::Cli::parse();
     let result = match cli.command {
         cli::Command::Dev(options) => dev::run(&options),

@@ -59,8 +59,7 @@ pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Pre
         backend: io_settings::backend(&config),
         socket_buffers: io_settings::socket_buffers(&config),
         set_log_levels: output::set_log_levels,
-        // The allocator itself does this only while the thread allocates.
-        release_memory: || mimalloc::collect(false),
+        release_memory: crate::allocator::release,
         disks: config.log_dirs.iter().map(PathBuf::from).collect(),
         ..Settings::default()
     };
