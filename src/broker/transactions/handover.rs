@@ -50,6 +50,11 @@ enum Probe {
     Needless,
 }
 
+struct Completed {
+    in_time: Vec<(PartitionKey, Handover)>,
+    timed_out: Vec<(PartitionKey, Handover)>,
+}
+
 impl Handovers {
     /// Starts the handovers that the new image calls for, and returns their partitions.
     /// [`Self::poll`] returns each of them once.
@@ -82,28 +87,14 @@ impl Handovers {
     }
 
     /// Takes the responses, sends the probes that are due, and returns the completed handovers.
-    /// A broker that cannot be reached does not delay its successor.
     pub(crate) fn poll(
         &mut self,
         cx: &mut Context<'_>,
         client: &mut InterBrokerClient,
     ) -> Vec<PartitionKey> {
-        let now = cx.now.mono;
-        let needless = self.pending.extract_if(.., |_, it| it.probe == Probe::Needless);
-        let mut completed: Vec<_> = needless.collect();
-        while let Some(completion) = client.poll(Channel::Handover) {
-            let response = completion.result.ok();
-            let response = response.and_then(|it| it.decode::<AddPartitionsToTxnRequest>().ok());
-            let active: BTreeSet<&Str> = response.iter().flat_map(still_coordinated).collect();
-            completed.extend(self.pending.extract_if(.., |_, handover| {
-                let is_answered = handover.probe == Probe::InFlight(completion.id);
-                if is_answered {
-                    handover.probe = Probe::Due(now + PROBE_BACKOFF);
-                }
-                is_answered && !active.contains(&handover.probe_id)
-            }));
-        }
-        for (key, handover) in self.pending.extract_if(.., |_, it| it.deadline <= now) {
+        let Completed { in_time: mut completed, timed_out } =
+            self.take_completed(cx.now.mono, client);
+        for (key, handover) in timed_out {
             let (partition, broker) = (key.partition.0, handover.previous);
             tracing::warn!(partition, %broker, "previous transaction coordinator has not resigned");
             completed.push((key, handover));
@@ -124,6 +115,27 @@ impl Handovers {
             Probe::Needless => Instant::ZERO,
         };
         self.pending.values().map(next).min()
+    }
+
+    /// A broker that cannot be reached does not delay its successor.
+    fn take_completed(&mut self, now: Instant, client: &mut InterBrokerClient) -> Completed {
+        let needless = self.pending.extract_if(.., |_, it| it.probe == Probe::Needless);
+        let mut in_time: Vec<_> = needless.collect();
+        // Deadlines come first: a probe that times out in the same turn is not a response.
+        let timed_out = self.pending.extract_if(.., |_, it| it.deadline <= now).collect();
+        while let Some(completion) = client.poll(Channel::Handover) {
+            let response = completion.result.ok();
+            let response = response.and_then(|it| it.decode::<AddPartitionsToTxnRequest>().ok());
+            let active: BTreeSet<&Str> = response.iter().flat_map(still_coordinated).collect();
+            in_time.extend(self.pending.extract_if(.., |_, handover| {
+                let is_answered = handover.probe == Probe::InFlight(completion.id);
+                if is_answered {
+                    handover.probe = Probe::Due(now + PROBE_BACKOFF);
+                }
+                is_answered && !active.contains(&handover.probe_id)
+            }));
+        }
+        Completed { in_time, timed_out }
     }
 
     fn send_probes(&mut self, cx: &mut Context<'_>, client: &mut InterBrokerClient) {

@@ -21,6 +21,8 @@ fn a_new_coordinator_waits_for_its_predecessor_until_the_timeout() {
 
     reassign(cluster.node(2), &[2, 3]);
     await_coordinator(cluster.node(2));
+    // If broker 3 applied both moves at once, it would take broker 1 for its predecessor.
+    cluster.node(3).logs("replicas=[2, 3]");
 
     cluster.node(2).signal("STOP");
     let started_at = Instant::now();

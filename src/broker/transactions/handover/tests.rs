@@ -127,6 +127,20 @@ fn the_timeout_ends_the_wait() {
 }
 
 #[test]
+fn a_probe_that_times_out_at_the_deadline_counts_as_a_timeout() {
+    let mut harness = Harness::new(2);
+    let started = harness.elect(1);
+    harness.probe();
+    harness.fixture.advance(HANDOVER_TIMEOUT);
+    let (cx, client) = (&mut harness.fixture.cx(), &mut harness.network.client);
+    client.on_time(cx);
+    assert!(client.has_completions());
+    let Completed { in_time, timed_out } = harness.handovers.take_completed(cx.now.mono, client);
+    assert_eq!(Vec::from_iter(timed_out.iter().map(|(key, _)| *key)), started);
+    assert!(in_time.is_empty());
+}
+
+#[test]
 fn a_probe_id_maps_to_its_partition() {
     for count in [1, 31, 50, 1000] {
         for index in 0..count {
