@@ -281,13 +281,22 @@ impl std::fmt::Display for Finished {
     }
 }
 
-/// Sends a signal by its name to one process.
+/// Sends a signal by its name to one process. After `STOP`, waits until every thread has stopped.
 ///
 /// # Panics
 /// When there is no such process.
 pub fn signal(pid: u32, name: &str) {
     let status = Command::new("kill").arg(format!("-{name}")).arg(pid.to_string()).status();
     assert!(status.is_ok_and(|status| status.success()), "kill -{name} {pid} failed");
+    if name == "STOP" {
+        await_that("every thread has stopped", || {
+            let process = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
+            assert!(!process.contains("State:\tZ"), "process {pid} has exited");
+            let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("it runs");
+            let paths = threads.flatten().map(|thread| thread.path().join("status"));
+            paths.flat_map(std::fs::read_to_string).all(|status| status.contains("State:\tT"))
+        });
+    }
 }
 
 /// Lets this process, and those that it starts, have so many files and connections open.

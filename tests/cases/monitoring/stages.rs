@@ -18,13 +18,8 @@ struct Paused(u32);
 
 impl Paused {
     fn new(pid: u32) -> Self {
-        signal(pid, "STOP");
         let paused = Self(pid);
-        await_that("every thread has stopped", || {
-            let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("it runs").flatten();
-            let mut states = threads.flat_map(|it| fs::read_to_string(it.path().join("status")));
-            states.all(|status| status.contains("State:\tT"))
-        });
+        signal(pid, "STOP");
         paused
     }
 }
