@@ -27,6 +27,8 @@ import org.apache.kafka.common.utils.Utils;
 public class GroupScript {
     static final String TOPIC = "t";
     static final int TIMEOUT_MS = 300_000;
+    /** Below the test's own timeout, so that a wrong response is printed. */
+    static final int AWAIT_MS = 60_000;
     static Admin admin;
     static Socket socket;
     static Uuid topicId;
@@ -72,7 +74,7 @@ public class GroupScript {
 
     static String run(String[] line) throws Exception {
         boolean awaits = line[0].trim().startsWith("await");
-        long deadline = System.currentTimeMillis() + (awaits ? 15_000 : 0);
+        long deadline = System.currentTimeMillis() + (awaits ? AWAIT_MS : 0);
         while (true) {
             String response = parser.apply(line[0].trim()).send();
             if (response.equals(line[1]) || System.currentTimeMillis() >= deadline) return response;

@@ -48,12 +48,15 @@ public class StreamsScript extends GroupScript {
                     new ConfigEntry(it.getKey(), it.getValue()), AlterConfigOp.OpType.SET));
                 var resource = new ConfigResource(ConfigResource.Type.GROUP, group);
                 admin.incrementalAlterConfigs(Map.of(resource, changes.toList())).all().get();
-                // The broker has the change once it describes it.
                 while (true) {
                     Config config = describe(resource);
                     if (options.entrySet().stream().allMatch(
-                        it -> it.getValue().equals(config.get(it.getKey()).value()))) yield "NONE";
+                        it -> it.getValue().equals(config.get(it.getKey()).value()))) break;
                 }
+                // Another shard may have described it. The group's shard takes the new metadata
+                // at the latest in the turn that handles this request.
+                describe();
+                yield "NONE";
             }
             case "feature" -> {
                 var update = new FeatureUpdate(Short.parseShort(options.get("level")),
