@@ -390,7 +390,7 @@ fn led_share_partitions_get_one_series_each_up_to_the_limit() {
             expired_locks: 2,
         };
         data.led_share_partitions = (0..=SHARE_PARTITIONS_MAX as i32).chain([0]).map(led).collect();
-        data.share_partitions.partitions = SHARE_PARTITIONS_MAX as u64 + 3;
+        data.led_share_partitions_omitted = 2;
     });
     let metrics = body("/metrics", &sample, &History::default());
     let (prefix, labels) =

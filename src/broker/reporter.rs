@@ -76,7 +76,7 @@ impl Reporter {
                 cursor.map_or(Stage::LedSharePartitions(0), Stage::ShareOffsets)
             }
             Stage::LedSharePartitions(from) => {
-                let cursor = sources.shares.list(from, &mut report.led_share_partitions);
+                let cursor = sources.shares.list(from, &mut report);
                 cursor.map_or(Stage::Replicas, Stage::LedSharePartitions)
             }
             Stage::Replicas => {

@@ -35,6 +35,8 @@ pub struct DataReport {
     pub share_partitions: SharePartitionsReport,
     /// The share partitions that it leads, up to a limit.
     pub led_share_partitions: Vec<LedSharePartition>,
+    /// Share partitions beyond the limit of that list.
+    pub led_share_partitions_omitted: u64,
     /// Its partitions of `__consumer_offsets`.
     pub group_coordinators: CoordinatorCounts,
     /// Its partitions of `__share_group_state`.

@@ -70,13 +70,8 @@ fn led(out: &mut Exposition, sample: &Sample) -> u64 {
         });
         out.family(&format!("kafka_server_sharepartitionmetrics_{name}"), help, each);
     }
-    // The total is newer than the lists, so below the limit a difference is no omission.
-    if shards().map(|shard| shard.led_share_partitions.len()).sum::<usize>() < SHARE_PARTITIONS_MAX
-    {
-        return 0;
-    }
-    let all: u64 = shards().map(|shard| shard.share_partitions.partitions).sum();
-    all.saturating_sub(by_name.len().min(SHARE_PARTITIONS_MAX) as u64)
+    let unlisted: u64 = shards().map(|shard| shard.led_share_partitions_omitted).sum();
+    unlisted + by_name.len().saturating_sub(SHARE_PARTITIONS_MAX) as u64
 }
 
 /// Returns how many share partitions it omits.

@@ -25,7 +25,7 @@ use protocol::{ErrorCode, Str};
 use reader::Reads;
 use share_partition::{Acknowledgements, Budget, DeadLetter, Member};
 use share_state::{Response, ShareKey};
-use telemetry::{LedSharePartition, SharePartitionsReport};
+use telemetry::{DataReport, LedSharePartition, SharePartitionsReport};
 use watches::{Watch, Watches};
 
 use super::dead_letters::{DeadLetterWriter, DeadLetters};
@@ -374,7 +374,8 @@ impl SharePartitions {
     }
 
     /// Adds a slice of the partitions to a report. Returns where to continue, if any are left.
-    pub(crate) fn list(&self, from: usize, listed: &mut Vec<LedSharePartition>) -> Option<usize> {
+    pub(crate) fn list(&self, from: usize, report: &mut DataReport) -> Option<usize> {
+        let listed = &mut report.led_share_partitions;
         let end = self.entries.places().min(from + LISTED_PER_TURN);
         let entries = (from..end).filter_map(|index| self.entries.at(index));
         listed.extend(entries.take(LISTED_MAX - listed.len()).map(|(_, it)| LedSharePartition {
@@ -384,7 +385,12 @@ impl SharePartitions {
             in_flight_records: it.in_flight_records,
             expired_locks: it.expired_locks,
         }));
-        (end < self.entries.places() && listed.len() < LISTED_MAX).then_some(end)
+        if listed.len() == LISTED_MAX {
+            report.led_share_partitions_omitted =
+                self.entries.len().saturating_sub(LISTED_MAX) as u64;
+            return None;
+        }
+        (end < self.entries.places()).then_some(end)
     }
 
     fn advance(

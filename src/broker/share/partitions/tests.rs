@@ -56,3 +56,24 @@ fn a_restored_dead_letter_waits_for_a_current_high_watermark() {
         assert_eq!(writer.pending(), submitted);
     }
 }
+
+#[test]
+fn a_report_counts_the_partitions_beyond_its_limit() {
+    for (count, omitted) in [(LISTED_MAX - 1, 0), (LISTED_MAX, 0), (LISTED_MAX + 3, 3)] {
+        let (shard, mut shares) = (&mut TestShard::new(), SharePartitions::default());
+        let replicas = &mut ReplicaManager::new(shard.cx().setup, &Random::new(1));
+        replicas.add_partition(&mut shard.cx(), new_log(0, config(&[])), &state(&[1], 1, 0));
+        settle(shard, replicas);
+        for group in (0..count).map(|index| Arc::from(index.to_string())) {
+            shares.group(&shard.cx(), &group);
+            shares.add(&shard.cx(), &mut replicas.share_logs(), &group, key(0)).unwrap();
+        }
+
+        let (mut report, mut from) = (DataReport::default(), 0);
+        while let Some(next) = shares.list(from, &mut report) {
+            from = next;
+        }
+        assert_eq!(report.led_share_partitions.len(), count - omitted);
+        assert_eq!(report.led_share_partitions_omitted, omitted as u64);
+    }
+}
