@@ -49,7 +49,7 @@ impl VersionedRecord {
         }
         let mut writer = Writer::with_capacity(counter.len());
         self.write(&mut writer);
-        Ok(writer.finish()?.into_bytes())
+        writer.into_bytes()
     }
 
     fn write(&self, writer: &mut Writer) {

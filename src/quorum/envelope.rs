@@ -80,7 +80,7 @@ fn encode_principal(principal: &Principal) -> Option<Bytes> {
     let mut writer = Writer::with_capacity(32);
     writer.i16(PRINCIPAL_VERSION);
     principal.encode(&mut writer, PRINCIPAL_VERSION);
-    Some(writer.finish().ok()?.into_bytes())
+    writer.into_bytes().ok()
 }
 
 fn decode_principal(principal: Bytes) -> Option<Principal> {

@@ -1,14 +1,12 @@
 //! What the cluster says of itself.
 
-use std::process::Command;
-
 use blackbox::{Broker, CLUSTER_ID, Running, Target, fits, quick_java, target};
 
 #[test]
 fn tools_run_as_a_person_runs_them() {
     let broker = Broker::shared();
     let run = |line: String| {
-        let mut command = Command::new(env!("CARGO"));
+        let mut command = xtask::cargo();
         command.args(["xtask", "kafka"]).args(line.split_whitespace());
         Running::start(&mut command).finish()
     };

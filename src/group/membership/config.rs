@@ -53,10 +53,9 @@ impl MembershipConfig {
 
     pub(crate) fn assignment_interval_ms(&self, image: &Image, kind: &str, group: &str) -> i32 {
         let key = format!("group.{kind}.assignment.interval.ms");
-        let of_broker = |name: &str| lookup(image, ResourceType::Broker, name, &key);
         let value = of_group(image, kind, group, ".assignment.interval.ms")
-            .or_else(|| of_broker(&self.node.0.to_string()))
-            .or_else(|| of_broker(""));
+            .or_else(|| of_broker(image, &self.node.0.to_string(), &key))
+            .or_else(|| of_broker(image, "", &key));
         self.assignment_interval.resolve(value)
     }
 }
@@ -74,12 +73,15 @@ impl Overridable {
     }
 }
 
-/// An integer in a dynamic config.
-pub(crate) fn lookup(image: &Image, kind: ResourceType, name: &str, key: &str) -> Option<i32> {
-    image.config(&Resource::new(kind, name), key)?.trim().parse().ok()
+fn of_broker(image: &Image, name: &str, key: &str) -> Option<i32> {
+    parse(image.config(&Resource::new(ResourceType::Broker, name), key)?)
 }
 
 fn of_group(image: &Image, kind: &str, group: &str, suffix: &str) -> Option<i32> {
     let configs = image.configs(&Resource::new(ResourceType::Group, group))?;
-    configs.get([kind, suffix].concat().as_str())?.trim().parse().ok()
+    parse(configs.get([kind, suffix].concat().as_str())?)
+}
+
+fn parse(value: &str) -> Option<i32> {
+    value.trim().parse().ok()
 }
