@@ -265,6 +265,28 @@ pub fn produce_body(topic: &str, acks: i16, records: &[u8]) -> Vec<u8> {
     body.0
 }
 
+/// The body of a Fetch request of version 4 for one partition, from a consumer.
+pub fn fetch_body(
+    (topic, partition): (&str, i32),
+    offset: i64,
+    max_wait_ms: i32,
+    min_bytes: i32,
+    max_bytes: i32,
+) -> Vec<u8> {
+    let mut body = Bytes::default();
+    body.i32(-1).i32(max_wait_ms).i32(min_bytes).i32(max_bytes).i8(0);
+    body.i32(1).string(topic).i32(1).i32(partition).i64(offset).i32(max_bytes);
+    body.0
+}
+
+/// The body of an OffsetCommit request of version 2 for partition 0, without a member.
+pub fn offset_commit_body(group: &str, topic: &str, offset: i64) -> Vec<u8> {
+    let mut body = Bytes::default();
+    body.string(group).i32(-1).string("").i64(-1);
+    body.i32(1).string(topic).i32(1).i32(0).i64(offset).i16(-1);
+    body.0
+}
+
 /// A whole Produce request of version 8 for one partition, with Kafka's default timeout.
 pub fn produce_request(
     correlation: i32,

@@ -373,11 +373,9 @@ fn a_client_that_never_reads_is_held_back() {
     let value = vec![b'x'; 900_000];
     let batch = Batch { values: vec![value], ..Batch::default() };
     assert_eq!(produce(&mut broker.connect(), "never-read", 1, &batch.encode()).0, 0);
-    let mut body = Bytes::default();
-    body.i32(-1).i32(100).i32(1).i32(10 << 20).i8(0);
-    body.i32(1).string("never-read").i32(1).i32(0).i64(0).i32(10 << 20);
+    let body = wire::fetch_body(("never-read", 0), 0, 100, 1, 10 << 20);
     // Each request is large besides, so that the broker would have to keep what it doesn't answer.
-    let mut filled = request(FETCH, 4, 9, &body.0);
+    let mut filled = request(FETCH, 4, 9, &body);
     filled.extend(request(METADATA, 1, 9, &metadata_of_many(2_000)));
     let before = broker.memory_bytes();
     let mut stream = broker.connect();

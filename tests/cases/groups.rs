@@ -98,14 +98,9 @@ fn a_commit_behind_a_pending_request_survives_a_disconnect() {
         client.commit(name, name, 0).filter(|error| *error == 0)
     });
     // The fetch of an empty partition is still waiting when the connection closes.
-    let (mut fetch, mut commit) = (Bytes::default(), Bytes::default());
-    fetch.i32(-1).i32(1_000).i32(1).i32(1_000).i8(0);
-    fetch.i32(1).string(name).i32(1).i32(0).i64(0).i32(1_000);
-    commit.string(name).i32(-1).string("").i64(-1);
-    commit.i32(1).string(name).i32(1).i32(0).i64(7).i16(-1);
     let requests = [
-        wire::request(wire::FETCH, 4, 1, &fetch.0),
-        wire::request(wire::OFFSET_COMMIT, 2, 2, &commit.0),
+        wire::request(wire::FETCH, 4, 1, &wire::fetch_body((name, 0), 0, 1_000, 1, 1_000)),
+        wire::request(wire::OFFSET_COMMIT, 2, 2, &wire::offset_commit_body(name, name, 7)),
     ];
     broker.connect().write_all(&requests.concat()).expect("the broker reads");
     client.insist("store the commit", |client| client.committed(name, name).filter(|it| *it == 7));

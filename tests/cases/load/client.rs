@@ -141,10 +141,8 @@ impl Client {
         partition: i32,
         offset: i64,
     ) -> Option<Result<Vec<Record>, i16>> {
-        let mut body = Bytes::default();
-        body.i32(-1).i32(0).i32(0).i32(FETCH_BYTES).i8(0).i32(1).string(topic).i32(1);
-        body.i32(partition).i64(offset).i32(FETCH_BYTES);
-        let answer = self.call(wire::FETCH, 4, &body.0)?;
+        let body = wire::fetch_body((topic, partition), offset, 0, 0, FETCH_BYTES);
+        let answer = self.call(wire::FETCH, 4, &body)?;
         let mut rest = Rest(&answer);
         rest.take(4 + 4 + 2 + topic.len() + 4 + 4);
         let error = rest.i16();
@@ -258,10 +256,8 @@ impl Client {
 
     /// The error.
     pub(crate) fn commit(&mut self, group: &str, topic: &str, offset: i64) -> Option<i16> {
-        let mut body = Bytes::default();
-        body.string(group).i32(-1).string("").i64(-1).i32(1).string(topic);
-        body.i32(1).i32(0).i64(offset).i16(-1);
-        let answer = self.call(wire::OFFSET_COMMIT, 2, &body.0)?;
+        let body = wire::offset_commit_body(group, topic, offset);
+        let answer = self.call(wire::OFFSET_COMMIT, 2, &body)?;
         let mut rest = Rest(&answer);
         rest.take(4);
         rest.string();
