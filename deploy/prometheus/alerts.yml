@@ -76,6 +76,20 @@ groups:
         annotations:
           summary: "A log directory of {{ $labels.instance }} has failed."
 
+      - alert: CorelaneLogDirectoryFull
+        expr: corelane_log_dir_full{job=~".*corelane.*"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.path }} of {{ $labels.instance }} is full and takes no records."
+
+      - alert: CorelaneMetadataStalled
+        expr: corelane_metadata_stalled{job=~".*corelane.*"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its metadata log."
+
       - alert: CorelaneUncleanElection
         expr: sum by (job) (increase(kafka_controller_controllerstats_uncleanleaderelections_total{job=~".*corelane.*"}[10m])) > 0
         labels: { severity: warning }

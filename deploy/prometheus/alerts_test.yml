@@ -128,6 +128,36 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'corelane_log_dir_full{job="corelane", instance="a", path="/d"}'
+        values: 1x60
+      - series: 'corelane_log_dir_full{job="corelane-healthy", instance="a", path="/d"}'
+        values: 0x60
+    alert_rule_test:
+      - { alertname: CorelaneLogDirectoryFull, eval_time: 0m, exp_alerts: [] }
+      - alertname: CorelaneLogDirectoryFull
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, path: /d, severity: critical }
+            exp_annotations:
+              summary: "/d of a is full and takes no records."
+
+  - interval: 1m
+    input_series:
+      - series: 'corelane_metadata_stalled{job="corelane", instance="a"}'
+        values: 1x60
+      - series: 'corelane_metadata_stalled{job="corelane-healthy", instance="a"}'
+        values: 0x60
+    alert_rule_test:
+      - { alertname: CorelaneMetadataStalled, eval_time: 0m, exp_alerts: [] }
+      - alertname: CorelaneMetadataStalled
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: corelane, instance: a, severity: critical }
+            exp_annotations:
+              summary: "a cannot write its metadata log."
+
+  - interval: 1m
+    input_series:
       - series: 'kafka_controller_controllerstats_uncleanleaderelections_total{job="corelane", instance="a"}'
         values: 3 4x59
       - series: 'kafka_controller_controllerstats_uncleanleaderelections_total{job="corelane-healthy", instance="a"}'

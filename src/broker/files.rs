@@ -14,6 +14,8 @@ pub(crate) enum FileStep {
     Replica(ReplicaStep),
     /// The checkpoints of the log directory with this index.
     Directory(u16, DirectoryStep),
+    /// The free space and the reserve of the log directory with this index.
+    Reserve(u16, ReserveStep),
     /// Of a coordinator that loads, by its partition and its tag.
     Load(PartitionKey, u64),
     /// A read of the dead-letter task with this token.
@@ -22,6 +24,14 @@ pub(crate) enum FileStep {
     ShareBatches(Token),
     /// A request's query for the disk space of the log directory with this index.
     Space(Token, u16),
+}
+
+/// A file effect of a log directory's reserve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReserveStep {
+    Measure,
+    Allocate,
+    Release,
 }
 
 /// A file effect of the log manager.

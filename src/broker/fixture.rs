@@ -64,6 +64,7 @@ impl Fixture {
         Self {
             setup: setup(settings),
             view: Published {
+                is_obsolete: false,
                 image: Arc::default(),
                 authorizer: Default::default(),
                 placement: Placement::new(2),

@@ -14,6 +14,7 @@ mod log_dirs;
 mod logs;
 mod mail;
 mod producer_ids;
+mod refusals;
 mod replicas;
 mod replication;
 mod reporter;

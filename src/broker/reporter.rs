@@ -105,8 +105,10 @@ fn complete(cx: &Context<'_>, sources: Sources<'_>, report: &mut DataReport) {
     report.dead_letters = sources.dead_letters.counts();
     let directories = cx.setup.log_directories.iter().enumerate().map(|(index, directory)| {
         // Until they are loaded, only a failure at startup is known.
-        let error = sources.log_dirs.all().get(index).map_or(&directory.offline, |it| &it.offline);
-        LogDirReport { path: directory.path.clone(), is_online: error.is_none() }
+        let found = sources.log_dirs.all().get(index);
+        let is_online = found.map_or(&directory.offline, |it| &it.offline).is_none();
+        let is_full = found.is_some_and(|it| it.space.is_full());
+        LogDirReport { path: directory.path.clone(), is_online, is_full }
     });
     report.log_dirs = directories.collect();
 }

@@ -6,6 +6,8 @@ use config::SimpleSettings;
 /// How long a checkpoint is delayed after a log was cleaned, so that one write covers many logs.
 const CLEANER_CHECKPOINT_DELAY: Duration = Duration::from_secs(5);
 
+const URGENT_RETENTION_INTERVAL: Duration = Duration::from_secs(5);
+
 /// A background task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Task {
@@ -15,6 +17,8 @@ pub(crate) enum Task {
     /// A one-off checkpoint, so that a crash does not repeat a cleaning.
     CleanerCheckpoint,
     Retention,
+    /// A more frequent retention check while a log directory is full.
+    UrgentRetention,
     Cleaning,
     ProducerExpiration,
     IsrShrink,
@@ -27,6 +31,8 @@ pub(crate) struct Scheduler {
     /// When a checkpoint is due even without replicated partitions.
     checkpoint_at: Instant,
     has_cleaner_checkpoint: bool,
+    is_disk_full: bool,
+    has_urgent_retention: bool,
 }
 
 impl Scheduler {
@@ -42,6 +48,14 @@ impl Scheduler {
     pub(crate) fn on_log_cleaned(&mut self, now: Instant) {
         if !std::mem::replace(&mut self.has_cleaner_checkpoint, true) {
             self.timers.set(now + CLEANER_CHECKPOINT_DELAY, Task::CleanerCheckpoint);
+        }
+    }
+
+    /// Starts or ends the runs of [`Task::UrgentRetention`].
+    pub(crate) fn set_disk_full(&mut self, now: Instant, is_full: bool) {
+        self.is_disk_full = is_full;
+        if is_full && !std::mem::replace(&mut self.has_urgent_retention, true) {
+            self.timers.set(now, Task::UrgentRetention);
         }
     }
 
@@ -74,6 +88,13 @@ impl Scheduler {
             }
             Task::CleanerCheckpoint => {
                 self.has_cleaner_checkpoint = false;
+                return;
+            }
+            Task::UrgentRetention => {
+                self.has_urgent_retention = self.is_disk_full;
+                if self.is_disk_full {
+                    self.timers.set(now + URGENT_RETENTION_INTERVAL, task);
+                }
                 return;
             }
             Task::Retention => settings.log_retention_check_interval_ms,

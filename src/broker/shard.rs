@@ -3,6 +3,7 @@
 //! The components own the state and make the decisions. This file fixes the order in which they
 //! run within a step and at the end of a turn.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::{Effect, Effects, Event, FileOutcome, Machine, SocketId};
@@ -26,7 +27,9 @@ use crate::log_dirs::{LogDirEvent, LogDirManager, LogDirs};
 use crate::logs::{NewLog, ReplicaEvent, StoredLog};
 use crate::mail::{Mail, Requester};
 use crate::replicas::ReplicaManager;
-use crate::replication::{AlterPartitionManager, IsrOutcome, ReplicaFetcher};
+use crate::replication::{
+    AlterPartitionManager, IsrOutcome, LogStartPoller, ReplicaFetcher, Resignations,
+};
 use crate::reporter::{Reporter, Sources};
 use crate::scheduler::{Scheduler, Task};
 use crate::setup::Setup;
@@ -153,7 +156,9 @@ struct Router {
     dead_letters: DeadLetterWriter,
     end_offsets: EndOffsets,
     fetcher: ReplicaFetcher,
+    log_starts: LogStartPoller,
     alter_partition: AlterPartitionManager,
+    resignations: Resignations,
     client: InterBrokerClient,
     lifecycle: Lifecycle,
     acceptor: Acceptor,
@@ -183,7 +188,9 @@ impl Router {
             dead_letters: DeadLetterWriter::default(),
             end_offsets: EndOffsets::default(),
             fetcher: ReplicaFetcher::new(setup),
+            log_starts: LogStartPoller::default(),
             alter_partition: AlterPartitionManager::default(),
+            resignations: Resignations::default(),
             client: InterBrokerClient::new(setup.node, random.fork("fetchers"))
                 .with_sasl(&setup.sasl)
                 .with_tls(&setup.config),
@@ -288,6 +295,7 @@ impl Router {
     fn end_of_turn(&mut self, cx: &mut Context<'_>) {
         // Everything that appends runs first, so that its records are written in this turn.
         self.fetcher.process_responses(cx, &mut self.client, &mut self.replicas);
+        self.log_starts.process_responses(cx, &mut self.client, &mut self.replicas);
         self.route_transaction_results(cx);
         self.route_share_results(cx);
         self.coordinators.end_of_turn(cx, &mut self.replicas);
@@ -298,6 +306,13 @@ impl Router {
         if self.lifecycle.is_active() {
             self.assignments.flush(cx);
             self.fetcher.send_fetches(cx, &mut self.client, &self.replicas);
+            self.log_starts.send_requests(cx, &mut self.client, &self.replicas);
+        }
+        if self.may_resign() {
+            let changes = self.resignations.due(cx, self.replicas.logs());
+            if !changes.is_empty() {
+                self.alter_partition.resign(cx, changes);
+            }
         }
         if self.replicas.has_isr_changes() && self.alter_partition.is_idle() {
             self.alter_partition.send(cx, self.replicas.take_isr_changes());
@@ -316,6 +331,10 @@ impl Router {
         reporter.end_of_turn(cx, sources);
     }
 
+    fn may_resign(&self) -> bool {
+        self.lifecycle.is_active() && self.alter_partition.is_idle()
+    }
+
     fn on_file(&mut self, cx: &mut Context<'_>, token: Token, outcome: FileOutcome) {
         match cx.files.done(token) {
             FileStep::Replica(step) => self.replicas.on_file(cx, step, outcome),
@@ -328,6 +347,10 @@ impl Router {
             FileStep::Directory(index, step) => {
                 let events = self.log_dir_manager.on_file(cx, index, step, outcome);
                 self.route_log_dir_events(cx, events);
+            }
+            FileStep::Reserve(index, step) => {
+                let event = self.log_dir_manager.on_reserve_file(cx, index, (step, outcome));
+                self.route_log_dir_events(cx, event);
             }
             FileStep::DeadLetters(task) => {
                 self.dead_letters.on_file_read(task, outcome.read().ok())
@@ -351,6 +374,7 @@ impl Router {
         self.dead_letters.on_time(cx);
         self.client.on_time(cx);
         self.acceptor.on_time(cx);
+        self.log_dir_manager.on_time(cx);
         let retries = self.alter_partition.due_retries(cx.now.mono);
         self.replicas.retry_isr_changes(cx, &retries);
         while let Some(task) = self.scheduler.next_due(cx.now.mono, &cx.setup.config.simple) {
@@ -359,7 +383,7 @@ impl Router {
                 Task::Checkpoint | Task::HighWatermarkCheckpoint | Task::CleanerCheckpoint => {
                     self.request_checkpoint(cx);
                 }
-                Task::Retention => self.replicas.apply_retention(),
+                Task::Retention | Task::UrgentRetention => self.replicas.apply_retention(),
                 Task::Cleaning if self.lifecycle.is_stopping() => {}
                 Task::Cleaning => self.replicas.start_cleaning(),
                 Task::ProducerExpiration => self.replicas.expire_producers(),
@@ -383,7 +407,10 @@ impl Router {
             self.persister.next_timer(now),
             self.dead_letters.next_timer(now),
             self.fetcher.next_timer(),
+            self.log_starts.next_timer().filter(|_| self.lifecycle.is_active()),
             self.alter_partition.next_timer(),
+            self.resignations.next_timer().filter(|_| self.may_resign()),
+            self.log_dir_manager.next_timer(),
             self.client.next_timer(),
             self.acceptor.next_timer(),
             self.scheduler.next_timer(),
@@ -475,6 +502,15 @@ impl Router {
                 let event = self.log_dir_manager.on_failure(cx, directory, &error);
                 self.route_log_dir_events(cx, event);
             }
+            Request::NoSpace(directory) => {
+                let event = self.log_dir_manager.on_no_space(cx, directory);
+                self.route_log_dir_events(cx, event);
+            }
+            Request::ResignationUnsupported(directory) => {
+                let event = self.log_dir_manager.on_resignation_unsupported(cx, directory);
+                self.route_log_dir_events(cx, event);
+                self.report_directories(cx);
+            }
             Request::Connections(ConnectionNotice::Closed(listener, address)) => {
                 self.acceptor.on_closed(cx, listener, address);
             }
@@ -516,6 +552,7 @@ impl Router {
     }
 
     fn on_alter_partition(&mut self, cx: &mut Context<'_>, response: &AlterPartitionResponse) {
+        let mut stuck = BTreeSet::new();
         for (key, outcome) in self.alter_partition.on_response(cx.now.mono, response) {
             match outcome {
                 IsrOutcome::Accepted(epochs, isr) => {
@@ -524,7 +561,14 @@ impl Router {
                 IsrOutcome::Rejected(epoch, why) => {
                     self.replicas.isr_change_rejected(key, epoch, why)
                 }
+                IsrOutcome::ResignationUnsupported => {
+                    let logs = self.replicas.logs();
+                    stuck.extend(logs.find(key).map(|token| logs[token].directory()));
+                }
             }
+        }
+        for directory in stuck {
+            cx.request(Setup::PRIMARY, Token::NONE, Request::ResignationUnsupported(directory));
         }
     }
 
@@ -677,7 +721,7 @@ impl Router {
         self.replicas.set_verification_enabled(settings.transaction_partition_verification_enable);
         self.fetcher.reconfigure(settings);
         self.log_dirs.reconfigure(self.config.current());
-        self.lifecycle.report_directories(cx, &self.log_dirs);
+        self.report_directories(cx);
     }
 
     fn add_deferred_replicas(&mut self, cx: &mut Context<'_>) {
@@ -757,6 +801,11 @@ impl Router {
                 ReplicaEvent::Cleaned => self.scheduler.on_log_cleaned(cx.now.mono),
                 ReplicaEvent::FollowerChanged(key) => self.fetcher.refresh(key),
                 ReplicaEvent::FollowerAppendFailed(key) => self.fetcher.back_off(cx.now.mono, key),
+                ReplicaEvent::NoSpace(directory) => {
+                    if !self.replicas.logs().space(directory).is_full() {
+                        cx.request(Setup::PRIMARY, Token::NONE, Request::NoSpace(directory));
+                    }
+                }
                 ReplicaEvent::DirectoryFailed(directory, error) => {
                     let request = Request::DirectoryFailed { directory, error };
                     cx.request(Setup::PRIMARY, Token::NONE, request);
@@ -780,6 +829,7 @@ impl Router {
     }
 
     fn on_log_dirs(&mut self, cx: &mut Context<'_>, directories: Arc<[LogDirectory]>) {
+        self.apply_disk_space(cx.now.mono, &directories);
         self.log_dirs.update(directories);
         if self.lifecycle.is_loading() {
             return self.start_when_loaded(cx);
@@ -787,7 +837,21 @@ impl Router {
         for directory in self.log_dirs.offline() {
             self.replicas.fail_directory(cx, directory);
         }
-        self.lifecycle.report_directories(cx, &self.log_dirs);
+        self.report_directories(cx);
+    }
+
+    fn apply_disk_space(&mut self, now: Instant, directories: &[LogDirectory]) {
+        for (index, directory) in (0..).zip(directories) {
+            self.replicas.set_space(index, directory.space);
+            self.resignations.on_space(now, index, directory.space);
+        }
+        let is_any_full = directories.iter().any(|directory| directory.space.is_full());
+        self.log_starts.set_enabled(now, is_any_full);
+        self.scheduler.set_disk_full(now, is_any_full);
+    }
+
+    fn report_directories(&mut self, cx: &mut Context<'_>) {
+        self.lifecycle.report_directories(cx, &self.log_dirs, self.log_dir_manager.wants_fence());
     }
 
     fn advance_deletions(&mut self, cx: &mut Context<'_>) {

@@ -192,11 +192,6 @@ impl Producers {
         self.snapshot_end = offset;
     }
 
-    /// Gives memory back that only a busy log needs.
-    pub(crate) fn release_memory(&mut self) {
-        self.unwritten.shrink_to_fit();
-    }
-
     fn transaction_start(&self, producer_id: ProducerId) -> Option<Offset> {
         self.entries.get(&producer_id).and_then(Entry::transaction_start)
     }

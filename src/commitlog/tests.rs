@@ -1041,9 +1041,13 @@ fn a_busy_log_takes_space_ahead_and_a_quiet_one_gives_it_back() {
     }
     assert!((1..10).contains(&bench.disk.count("allocate")), "{}", bench.disk.count("allocate"));
     let before = bench.disk.count("truncate");
-    bench.log.release_memory(&mut bench.out);
-    bench.run();
-    assert_eq!(bench.disk.count("truncate"), before + 1);
+    let idle_for = Duration::from_secs(10);
+    for truncations in [0, 1, 1] {
+        bench.log.release_preallocated(bench.now, idle_for, &mut bench.out);
+        bench.run();
+        assert_eq!(bench.disk.count("truncate"), before + truncations);
+        bench.now.mono = bench.now.mono + idle_for;
+    }
     let size = bench.log.size_bytes();
     assert_eq!(bench.content("00000000000000000000.log").len() as u64, size);
 }

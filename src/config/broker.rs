@@ -131,6 +131,7 @@ simple_settings! {
     corelane_cpu_list: Option<String> = "corelane.cpu.list",
     corelane_fast_fencing_enable: bool = "corelane.fast.fencing.enable",
     corelane_io_backend: Option<String> = "corelane.io.backend",
+    corelane_log_dir_reserve_bytes: i64 = "corelane.log.dir.reserve.bytes",
     corelane_quorum_cores: CountOrAuto = "corelane.quorum.cores",
     corelane_shards: CountOrAuto = "corelane.shards",
     broker_rack: Option<String> = "broker.rack",

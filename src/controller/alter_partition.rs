@@ -1,5 +1,7 @@
 //! AlterPartition: a leader changes the in-sync replicas of what it leads
 //! (`ReplicationControlManager.alterPartition`, KIP-497, 841, 903).
+//!
+//! With [`RESIGNATION_TAG`], any in-sync replica may instead remove itself (decision 0008).
 
 use std::collections::BTreeSet;
 
@@ -9,12 +11,12 @@ use metadata::{
 };
 use protocol::alter_partition_request::{BrokerState, PartitionData as Asked};
 use protocol::alter_partition_response::{PartitionData, TopicData};
-use protocol::{AlterPartitionRequest, AlterPartitionResponse, ErrorCode};
+use protocol::{AlterPartitionRequest, AlterPartitionResponse, ErrorCode, RESIGNATION_TAG};
 
 use crate::brokers::check_epoch;
 use crate::outcome::versioned;
 use crate::params::Params;
-use crate::partition_change::PartitionChange;
+use crate::partition_change::{Election, PartitionChange};
 use crate::{ApiError, Proposal};
 
 /// What AlterPartition leads to. Each partition has its own error; the others change all the same.
@@ -33,6 +35,9 @@ pub fn alter_partition(
         let topic = image.topic(asked_topic.topic_id);
         let partitions = asked_topic.partitions.iter().map(|asked| {
             let altered = match topic {
+                Some(topic) if asked.unknown_tags.0.iter().any(|it| it.0 == RESIGNATION_TAG) => {
+                    resign(params, image, asker, topic, asked, &mut records)
+                }
                 Some(topic) => alter(params, image, asker, topic, asked, &mut records),
                 None => Err(ErrorCode::UNKNOWN_TOPIC_ID),
             };
@@ -92,15 +97,59 @@ fn alter(
             return Err(ErrorCode::NEW_LEADER_ELECTED);
         }
     }
-    Ok(PartitionData {
+    Ok(describe(index, &altered))
+}
+
+/// Removes the requesting broker from the ISR, unless that leaves the partition without a leader.
+/// It never returns INVALID_REQUEST, by which brokers recognise a controller without resignations.
+fn resign(
+    params: &Params,
+    image: &Image,
+    broker: NodeId,
+    topic: &Topic,
+    request: &Asked,
+    records: &mut Vec<VersionedRecord>,
+) -> Result<PartitionData, ErrorCode> {
+    let index = PartitionIndex(request.partition_index);
+    let partition = topic.partition(index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+    if request.partition_epoch > partition.partition_epoch {
+        return Err(ErrorCode::NOT_CONTROLLER);
+    }
+    // The broker has decided by the size of the ISR at that epoch.
+    if request.partition_epoch < partition.partition_epoch {
+        return Err(ErrorCode::INVALID_UPDATE_VERSION);
+    }
+    if !partition.isr.contains(&broker) || partition.isr.len() < 2 {
+        return Err(ErrorCode::INELIGIBLE_REPLICA);
+    }
+    let mut change = PartitionChange::new(params, image, topic, index, partition);
+    change.isr.retain(|replica| *replica != broker);
+    change.election = Election::Online;
+    let mut record = change.record().ok_or(ErrorCode::INELIGIBLE_REPLICA)?;
+    if record.leader == NodeId::NONE.0 {
+        return Err(ErrorCode::INELIGIBLE_REPLICA);
+    }
+    // Within its epoch, Kafka's leader makes the high watermark wait for a follower that has caught
+    // up recently. Below the minimum ISR it stops anyway, and a new epoch would hide the log end.
+    let min_isr = params.min_isr(image, topic).min(partition.replicas.len());
+    if record.leader == LEADER_UNCHANGED && partition.isr.len() > min_isr {
+        record.leader = partition.leader.0;
+    }
+    let altered = Partition::clone(partition).merge(&record);
+    records.push(versioned(record, image.metadata_version().partition_change_record()));
+    Ok(describe(index, &altered))
+}
+
+fn describe(index: PartitionIndex, partition: &Partition) -> PartitionData {
+    PartitionData {
         partition_index: index.0,
-        leader_id: altered.leader.0,
-        leader_epoch: altered.leader_epoch.0,
-        isr: ids_of(&altered.isr),
-        leader_recovery_state: altered.leader_recovery.code(),
-        partition_epoch: altered.partition_epoch,
+        leader_id: partition.leader.0,
+        leader_epoch: partition.leader_epoch.0,
+        isr: ids_of(&partition.isr),
+        leader_recovery_state: partition.leader_recovery.code(),
+        partition_epoch: partition.partition_epoch,
         ..PartitionData::default()
-    })
+    }
 }
 
 /// The in-sync replicas that are wanted, each with the epoch that its broker had when it was in

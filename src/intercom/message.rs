@@ -70,6 +70,8 @@ pub struct Published {
     pub log_levels: Arc<LogLevels>,
     /// The epoch of this process as a broker; none before it is registered, nor once it is out.
     pub broker_epoch: Option<i64>,
+    /// Whether the broker was fenced because it cannot apply metadata, so that `image` is obsolete.
+    pub is_obsolete: bool,
 }
 
 /// What can be asked.
@@ -119,6 +121,12 @@ pub enum Request {
         /// The error message.
         error: String,
     },
+    /// To the primary shard: a write to the log directory with this index did not fit. A
+    /// notification.
+    NoSpace(u16),
+    /// To the primary shard: the controller does not let replicas in the full log directory with
+    /// this index resign. A notification.
+    ResignationUnsupported(u16),
     /// From the primary shard: the controlled shutdown was approved. A notification.
     CloseLogs,
     /// To a home shard: what its watches have waited for. A notification.
@@ -184,11 +192,32 @@ pub struct CoordinatorRequest<T> {
     pub request: T,
 }
 
-/// What a log directory held when the node started.
+/// Who may still write to a log directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DiskSpace {
+    /// Everyone.
+    #[default]
+    Available,
+    /// Its replicas leave their ISRs. Meanwhile followers and coordinators use the reserve.
+    Full,
+    /// What is left of the reserve belongs to the metadata log and the checkpoints.
+    Exhausted,
+}
+
+impl DiskSpace {
+    /// Whether producers are refused.
+    pub fn is_full(self) -> bool {
+        self != Self::Available
+    }
+}
+
+/// The state of a log directory, and what it held when the node started.
 #[derive(Clone, Debug, Default)]
 pub struct LogDirectory {
     /// Why it cannot be used, if so.
     pub offline: Option<String>,
+    /// Whether it has space.
+    pub space: DiskSpace,
     /// The broker epoch in the clean shutdown marker; none after an unclean shutdown.
     pub clean_shutdown: Option<i64>,
     /// Its logs.
@@ -204,6 +233,7 @@ impl LogDirectory {
     pub fn without_logs(&self) -> Self {
         Self {
             offline: self.offline.clone(),
+            space: self.space,
             clean_shutdown: self.clean_shutdown,
             logs: Map::default(),
             futures: Vec::new(),

@@ -26,6 +26,8 @@ pub enum QuorumRequest {
         failed: Vec<Uuid>,
         /// Those that take no new logs (KIP-1066).
         cordoned: Vec<Uuid>,
+        /// Whether the broker must be fenced to hand over the partitions of a full one.
+        wants_fence: bool,
     },
     /// Reports the log directories of local replicas (AssignReplicasToDirs, KIP-858).
     AssignDirectories(Vec<(PartitionKey, Uuid)>),

@@ -22,6 +22,10 @@ mod throttle;
 /// feature that they show to nobody else.
 pub const SOFTWARE_NAME: &str = "corelane";
 
+/// An empty tagged field on a partition of AlterPartition, by which the sender asks to leave the ISR
+/// itself. A controller that ignores the field rejects that change with INVALID_REQUEST.
+pub const RESIGNATION_TAG: u32 = 10_000;
+
 pub use api_key::{ApiKey, Listener, Request};
 pub use base::wire::{
     DecodeError, EncodeError, Encoded, Message, Part, Reader, Records, Str, UnknownTags, Writer,

@@ -6,7 +6,7 @@ mod tests;
 use std::sync::Arc;
 
 use api::{Effect, Effects, Event, Machine, SocketId};
-use base::{Instant, Now, ShardId, Uuid};
+use base::{Instant, Now, ShardId, Uuid, millis};
 use intercom::{Message, QuorumReply, QuorumRequest, Reply, Request};
 use network::{PeerError, PeerResponse};
 use protocol::RequestFrame;
@@ -91,6 +91,7 @@ impl Machine for Quorum {
         }
         let timers = [
             self.driver.next_timer(now.mono),
+            self.stalls_at().filter(|at| *at > now.mono),
             self.listeners.next_timer(now),
             self.peers.next_timer(),
             self.reports.next_timer(now.mono),
@@ -221,8 +222,8 @@ impl Quorum {
             QuorumRequest::BrokerReady { endpoints, previous_epoch, directories } => {
                 self.broker.register(now.mono, from, &endpoints, previous_epoch, directories);
             }
-            QuorumRequest::DirectoriesChanged { failed, cordoned } => {
-                self.broker.set_directories(failed, cordoned);
+            QuorumRequest::DirectoriesChanged { failed, cordoned, wants_fence } => {
+                self.broker.set_directories(failed, cordoned, wants_fence);
                 self.reply(now, from, QuorumReply::DirectoriesChanged, effects);
             }
             QuorumRequest::BrokerStopping => {
@@ -502,7 +503,8 @@ impl Quorum {
     }
 
     fn post(&self, effects: &mut Effects<Message>) {
-        self.publisher.post(self.driver.raft(), self.broker.valid_epoch(), effects);
+        let (epoch, is_obsolete) = (self.broker.valid_epoch(), self.broker.has_obsolete_metadata());
+        self.publisher.post(self.driver.raft(), epoch, is_obsolete, effects);
     }
 
     /// Runs at the end of a turn, after the heartbeats that arrived in it.
@@ -530,6 +532,9 @@ impl Quorum {
     }
 
     fn poll_broker(&mut self, now: Now, effects: &mut Effects<Message>) {
+        // The active controller applies records before they are written.
+        let stalls_at = self.stalls_at().filter(|_| self.active.is_none());
+        self.broker.set_stalled(stalls_at.is_some_and(|at| at <= now.mono));
         let image = self.publisher.image();
         self.broker.check_deadline(now.mono, self.driver.is_loading(), image.is_some());
         if self.is_controller_available()
@@ -540,11 +545,18 @@ impl Quorum {
         self.route_broker_events(now, effects);
     }
 
+    /// When the metadata log counts as stalled, unless a write completes first. A crashed broker
+    /// would be fenced after as long.
+    fn stalls_at(&self) -> Option<Instant> {
+        let timeout = millis(self.params.config.simple.broker_session_timeout_ms);
+        self.driver.waiting_for_disk_since().map(|since| since + timeout)
+    }
+
     fn route_broker_events(&mut self, now: Now, effects: &mut Effects<Message>) {
         while let Some(event) = self.broker.next_event() {
             match event {
                 LifecycleEvent::Reply(to, reply) => self.reply(now, to, reply, effects),
-                LifecycleEvent::EpochChanged => self.post(effects),
+                LifecycleEvent::Changed => self.post(effects),
                 LifecycleEvent::Failed(message) => self.driver.fail(message, effects),
             }
         }
@@ -573,6 +585,7 @@ impl Quorum {
             image: self.publisher.shared_image(),
             raft: (!self.driver.is_loading()).then(raft),
             controller: self.params.config.roles.controller.then_some(controller),
+            is_metadata_stalled: self.stalls_at().is_some_and(|at| at <= now.mono),
             server: self.listeners.report(now),
         }
     }

@@ -415,8 +415,11 @@ fn new_replicas_are_placed_in_usable_directories() {
     if let QuorumRequest::BrokerReady { directories, .. } = &mut ready {
         directories.extend([failed, cordoned, usable]);
     }
-    let changed =
-        QuorumRequest::DirectoriesChanged { failed: vec![failed], cordoned: vec![cordoned] };
+    let changed = QuorumRequest::DirectoriesChanged {
+        failed: vec![failed],
+        cordoned: vec![cordoned],
+        wants_fence: false,
+    };
     let received = cluster.start(vec![ready, changed, create("orders", 2)]);
     cluster.run_until(&received, 3);
     cluster.run_for(Duration::from_millis(50));

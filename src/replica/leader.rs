@@ -19,6 +19,9 @@ use metadata::{Image, Partition};
 /// The broker epoch of a follower too old to say it, which counts as any.
 const EPOCH_UNSAID: i64 = -1;
 
+/// How long after its last Fetch DeleteRecords still waits for a follower outside the ISR.
+const FETCH_SILENCE_MAX: Duration = Duration::from_secs(5);
+
 /// Whether a follower that fetched as this incarnation of its broker may join the ISR: the broker
 /// is neither fenced nor on its way down, and was not registered anew since (KIP-903).
 pub fn may_join(image: &Image, node: NodeId, broker_epoch: i64) -> bool {
@@ -325,10 +328,20 @@ impl Leader {
         self.isr.contains(&node) || pending.into_iter().any(|(member, _)| *member == node)
     }
 
-    /// The first offset that every replica still has, of those that `is_alive`, where the log of
-    /// the leader begins at `leader_start` (`lowWatermarkIfLeader`).
-    pub fn low_watermark(&self, leader_start: Offset, is_alive: impl Fn(NodeId) -> bool) -> Offset {
-        let alive = self.followers.iter().filter(|(node, _)| is_alive(**node));
+    /// The lowest log start offset of the leader and the followers for which `is_alive` holds
+    /// (`lowWatermarkIfLeader`). A follower outside the ISR counts only while it fetches, because
+    /// one with a full disk is alive and does not.
+    pub fn low_watermark(
+        &self,
+        now: Instant,
+        leader_start: Offset,
+        is_alive: impl Fn(NodeId) -> bool,
+    ) -> Offset {
+        let is_fetching =
+            |it: &Follower| it.end >= Offset(0) && now.since(it.fetched_at) < FETCH_SILENCE_MAX;
+        let alive = self.followers.iter().filter(|(node, follower)| {
+            is_alive(**node) && (self.may_be_in_sync(**node) || is_fetching(follower))
+        });
         alive.map(|(_, follower)| follower.log_start).fold(leader_start, Offset::min)
     }
 
@@ -562,7 +575,17 @@ mod tests {
         assert_eq!(again(2, 99), Err(NoReplica::Stale));
         assert_eq!(again(4, 100), Err(NoReplica::Unknown));
         assert_eq!(again(2, 101), Ok(()));
-        assert_eq!(leader.low_watermark(Offset(5), |node| node == NodeId(2)), Offset(0));
+        assert_eq!(leader.low_watermark(at(2), Offset(5), |node| node == NodeId(2)), Offset(0));
+    }
+
+    #[test]
+    fn a_deletion_waits_for_a_follower_outside_the_isr_only_while_it_fetches() {
+        let low = |leader: &Leader, now| leader.low_watermark(now, Offset(5), |_| true).0;
+        assert_eq!(low(&leader(&[1, 2]), at(60)), -1);
+        let mut leader = leader(&[1]);
+        assert_eq!(low(&leader, at(1)), 5);
+        fetch(&mut leader, 1, 2, 3, 20);
+        assert_eq!([at(1), at(1) + FETCH_SILENCE_MAX].map(|now| low(&leader, now)), [0, 5]);
     }
 
     #[test]

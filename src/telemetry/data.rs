@@ -378,4 +378,6 @@ pub struct LogDirReport {
     pub path: PathBuf,
     /// Whether it is usable.
     pub is_online: bool,
+    /// Whether it takes no records for lack of space.
+    pub is_full: bool,
 }

@@ -18,6 +18,8 @@ pub struct QuorumReport {
     pub raft: Option<RaftReport>,
     /// None unless the node has the controller role.
     pub controller: Option<ControllerReport>,
+    /// Whether its metadata log has stopped, for lack of space or on a hung disk.
+    pub is_metadata_stalled: bool,
     /// The controller listeners.
     pub server: ServerReport,
 }

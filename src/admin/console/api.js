@@ -29,7 +29,7 @@
  * @property {number} memory_budget_bytes
  * @property {number} memory_used_bytes
  * @property {number} log_size_bytes
- * @property {{path: string, online: boolean}[]} log_dirs
+ * @property {{path: string, online: boolean, full: boolean}[]} log_dirs
  * @property {Thread[]} threads
  */
 

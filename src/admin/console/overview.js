@@ -77,6 +77,7 @@ export function health(node, cluster) {
     [(cluster.quorum?.leader ?? null) === null, "bad", "No quorum leader"],
     [cluster.offline_partitions > 0, "bad", "Offline partitions"],
     [node.log_dirs.some((it) => !it.online), "bad", "Log directory offline"],
+    [node.log_dirs.some((it) => it.full), "bad", "Log directory full"],
     [cluster.under_replicated_partitions > 0, "warn", "Under-replicated"],
     [fenced > 0, "warn", `${fenced} fenced`],
   ];

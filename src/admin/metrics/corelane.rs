@@ -27,6 +27,7 @@ pub(super) fn write(out: &mut Exposition, sample: &Sample, process: &Process) {
     shards(out, sample);
     stages(out, sample);
     quorum_lag(out, sample);
+    disks(out, sample);
     if !sample.node.data.is_empty() {
         partitions(out, sample);
         let omitted_shares = super::share::write(out, sample);
@@ -77,6 +78,15 @@ fn stages(out: &mut Exposition, sample: &Sample) {
         })
     });
     out.histograms("corelane_request_stage_seconds", "Request time by stage.", each.collect());
+}
+
+fn disks(out: &mut Exposition, sample: &Sample) {
+    let flag = |holds: bool| f64::from(u8::from(holds));
+    let is_stalled = sample.node.quorum.as_ref().map(|it| flag(it.is_metadata_stalled));
+    out.single("corelane_metadata_stalled", "1 if the metadata log cannot be written.", is_stalled);
+    let each = sample.node.data.iter().take(1).flat_map(|shard| &shard.log_dirs);
+    let each = each.map(|it| (labels([("path", &it.path.display())]), flag(it.is_full)));
+    out.family("corelane_log_dir_full", "1 if it takes no records for lack of space.", each);
 }
 
 fn quorum_lag(out: &mut Exposition, sample: &Sample) {

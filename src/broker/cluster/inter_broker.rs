@@ -33,10 +33,12 @@ pub(crate) enum Channel {
     EndOffsets,
     /// Probes of a previous transaction coordinator.
     Handover,
+    /// ListOffsets, for followers on a full disk.
+    LogStarts,
 }
 
 impl Channel {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Fetcher,
         Self::Markers,
         Self::Verification,
@@ -44,13 +46,14 @@ impl Channel {
         Self::DeadLetters,
         Self::EndOffsets,
         Self::Handover,
+        Self::LogStarts,
     ];
 
     /// Connections per broker. A transaction request waits for replication; with several
     /// connections, the next one need not wait for it.
     fn connections_max(self) -> u8 {
         match self {
-            Self::Fetcher | Self::EndOffsets | Self::Handover => 1,
+            Self::Fetcher | Self::EndOffsets | Self::Handover | Self::LogStarts => 1,
             Self::Markers | Self::Verification | Self::DeadLetters => 4,
             // A request has only one group.
             Self::ShareState => 8,
@@ -60,7 +63,7 @@ impl Channel {
     /// The receiver recognises cluster traffic by this id.
     fn client_id(self, node: NodeId) -> Str {
         match self {
-            Self::Fetcher => format!("broker-{node}-fetcher").into(),
+            Self::Fetcher | Self::LogStarts => format!("broker-{node}-fetcher").into(),
             Self::Markers | Self::Verification | Self::Handover => {
                 format!("broker-{node}-txn").into()
             }

@@ -37,8 +37,9 @@ pub(crate) struct Lifecycle {
     stage: Stage,
     is_shutdown_requested: bool,
     broker_epoch: Option<i64>,
-    /// The directories that heartbeats currently report as failed and as cordoned.
-    reported_directories: (Vec<Uuid>, Vec<Uuid>),
+    /// The directories that heartbeats currently report as failed and as cordoned, and whether they
+    /// ask for fencing.
+    reported_directories: (Vec<Uuid>, Vec<Uuid>, bool),
 }
 
 impl Lifecycle {
@@ -106,13 +107,18 @@ impl Lifecycle {
         true
     }
 
-    /// Updates the failed and cordoned directories that heartbeats report.
-    pub(crate) fn report_directories(&mut self, cx: &mut Context<'_>, dirs: &LogDirs) {
-        let current = (dirs.offline_ids(), dirs.cordoned_ids());
+    /// Updates what heartbeats report about the log directories.
+    pub(crate) fn report_directories(
+        &mut self,
+        cx: &mut Context<'_>,
+        dirs: &LogDirs,
+        wants_fence: bool,
+    ) {
+        let current = (dirs.offline_ids(), dirs.cordoned_ids(), wants_fence);
         if cx.setup.is_primary() && current != self.reported_directories {
             self.reported_directories = current.clone();
-            let (failed, cordoned) = current;
-            cx.request_quorum(QuorumRequest::DirectoriesChanged { failed, cordoned });
+            let (failed, cordoned, _) = current;
+            cx.request_quorum(QuorumRequest::DirectoriesChanged { failed, cordoned, wants_fence });
         }
     }
 

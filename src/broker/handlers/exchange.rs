@@ -1,10 +1,11 @@
 //! A handler's interface to one request.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use acl::{Access, AuditLog, Caller, Operation, Resource};
-use api::{FileEffect, Part, SocketEffect, Space, TlsListener, TlsUpdate, TlsUpdateMode};
+use api::{FileEffect, Part, SocketEffect, SocketId, Space, TlsListener, TlsUpdate, TlsUpdateMode};
 use base::{Duration, Instant, ShardId, Token, TopicId};
 use bytes::Bytes;
 use config::{BrokerConfig, Layers};
@@ -23,6 +24,7 @@ use super::topic_creator::TopicCreator;
 use crate::context::Context;
 use crate::files::FileStep;
 use crate::producer_ids::ProducerIds;
+use crate::refusals::Refusals;
 use crate::topic_traffic::TopicTraffic;
 
 /// What handlers read of the node's state besides the metadata.
@@ -41,6 +43,8 @@ pub(super) struct Caches {
     pub(super) audit: AuditLog,
     pub(super) sessions: Sessions,
     pub(super) producer_ids: ProducerIds,
+    /// Batches that reached no owner, by connection and by a hash of their partition.
+    pub(super) refusals: RefCell<Refusals<SocketId, u64>>,
     pub(super) replica_polls: ReplicaPolls,
     pub(super) share_sessions: ShareSessions,
     pub(super) topic_creator: TopicCreator,

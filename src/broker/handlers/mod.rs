@@ -74,6 +74,7 @@ impl Handlers {
             audit: Default::default(),
             sessions: Sessions::new(slots, random.fork("sessions")),
             producer_ids: Default::default(),
+            refusals: Default::default(),
             replica_polls: Default::default(),
             share_sessions: Default::default(),
             topic_creator: Default::default(),
@@ -192,8 +193,12 @@ impl Handlers {
         let exchange = &mut self.exchange(cx, node, id);
         let api = exchange.request().api;
         let key = api.key;
-        // The controller authorizes forwarded requests, by ACLs that may be newer.
-        if exchange.has_authorizer() && !api.is_forwarded() && !api.admits(exchange.access()) {
+        if exchange.cx.view.is_some_and(|view| view.is_obsolete) {
+            // Any response could keep the client on this broker, as if it still led its partitions.
+            exchange.close(None);
+        } else if exchange.has_authorizer() && !api.is_forwarded() && !api.admits(exchange.access())
+        {
+            // The controller authorizes forwarded requests, by ACLs that may be newer.
             exchange.respond_encoded(api.denial(&frame));
         } else if let Err(error) = apis::handler(key)(exchange, &frame) {
             exchange.close(Some(&format!("{key} version {}: {error}", frame.version)));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base::{Map, Offset, TopicId, TopicPartition};
 use commitlog::FoundDirectory;
-use intercom::{FoundFuture, FoundLog, LogDirectory};
+use intercom::{DiskSpace, FoundFuture, FoundLog, LogDirectory};
 
 use crate::topics::METADATA_TOPIC;
 
@@ -23,6 +23,7 @@ pub(super) fn inventory(found: &FoundDirectory) -> LogDirectory {
     });
     let missing = found.recovery_points.iter().filter(|(name, _)| !logs.contains_key(*name));
     LogDirectory {
+        space: DiskSpace::default(),
         offline: None,
         clean_shutdown: found.clean_shutdown.then(|| found.broker_epoch.unwrap_or(-1)),
         missing: missing.map(|(name, offset)| (name.clone(), *offset)).collect(),

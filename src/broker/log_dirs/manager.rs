@@ -1,28 +1,29 @@
-//! Loads the log directories, writes their checkpoints and takes failed ones offline.
+//! Loads the log directories, writes their checkpoints, and publishes which are offline or full.
 //!
 //! The node keeps running while one directory is online, unless the one with the metadata log has
 //! failed (`ReplicaManager.handleLogDirFailure`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::{Effect, FileEffect, FileOutcome};
-use base::{Random, ShardId};
+use base::{Instant, Random, ShardId};
 use commitlog::{CheckpointKind, Directory, DirectoryEvent, DirectoryStep};
-use intercom::{CheckpointReport, LogDirectory, Message, Reply};
+use intercom::{CheckpointReport, DiskSpace, LogDirectory, Message, Reply};
 
 use super::checkpoints::CheckpointRounds;
 use super::inventory::inventory;
+use super::reserve::Reserve;
 use super::strays::{self, Replicas};
 use crate::context::Context;
-use crate::files::FileStep;
+use crate::files::{FileStep, ReserveStep};
 use crate::mail::Requester;
 use crate::setup::Setup;
 
 /// What the manager reports to its own shard.
 #[derive(Debug)]
 pub(crate) enum LogDirEvent {
-    /// The directories are loaded, or one has failed. The other shards get [`Message::Found`].
+    /// The directories are loaded, or one has changed. The other shards get [`Message::Found`].
     Updated(Arc<[LogDirectory]>),
     /// Every shard has closed its logs and the final checkpoints are durable.
     Closed,
@@ -51,6 +52,11 @@ pub(crate) struct LogDirManager {
     /// The directories whose listing or copy marks are being read.
     reading: BTreeSet<u16>,
     rounds: CheckpointRounds,
+    /// Of the online directories. They are watched from the start of the process, because the
+    /// metadata log may need their space to open.
+    reserves: BTreeMap<u16, Reserve>,
+    /// Full directories whose partitions can be handed over only by fencing the broker.
+    fencing: BTreeSet<u16>,
     /// Recorded in the clean shutdown marker.
     broker_epoch: i64,
     random: Random,
@@ -58,8 +64,15 @@ pub(crate) struct LogDirManager {
 
 impl LogDirManager {
     pub(crate) fn new(setup: &Setup, random: Random) -> Self {
+        let reserve_bytes = u64::try_from(setup.config.simple.corelane_log_dir_reserve_bytes).ok();
+        let watched = (0..).zip(setup.log_directories.iter());
+        let watched = watched.filter(|(_, it)| setup.is_primary() && it.offline.is_none());
+        let reserves =
+            watched.map(|(index, it)| (index, Reserve::new(it.path.clone(), reserve_bytes)));
         Self {
             stage: Stage::Listing,
+            reserves: reserves.collect(),
+            fencing: BTreeSet::new(),
             directories: Vec::new(),
             found: Vec::new(),
             reading: BTreeSet::new(),
@@ -88,6 +101,7 @@ impl LogDirManager {
     /// The node is stopping: loading does not continue.
     pub(crate) fn begin_shutdown(&mut self, broker_epoch: i64) {
         self.broker_epoch = broker_epoch;
+        self.reserves.clear();
         if self.stage != Stage::Loaded {
             self.stage = Stage::Aborted;
         }
@@ -139,8 +153,8 @@ impl LogDirManager {
             return None;
         }
         self.set_offline(cx, index, error);
-        let path = &cx.setup.log_directories[usize::from(index)].path;
-        if path.as_os_str() == cx.setup.config.metadata_log_dir.as_str() {
+        if holds_metadata(cx.setup, index) {
+            let path = &cx.setup.log_directories[usize::from(index)].path;
             self.stage = Stage::Aborted;
             cx.fail(format!(
                 "The directory of the metadata log, {}, has failed: {error}. Repair or replace \
@@ -248,7 +262,10 @@ impl LogDirManager {
     }
 
     /// The message includes the logs every time: it may replace one that was never delivered.
-    fn publish(&self, cx: &mut Context<'_>) -> LogDirEvent {
+    fn publish(&mut self, cx: &mut Context<'_>) -> LogDirEvent {
+        for (index, found) in (0..).zip(&mut self.found) {
+            found.space = self.reserves.get(&index).map(Reserve::state).unwrap_or_default();
+        }
         let all: Arc<[LogDirectory]> = self.found.as_slice().into();
         for to in (0..cx.setup.data_shards).map(ShardId).filter(|it| *it != Setup::PRIMARY) {
             cx.effects.push(Effect::Post { to, message: Message::Found(Arc::clone(&all)) });
@@ -260,6 +277,8 @@ impl LogDirManager {
         let directory = cx.setup.log_directories[usize::from(index)].path.display();
         tracing::error!(%directory, %error, "log directory is offline");
         self.found[usize::from(index)].offline = Some(error.to_owned());
+        self.reserves.remove(&index);
+        self.fencing.remove(&index);
     }
 
     fn abort_if_all_offline(&mut self, cx: &mut Context<'_>) {
@@ -274,6 +293,97 @@ impl LogDirManager {
     fn is_idle(&self) -> bool {
         self.directories.iter().all(Directory::is_idle)
     }
+}
+
+/// Disk space.
+impl LogDirManager {
+    pub(crate) fn next_timer(&self) -> Option<Instant> {
+        self.reserves.values().filter_map(Reserve::next_timer).min()
+    }
+
+    pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {
+        for (index, reserve) in &mut self.reserves {
+            if let Some(effect) = reserve.poll(cx.now.mono) {
+                cx.files.file(cx.effects, effect, |step| FileStep::Reserve(*index, step));
+            }
+        }
+    }
+
+    pub(crate) fn on_reserve_file(
+        &mut self,
+        cx: &mut Context<'_>,
+        index: u16,
+        done: (ReserveStep, FileOutcome),
+    ) -> Option<LogDirEvent> {
+        let reserve = self.reserves.get_mut(&index)?;
+        let before = reserve.state();
+        if let Some(effect) = reserve.on_file(cx.now.mono, done, self.stage == Stage::Loaded) {
+            cx.files.file(cx.effects, effect, |step| FileStep::Reserve(index, step));
+        }
+        self.on_space(cx, index, before)
+    }
+
+    /// A write of any shard did not fit.
+    pub(crate) fn on_no_space(&mut self, cx: &mut Context<'_>, index: u16) -> Option<LogDirEvent> {
+        let reserve = self.reserves.get_mut(&index)?;
+        let before = reserve.state();
+        reserve.on_no_space(cx.now.mono);
+        self.on_space(cx, index, before)
+    }
+
+    /// The controller is Kafka or an older release. Where Kafka would lose only this directory, it
+    /// goes offline. Where Kafka would exit, the broker is fenced until there is space.
+    pub(crate) fn on_resignation_unsupported(
+        &mut self,
+        cx: &mut Context<'_>,
+        index: u16,
+    ) -> Option<LogDirEvent> {
+        self.reserves.get(&index).filter(|it| it.state().is_full())?;
+        if self.reserves.values().any(|it| !it.state().is_full())
+            && !holds_metadata(cx.setup, index)
+        {
+            let error = "it is full, and the controller cannot move its partitions otherwise";
+            return self.on_failure(cx, index, error);
+        }
+        if self.fencing.insert(index) {
+            let directory = cx.setup.log_directories[usize::from(index)].path.display();
+            tracing::warn!(%directory, "requesting to be fenced until the log directory has space");
+        }
+        None
+    }
+
+    pub(crate) fn wants_fence(&self) -> bool {
+        !self.fencing.is_empty()
+    }
+
+    fn on_space(
+        &mut self,
+        cx: &mut Context<'_>,
+        index: u16,
+        old: DiskSpace,
+    ) -> Option<LogDirEvent> {
+        let new = Some(self.reserves[&index].state()).filter(|new| *new != old)?;
+        let directory = cx.setup.log_directories[usize::from(index)].path.display();
+        match new {
+            DiskSpace::Available => {
+                self.fencing.remove(&index);
+                tracing::info!(%directory, "log directory has space again");
+            }
+            DiskSpace::Full => tracing::warn!(
+                %directory,
+                "log directory is full: it refuses records and hands its partitions to other replicas"
+            ),
+            DiskSpace::Exhausted => {
+                tracing::warn!(%directory, "log directory is full and has used up its reserve");
+            }
+        }
+        (self.stage == Stage::Loaded).then(|| self.publish(cx))
+    }
+}
+
+fn holds_metadata(setup: &Setup, index: u16) -> bool {
+    let path = &setup.log_directories[usize::from(index)].path;
+    path.as_os_str() == setup.config.metadata_log_dir.as_str()
 }
 
 /// Runs an operation of a directory and submits its file effects.

@@ -132,7 +132,7 @@ impl LogDirs {
     }
 
     /// The directory for a new log: the one `placed` by the quorum shard if it is still usable,
-    /// else the one with the fewest logs. A cordoned directory is the last resort.
+    /// else the one with the fewest logs. A full or cordoned directory is the last resort.
     pub(crate) fn choose(
         &self,
         placed: Option<Uuid>,
@@ -142,10 +142,14 @@ impl LogDirs {
         if self.configured.len() == 1 {
             return 0;
         }
-        let is_usable = |index: &u16| !self.is_offline(*index) && !self.cordoned.contains(index);
+        let is_usable = |index: &u16| {
+            !self.is_offline(*index) && !self.is_full(*index) && !self.cordoned.contains(index)
+        };
         placed.and_then(|id| self.index_of(id)).filter(is_usable).unwrap_or_else(|| {
             let counts = log_counts(self.configured.len());
-            let cost = |index: &u16| (self.cordoned.contains(index), counts[usize::from(*index)]);
+            let cost = |it: &u16| {
+                (self.cordoned.contains(it), self.is_full(*it), counts[usize::from(*it)])
+            };
             self.online().min_by_key(cost).unwrap_or(0)
         })
     }
@@ -186,6 +190,10 @@ impl LogDirs {
 
     fn is_offline(&self, index: u16) -> bool {
         self.found.get(usize::from(index)).is_none_or(|directory| directory.offline.is_some())
+    }
+
+    fn is_full(&self, index: u16) -> bool {
+        self.found.get(usize::from(index)).is_some_and(|directory| directory.space.is_full())
     }
 
     fn online(&self) -> impl Iterator<Item = u16> {
@@ -246,6 +254,14 @@ mod tests {
         (0..=last).for_each(|index| dirs.prefer(&name(index), 1));
         assert_eq!(dirs.locate(&name(0), Some(DIRECTORY_IDS[0])), Some((1, StoredLog::Absent)));
         assert_eq!(dirs.locate(&name(last), Some(DIRECTORY_IDS[0])), Some((0, StoredLog::Absent)));
+    }
+
+    #[test]
+    fn a_new_log_avoids_a_full_directory() {
+        let mut dirs = log_dirs("", [false; 2]);
+        let full = LogDirectory { space: intercom::DiskSpace::Full, ..Default::default() };
+        dirs.update([LogDirectory::default(), full].into());
+        assert_eq!(dirs.choose(Some(DIRECTORY_IDS[1]), |_| vec![5, 2]), 0);
     }
 
     #[test]

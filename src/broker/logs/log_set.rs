@@ -1,6 +1,6 @@
 //! The logs of a shard and their I/O: file effects, timers, and one write per log and turn.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::FileEffect;
 use base::{Instant, Map, Now, Slab, Timers, Token, TopicPartition};
 use commitlog::{Log, LogEffects, LogEvent, LogParams, LogState};
-use intercom::PartitionKey;
+use intercom::{DiskSpace, PartitionKey};
 
 use super::cache_flush::CacheFlush;
 use super::config::PartitionConfig;
@@ -55,6 +55,8 @@ pub(crate) struct LogSet {
     /// Logs to flush at the end of the turn.
     unflushed: Vec<Token>,
     write_back: WriteBack,
+    /// The log directories that are short of space.
+    full: BTreeMap<u16, DiskSpace>,
     cache_flush: Option<CacheFlush>,
     creations: Creations<LogEffects>,
     timers: Timers<Timer>,
@@ -89,6 +91,7 @@ impl LogSet {
             loading: BTreeSet::new(),
             unflushed: Vec::new(),
             write_back,
+            full: BTreeMap::new(),
             cache_flush,
             creations: Creations::default(),
             timers: Timers::default(),
@@ -348,6 +351,19 @@ impl LogSet {
 impl LogSet {
     pub(crate) fn write_back(&self) -> &WriteBack {
         &self.write_back
+    }
+
+    pub(crate) fn space(&self, directory: u16) -> DiskSpace {
+        self.full.get(&directory).copied().unwrap_or_default()
+    }
+
+    /// Returns whether that is a change.
+    pub(super) fn set_space(&mut self, directory: u16, space: DiskSpace) -> bool {
+        let old = match space {
+            DiskSpace::Available => self.full.remove(&directory),
+            _ => self.full.insert(directory, space),
+        };
+        old.unwrap_or_default() != space
     }
 
     pub(crate) fn count_dirty_bytes(&mut self, token: Token) {

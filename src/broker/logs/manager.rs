@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::{FileOutcome, IoErrorKind};
 use base::{Instant, Map, Offset, Random, Token, Uuid};
 use commitlog::{Case, Cases, FoundTimestamp, LogEvent, LogState, Ticket};
-use intercom::{LogPosition, LogSize, PartitionKey};
+use intercom::{DiskSpace, LogPosition, LogSize, PartitionKey};
 use network::LogRateLimiter;
 use protocol::ErrorCode;
 use replica::Restart;
@@ -74,6 +74,8 @@ pub(crate) enum ReplicaEvent {
     FollowerChanged(PartitionKey),
     /// Every log has closed or failed to close.
     AllClosed,
+    /// A write to this log directory did not fit.
+    NoSpace(u16),
     /// A log directory has failed, with the error message.
     DirectoryFailed(u16, String),
 }
@@ -223,6 +225,14 @@ impl LogManager {
         for token in affected.map(|(token, _)| token).collect::<Vec<Token>>() {
             self.logs[token].give_up();
             self.take_offline(cx, token);
+        }
+    }
+
+    /// Takes the state of a log directory, which decides whether its followers fetch.
+    pub(crate) fn set_space(&mut self, directory: u16, space: DiskSpace) {
+        if self.logs.set_space(directory, space) {
+            let affected = self.logs.iter().filter(|(_, log)| log.directory() == directory);
+            self.events.extend(affected.map(|(_, log)| ReplicaEvent::FollowerChanged(log.key())));
         }
     }
 
@@ -411,6 +421,7 @@ impl LogManager {
                 if let Some(suppressed) = self.disk_full_warnings.allow(cx.now.mono, directory) {
                     tracing::warn!(%partition, %cause, suppressed, "disk full, rejecting appends");
                 }
+                self.events.push(ReplicaEvent::NoSpace(directory));
                 return Some(LogUpdate::RolledBack(from));
             }
             LogEvent::Located { ticket } => return Some(LogUpdate::Located(ticket)),
@@ -441,6 +452,7 @@ impl LogManager {
             LogEvent::Removed => self.logs.remove(token),
             LogEvent::NoSpace { cause } => {
                 tracing::warn!(%partition, %cause, "disk full, will retry opening the log");
+                self.events.push(ReplicaEvent::NoSpace(directory));
                 self.on_closed(token);
                 return Some(LogUpdate::OpenDelayed);
             }

@@ -1,9 +1,14 @@
-//! Periodic expiry of segments and producer state. A scan covers a few logs per turn.
+//! Periodic expiry of segments, preallocated space and producer state.
+//! A scan covers a few logs per turn.
+
+use base::Duration;
 
 use super::log_set::LogSet;
 use crate::context::Context;
 
 const LOGS_PER_TURN: usize = 128;
+/// How long a log keeps its preallocated space without a write, unless its directory is full.
+const PREALLOCATION_IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// The positions of the running scans.
 #[derive(Debug, Default)]
@@ -31,7 +36,10 @@ impl Retention {
         if let Some(from) = self.segments {
             self.segments = logs.scan(from, LOGS_PER_TURN, |logs, token| {
                 let up_to = logs[token].high_watermark();
+                let is_full = logs.space(logs[token].directory()).is_full();
+                let idle_for = if is_full { Duration::ZERO } else { PREALLOCATION_IDLE_MAX };
                 logs.run(cx, token, |log, now, effects, events| {
+                    log.release_preallocated(now, idle_for, effects);
                     log.apply_retention(now, up_to, effects, events);
                 });
                 logs.schedule_flush(token);

@@ -3,9 +3,10 @@
 
 use std::collections::VecDeque;
 
-use base::{Map, Now, Token};
+use base::{Instant, Map, Now, Token};
 use bytes::Bytes;
-use intercom::{AppendPartition, Appended};
+use commitlog::ProducerError;
+use intercom::{AppendPartition, Appended, PartitionKey};
 use protocol::ErrorCode;
 use records::BatchHeader;
 
@@ -17,6 +18,7 @@ use super::produce_purgatory::{PartState, ProducePurgatory};
 use super::validation::{self, Validation};
 use crate::context::Context;
 use crate::logs::{BYTES_PER_TURN, LogSet, ManagedLog, Slice, SliceQueue, VALIDATIONS_MAX};
+use crate::refusals::{Refusals, Sequenced};
 
 /// Unwritten bytes of one log at which producers wait. The rest of the log's own limit is left for
 /// the batch in progress and for coordinators.
@@ -77,6 +79,7 @@ impl Appender {
         now: Now,
         logs: &mut LogSet,
         partitions: &mut Partitions,
+        refusals: &mut Refusals<PartitionKey>,
         token: Token,
         batch: ClientBatch,
     ) -> PartState {
@@ -87,7 +90,8 @@ impl Appender {
             self.enqueue(token, batch);
             logs.wait_for_disk(token);
         } else {
-            match try_append(now, logs, partitions, token, &batch, None, &mut self.budget) {
+            let budget = &mut self.budget;
+            match try_append(now, logs, partitions, refusals, token, &batch, None, budget) {
                 Ok(state) => return state,
                 Err(validation) => {
                     // Beyond the limit, the validation starts again when its turn comes.
@@ -191,7 +195,8 @@ impl Appender {
                     return Slice::Finished;
                 }
             }
-            match try_append(cx.now, logs, partitions, token, batch, started, budget) {
+            let refusals = purgatory.refusals();
+            match try_append(cx.now, logs, partitions, refusals, token, batch, started, budget) {
                 Ok(state) => purgatory.update(cx, batch.slot, state),
                 Err(validation) => {
                     queue.validation = Some(validation);
@@ -211,11 +216,13 @@ fn try_append(
     now: Now,
     logs: &mut LogSet,
     partitions: &mut Partitions,
+    refusals: &mut Refusals<PartitionKey>,
     token: Token,
     ClientBatch { part, slot, guard }: &ClientBatch,
     started: Option<Box<Validation>>,
     budget: &mut usize,
 ) -> Result<PartState, Box<Validation>> {
+    let is_full = logs.space(logs[token].directory()).is_full();
     let (log, partition) = (&mut logs[token], &partitions[token]);
     let invalid = |error| Ok(PartState::Done(validation::rejection(log.partition(), &error)));
     let mut validation = match started {
@@ -235,19 +242,56 @@ fn try_append(
     };
     let header = validation.batch().header();
     let writer = is_transactional(header).then(|| Writer::of(token, header));
-    if let Some(writer) = writer
-        && let Err(error) = partitions.guards().check(log, writer, header.base_sequence, *guard)
-    {
-        return Ok(PartState::Done(Appended::rejected(error, None)));
+    let verify = |writer| partitions.guards().check(log, writer, header.base_sequence, *guard);
+    let refusal = match writer.map_or(Ok(()), verify).map_err(|it| Appended::rejected(it, None)) {
+        Ok(()) if is_full => no_space(log, header),
+        Ok(()) => overtaking(now.mono, log, refusals, header),
+        Err(gap) if gap.error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => {
+            overtaking(now.mono, log, refusals, header).or(Some(gap))
+        }
+        Err(refusal) => Some(refusal),
+    };
+    if let Some(refusal) = refusal {
+        return Ok(PartState::Done(refusal));
     }
     let (waiter, end_before) = (Waiter::Produce(*slot), log.end_offset());
     let result = partitions[token].append_from_client(now, log, batch, waiter, part.needs_all);
-    if let Some(writer) = writer.filter(|_| log.end_offset() > end_before) {
-        partitions.guards_mut().release(writer);
+    if log.end_offset() > end_before {
+        writer.into_iter().for_each(|writer| partitions.guards_mut().release(writer));
+        if !refusals.is_empty()
+            && let Some(batch) = Sequenced::of(header)
+        {
+            refusals.clear(now.mono, (log.key(), ()), batch);
+        }
     }
     let state = result.map_or(PartState::InLog(token, log.end_offset()), PartState::Done);
     logs.schedule_flush(token);
     Ok(state)
+}
+
+/// Refuses a batch behind a refused one, unless the log knows that it is in sequence.
+fn overtaking(
+    now: Instant,
+    log: &ManagedLog,
+    refusals: &Refusals<PartitionKey>,
+    header: &BatchHeader,
+) -> Option<Appended> {
+    if refusals.is_empty() {
+        return None;
+    }
+    let refusal = refusals.check(now, (log.key(), ()), Sequenced::of(header)?)?;
+    match log.check_producer(header) {
+        Ok(None) if log.producer(header.producer_id).is_none() => Some(refusal),
+        Err(ProducerError::OutOfOrderSequence { .. }) => Some(refusal),
+        _ => None,
+    }
+}
+
+/// Refuses a batch on a full disk, unless it is the retry of one that is stored.
+fn no_space(log: &ManagedLog, header: &BatchHeader) -> Option<Appended> {
+    let message = || format!("the log directory of {} is full", log.partition());
+    let is_stored = matches!(log.check_producer(header), Ok(Some(_)));
+    (!is_stored).then(|| Appended::rejected(ErrorCode::KAFKA_STORAGE_ERROR, Some(message())))
 }
 
 fn is_transactional(header: &BatchHeader) -> bool {

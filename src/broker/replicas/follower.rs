@@ -4,6 +4,7 @@
 use base::{LeaderEpoch, Map, Now, Offset, Token};
 use bytes::Bytes;
 use commitlog::LogState;
+use intercom::DiskSpace;
 use records::{BatchHeader, StoredBatch};
 use replica::{EpochEnd, Restart};
 
@@ -118,7 +119,7 @@ pub(super) fn fetch_position(
     token: Token,
 ) -> Option<FetchPosition> {
     let log = &logs[token];
-    let is_ready = log.is_open()
+    let is_ready = may_fetch(logs, partition, token)
         && partition.is_follower()
         && !log.is_paused()
         && !is_flushing(log, partition)
@@ -130,6 +131,47 @@ pub(super) fn fetch_position(
         log_start: log.log_start_offset(),
         high_watermark: log.high_watermark(),
     })
+}
+
+/// On a full disk only an in-sync follower fetches, so that producers do not wait while it leaves
+/// the ISR. Any other would rejoin, or make the high watermark wait for it.
+pub(super) fn may_fetch(logs: &LogSet, partition: &Partition, token: Token) -> bool {
+    let log = &logs[token];
+    log.is_open()
+        && match logs.space(log.directory()) {
+            DiskSpace::Available => true,
+            DiskSpace::Full => partition.is_in_sync(),
+            DiskSpace::Exhausted => false,
+        }
+}
+
+/// Whether a follower holds records, and does not fetch for lack of space.
+pub(super) fn is_suspended(logs: &LogSet, partition: &Partition, token: Token) -> bool {
+    let log = &logs[token];
+    partition.is_follower()
+        && log.is_open()
+        && !log.is_loading()
+        && !may_fetch(logs, partition, token)
+        && log.log_start_offset() < log.end_offset()
+}
+
+/// Advances a suspended follower's log start offset, or returns the truncation that does so.
+pub(super) fn delete_below(
+    cx: &mut Context<'_>,
+    logs: &mut LogSet,
+    token: Token,
+    leader_start: Offset,
+) -> Restart {
+    let log = &logs[token];
+    if leader_start >= log.end_offset() {
+        return Restart::Anew(leader_start);
+    }
+    // The records above the high watermark may diverge from the leader's.
+    let start = leader_start.min(log.high_watermark()).min(log.written_end_offset());
+    logs.run(cx, token, |log, now, effects, _| log.delete_records(now, start, effects))
+        .expect("the offset is within the log");
+    logs.schedule_flush(token);
+    Restart::GoOn
 }
 
 /// Whether a follower is still storing fetched records, or truncating.

@@ -11,8 +11,8 @@ use base::{
 use bytes::Bytes;
 use commitlog::{Checkpoints, Read, ReadRequest};
 use intercom::{
-    AppendRequest, Appended, FetchParams, FetchPartition, Follower, Operation, PartitionKey, Reply,
-    Request,
+    AppendRequest, Appended, DiskSpace, FetchParams, FetchPartition, Follower, Operation,
+    PartitionKey, Reply, Request,
 };
 use protocol::ErrorCode;
 use records::{Batch, MaxTimestamp};
@@ -214,7 +214,8 @@ impl ReplicaManager {
 
     fn append_batch(&mut self, cx: &mut Context<'_>, token: Token, batch: ClientBatch) {
         let (logs, slot) = (self.storage.logs_mut(), batch.slot);
-        let state = self.appender.append(cx.now, logs, &mut self.partitions, token, batch);
+        let (partitions, refusals) = (&mut self.partitions, self.produces.refusals());
+        let state = self.appender.append(cx.now, logs, partitions, refusals, token, batch);
         self.produces.update(cx, slot, state);
     }
 
@@ -607,6 +608,10 @@ impl ReplicaManager {
         self.storage.start_cleaning();
     }
 
+    pub(crate) fn set_space(&mut self, directory: u16, space: DiskSpace) {
+        self.storage.set_space(directory, space);
+    }
+
     pub(crate) fn fail_directory(&mut self, cx: &mut Context<'_>, directory: u16) {
         self.storage.fail_directory(cx, directory);
         self.apply_log_updates(cx);
@@ -762,6 +767,36 @@ impl ReplicaManager {
         follower::fetch_position(self.logs(), &self.partitions[token], token)
     }
 
+    /// Whether a follower's log is open, and its log directory lets it fetch.
+    pub(crate) fn may_fetch(&self, key: PartitionKey) -> bool {
+        let logs = self.logs();
+        logs.find(key).is_some_and(|it| follower::may_fetch(logs, &self.partitions[it], it))
+    }
+
+    /// The followers that hold records, and do not fetch for lack of space.
+    pub(crate) fn suspended_followers(&self) -> impl Iterator<Item = PartitionKey> {
+        let (logs, all) = (self.logs(), self.partitions.iter());
+        all.filter(|(token, it)| follower::is_suspended(logs, it, *token))
+            .map(|it| logs[it.0].key())
+    }
+
+    /// Deletes what a suspended follower has below the log start offset of the leader of `epoch`.
+    pub(crate) fn follow_log_start(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        epoch: LeaderEpoch,
+        start: Offset,
+    ) {
+        let Some(token) = self.logs().find(key) else { return };
+        let (logs, partition) = (self.storage.logs_mut(), &self.partitions[token]);
+        if partition.leader_epoch() == epoch && follower::is_suspended(logs, partition, token) {
+            let restart = follower::delete_below(cx, logs, token, start);
+            self.storage.truncate(cx, token, restart);
+            self.apply_log_updates(cx);
+        }
+    }
+
     /// Whether a follower is still storing fetched records, or truncating.
     pub(crate) fn is_flushing(&self, key: PartitionKey) -> bool {
         let logs = self.logs();
@@ -881,6 +916,9 @@ impl ReplicaManager {
     ) -> Result<(), ErrorCode> {
         let logs = self.storage.logs_mut();
         let token = self.partitions.leader(logs, key)?;
+        if logs.space(logs[token].directory()) == DiskSpace::Exhausted {
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
         logs.schedule_flush(token);
         let log = &mut logs[token];
         let batch = Batch::read(batch).ok().flatten().expect("this shard built the batch");

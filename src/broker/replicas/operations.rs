@@ -206,7 +206,9 @@ impl Operations {
         let Some(waiting) = self.deletions.get_mut(&token) else { return };
         let start = log.log_start_offset();
         let is_alive = |node| cx.image.and_then(|it| it.broker(node)).is_some_and(|it| !it.fenced);
-        let low = partition.followers().map_or(start, |it| it.low_watermark(start, is_alive));
+        let low = partition
+            .followers()
+            .map_or(start, |it| it.low_watermark(cx.now.mono, start, is_alive));
         for (slot, _) in waiting.extract_if(.., |(_, offset)| *offset <= low) {
             self.purgatory.complete(cx, slot, Ok(OperationOutput::DeleteRecords(low)));
         }

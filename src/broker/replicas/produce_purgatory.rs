@@ -10,6 +10,7 @@ use super::acks::{Milestone, Slot};
 use super::expiry::Expiry;
 use crate::context::Context;
 use crate::mail::Requester;
+use crate::refusals::{Refusals, Sequenced};
 
 /// The progress of one partition of a request.
 #[derive(Clone, Debug)]
@@ -23,12 +24,21 @@ pub(super) enum PartState {
 #[derive(Debug)]
 pub(super) struct ProducePurgatory {
     requests: Slab<DelayedProduce>,
+    /// Every error of a batch passes through here, so none is missed.
+    refusals: Refusals<PartitionKey>,
+}
+
+#[derive(Debug)]
+struct Part {
+    key: PartitionKey,
+    sequenced: Option<Sequenced>,
+    state: PartState,
 }
 
 #[derive(Debug)]
 struct DelayedProduce {
     requester: Requester,
-    parts: Vec<(PartitionKey, PartState)>,
+    parts: Vec<Part>,
     missing: usize,
     /// The index of the part that was updated last.
     latest: usize,
@@ -44,7 +54,7 @@ struct DelayedProduce {
 
 impl Default for ProducePurgatory {
     fn default() -> Self {
-        Self { requests: Slab::new(PARKED_MAX) }
+        Self { requests: Slab::new(PARKED_MAX), refusals: Refusals::default() }
     }
 }
 
@@ -57,6 +67,10 @@ impl ProducePurgatory {
         self.requests.get(slot.request).is_some()
     }
 
+    pub(super) fn refusals(&mut self) -> &mut Refusals<PartitionKey> {
+        &mut self.refusals
+    }
+
     /// Parks a request. Replies at once if it is empty or the purgatory is full.
     pub(super) fn park(
         &mut self,
@@ -66,9 +80,14 @@ impl ProducePurgatory {
     ) -> Option<Token> {
         let missing = request.partitions.len();
         let charged_bytes = request.partitions.iter().map(|part| part.records.len()).sum();
+        let parts = request.partitions.iter().map(|part| Part {
+            key: part.key,
+            sequenced: Sequenced::read(&part.records),
+            state: PartState::Queued,
+        });
         let delayed = DelayedProduce {
             requester,
-            parts: request.partitions.iter().map(|part| (part.key, PartState::Queued)).collect(),
+            parts: parts.collect(),
             missing,
             latest: 0,
             arrived: cx.now.mono,
@@ -78,14 +97,25 @@ impl ProducePurgatory {
             charged_bytes,
         };
         let parked = if missing == 0 { Err(delayed) } else { self.requests.insert(delayed) };
-        parked.map_err(|delayed| delayed.reply(cx, ErrorCode::NOT_LEADER_OR_FOLLOWER)).ok()
+        let refuse = |delayed: DelayedProduce| {
+            let error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+            delayed.parts.iter().for_each(|it| it.refuse(cx.now.mono, error, &mut self.refusals));
+            delayed.reply(cx, error);
+        };
+        parked.map_err(refuse).ok()
     }
 
     /// Replies when the last partition is done. The request may have expired already.
     pub(super) fn update(&mut self, cx: &mut Context<'_>, slot: Slot, state: PartState) {
         let Some(delayed) = self.requests.get_mut(slot.request) else { return };
         delayed.missing -= usize::from(matches!(state, PartState::Done(_)));
-        delayed.parts[slot.index].1 = state;
+        let part = &mut delayed.parts[slot.index];
+        if let PartState::Done(Appended { error, .. }) = state
+            && error.is_error()
+        {
+            part.refuse(cx.now.mono, error, &mut self.refusals);
+        }
+        part.state = state;
         delayed.latest = slot.index;
         if delayed.missing == 0 {
             self.complete(cx, slot.request);
@@ -116,11 +146,12 @@ impl ProducePurgatory {
     ) {
         let mut timed_out = Vec::new();
         for (token, delayed) in self.requests.iter_mut() {
-            let unfinished = delayed.parts.iter().filter_map(|(key, part)| match part {
-                PartState::Queued => Some((*key, None)),
-                PartState::InLog(log, end) => Some((*key, reached(*log, *end))),
-                PartState::Done(_) => None,
-            });
+            let unfinished =
+                delayed.parts.iter().filter_map(|Part { key, state, .. }| match state {
+                    PartState::Queued => Some((*key, None)),
+                    PartState::InLog(log, end) => Some((*key, reached(*log, *end))),
+                    PartState::Done(_) => None,
+                });
             let (slowest, milestone) =
                 unfinished.min_by_key(|it| it.1).expect("a finished request is not parked");
             if cx.setup.report_interval.is_some() {
@@ -147,6 +178,14 @@ impl ProducePurgatory {
     }
 }
 
+impl Part {
+    fn refuse(&self, now: Instant, error: ErrorCode, refusals: &mut Refusals<PartitionKey>) {
+        if let Some(batch) = self.sequenced {
+            refusals.record(now, (self.key, ()), batch, error);
+        }
+    }
+}
+
 impl DelayedProduce {
     /// Sends provisional times, so that the home shard knows what the request waits for if it ends
     /// before the reply. They are repeated whenever its age has doubled, because those of another
@@ -170,7 +209,7 @@ impl DelayedProduce {
 
     fn reply(self, cx: &mut Context<'_>, unfinished: ErrorCode) {
         let times = self.times(cx.now.mono);
-        let partitions = self.parts.into_iter().map(|(_, part)| match part {
+        let partitions = self.parts.into_iter().map(|part| match part.state {
             PartState::Done(appended) => appended,
             _ => Appended::rejected(unfinished, None),
         });
@@ -180,8 +219,8 @@ impl DelayedProduce {
 
     /// A request that fails has spent the rest of its time in the stage that it did not finish.
     fn times(&self, done: Instant) -> Option<AppendTimes> {
-        let unfinished = self.parts.iter().find(|(_, part)| !matches!(part, PartState::Done(_)));
-        let (PartitionKey { topic, partition }, last) =
+        let unfinished = self.parts.iter().find(|part| !matches!(part.state, PartState::Done(_)));
+        let Part { key: PartitionKey { topic, partition }, state: last, .. } =
             unfinished.or(self.parts.get(self.latest))?;
         let has_failed = matches!(last, PartState::Done(appended) if appended.error.is_error());
         let (written, stored) = match (self.written, self.stored) {
@@ -202,7 +241,7 @@ mod tests {
     #[test]
     fn an_expired_request_stays_charged_until_its_records_are_stored() {
         let (mut shard, mut expiry) = (TestShard::new(), Expiry::default());
-        let mut purgatory = ProducePurgatory { requests: Slab::new(1) };
+        let mut purgatory = ProducePurgatory { requests: Slab::new(1), ..Default::default() };
         let append = append_request(0, batch(b"value"));
         let request = purgatory.park(&mut shard.cx(), requester(1), &append).unwrap();
         assert_eq!(purgatory.park(&mut shard.cx(), requester(2), &append), None);

@@ -1,11 +1,15 @@
-//! Sends the ISR changes of this shard's leaders to the controller.
+//! Sends the ISR changes of this shard's leaders, and the resignations of its replicas, to the
+//! controller.
 
 use std::collections::BTreeMap;
 
 use base::{Duration, Instant, LeaderEpoch, NodeId, PartitionIndex};
+use bytes::Bytes;
 use intercom::{PartitionKey, QuorumRequest};
 use protocol::alter_partition_request::{BrokerState, PartitionData, TopicData};
-use protocol::{AlterPartitionRequest, AlterPartitionResponse, ErrorCode};
+use protocol::{
+    AlterPartitionRequest, AlterPartitionResponse, ErrorCode, RESIGNATION_TAG, UnknownTags,
+};
 use replica::{Change, Refusal};
 
 use crate::context::Context;
@@ -20,6 +24,8 @@ pub(crate) enum IsrOutcome {
     Accepted((LeaderEpoch, i32), Vec<NodeId>),
     /// The partition epoch of the proposal, and why it failed.
     Rejected(i32, Refusal),
+    /// The controller does not know resignations.
+    ResignationUnsupported,
 }
 
 /// Keeps one AlterPartition request in flight.
@@ -27,6 +33,8 @@ pub(crate) enum IsrOutcome {
 pub(crate) struct AlterPartitionManager {
     /// The partition epoch of each change in the request.
     in_flight: BTreeMap<PartitionKey, i32>,
+    /// Whether the request has resignations. The metadata shows their outcome.
+    is_resigning: bool,
     retries: Vec<PartitionKey>,
     retry_at: Option<Instant>,
 }
@@ -39,39 +47,64 @@ impl AlterPartitionManager {
 
     /// Sends the changes in one request.
     pub(crate) fn send(&mut self, cx: &mut Context<'_>, changes: BTreeMap<PartitionKey, Change>) {
+        self.send_tagged(cx, changes, &UnknownTags::default());
+    }
+
+    /// Sends changes by which this broker leaves ISRs, as the leader or as a follower.
+    pub(crate) fn resign(&mut self, cx: &mut Context<'_>, changes: BTreeMap<PartitionKey, Change>) {
+        self.send_tagged(cx, changes, &UnknownTags(vec![(RESIGNATION_TAG, Bytes::new())]));
+        self.is_resigning = true;
+    }
+
+    fn send_tagged(
+        &mut self,
+        cx: &mut Context<'_>,
+        changes: BTreeMap<PartitionKey, Change>,
+        tags: &UnknownTags,
+    ) {
         assert!(self.is_idle(), "an AlterPartition request is in flight");
         self.in_flight = changes.iter().map(|(key, it)| (*key, it.partition_epoch)).collect();
         let topics = changes.into_iter().map(|(key, change)| TopicData {
             topic_id: key.topic,
-            partitions: vec![partition_data(key.partition, &change)],
+            partitions: vec![PartitionData {
+                unknown_tags: tags.clone(),
+                ..partition_data(key.partition, &change)
+            }],
             ..TopicData::default()
         });
         let request = AlterPartitionRequest { topics: topics.collect(), ..Default::default() };
         cx.request_quorum(QuorumRequest::AlterPartition(request));
     }
 
-    /// Returns an outcome for every change that was sent.
+    /// Returns an outcome for every change that was sent, and for every unsupported resignation.
     pub(crate) fn on_response(
         &mut self,
         now: Instant,
         response: &AlterPartitionResponse,
     ) -> Vec<(PartitionKey, IsrOutcome)> {
-        let mut outcomes = Vec::new();
+        let (mut outcomes, is_resigning) = (Vec::new(), std::mem::take(&mut self.is_resigning));
         for topic in &response.topics {
             for data in &topic.partitions {
                 let partition = PartitionIndex(data.partition_index);
                 let key = PartitionKey { topic: topic.topic_id, partition };
                 let Some(epoch) = self.in_flight.remove(&key) else { continue };
-                let outcome = if data.error_code.is_error() {
-                    self.reject(now, key, epoch, classify(data.error_code))
-                } else {
-                    let epochs = (LeaderEpoch(data.leader_epoch), data.partition_epoch);
-                    IsrOutcome::Accepted(epochs, metadata::nodes_of(&data.isr).to_vec())
+                let outcome = match data.error_code {
+                    ErrorCode::INVALID_REQUEST if is_resigning => {
+                        IsrOutcome::ResignationUnsupported
+                    }
+                    _ if is_resigning => continue,
+                    ErrorCode::NONE => {
+                        let epochs = (LeaderEpoch(data.leader_epoch), data.partition_epoch);
+                        IsrOutcome::Accepted(epochs, metadata::nodes_of(&data.isr).to_vec())
+                    }
+                    error => self.reject(now, key, epoch, classify(error)),
                 };
                 outcomes.push((key, outcome));
             }
         }
-        for (key, epoch) in std::mem::take(&mut self.in_flight) {
+        for (key, epoch) in
+            std::mem::take(&mut self.in_flight).into_iter().filter(|_| !is_resigning)
+        {
             outcomes.push((key, self.reject(now, key, epoch, Refusal::Unknown)));
         }
         outcomes

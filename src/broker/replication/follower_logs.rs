@@ -11,7 +11,7 @@ pub(crate) trait FollowerLogs {
     /// Where to fetch from; none while the log cannot take records.
     fn position(&self, key: PartitionKey) -> Option<FetchPosition>;
 
-    /// Whether the log is open. The fetcher is told when that changes.
+    /// Whether the log is open and has space. The fetcher is told when that changes.
     fn is_open(&self, key: PartitionKey) -> bool;
 
     /// Whether an append or truncation is not yet as durable as the topic requires.
@@ -45,7 +45,7 @@ impl FollowerLogs for ReplicaManager {
     }
 
     fn is_open(&self, key: PartitionKey) -> bool {
-        self.logs().find(key).is_some_and(|token| self.logs()[token].is_open())
+        self.may_fetch(key)
     }
 
     fn is_busy(&self, key: PartitionKey) -> bool {

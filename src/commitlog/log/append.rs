@@ -323,13 +323,13 @@ impl Log {
         self.writer.end
     }
 
-    /// Gives the memory and the disk space back that only a busy log needs.
-    pub fn release_memory(&mut self, out: &mut LogEffects) {
-        self.tail.clear();
-        self.forget_places();
-        self.producers.release_memory();
+    /// Frees the space preallocated beyond the log's end, unless it was written within `idle_for`.
+    pub fn release_preallocated(&mut self, now: Now, idle_for: Duration, out: &mut LogEffects) {
         if self.state == LogState::Open
             && self.writer.is_idle()
+            && self.cutting.is_none()
+            && self.renaming.is_none()
+            && now.mono.since(self.writer.space.window_start) >= idle_for
             && std::mem::take(&mut self.writer.space.allocated_to) > 0
         {
             let (file, length) = (self.active().log.clone(), u64::from(self.active().bytes));

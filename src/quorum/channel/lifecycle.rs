@@ -39,8 +39,8 @@ const UNREGISTERED_NODE_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) enum LifecycleEvent {
     Reply(Requester, QuorumReply),
-    /// [`BrokerLifecycle::valid_epoch`] has changed.
-    EpochChanged,
+    /// [`BrokerLifecycle::valid_epoch`] or [`BrokerLifecycle::has_obsolete_metadata`] may have changed.
+    Changed,
     /// The node must exit with this error message.
     Failed(String),
 }
@@ -77,7 +77,11 @@ pub(crate) struct BrokerLifecycle {
     is_fenced: bool,
     /// The metadata offset in the last heartbeat.
     reported_offset: i64,
-    has_unreported_directories: bool,
+    /// Whether the directories or the wish to be fenced have changed since the last heartbeat.
+    has_unreported_change: bool,
+    /// Reasons to be fenced: a full log directory, and a metadata log that makes no progress.
+    has_full_directory: bool,
+    is_stalled: bool,
     failed_directories: Vec<Uuid>,
     cordoned_directories: Vec<Uuid>,
     is_in_flight: bool,
@@ -116,7 +120,9 @@ impl BrokerLifecycle {
             epoch: None,
             is_fenced: true,
             reported_offset: -1,
-            has_unreported_directories: false,
+            has_unreported_change: false,
+            has_full_directory: false,
+            is_stalled: false,
             failed_directories: Vec::new(),
             cordoned_directories: Vec::new(),
             is_in_flight: false,
@@ -209,16 +215,41 @@ impl BrokerLifecycle {
         self.registration.previous_broker_epoch = previous_epoch;
         self.registration.log_dirs = directories;
         self.waiter = Some(from);
-        self.has_unreported_directories = false;
+        self.has_unreported_change = false;
         self.next_request_at = now;
         self.begin_registering(now);
     }
 
-    /// Reports failed and cordoned directories in an immediate heartbeat.
-    pub(crate) fn set_directories(&mut self, failed: Vec<Uuid>, cordoned: Vec<Uuid>) {
+    /// Reports the state of the log directories in an immediate heartbeat.
+    pub(crate) fn set_directories(
+        &mut self,
+        failed: Vec<Uuid>,
+        cordoned: Vec<Uuid>,
+        wants_fence: bool,
+    ) {
+        self.has_full_directory = wants_fence;
         self.failed_directories = failed;
         self.cordoned_directories = cordoned;
-        self.has_unreported_directories = true;
+        self.has_unreported_change = true;
+    }
+
+    /// A broker that cannot apply metadata asks to be fenced, because it would not learn that it
+    /// was elected or deposed.
+    pub(crate) fn set_stalled(&mut self, is_stalled: bool) {
+        if std::mem::replace(&mut self.is_stalled, is_stalled) == is_stalled {
+            return;
+        }
+        self.has_unreported_change = true;
+        self.events.push_back(LifecycleEvent::Changed);
+        match is_stalled {
+            true => tracing::error!("the metadata log is stalled; check its disk"),
+            false => tracing::info!("the metadata log advances again"),
+        }
+    }
+
+    /// Whether the controller has moved this broker's partitions, and its metadata cannot show it.
+    pub(crate) fn has_obsolete_metadata(&self) -> bool {
+        self.is_stalled && self.is_fenced
     }
 
     /// The heartbeat connection was lost, or the controller has changed. An immediate heartbeat
@@ -260,7 +291,7 @@ impl BrokerLifecycle {
         let offset = image.map_or(-1, |image| image.provenance().last_offset.0);
         // The broker can be unfenced as soon as it has replayed its own registration.
         let is_urgent = self.epoch.is_some_and(|epoch| {
-            self.has_unreported_directories || (self.reported_offset < epoch && offset >= epoch)
+            self.has_unreported_change || (self.reported_offset < epoch && offset >= epoch)
         });
         if !self.may_send() || (now < self.next_request_at && !is_urgent) {
             return None;
@@ -274,12 +305,13 @@ impl BrokerLifecycle {
             ));
         };
         self.reported_offset = offset;
-        self.has_unreported_directories = false;
+        self.has_unreported_change = false;
         let can_cordon = image.is_some_and(|it| it.metadata_version().has_cordoned_directories());
         let heartbeat = BrokerHeartbeatRequest {
             broker_id: self.config.node_id.0,
             broker_epoch,
             current_metadata_offset: offset,
+            want_fence: self.is_stalled || self.has_full_directory,
             want_shut_down: self.state == State::Stopping,
             offline_log_dirs: self.failed_directories.clone(),
             cordoned_log_dirs: can_cordon.then(|| self.cordoned_directories.clone()),
@@ -361,6 +393,9 @@ impl BrokerLifecycle {
         }
         if response.is_fenced != self.is_fenced {
             self.is_fenced = response.is_fenced;
+            if self.is_stalled {
+                self.events.push_back(LifecycleEvent::Changed);
+            }
             match response.is_fenced {
                 true if is_stopping => tracing::info!("controlled shutdown approved"),
                 true => tracing::warn!("the broker is fenced and cannot lead partitions"),
@@ -435,7 +470,7 @@ impl BrokerLifecycle {
         if self.state == State::Registering {
             self.state = State::Running;
         }
-        self.events.push_back(LifecycleEvent::EpochChanged);
+        self.events.push_back(LifecycleEvent::Changed);
     }
 
     /// Logs a registration failure unless it repeats the previous one.
@@ -460,7 +495,7 @@ impl BrokerLifecycle {
         } else {
             tracing::warn!("this broker was unregistered; restart it to rejoin the cluster");
             self.state = State::Unregistered;
-            self.events.push_back(LifecycleEvent::EpochChanged);
+            self.events.push_back(LifecycleEvent::Changed);
         }
     }
 

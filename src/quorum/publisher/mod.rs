@@ -98,6 +98,7 @@ impl Publisher {
         &self,
         raft: &Raft,
         broker_epoch: Option<i64>,
+        is_obsolete: bool,
         effects: &mut Effects<Message>,
     ) {
         let Some(image) = &self.image else { return };
@@ -110,6 +111,7 @@ impl Publisher {
             leader_epoch: raft.election().epoch,
             log_levels: Arc::clone(&self.log_levels),
             broker_epoch,
+            is_obsolete,
         };
         for shard in 0..self.data_shards {
             let message = Message::Published(published.clone());

@@ -143,6 +143,11 @@ impl RaftDriver {
         self.store.is_full()
     }
 
+    /// Since when the running replica has had something to store, and has stored nothing.
+    pub(crate) fn waiting_for_disk_since(&self) -> Option<Instant> {
+        self.store.waiting_since().filter(|_| self.is_running())
+    }
+
     /// Whether new appends should wait for the disk.
     pub(crate) fn is_congested(&self) -> bool {
         self.store.is_congested()

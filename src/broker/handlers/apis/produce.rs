@@ -1,11 +1,12 @@
 //! Produce: each partition's batch goes to its owner. The response waits for all of them.
 
 use std::cell::OnceCell;
+use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use acl::Operation::Write;
 use acl::Resource::TransactionalId;
-use base::{PartitionIndex, TopicId};
+use base::{PartitionIndex, Set, TopicId};
 use intercom::{AppendPartition, Appended, Transaction};
 use network::{RequestError, descriptor};
 use protocol::produce_response::{
@@ -21,6 +22,7 @@ use super::Api;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fan_out::{TopicOutcomes, fan_out_topics};
 use crate::handlers::leader_hints;
+use crate::refusals::Sequenced;
 use crate::topics::is_internal;
 
 /// A client with this id may write to internal topics (`AdminUtils.ADMIN_CLIENT_ID`).
@@ -79,6 +81,8 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
                 }
                 None => exchange.cx.locate(name, index).map_err(refusal),
             };
+            let destination = (&**name, *topic_id, index);
+            let place = keep_order(exchange, destination, data.records.as_ref(), place);
             let part = place.and_then(|(key, owner)| {
                 if !may_write_internal
                     && let Some(name) =
@@ -99,6 +103,29 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         move |exchange, outcomes| finish(exchange, acks, outcomes),
     );
     Ok(())
+}
+
+/// An owner never sees a batch that is refused here, for example before this broker has learnt of a
+/// new topic. So the batches behind it must be refused here too.
+fn keep_order<T>(
+    exchange: &Exchange<'_>,
+    partition: (&str, TopicId, PartitionIndex),
+    records: Option<&Records>,
+    place: Result<T, Appended>,
+) -> Result<T, Appended> {
+    let (now, mut refusals) = (exchange.cx.now.mono, exchange.caches.refusals.borrow_mut());
+    if place.is_ok() && refusals.is_empty() {
+        return place;
+    }
+    let Some(Records::Bytes(bytes)) = records else { return place };
+    let Some(batch) = Sequenced::read(bytes) else { return place };
+    let at = (exchange.request().socket, Set::<()>::default().hasher().hash_one(partition));
+    let place = place.and_then(|place| refusals.check(now, at, batch).map_or(Ok(place), Err));
+    match &place {
+        Ok(_) => refusals.clear(now, at, batch),
+        Err(refusal) => refusals.record(now, at, batch, refusal.error),
+    }
+    place
 }
 
 /// All owners have replied.

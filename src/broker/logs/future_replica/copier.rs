@@ -154,6 +154,7 @@ impl Copier {
             let (future, directory) = (cursor.future, logs[cursor.future].directory());
             if self.in_flight.contains_key(&directory)
                 || logs.write_back().is_full(directory)
+                || (logs.space(directory).is_full() && !cursor.is_urgent)
                 || logs[future].unwritten_bytes() > 0
             {
                 self.schedule.add(source, cursor.is_urgent);

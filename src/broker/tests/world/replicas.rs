@@ -171,6 +171,7 @@ impl Quorum {
         if offset > self.published {
             self.published = offset;
             let published = Published {
+                is_obsolete: false,
                 image: Arc::new(image),
                 authorizer: Default::default(),
                 placement: self.placement.clone(),

@@ -82,6 +82,7 @@ impl Script {
         let image = Arc::new(self.cluster.lock().expect("no panic").clone());
         for to in (0..self.heard_by).map(ShardId) {
             let published = Published {
+                is_obsolete: false,
                 image: Arc::clone(&image),
                 authorizer: Default::default(),
                 placement: self.placement.clone(),

@@ -58,7 +58,7 @@ fn registration_backs_off_and_times_out_with_the_last_error() {
 fn a_failed_directory_is_reported_at_once() {
     let mut broker = serving();
     assert_eq!(poll(&mut broker, 1), None);
-    broker.set_directories(vec![Uuid([3; 16])], Vec::new());
+    broker.set_directories(vec![Uuid([3; 16])], Vec::new(), false);
     assert_eq!(poll(&mut broker, 1), Some(Purpose::Heartbeat));
 }
 

@@ -40,11 +40,22 @@ struct Download {
 pub(super) struct SnapshotDownloader {
     directory: PathBuf,
     current: Option<Download>,
+    has_failed: bool,
 }
 
 impl SnapshotDownloader {
     pub(super) fn new(directory: PathBuf) -> Self {
-        Self { directory, current: None }
+        Self { directory, current: None, has_failed: false }
+    }
+
+    /// Whether the replica still needs a snapshot, and the last one was rejected.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// The log continues, so no snapshot is needed any more.
+    pub(super) fn on_log_usable(&mut self) {
+        self.has_failed = false;
     }
 
     pub(super) fn write(
@@ -184,6 +195,7 @@ impl SnapshotDownloader {
     fn reject(&mut self, message: String, io: &mut Io, effects: &mut Effects<Message>) {
         let Download { id, file, .. } = self.current.take().expect("a download is in progress");
         io.remove_snapshot(file, effects);
+        self.has_failed = true;
         io.emit(StoreEvent::SnapshotRejected(id, message));
     }
 

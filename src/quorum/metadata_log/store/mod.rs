@@ -151,6 +151,8 @@ pub(crate) struct Store {
     unwritten: VecDeque<Batch>,
     /// When to retry `unwritten`; set while the disk is full.
     retry_at: Option<Instant>,
+    /// When the oldest wait for the disk began that no progress has followed.
+    waiting_since: Option<Instant>,
 }
 
 impl Store {
@@ -172,6 +174,7 @@ impl Store {
             appended_bytes: 0,
             unwritten: VecDeque::new(),
             retry_at: None,
+            waiting_since: None,
             directory,
         }
     }
@@ -202,6 +205,19 @@ impl Store {
     /// Whether the last write failed for lack of space.
     pub(crate) fn is_full(&self) -> bool {
         self.retry_at.is_some()
+    }
+
+    pub(crate) fn waiting_since(&self) -> Option<Instant> {
+        self.waiting_since
+    }
+
+    /// Whether raft cannot continue until a write succeeds.
+    fn is_waiting(&self) -> bool {
+        !self.unwritten.is_empty()
+            || self.log.as_ref().is_some_and(|log| log.flushed_end_offset() < log.end_offset())
+            || self.election_write.is_some()
+            || self.truncation.is_some()
+            || self.downloader.has_failed()
     }
 
     /// Whether the write backlog is too large for further appends.
@@ -417,6 +433,7 @@ impl Store {
     /// Appends a batch. It is written and synced at the end of the turn.
     pub(crate) fn append(&mut self, now: Now, batch: &Batch) {
         self.count(batch);
+        self.downloader.on_log_usable();
         self.unwritten.push_back(batch.clone());
         if self.retry_at.is_none() && self.truncation.is_none() {
             self.append_to_log(now, batch);
@@ -511,6 +528,7 @@ impl Store {
     }
 
     fn on_truncated(&mut self, now: Now, effects: &mut Effects<Message>) {
+        self.downloader.on_log_usable();
         match self.truncation.take().expect("a truncation was in progress") {
             Truncation::Diverged(_) => self.io.emit(StoreEvent::Truncated),
             Truncation::Install(snapshot) => self.io.emit(StoreEvent::SnapshotInstalled(snapshot)),
@@ -526,6 +544,7 @@ impl Store {
 
     /// Writes and syncs the turn's appends.
     pub(crate) fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
+        self.waiting_since = self.is_waiting().then(|| self.waiting_since.unwrap_or(now.mono));
         let Some(log) = &mut self.log else { return };
         if log.needs_flush() {
             log.flush_turn(now, &mut self.log_effects);
@@ -671,7 +690,10 @@ impl Store {
             match event {
                 LogEvent::Opened { .. } => self.on_opened(now, effects),
                 LogEvent::Truncated { .. } => self.on_truncated(now, effects),
-                LogEvent::Synced { end_offset } => self.io.emit(StoreEvent::Synced(end_offset)),
+                LogEvent::Synced { end_offset } => {
+                    self.waiting_since = None;
+                    self.io.emit(StoreEvent::Synced(end_offset));
+                }
                 LogEvent::Located { .. } => self.start_reads(&self.reads.waiting(), effects),
                 LogEvent::Written { end_offset } => self.on_written(end_offset),
                 LogEvent::Refused { cause, .. } => {
