@@ -7,11 +7,12 @@ use base::{Duration, TopicId};
 
 use crate::checkers::{compacted, lasting, order};
 use crate::history::{Collected, History, Place, RecordId, Violation, ensure};
+use crate::node::Node;
 use crate::operations::{
-    CreateTopic, DeleteTopic, Fetch, ListOffsets, Membership, Metadata, OffsetFetch, Operation,
-    Produce,
+    CreateTopic, DeleteTopic, Fetch, ListOffsets, Membership, Metadata, NODE, OffsetFetch,
+    Operation, Produce,
 };
-use crate::simulation::{Node, Simulation};
+use crate::single::SingleRun;
 
 /// Bytes that one fetch of an audit asks for.
 const FETCH_BYTES_MAX: i32 = 1 << 20;
@@ -33,38 +34,37 @@ struct Folder {
     name: String,
 }
 
-impl<N: Node> Simulation<N> {
+impl<N: Node> SingleRun<N> {
     /// Audits the node, over a connection of its own.
     pub(crate) fn audit(&mut self) -> Result<(), Violation> {
-        self.history.is_calm = false;
+        self.workload.history.is_calm = false;
         let auditor = self.auditor()?;
         self.find_topics(auditor)?;
         self.await_moves()?;
-        self.history.is_calm = true;
-        let metadata = Metadata::new(&self.history, 12, true);
+        self.workload.history.is_calm = true;
+        let metadata = Metadata::new(&self.workload.history, 12, true);
         self.call(auditor, Operation::Metadata(metadata))?;
         self.ask_groups(auditor)?;
-        let places: Vec<Place> = places(&self.history);
+        let places: Vec<Place> = places(&self.workload.history);
         let mut logs = BTreeMap::new();
         for &place in &places {
             let mut log = self.read_whole(auditor, place)?;
-            if lasting::check_size(self.history.partition(place), log.bytes).is_err() {
+            if lasting::check_size(self.workload.history.partition(place), log.bytes).is_err() {
                 // What is written and not shown yet counts when a log is cut, as in Kafka.
-                let pause = self.world.now() + SHOWN_WITHIN;
-                self.pump(pause, |_| false)?;
+                self.run_for(SHOWN_WITHIN)?;
                 log = self.read_whole(auditor, place)?;
             }
-            let name = self.history.name(place);
+            let name = self.workload.history.name(place);
             let at = |violation: Violation| Violation(format!("{name}: {violation}"));
-            let partition = self.history.partition(place);
+            let partition = self.workload.history.partition(place);
             let compacted = lasting::check_whole(partition, &log.records).map_err(at)?;
             lasting::check_size(partition, log.bytes).map_err(at)?;
             order::check(partition, &log.records).map_err(at)?;
-            self.history.counts.compacted += compacted;
+            self.workload.history.counts.compacted += compacted;
             self.read_within(auditor, place, &log.records)?;
             logs.insert(place, log.records);
         }
-        if self.history.is_whole {
+        if self.workload.history.is_whole {
             self.read_in_session(auditor, &places, &logs)?;
         }
         for &place in &places {
@@ -77,43 +77,46 @@ impl<N: Node> Simulation<N> {
     pub(crate) fn find_topics(&mut self, auditor: usize) -> Result<(), Violation> {
         for _ in 0..ATTEMPTS_MAX {
             if let Some((topic, id)) = self.doomed() {
-                let delete = DeleteTopic::new(&mut self.history, topic, id);
+                let delete = DeleteTopic::new(&mut self.workload.history, topic, id);
                 self.call(auditor, Operation::DeleteTopic(delete))?;
-            } else if self.history.topics.iter().any(|topic| !topic.exists) {
-                let create = CreateTopic::sample(&mut self.random, &self.history);
+            } else if self.workload.history.topics.iter().any(|topic| !topic.exists) {
+                let create = CreateTopic::sample(&mut self.env.random, &self.workload.history);
                 self.call(auditor, Operation::CreateTopic(create))?;
             } else {
-                let before = self.history.refusals;
-                let metadata = Metadata::new(&self.history, 12, true);
+                let before = self.workload.history.refusals;
+                let metadata = Metadata::new(&self.workload.history, 12, true);
                 self.call(auditor, Operation::Metadata(metadata))?;
-                for place in places(&self.history) {
-                    let start = self.history.partition(place).start;
-                    let fetch =
-                        Fetch::new(&self.history, &[(place, start)], 12, 0, FETCH_BYTES_MAX);
+                for place in places(&self.workload.history) {
+                    let start = self.workload.history.partition(place).start;
+                    let fetch = Fetch::new(
+                        &self.workload.history,
+                        &[(place, start)],
+                        12,
+                        0,
+                        FETCH_BYTES_MAX,
+                    );
                     self.call(auditor, Operation::Fetch(fetch))?;
                 }
                 self.ask_groups(auditor)?;
-                if self.history.refusals == before {
+                if self.workload.history.refusals == before {
                     return Ok(());
                 }
             }
-            let pause = self.world.now() + Duration::from_millis(10);
-            self.pump(pause, |_| false)?;
+            self.run_for(Duration::from_millis(10))?;
         }
-        let refusal = &self.history.last_refusal;
+        let refusal = &self.workload.history.last_refusal;
         Err(Violation(format!("the node does not come to lead its partitions: {refusal}")))
     }
 
     /// Waits until no partition moves any more, and sees that each has one log.
     fn await_moves(&mut self) -> Result<(), Violation> {
-        let until = self.world.now() + MOVES_WITHIN;
+        let until = self.now() + MOVES_WITHIN;
         loop {
             let folders = self.folders();
             let moving = folders.iter().find(|folder| folder.name.ends_with("-future"));
             let Some(moving) = moving else { break };
-            ensure(self.world.now() < until, || format!("{moving:?} never takes its place"))?;
-            let pause = self.world.now() + Duration::from_millis(10);
-            self.pump(pause, |_| false)?;
+            ensure(self.now() < until, || format!("{moving:?} never takes its place"))?;
+            self.run_for(Duration::from_millis(10))?;
         }
         let mut known = BTreeMap::new();
         for Folder { directory, name } in self.folders() {
@@ -128,7 +131,7 @@ impl<N: Node> Simulation<N> {
 
     /// The folders in the log directories.
     fn folders(&mut self) -> BTreeSet<Folder> {
-        let files = self.world.disk(0).files();
+        let files = self.env.world.disk(NODE).files();
         let folders = files.iter().filter_map(|file| {
             let folder = file.parent().filter(|folder| folder.components().count() == 3)?;
             let directory = folder.parent()?.display().to_string();
@@ -139,11 +142,12 @@ impl<N: Node> Simulation<N> {
 
     /// Asks what every group has committed.
     fn ask_groups(&mut self, auditor: usize) -> Result<(), Violation> {
-        for group in 0..self.history.groups.len() {
-            let find = Membership::find(&mut self.random, &self.history, group);
+        for group in 0..self.workload.history.groups.len() {
+            let find = Membership::find(&mut self.env.random, &self.workload.history, group);
             self.call(auditor, Operation::Membership(find))?;
-            let places = self.history.groups[group].places.clone();
-            let fetch = OffsetFetch::new(&mut self.random, &mut self.history, group, &places);
+            let places = self.workload.history.groups[group].places.clone();
+            let fetch =
+                OffsetFetch::new(&mut self.env.random, &mut self.workload.history, group, &places);
             self.call(auditor, Operation::OffsetFetch(fetch))?;
         }
         Ok(())
@@ -156,28 +160,28 @@ impl<N: Node> Simulation<N> {
         places: &[Place],
         logs: &BTreeMap<Place, Vec<(i64, RecordId)>>,
     ) -> Result<(), Violation> {
-        self.history.collected = Some(BTreeMap::new());
+        self.workload.history.collected = Some(BTreeMap::new());
         let count = |history: &History| -> i64 {
             history.collected.iter().flat_map(|all| all.values()).map(|log| log.next).sum()
         };
         loop {
-            let before = count(&self.history);
-            let fetch = self.session_fetch(auditor, places);
+            let before = count(&self.workload.history);
+            let fetch = self.workload.session_fetch(auditor, places);
             self.call(auditor, fetch)?;
             // Where it began to read may be gone by then, and it asks where the log begins now, as
             // every consumer does.
-            if count(&self.history) == before && !self.find_starts(auditor, places)? {
+            if count(&self.workload.history) == before && !self.find_starts(auditor, places)? {
                 break;
             }
         }
-        let mut collected = self.history.collected.take().unwrap_or_default();
+        let mut collected = self.workload.history.collected.take().unwrap_or_default();
         for (place, log) in logs {
-            let name = self.history.name(*place);
+            let name = self.workload.history.name(*place);
             // What is cut by age or size may have been cut since; and what was sent without acks
             // may have come.
-            let is_cut = self.history.partition(*place).start_max == i64::MAX;
+            let is_cut = self.workload.history.partition(*place).start_max == i64::MAX;
             let read = collected.remove(place).unwrap_or_default().records;
-            let partition = self.history.partition(*place);
+            let partition = self.workload.history.partition(*place);
             if partition.is_compacted {
                 // More of it may have gone since.
                 compacted::none_is_back(partition, &read)
@@ -202,17 +206,17 @@ impl<N: Node> Simulation<N> {
     fn find_starts(&mut self, auditor: usize, places: &[Place]) -> Result<bool, Violation> {
         let mut has_moved = false;
         for &place in places {
-            let before = self.history.partition(place).start;
-            let start_of = ListOffsets::start_of(&self.history, place);
+            let before = self.workload.history.partition(place).start;
+            let start_of = ListOffsets::start_of(&self.workload.history, place);
             self.call(auditor, Operation::ListOffsets(start_of))?;
-            has_moved |= self.history.partition(place).start > before;
+            has_moved |= self.workload.history.partition(place).start > before;
         }
         Ok(has_moved)
     }
 
     /// A topic whose deletion nobody has acknowledged.
     fn doomed(&self) -> Option<(usize, TopicId)> {
-        let mut topics = self.history.topics.iter().enumerate();
+        let mut topics = self.workload.history.topics.iter().enumerate();
         topics.find_map(|(index, topic)| topic.id.filter(|_| topic.is_doomed).map(|id| (index, id)))
     }
 
@@ -220,15 +224,15 @@ impl<N: Node> Simulation<N> {
     fn read_whole(&mut self, auditor: usize, place: Place) -> Result<Collected, Violation> {
         for _ in 0..READINGS_MAX {
             let log = self.try_read_whole(auditor, place)?;
-            let partition = self.history.partition(place);
+            let partition = self.workload.history.partition(place);
             // What a loss of power took of a log that is compacted may look as if compaction had
             // taken it, to its very end.
             if log.next.max(partition.start) == partition.end_shown || partition.is_compacted {
                 return Ok(log);
             }
         }
-        let name = self.history.name(place);
-        let partition = self.history.partition(place);
+        let name = self.workload.history.name(place);
+        let partition = self.workload.history.partition(place);
         let (start, end_shown) = (partition.start, partition.end_shown);
         Err(Violation(format!(
             "{name} was shown up to {end_shown} and cannot be read up to there from {start} on"
@@ -236,22 +240,23 @@ impl<N: Node> Simulation<N> {
     }
 
     fn try_read_whole(&mut self, auditor: usize, place: Place) -> Result<Collected, Violation> {
-        let start_of = ListOffsets::start_of(&self.history, place);
+        let start_of = ListOffsets::start_of(&self.workload.history, place);
         self.call(auditor, Operation::ListOffsets(start_of))?;
-        let mut offset = self.history.partition(place).start;
-        self.history.collected = Some(BTreeMap::new());
+        let mut offset = self.workload.history.partition(place).start;
+        self.workload.history.collected = Some(BTreeMap::new());
         loop {
             let from = [(place, offset)];
-            let fetch = Fetch::new(&self.history, &from, 13, 0, FETCH_BYTES_MAX);
+            let fetch = Fetch::new(&self.workload.history, &from, 13, 0, FETCH_BYTES_MAX);
             self.call(auditor, Operation::Fetch(fetch))?;
-            let collected = self.history.collected.as_ref().and_then(|all| all.get(&place));
+            let collected =
+                self.workload.history.collected.as_ref().and_then(|all| all.get(&place));
             let next = collected.map_or(offset, |log| log.next);
             if next == offset {
                 break;
             }
             offset = next;
         }
-        let collected = self.history.collected.take().unwrap_or_default();
+        let collected = self.workload.history.collected.take().unwrap_or_default();
         Ok(collected.into_values().next().unwrap_or_default())
     }
 
@@ -263,16 +268,16 @@ impl<N: Node> Simulation<N> {
         log: &[(i64, RecordId)],
     ) -> Result<(), Violation> {
         for turn in 0..PLACES_WITHIN.min(log.len()) {
-            let drawn = self.random.below(log.len() as u64) as usize;
+            let drawn = self.env.random.below(log.len() as u64) as usize;
             let index = (turn * log.len() + drawn) / PLACES_WITHIN.min(log.len());
             let (offset, record) = log[index];
-            self.history.collected = Some(BTreeMap::new());
-            let fetch = Fetch::new(&self.history, &[(place, offset)], 13, 0, 1);
+            self.workload.history.collected = Some(BTreeMap::new());
+            let fetch = Fetch::new(&self.workload.history, &[(place, offset)], 13, 0, 1);
             self.call(auditor, Operation::Fetch(fetch))?;
-            let found = self.history.collected.take().unwrap_or_default();
+            let found = self.workload.history.collected.take().unwrap_or_default();
             let found = found.get(&place).and_then(|read| read.records.first()).copied();
-            let name = self.history.name(place);
-            let partition = self.history.partition(place);
+            let name = self.workload.history.name(place);
+            let partition = self.workload.history.partition(place);
             // It may have been deleted since, or have made room for a newer one of its key.
             let is_cut = partition.start_max > offset;
             let newer = log[index + 1..].iter().any(|(_, newer)| newer.key() == record.key());
@@ -286,22 +291,22 @@ impl<N: Node> Simulation<N> {
 
     /// A partition that is whole takes a batch, and gives it back.
     fn append_one(&mut self, auditor: usize, place: Place) -> Result<(), Violation> {
-        let connection = self.auditor_connection(auditor);
-        let offset = self.history.partition(place).end_shown;
-        let history = &mut self.history;
+        let connection = self.workload.users[auditor].connection;
+        let offset = self.workload.history.partition(place).end_shown;
+        let history = &mut self.workload.history;
         let places = [place];
-        let produce = Produce::new(&mut self.random, history, connection, &places, 9, -1);
+        let produce = Produce::new(&mut self.env.random, history, connection, &places, 9, -1);
         self.call(auditor, Operation::Produce(produce))?;
-        let end_shown = self.history.partition(place).end_shown;
+        let end_shown = self.workload.history.partition(place).end_shown;
         ensure(end_shown > offset, || "a batch was acknowledged and adds nothing".to_owned())?;
-        self.history.collected = Some(BTreeMap::new());
+        self.workload.history.collected = Some(BTreeMap::new());
         let from = [(place, offset)];
-        let fetch = Fetch::new(&self.history, &from, 12, 500, FETCH_BYTES_MAX);
+        let fetch = Fetch::new(&self.workload.history, &from, 12, 500, FETCH_BYTES_MAX);
         self.call(auditor, Operation::Fetch(fetch))?;
-        let found = self.history.collected.take().unwrap_or_default();
+        let found = self.workload.history.collected.take().unwrap_or_default();
         let first = found.get(&place).and_then(|log| log.records.first());
         // It may be too old to be kept.
-        let is_gone = self.history.partition(place).start_max > offset;
+        let is_gone = self.workload.history.partition(place).start_max > offset;
         ensure(is_gone || first.is_some_and(|(first, _)| *first == offset), || {
             format!("a batch was acknowledged at {offset} and a fetch from there is empty")
         })

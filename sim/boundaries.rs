@@ -12,9 +12,13 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
 use crate::history::{History, PartitionHistory, Place, TopicHistory, Violation, ensure};
-use crate::operations::{CreateTopic, DeleteRecords, DeleteTopic, MoveReplica, Operation, Produce};
+use crate::node::{Node, NodeSpec};
+use crate::operations::{
+    CreateTopic, DeleteRecords, DeleteTopic, MoveReplica, NODE, Operation, Produce,
+};
+use crate::runner::{Options, Report};
 use crate::scenario::{DiskTrouble, Scenario};
-use crate::simulation::{Node, Options, Report, Simulation, guarded};
+use crate::single::SingleRun;
 use crate::terms::{FIRST_DIRECTORY, SECOND_DIRECTORY};
 
 /// How long the node works on by itself after the last request of a course.
@@ -145,9 +149,8 @@ pub fn changes<N: Node>(
     course: Course,
     options: Options,
 ) -> Result<Vec<Change>, Violation> {
-    let heard = Heard::default();
-    let mut simulation = simulation(make_node, course, options);
-    heard.listen(|| guarded(|| simulation.go_through(course, None, 0, &heard)))
+    let (report, changes) = run(make_node, course, None, options);
+    report.outcome.map(|_| changes)
 }
 
 /// Goes through a course up to a crash, starts the node twice, and sees each time that all is
@@ -159,11 +162,7 @@ pub fn crash_at<N: Node>(
     point: CrashPoint,
     options: Options,
 ) -> Report {
-    let heard = Heard::default();
-    let mut simulation = simulation(make_node, course, options);
-    let outcome = heard
-        .listen(|| guarded(|| simulation.go_through(course, Some(point), options.seed, &heard)));
-    simulation.report(outcome.map(drop))
+    run(make_node, course, Some(point), options).0
 }
 
 /// The crashes at the boundaries of these changes: with `all` in every way, else one for each state
@@ -196,22 +195,21 @@ pub fn points(changes: &[Change], all: bool) -> Vec<CrashPoint> {
     points
 }
 
-fn simulation<N: Node>(
+fn run<N: Node>(
     make_node: impl FnOnce(&Scenario) -> N,
     course: Course,
+    point: Option<CrashPoint>,
     options: Options,
-) -> Simulation<N> {
+) -> (Report, Vec<Change>) {
     let scenario = Scenario {
         length: Duration::from_secs(1),
         faults: FaultPlan::calm(),
         trouble: DiskTrouble::None,
         has_second_directory: course == Course::Move,
-        crashes: Vec::new(),
-        cuts: Vec::new(),
-        clock_changes: Vec::new(),
+        schedule: Vec::new(),
+        restart_after_failure: None,
         clients: Vec::new(),
-        data_shards: 1,
-        cores: 1,
+        spec: NodeSpec::new(true, true),
         settings: course.settings(),
         last_crash: None,
     };
@@ -221,10 +219,15 @@ fn simulation<N: Node>(
         has_second_directory: scenario.has_second_directory,
         ..History::default()
     };
-    Simulation::assemble(scenario, history, make_node, options)
+    let (heard, mut changes) = (Heard::default(), Vec::new());
+    let report = SingleRun::of(make_node(&scenario), &scenario, history, options).run(|run| {
+        changes = heard.listen(|| run.go_through(course, point, options.seed, &heard))?;
+        Ok(run.workload.history.counts)
+    });
+    (report, changes)
 }
 
-impl<N: Node> Simulation<N> {
+impl<N: Node> SingleRun<N> {
     fn go_through(
         &mut self,
         course: Course,
@@ -232,28 +235,27 @@ impl<N: Node> Simulation<N> {
         seed: u64,
         heard: &Heard,
     ) -> Result<Vec<Change>, Violation> {
-        self.begin_calmly()?;
+        self.start(NODE)?;
         let client = self.auditor()?;
         if course != Course::Metadata {
             self.find_topics(client)?;
         }
-        self.history.is_calm = course != Course::Metadata;
-        self.world.watch_changes(0, point);
+        self.workload.history.is_calm = course != Course::Metadata;
+        self.env.world.watch_changes(NODE, point);
         self.walk(course, client)?;
-        let changes = self.world.watched_changes(0);
-        ensure(self.exit.is_some() == point.is_some(), || {
-            format!("it was to crash at {point:?} and came to {:?}", self.exit)
+        let changes = self.env.world.watched_changes(NODE);
+        ensure(self.exit(NODE).is_some() == point.is_some(), || {
+            format!("it was to crash at {point:?} and came to {:?}", self.exit(NODE))
         })?;
         if point.is_some() && seed % 2 == 1 {
             self.crash_while_it_starts()?;
         }
-        self.start_if_down()?;
+        self.start(NODE)?;
         self.audit()?;
-        self.stop_in_order()?;
+        self.shut_down()?;
         heard.forget();
-        self.start_if_down()?;
-        let pause = self.world.now() + TIDIES_WITHIN;
-        self.pump(pause, |_| false)?;
+        self.start(NODE)?;
+        self.run_for(TIDIES_WITHIN)?;
         self.is_tidy(course)?;
         self.audit()?;
         let mut complaints = heard.take();
@@ -264,13 +266,13 @@ impl<N: Node> Simulation<N> {
 
     /// Starts the node, which crashes at a change of its disk that is drawn, if it comes so far.
     fn crash_while_it_starts(&mut self) -> Result<(), Violation> {
-        self.start_if_down()?;
-        let crash = [Crash::Process, Crash::Machine][self.random.below(2) as usize];
-        let change = self.random.below(STARTS_WITH_CHANGES);
+        self.start(NODE)?;
+        let crash = [Crash::Process, Crash::Machine][self.env.random.below(2) as usize];
+        let change = self.env.random.below(STARTS_WITH_CHANGES);
         let (moment, rest) = (Moment::Within, Rest::Drawn);
-        self.world.watch_changes(0, Some(CrashPoint { change, moment, crash, rest }));
+        self.env.world.watch_changes(NODE, Some(CrashPoint { change, moment, crash, rest }));
         self.work_on(WORKS_ON_FOR)?;
-        self.world.watched_changes(0);
+        self.env.world.watched_changes(NODE);
         Ok(())
     }
 
@@ -289,8 +291,10 @@ impl<N: Node> Simulation<N> {
                 }
             }
             Course::Metadata => {
-                while self.exit.is_none() && self.history.topics.iter().any(|it| !it.exists) {
-                    let create = CreateTopic::sample(&mut self.random, &self.history);
+                while self.exit(NODE).is_none()
+                    && self.workload.history.topics.iter().any(|it| !it.exists)
+                {
+                    let create = CreateTopic::sample(&mut self.env.random, &self.workload.history);
                     self.ask(client, Operation::CreateTopic(create))?;
                 }
             }
@@ -299,14 +303,15 @@ impl<N: Node> Simulation<N> {
                     self.produce(client, both)?;
                     self.produce(client, &both[..1])?;
                     let places = both.iter().map(|&place| (place, before));
-                    let delete = DeleteRecords::new(&mut self.history, 2, places.collect());
+                    let delete =
+                        DeleteRecords::new(&mut self.workload.history, 2, places.collect());
                     self.ask(client, Operation::DeleteRecords(delete))?;
                 }
             }
             Course::Move => {
                 for directory in [SECOND_DIRECTORY, FIRST_DIRECTORY] {
                     self.produce(client, &both[..1])?;
-                    let names = vec![(self.history.topics[0].name.clone(), 0)];
+                    let names = vec![(self.workload.history.topics[0].name.clone(), 0)];
                     let to = MoveReplica::new(2, names, directory);
                     self.ask(client, Operation::MoveReplica(to))?;
                     self.work_on(WORKS_ON_FOR)?;
@@ -314,13 +319,15 @@ impl<N: Node> Simulation<N> {
             }
             Course::Deletion => {
                 self.produce(client, both)?;
-                if let Some(id) = self.history.topics[1].id.filter(|_| self.exit.is_none()) {
-                    let delete = DeleteTopic::new(&mut self.history, 1, id);
+                if let Some(id) =
+                    self.workload.history.topics[1].id.filter(|_| self.exit(NODE).is_none())
+                {
+                    let delete = DeleteTopic::new(&mut self.workload.history, 1, id);
                     self.ask(client, Operation::DeleteTopic(delete))?;
                 }
                 self.produce(client, &both[..1])?;
-                if self.exit.is_none() {
-                    let create = CreateTopic::sample(&mut self.random, &self.history);
+                if self.exit(NODE).is_none() {
+                    let create = CreateTopic::sample(&mut self.env.random, &self.workload.history);
                     self.ask(client, Operation::CreateTopic(create))?;
                 }
             }
@@ -330,11 +337,11 @@ impl<N: Node> Simulation<N> {
 
     /// Appends a batch to each of these partitions, and waits until its segment is full of age.
     fn produce(&mut self, client: usize, places: &[Place]) -> Result<(), Violation> {
-        if self.exit.is_some() {
+        if self.exit(NODE).is_some() {
             return Ok(());
         }
-        let connection = self.auditor_connection(client);
-        let (random, history) = (&mut self.random, &mut self.history);
+        let connection = self.workload.users[client].connection;
+        let (random, history) = (&mut self.env.random, &mut self.workload.history);
         let produce = Produce::new(random, history, connection, places, 9, -1);
         self.ask(client, Operation::Produce(produce))?;
         self.work_on(SEGMENT_TIME)
@@ -344,10 +351,10 @@ impl<N: Node> Simulation<N> {
     fn produce_again(&mut self, client: usize) -> Result<(), Violation> {
         // The first request asks for its id.
         for _ in 0..3 {
-            if self.exit.is_some() {
+            if self.exit(NODE).is_some() {
                 return Ok(());
             }
-            if let Some(operation) = self.idempotent(client) {
+            if let Some(operation) = self.workload.idempotent(client, &mut self.env.random) {
                 self.ask(client, operation)?;
             }
         }
@@ -356,19 +363,18 @@ impl<N: Node> Simulation<N> {
 
     /// Sends an operation, and waits for its answer or the crash.
     fn ask(&mut self, client: usize, operation: Operation) -> Result<(), Violation> {
-        if self.exit.is_some() { Ok(()) } else { self.call_or_crash(client, operation) }
+        if self.exit(NODE).is_some() { Ok(()) } else { self.call_or_crash(client, operation) }
     }
 
     /// Lets time pass, up to the crash.
     fn work_on(&mut self, time: Duration) -> Result<(), Violation> {
-        let until = self.world.now() + time;
-        self.pump(until, |simulation| simulation.exit.is_some()).map(drop)
+        self.run_until(time, |run| run.exit(NODE).is_some()).map(drop)
     }
 
     /// Sees that the folders hold logs, and nothing that is half done.
     fn is_tidy(&mut self, course: Course) -> Result<(), Violation> {
         let endings = [".log", ".index", ".timeindex", ".txnindex", ".snapshot"];
-        for path in self.world.disk(0).files() {
+        for path in self.env.world.disk(NODE).files() {
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let folder = path.parent().unwrap_or(&path).to_string_lossy().into_owned();
             let is_log = folder.split('/').count() > 2 && !folder.contains("__cluster_metadata");

@@ -1,238 +1,271 @@
-//! One client: a connection at a time, several requests in flight, its own pace and its own bad
-//! habits.
+//! The Kafka client under every workload. It connects, pipelines requests, frames responses and
+//! matches them to their requests. It can also misbehave. The workload decides what is sent when.
 
 use std::collections::VecDeque;
-use std::fmt;
+use std::fmt::Debug;
 
-use api::CloseReason;
-use base::Random;
-use bytes::Bytes;
+use base::{Duration, Instant, Random};
+use bytes::{Bytes, BytesMut};
 use fakeworld::{ClientSocket, World};
 
-use crate::history::{History, Place, Violation, ensure};
-use crate::operations::{FetchSession, Memory, Operation, correlation_id, idempotent};
+use crate::node::PORT;
+use crate::terms::{Violation, ensure};
+use crate::workload::SocketEvent;
 
-/// The longest reply that a client expects, in bytes.
-const REPLY_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// In a request frame, the length, API key and version precede the correlation id.
+const CORRELATION_ID_AT: usize = 8;
 
-/// How a client behaves.
-#[derive(Clone, Debug)]
-pub struct ClientPlan {
-    /// Requests that it has in flight at most.
-    pub depth: usize,
-    /// The longest time between two of its requests, in microseconds.
-    pub pace_us_max: u64,
-    /// How often it drops its connection, in a thousand ticks.
-    pub drops_per_thousand: u64,
-    /// How often it stops reading for a while, in a thousand ticks.
-    pub pauses_per_thousand: u64,
-    /// The group that it is a member of, if it is one.
-    pub group: Option<usize>,
-}
-
-/// A connection that is there.
+/// A client with at most one connection. Each request carries a `T`, which returns with the
+/// response. Requests that are in flight when the connection ends have an unknown outcome.
 #[derive(Debug)]
-struct Connection {
-    /// Counts the connections of all clients: the order of batches is kept within one.
-    number: u64,
-    inbox: Vec<u8>,
-    in_flight: VecDeque<(i32, Operation)>,
-    /// Whether it sent something whose failure the broker can only tell by closing (acks=0), or
-    /// ended its own side.
-    may_be_closed: bool,
+pub(crate) struct Client<T> {
+    connection: Option<Connection<T>>,
 }
 
-/// One client.
 #[derive(Debug)]
-pub struct Client {
-    /// Its number.
-    pub number: usize,
-    plan: ClientPlan,
-    memory: Memory,
-    socket: Option<ClientSocket>,
-    connection: Option<Connection>,
-    next_correlation: i32,
+struct Connection<T> {
+    node: usize,
+    socket: ClientSocket,
+    is_established: bool,
+    unsent: BytesMut,
+    received: BytesMut,
+    /// With their correlation ids, oldest first.
+    in_flight: VecDeque<(i32, T)>,
+    /// When it began to connect, or to wait for responses.
+    waiting_since: Instant,
 }
 
-/// What a client wants next.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
-    /// To go on at its pace.
-    GoOn,
-    /// To read again after a while.
-    PauseReading,
-    /// To connect again after a while.
-    Reconnect,
+/// How a client ends its connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Disconnect {
+    /// What has not left the socket is discarded.
+    Close,
+    CloseAfterFlush,
+    /// It shuts down its sending side first.
+    HalfClose,
+    Reset,
 }
 
-impl Client {
-    /// A client that is not connected.
-    pub fn new(number: usize, plan: ClientPlan) -> Self {
-        let memory = Memory::new(number, plan.group);
-        Self { number, plan, memory, socket: None, connection: None, next_correlation: 0 }
+impl<T> Default for Client<T> {
+    fn default() -> Self {
+        Self { connection: None }
+    }
+}
+
+impl<T> Client<T> {
+    /// The socket, from the start of connecting until the connection ends.
+    pub(crate) fn socket(&self) -> Option<ClientSocket> {
+        self.connection.as_ref().map(|connection| connection.socket)
     }
 
-    /// How long it waits until its next tick, in microseconds.
-    pub fn pace_us(&self, random: &mut Random) -> u64 {
-        10 + random.below(self.plan.pace_us_max)
+    pub(crate) fn owns(&self, socket: ClientSocket) -> bool {
+        self.socket() == Some(socket)
     }
 
-    /// The socket that it uses or tries to get.
-    pub fn socket(&self) -> Option<ClientSocket> {
-        self.socket
+    /// The node of an established connection.
+    pub(crate) fn peer(&self) -> Option<usize> {
+        self.connection.as_ref().filter(|it| it.is_established).map(|it| it.node)
     }
 
-    /// What it waits for: the oldest request without a reply.
-    pub fn waits_for(&self) -> Option<&Operation> {
-        self.connection.as_ref()?.in_flight.front().map(|(_, operation)| operation)
+    /// How many requests await a response.
+    pub(crate) fn in_flight(&self) -> usize {
+        self.connection.as_ref().map_or(0, |connection| connection.in_flight.len())
     }
 
-    /// Whether it can send.
-    pub fn is_connected(&self) -> bool {
-        self.connection.is_some()
+    /// The request that gets the next response.
+    pub(crate) fn oldest(&self) -> Option<&T> {
+        self.connection.as_ref()?.in_flight.front().map(|(_, request)| request)
     }
 
-    /// Begins to connect.
-    pub fn connect<M: fmt::Debug + Send + 'static>(&mut self, world: &mut World<M>, port: u16) {
-        self.socket = Some(world.connect(0, port));
+    /// When it began to wait for the connection or for responses, if it does.
+    pub(crate) fn waiting_since(&self) -> Option<Instant> {
+        let connection = self.connection.as_ref()?;
+        let is_waiting = !connection.is_established || !connection.in_flight.is_empty();
+        is_waiting.then_some(connection.waiting_since)
     }
 
-    /// The connection is there, the `number`th of all.
-    pub fn connected(&mut self, number: u64) {
-        self.memory.lost_connection();
-        self.connection = Some(Connection {
-            number,
-            inbox: Vec::new(),
-            in_flight: VecDeque::new(),
-            may_be_closed: false,
-        });
+    pub(crate) fn has_timed_out(&self, now: Instant, timeout: Duration) -> bool {
+        self.waiting_since().is_some_and(|since| since + timeout <= now)
     }
 
-    /// Does something: mostly it sends a request, if it has not too many in flight.
-    pub fn tick<M: fmt::Debug + Send + 'static>(
+    pub(crate) fn has_unsent(&self) -> bool {
+        self.connection.as_ref().is_some_and(|connection| !connection.unsent.is_empty())
+    }
+
+    /// Closes the current connection, if there is one, and connects to `node`.
+    pub(crate) fn connect<M: Debug + Send + 'static>(
         &mut self,
         world: &mut World<M>,
-        history: &mut History,
-        random: &mut Random,
-    ) -> Wish {
-        let (Some(socket), Some(connection)) = (self.socket, &self.connection) else {
-            return Wish::GoOn;
-        };
-        let dice = random.below(1_000);
-        if dice < self.plan.drops_per_thousand {
-            self.drop_connection(world, random, socket);
-            return Wish::Reconnect;
-        }
-        if connection.in_flight.len() < self.plan.depth {
-            let number = connection.number;
-            let is_member = self.plan.group.is_some();
-            let is_idempotent = !is_member && random.chance(40);
-            let operation = is_idempotent.then(|| self.idempotent(random, history)).flatten();
-            let operation = operation
-                .unwrap_or_else(|| Operation::sample(random, history, &mut self.memory, number));
-            self.send(world, history, operation);
-        }
-        if dice >= 1_000 - self.plan.pauses_per_thousand {
-            world.set_paused(socket, true);
-            return Wish::PauseReading;
-        }
-        Wish::GoOn
+        node: usize,
+    ) -> ClientSocket {
+        self.disconnect(world, Disconnect::Close);
+        let socket = world.connect(node, PORT);
+        self.connection = Some(Connection {
+            node,
+            socket,
+            is_established: false,
+            unsent: BytesMut::new(),
+            received: BytesMut::new(),
+            in_flight: VecDeque::new(),
+            waiting_since: world.now(),
+        });
+        socket
     }
 
-    /// What its idempotent producer sends next, if anything.
-    pub fn idempotent(&mut self, random: &mut Random, history: &mut History) -> Option<Operation> {
-        let number = self.connection_number()?;
-        idempotent::sample(random, history, &mut self.memory.producer, number)
-    }
-
-    /// Sends one operation.
+    /// Adds a frame to the unsent bytes. `request` is `None` if it gets no response (`acks=0`).
     ///
     /// # Panics
-    /// If it is not connected.
-    pub fn send<M: fmt::Debug + Send + 'static>(
-        &mut self,
-        world: &mut World<M>,
-        history: &mut History,
-        operation: Operation,
-    ) {
-        let (Some(socket), Some(connection)) = (self.socket, &mut self.connection) else {
-            panic!("client {} is not connected", self.number);
-        };
-        history.counts.requests += 1;
-        let correlation = self.next_correlation;
-        self.next_correlation = self.next_correlation.wrapping_add(1);
-        let number = self.number;
-        world.note(format_args!("client {number} asks {correlation}: {operation:?}"), &[]);
-        world.send(socket, operation.build(correlation));
-        if operation.has_reply() {
-            connection.in_flight.push_back((correlation, operation));
-        } else {
-            connection.may_be_closed = true;
+    /// Without a socket.
+    pub(crate) fn enqueue(&mut self, now: Instant, frame: &[u8], request: Option<T>) {
+        let waiting_since = self.waiting_since().unwrap_or(now);
+        let connection = self.connection.as_mut().expect("a request needs a socket");
+        let id = frame[CORRELATION_ID_AT..].first_chunk().expect("a request has a header");
+        connection.waiting_since = waiting_since;
+        connection.unsent.extend_from_slice(frame);
+        connection.in_flight.extend(request.map(|request| (i32::from_be_bytes(*id), request)));
+    }
+
+    /// Sends all unsent bytes, now or when the connection is established.
+    pub(crate) fn flush<M: Debug + Send + 'static>(&mut self, world: &mut World<M>) {
+        if let Some(connection) = &mut self.connection
+            && connection.is_established
+            && !connection.unsent.is_empty()
+        {
+            world.send(connection.socket, connection.unsent.split().freeze());
         }
     }
 
-    /// The next request of a session about these partitions.
-    pub fn session_fetch(&mut self, history: &History, places: &[Place]) -> Operation {
-        let connection = self.connection_number().unwrap_or(0);
-        let memory = &mut self.memory;
-        Operation::FetchSession(FetchSession::next(history, memory, places, connection))
-    }
-
-    /// The number of its connection.
-    pub fn connection_number(&self) -> Option<u64> {
-        self.connection.as_ref().map(|connection| connection.number)
-    }
-
-    /// Bytes arrived: every whole reply belongs to the oldest request in flight.
-    pub fn received(&mut self, bytes: &Bytes, history: &mut History) -> Result<(), Violation> {
-        let Some(connection) = &mut self.connection else { return Ok(()) };
-        connection.inbox.extend_from_slice(bytes);
-        while let Some(length) = connection.inbox.first_chunk::<4>() {
-            let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(usize::MAX);
-            ensure(length <= REPLY_BYTES_MAX, || format!("a reply says it has {length} bytes"))?;
-            if connection.inbox.len() < 4 + length {
-                break;
-            }
-            let rest = connection.inbox.split_off(4 + length);
-            let frame = Bytes::from(std::mem::replace(&mut connection.inbox, rest)).slice(4..);
-            let got = correlation_id(&frame)?;
-            let Some((expected, operation)) = connection.in_flight.pop_front() else {
-                return Err(Violation(format!("reply {got} came and nothing was asked")));
-            };
-            ensure(got == expected, || {
-                format!("reply {got} came before {expected}, which was asked for earlier")
-            })?;
-            operation.classify(&frame, history, &mut self.memory)?;
-        }
-        Ok(())
-    }
-
-    /// The connection is gone, or was never made. What was in flight keeps an unknown fate.
-    pub fn closed(&mut self, reason: &CloseReason) -> Result<(), Violation> {
-        self.socket = None;
-        let Some(connection) = self.connection.take() else { return Ok(()) };
-        ensure(*reason != CloseReason::PeerClosed || connection.may_be_closed, || {
-            let waits_for = connection.in_flight.front();
-            format!("the broker closed the connection of a client that waits for {waits_for:?}")
-        })
-    }
-
-    fn drop_connection<M: fmt::Debug + Send + 'static>(
+    /// Sends a random prefix of the unsent bytes, which may end inside a frame.
+    pub(crate) fn flush_partly<M: Debug + Send + 'static>(
         &mut self,
         world: &mut World<M>,
         random: &mut Random,
-        socket: ClientSocket,
     ) {
-        match random.below(3) {
-            0 => world.close(socket, false),
-            1 => world.close(socket, true),
-            _ => {
+        if let Some(connection) = self.connection.as_mut().filter(|it| !it.unsent.is_empty()) {
+            let length = 1 + random.below(connection.unsent.len() as u64) as usize;
+            world.send(connection.socket, connection.unsent.split_to(length).freeze());
+        }
+    }
+
+    /// Stops or resumes reading from the socket.
+    pub(crate) fn pause_reading<M: Debug + Send + 'static>(
+        &self,
+        world: &mut World<M>,
+        is_paused: bool,
+    ) {
+        if let Some(socket) = self.socket() {
+            world.set_paused(socket, is_paused);
+        }
+    }
+
+    /// Ends the connection, if there is one. The client owns none of its later events.
+    pub(crate) fn disconnect<M: Debug + Send + 'static>(
+        &mut self,
+        world: &mut World<M>,
+        how: Disconnect,
+    ) {
+        let Some(Connection { socket, .. }) = self.connection.take() else { return };
+        match how {
+            Disconnect::Close => world.close(socket, false),
+            Disconnect::CloseAfterFlush => world.close(socket, true),
+            Disconnect::HalfClose => {
                 world.half_close(socket);
-                // The broker's answer to that is nobody's concern any more.
                 world.close(socket, true);
             }
+            Disconnect::Reset => world.reset(socket),
         }
-        self.socket = None;
-        self.connection = None;
+    }
+
+    /// Handles an event of its socket. Returns the completed requests, each with its response
+    /// frame without the length.
+    pub(crate) fn handle<M: Debug + Send + 'static>(
+        &mut self,
+        world: &mut World<M>,
+        event: &SocketEvent,
+    ) -> Result<Vec<(T, Bytes)>, Violation> {
+        let connection = self.connection.as_mut().expect("the client owns the socket");
+        match event {
+            SocketEvent::Connected => {
+                connection.is_established = true;
+                self.flush(world);
+            }
+            SocketEvent::Received(bytes) => return connection.receive(bytes),
+            SocketEvent::Closed(_) => self.connection = None,
+        }
+        Ok(Vec::new())
+    }
+}
+
+impl<T> Connection<T> {
+    fn receive(&mut self, bytes: &[u8]) -> Result<Vec<(T, Bytes)>, Violation> {
+        self.received.extend_from_slice(bytes);
+        let (node, socket, mut completed) = (self.node, self.socket.0, Vec::new());
+        while let Some(prefix) = self.received.first_chunk() {
+            let length = u32::from_be_bytes(*prefix) as usize;
+            ensure(length <= RESPONSE_BYTES_MAX, || {
+                format!("n{node} sent c{socket} a response of {length} bytes")
+            })?;
+            if self.received.len() < 4 + length {
+                break;
+            }
+            let frame = self.received.split_to(4 + length).freeze().slice(4..);
+            let id = frame.first_chunk().copied().map(i32::from_be_bytes);
+            match self.in_flight.pop_front() {
+                Some((expected, request)) if id == Some(expected) => {
+                    completed.push((request, frame));
+                }
+                oldest => {
+                    let expected = oldest.map(|(id, _)| id);
+                    return Err(Violation(format!(
+                        "out of order: n{node} sent c{socket} response {id:?}, not {expected:?}"
+                    )));
+                }
+            }
+        }
+        Ok(completed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A connection whose requests are their own correlation ids.
+    fn awaiting(ids: &[i32]) -> Connection<i32> {
+        Connection {
+            node: 0,
+            socket: ClientSocket(0),
+            is_established: true,
+            unsent: BytesMut::new(),
+            received: BytesMut::new(),
+            in_flight: ids.iter().map(|id| (*id, *id)).collect(),
+            waiting_since: Instant::ZERO,
+        }
+    }
+
+    #[test]
+    fn responses_are_matched_wherever_the_stream_is_split() {
+        let stream = [0, 0, 0, 5, 0, 0, 0, 7, b'a', 0, 0, 0, 4, 0, 0, 0, 8];
+        for split in 0..=stream.len() {
+            let mut connection = awaiting(&[7, 8]);
+            let mut completed = connection.receive(&stream[..split]).expect("in order");
+            completed.extend(connection.receive(&stream[split..]).expect("in order"));
+            let frame = Bytes::copy_from_slice;
+            assert_eq!(completed, [(7, frame(&stream[4..9])), (8, frame(&stream[13..]))]);
+        }
+    }
+
+    #[test]
+    fn a_response_that_no_request_explains_is_a_violation() {
+        for (ids, stream, message) in [
+            (&[7, 8][..], &[0, 0, 0, 4, 0, 0, 0, 8][..], "Some(8), not Some(7)"),
+            (&[], &[0, 0, 0, 4, 0, 0, 0, 8], "Some(8), not None"),
+            (&[7], &[0, 0, 0, 0], "None, not Some(7)"),
+            (&[7], &[255, 255, 255, 255], "of 4294967295 bytes"),
+        ] {
+            let violation = awaiting(ids).receive(stream).expect_err(message);
+            assert!(violation.0.ends_with(message), "{violation}");
+        }
     }
 }

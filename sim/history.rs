@@ -445,7 +445,6 @@ impl History {
     /// The power was lost: a new life begins, and what was not synced need not be there any more.
     pub fn power_is_lost(&mut self) {
         self.life += 1;
-        self.counts.power_losses += 1;
         for topic in &mut self.topics {
             for partition in &mut topic.partitions {
                 partition.life = self.life;

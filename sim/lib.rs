@@ -1,9 +1,9 @@
-//! A whole node on one thread, in a world that is as bad as its seed says.
+//! Whole nodes on one thread, in a world whose faults follow from a seed.
 //!
-//! A run has clients that speak the real protocol, a node of real machines on a fake clock, disk,
-//! network and mesh (crate `fakeworld`), crashes and disk faults, and checkers that know what
-//! must never happen. First anything breaks; then faults end, and everything must be answered,
-//! be there and go on. See `docs/simulator.md`.
+//! One [`runner`] drives any number of real nodes on a fake clock, disk, network and mesh (crate
+//! `fakeworld`). A [`workload`] speaks the real protocol through one client, and checks what it
+//! observes. The scripts in [`single`], [`boundaries`] and [`cluster`] take a run through faults,
+//! recovery and audits. See `docs/simulator.md`.
 //!
 //! Depends on: the machines of a node, `protocol` and `records` for its clients, `fakeworld`.
 //! Deliberately absent: real time and I/O, and anything that a client could not see, so that the
@@ -12,9 +12,10 @@
 pub mod audit;
 pub mod boundaries;
 pub mod checkers;
-pub mod client;
+mod client;
 pub mod cluster;
 pub mod commits;
+pub mod fault;
 pub mod generations;
 pub mod history;
 pub mod lie;
@@ -22,6 +23,8 @@ pub mod member;
 pub mod node;
 pub mod operations;
 pub mod producers;
+pub mod runner;
 pub mod scenario;
-pub mod simulation;
+pub mod single;
 pub mod terms;
+pub mod workload;

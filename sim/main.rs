@@ -10,8 +10,9 @@ use sim::boundaries::{Course, changes, crash_at, points};
 use sim::cluster::{self, Focus};
 use sim::history::Counts;
 use sim::lie::Lie;
-use sim::node::RealNode;
-use sim::simulation::{Options, Report, run};
+use sim::runner::{Options, Report};
+use sim::scenario::Scenario;
+use sim::single;
 
 /// Lines of the trace that are shown of a run that failed, unless others are asked for.
 const TAIL_LINES: usize = 60;
@@ -195,7 +196,7 @@ fn run_boundaries(arguments: &Arguments) -> ExitCode {
         let (mut all_changes, mut crashes) = (0, 0);
         for seed in arguments.seeds.clone() {
             let options = Options { seed, ..Options::default() };
-            let changes = match changes(RealNode::new, course, options) {
+            let changes = match changes(Scenario::node, course, options) {
                 Ok(changes) => changes,
                 Err(violation) => {
                     println!("{course:?}, seed {seed}, without a crash: {violation}");
@@ -221,11 +222,11 @@ fn run_boundaries(arguments: &Arguments) -> ExitCode {
 
 /// Crashes a course once; says what was found, if anything.
 fn survives(course: Course, point: CrashPoint, options: Options, trace: usize) -> bool {
-    let Err(violation) = crash_at(RealNode::new, course, point, options).outcome else {
+    let Err(violation) = crash_at(Scenario::node, course, point, options).outcome else {
         return true;
     };
     let options = Options { trace_lines: trace.max(1), ..options };
-    for line in crash_at(RealNode::new, course, point, options).lines {
+    for line in crash_at(Scenario::node, course, point, options).lines {
         println!("{line}");
     }
     println!("{course:?}, seed {}, {point:?}: {violation}", options.seed);
@@ -237,7 +238,7 @@ fn run_seed(seed: u64, arguments: &Arguments, trace_lines: usize) -> Report {
     let options = Options { seed, trace_lines, ..options };
     match arguments.cluster_focus(seed) {
         Some(focus) => cluster::run_with(focus, options),
-        None => run(RealNode::new, options),
+        None => single::run(Scenario::node, options),
     }
 }
 

@@ -1,5 +1,6 @@
 //! The node as it ships: the machines that the server starts, made by the same builder.
 
+use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -7,19 +8,67 @@ use base::Random;
 use commitlog::MetaProperties;
 use config::{BrokerConfig, Pairs};
 use fakeworld::{Disk, Seat, World};
+use metadata::Image;
 use node::format::{Controllers, FormatRequest};
 use node::{ListenerSetup, LogDirectorySetup, Message, NodePlan, SecurityProtocol};
 use telemetry::REPORT_INTERVAL;
 
-use crate::scenario::Scenario;
-use crate::simulation::{CONTROLLER_PORT, Node, PORT};
-use crate::terms::{FIRST_DIRECTORY, SECOND_DIRECTORY};
-
-const LOG_DIRECTORIES: [&str; 2] = [FIRST_DIRECTORY, SECOND_DIRECTORY];
+/// The port of a broker's listener.
+pub const PORT: u16 = 9092;
+/// The port of a controller's listener.
+pub const CONTROLLER_PORT: u16 = 9093;
 const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0ZQ";
 /// The date of formatting, in milliseconds since 1970, and as `meta.properties` has it.
 const FORMATTED_AT_MS: i64 = 1_767_225_600_000;
 const FORMATTED_AT: &str = "Thu Jan 01 00:00:00 UTC 2026";
+
+/// Makes the machines of a node.
+pub trait Node {
+    /// What they send to each other.
+    type Message: fmt::Debug + Send + 'static;
+    /// Slots of a lane between two of them.
+    const LANE_SLOTS: usize;
+    /// Whether the node supports every operation, or only those of a plain log.
+    const IS_WHOLE: bool = true;
+
+    /// Formats the disk of a new node.
+    fn format(&mut self, disk: &mut Disk, random: &mut Random);
+
+    /// The machines of a process that starts on this disk.
+    ///
+    /// # Errors
+    /// The message with which a real process would refuse the disk.
+    fn seats(
+        &mut self,
+        disk: &mut Disk,
+        random: &mut Random,
+    ) -> Result<Vec<Seat<Self::Message>>, String>;
+
+    /// The committed metadata that a message publishes.
+    fn published(_message: &Self::Message) -> Option<&Arc<Image>> {
+        None
+    }
+}
+
+/// The roles and the size of a node. Its `node.id` is one more than its number in the world.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeSpec {
+    /// Whether it has the broker role.
+    pub is_broker: bool,
+    /// Whether it is a voter.
+    pub is_controller: bool,
+    /// Zero for a controller that is no broker.
+    pub data_shards: u16,
+    /// With fewer cores than machines, some share one.
+    pub cores: usize,
+}
+
+impl NodeSpec {
+    /// The smallest node with these roles.
+    pub const fn new(is_broker: bool, is_controller: bool) -> Self {
+        Self { is_broker, is_controller, data_shards: is_broker as u16, cores: 1 }
+    }
+}
 
 /// A node.
 #[derive(Debug)]
@@ -54,39 +103,34 @@ impl Default for NodeLimits {
 }
 
 impl RealNode {
-    /// The combined node of a scenario, which is alone in its world.
-    pub fn new(scenario: &Scenario) -> Self {
-        let directories = match scenario.has_second_directory {
-            true => &LOG_DIRECTORIES[..],
-            false => &LOG_DIRECTORIES[..1],
-        };
-        let ip = World::<Message>::address(0, PORT).ip();
-        let settings = [
-            ("process.roles", "broker,controller".to_owned()),
-            ("node.id", "1".to_owned()),
-            ("controller.quorum.voters", format!("1@{ip}:{CONTROLLER_PORT}")),
-            ("controller.listener.names", "CONTROLLER".to_owned()),
-            ("listeners", format!("PLAINTEXT://{ip}:{PORT},CONTROLLER://{ip}:{CONTROLLER_PORT}")),
-        ];
-        let settings = settings.into_iter().chain(scenario.settings.iter().cloned());
-        Self::with(0, settings, directories, (scenario.data_shards, scenario.cores))
-    }
-
-    /// The node with the number `index` of the world, with so many data shards on so many cores.
+    /// Node `index` of `cluster`. `settings` override those that follow from its place there.
     ///
     /// # Panics
     /// If its settings are refused.
-    pub fn with(
+    pub fn new(
+        cluster: &[NodeSpec],
         index: usize,
-        settings: impl Iterator<Item = (&'static str, String)>,
         directories: &'static [&'static str],
-        (data_shards, cores): (u16, usize),
+        settings: impl IntoIterator<Item = (&'static str, String)>,
     ) -> Self {
-        let always = [
+        let NodeSpec { is_broker, is_controller, data_shards, cores } = cluster[index];
+        let address = World::<Message>::address;
+        let voters = (0..cluster.len()).filter(|node| cluster[*node].is_controller);
+        let voters = voters.map(|node| format!("{}@{}", node + 1, address(node, CONTROLLER_PORT)));
+        let broker = is_broker.then(|| ("broker", format!("PLAINTEXT://{}", address(index, PORT))));
+        let controller = is_controller
+            .then(|| ("controller", format!("CONTROLLER://{}", address(index, CONTROLLER_PORT))));
+        let (roles, listeners): (Vec<_>, Vec<_>) = broker.into_iter().chain(controller).unzip();
+        let defaults = [
+            ("process.roles", roles.join(",")),
+            ("node.id", (index + 1).to_string()),
+            ("controller.quorum.voters", voters.collect::<Vec<_>>().join(",")),
+            ("controller.listener.names", "CONTROLLER".to_owned()),
+            ("listeners", listeners.join(",")),
             ("log.dirs", directories.join(",")),
             ("auto.create.topics.enable", "false".to_owned()),
         ];
-        let settings = always.into_iter().chain(settings);
+        let settings = defaults.into_iter().chain(settings);
         let pairs: Pairs = settings.map(|(key, value)| (key.to_owned(), value)).collect();
         let config = BrokerConfig::from_pairs(pairs).expect("these settings are valid");
         let limits = NodeLimits::default();
@@ -175,6 +219,11 @@ impl Node for RealNode {
             machine: (machine.build)(),
         };
         Ok(machines.into_iter().enumerate().map(seat).collect())
+    }
+
+    fn published(message: &Message) -> Option<&Arc<Image>> {
+        let Message::Published(published) = message else { return None };
+        Some(&published.image)
     }
 }
 

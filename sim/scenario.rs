@@ -1,24 +1,16 @@
-//! What happens in a run, drawn from its seed.
+//! What happens in a run of a single node, drawn from its seed.
 
-use base::{Duration, Instant, Random};
-use fakeworld::{Crash, DiskFaults, FaultPlan};
+use base::{Duration, Random};
+use fakeworld::{Crash, DiskFaults, FaultPlan, Trouble};
 
-use crate::client::ClientPlan;
+use crate::fault::Fault;
 use crate::history::{GroupHistory, History, PartitionHistory, TopicHistory};
+use crate::node::{NodeSpec, RealNode};
+use crate::operations::{ClientPlan, NODE};
+use crate::terms::{FIRST_DIRECTORY, SECOND_DIRECTORY};
 
 /// Longer than any run lasts, with all that its clocks are set.
 const DAY_MS: u64 = 86_400_000;
-
-/// A crash to come.
-#[derive(Clone, Copy, Debug)]
-pub struct PlannedCrash {
-    /// When its countdown begins.
-    pub at: Instant,
-    /// How many effects the node performs until then.
-    pub after_effects: u64,
-    /// In which way.
-    pub crash: Crash,
-}
 
 /// What else a disk does in this run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +34,7 @@ pub enum DiskTrouble {
 impl DiskTrouble {
     /// Whether a node may give up because of it: where the log of the metadata cannot be kept. For
     /// space it waits, also while it starts.
-    pub fn excuses_an_end(self) -> bool {
+    fn excuses_an_end(self) -> bool {
         matches!(self, DiskTrouble::Syncs | DiskTrouble::Writes | DiskTrouble::Reads)
     }
 
@@ -57,6 +49,22 @@ impl DiskTrouble {
             | DiskTrouble::None => {}
         }
     }
+
+    /// The faults that begin and end it, unless it strikes at random.
+    fn schedule(self, dice: &mut Random, length_us: u64) -> Vec<(Duration, Fault)> {
+        let from_us = dice.below(length_us);
+        let until_us = from_us + dice.below(length_us - from_us);
+        let second = |trouble| Fault::Directory(NODE, SECOND_DIRECTORY, trouble);
+        let faults = match self {
+            Self::Full => {
+                vec![Fault::FreeSpace(NODE, Some(dice.below(10_000))), Fault::FreeSpace(NODE, None)]
+            }
+            Self::DeadDirectory => vec![second(Some(Trouble::Broken))],
+            Self::FullDirectory => vec![second(Some(Trouble::Full)), second(None)],
+            Self::None | Self::Syncs | Self::Writes | Self::Reads => Vec::new(),
+        };
+        [from_us, until_us].map(Duration::from_micros).into_iter().zip(faults).collect()
+    }
 }
 
 /// Everything about a run but what the world does by itself.
@@ -70,18 +78,14 @@ pub struct Scenario {
     pub trouble: DiskTrouble,
     /// Whether the node has a second log directory.
     pub has_second_directory: bool,
-    /// The crashes, in order of time.
-    pub crashes: Vec<PlannedCrash>,
-    /// When the node is cut off for a while, and for how long.
-    pub cuts: Vec<(Instant, Duration)>,
-    /// When the wall clock is set, and how far it is off then, in milliseconds.
-    pub clock_changes: Vec<(Instant, i64)>,
+    /// The faults that are injected, each with its time from the start.
+    pub schedule: Vec<(Duration, Fault)>,
+    /// How long the node stays down after exiting with an error, if the disk may cause that.
+    pub restart_after_failure: Option<Duration>,
     /// The clients.
     pub clients: Vec<ClientPlan>,
-    /// Data shards of the node.
-    pub data_shards: u16,
-    /// Cores of the node: with fewer of them than machines, some share one.
-    pub cores: usize,
+    /// The node, which is both broker and controller.
+    pub spec: NodeSpec,
     /// Settings of the node besides those that every node has.
     pub settings: Vec<(&'static str, String)>,
     /// How the node ends between the two audits; in order if there is none.
@@ -94,7 +98,6 @@ impl Scenario {
     pub fn draw(random: &Random, is_whole: bool) -> (Self, History) {
         let mut dice = random.fork("scenario");
         let length_us = 200_000 + dice.below(1_200_000);
-        let moment = |dice: &mut Random| Instant::from_nanos(dice.below(length_us) * 1_000);
         let mut faults = if dice.chance(15) {
             FaultPlan::calm()
         } else {
@@ -113,13 +116,8 @@ impl Scenario {
         let needs_second =
             matches!(trouble, DiskTrouble::DeadDirectory | DiskTrouble::FullDirectory);
         let has_second_directory = needs_second || dice.chance(25);
-        let crashes = crashes(&mut dice, length_us, trouble);
-        let cuts = (0..dice.below(3))
-            .map(|_| (moment(&mut dice), Duration::from_millis(1 + dice.below(100))));
-        let cuts = cuts.collect();
-        let clock_changes =
-            (0..dice.below(3)).map(|_| (moment(&mut dice), dice.below(1_200_000) as i64 - 600_000));
-        let clock_changes = clock_changes.collect();
+        let mut timing = random.fork("timing");
+        let schedule = schedule(&mut dice, &mut timing, length_us, trouble);
         let mut clients: Vec<ClientPlan> =
             (0..2 + dice.below(5)).map(|_| client(&mut dice)).collect();
         let mut topics = topics(&mut dice, is_whole);
@@ -142,12 +140,14 @@ impl Scenario {
             faults,
             trouble,
             has_second_directory,
-            crashes,
-            cuts,
-            clock_changes,
+            schedule,
+            restart_after_failure: trouble.excuses_an_end().then(|| downtime(&mut timing)),
             clients,
-            data_shards: 1 + dice.below(3) as u16,
-            cores: 1 + dice.below(4) as usize,
+            spec: NodeSpec {
+                data_shards: 1 + dice.below(3) as u16,
+                cores: 1 + dice.below(4) as usize,
+                ..NodeSpec::new(true, true)
+            },
             settings,
             last_crash: [None, Some(Crash::Process), Some(Crash::Machine)][dice.below(3) as usize],
         };
@@ -160,23 +160,46 @@ impl Scenario {
         };
         (scenario, history)
     }
+
+    /// The real node of this scenario.
+    pub fn node(&self) -> RealNode {
+        let directories: &[&str] = match self.has_second_directory {
+            true => &[FIRST_DIRECTORY, SECOND_DIRECTORY],
+            false => &[FIRST_DIRECTORY],
+        };
+        RealNode::new(&[self.spec], NODE, directories, self.settings.iter().cloned())
+    }
 }
 
-fn crashes(dice: &mut Random, length_us: u64, trouble: DiskTrouble) -> Vec<PlannedCrash> {
-    let crashes = (0..dice.below(4)).map(|_| PlannedCrash {
-        at: Instant::from_nanos(dice.below(length_us) * 1_000),
-        after_effects: dice.below(40),
+/// Crashes, network partitions, clock changes and the disk's trouble.
+fn schedule(
+    dice: &mut Random,
+    timing: &mut Random,
+    length_us: u64,
+    trouble: DiskTrouble,
+) -> Vec<(Duration, Fault)> {
+    let mut schedule = trouble.schedule(timing, length_us);
+    let moment = |dice: &mut Random| Duration::from_micros(dice.below(length_us));
+    for _ in 0..dice.below(4) {
+        let (at, after_effects) = (moment(dice), dice.below(40));
         // A kill after a failed sync would leave in the page cache what the disk never gets,
         // as if it had been there: no process can tell.
-        crash: if trouble != DiskTrouble::Syncs && dice.chance(50) {
-            Crash::Process
-        } else {
-            Crash::Machine
-        },
-    });
-    let mut crashes: Vec<PlannedCrash> = crashes.collect();
-    crashes.sort_by_key(|crash| crash.at);
-    crashes
+        let is_kill = trouble != DiskTrouble::Syncs && dice.chance(50);
+        let crash = if is_kill { Crash::Process } else { Crash::Machine };
+        let down = downtime(timing);
+        schedule.push((at, Fault::Crash { node: NODE, after_effects, crash, down }));
+    }
+    for _ in 0..dice.below(3) {
+        schedule.push((moment(dice), Fault::Cut(NODE, Duration::from_millis(1 + dice.below(100)))));
+    }
+    for _ in 0..dice.below(3) {
+        schedule.push((moment(dice), Fault::Clock(NODE, dice.below(1_200_000) as i64 - 600_000)));
+    }
+    schedule
+}
+
+fn downtime(dice: &mut Random) -> Duration {
+    Duration::from_micros(1_000 + dice.below(100_000))
 }
 
 /// What a node does by itself is done soon enough to be seen in a run.

@@ -79,7 +79,6 @@ pub(crate) enum Expected {
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) api: &'static str,
-    pub(crate) correlation_id: i32,
     pub(crate) frame: Bytes,
     /// How long the broker may park it.
     pub(crate) timeout: Duration,
@@ -138,7 +137,7 @@ fn call<R: Request>(correlation_id: i32, version: i16, request: &R, timeout: Dur
     let frame = frame(correlation_id, version, request);
     let decode = |bytes: &Bytes, version| reply::<R>(bytes, version).map(drop);
     let expected = Expected::Decodes { version, decode };
-    Call { api: R::NAME, correlation_id, frame, timeout, expected }
+    Call { api: R::NAME, frame, timeout, expected }
 }
 
 fn read(id: i32, place: Place, book: &Book, dice: &mut Random) -> Call {

@@ -8,8 +8,9 @@ use crate::cluster::book::Book;
 use crate::cluster::burst::{Burst, Mix};
 use crate::cluster::limits::pick;
 use crate::cluster::plan::{Focus, Plan};
+use crate::fault::Fault;
 use crate::history::Place;
-use crate::simulation::{CONTROLLER_PORT, PORT};
+use crate::node::{CONTROLLER_PORT, PORT};
 
 const DATA_MIXES: [Mix; 6] =
     [Mix::Produce(-1), Mix::Produce(-1), Mix::Produce(1), Mix::Produce(0), Mix::Data, Mix::Data];
@@ -17,24 +18,14 @@ const DATA_MIXES: [Mix; 6] =
 /// One step of an incident.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action {
-    /// The node crashes after so many further effects, and restarts after a while.
-    Crash {
-        node: usize,
-        after_effects: u64,
-        crash: Crash,
-        down: Duration,
-    },
-    /// Nothing reaches or leaves the node for a while.
-    Cut(usize, Duration),
-    /// A firewall rejects connections between the node and the others, so it appears to have
-    /// exited. Clients still reach it.
-    Reject(usize, Duration),
-    Pause(usize, Duration),
-    /// The node's wall clock is skewed by so many milliseconds.
-    Clock(usize, i64),
-    DelayRoute(Route, Duration),
-    DelayConnection(Duration),
+    Fault(Fault),
     Burst(Burst),
+}
+
+impl From<Fault> for Action {
+    fn from(fault: Fault) -> Self {
+        Self::Fault(fault)
+    }
 }
 
 /// How many incidents a run has, one after the other.
@@ -78,14 +69,11 @@ impl Script {
         self.length
     }
 
-    fn add(&mut self, at_ms: u64, action: Action) {
+    fn add(&mut self, at_ms: u64, action: impl Into<Action>) {
+        let action = action.into();
         let lasts = match action {
-            Action::Cut(_, lasts)
-            | Action::Reject(_, lasts)
-            | Action::Pause(_, lasts)
-            | Action::DelayRoute(_, lasts)
-            | Action::DelayConnection(lasts) => lasts,
-            Action::Crash { .. } | Action::Clock(..) | Action::Burst(_) => Duration::ZERO,
+            Action::Fault(fault) => fault.duration(),
+            Action::Burst(_) => Duration::ZERO,
         };
         self.length = self.length.max(ms(at_ms) + lasts);
         self.actions.push((ms(at_ms), action));
@@ -117,7 +105,7 @@ impl Script {
             let fault = match random_fault(plan, dice) {
                 // Transaction timeouts and assignment intervals use the wall clock, and the run has
                 // to wait for them.
-                Action::Clock(node, skew_ms) => Action::Clock(node, skew_ms / 200),
+                Fault::Clock(node, skew_ms) => Fault::Clock(node, skew_ms / 200),
                 fault => fault,
             };
             self.add(dice.below(length_ms), fault);
@@ -130,7 +118,7 @@ impl Script {
         let main = burst(mix, place, 100 + dice.below(900), dice);
         self.add(0, Action::Burst(Burst { produce_timeout, ..main }));
         if dice.chance(70) {
-            self.add(0, Action::Pause(pick(dice, replicas), ms(dice.below(300))));
+            self.add(0, Fault::Pause(pick(dice, replicas), ms(dice.below(300))));
         }
         for _ in 0..dice.below(4) {
             let other = burst(any_mix(dice), any_place(plan, dice), 1 + dice.below(60), dice);
@@ -162,7 +150,7 @@ impl Script {
         for (from, until, (client, server, port), direction) in delays {
             if dice.chance(90) {
                 let route = Route { client, server, port, direction };
-                self.add(from, Action::DelayRoute(route, ms(until - from)));
+                self.add(from, Fault::DelayRoute(route, ms(until - from)));
             }
         }
         for at in [0, fetched_at / 2, moved_at + 100, moved_at + 250] {
@@ -197,7 +185,7 @@ impl Script {
             let route =
                 Route { client, server: leader, port: PORT, direction: any_direction(dice) };
             let ways =
-                [Action::Pause(client, ms(length_ms)), Action::DelayRoute(route, ms(length_ms))];
+                [Fault::Pause(client, ms(length_ms)), Fault::DelayRoute(route, ms(length_ms))];
             self.add(STALLS_AT_MS, pick(dice, &ways));
         }
         for mix in [Mix::Produce(1), Mix::Produce(-1), Mix::Data, Mix::Groups] {
@@ -215,10 +203,10 @@ impl Script {
         let majority = controllers.len() / 2 + 1;
         controllers.retain(|node| *node != survivor);
         for node in controllers.into_iter().take(majority) {
-            let kill = Action::Crash { node, after_effects: 0, crash: Crash::Process, down };
+            let kill = Fault::Crash { node, after_effects: 0, crash: Crash::Process, down };
             self.add(
                 0,
-                pick(dice, &[kill, kill, Action::Pause(node, down), Action::Cut(node, down)]),
+                pick(dice, &[kill, kill, Fault::Pause(node, down), Fault::Cut(node, down)]),
             );
         }
         let (node, flooded_at) = (Some(survivor), dice.below(5_000));
@@ -275,20 +263,20 @@ fn burst(mix: Mix, place: Place, clients: u64, dice: &mut Random) -> Burst {
     }
 }
 
-fn random_fault(plan: &Plan, dice: &mut Random) -> Action {
+fn random_fault(plan: &Plan, dice: &mut Random) -> Fault {
     let [node, server] = [(); 2].map(|()| dice.below(plan.members.len() as u64) as usize);
     let lasts = ms(10 + dice.below(6_000));
     match dice.below(19) {
-        0 | 1 => Action::Cut(node, lasts),
-        2 | 3 => Action::Pause(node, lasts),
-        4 | 5 => Action::DelayConnection(lasts),
+        0 | 1 => Fault::Cut(node, lasts),
+        2 | 3 => Fault::Pause(node, lasts),
+        4 | 5 => Fault::DelayConnection(lasts),
         6 | 7 => {
             let (port, direction) = (pick(dice, &[PORT, CONTROLLER_PORT]), any_direction(dice));
-            Action::DelayRoute(Route { client: node, server, port, direction }, lasts)
+            Fault::DelayRoute(Route { client: node, server, port, direction }, lasts)
         }
-        8 => Action::Clock(node, dice.below(1_200_000) as i64 - 600_000),
-        16.. => Action::Reject(node, lasts / pick(dice, &[1, 10])),
-        _ => Action::Crash {
+        8 => Fault::Clock(node, dice.below(1_200_000) as i64 - 600_000),
+        16.. => Fault::Reject(node, lasts / pick(dice, &[1, 10])),
+        _ => Fault::Crash {
             node,
             after_effects: dice.below(200),
             crash: if plan.loses_power && dice.chance(60) {

@@ -1,16 +1,17 @@
 //! Drives the connections of all bursts. A well-behaved client never gives up on a request, so a
 //! request that hangs is a finding and not a reconnect.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use base::{Duration, Instant, PartitionIndex, Random};
-use bytes::{Bytes, BytesMut};
-use fakeworld::{ClientSocket, World, WorldEvent};
+use bytes::Bytes;
+use fakeworld::{ClientSocket, World};
 use metadata::Image;
 use node::Message;
 use protocol::{ErrorCode, FetchRequest, ProduceRequest, Records};
 
 use crate::checkers::dense;
+use crate::client::{Client, Disconnect};
 use crate::cluster::book::Book;
 use crate::cluster::burst::{Burst, Call, Expected, Mix};
 use crate::cluster::checkers::deadlines::Deadlines;
@@ -20,7 +21,7 @@ use crate::cluster::plan::{Focus, Plan};
 use crate::cluster::requests::{FETCH_VERSION, PRODUCE_VERSION, Write};
 use crate::history::{Place, Violation, ensure};
 use crate::operations::reply;
-use crate::simulation::PORT;
+use crate::workload::SocketEvent;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Behaviour {
@@ -31,7 +32,8 @@ enum Behaviour {
 }
 
 #[derive(Debug)]
-struct Client {
+struct User {
+    client: Client<Call>,
     burst: Burst,
     node: usize,
     /// The partitions of the burst's topic that the node led when the burst began.
@@ -40,23 +42,20 @@ struct Client {
     /// When it disconnects, whatever is in flight or half sent.
     leaves_at: Option<Instant>,
     sent: i32,
-    in_flight: VecDeque<Call>,
-    unsent: BytesMut,
-    received: BytesMut,
     /// When it last sent or received a byte.
     active_at: Instant,
 }
 
-impl Client {
+impl User {
     fn occupy(&self, deadlines: &mut Deadlines, now: Instant) {
-        let timeout = self.in_flight.front().map_or(Duration::ZERO, |call| call.timeout);
+        let timeout = self.client.oldest().map_or(Duration::ZERO, |call| call.timeout);
         deadlines.occupied(self.node, self.burst.mix, now + timeout);
     }
 }
 
 #[derive(Debug)]
 pub(crate) struct Load {
-    clients: BTreeMap<ClientSocket, Client>,
+    users: BTreeMap<ClientSocket, User>,
     brokers: Vec<usize>,
     dice: Random,
     pub(crate) deadlines: Deadlines,
@@ -66,7 +65,7 @@ pub(crate) struct Load {
 impl Load {
     pub(crate) fn new(plan: &Plan, dice: Random) -> Self {
         Self {
-            clients: BTreeMap::new(),
+            users: BTreeMap::new(),
             brokers: plan.brokers(),
             dice,
             deadlines: Deadlines::new(plan),
@@ -75,7 +74,7 @@ impl Load {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.clients.is_empty()
+        self.users.is_empty()
     }
 
     pub(crate) fn check_stored(&self, book: &Book) -> Result<(), Violation> {
@@ -109,126 +108,112 @@ impl Load {
                 2 => (Behaviour::SendsSlowly, Some(dice.below(200))),
                 _ => (Behaviour::NeverReads, Some(dice.below(4_000))),
             };
-            let client = Client {
+            let mut client = Client::default();
+            let socket = client.connect(world, node);
+            let user = User {
+                client,
                 burst,
                 node,
                 led: led.clone(),
                 behaviour,
                 leaves_at: stays_ms.map(|ms| now + Duration::from_millis(ms)),
                 sent: 0,
-                in_flight: VecDeque::new(),
-                unsent: BytesMut::new(),
-                received: BytesMut::new(),
                 active_at: now,
             };
-            self.clients.insert(world.connect(node, PORT), client);
+            self.users.insert(socket, user);
         }
     }
 
-    /// Handles an event of one of these connections. Returns false for any other event.
+    /// Ignores the sockets of other workloads.
     pub(crate) fn handle(
         &mut self,
         world: &mut World<Message>,
         book: &mut Book,
-        event: &WorldEvent,
-    ) -> Result<bool, Violation> {
-        let (WorldEvent::Connected(socket)
-        | WorldEvent::Received(socket, _)
-        | WorldEvent::Closed(socket, _)) = *event
-        else {
-            return Ok(false);
-        };
-        let Some(mut client) = self.clients.remove(&socket) else { return Ok(false) };
-        client.active_at = world.now();
-        client.occupy(&mut self.deadlines, world.now());
+        socket: ClientSocket,
+        event: &SocketEvent,
+    ) -> Result<(), Violation> {
+        let Some(mut user) = self.users.remove(&socket) else { return Ok(()) };
+        user.active_at = world.now();
+        user.occupy(&mut self.deadlines, world.now());
+        for (call, response) in user.client.handle(world, event)? {
+            let checked = self.check_response(book, call, &response);
+            checked.map_err(|it| Violation(format!("c{} at n{}: {it}", socket.0, user.node)))?;
+        }
         match event {
-            WorldEvent::Connected(_) => {
-                world.set_paused(socket, client.behaviour == Behaviour::NeverReads)
+            SocketEvent::Connected => {
+                user.client.pause_reading(world, user.behaviour == Behaviour::NeverReads);
             }
-            WorldEvent::Received(_, bytes) => {
-                client.received.extend_from_slice(bytes);
-                while let Some(response) = next_frame(&mut client.received) {
-                    let checked =
-                        self.check_response(book, client.in_flight.pop_front(), &response);
-                    checked.map_err(|it| {
-                        Violation(format!("c{} at n{}: {it}", socket.0, client.node))
-                    })?;
-                }
-            }
-            _ if client.leaves_at.is_some() => return Ok(true),
-            _ => return self.overload.disconnected(socket).map(|()| true),
+            SocketEvent::Received(_) => {}
+            SocketEvent::Closed(_) if user.leaves_at.is_some() => return Ok(()),
+            SocketEvent::Closed(_) => return self.overload.disconnected(socket),
         }
-        self.fill_pipeline(book, &mut client);
-        if client.behaviour != Behaviour::SendsSlowly && !client.unsent.is_empty() {
-            world.send(socket, client.unsent.split().freeze());
+        self.fill_pipeline(book, &mut user, world.now());
+        if user.behaviour != Behaviour::SendsSlowly {
+            user.client.flush(world);
         }
-        if client.in_flight.is_empty() {
-            world.close(socket, false);
+        if user.client.in_flight() == 0 {
+            user.client.disconnect(world, Disconnect::Close);
         } else {
-            self.clients.insert(socket, client);
+            self.users.insert(socket, user);
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Lets slow clients send and impatient ones leave, and checks the deadlines of the others.
     pub(crate) fn tick(&mut self, world: &mut World<Message>) -> Result<(), Violation> {
         let now = world.now();
-        self.deadlines.set_in_flight(self.clients.values().map(|it| it.in_flight.len()).sum());
-        let leaves = |_: &_, client: &mut Client| client.leaves_at.is_some_and(|at| at <= now);
-        for (socket, _) in self.clients.extract_if(.., leaves) {
-            if self.dice.chance(50) { world.reset(socket) } else { world.close(socket, false) }
+        self.deadlines.set_in_flight(self.users.values().map(|it| it.client.in_flight()).sum());
+        let leaves = |_: &_, user: &mut User| user.leaves_at.is_some_and(|at| at <= now);
+        for (_, mut user) in self.users.extract_if(.., leaves) {
+            let how = if self.dice.chance(50) { Disconnect::Reset } else { Disconnect::Close };
+            user.client.disconnect(world, how);
         }
-        for (&socket, client) in &mut self.clients {
-            if client.leaves_at.is_some() || !client.unsent.is_empty() {
-                client.occupy(&mut self.deadlines, now);
+        for (&socket, user) in &mut self.users {
+            if user.leaves_at.is_some() || user.client.has_unsent() {
+                user.occupy(&mut self.deadlines, now);
             }
-            if !client.unsent.is_empty() {
-                let piece = 1 + self.dice.below(client.unsent.len() as u64) as usize;
-                world.send(socket, client.unsent.split_to(piece).freeze());
-                client.active_at = now;
-            } else if let Some(call) = client.in_flight.front()
-                && client.behaviour != Behaviour::NeverReads
+            if user.client.has_unsent() {
+                user.client.flush_partly(world, &mut self.dice);
+                user.active_at = now;
+            } else if let Some(call) = user.client.oldest()
+                && user.behaviour != Behaviour::NeverReads
             {
                 self.deadlines.check(
                     now,
-                    client.node,
+                    user.node,
                     socket,
-                    client.burst.mix,
+                    user.burst.mix,
                     call,
-                    client.active_at,
+                    user.active_at,
                 )?;
             }
         }
         Ok(())
     }
 
-    fn fill_pipeline(&mut self, book: &mut Book, client: &mut Client) {
+    fn fill_pipeline(&mut self, book: &mut Book, user: &mut User, now: Instant) {
         let depth =
-            if client.behaviour == Behaviour::NeverReads { usize::MAX } else { client.burst.depth };
-        while client.sent < client.burst.requests && client.in_flight.len() < depth {
-            let call = client.burst.call(client.sent, &client.led, book, &mut self.dice);
-            client.sent += 1;
+            if user.behaviour == Behaviour::NeverReads { usize::MAX } else { user.burst.depth };
+        while user.sent < user.burst.requests && user.client.in_flight() < depth {
+            let call = user.burst.call(user.sent, &user.led, book, &mut self.dice);
+            user.sent += 1;
             book.requests += 1;
-            client.unsent.extend_from_slice(&call.frame);
             if let Expected::Produce { writes, .. } = &call.expected
-                && client.leaves_at.is_none()
+                && user.leaves_at.is_none()
             {
                 self.overload.sent(writes);
             }
-            if !matches!(call.expected, Expected::Produce { acks: 0, .. }) {
-                client.in_flight.push_back(call);
-            }
+            let has_response = !matches!(call.expected, Expected::Produce { acks: 0, .. });
+            user.client.enqueue(now, &call.frame.clone(), has_response.then_some(call));
         }
     }
 
     fn check_response(
         &self,
         book: &mut Book,
-        call: Option<Call>,
+        call: Call,
         response: &Bytes,
     ) -> Result<(), Violation> {
-        let call = call.filter(|call| response.starts_with(&call.correlation_id.to_be_bytes()));
-        let call = call.ok_or_else(|| Violation("a response is out of order".to_owned()))?;
         match call.expected {
             Expected::Produce { acks, writes } => self.check_produce(book, acks, &writes, response),
             Expected::Fetch { place, from } => self.check_fetch(book, place, from, response),
@@ -293,10 +278,4 @@ impl Load {
 fn leader(image: &Image, topic: &str, index: usize) -> Option<usize> {
     let partition = image.topic_by_name(topic)?.partition(PartitionIndex(index as i32))?;
     usize::try_from(partition.leader.0 - 1).ok()
-}
-
-/// Takes the first complete frame, without its length.
-fn next_frame(buffer: &mut BytesMut) -> Option<Bytes> {
-    let length = 4 + u32::from_be_bytes(*buffer.first_chunk()?) as usize;
-    (buffer.len() >= length).then(|| buffer.split_to(length).freeze().slice(4..))
 }

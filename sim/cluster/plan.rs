@@ -4,13 +4,11 @@ mod groups;
 
 use base::{Duration, Random};
 use clap::ValueEnum;
-use fakeworld::{FaultPlan, World};
-use node::Message;
+use fakeworld::FaultPlan;
 
 pub(crate) use self::groups::GroupSettings;
 use crate::cluster::limits::{self, pick};
-use crate::node::{NodeLimits, RealNode};
-use crate::simulation::{CONTROLLER_PORT, PORT};
+use crate::node::{NodeLimits, NodeSpec, RealNode};
 use crate::terms::FIRST_DIRECTORY;
 
 /// The partitions of each topic of the transactional and group workloads, internal ones included.
@@ -59,15 +57,6 @@ impl Focus {
     }
 }
 
-/// One node; its `node.id` is one more than its number in the world.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Member {
-    pub(crate) is_broker: bool,
-    pub(crate) is_controller: bool,
-    data_shards: u16,
-    cores: usize,
-}
-
 /// One topic.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TopicPlan {
@@ -87,7 +76,7 @@ pub(crate) struct TopicPlan {
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) focus: Focus,
-    pub(crate) members: Vec<Member>,
+    pub(crate) members: Vec<NodeSpec>,
     pub(crate) topics: Vec<TopicPlan>,
     pub(crate) faults: FaultPlan,
     pub(crate) loses_power: bool,
@@ -157,27 +146,7 @@ impl Plan {
 
     /// The node with this number.
     pub(crate) fn node(&self, index: usize) -> RealNode {
-        let member = self.members[index];
-        let ip = |node| World::<Message>::address(node, PORT).ip();
-        let controllers = self.controllers().into_iter();
-        let voters: Vec<String> = controllers
-            .map(|node| format!("{}@{}:{CONTROLLER_PORT}", node + 1, ip(node)))
-            .collect();
-        let broker =
-            member.is_broker.then(|| ("broker", format!("PLAINTEXT://{}:{PORT}", ip(index))));
-        let controller = member
-            .is_controller
-            .then(|| ("controller", format!("CONTROLLER://{}:{CONTROLLER_PORT}", ip(index))));
-        let (roles, listeners): (Vec<_>, Vec<_>) = broker.into_iter().chain(controller).unzip();
-        let own = [
-            ("process.roles", roles.join(",")),
-            ("node.id", (index + 1).to_string()),
-            ("controller.quorum.voters", voters.join(",")),
-            ("controller.listener.names", "CONTROLLER".to_owned()),
-            ("listeners", listeners.join(",")),
-        ];
-        let settings = own.into_iter().chain(self.settings.iter().cloned());
-        RealNode::with(index, settings, &[FIRST_DIRECTORY], (member.data_shards, member.cores))
+        RealNode::new(&self.members, index, &[FIRST_DIRECTORY], self.settings.iter().cloned())
             .with_limits(self.limits)
             .with_features(self.features.clone())
     }
@@ -194,7 +163,7 @@ impl Plan {
 }
 
 /// One, three or five controllers, which are brokers too or have some beside them.
-fn members(dice: &mut Random, focus: Focus) -> Vec<Member> {
+fn members(dice: &mut Random, focus: Focus) -> Vec<NodeSpec> {
     let controllers = [1, 3, 3, 3, 5][dice.below(5) as usize];
     let are_brokers = dice.chance(50);
     let others = if are_brokers { dice.below(2) } else { 1 + dice.below(3) };
@@ -204,9 +173,9 @@ fn members(dice: &mut Random, focus: Focus) -> Vec<Member> {
     let mut member = |is_broker, is_controller| {
         let data_shards = if is_broker { 1 + dice.below(shards_max) as u16 } else { 0 };
         let cores = 1 + dice.below(u64::from(data_shards) + 1) as usize;
-        Member { is_broker, is_controller, data_shards, cores }
+        NodeSpec { is_broker, is_controller, data_shards, cores }
     };
-    let mut members: Vec<Member> = (0..controllers).map(|_| member(are_brokers, true)).collect();
+    let mut members: Vec<NodeSpec> = (0..controllers).map(|_| member(are_brokers, true)).collect();
     members.extend((0..others).map(|_| member(true, false)));
     members
 }

@@ -12,14 +12,16 @@ use protocol::{
 };
 
 use crate::checkers::dense;
+use crate::client::{Client, Disconnect};
 use crate::cluster::book::Book;
-use crate::cluster::caller::Caller;
 use crate::cluster::requests::{
     self, CREATE_VERSION, FETCH_VERSION, METADATA_VERSION, PRODUCE_VERSION,
 };
 use crate::history::{BatchId, Place, Violation, ensure};
 use crate::operations::{frame, reply};
 
+/// How long a worker waits for a connection or a response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(3);
 const FETCH_WAIT: Duration = Duration::from_millis(100);
 /// Topics that the administrator makes, at most.
@@ -43,7 +45,7 @@ enum Task {
 
 /// What was asked.
 #[derive(Clone, Copy, Debug)]
-enum Asked {
+pub(crate) enum Asked {
     Create(usize),
     Leader,
     Produce { batch: BatchId, count: u32 },
@@ -55,8 +57,7 @@ enum Asked {
 #[derive(Debug)]
 pub(crate) struct Worker {
     task: Task,
-    pub(crate) caller: Caller,
-    asked: Option<Asked>,
+    pub(crate) client: Client<Asked>,
     brokers: Vec<usize>,
     /// What it has achieved since that was last forgotten: a topic, a batch that was acknowledged
     /// and read, or a look at metadata that lack nothing.
@@ -70,16 +71,14 @@ pub(crate) struct Worker {
 
 impl Worker {
     fn new(task: Task, brokers: Vec<usize>) -> Self {
-        let (caller, refusal) = (Caller::default(), String::new());
         Self {
             task,
-            caller,
-            asked: None,
+            client: Client::default(),
             brokers,
             is_content: false,
             has_written: false,
             is_behind: false,
-            refusal,
+            refusal: String::new(),
         }
     }
 
@@ -106,10 +105,11 @@ impl Worker {
 
     /// Connects or asks, if it is not waiting for something.
     pub(crate) fn go_on(&mut self, world: &mut World<Message>, book: &mut Book, dice: &mut Random) {
-        if self.caller.hang_up_if_late(world) {
-            self.disconnected();
+        if self.client.has_timed_out(world.now(), REQUEST_TIMEOUT) {
+            self.client.disconnect(world, Disconnect::Close);
+            self.forget_leader();
         }
-        if self.caller.is_waiting() {
+        if self.client.waiting_since().is_some() {
             return;
         }
         let wanted = match self.task {
@@ -117,21 +117,20 @@ impl Worker {
             Task::Look { at } => Some(at),
             Task::Create => None,
         };
-        let is_with = self.caller.is_with();
-        let Some(node) = is_with.filter(|node| wanted.is_none_or(|wanted| wanted == *node)) else {
+        let peer = self.client.peer();
+        let Some(node) = peer.filter(|node| wanted.is_none_or(|wanted| wanted == *node)) else {
             let any = self.brokers[dice.below(self.brokers.len() as u64) as usize];
-            return self.caller.connect(world, wanted.unwrap_or(any));
+            self.client.connect(world, wanted.unwrap_or(any));
+            return;
         };
         let Some((asked, frame)) = self.next_question(book, dice) else { return };
         book.requests += 1;
         world.note(format_args!("{:?} asks n{node}: {asked:?}", self.task), &[]);
-        self.asked = Some(asked);
-        self.caller.ask(world, frame);
+        self.client.enqueue(world.now(), &frame, Some(asked));
+        self.client.flush(world);
     }
 
-    /// The connection is gone: what was asked has an unknown fate.
-    pub(crate) fn disconnected(&mut self) {
-        self.asked = None;
+    pub(crate) fn forget_leader(&mut self) {
         if let Task::Use { leader, .. } = &mut self.task {
             *leader = None;
         }
@@ -168,8 +167,12 @@ impl Worker {
     }
 
     /// Judges an answer.
-    pub(crate) fn answered(&mut self, bytes: &Bytes, book: &mut Book) -> Result<(), Violation> {
-        let asked = self.asked.take().ok_or_else(|| Violation("nothing was asked".to_owned()))?;
+    pub(crate) fn answered(
+        &mut self,
+        asked: Asked,
+        bytes: &Bytes,
+        book: &mut Book,
+    ) -> Result<(), Violation> {
         self.is_behind = false;
         match asked {
             Asked::Create(topic) => self.created(bytes, book, topic),
@@ -182,9 +185,7 @@ impl Worker {
 
     fn refused(&mut self, what: &str, code: ErrorCode) -> Result<(), Violation> {
         self.refusal = format!("{what} was answered with {} ({})", code.name(), code.0);
-        if let Task::Use { leader, .. } = &mut self.task {
-            *leader = None;
-        }
+        self.forget_leader();
         // A cluster that has just begun has fewer brokers than it will have.
         let is_passing = code.is_retriable()
             || [ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::INVALID_REPLICATION_FACTOR]

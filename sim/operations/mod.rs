@@ -3,6 +3,7 @@
 //! the answer and takes down what it says.
 
 mod api_versions;
+mod clients;
 mod create_topic;
 mod delete_records;
 mod delete_topic;
@@ -25,6 +26,8 @@ use bytes::Bytes;
 use protocol::{ErrorCode, Request, ResponseHeader};
 
 pub use api_versions::ApiVersions;
+pub use clients::ClientPlan;
+pub(crate) use clients::{NODE, Operations};
 pub use create_topic::CreateTopic;
 pub use delete_records::DeleteRecords;
 pub use delete_topic::DeleteTopic;
@@ -247,11 +250,6 @@ impl Operation {
             Self::MoveReplica(operation) => operation.classify(frame, history),
         }
     }
-}
-
-/// The correlation id of a reply.
-pub fn correlation_id(frame: &Bytes) -> Result<i32, Violation> {
-    Reader::new(frame.clone()).i32().map_err(|error| unreadable("a reply", &error))
 }
 
 /// The frame of a request.

@@ -2,14 +2,14 @@
 //! `cargo xtask campaign boundaries` leaves all that may be left, and crashes within changes too.
 
 use sim::boundaries::{Course, changes, crash_at, points};
-use sim::node::RealNode;
-use sim::simulation::Options;
+use sim::runner::Options;
+use sim::scenario::Scenario;
 
 fn crash_everywhere(course: Course) {
-    let changes = changes(RealNode::new, course, Options::default()).expect("without a crash");
+    let changes = changes(Scenario::node, course, Options::default()).expect("without a crash");
     assert!(changes.len() > 20, "{course:?} changes little: {changes:?}");
     for point in points(&changes, false) {
-        let report = crash_at(RealNode::new, course, point, Options::default());
+        let report = crash_at(Scenario::node, course, point, Options::default());
         if let Err(violation) = report.outcome {
             panic!("{course:?}, {point:?}: {violation}");
         }

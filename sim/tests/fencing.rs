@@ -6,12 +6,12 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use base::{Duration, NodeId, Random};
-use fakeworld::{Crash, Delay, Exit, FaultPlan, World, WorldEvent, WorldOptions};
+use base::{Duration, NodeId};
+use fakeworld::{Crash, Delay, FaultPlan};
 use metadata::{Broker, Image};
 use node::Message;
-use sim::node::RealNode;
-use sim::simulation::{CONTROLLER_PORT, Node, PORT};
+use sim::node::{Node, NodeSpec, RealNode};
+use sim::runner::{Options, Runner};
 
 const SEEDS: Range<u64> = 0..3;
 const CONTROLLERS: Range<usize> = 0..3;
@@ -28,9 +28,7 @@ struct Observed {
 }
 
 struct Cluster {
-    world: World<Message>,
-    nodes: Vec<RealNode>,
-    random: Random,
+    runner: Runner<()>,
     observed: Rc<RefCell<Observed>>,
 }
 
@@ -46,44 +44,40 @@ impl Cluster {
         let mut faults = FaultPlan::calm();
         faults.network.latency = Delay::us(10, 5_000);
         faults.network.linger = Delay::us(0, 50_000);
-        let lane_slots = RealNode::LANE_SLOTS;
-        let mut world =
-            World::new(WorldOptions { seed, faults, planted: None, lane_slots, trace_lines: 0 });
+        let options = Options { seed, ..Options::default() };
+        let mut runner = Runner::new(options, faults, RealNode::LANE_SLOTS, ());
+        for index in 0..=DUPLICATE {
+            runner.add_node(node(index, is_enabled));
+        }
         let observed = Rc::<RefCell<Observed>>::default();
         let observer = Rc::clone(&observed);
-        world.observe_posts(move |message| observer.borrow_mut().observe(message));
-        let (mut random, mut nodes) = (Random::new(seed), Vec::new());
-        for index in 0..=DUPLICATE {
-            world.add_node();
-            nodes.push(node(index, is_enabled));
-            nodes[index].format(world.disk(index), &mut random);
-        }
-        let mut cluster = Self { world, nodes, random, observed };
+        runner.env.world.observe_posts(move |message| observer.borrow_mut().observe(message));
+        let mut cluster = Self { runner, observed };
         (0..=BROKER).for_each(|node| cluster.spawn(node));
         cluster
     }
 
     fn spawn(&mut self, node: usize) {
-        let seats = self.nodes[node].seats(self.world.disk(node), &mut self.random);
-        self.world.start(node, seats.expect("it was formatted"));
+        self.runner.start(node).expect("it was formatted");
+    }
+
+    fn kill(&mut self, node: usize) {
+        self.runner.crash(node, Crash::Process).expect("no node gives up");
     }
 
     fn run(&mut self, ms: u64) {
-        let until = self.world.now() + Duration::from_millis(ms);
-        while let Some(event) = self.world.next_event(until) {
-            assert!(matches!(event, WorldEvent::Exited(_, Exit::Crashed(_))), "{event:?}");
-        }
+        self.runner.run_for(Duration::from_millis(ms)).expect("no node gives up");
     }
 
     fn reject_heartbeats(&mut self, ms: u64) {
         for controller in CONTROLLERS {
-            self.world.reject(BROKER, controller, Duration::from_millis(ms));
+            self.runner.env.world.reject(BROKER, controller, Duration::from_millis(ms));
         }
     }
 
     fn reject_probes(&mut self, ms: u64) {
         for controller in CONTROLLERS {
-            self.world.reject(controller, BROKER, Duration::from_millis(ms));
+            self.runner.env.world.reject(controller, BROKER, Duration::from_millis(ms));
         }
     }
 
@@ -115,22 +109,13 @@ impl Observed {
 }
 
 fn node(index: usize, is_enabled: bool) -> RealNode {
-    let controller = |node| World::<Message>::address(node, CONTROLLER_PORT);
-    let voters: Vec<_> = CONTROLLERS.map(|it| format!("{}@{}", it + 1, controller(it))).collect();
-    let listener = format!("PLAINTEXT://{}", World::<Message>::address(index, PORT));
-    let (roles, listeners) = match CONTROLLERS.contains(&index) {
-        true => ("broker,controller", format!("{listener},CONTROLLER://{}", controller(index))),
-        false => ("broker", listener),
-    };
+    let specs: Vec<_> =
+        (0..=DUPLICATE).map(|node| NodeSpec::new(true, CONTROLLERS.contains(&node))).collect();
     let settings = [
-        ("process.roles", roles.to_owned()),
         ("node.id", (index.min(BROKER) + 1).to_string()),
-        ("controller.quorum.voters", voters.join(",")),
-        ("controller.listener.names", "CONTROLLER".to_owned()),
-        ("listeners", listeners),
         ("corelane.fast.fencing.enable", is_enabled.to_string()),
     ];
-    RealNode::with(index, settings.into_iter(), &["/data"], (1, 1))
+    RealNode::new(&specs, index, &["/data"], settings)
 }
 
 #[test]
@@ -144,7 +129,7 @@ fn a_killed_node_is_fenced_and_rejoins_long_before_its_session_expires() {
                 1 => (cluster.leader() + 1) % 3,
                 _ => cluster.leader(),
             };
-            cluster.world.crash(victim, Crash::Process);
+            cluster.kill(victim);
             cluster.run(700);
             assert!(cluster.broker(victim).fenced, "seed {seed}, round {round}");
             cluster.spawn(victim);
@@ -163,7 +148,7 @@ fn a_restart_registers_even_if_no_probe_was_refused() {
         cluster.run(5_000);
         for victim in [BROKER, cluster.leader()] {
             let epoch = cluster.broker(victim).epoch;
-            cluster.world.crash(victim, Crash::Process);
+            cluster.kill(victim);
             cluster.spawn(victim);
             cluster.run(3_000);
             let broker = cluster.broker(victim);
@@ -208,7 +193,7 @@ fn partial_evidence_fences_nobody() {
         }),
         ("the broker is paused, and a connection is reset", |cluster| {
             cluster.run(5_000);
-            cluster.world.pause(BROKER, Duration::from_secs(3));
+            cluster.runner.env.world.pause(BROKER, Duration::from_secs(3));
             cluster.reject_heartbeats(0);
         }),
     ];
@@ -226,7 +211,7 @@ fn partial_evidence_fences_nobody() {
 fn when_disabled_only_the_session_timeout_fences() {
     let mut cluster = Cluster::launch(0, false);
     cluster.run(5_000);
-    cluster.world.crash(BROKER, Crash::Process);
+    cluster.kill(BROKER);
     for (ms, fencings) in [(6_500, 0), (4_000, 1)] {
         cluster.run(ms);
         assert_eq!(cluster.fencings(), fencings);

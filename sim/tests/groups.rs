@@ -3,7 +3,7 @@
 use sim::cluster::{Focus, run_with};
 use sim::history::Counts;
 use sim::lie::Lie;
-use sim::simulation::Options;
+use sim::runner::Options;
 
 /// `cargo xtask sim --groups` runs more.
 const SEEDS: u64 = 2;

@@ -2,11 +2,10 @@
 
 use std::path::Path;
 
-use base::{Duration, Random};
-use fakeworld::{Exit, FaultPlan, Trouble, World, WorldEvent, WorldOptions};
-use node::Message;
-use sim::node::RealNode;
-use sim::simulation::{CONTROLLER_PORT, Node, PORT};
+use base::Duration;
+use fakeworld::{FaultPlan, Trouble};
+use sim::node::{Node, NodeSpec, RealNode};
+use sim::runner::{Options, Runner};
 
 const CONTROLLERS: usize = 3;
 /// The number of the broker in the world.
@@ -14,80 +13,44 @@ const BROKER: usize = CONTROLLERS;
 const DIRECTORY: &str = "/data";
 
 struct Cluster {
-    world: World<Message>,
-    nodes: Vec<RealNode>,
-    random: Random,
+    runner: Runner<()>,
 }
 
 impl Cluster {
     fn new(seed: u64) -> Self {
-        let mut world = World::new(WorldOptions {
-            seed,
-            faults: FaultPlan::calm(),
-            planted: None,
-            lane_slots: RealNode::LANE_SLOTS,
-            trace_lines: 0,
-        });
-        let ip = |node| World::<Message>::address(node, PORT).ip();
-        let voters: Vec<String> = (0..CONTROLLERS)
-            .map(|node| format!("{}@{}:{CONTROLLER_PORT}", node + 1, ip(node)))
-            .collect();
-        let mut random = Random::new(seed);
-        let mut nodes = Vec::new();
+        let options = Options { seed, ..Options::default() };
+        let mut runner = Runner::new(options, FaultPlan::calm(), RealNode::LANE_SLOTS, ());
+        let specs: Vec<_> =
+            (0..=BROKER).map(|node| NodeSpec::new(node == BROKER, node != BROKER)).collect();
         for node in 0..=BROKER {
-            assert_eq!(world.add_node(), node);
-            let (role, name, port) = match node {
-                BROKER => ("broker", "PLAINTEXT", PORT),
-                _ => ("controller", "CONTROLLER", CONTROLLER_PORT),
-            };
-            let settings = [
-                ("process.roles", role.to_owned()),
-                ("node.id", (node + 1).to_string()),
-                ("controller.quorum.voters", voters.join(",")),
-                ("controller.listener.names", "CONTROLLER".to_owned()),
-                ("listeners", format!("{name}://{}:{port}", ip(node))),
-            ];
-            let shards = u16::from(node == BROKER);
-            let mut made = RealNode::with(node, settings.into_iter(), &[DIRECTORY], (shards, 1));
-            made.format(world.disk(node), &mut random);
-            nodes.push(made);
+            runner.add_node(RealNode::new(&specs, node, &[DIRECTORY], []));
         }
-        let mut cluster = Self { world, nodes, random };
+        let mut cluster = Self { runner };
         (0..=BROKER).for_each(|node| cluster.start(node));
         cluster
     }
 
     fn start(&mut self, node: usize) {
-        let seats = self.nodes[node].seats(self.world.disk(node), &mut self.random);
-        self.world.start(node, seats.expect("it was formatted"));
+        self.runner.start(node).expect("it was formatted");
     }
 
     fn run_for(&mut self, how_long: Duration) {
-        let until = self.world.now() + how_long;
-        let event = self.world.next_event(until);
-        assert!(event.is_none(), "{event:?}");
+        self.runner.run_for(how_long).expect("no node gives up");
     }
 
     fn stop(&mut self, node: usize) {
-        self.world.stop(node);
-        let until = self.world.now() + Duration::from_secs(60);
-        let event = self.world.next_event(until);
-        assert!(matches!(event, Some(WorldEvent::Exited(_, Exit::Stopped))), "{event:?}");
+        self.runner.stop(&[node], Duration::from_secs(60)).expect("it stops");
     }
 
     /// Why a node that was just started gives up.
     fn failure(&mut self) -> String {
-        let until = self.world.now() + Duration::from_secs(5);
-        match self.world.next_event(until) {
-            Some(WorldEvent::Exited(_, Exit::Failed(sentence))) => sentence,
-            other => panic!("{other:?}"),
-        }
+        self.runner.run_for(Duration::from_secs(5)).expect_err("it gives up").0
     }
 
     /// The leader of the quorum and its epoch, as a node remembers them.
     fn leader_of(&mut self, node: usize) -> (i64, i64) {
         let path = Path::new(DIRECTORY).join("__cluster_metadata-0/quorum-state");
-        let text = self.world.disk(node).peek(&path).expect("it remembers the election");
+        let text = self.runner.env.world.disk(node).peek(&path).expect("it remembers the election");
         let text = String::from_utf8_lossy(text).into_owned();
         let number = |name: &str| {
             let rest = text.split(&format!("\"{name}\":")).nth(1).expect("it is there");
@@ -98,7 +61,7 @@ impl Cluster {
 
     /// The length of a node's metadata log.
     fn log_bytes(&mut self, node: usize) -> usize {
-        let disk = self.world.disk(node);
+        let disk = self.runner.env.world.disk(node);
         let mut segments = disk.files();
         segments.retain(|path| path.extension().is_some_and(|suffix| suffix == "log"));
         segments.iter().filter_map(|path| disk.peek(path)).map(<[u8]>::len).sum()
@@ -113,7 +76,7 @@ fn a_leader_with_a_full_disk_gives_way() {
         cluster.run_for(Duration::from_secs(10));
         let (leader, epoch) = cluster.leader_of(BROKER);
         let full = usize::try_from(leader - 1).expect("somebody leads");
-        cluster.world.set_trouble(full, Path::new(DIRECTORY), Some(Trouble::Full));
+        cluster.runner.env.world.set_trouble(full, Path::new(DIRECTORY), Some(Trouble::Full));
         cluster.run_for(Duration::from_secs(15));
         let (next, next_epoch) = cluster.leader_of(BROKER);
         assert!(next != leader && next > 0 && next_epoch > epoch, "{next} after {leader}");
@@ -122,7 +85,7 @@ fn a_leader_with_a_full_disk_gives_way() {
         cluster.run_for(Duration::from_secs(10));
         assert!(cluster.log_bytes(BROKER) > before, "seed {seed}");
         assert_eq!(cluster.leader_of(BROKER), (next, next_epoch), "nobody stands against it");
-        cluster.world.set_trouble(full, Path::new(DIRECTORY), None);
+        cluster.runner.env.world.set_trouble(full, Path::new(DIRECTORY), None);
         cluster.run_for(Duration::from_secs(10));
         assert_eq!(cluster.leader_of(full), (next, next_epoch), "it follows again");
         assert_eq!(cluster.log_bytes(full), cluster.log_bytes(BROKER));
@@ -137,13 +100,13 @@ fn a_voter_that_lost_its_votes_is_formatted_anew() {
     cluster.stop(0);
     let whole = cluster.log_bytes(0);
     let folder = Path::new("/data/__cluster_metadata-0");
-    cluster.world.disk(0).uninstall(&folder.join("quorum-state"));
+    cluster.runner.env.world.disk(0).uninstall(&folder.join("quorum-state"));
     cluster.start(0);
     let sentence = cluster.failure();
     assert!(sentence.contains("remove meta.properties and __cluster_metadata-0"), "{sentence}");
-    cluster.world.disk(0).uninstall(folder);
-    cluster.world.disk(0).uninstall(Path::new("/data/meta.properties"));
-    cluster.nodes[0].format(cluster.world.disk(0), &mut cluster.random);
+    cluster.runner.env.world.disk(0).uninstall(folder);
+    cluster.runner.env.world.disk(0).uninstall(Path::new("/data/meta.properties"));
+    cluster.runner.format(0);
     cluster.start(0);
     cluster.run_for(Duration::from_secs(15));
     assert!(cluster.log_bytes(0) > whole, "{} of {whole}", cluster.log_bytes(0));
@@ -159,7 +122,7 @@ fn a_lost_metadata_log_is_fetched_again() {
         cluster.stop(lost);
         let whole = cluster.log_bytes(lost);
         assert!(whole > 0);
-        cluster.world.disk(lost).uninstall(Path::new("/data/__cluster_metadata-0"));
+        cluster.runner.env.world.disk(lost).uninstall(Path::new("/data/__cluster_metadata-0"));
         if lost != BROKER {
             cluster.start(lost);
             let sentence = cluster.failure();

@@ -3,8 +3,9 @@
 use fakeworld::Planted;
 use sim::cluster;
 use sim::lie::Lie;
-use sim::node::RealNode;
-use sim::simulation::{Options, Report, run};
+use sim::runner::{Options, Report};
+use sim::scenario::Scenario;
+use sim::single::run;
 
 /// Seeds of the run that everybody makes; `cargo xtask sim` runs more.
 const SEEDS: u64 = 50;
@@ -12,7 +13,7 @@ const SEEDS: u64 = 50;
 const CLUSTER_SEEDS: u64 = 10;
 
 fn run_node(seed: u64, planted: Option<Planted>) -> Report {
-    run(RealNode::new, Options { seed, planted, ..Options::default() })
+    run(Scenario::node, Options { seed, planted, ..Options::default() })
 }
 
 #[test]
@@ -55,7 +56,7 @@ fn one_seed_is_one_run() {
     // With a line kept, the hash also covers the text of every event.
     let options = |seed| Options { seed, trace_lines: 1, ..Options::default() };
     for seed in 0..5 {
-        assert_eq!(run(RealNode::new, options(seed)), run(RealNode::new, options(seed)));
+        assert_eq!(run(Scenario::node, options(seed)), run(Scenario::node, options(seed)));
     }
     assert_eq!(cluster::run(options(6)), cluster::run(options(6)));
 }
@@ -95,7 +96,7 @@ fn lies_are_found() {
     ] {
         let options = |seed| Options { seed, lie: Some(lie), ..Options::default() };
         let mut found =
-            (0..SEEDS).filter_map(|seed| run(RealNode::new, options(seed)).outcome.err());
+            (0..SEEDS).filter_map(|seed| run(Scenario::node, options(seed)).outcome.err());
         // A missing tombstone also breaks a second rule, and timing decides which a seed reports.
         let is_second_rule =
             |report: &str| matches!(lie, Lie::TombstoneIsGone) && report.contains(" deleted Some(");

@@ -19,7 +19,9 @@ use protocol::{
     RequestFrame,
 };
 use records::{Batch, BatchHeader};
-use sim::simulation::{Node, Options, PORT, Report, run};
+use sim::node::{Node, PORT};
+use sim::runner::{Options, Report};
+use sim::single::run;
 
 const STORE: ShardId = ShardId(1);
 

@@ -2,7 +2,7 @@
 
 use sim::cluster::{Focus, run_with};
 use sim::lie::Lie;
-use sim::simulation::Options;
+use sim::runner::Options;
 
 /// `cargo xtask sim --transactions` runs more.
 const SEEDS: u64 = 6;

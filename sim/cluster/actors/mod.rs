@@ -2,13 +2,10 @@
 
 mod actor;
 mod admin;
-mod client;
-
-use std::sync::Arc;
+mod driver;
 
 use base::{Instant, Random};
-use fakeworld::{World, WorldEvent};
-use metadata::Image;
+use fakeworld::ClientSocket;
 use node::Message;
 
 pub(crate) use self::actor::{
@@ -16,13 +13,14 @@ pub(crate) use self::actor::{
     only, partition_of, retry,
 };
 pub(crate) use self::admin::{OFFSETS_TOPIC, STATE_TOPIC, Setup, Workload, move_leader};
-use self::client::Client;
+use self::driver::Driver;
 use crate::history::Violation;
 use crate::lie::Lie;
+use crate::workload::{self, Env, Event, SocketEvent};
 
 #[derive(Debug)]
 pub(crate) struct Clients<L> {
-    clients: Vec<Client<L>>,
+    clients: Vec<Driver<L>>,
     pub(super) ledger: L,
     phase: Phase,
     pub(super) random: Random,
@@ -51,39 +49,13 @@ impl<L> Clients<L> {
         self.phase = phase;
     }
 
-    /// Returns whether the event belongs to one of these clients.
-    pub(crate) fn handle(
-        &mut self,
-        world: &mut World<Message>,
-        image: &Arc<Image>,
-        event: &WorldEvent,
-    ) -> Result<bool, Violation> {
-        let (WorldEvent::Connected(socket)
-        | WorldEvent::Received(socket, _)
-        | WorldEvent::Closed(socket, _)) = event
-        else {
-            return Ok(false);
-        };
-        let Some(client) = self.clients.iter().position(|client| client.owns(*socket)) else {
-            return Ok(false);
-        };
-        self.step(world, image, Some((client, event))).map(|()| true)
-    }
-
-    pub(crate) fn tick(
-        &mut self,
-        world: &mut World<Message>,
-        image: &Arc<Image>,
-    ) -> Result<(), Violation> {
-        self.step(world, image, None)
-    }
-
+    /// Passes on the event of a client's socket, if there is one, and polls all clients.
     fn step(
         &mut self,
-        world: &mut World<Message>,
-        image: &Arc<Image>,
-        event: Option<(usize, &WorldEvent)>,
+        env: &mut Env<Message>,
+        event: Option<(usize, ClientSocket, &SocketEvent)>,
     ) -> Result<(), Violation> {
+        let (image, world) = (&env.image(), &mut env.world);
         let (now, mut spawned) = (world.now(), Vec::new());
         let mut cx = Context {
             now,
@@ -95,16 +67,29 @@ impl<L> Clients<L> {
             lie: self.lie,
             spawned: &mut spawned,
         };
-        if let Some((client, event)) = event {
-            self.clients[client].on_event(world, event, &mut cx)?;
+        if let Some((client, socket, event)) = event {
+            self.clients[client].on_socket(world, socket, event, &mut cx)?;
         }
         self.clients.iter_mut().for_each(|client| client.poll(world, &mut cx));
         self.clients.retain(|client| !client.has_exited());
-        self.clients.extend(spawned.into_iter().map(|(delay, it)| Client::new(it, now + delay)));
+        self.clients.extend(spawned.into_iter().map(|(delay, it)| Driver::new(it, now + delay)));
         Ok(())
     }
 
     pub(super) fn spawn(&mut self, actor: impl Actor<L> + 'static) {
-        self.clients.push(Client::new(Box::new(actor), Instant::ZERO));
+        self.clients.push(Driver::new(Box::new(actor), Instant::ZERO));
+    }
+}
+
+impl<L> workload::Workload<Message> for Clients<L> {
+    fn handle(&mut self, env: &mut Env<Message>, event: &Event) -> Result<(), Violation> {
+        match *event {
+            Event::Tick => self.step(env, None),
+            Event::Socket(socket, ref event) => {
+                let owner = self.clients.iter().position(|client| client.owns(socket));
+                owner.map_or(Ok(()), |client| self.step(env, Some((client, socket, event))))
+            }
+            _ => Ok(()),
+        }
     }
 }

@@ -16,7 +16,6 @@ pub(crate) fn check(
     world: &mut World<Message>,
     image: &Image,
     book: &Book,
-    ledger: &Ledger,
 ) -> Result<(), Violation> {
     for known in &book.topics {
         let Some(topic) = image.topic_by_name(&known.name) else { continue };
@@ -28,6 +27,15 @@ pub(crate) fn check(
             }
         }
     }
+    Ok(())
+}
+
+/// The same for the topics of the transactional workload.
+pub(crate) fn check_transactional(
+    world: &mut World<Message>,
+    image: &Image,
+    ledger: &Ledger,
+) -> Result<(), Violation> {
     for name in [INPUT, OUTPUT] {
         let Some(topic) = image.topic_by_name(name) else { continue };
         for (index, partition) in topic.partitions.iter() {

@@ -16,13 +16,14 @@ use self::dead_letters::DeadLetterConsumer;
 use self::member::Member;
 use self::operator::{ConfigureShareGroup, Operator};
 use self::producer::Producer;
-use crate::cluster::actors::{self, Clients, OFFSETS_TOPIC, Partition, Setup, partition_of};
+use crate::cluster::actors::{self, Clients, OFFSETS_TOPIC, Partition, Phase, Setup, partition_of};
 use crate::cluster::checkers::offsets::Offsets;
 use crate::cluster::checkers::ownership::{GroupType, Ownership};
 use crate::cluster::checkers::share::Deliveries;
 use crate::cluster::plan::{GroupSettings, Plan, WORKLOAD_PARTITIONS};
-use crate::history::{Counts, Violation};
-use crate::lie::Lie;
+use crate::cluster::script::ClusterRun;
+use crate::history::{Counts, Violation, ensure};
+use crate::runner::{Options, Report};
 
 /// It gains partitions. The share group reads it.
 const ORDERS: &str = "orders";
@@ -34,7 +35,7 @@ const REPARTITION: &str = "streams-totals-repartition";
 const DEAD_LETTERS: &str = "dlq.orders";
 
 type Context<'a> = actors::Context<'a, Ledger>;
-pub(crate) type Groups = Clients<Ledger>;
+type Groups = Clients<Ledger>;
 
 #[derive(Debug)]
 pub(crate) struct Ledger {
@@ -48,7 +49,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    pub(crate) fn counts(&self) -> Counts {
+    fn counts(&self) -> Counts {
         Counts {
             commits: self.offsets.acknowledged_count(),
             partitions_assigned: self.ownership.assignment_count(GroupType::Consumer),
@@ -67,26 +68,47 @@ impl actors::Workload for Ledger {
     const LARGE_BATCH_TOPICS: &[&str] = &[DEAD_LETTERS];
 }
 
+pub(super) fn run(plan: &Plan, options: Options) -> Report {
+    let ledger = Ledger {
+        settings: plan.groups,
+        ownership: Ownership::new(plan.groups.session_timeout),
+        offsets: Offsets::default(),
+        deliveries: Deliveries::new(plan.groups.delivery_limit),
+        is_produced: false,
+        is_audited: false,
+    };
+    let random = Random::new(options.seed).fork("groups");
+    ClusterRun::of(plan, options, Groups::new(ledger, random, options.lie))
+        .run(|run| script(run, plan))
+}
+
+fn script(run: &mut ClusterRun<Groups>, plan: &Plan) -> Result<Counts, Violation> {
+    run.start_cluster(plan)?;
+    run.clients().spawn(Setup::new(plan));
+    run.clients().spawn(ConfigureShareGroup::new(plan.brokers()[0]));
+    run.poll_clients(|it, _| ensure(it.is_idle(), || "topics are not created".to_owned()))?;
+    run.clients().start(plan);
+    run.run_incidents(plan)?;
+    run.clients().enter(Phase::Recovery);
+    let since = run.now();
+    run.poll_clients(|it, image| it.ledger.ownership.check_converged(image, since))?;
+    run.poll_clients(|it, _| ensure(it.ledger.is_produced, || "no progress".to_owned()))?;
+    run.poll_clients(|it, _| it.ledger.deliveries.check_finished())?;
+    run.clients().audit();
+    run.poll_clients(|it, _| ensure(it.ledger.is_audited, || "lasting lag".to_owned()))?;
+    if plan.groups.has_dead_letters {
+        run.poll_clients(|it, _| it.ledger.deliveries.check_dead_letters())?;
+    }
+    run.clients().enter(Phase::Shutdown);
+    run.poll_clients(|it, _| ensure(it.is_idle(), || "a member cannot leave".to_owned()))?;
+    run.audit_cluster()?;
+    let mut counts = run.stop_cluster(plan)?;
+    counts.add(run.clients().ledger.counts());
+    Ok(counts)
+}
+
 impl Groups {
-    /// A workload without clients.
-    pub(crate) fn of(plan: &Plan, random: Random, lie: Option<Lie>) -> Self {
-        let ledger = Ledger {
-            settings: plan.groups,
-            ownership: Ownership::new(plan.groups.session_timeout),
-            offsets: Offsets::default(),
-            deliveries: Deliveries::new(plan.groups.delivery_limit),
-            is_produced: false,
-            is_audited: false,
-        };
-        Self::new(ledger, random, lie)
-    }
-
-    pub(crate) fn create_topics(&mut self, plan: &Plan) {
-        self.spawn(Setup::new(plan));
-        self.spawn(ConfigureShareGroup::new(plan.brokers()[0]));
-    }
-
-    pub(crate) fn start(&mut self, plan: &Plan) {
+    fn start(&mut self, plan: &Plan) {
         for group in [GroupType::Consumer, GroupType::Streams, GroupType::Share] {
             for slot in 0..2 + self.random.below(3) {
                 let member = Member::draw(group, slot, &mut self.ledger, &mut self.random);
@@ -97,7 +119,7 @@ impl Groups {
         self.spawn(Operator::new(plan.brokers()));
     }
 
-    pub(crate) fn audit(&mut self) {
+    fn audit(&mut self) {
         self.spawn(Auditor::of_everything());
         for partition in 0..WORKLOAD_PARTITIONS {
             self.spawn(DeadLetterConsumer::new(partition));

@@ -1,0 +1,153 @@
+//! Runs an [`Actor`]: routes its calls, has a client for each node, and times out its requests.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use base::{Duration, Instant};
+use bytes::Bytes;
+use fakeworld::{ClientSocket, World};
+use metadata::Image;
+use node::Message;
+use protocol::ErrorCode;
+
+use super::actor::{Actor, Call, Context, Exchange, Next, Partition, Progress, Target, leader};
+use crate::client::{Client, Disconnect};
+use crate::history::Violation;
+use crate::workload::SocketEvent;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+const RETRY_BACKOFF_MS_MAX: u64 = 200;
+
+struct InFlight {
+    exchange: Exchange,
+    responses: Vec<Bytes>,
+}
+
+pub(super) struct Driver<L> {
+    actor: Box<dyn Actor<L>>,
+    /// By node.
+    clients: BTreeMap<usize, Client<()>>,
+    /// Cached until an error.
+    leaders: BTreeMap<Partition, usize>,
+    in_flight: Option<InFlight>,
+    wake_at: Instant,
+    last_error: ErrorCode,
+    has_exited: bool,
+}
+
+impl<L> fmt::Debug for Driver<L> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{:?} (last error {})", self.actor, self.last_error)
+    }
+}
+
+impl<L> Driver<L> {
+    pub(super) fn new(actor: Box<dyn Actor<L>>, wake_at: Instant) -> Self {
+        Self {
+            actor,
+            clients: BTreeMap::new(),
+            leaders: BTreeMap::new(),
+            in_flight: None,
+            wake_at,
+            last_error: ErrorCode::NONE,
+            has_exited: false,
+        }
+    }
+
+    pub(super) fn owns(&self, socket: ClientSocket) -> bool {
+        self.clients.values().any(|client| client.owns(socket))
+    }
+
+    pub(super) fn has_exited(&self) -> bool {
+        self.has_exited
+    }
+
+    pub(super) fn poll(&mut self, world: &mut World<Message>, cx: &mut Context<'_, L>) {
+        if let Some(call) = &self.in_flight
+            && let Some(client) = self.clients.get_mut(&call.exchange.node)
+            && client.has_timed_out(cx.now, REQUEST_TIMEOUT)
+        {
+            let was_sent = client.peer().is_some();
+            client.disconnect(world, Disconnect::Close);
+            self.abandon(was_sent, cx);
+        }
+        while self.in_flight.is_none() && self.wake_at <= cx.now && !self.has_exited {
+            match self.actor.next(cx) {
+                Next::Call(call) => self.send(world, call, cx),
+                Next::Sleep(duration) => self.wake_at = cx.now + duration,
+                Next::Exit => {
+                    for client in self.clients.values_mut() {
+                        client.disconnect(world, Disconnect::Close);
+                    }
+                    self.has_exited = true;
+                }
+            }
+        }
+    }
+
+    /// Handles an event of one of its sockets.
+    pub(super) fn on_socket(
+        &mut self,
+        world: &mut World<Message>,
+        socket: ClientSocket,
+        event: &SocketEvent,
+        cx: &mut Context<'_, L>,
+    ) -> Result<(), Violation> {
+        let client = self.clients.values_mut().find(|client| client.owns(socket));
+        let client = client.expect("the driver owns the socket");
+        let (has_call, was_sent) = (client.in_flight() > 0, client.peer().is_some());
+        let responses = client.handle(world, event)?;
+        let Some(call) = self.in_flight.as_mut().filter(|_| has_call) else { return Ok(()) };
+        call.responses.extend(responses.into_iter().map(|((), response)| response));
+        if matches!(event, SocketEvent::Closed(_)) {
+            self.abandon(was_sent, cx);
+        } else if let Some(call) = self.in_flight.take_if(|_| client.in_flight() == 0) {
+            cx.exchange = Some(call.exchange);
+            let outcome = self.actor.on_responses(cx, &call.responses);
+            world.note(format_args!("c{} completes its call: {outcome:?}", socket.0), &[]);
+            match outcome.map_err(|violation| Violation(format!("{violation}; in {self:?}")))? {
+                Progress::Continue => {}
+                Progress::Retry(code) => self.back_off(code, cx),
+            }
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, world: &mut World<Message>, call: Call, cx: &mut Context<'_, L>) {
+        assert!(!call.frames.is_empty(), "{:?} made a call without requests", self.actor);
+        let Some(node) = self.route(call.target, cx.image) else {
+            return self.back_off(ErrorCode::LEADER_NOT_AVAILABLE, cx);
+        };
+        let client = self.clients.entry(node).or_default();
+        let socket = client.socket().unwrap_or_else(|| client.connect(world, node));
+        world.note(format_args!("c{} calls n{node}: {:?}", socket.0, self.actor), &[]);
+        call.frames.iter().for_each(|frame| client.enqueue(cx.now, frame, Some(())));
+        client.flush(world);
+        let exchange = Exchange { node, sent_at: cx.now, image: Arc::clone(cx.image) };
+        self.in_flight = Some(InFlight { exchange, responses: Vec::new() });
+    }
+
+    fn route(&mut self, target: Target, image: &Image) -> Option<usize> {
+        match target {
+            Target::Node(node) => Some(node),
+            Target::Leader(partition) => {
+                Some(*self.leaders.entry(partition).or_insert(leader(image, partition)?))
+            }
+            Target::CurrentLeader(partition) => leader(image, partition),
+        }
+    }
+
+    /// Gives up on the call in flight, whose connection has ended.
+    fn abandon(&mut self, was_sent: bool, cx: &mut Context<'_, L>) {
+        cx.exchange = self.in_flight.take().filter(|_| was_sent).map(|call| call.exchange);
+        self.actor.on_timeout(cx);
+        self.back_off(ErrorCode::NETWORK_EXCEPTION, cx);
+    }
+
+    fn back_off(&mut self, error: ErrorCode, cx: &mut Context<'_, L>) {
+        self.last_error = error;
+        self.leaders.clear();
+        self.wake_at = cx.now + cx.up_to_ms(RETRY_BACKOFF_MS_MAX);
+    }
+}
