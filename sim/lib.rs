@@ -16,6 +16,8 @@ mod client;
 pub mod cluster;
 pub mod commits;
 pub mod fault;
+#[cfg(test)]
+mod full_disk_tests;
 pub mod generations;
 pub mod history;
 pub mod lie;

@@ -9,8 +9,8 @@ use protocol::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
 use serde_json::{Value, json};
 use telemetry::{
     ApiReport, BrokerState, CommittedOffset, DataReport, GroupReport, Latency, LedSharePartition,
-    NodeReport, PartitionReport, QuorumReport, RaftReport, ShareOffset, Stage, TopicCounters,
-    TopicReport,
+    LogDirReport, NodeReport, PartitionReport, QuorumReport, RaftReport, ShareOffset, Stage,
+    TopicCounters, TopicReport,
 };
 
 use crate::metrics::{GROUPS_MAX, OFFSETS_MAX, PARTITIONS_MAX, SHARE_PARTITIONS_MAX, TOPICS_MAX};
@@ -202,6 +202,26 @@ fn only_the_probes_bypass_the_access_rule() {
     }
 }
 
+fn fill_disk(sample: &mut Sample) {
+    let directory = LogDirReport { path: "/a".into(), is_online: true, is_full: true };
+    Arc::make_mut(&mut sample.node.data[0]).log_dirs = vec![directory];
+}
+
+fn stall_metadata(sample: &mut Sample) {
+    Arc::make_mut(sample.node.quorum.as_mut().unwrap()).is_metadata_stalled = true;
+}
+
+#[test]
+fn disk_states_are_exported() {
+    let (mut sample, history) = (sample(100, |_| {}), History::default());
+    assert!(body("/metrics", &sample, &history).contains("\ncorelane_metadata_stalled 0\n"));
+    fill_disk(&mut sample);
+    stall_metadata(&mut sample);
+    let metrics = body("/metrics", &sample, &history);
+    assert!(metrics.contains("\ncorelane_log_dir_full{path=\"/a\"} 1\n"), "{metrics}");
+    assert!(metrics.contains("\ncorelane_metadata_stalled 1\n"), "{metrics}");
+}
+
 #[test]
 fn probes_follow_the_node() {
     type Change = fn(&mut Sample);
@@ -212,7 +232,9 @@ fn probes_follow_the_node() {
         sample.node = NodeReport { data: Vec::new(), quorum: quorum(true, leader) };
         sample.report_ages.pop();
     }
-    let cases: [(Change, bool, Option<&str>); 10] = [
+    let cases: [(Change, bool, Option<&str>); 12] = [
+        (fill_disk, true, Some("a log directory is full")),
+        (stall_metadata, true, Some("the metadata log is stalled")),
         (|_| {}, true, None),
         (|it| it.node.quorum = quorum(false, None), true, None),
         (|it| it.node.quorum = quorum(true, None), true, Some("fenced")),

@@ -1006,6 +1006,34 @@ fn the_isr_is_changed_by_its_leader_only_and_to_who_is_there() {
     assert_eq!(refused.code, ErrorCode::STALE_BROKER_EPOCH);
 }
 
+#[test]
+fn a_replica_resigns_from_the_isr_unless_it_is_the_last() {
+    let brokers = [(1, None, false), (2, None, false), (3, None, false)];
+    let mut image =
+        with_topics(&image_with_brokers(&brokers), vec![assigned("t", &[(0, &[1, 2, 3])])]);
+    // The broker, how far its partition epoch is off, and the code, leader, leader epoch and ISR.
+    let steps: [(i32, i32, ErrorCode, (i32, i32), &[i32]); 6] = [
+        (3, 1, ErrorCode::NOT_CONTROLLER, (1, 0), &[1, 2, 3]),
+        (3, 0, ErrorCode::NONE, (1, 1), &[1, 2]),
+        (3, 0, ErrorCode::INELIGIBLE_REPLICA, (1, 1), &[1, 2]),
+        (1, -1, ErrorCode::INVALID_UPDATE_VERSION, (1, 1), &[1, 2]),
+        (1, 0, ErrorCode::NONE, (2, 2), &[2]),
+        (2, 0, ErrorCode::INELIGIBLE_REPLICA, (2, 2), &[2]),
+    ];
+    for (index, (broker, skew, code, leader, isr)) in steps.into_iter().enumerate() {
+        let mut request = isr_request(&image, broker, &[]);
+        let row = &mut request.topics[0].partitions[0];
+        row.unknown_tags.0.push((protocol::RESIGNATION_TAG, Default::default()));
+        row.partition_epoch += skew;
+        let proposal = alter_partition(&params(), &image, &request).expect("it is registered");
+        assert_eq!(proposal.response.topics[0].partitions[0].error_code, code, "step {index}");
+        image = after(&image, &proposal.records);
+        let partition = only_partition(&image);
+        assert_eq!((partition.leader.0, partition.leader_epoch.0), leader, "step {index}");
+        assert_eq!(metadata::ids_of(&partition.isr), isr, "step {index}");
+    }
+}
+
 /// Example: three brokers, two of which fall silent at once.
 #[test]
 fn silent_brokers_are_fenced_one_by_one_and_leave_the_isr_first() {

@@ -55,7 +55,7 @@ class Page:
         for name in names:
             name = re.sub(r"\d{20}", "<number>", name).replace(".", r"\.")
             for words, pattern in [("<topic>-<partition>", r".+-\d+"), ("<number>", r"\d{20}"),
-                                   ("<32 hex digits>", "[0-9a-f]{32}"),
+                                   ("<32 hex digits>", "[0-9a-f]{32}"), ("<0 to 3>", "[0-3]"),
                                    ("<end offset>-<epoch>", r"\d{20}-\d{10}")]:
                 name = name.replace(words, pattern)
             yield name

@@ -406,6 +406,28 @@ mod tests {
     use crate::fixture::Fixture;
 
     #[test]
+    fn without_resignations_a_full_directory_goes_offline_only_if_kafka_would_keep_running() {
+        // The full directories, of which the last is reported, and whether it fences the broker.
+        for (settings, full, is_fenced) in [
+            ("", &[1][..], false),
+            ("", &[0], true),
+            ("metadata.log.dir=/m", &[0], false),
+            ("metadata.log.dir=/m", &[0, 1], true),
+        ] {
+            let mut fixture = Fixture::new(settings);
+            let mut manager = LogDirManager::new(&fixture.setup, Random::new(1));
+            manager.load(&mut fixture.cx());
+            let reported = *full.last().unwrap();
+            manager.on_resignation_unsupported(&mut fixture.cx(), reported);
+            assert!(!manager.wants_fence(), "it has space");
+            full.iter().for_each(|index| drop(manager.on_no_space(&mut fixture.cx(), *index)));
+            manager.on_resignation_unsupported(&mut fixture.cx(), reported);
+            let is_offline = manager.found[usize::from(reported)].offline.is_some();
+            assert_eq!((manager.wants_fence(), is_offline), (is_fenced, !is_fenced), "{full:?}");
+        }
+    }
+
+    #[test]
     fn a_failure_is_fatal_only_in_the_metadata_directory_or_the_last_one() {
         for (settings, failures, expected) in [
             ("", &[1, 1][..], false),

@@ -140,6 +140,64 @@ fn idempotent(sequence: i32) -> Bytes {
 }
 
 #[test]
+fn the_batch_behind_a_refused_one_is_retried_whatever_the_cause() {
+    type Refuse = fn(&mut Fixture, Bytes);
+    let rolled_back: Refuse = |test, records| {
+        test.produce(0, 1, records);
+        test.replicas.end_of_turn(&mut test.shard.cx());
+        test.shard.error = Some(IoErrorKind::NoSpace);
+        let completions = test.shard.perform_io();
+        test.shard.error = None;
+        test.complete(completions);
+    };
+    let full: Refuse = |test, records| {
+        test.replicas.set_space(0, intercom::DiskSpace::Full);
+        test.produce(0, 1, records);
+        test.replicas.set_space(0, intercom::DiskSpace::Available);
+    };
+    let not_yet_leader: Refuse = |test, records| {
+        test.set_leader(&[1], -1, 1);
+        test.produce(0, 1, records);
+        test.set_leader(&[1], 1, 2);
+    };
+    for (cause, refuse) in [rolled_back, full, not_yet_leader].into_iter().enumerate() {
+        // The log does not know the producer, or does.
+        for stored in [0, 1] {
+            let mut test = Fixture::new(1);
+            (0..stored).for_each(|sequence| test.produce(0, 0, idempotent(sequence)));
+            test.run();
+            test.shard.appended();
+            refuse(&mut test, idempotent(stored));
+            test.run();
+            assert!(test.shard.appended()[0].1.is_retriable(), "cause {cause}");
+            for (number, ahead) in [(2, 1), (3, 0), (4, 1), (5, 3)] {
+                test.produce(0, number, idempotent(stored + ahead));
+                test.run();
+            }
+            let expected = [
+                (2, ErrorCode::NOT_ENOUGH_REPLICAS, -1),
+                (3, OK, stored.into()),
+                (4, OK, (stored + 1).into()),
+                (5, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, -1),
+            ];
+            assert_eq!(test.shard.appended(), expected, "cause {cause} after {stored} batches");
+        }
+    }
+}
+
+#[test]
+fn a_full_directory_still_acknowledges_the_retry_of_a_stored_batch() {
+    let mut test = Fixture::new(1);
+    test.produce(0, 1, idempotent(0));
+    test.run();
+    test.replicas.set_space(0, intercom::DiskSpace::Full);
+    test.produce(0, 2, idempotent(0));
+    test.produce(0, 3, idempotent(1));
+    let expected = [(1, OK, 0), (2, OK, 0), (3, ErrorCode::KAFKA_STORAGE_ERROR, -1)];
+    assert_eq!(test.shard.appended(), expected);
+}
+
+#[test]
 fn appends_to_an_opening_log_wait_without_pinning_receive_buffers() {
     const BATCHES: usize = 34;
     let mut test = Fixture::new(0);

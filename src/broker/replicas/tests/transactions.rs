@@ -141,7 +141,7 @@ fn a_batch_cannot_overtake_one_whose_verification_failed() {
         test.send(version, 0, 0);
         test.verify(ErrorCode::NOT_COORDINATOR);
         test.send(version, 0, 1);
-        assert_eq!(test.verify(OK), [(1, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, -1)]);
+        assert_eq!(test.verify(OK), [(1, ErrorCode::NOT_ENOUGH_REPLICAS, -1)]);
         test.send(version, 0, 0);
         assert_eq!(test.verify(OK), [(0, OK, 0)]);
     }

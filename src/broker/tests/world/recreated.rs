@@ -98,9 +98,11 @@ fn what_is_left_of_a_deleted_topic_goes_at_the_next_start() {
 #[test]
 fn a_node_that_stops_finishes_what_it_began_to_delete() {
     const BATCH_BYTES: usize = 1_000_000;
-    // So many that some are on their way to the disk.
+    // Each rolls the log, so that a segment is being synced.
     const BATCHES: i64 = 12;
-    let mut world = World::new(1, 2, FaultPlan::calm());
+    let settings = "log.segment.bytes=1048576\n";
+    let mut world =
+        World::with(1, 2, FaultPlan::calm(), &[DIRECTORY], broker::Setup::CALLS_MAX, settings);
     world.create_topic("orders", 1);
     let value = "x".repeat(BATCH_BYTES);
     produced(&mut world, "orders", 0, &[&value]);

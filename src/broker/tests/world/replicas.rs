@@ -609,6 +609,8 @@ fn a_follower_without_space_is_patient() {
     }
     let leader = world.leader().expect("it took a record");
     let follower = (leader + 1) % NODES;
+    // Otherwise it leaves the ISR and stops fetching.
+    world.is_away.store(true, Ordering::Relaxed);
     world.fake.disk(follower).set_capacity_bytes(1);
     assert_eq!(world.try_produce("late").map(|it| it.0), Some(ErrorCode::REQUEST_TIMED_OUT));
     let written = format!("n{follower}.0 > write");
