@@ -21,7 +21,7 @@ pub(super) fn schema(name: &str) -> &'static Schema {
     SCHEMAS.iter().find(|it| it.name() == name).unwrap_or_else(|| panic!("no schema {name}"))
 }
 
-pub(super) fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

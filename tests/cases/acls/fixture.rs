@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::codec::{Codec, hex, schema};
 
-pub(super) const AUTHORIZER: (&str, &str) =
+pub(crate) const AUTHORIZER: (&str, &str) =
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
 pub(super) const PASSWORD: &str = "password-of-all-users";
 
@@ -154,6 +154,13 @@ impl Response {
 
     pub(crate) fn get(&self, suffix: &str) -> Value {
         self.all(suffix).next().unwrap_or_else(|| panic!("no {suffix} in {self:?}")).clone()
+    }
+
+    /// The values of the fields with these space-separated names, in wire order.
+    pub(crate) fn text(&self, names: &str) -> String {
+        let fields = self.0.iter().filter(|(name, _)| names.split(' ').any(|it| it == *name));
+        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        Vec::from_iter(fields.map(|(_, value)| text(value))).join(" ")
     }
 
     /// The names of its error codes other than NONE.

@@ -1,6 +1,6 @@
 //! Authorization by ACLs.
 
-mod codec;
+pub(crate) mod codec;
 pub(crate) mod fixture;
 mod matrix;
 
