@@ -14,14 +14,13 @@ high watermark 11, last stable offset 11";
 
 #[test]
 fn commit_abort_commit() {
-    let mut broker = Broker::start(&[]);
+    let broker = Broker::start(&[]);
     run(&broker, "commit-abort-commit", "u12-txn").prints(COMMIT_ABORT_COMMIT);
     assert_eq!(
         batches(&broker, "u12-txn-0"),
         "0-2(0) 3-3(1) COMMIT 4-6(1) 7-7(2) ABORT 8-9(2) 10-10(3) COMMIT"
     );
-    // The active segment's indexes are written when it rolls or closes.
-    broker.stop();
+    // The broker still runs: the entry is written with the marker.
     dump(&broker, "u12-txn-0", "txnindex").prints(
         "Dumping *\nversion: 0 producerId: 0 firstOffset: 4 lastOffset: 7 lastStableOffset: 8",
     );
@@ -45,6 +44,9 @@ fn a_second_producer_fences_the_first() {
         "zombie: InvalidProducerEpochException\nread_uncommitted: z1@0 y1@2\nread_committed: y1@2",
     );
     assert_eq!(batches(&broker, "fence-0"), "0-0(0) 1-1(1) ABORT 2-2(2) 3-3(3) COMMIT");
+    dump(&broker, "fence-0", "txnindex").prints(
+        "Dumping *\nversion: 0 producerId: 0 firstOffset: 0 lastOffset: 1 lastStableOffset: 2",
+    );
     assert_eq!(
         states(&state_records(&broker, 0)),
         "Empty(0) Ongoing(0) PrepareAbort(1) CompleteAbort(1) Empty(2) Ongoing(2) \
