@@ -241,13 +241,21 @@ impl Broker {
     /// When the system lets nobody make such a disk, or the broker doesn't come up.
     pub fn on_served_disk(settings: &[(&str, &str)], program: &str, bytes: u64) -> Broker {
         let mut broker = Broker::prepare(settings);
-        fs::create_dir(broker.data()).expect("a folder for the data");
-        let disk = Served::start(Path::new(program), &broker.data(), bytes);
-        broker.wrapper = disk.wrapper().map(OsString::from).into();
-        broker.disk = Some(Disk::Served(Box::new(disk)));
+        broker.mount_served_disk(program, bytes);
         broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
         broker.start_again();
         broker
+    }
+
+    /// Mounts such a disk for a broker that is not formatted yet.
+    ///
+    /// # Panics
+    /// When the system does not allow the mount.
+    pub fn mount_served_disk(&mut self, program: &str, bytes: u64) {
+        fs::create_dir(self.data()).expect("a folder for the data");
+        let disk = Served::start(Path::new(program), &self.data(), bytes);
+        self.wrapper = disk.wrapper().map(OsString::from).into();
+        self.disk = Some(Disk::Served(Box::new(disk)));
     }
 
     /// The disk that is served to it.
@@ -276,18 +284,19 @@ impl Broker {
         self.served_disk().lose_power(left);
     }
 
-    /// A path below its folder, as it lies on a disk that not everybody sees.
+    /// A path below its directory, as the broker sees it through its own disk, if it has one.
     ///
     /// # Panics
-    /// When it has none.
+    /// When the directory for temporary files is a relative path.
     pub fn on_disk(&self, path: &str) -> PathBuf {
         let path = self.folder.path().join(path);
-        match self.disk.as_ref().expect("it has a disk of its own") {
-            Disk::Small(disk) => {
+        match &self.disk {
+            None => path,
+            Some(Disk::Small(disk)) => {
                 let below = path.strip_prefix("/").expect("it is absolute");
                 Path::new("/proc").join(disk.holder.id().to_string()).join("root").join(below)
             }
-            Disk::Served(disk) => disk.path(&path),
+            Some(Disk::Served(disk)) => disk.path(&path),
         }
     }
 

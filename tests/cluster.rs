@@ -127,8 +127,10 @@ impl Cluster {
 
     /// The size of the logs, or where they differ.
     fn compare_logs(&self, name: &str, nodes: &[i32]) -> Result<usize, String> {
-        let mut logs: Vec<_> =
-            nodes.iter().map(|id| (id, open_log(&self.get(*id).data().join(name)))).collect();
+        let mut logs: Vec<_> = nodes
+            .iter()
+            .map(|id| (id, open_log(&self.get(*id).on_disk("data").join(name))))
+            .collect();
         let mut position = 0;
         loop {
             let mut chunks = logs.iter_mut().map(|(id, log)| {

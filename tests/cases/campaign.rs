@@ -13,6 +13,7 @@ use faultfs::{Left, Random};
 
 use crate::admin::Sequence;
 use crate::cleaning::{self, Workload};
+use crate::full_disk;
 use crate::load::{EAGER, Ending, Load, Signals, recovery_points, wait_for_acknowledged};
 use crate::replication;
 use crate::soak::Soak;
@@ -379,6 +380,17 @@ fn soak() {
     say(&format!("soak, CORELANE_SEED={seed}"));
     // The short form shares the cores with other tests, where default batches fall behind.
     Soak::run(seed, duration, sized("", "batch.size=262144"), say);
+}
+
+/// Three nodes serve `kafka-producer-perf-test` while one disk at a time fills and is freed.
+#[test]
+fn full_disk() {
+    // Kafka exits when its only disk is full.
+    if target() == Target::Corelane {
+        let seed = seed();
+        say(&format!("full_disk, CORELANE_SEED={seed}"));
+        full_disk::run(seed, Duration::from_secs(sized(180, 10)), say);
+    }
 }
 
 /// The same requests of administrators, right ones and wrong ones, sent to both brokers.

@@ -26,6 +26,7 @@ mod faults;
 mod fetch;
 mod flow_control;
 mod format;
+mod full_disk;
 mod groups;
 mod idempotence;
 mod java;

@@ -3,6 +3,7 @@
 
 mod churn;
 mod client;
+mod replicated;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -15,7 +16,8 @@ use blackbox::await_that;
 use blackbox::wire::NONE;
 
 use self::churn::{Churn, Committer};
-pub(crate) use self::client::{Client, Record};
+pub(crate) use self::client::{Client, Partition, Record};
+pub(crate) use self::replicated::ReplicatedLoad;
 pub(crate) use self::writer::Plan;
 use self::writer::Writer;
 
@@ -115,6 +117,10 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
+    fn new(power_was_lost: bool) -> Signals {
+        Signals { stop: AtomicBool::new(false), acknowledged: AtomicU64::new(0), power_was_lost }
+    }
+
     fn has_stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
@@ -172,13 +178,12 @@ impl Load {
 
     /// Lets everybody work while `end` brings the broker to its end, and until it has.
     pub(crate) fn run_until(&mut self, end: impl FnOnce(&Signals)) {
-        let (stop, acknowledged) = (AtomicBool::new(false), AtomicU64::new(0));
-        let signals = Signals { stop, acknowledged, power_was_lost: self.power_was_lost };
+        let signals = Signals::new(self.power_was_lost);
         let (port, signals) = (self.port, &signals);
         let (churn, committer) = (&mut self.churn, &mut self.committer);
         thread::scope(|scope| {
             for writer in &mut self.writers {
-                scope.spawn(move || writer.run(port, signals));
+                scope.spawn(move || writer.run(&[port], signals));
             }
             scope.spawn(move || churn.run(port, signals));
             scope.spawn(move || committer.run(port, signals));

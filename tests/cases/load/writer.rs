@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use blackbox::PAUSE;
 use blackbox::wire::{Batch, NONE};
@@ -15,7 +15,7 @@ const OUT_OF_RANGE: i16 = 1;
 const OUT_OF_ORDER: i16 = 45;
 const UNKNOWN_PRODUCER: i16 = 59;
 /// What a broker answers that does not lead, does not know yet, or cannot do it just now.
-const TRY_AGAIN: [i16; 5] = [3, 5, 6, 7, 56];
+const TRY_AGAIN: [i16; 7] = [3, 5, 6, 7, 19, 20, 56];
 /// Keys of a compacted topic.
 const KEYS: u64 = 20;
 /// Records of one batch, and bytes of one value, at most.
@@ -64,6 +64,8 @@ pub(crate) struct Writer {
     checked: i64,
     /// The number of the record below that.
     checked_number: Option<u64>,
+    /// The longest time between two acknowledgements of one run.
+    longest_pause: Duration,
 }
 
 impl Writer {
@@ -80,6 +82,7 @@ impl Writer {
             breaks: BTreeSet::new(),
             checked: 0,
             checked_number: None,
+            longest_pause: Duration::ZERO,
         }
     }
 
@@ -88,10 +91,16 @@ impl Writer {
         self.acknowledged.len()
     }
 
-    /// Produces until it is told to stop.
-    pub(crate) fn run(&mut self, port: u16, signals: &Signals) {
-        let mut client = Client::new(port);
+    pub(crate) fn longest_pause(&self) -> Duration {
+        self.longest_pause
+    }
+
+    /// Produces until it is told to stop. After a retriable error it tries the next broker.
+    pub(crate) fn run(&mut self, ports: &[u16], signals: &Signals) {
+        let mut clients = Vec::from_iter(ports.iter().copied().map(Client::new));
+        let mut acknowledged_at = None;
         while !signals.has_stopped() {
+            let client = &mut clients[0];
             if self.plan.is_idempotent && self.id.is_none() {
                 self.id = client.producer_id();
                 self.sequence = 0;
@@ -108,6 +117,9 @@ impl Writer {
                     self.in_doubt = None;
                     self.acknowledged.insert(offset, sent);
                     signals.count();
+                    if let Some(previous) = acknowledged_at.replace(Instant::now()) {
+                        self.longest_pause = self.longest_pause.max(previous.elapsed());
+                    }
                 }
                 Some((OUT_OF_ORDER | UNKNOWN_PRODUCER, _)) if signals.may_forget(&self.plan) => {
                     (self.in_doubt, self.id) = (None, None);
@@ -115,7 +127,10 @@ impl Writer {
                 Some((error, _)) if !TRY_AGAIN.contains(&error) => {
                     panic!("{}: {sent:?} is refused with {error}", self.name());
                 }
-                _ => thread::sleep(PAUSE),
+                _ => {
+                    clients.rotate_left(1);
+                    thread::sleep(PAUSE);
+                }
             }
         }
     }

@@ -138,12 +138,12 @@ fn is_kafka() -> bool {
     target() == Target::Kafka
 }
 
-fn await_ready(port: u16) {
+pub(crate) fn await_ready(port: u16) {
     await_that("the node is ready", || get(port, "/readyz").is_some_and(|it| it.0 == 200));
 }
 
 /// The status and body, or none if nothing responds on this local port.
-fn get(port: u16, path: &str) -> Option<(u16, String)> {
+pub(crate) fn get(port: u16, path: &str) -> Option<(u16, String)> {
     let (mut stream, mut response) = (wire::connect(port).ok()?, String::new());
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).ok()?;
     stream.read_to_string(&mut response).ok()?;
