@@ -94,7 +94,8 @@ fn a_disk_that_is_full_acknowledges_nothing_more() {
     for number in 0..3 {
         fs::write(filler(&broker, number), vec![0; 6 << 20]).expect("the disk has room yet");
     }
-    broker.kafka("topics --create --topic full").ok();
+    // A full disk triggers retention, and the records' timestamps are old.
+    broker.kafka("topics --create --topic full --config retention.ms=-1").ok();
     let mut acknowledged = 0;
     let code = fill(&broker, "full", &mut acknowledged);
     assert!(code.is_none_or(|code| code == STORAGE_ERROR), "{code:?}");
@@ -130,7 +131,7 @@ fn a_disk_that_is_full_acknowledges_nothing_more() {
 #[test]
 fn a_full_disk_leaves_the_other_directories_alone() {
     const DISK_MEGABYTES: u32 = 10;
-    let settings = [("log.dirs", "{folder}/data,{folder}/more")];
+    let settings = [("log.dirs", "{folder}/data,{folder}/more"), ("log.retention.ms", "-1")];
     let broker = Broker::on_small_disk(&settings, "more", DISK_MEGABYTES);
     let topics = two_topics(&broker, |topic| broker.on_disk(&format!("more/{topic}-0")));
     let [sound, full] = &topics;

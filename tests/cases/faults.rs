@@ -5,7 +5,9 @@
 use blackbox::wire::{Batch, NONE};
 use blackbox::{Broker, Target, await_that, target};
 use faultfs::{Failing, Left};
+use serde_json::json;
 
+use crate::acls::fixture;
 use crate::load::Client;
 
 /// The program that serves the disk.
@@ -13,6 +15,8 @@ const FAULTFS: &str = env!("CARGO_BIN_EXE_faultfs");
 const DISK_BYTES: u64 = 256 << 20;
 /// What a broker answers where a disk failed or is full.
 const STORAGE_ERROR: i16 = 56;
+/// A full disk triggers retention, and the timestamps of these tests' records are old.
+const KEEP_RECORDS: (&str, &str) = ("retention.ms", "-1");
 
 /// Produces one record, as soon as the partition is led.
 #[track_caller]
@@ -42,7 +46,8 @@ fn a_start_on_a_full_disk_waits_for_space() {
     }
     let mut broker = Broker::on_served_disk(&[], FAULTFS, DISK_BYTES);
     let mut client = Client::new(broker.port());
-    assert_eq!(client.create_topic("full", 1, &[("flush.messages", "1")]), Some(NONE));
+    let settings = [("flush.messages", "1"), KEEP_RECORDS];
+    assert_eq!(client.create_topic("full", 1, &settings), Some(NONE));
     assert_eq!(produce(&mut client, "full", vec![b"x".to_vec()]), (NONE, 0));
     let mut acknowledged = 1;
     for power in [false, true] {
@@ -75,6 +80,49 @@ fn a_start_on_a_full_disk_waits_for_space() {
         assert_eq!(bounds, (0, acknowledged));
         assert_eq!(produce(&mut client, "full", vec![b"x".to_vec()]), (NONE, acknowledged));
         acknowledged += 1;
+    }
+}
+
+/// Both remedies write metadata first, so they need the reserved space.
+#[test]
+fn lower_retention_and_topic_deletion_free_a_full_disk() {
+    const BATCH_BYTES: usize = 500_000;
+    const BATCHES: u64 = 12;
+    if target() == Target::Kafka {
+        return;
+    }
+    for is_deleted in [false, true] {
+        let settings = [
+            ("corelane.log.dir.reserve.bytes", "1000000"),
+            ("log.initial.task.delay.ms", "0"),
+            ("log.retention.check.interval.ms", "100"),
+            ("log.segment.delete.delay.ms", "0"),
+        ];
+        let mut broker = Broker::on_served_disk(&settings, FAULTFS, DISK_BYTES);
+        let mut client = Client::new(broker.port());
+        for topic in ["kept", "large"] {
+            assert_eq!(client.create_topic(topic, 1, &[KEEP_RECORDS]), Some(NONE));
+        }
+        for _ in 0..BATCHES {
+            assert_eq!(produce(&mut client, "large", vec![vec![b'x'; BATCH_BYTES]]).0, NONE);
+        }
+        // Room for little more than the records, even once preallocated space is released.
+        broker.served_disk().set_capacity((BATCHES + 2) * BATCH_BYTES as u64);
+        let mut acknowledged = 0;
+        assert_eq!(fill(&mut client, "kept", &mut acknowledged), STORAGE_ERROR);
+        broker.logs("log directory is full");
+        if is_deleted {
+            assert_eq!(client.delete_topic("large"), Some(NONE));
+        } else {
+            let config = json!({"Name": "retention.ms", "Value": "1"});
+            let change = json!({"ResourceName": "large", "Configs": [config]});
+            fixture::Client::connect(broker.port()).call("IncrementalAlterConfigs", 1, change).ok();
+        }
+        broker.logs("log directory has space again");
+        let accepted = client.insist("accept records again", |client| {
+            Some(produce(client, "kept", vec![b"x".to_vec()])).filter(|(error, _)| *error == NONE)
+        });
+        assert_eq!(accepted, (NONE, acknowledged));
     }
 }
 

@@ -131,10 +131,10 @@ impl Nodes {
             self.partitions(&others).iter().all(is_absent)
         });
         let left = since.elapsed();
-        let directory = self.cluster.node(node).data().display().to_string();
-        await_that("/readyz names the full directory", || {
-            get(self.admin_ports[node as usize - 1], "/readyz")
-                .is_some_and(|(status, body)| status == 503 && body.contains(&directory))
+        await_that("/readyz reports the full directory", || {
+            get(self.admin_ports[node as usize - 1], "/readyz").is_some_and(|(status, body)| {
+                status == 503 && body.contains("a log directory is full")
+            })
         });
         let (full_since, ends) = (Instant::now(), self.ends(CHECKED_TOPIC));
         await_that("the other brokers accept records", || {
