@@ -49,7 +49,7 @@ pub(super) fn check(broker: &Broker) {
         );
     }
     check_classic(client);
-    // The state, the group and assignment epochs, the member, and its current and target assignment.
+    // The state, group and assignment epochs, member, and its current and target assignment.
     let common = "GroupState GroupEpoch AssignmentEpoch MemberId MemberEpoch Partitions";
     for (group, api, fields, expected) in [
         ("consumer", "Consumer", "TopicName", "Stable 2 2 member 2 orders 0 1 orders 0 1"),
