@@ -17,7 +17,7 @@ use crate::workload::{Env, Event, SocketEvent, Timers, Workload};
 
 /// The interval of [`Event::Tick`].
 pub(crate) const TICK: Duration = Duration::from_millis(20);
-/// Events after which a run counts as a busy loop: several times those of the heaviest seeds.
+/// Several times the events of the heaviest seeds.
 const EVENTS_MAX: u64 = 20_000_000;
 
 /// What selects a run.
@@ -53,6 +53,10 @@ pub struct Runner<W, N: Node = RealNode> {
     /// If set, a node may exit with an error. Its host then reboots, because the page cache is
     /// undefined after a disk error, and it restarts after this time.
     pub restart_after_failure: Option<Duration>,
+    /// If set, a node restarts this long after a crash that was armed directly in the world.
+    pub restart_after_crash: Option<Duration>,
+    /// The events after which the run counts as a busy loop.
+    pub events_max: u64,
     hosts: Vec<Host<N>>,
     timers: Timers<Timer>,
     crashes: u64,
@@ -65,6 +69,8 @@ struct Host<N> {
     exit: Option<Exit>,
     /// How long it stays down after the crash that is armed.
     downtime: Option<Duration>,
+    /// Whether the script has ended its process, so that only the script starts it again.
+    stays_down: bool,
     troubled_directories: BTreeSet<&'static str>,
 }
 
@@ -95,6 +101,8 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
             env,
             workload,
             restart_after_failure: None,
+            restart_after_crash: None,
+            events_max: EVENTS_MAX,
             hosts: Vec::new(),
             timers,
             crashes: 0,
@@ -117,8 +125,13 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
 
     /// Adds a formatted node that is not running, and returns its number.
     pub fn add_node(&mut self, node: N) -> usize {
-        let troubled_directories = BTreeSet::new();
-        self.hosts.push(Host { node, exit: None, downtime: None, troubled_directories });
+        self.hosts.push(Host {
+            node,
+            exit: None,
+            downtime: None,
+            stays_down: false,
+            troubled_directories: BTreeSet::new(),
+        });
         let number = self.env.world.add_node();
         self.format(number);
         number
@@ -155,6 +168,7 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
         let seats = self.hosts[node].node.seats(self.env.world.disk(node), &mut random);
         let seats = seats.map_err(|error| Violation(format!("n{node} does not start: {error}")))?;
         self.hosts[node].exit = None;
+        self.hosts[node].stays_down = false;
         self.env.world.start(node, seats);
         self.notify(&Event::Started(node))
     }
@@ -169,16 +183,55 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
         self.timers.set(&mut self.env, delay, Timer::Fault(fault));
     }
 
+    /// Injects a fault now.
+    pub fn inject(&mut self, fault: Fault) -> Result<(), Violation> {
+        self.notify(&Event::Fault(fault))?;
+        let world = &mut self.env.world;
+        match fault {
+            Fault::Crash { node, after_effects, crash, down } => {
+                self.hosts[node].downtime = Some(down);
+                world.crash_after_effects(node, after_effects, crash);
+            }
+            Fault::Cut(node, duration) => world.cut(node, duration),
+            Fault::Reject(node, duration) => {
+                for other in (0..self.hosts.len()).filter(|other| *other != node) {
+                    world.reject(node, other, duration);
+                    world.reject(other, node, duration);
+                }
+            }
+            Fault::Pause(node, duration) => world.pause(node, duration),
+            Fault::Clock(node, skew_ms) => world.set_wall_clock(node, skew_ms),
+            Fault::DelayRoute(route, duration) => world.delay_route(route, duration),
+            Fault::DelayConnection(duration) => world.delay_connection(duration),
+            Fault::FreeSpace(node, free_bytes) => {
+                let disk = world.disk(node);
+                let capacity_bytes = free_bytes.map_or(u64::MAX, |free| disk.used_bytes() + free);
+                disk.set_capacity_bytes(capacity_bytes);
+            }
+            Fault::Directory(node, directory, trouble) => {
+                self.hosts[node].troubled_directories.insert(directory);
+                world.set_trouble(node, Path::new(directory), trouble);
+            }
+        }
+        Ok(())
+    }
+
     /// Crashes a node now. It stays down.
     pub fn crash(&mut self, node: usize, crash: Crash) -> Result<(), Violation> {
-        self.hosts[node].downtime = None;
+        self.hosts[node].stays_down = true;
         self.env.world.crash(node, crash);
         self.run_for(Duration::ZERO)
     }
 
-    /// Shuts nodes down gracefully. They stay down.
+    /// Asks a node to shut down gracefully. It stays down.
+    pub fn begin_stop(&mut self, node: usize) {
+        self.hosts[node].stays_down = true;
+        self.env.world.stop(node);
+    }
+
+    /// Shuts nodes down gracefully, and waits for them.
     pub fn stop(&mut self, nodes: &[usize], timeout: Duration) -> Result<(), Violation> {
-        nodes.iter().for_each(|&node| self.env.world.stop(node));
+        nodes.iter().for_each(|&node| self.begin_stop(node));
         self.run_until(timeout, |runner| nodes.iter().all(|&node| runner.exit(node).is_some()))?;
         nodes.iter().try_for_each(|&node| {
             let exit = self.exit(node);
@@ -233,6 +286,7 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
             WorldEvent::Timer(id) => match self.timers.take(id) {
                 Some(Timer::Tick) => return self.tick(),
                 Some(Timer::Fault(fault)) => return self.inject(fault),
+                Some(Timer::Start(node)) if self.hosts[node].stays_down => return Ok(()),
                 Some(Timer::Start(node)) => return self.start(node),
                 None => Event::Timer(id),
             },
@@ -247,61 +301,29 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
     fn tick(&mut self) -> Result<(), Violation> {
         self.timers.set(&mut self.env, TICK, Timer::Tick);
         let events = self.env.world.trace().count();
-        ensure(events < EVENTS_MAX, || format!("busy loop: no end after {events} events"))?;
+        ensure(events < self.events_max, || format!("busy loop: no end after {events} events"))?;
         self.notify(&Event::Tick)
-    }
-
-    fn inject(&mut self, fault: Fault) -> Result<(), Violation> {
-        self.notify(&Event::Fault(fault))?;
-        let world = &mut self.env.world;
-        match fault {
-            Fault::Crash { node, after_effects, crash, down } => {
-                self.hosts[node].downtime = Some(down);
-                world.crash_after_effects(node, after_effects, crash);
-            }
-            Fault::Cut(node, duration) => world.cut(node, duration),
-            Fault::Reject(node, duration) => {
-                for other in (0..self.hosts.len()).filter(|other| *other != node) {
-                    world.reject(node, other, duration);
-                    world.reject(other, node, duration);
-                }
-            }
-            Fault::Pause(node, duration) => world.pause(node, duration),
-            Fault::Clock(node, skew_ms) => world.set_wall_clock(node, skew_ms),
-            Fault::DelayRoute(route, duration) => world.delay_route(route, duration),
-            Fault::DelayConnection(duration) => world.delay_connection(duration),
-            Fault::FreeSpace(node, free_bytes) => {
-                let disk = world.disk(node);
-                let capacity_bytes = free_bytes.map_or(u64::MAX, |free| disk.used_bytes() + free);
-                disk.set_capacity_bytes(capacity_bytes);
-            }
-            Fault::Directory(node, directory, trouble) => {
-                self.hosts[node].troubled_directories.insert(directory);
-                world.set_trouble(node, Path::new(directory), trouble);
-            }
-        }
-        Ok(())
     }
 
     fn on_exit(&mut self, node: usize, exit: Exit) -> Result<(), Violation> {
         let planned = self.hosts[node].downtime.take();
-        let (lost_power, downtime) = match &exit {
-            Exit::Stopped => (false, None),
-            Exit::Crashed(crash) => (*crash == Crash::Machine, planned),
+        let (crash, downtime) = match &exit {
+            Exit::Stopped => (None, None),
+            Exit::Crashed(crash) => (Some(*crash), planned.or(self.restart_after_crash)),
             Exit::Failed(error) => {
                 let downtime = self.restart_after_failure;
                 ensure(downtime.is_some(), || format!("n{node} gave up: {error}"))?;
                 self.env.world.crash(node, Crash::Machine);
-                (true, downtime)
+                (Some(Crash::Machine), downtime)
             }
         };
         self.crashes += u64::from(matches!(exit, Exit::Crashed(Crash::Process) | Exit::Failed(_)));
-        self.power_losses += u64::from(lost_power);
+        self.power_losses += u64::from(crash == Some(Crash::Machine));
         self.hosts[node].exit = Some(exit);
-        if let Some(downtime) = downtime {
+        if let Some(downtime) = downtime.filter(|_| !self.hosts[node].stays_down) {
             self.schedule_start(downtime, node);
         }
-        self.notify(&Event::Exited { node, lost_power })
+        self.notify(&Event::Exited(node, crash))
     }
 }
 

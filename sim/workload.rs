@@ -9,7 +9,7 @@ use std::sync::Arc;
 use api::CloseReason;
 use base::{Duration, Random};
 use bytes::Bytes;
-use fakeworld::{ClientSocket, World};
+use fakeworld::{ClientSocket, Crash, World};
 use metadata::Image;
 
 use crate::fault::Fault;
@@ -52,13 +52,8 @@ pub enum Event {
     Fault(Fault),
     /// A node's process has started.
     Started(usize),
-    /// A node's process has exited.
-    Exited {
-        /// The node.
-        node: usize,
-        /// Whether its page cache is gone too.
-        lost_power: bool,
-    },
+    /// A node's process has crashed, or with `None` has shut down.
+    Exited(usize, Option<Crash>),
     /// The faults are over.
     Calm,
 }
@@ -82,26 +77,31 @@ pub struct Env<M> {
     /// The random stream of the run.
     pub random: Random,
     image: Rc<RefCell<Arc<Image>>>,
+    published: Published<M>,
     next_timer: u64,
 }
 
+/// Returns the metadata that a message between two shards carries.
+type Published<M> = fn(&M) -> Option<&Arc<Image>>;
+
 impl<M: Debug + Send + 'static> Env<M> {
-    /// `published` returns the metadata that a message between two shards carries.
-    pub(crate) fn new(
-        mut world: World<M>,
-        random: Random,
-        published: fn(&M) -> Option<&Arc<Image>>,
-    ) -> Self {
-        let image: Rc<RefCell<Arc<Image>>> = Rc::default();
-        let latest = Rc::clone(&image);
-        world.observe_posts(move |message| {
+    pub(crate) fn new(world: World<M>, random: Random, published: Published<M>) -> Self {
+        let mut env = Self { world, random, image: Rc::default(), published, next_timer: 0 };
+        env.observe_posts(|_| {});
+        env
+    }
+
+    /// Use this instead of [`World::observe_posts`], which would stop updates of [`Self::image`].
+    pub fn observe_posts(&mut self, mut observer: impl FnMut(&M) + 'static) {
+        let (latest, published) = (Rc::clone(&self.image), self.published);
+        self.world.observe_posts(move |message| {
             if let Some(image) = published(message)
                 && image.provenance().last_offset > latest.borrow().provenance().last_offset
             {
                 latest.replace(Arc::clone(image));
             }
+            observer(message);
         });
-        Self { world, random, image, next_timer: 0 }
     }
 
     /// The latest committed metadata that any node has published.

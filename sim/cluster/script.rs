@@ -26,6 +26,25 @@ const BURST_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// A cluster with the workload `W` beside its [`Traffic`].
 pub(crate) type ClusterRun<W> = Runner<(W, Traffic)>;
 
+impl<W: Workload<Message>> Runner<W> {
+    /// Formats the nodes of a plan, and starts them at different times.
+    pub(crate) fn start_nodes(&mut self, plan: &Plan) {
+        for node in 0..plan.members.len() {
+            self.add_node(plan.node(node));
+            let delay = Duration::from_millis(self.env.random.below(300));
+            self.schedule_start(delay, node);
+        }
+    }
+
+    /// Stops the brokers, then the controllers, which brokers need to leave.
+    pub(crate) fn stop_nodes(&mut self, plan: &Plan) -> Result<(), Violation> {
+        let (controllers, brokers): (Vec<usize>, Vec<usize>) =
+            (0..plan.members.len()).partition(|node| plan.members[*node].is_controller);
+        self.stop(&brokers, SHUTDOWN_TIMEOUT)?;
+        self.stop(&controllers, SHUTDOWN_TIMEOUT)
+    }
+}
+
 impl<W: Workload<Message>> ClusterRun<W> {
     pub(crate) fn of(plan: &Plan, options: Options, workload: W) -> Self {
         let traffic = Traffic::new(plan, Random::new(options.seed).fork("load"));
@@ -34,11 +53,7 @@ impl<W: Workload<Message>> ClusterRun<W> {
 
     /// Starts the nodes and the workers. Only [`Focus::Faults`] does not wait until they work.
     pub(crate) fn start_cluster(&mut self, plan: &Plan) -> Result<(), Violation> {
-        for node in 0..plan.members.len() {
-            self.add_node(plan.node(node));
-            let delay = Duration::from_millis(self.env.random.below(300));
-            self.schedule_start(delay, node);
-        }
+        self.start_nodes(plan);
         self.workload.1.start_workers(&mut self.env);
         if plan.focus == Focus::Faults { Ok(()) } else { self.await_progress() }
     }
@@ -78,14 +93,10 @@ impl<W: Workload<Message>> ClusterRun<W> {
         sends::check(&self.env.world, nodes)
     }
 
-    /// Stops the brokers, then the controllers, which brokers need to leave. Compares the metadata
-    /// logs, and returns the counts of the traffic.
+    /// Stops the nodes, compares their metadata logs, and returns the counts of the traffic.
     pub(crate) fn stop_cluster(&mut self, plan: &Plan) -> Result<Counts, Violation> {
+        self.stop_nodes(plan)?;
         let nodes = self.node_count();
-        let (controllers, brokers): (Vec<usize>, Vec<usize>) =
-            (0..nodes).partition(|node| plan.members[*node].is_controller);
-        self.stop(&brokers, SHUTDOWN_TIMEOUT)?;
-        self.stop(&controllers, SHUTDOWN_TIMEOUT)?;
         logs::compare(&mut self.env.world, nodes)?;
         let snapshots = logs::compare_snapshots(&mut self.env.world, nodes)?;
         Ok(Counts { snapshots, ..self.traffic().counts() })

@@ -149,7 +149,7 @@ impl Workload<Message> for Traffic {
             Event::Fault(Fault::Cut(node, duration) | Fault::Pause(node, duration)) => {
                 self.load.deadlines.unreachable(node, now + duration);
             }
-            Event::Exited { node, .. } => self.load.deadlines.down(node),
+            Event::Exited(node, _) => self.load.deadlines.down(node),
             Event::Calm => self.book.is_calm = true,
             Event::Fault(_) | Event::Started(_) => {}
         }

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use api::CloseReason;
 use base::{Duration, Random};
-use fakeworld::World;
+use fakeworld::{Crash, World};
 
 use super::{FetchSession, Memory, Operation, idempotent};
 use crate::client::{Client, Disconnect};
@@ -228,7 +228,7 @@ impl<M: Debug + Send + 'static> Workload<M> for Operations {
                 }
             }
             Event::Started(_) => self.history.node_starts(),
-            Event::Exited { lost_power: true, .. } => self.history.power_is_lost(),
+            Event::Exited(_, Some(Crash::Machine)) => self.history.power_is_lost(),
             Event::Calm => {
                 self.is_running = false;
                 self.timers.cancel(|_| true);
@@ -236,7 +236,7 @@ impl<M: Debug + Send + 'static> Workload<M> for Operations {
                     user.client.pause_reading(&mut env.world, false);
                 }
             }
-            Event::Tick | Event::Fault(_) | Event::Exited { .. } => {}
+            Event::Tick | Event::Fault(_) | Event::Exited(..) => {}
         }
         Ok(())
     }

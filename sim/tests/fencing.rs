@@ -51,7 +51,7 @@ impl Cluster {
         }
         let observed = Rc::<RefCell<Observed>>::default();
         let observer = Rc::clone(&observed);
-        runner.env.world.observe_posts(move |message| observer.borrow_mut().observe(message));
+        runner.env.observe_posts(move |message| observer.borrow_mut().observe(message));
         let mut cluster = Self { runner, observed };
         (0..=BROKER).for_each(|node| cluster.spawn(node));
         cluster

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use api::{Effect, Effects, Event, FileEffect, FileRef, Machine, Part, SocketEffect, SocketId};
-use base::{Now, Offset, Random, ShardId, Token, TopicId};
+use base::{Duration, Now, Offset, Random, ShardId, Token, TopicId};
 use bytes::{Buf, Bytes};
 use fakeworld::{Disk, Planted, Seat, World};
 use protocol::create_topics_response::CreatableTopicResult;
@@ -40,7 +40,7 @@ struct Front {
 impl Machine for Front {
     type Message = Message;
 
-    fn step(&mut self, _now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
+    fn step(&mut self, now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
         match event {
             Event::Accepted { socket, .. } => {
                 effects.socket(SocketEffect::HandOver { socket, to: ShardId(0), listener: 0 });
@@ -64,7 +64,11 @@ impl Machine for Front {
                 let parts = vec![Part::Bytes(bytes)];
                 effects.socket(SocketEffect::Send { socket, parts });
             }
-            Event::Mesh { message: Message::Ask { .. }, .. } => {
+            // The address of a process that has just crashed is still in use.
+            Event::Listening { result: Err(_), .. } => {
+                effects.push(Effect::WakeAt(now.mono + Duration::from_millis(10)));
+            }
+            Event::Mesh { message: Message::Ask { .. }, .. } | Event::WakeUp => {
                 effects.socket(SocketEffect::Listen {
                     token: Token::from_bits(1),
                     address: World::<Message>::address(0, PORT),
