@@ -1,8 +1,10 @@
 //! Answers that are falsified before they are judged, as if the broker had lied. A checker that
 //! has never found anything proves nothing: each of these must be found.
 
+use clap::ValueEnum;
+
 /// In which way an answer is falsified.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Lie {
     /// A log begins at 0 again.
     StartGoesBack,

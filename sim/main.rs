@@ -4,6 +4,7 @@
 use std::ops::Range;
 use std::process::ExitCode;
 
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Parser, ValueEnum};
 use fakeworld::{CrashPoint, Moment, Planted, Rest};
 use sim::boundaries::{Course, changes, crash_at, points};
@@ -28,8 +29,8 @@ struct Arguments {
     #[arg(long, value_name = "A..B", value_parser = parse_range, default_value = "0..100")]
     seeds: Range<u64>,
     /// Plant a fault into the driver or into the broker's answers, and expect that it is found.
-    #[arg(long)]
-    plant: Option<Plant>,
+    #[arg(long, value_parser = PossibleValuesParser::new(plants().map(|(value, _)| value)))]
+    plant: Option<String>,
     /// Crash a short course of the node at every change of its disk, in all ways, instead.
     #[arg(long, conflicts_with = "plant")]
     boundaries: bool,
@@ -66,69 +67,23 @@ impl Arguments {
     }
 }
 
-/// A fault of the driver, or a falsification of answers.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Plant {
-    /// A sync is answered without being performed.
-    SkipSync,
-    /// A write is answered before it is performed.
-    SendBeforeWrite,
-    /// A message between two machines of a node vanishes.
-    LoseMesh,
-    /// A file that is cut keeps its end.
-    LoseCuts,
-    /// A log begins at 0 again.
-    StartGoesBack,
-    /// A deleted topic is listed instead of the one that has its name now.
-    TopicComesBack,
-    /// An incremental fetch keeps quiet about a partition that has records.
-    SessionIsSilent,
-    /// A group is told an older commit than the newest.
-    CommitGoesBack,
-    /// A partition is assigned to every member of a generation.
-    AssignedTwice,
-    /// Compaction took the newest record of a key.
-    NewestIsGone,
-    /// Compaction took tombstones before their time.
-    TombstoneIsGone,
-    /// A tombstone is gone, and a record that it deleted is back.
-    OldComesBack,
-    /// A Fetch response omits an aborted transaction.
-    AbortIsOmitted,
-    /// An acknowledged commit was executed as an abort.
-    CommitIsAborted,
-    /// The last stable offset never reaches the high watermark.
-    TransactionHangs,
-    /// A confirmed acknowledgement was executed as a release.
-    AcknowledgementIsLost,
-    /// An acquisition lock expires before its time.
-    LockExpiresEarly,
-}
-
-impl Plant {
-    fn options(self) -> Options {
-        let driver = |planted| Options { planted: Some(planted), ..Options::default() };
-        let lie = |lie| Options { lie: Some(lie), ..Options::default() };
-        match self {
-            Plant::SkipSync => driver(Planted::SkipSync),
-            Plant::SendBeforeWrite => driver(Planted::SendBeforeWrite),
-            Plant::LoseMesh => driver(Planted::LoseMesh),
-            Plant::LoseCuts => driver(Planted::LoseCuts),
-            Plant::StartGoesBack => lie(Lie::StartGoesBack),
-            Plant::TopicComesBack => lie(Lie::TopicComesBack),
-            Plant::SessionIsSilent => lie(Lie::SessionIsSilent),
-            Plant::CommitGoesBack => lie(Lie::CommitGoesBack),
-            Plant::AssignedTwice => lie(Lie::AssignedTwice),
-            Plant::NewestIsGone => lie(Lie::NewestIsGone),
-            Plant::TombstoneIsGone => lie(Lie::TombstoneIsGone),
-            Plant::OldComesBack => lie(Lie::OldComesBack),
-            Plant::AbortIsOmitted => lie(Lie::AbortIsOmitted),
-            Plant::CommitIsAborted => lie(Lie::CommitIsAborted),
-            Plant::TransactionHangs => lie(Lie::TransactionHangs),
-            Plant::AcknowledgementIsLost => lie(Lie::AcknowledgementIsLost),
-            Plant::LockExpiresEarly => lie(Lie::LockExpiresEarly),
-        }
-    }
+/// The values of `--plant`, each with the options that select it.
+fn plants() -> impl Iterator<Item = (PossibleValue, Options)> {
+    let driver_bugs = [
+        (Planted::SkipSync, "skip-sync", "A sync completes without effect"),
+        (Planted::SendBeforeWrite, "send-before-write", "A write completes before it is performed"),
+        (Planted::LoseMesh, "lose-mesh", "A message between shards is dropped"),
+        (Planted::LoseCuts, "lose-cuts", "A truncation has no effect"),
+    ];
+    let driver_bugs = driver_bugs.into_iter().map(|(planted, name, help)| {
+        (
+            PossibleValue::new(name).help(help),
+            Options { planted: Some(planted), ..Options::default() },
+        )
+    });
+    driver_bugs.chain(Lie::value_variants().iter().filter_map(|&lie| {
+        Some((lie.to_possible_value()?, Options { lie: Some(lie), ..Options::default() }))
+    }))
 }
 
 fn parse_range(text: &str) -> Result<Range<u64>, String> {
@@ -144,7 +99,7 @@ fn main() -> ExitCode {
     if arguments.boundaries {
         return run_boundaries(&arguments);
     }
-    let plant = arguments.plant;
+    let plant = &arguments.plant;
     let seeds = match arguments.seed {
         Some(seed) => seed..seed + 1,
         None => arguments.seeds.clone(),
@@ -234,7 +189,8 @@ fn survives(course: Course, point: CrashPoint, options: Options, trace: usize) -
 }
 
 fn run_seed(seed: u64, arguments: &Arguments, trace_lines: usize) -> Report {
-    let options = arguments.plant.map(Plant::options).unwrap_or_default();
+    let plant = plants().find(|(value, _)| arguments.plant.as_deref() == Some(value.get_name()));
+    let options = plant.map(|(_, options)| options).unwrap_or_default();
     let options = Options { seed, trace_lines, ..options };
     match arguments.cluster_focus(seed) {
         Some(focus) => cluster::run_with(focus, options),
@@ -255,8 +211,7 @@ fn show(seed: u64, arguments: &Arguments) {
         Ok(_) => println!("seed {seed}: passed when it was repeated: something is random"),
         Err(violation) => println!("seed {seed}: {violation}"),
     }
-    let plant = arguments.plant.and_then(|plant| plant.to_possible_value());
-    let plant = plant.map(|value| format!(" --plant {}", value.get_name())).unwrap_or_default();
+    let plant = arguments.plant.as_ref().map(|name| format!(" --plant {name}")).unwrap_or_default();
     let cluster = match arguments.cluster_focus(seed) {
         Some(Focus::Transactions) => " --transactions",
         Some(Focus::Groups) => " --groups",

@@ -9,6 +9,7 @@ use std::path::Path;
 use base::{Duration, Instant, Random};
 use fakeworld::{Crash, Exit, FaultPlan, Planted, World, WorldEvent, WorldOptions};
 
+use crate::checkers::sends;
 use crate::fault::Fault;
 use crate::history::{Counts, Violation, ensure};
 use crate::lie::Lie;
@@ -114,6 +115,8 @@ impl<W: Workload<N::Message>, N: Node> Runner<W, N> {
     pub fn run(mut self, script: impl FnOnce(&mut Self) -> Result<Counts, Violation>) -> Report {
         let outcome = catch_unwind(AssertUnwindSafe(|| script(&mut self)));
         let outcome = outcome.unwrap_or_else(|panic| Err(violation_of(&*panic)));
+        let outcome = outcome
+            .and_then(|counts| sends::check(&self.env.world, self.hosts.len()).map(|()| counts));
         let Self { crashes, power_losses, .. } = self;
         let trace = self.env.world.trace();
         Report {

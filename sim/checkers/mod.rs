@@ -4,4 +4,5 @@ pub mod compacted;
 pub mod dense;
 pub mod lasting;
 pub mod order;
+pub(crate) mod sends;
 pub mod watermark;

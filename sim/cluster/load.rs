@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use base::{Duration, Instant, PartitionIndex, Random};
+use base::{Duration, Instant, Random};
 use bytes::Bytes;
 use fakeworld::{ClientSocket, World};
 use metadata::Image;
@@ -12,6 +12,7 @@ use protocol::{ErrorCode, FetchRequest, ProduceRequest, Records};
 
 use crate::checkers::dense;
 use crate::client::{Client, Disconnect};
+use crate::cluster::actors::{OFFSETS_TOPIC, leader};
 use crate::cluster::book::Book;
 use crate::cluster::burst::{Burst, Call, Expected, Mix};
 use crate::cluster::checkers::deadlines::Deadlines;
@@ -92,12 +93,12 @@ impl Load {
         world.note(format_args!("{burst:?}"), &[]);
         let (dice, now, topic) = (&mut self.dice, world.now(), &book.topics[burst.place.0]);
         let responsible = match burst.mix {
-            Mix::Groups => leader(image, "__consumer_offsets", 0),
-            _ => leader(image, &topic.name, burst.place.1),
+            Mix::Groups => leader(image, (OFFSETS_TOPIC, 0)),
+            _ => leader(image, (&topic.name, burst.place.1 as i32)),
         };
         let node = burst.node.or(responsible).unwrap_or_else(|| pick(dice, &self.brokers));
         let led: Vec<Place> = (0..topic.partitions.len())
-            .filter(|index| leader(image, &topic.name, *index) == Some(node))
+            .filter(|index| leader(image, (&topic.name, *index as i32)) == Some(node))
             .map(|index| (burst.place.0, index))
             .collect();
         for _ in 0..burst.clients {
@@ -273,9 +274,4 @@ impl Load {
         self.overload.failed(api, code)?;
         ensure(code.is_retriable(), || format!("{api} failed with {}", code.name()))
     }
-}
-
-fn leader(image: &Image, topic: &str, index: usize) -> Option<usize> {
-    let partition = image.topic_by_name(topic)?.partition(PartitionIndex(index as i32))?;
-    usize::try_from(partition.leader.0 - 1).ok()
 }

@@ -19,7 +19,7 @@ mod load;
 mod logs;
 mod plan;
 mod requests;
-mod script;
+mod stages;
 mod traffic;
 mod transactions;
 mod worker;
@@ -28,7 +28,7 @@ use base::Random;
 
 pub use self::plan::Focus;
 use self::plan::Plan;
-use self::script::ClusterRun;
+use self::stages::ClusterRun;
 use crate::runner::{Options, Report};
 
 /// Runs one seed with its own focus.

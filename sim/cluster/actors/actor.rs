@@ -131,7 +131,7 @@ pub(crate) enum Target {
 }
 
 /// The node that leads a partition.
-pub(crate) fn leader(image: &Image, (topic, index): Partition) -> Option<usize> {
+pub(crate) fn leader(image: &Image, (topic, index): (&str, i32)) -> Option<usize> {
     let partition = image.topic_by_name(topic)?.partition(PartitionIndex(index))?;
     usize::try_from(partition.leader.0 - 1).ok()
 }

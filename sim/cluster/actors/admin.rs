@@ -14,7 +14,7 @@ pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub(crate) const STATE_TOPIC: &str = "__transaction_state";
 
 /// Implemented by the ledger of a workload.
-pub(crate) trait Workload {
+pub(crate) trait Topics {
     /// The topics that [`Setup`] creates.
     const TOPICS: &[&str];
     /// Those whose batches can exceed a small segment.
@@ -35,7 +35,7 @@ impl Setup {
     }
 }
 
-impl<L: Workload> Actor<L> for Setup {
+impl<L: Topics> Actor<L> for Setup {
     fn next(&mut self, cx: &mut Context<'_, L>) -> Next {
         let find_coordinator = |key_type| {
             let request =

@@ -12,11 +12,11 @@ pub(crate) use self::actor::{
     Actor, Call, Context, LateCall, Next, Outcome, Partition, Phase, Progress, Target, leader,
     only, partition_of, retry,
 };
-pub(crate) use self::admin::{OFFSETS_TOPIC, STATE_TOPIC, Setup, Workload, move_leader};
+pub(crate) use self::admin::{OFFSETS_TOPIC, STATE_TOPIC, Setup, Topics, move_leader};
 use self::driver::Driver;
 use crate::history::Violation;
 use crate::lie::Lie;
-use crate::workload::{self, Env, Event, SocketEvent};
+use crate::workload::{Env, Event, SocketEvent, Workload};
 
 #[derive(Debug)]
 pub(crate) struct Clients<L> {
@@ -81,7 +81,7 @@ impl<L> Clients<L> {
     }
 }
 
-impl<L> workload::Workload<Message> for Clients<L> {
+impl<L> Workload<Message> for Clients<L> {
     fn handle(&mut self, env: &mut Env<Message>, event: &Event) -> Result<(), Violation> {
         match *event {
             Event::Tick => self.step(env, None),

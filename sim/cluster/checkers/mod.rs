@@ -7,6 +7,5 @@ pub(crate) mod ownership;
 pub(crate) mod quiet;
 pub(crate) mod replicas;
 pub(crate) mod resources;
-pub(crate) mod sends;
 pub(crate) mod share;
 pub(crate) mod transactions;

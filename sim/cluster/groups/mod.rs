@@ -21,7 +21,7 @@ use crate::cluster::checkers::offsets::Offsets;
 use crate::cluster::checkers::ownership::{GroupType, Ownership};
 use crate::cluster::checkers::share::Deliveries;
 use crate::cluster::plan::{GroupSettings, Plan, WORKLOAD_PARTITIONS};
-use crate::cluster::script::ClusterRun;
+use crate::cluster::stages::ClusterRun;
 use crate::history::{Counts, Violation, ensure};
 use crate::runner::{Options, Report};
 
@@ -63,7 +63,7 @@ impl Ledger {
     }
 }
 
-impl actors::Workload for Ledger {
+impl actors::Topics for Ledger {
     const TOPICS: &[&str] = &[ORDERS, PAYMENTS, DEAD_LETTERS, OFFSETS_TOPIC];
     const LARGE_BATCH_TOPICS: &[&str] = &[DEAD_LETTERS];
 }

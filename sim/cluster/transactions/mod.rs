@@ -14,18 +14,18 @@ use self::auditor::Auditor;
 use self::consumer::Consumer;
 use self::operator::Operator;
 use self::producer::Producer;
-use crate::cluster::actors::{self, Clients, OFFSETS_TOPIC, Phase, STATE_TOPIC, Setup, Workload};
+use crate::cluster::actors::{self, Clients, OFFSETS_TOPIC, Phase, STATE_TOPIC, Setup, Topics};
 use crate::cluster::checkers::replicas;
 use crate::cluster::checkers::transactions::{INPUT, Ledger, OUTPUT};
 use crate::cluster::plan::{Plan, WORKLOAD_PARTITIONS};
-use crate::cluster::script::ClusterRun;
+use crate::cluster::stages::ClusterRun;
 use crate::history::{Counts, Violation};
 use crate::runner::{Options, Report};
 
 type Context<'a> = actors::Context<'a, Ledger>;
 type Transactions = Clients<Ledger>;
 
-impl Workload for Ledger {
+impl Topics for Ledger {
     const TOPICS: &[&str] = &[INPUT, OUTPUT, OFFSETS_TOPIC, STATE_TOPIC];
 }
 

@@ -6,7 +6,7 @@ use protocol::update_features_request::FeatureUpdateKey;
 
 use super::Context;
 use crate::cluster::actors::{
-    Actor, Call, Next, Outcome, Phase, Progress, Target, Workload, move_leader,
+    Actor, Call, Next, Outcome, Phase, Progress, Target, Topics, move_leader,
 };
 use crate::cluster::checkers::transactions::Ledger;
 use crate::cluster::limits::pick;

@@ -6,7 +6,7 @@ use node::Message;
 
 use crate::cluster::actors::Clients;
 use crate::cluster::checkers::resources::Resources;
-use crate::cluster::checkers::{overload, replicas, sends};
+use crate::cluster::checkers::{overload, replicas};
 use crate::cluster::incidents::{self, Action, Script};
 use crate::cluster::logs;
 use crate::cluster::plan::{Focus, Plan};
@@ -88,9 +88,8 @@ impl<W: Workload<Message>> ClusterRun<W> {
         self.await_progress()?;
         self.traffic().load.check_stored(&self.traffic().book)?;
         self.await_idle()?;
-        let (image, nodes) = (self.env.image(), self.node_count());
-        replicas::check(&mut self.env.world, &image, &self.workload.1.book)?;
-        sends::check(&self.env.world, nodes)
+        let image = self.env.image();
+        replicas::check(&mut self.env.world, &image, &self.workload.1.book)
     }
 
     /// Stops the nodes, compares their metadata logs, and returns the counts of the traffic.
