@@ -297,6 +297,8 @@ pub struct Counts {
     pub share_archived: u64,
     /// Records of a share group that were found in its dead-letter topic.
     pub dead_letters: u64,
+    /// The storage events that met on one partition.
+    pub event_pairs: crate::cluster::storage::EventPairs,
 }
 
 impl Counts {
@@ -323,6 +325,7 @@ impl Counts {
         self.share_redelivered += other.share_redelivered;
         self.share_archived += other.share_archived;
         self.dead_letters += other.dead_letters;
+        self.event_pairs.add(&other.event_pairs);
     }
 }
 

@@ -41,6 +41,9 @@ struct Arguments {
     /// Run clusters with consumer, streams and share groups.
     #[arg(long, conflicts_with_all = ["boundaries", "cluster", "focus", "transactions"])]
     groups: bool,
+    /// Run clusters with retention, compaction, moves, unclean elections and full disks.
+    #[arg(long, conflicts_with_all = ["boundaries", "cluster", "focus", "transactions", "groups"])]
+    storage: bool,
     /// Run only the cluster seeds with this focus.
     #[arg(long, requires = "cluster", conflicts_with = "seed")]
     focus: Option<Focus>,
@@ -59,6 +62,8 @@ impl Arguments {
             Some(Focus::Transactions)
         } else if self.groups {
             Some(Focus::Groups)
+        } else if self.storage {
+            Some(Focus::Storage)
         } else {
             self.cluster.then(|| Focus::of(seed))
         }
@@ -184,6 +189,13 @@ fn main() -> ExitCode {
         println!("seeds {}..{}: {failures} of {runs} failed", seeds.start, seeds.end);
         return ExitCode::FAILURE;
     }
+    if arguments.storage {
+        let (Ok(summary) | Err(summary)) = &total.event_pairs.check(runs);
+        println!("{summary}");
+        if total.event_pairs.check(runs).is_err() {
+            return ExitCode::FAILURE;
+        }
+    }
     println!("seeds {}..{}: nothing found; {total}", seeds.start, seeds.end);
     if plant.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
@@ -259,6 +271,7 @@ fn show(seed: u64, arguments: &Arguments) {
     let cluster = match arguments.cluster_focus(seed) {
         Some(Focus::Transactions) => " --transactions",
         Some(Focus::Groups) => " --groups",
+        Some(Focus::Storage) => " --storage",
         Some(_) => " --cluster",
         None => "",
     };

@@ -20,6 +20,7 @@ mod load;
 mod logs;
 mod plan;
 mod requests;
+pub mod storage;
 mod transactions;
 mod worker;
 
@@ -108,6 +109,9 @@ pub fn run(options: Options) -> Report {
 
 /// Runs one seed with the given focus.
 pub fn run_with(focus: Focus, options: Options) -> Report {
+    if focus == Focus::Storage {
+        return storage::run(options);
+    }
     let random = Random::new(options.seed);
     let plan = Plan::draw(&random, focus);
     let mut run = ClusterRun::new(plan, &random, options);
@@ -130,6 +134,9 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
 
 /// The nodes, topics, limits and settings of a seed.
 pub fn describe(focus: Focus, seed: u64) -> String {
+    if focus == Focus::Storage {
+        return storage::describe(seed);
+    }
     format!("{:?}", Plan::draw(&Random::new(seed), focus))
 }
 
@@ -186,7 +193,7 @@ impl ClusterRun {
         }
     }
 
-    fn run(&mut self) -> Result<(), Violation> {
+    fn start_nodes(&mut self) {
         for node in 0..self.nodes.len() {
             self.world.add_node();
             let mut random = self.random.fork(&format!("format {node}"));
@@ -194,6 +201,10 @@ impl ClusterRun {
             let ms = self.random.below(300);
             self.set_timer_in(Duration::from_millis(ms), Timer::Start(node));
         }
+    }
+
+    fn run(&mut self) -> Result<(), Violation> {
+        self.start_nodes();
         for worker in 0..self.workers.len() {
             self.set_timer_in(Duration::from_millis(1), Timer::Work(worker));
         }

@@ -1,6 +1,7 @@
 //! What a cluster is made of and what happens to it, drawn from its seed.
 
 mod groups;
+mod storage;
 
 use base::{Duration, Random};
 use clap::ValueEnum;
@@ -39,6 +40,9 @@ pub enum Focus {
     /// Consumer, streams and share groups under random faults, also with its own seeds.
     #[value(skip)]
     Groups,
+    /// Storage events combined with replication, also with its own seeds.
+    #[value(skip)]
+    Storage,
 }
 
 impl Focus {
@@ -95,6 +99,8 @@ pub(crate) struct Plan {
     /// `replica.lag.time.max.ms`.
     pub(crate) replica_lag_max: Duration,
     pub(crate) groups: GroupSettings,
+    /// `log.dirs` of every node.
+    directories: &'static [&'static str],
     /// Settings of every node.
     settings: Vec<(&'static str, String)>,
     /// Feature levels at formatting that differ from the default.
@@ -150,6 +156,7 @@ impl Plan {
             limits,
             replica_lag_max,
             groups,
+            directories: &[FIRST_DIRECTORY],
             settings,
             features,
         }
@@ -177,7 +184,7 @@ impl Plan {
             ("listeners", listeners.join(",")),
         ];
         let settings = own.into_iter().chain(self.settings.iter().cloned());
-        RealNode::with(index, settings, &[FIRST_DIRECTORY], (member.data_shards, member.cores))
+        RealNode::with(index, settings, self.directories, (member.data_shards, member.cores))
             .with_limits(self.limits)
             .with_features(self.features.clone())
     }

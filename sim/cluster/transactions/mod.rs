@@ -6,7 +6,7 @@ mod auditor;
 mod consumer;
 mod operator;
 mod producer;
-mod requests;
+pub(super) mod requests;
 
 use self::auditor::Auditor;
 use self::consumer::Consumer;

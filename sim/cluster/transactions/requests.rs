@@ -28,10 +28,10 @@ const INIT_VERSION: i16 = 4;
 const OFFSET_FETCH_VERSION: i16 = 7;
 
 /// A well-formed response: its content, or its error code.
-pub(super) type Decoded<T> = Result<Result<T, ErrorCode>, Violation>;
+pub(crate) type Decoded<T> = Result<Result<T, ErrorCode>, Violation>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Protocol {
+pub(crate) enum Protocol {
     /// Before KIP-890.
     Legacy,
     /// Adds partitions explicitly, and understands TRANSACTION_ABORTABLE.
@@ -41,7 +41,7 @@ pub(super) enum Protocol {
 }
 
 impl Protocol {
-    fn produce_version(self) -> i16 {
+    pub(crate) fn produce_version(self) -> i16 {
         match self {
             Self::Legacy => 9,
             Self::V1 => 11,
@@ -61,15 +61,15 @@ impl Protocol {
 
 /// What every request of a producer carries.
 #[derive(Clone, Debug)]
-pub(super) struct Session {
-    pub(super) transactional_id: Str,
-    pub(super) identity: Identity,
-    pub(super) protocol: Protocol,
+pub(crate) struct Session {
+    pub(crate) transactional_id: Str,
+    pub(crate) identity: Identity,
+    pub(crate) protocol: Protocol,
 }
 
 impl Session {
     /// With an identity, this is a re-initialisation (KIP-360).
-    pub(super) fn init(&self, transaction_timeout_ms: i32) -> Call {
+    pub(crate) fn init(&self, transaction_timeout_ms: i32) -> Call {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.transactional_id.clone()),
             transaction_timeout_ms,
@@ -80,7 +80,7 @@ impl Session {
         Call::new(self.coordinator(), INIT_VERSION, &request)
     }
 
-    pub(super) fn decode_init(&self, bytes: &Bytes) -> Decoded<Identity> {
+    pub(crate) fn decode_init(&self, bytes: &Bytes) -> Decoded<Identity> {
         let response = reply::<InitProducerIdRequest>(bytes, INIT_VERSION)?;
         decoded(
             response.error_code,
@@ -88,7 +88,7 @@ impl Session {
         )
     }
 
-    pub(super) fn add_partition(&self, (topic, index): Partition) -> Call {
+    pub(crate) fn add_partition(&self, (topic, index): Partition) -> Call {
         let topic = AddPartitionsToTxnTopic {
             name: topic.into(),
             partitions: vec![index],
@@ -104,7 +104,7 @@ impl Session {
         Call::new(self.coordinator(), ADD_VERSION, &request)
     }
 
-    pub(super) fn decode_add_partition(&self, bytes: &Bytes) -> Decoded<()> {
+    pub(crate) fn decode_add_partition(&self, bytes: &Bytes) -> Decoded<()> {
         let response = reply::<AddPartitionsToTxnRequest>(bytes, ADD_VERSION)?;
         let topic = only(&response.results_by_topic_v3_and_below)?;
         decoded(only(&topic.results_by_partition)?.partition_error_code, ())
@@ -198,7 +198,7 @@ impl Session {
         decoded(only(&only(&response.topics)?.partitions)?.error_code, ())
     }
 
-    pub(super) fn end(&self, committed: bool) -> Call {
+    pub(crate) fn end(&self, committed: bool) -> Call {
         let request = EndTxnRequest {
             transactional_id: self.transactional_id.clone(),
             producer_id: self.identity.id,
@@ -210,7 +210,7 @@ impl Session {
     }
 
     /// Returns the identity for the next transaction.
-    pub(super) fn decode_end(&self, bytes: &Bytes) -> Decoded<Identity> {
+    pub(crate) fn decode_end(&self, bytes: &Bytes) -> Decoded<Identity> {
         let response = reply::<EndTxnRequest>(bytes, self.protocol.commit_version())?;
         let bumped = Identity { id: response.producer_id, epoch: response.producer_epoch };
         decoded(

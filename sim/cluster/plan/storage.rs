@@ -1,0 +1,33 @@
+//! The nodes of the storage workload.
+
+use base::Random;
+use fakeworld::FaultPlan;
+
+use super::{Focus, Member, Plan};
+use crate::node::NodeLimits;
+use crate::terms::{FIRST_DIRECTORY, SECOND_DIRECTORY};
+
+impl Plan {
+    /// Brokers with two log directories each, followed by one controller.
+    pub(crate) fn for_storage(
+        random: &Random,
+        data_shards: &[u16],
+        faults: FaultPlan,
+        settings: Vec<(&'static str, String)>,
+    ) -> Self {
+        let member = |data_shards: u16| Member {
+            is_broker: data_shards > 0,
+            is_controller: data_shards == 0,
+            data_shards,
+            cores: usize::from(data_shards).max(1),
+        };
+        Self {
+            members: data_shards.iter().copied().chain([0]).map(member).collect(),
+            faults,
+            limits: NodeLimits::default(),
+            directories: &[FIRST_DIRECTORY, SECOND_DIRECTORY],
+            settings,
+            ..Self::draw(random, Focus::Storage)
+        }
+    }
+}
