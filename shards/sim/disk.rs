@@ -133,11 +133,21 @@ impl Disk {
         self.capacity_bytes = capacity_bytes;
     }
 
-    /// How many bytes are taken.
+    /// How many bytes are taken. A deleted file frees its space once it is closed.
     pub fn used_bytes(&self) -> u64 {
-        let sizes = self.nodes.values().map(|node| match node {
-            Node::File { content, .. } => content.space_bytes(),
-            Node::Directory { .. } => 0,
+        let mut named = BTreeSet::new();
+        let mut unvisited = vec![ROOT];
+        while let Some(inode) = unvisited.pop() {
+            named.insert(inode);
+            unvisited.extend(self.entries(inode).into_iter().flat_map(BTreeMap::values));
+        }
+        let sizes = self.nodes.iter().map(|(inode, node)| match node {
+            Node::File { content, open, .. }
+                if named.contains(inode) || open.strong_count() > 0 =>
+            {
+                content.space_bytes()
+            }
+            _ => 0,
         });
         sizes.sum()
     }
@@ -208,7 +218,7 @@ impl Disk {
     ) -> IoResult<()> {
         let end = position + bytes.len() as u64;
         let missing = end.saturating_sub(self.content(inode).space_bytes());
-        let too_much = missing.saturating_sub(self.room_bytes());
+        let too_much = if missing == 0 { 0 } else { missing.saturating_sub(self.room_bytes()) };
         let fits =
             bytes.len() - usize::try_from(too_much).map_or(bytes.len(), |n| n.min(bytes.len()));
         let start = usize::try_from(position).expect("files of a simulation fit in memory");
@@ -317,7 +327,10 @@ impl Disk {
     }
 
     /// Lists a directory.
-    pub(crate) fn list(&self, path: &Path) -> IoResult<Vec<DirectoryEntry>> {
+    ///
+    /// # Errors
+    /// There is no such directory.
+    pub fn list(&self, path: &Path) -> IoResult<Vec<DirectoryEntry>> {
         let inode = self.find(path).ok_or_else(|| not_found("list", path))?;
         let entries = self.entries(inode).ok_or_else(|| not_a_directory("list", path))?;
         let describe = |(name, inode): (&String, &Inode)| match &self.nodes[inode] {
@@ -638,5 +651,16 @@ mod tests {
         assert_eq!(refused.kind, IoErrorKind::NoSpace);
         assert_eq!(disk.space(), Space { total_bytes: 100, usable_bytes: 0 });
         disk.write(file.inode, 0, &[2; 100], 0, path("/f")).expect("rewrites what it has");
+    }
+
+    #[test]
+    fn a_deleted_file_frees_its_space_when_it_is_closed() {
+        let (mut disk, path) = (Disk::new(100), Path::new("/file"));
+        let file = disk.open(path, true, 0).unwrap();
+        disk.write(file.inode, 0, &[1; 70], 0, path).unwrap();
+        disk.remove(path, 0).unwrap();
+        assert_eq!(disk.space().usable_bytes, 30);
+        drop(file);
+        assert_eq!(disk.space().usable_bytes, 100);
     }
 }

@@ -2,11 +2,12 @@
 //! errors that the plan has.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::{
-    FileEffect, FileOutcome, FileRef, FileSlice, IoError, IoErrorKind, IoResult, WeakFileRef,
+    FileEffect, FileOutcome, FileRef, FileSlice, IoError, IoErrorKind, IoResult, Space, WeakFileRef,
 };
 use base::{Instant, Map, Random, ShardId, Token};
 use bytes::Bytes;
@@ -64,10 +65,22 @@ struct Watch {
     point: Option<CrashPoint>,
 }
 
+/// See [`crate::World::observe_changes`].
+pub(crate) struct ChangeObserver(pub(crate) Box<Observe>);
+
+type Observe = dyn FnMut(&Disk, &FileEffect<Token>) -> Option<Crash>;
+
+impl fmt::Debug for ChangeObserver {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an observer")
+    }
+}
+
 /// The disk of a node with what is under way to it.
 #[derive(Debug)]
 pub(crate) struct Storage {
     watch: Option<Watch>,
+    pub(crate) observer: Option<ChangeObserver>,
     /// The crash that is to happen now, and the effect that it interrupts.
     crash_now: Option<(CrashPoint, Option<FileEffect<Token>>)>,
     pub(crate) disk: Disk,
@@ -91,6 +104,7 @@ impl Storage {
     pub(crate) fn new(capacity_bytes: u64, faults: DiskFaults, random: Random) -> Self {
         Self {
             watch: None,
+            observer: None,
             crash_now: None,
             disk: Disk::new(capacity_bytes),
             truncations: Truncations::default(),
@@ -136,6 +150,17 @@ impl Storage {
         let number = watch.changes.len() as u64;
         watch.changes.push(change);
         watch.point.filter(|point| point.change == number)
+    }
+
+    /// Shows a change to the observer, which may order a crash after it.
+    fn observe(&mut self, effect: &FileEffect<Token>) {
+        if let Some(ChangeObserver(observe)) = &mut self.observer
+            && change_of(effect).is_some()
+            && let Some(crash) = observe(&self.disk, effect)
+        {
+            let point = CrashPoint { change: 0, moment: Moment::After, crash, rest: Rest::Drawn };
+            self.crash_now = Some((point, None));
+        }
     }
 
     /// When something takes place next.
@@ -268,6 +293,7 @@ impl Storage {
                 _ => {}
             }
         }
+        self.crash_now = None;
         self.done.clear();
         self.file_busy_until.clear();
         self.names_busy_until = Instant::ZERO;
@@ -367,6 +393,7 @@ impl Storage {
             };
             self.crash_now = Some((point, interrupted));
         }
+        self.observe(&effect);
         self.count_truncation(&effect);
         let (token, outcome) = match effect {
             FileEffect::Read { token, file, position, length } => {
@@ -374,7 +401,12 @@ impl Storage {
             }
             FileEffect::Write { token, file, position, parts } => {
                 let bytes = parts.concat();
-                (token, FileOutcome::Done(self.write(wall_ms, &file, position, &bytes)))
+                let result = self.write(wall_ms, &file, position, &bytes);
+                if result.is_err() {
+                    // Each failed write is rolled back, however often a client retries it.
+                    self.truncation_counts.retain(|(path, _), _| *path != file.path());
+                }
+                (token, FileOutcome::Done(result))
             }
             FileEffect::Allocate { token, file, position, length } => {
                 let result = self.open(&file, true, wall_ms).and_then(|open| {
@@ -438,9 +470,16 @@ impl Storage {
             }
             FileEffect::Space { token, path } => {
                 let checked = self.check("get the disk usage of", &path);
-                (token, FileOutcome::Space(checked.map(|()| self.disk.space())))
+                (token, FileOutcome::Space(checked.map(|()| self.space(&path))))
             }
             other => panic!("{other:?} is an effect on a file, not on names"),
+        }
+    }
+
+    fn space(&self, path: &Path) -> Space {
+        match self.trouble(path) {
+            Some(Trouble::Full) => Space { usable_bytes: 0, ..self.disk.space() },
+            _ => self.disk.space(),
         }
     }
 
@@ -465,6 +504,9 @@ impl Storage {
 
     /// The process ended within the effect: a write may have come to any byte.
     fn perform_in_part(&mut self, wall_ms: i64, effect: FileEffect<Token>) {
+        if matches!(effect, FileEffect::Write { .. }) {
+            self.observe(&effect);
+        }
         if let FileEffect::Write { file, position, parts, .. } = effect {
             let bytes = parts.concat();
             let part = self.random.below(bytes.len() as u64 + 1) as usize;

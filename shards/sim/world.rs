@@ -14,7 +14,7 @@ use crate::fault::{Crash, CrashPoint, FaultPlan, Planted, Rest, Trouble, strikes
 use crate::network::{ClientSocket, Disks, Listener, Network, Place, Route, Told};
 use crate::process::{Exit, Process, Seat, Waiting};
 use crate::queue::Queue;
-use crate::storage::{Change, Storage};
+use crate::storage::{Change, ChangeObserver, Storage};
 use crate::trace::Trace;
 
 /// A node of the world, from 0.
@@ -153,6 +153,11 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
         &mut self.nodes[node].storage.disk
     }
 
+    /// The disk of a node, only to look at it.
+    pub fn peek_disk(&self, node: NodeId) -> &Disk {
+        &self.nodes[node].storage.disk
+    }
+
     /// Starts a process on a node: the machines get their [`ShardId`]s in order.
     ///
     /// # Panics
@@ -270,6 +275,16 @@ impl<M: fmt::Debug + Send + 'static> World<M> {
     /// Shows `observer` every message that a machine posts to a latest-wins slot.
     pub fn observe_posts(&mut self, observer: impl FnMut(&M) + 'static) {
         self.post_observer = Some(Box::new(observer));
+    }
+
+    /// Shows `observer` each change of a node's files just before it is attempted. If it returns a
+    /// crash, the node crashes right after that change, before any machine learns the outcome.
+    pub fn observe_changes(
+        &mut self,
+        node: NodeId,
+        observer: impl FnMut(&Disk, &FileEffect<Token>) -> Option<Crash> + 'static,
+    ) {
+        self.nodes[node].storage.observer = Some(ChangeObserver(Box::new(observer)));
     }
 
     /// How many bytes a node has delivered from files that were truncated and refilled after the

@@ -1,30 +1,64 @@
-//! The storage workload. Of `ClusterRun` it uses `new`, `start_nodes`, `start_if_down`, `handle`
-//! (for exits and restart timers), `stop_in_order`, `world`, `downtimes` and the crash counters.
-#![allow(dead_code, reason = "the workload follows in the next commit")]
+//! The storage workload: replication, idempotence and transactions on a few partitions, combined
+//! with compaction, retention, reassignment, directory moves, topic recreation, unclean elections,
+//! full disks and crashes. See `docs/simulator_storage.md`.
+//!
+//! | file | job |
+//! |---|---|
+//! | `script`, `draw` | the steps of a run, and how a seed draws them |
+//! | `run`, `progress` | execute the steps, then require that the brokers catch up |
+//! | `producer`, `admin`, `inspector` | the clients |
+//! | `observer`, `ledger` | collect the brokers' appends and metadata |
+//! | `model`, `view` | the expected log, and its comparison with a replica |
+//! | `coverage` | which events met on a partition |
 
+mod admin;
 mod coverage;
+mod draw;
+mod inspector;
+mod ledger;
+mod model;
+mod observer;
+mod producer;
+mod progress;
+mod run;
+mod script;
+mod view;
 
-use base::{Duration, Random};
+use base::Random;
 use fakeworld::FaultPlan;
 
 pub use self::coverage::EventPairs;
-use super::ClusterRun;
-use super::plan::Plan;
-use crate::history::Counts;
-use crate::simulation::{Options, Report, guarded};
+use self::draw::Generator;
+use self::ledger::Ledger;
+use self::run::StorageRun;
+pub use self::script::{
+    Admin, Aim, BROKERS, Batch, Library, ProducerKind, Settings, Setup, Step, Trigger, settings,
+};
+use crate::cluster::actors;
+use crate::simulation::{Options, Report};
+use crate::terms::{FIRST_DIRECTORY, SECOND_DIRECTORY};
+
+type Context<'a> = actors::Context<'a, Ledger>;
+
+const DIRECTORIES: [&str; 2] = [FIRST_DIRECTORY, SECOND_DIRECTORY];
+
+/// Runs the steps, and then the final checks. The seed selects only latencies and what is read.
+pub fn run_script(setup: Setup, steps: Vec<Step>, options: Options) -> Report {
+    let run = StorageRun::new(setup, [1, 2, 1], FaultPlan::calm(), options);
+    run.report(|run| steps.into_iter().try_for_each(|step| run.execute(step, true)))
+}
 
 pub(super) fn run(options: Options) -> Report {
-    let random = Random::new(options.seed);
-    let plan = Plan::for_storage(&random, &[1, 2, 3], FaultPlan::calm(), Vec::new());
-    let mut cluster = ClusterRun::new(plan, &random, options);
-    let outcome = guarded(|| {
-        cluster.start_nodes();
-        cluster.pump(cluster.world.now() + Duration::from_secs(5), |_| false)?;
-        cluster.stop_in_order().map(|()| Counts::default())
-    });
-    Report { outcome, hash: cluster.world.trace().hash(), lines: Vec::new() }
+    let mut generator = Generator::new(&Random::new(options.seed));
+    let Generator { setup, data_shards, faults, .. } = &generator;
+    StorageRun::new(setup.clone(), *data_shards, faults.clone(), options).report(|run| {
+        while let Some(steps) = generator.next(run.ledger()) {
+            steps.into_iter().try_for_each(|step| run.execute(step, false))?;
+        }
+        Ok(())
+    })
 }
 
 pub(super) fn describe(seed: u64) -> String {
-    format!("storage seed {seed}")
+    format!("{:?}", Generator::new(&Random::new(seed)))
 }

@@ -1,0 +1,233 @@
+//! Sends one admin request until the metadata or the response shows its effect.
+
+use base::{Duration, Instant};
+use bytes::Bytes;
+use metadata::Resource;
+use protocol::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use protocol::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
+use protocol::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use protocol::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use protocol::{
+    AlterReplicaLogDirsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
+    ElectLeadersRequest, ErrorCode, FindCoordinatorRequest, IncrementalAlterConfigsRequest,
+};
+
+use super::coverage::Event;
+use super::ledger::{Ledger, node_id, nodes};
+use super::script::{Admin, BROKERS, Settings, TOPICS};
+use super::{Context, DIRECTORIES};
+use crate::cluster::actors::{
+    Actor, Call, Next, Outcome, Phase, Progress, STATE_TOPIC, Target, only,
+};
+use crate::cluster::limits::pick;
+use crate::cluster::requests;
+use crate::history::ensure;
+use crate::operations::reply;
+
+const VERSION: i16 = 1;
+const TOPIC_RESOURCE: i8 = 2;
+const UNCLEAN_ELECTION: i8 = 1;
+const TRANSACTION_COORDINATOR: i8 = 1;
+const TIMEOUT_MS: i32 = 500;
+
+#[derive(Debug)]
+pub(super) struct AdminClient {
+    topic: usize,
+    request: Admin,
+    gives_up_at: Instant,
+    /// For the requests whose effect is not in the metadata.
+    is_accepted: bool,
+    /// The place of the DeleteRecords request in flight in the topic's policy.
+    deletion: usize,
+}
+
+impl Actor<Ledger> for AdminClient {
+    fn next(&mut self, cx: &mut Context<'_>) -> Next {
+        let is_done = self.is_done(cx.ledger);
+        if is_done || cx.now >= self.gives_up_at || cx.phase == Phase::Shutdown {
+            cx.ledger.admins_running -= 1;
+            cx.ledger.admins_failed += usize::from(!is_done);
+            return Next::Exit;
+        }
+        self.call(cx).map_or(Next::Sleep(Duration::from_millis(20)), Next::Call)
+    }
+
+    fn on_responses(&mut self, cx: &mut Context<'_>, responses: &[Bytes]) -> Outcome {
+        let topic = &mut cx.ledger.topics[self.topic];
+        match &self.request {
+            Admin::Alter(settings) => {
+                let response = reply::<IncrementalAlterConfigsRequest>(&responses[0], VERSION)?;
+                let result = only(&response.responses)?;
+                ensure(result.error_code != ErrorCode::INVALID_CONFIG, || format!("{result:?}"))?;
+                let changes_policy = settings.iter().any(|(name, _)| *name == "cleanup.policy");
+                if changes_policy && result.error_code == ErrorCode::NONE {
+                    topic.events.insert(Event::PolicyChange);
+                }
+            }
+            Admin::Move(..) => {
+                let response = reply::<AlterReplicaLogDirsRequest>(&responses[0], VERSION)?;
+                let code = only(&only(&response.results)?.partitions)?.error_code;
+                self.is_accepted = code == ErrorCode::NONE;
+            }
+            Admin::DeleteRecords(offset) => {
+                let response = reply::<DeleteRecordsRequest>(&responses[0], VERSION)?;
+                let result = only(&only(&response.topics)?.partitions)?;
+                topic.policy.deletions[self.deletion].1 = cx.now;
+                self.is_accepted = result.error_code == ErrorCode::NONE;
+                if self.is_accepted {
+                    ensure(result.low_watermark >= *offset, || {
+                        format!("wrong log start: {result:?}")
+                    })?;
+                    let below = &mut topic.policy.deletions[self.deletion].0;
+                    *below = result.low_watermark.min(*below);
+                    topic.events.extend((*below > 0).then_some(Event::DeleteRecords));
+                    cx.ledger.counts.starts_moved += 1;
+                } else if !result.error_code.is_retriable() {
+                    self.gives_up_at = cx.now;
+                }
+            }
+            _ => {}
+        }
+        let is_over = self.is_done(cx.ledger) || cx.now >= self.gives_up_at;
+        Ok(if is_over { Progress::Continue } else { Progress::Retry(ErrorCode::NONE) })
+    }
+}
+
+impl AdminClient {
+    pub(super) fn new(topic: usize, request: Admin, gives_up_at: Instant) -> Self {
+        Self { topic, request, gives_up_at, is_accepted: false, deletion: 0 }
+    }
+
+    fn is_done(&self, ledger: &Ledger) -> bool {
+        let partition = ledger.partition(self.topic);
+        match &self.request {
+            Admin::Create(..) => partition.is_some(),
+            Admin::Delete => partition.is_none(),
+            Admin::Alter(settings) => settings
+                .iter()
+                .all(|(name, value)| setting(ledger, self.topic, name) == Some(value)),
+            Admin::Reassign(replicas) => partition.is_some_and(|it| {
+                nodes(&it.replicas) == *replicas && it.leader == node_id(replicas[0])
+            }),
+            Admin::ElectUnclean => partition.is_some_and(|it| it.leader.0 >= 0),
+            Admin::Move(..) | Admin::DeleteRecords(_) => self.is_accepted,
+        }
+    }
+
+    fn call(&mut self, cx: &mut Context<'_>) -> Option<Call> {
+        let (name, any) = (TOPICS[self.topic], any_broker(cx)?);
+        cx.ledger.counts.requests += 1;
+        if let Admin::Create(_, settings) | Admin::Alter(settings) = &self.request {
+            cx.ledger.on_settings_sent(self.topic, settings);
+        }
+        Some(match &self.request {
+            Admin::Create(replicas, settings) => {
+                Call::new(any, 5, &create(name, replicas, settings))
+            }
+            Admin::Delete => {
+                let (topic_names, timeout_ms) = (vec![name.into()], TIMEOUT_MS);
+                let request = DeleteTopicsRequest { topic_names, timeout_ms, ..Default::default() };
+                Call::new(any, 5, &request)
+            }
+            Admin::Alter(settings) => Call::new(any, VERSION, &alter(name, settings)),
+            Admin::Reassign(replicas) => {
+                let partition = cx.ledger.partition(self.topic)?;
+                match nodes(&partition.replicas) == *replicas {
+                    true => Call::new(any, VERSION, &requests::elect_preferred(name, 0)),
+                    false => Call::new(any, 0, &requests::reassign(name, 0, replicas)),
+                }
+            }
+            Admin::ElectUnclean => {
+                let preferred = requests::elect_preferred(name, 0);
+                let request = ElectLeadersRequest { election_type: UNCLEAN_ELECTION, ..preferred };
+                Call::new(any, VERSION, &request)
+            }
+            Admin::Move(node, directory) => {
+                Call::new(Target::Node(*node), VERSION, &move_to(name, DIRECTORIES[*directory]))
+            }
+            Admin::DeleteRecords(offset) => {
+                let deletions = &mut cx.ledger.topics[self.topic].policy.deletions;
+                self.deletion = deletions.len();
+                deletions.push((if *offset < 0 { i64::MAX } else { *offset }, Instant::FAR_FUTURE));
+                Call::new(Target::CurrentLeader((name, 0)), VERSION, &delete_records(name, *offset))
+            }
+        })
+    }
+}
+
+/// Makes a broker create the topic of the transaction coordinators.
+#[derive(Debug)]
+pub(super) struct CoordinatorLookup;
+
+impl Actor<Ledger> for CoordinatorLookup {
+    fn next(&mut self, cx: &mut Context<'_>) -> Next {
+        let key_type = TRANSACTION_COORDINATOR;
+        let request = FindCoordinatorRequest { key: "any".into(), key_type, ..Default::default() };
+        match cx.image.topic_id(STATE_TOPIC) {
+            Some(_) => Next::Exit,
+            None => Next::Call(Call::new(Target::Node(0), 3, &request)),
+        }
+    }
+
+    fn on_responses(&mut self, _: &mut Context<'_>, _: &[Bytes]) -> Outcome {
+        Ok(Progress::Retry(ErrorCode::NONE))
+    }
+}
+
+pub(super) fn setting<'a>(ledger: &'a Ledger, topic: usize, name: &str) -> Option<&'a str> {
+    ledger.image.config(&Resource::topic(TOPICS[topic]), name).map(|value| &**value)
+}
+
+fn any_broker(cx: &mut Context<'_>) -> Option<Target> {
+    let is_alive = |node: &usize| cx.image.broker(node_id(*node)).is_some_and(|it| !it.fenced);
+    let alive: Vec<usize> = (0..BROKERS).filter(is_alive).collect();
+    (!alive.is_empty()).then(|| Target::Node(pick(cx.random, &alive)))
+}
+
+fn create(name: &str, replicas: &[usize], settings: &Settings) -> CreateTopicsRequest {
+    let broker_ids = replicas.iter().map(|node| node_id(*node).0).collect();
+    let configs = settings.iter().map(|(name, value)| CreatableTopicConfig {
+        name: (*name).into(),
+        value: Some(value.as_str().into()),
+        ..Default::default()
+    });
+    let topic = CreatableTopic {
+        name: name.into(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: vec![CreatableReplicaAssignment { broker_ids, ..Default::default() }],
+        configs: configs.collect(),
+        ..Default::default()
+    };
+    CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() }
+}
+
+fn alter(name: &str, settings: &Settings) -> IncrementalAlterConfigsRequest {
+    let configs = settings.iter().map(|(name, value)| AlterableConfig {
+        name: (*name).into(),
+        value: Some(value.as_str().into()),
+        ..Default::default()
+    });
+    let resource = AlterConfigsResource {
+        resource_type: TOPIC_RESOURCE,
+        resource_name: name.into(),
+        configs: configs.collect(),
+        ..Default::default()
+    };
+    IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() }
+}
+
+fn move_to(name: &str, directory: &str) -> AlterReplicaLogDirsRequest {
+    let (name, partitions) = (name.into(), vec![0]);
+    let topics = vec![AlterReplicaLogDirTopic { name, partitions, ..Default::default() }];
+    let dirs = vec![AlterReplicaLogDir { path: directory.into(), topics, ..Default::default() }];
+    AlterReplicaLogDirsRequest { dirs, ..Default::default() }
+}
+
+fn delete_records(name: &str, offset: i64) -> DeleteRecordsRequest {
+    let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
+    let topics = vec![DeleteRecordsTopic { name: name.into(), partitions, ..Default::default() }];
+    DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() }
+}

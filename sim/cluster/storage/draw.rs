@@ -1,0 +1,384 @@
+//! Draws the steps of a seed. Each seed enables a random subset of the incidents, so that some
+//! combinations occur often and undisturbed by the others (swarm testing).
+
+use base::Random;
+use fakeworld::{Crash, FaultPlan};
+
+use super::ledger::{Ledger, nodes};
+use super::script::{
+    Admin, Aim, BROKERS, Batch, Library, ProducerKind, Settings, Setup, Step, Trigger, settings,
+};
+use crate::cluster::limits::pick;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Incident {
+    PolicyChange,
+    Retention,
+    DeleteRecords,
+    Reassignment,
+    DirectoryMove,
+    Recreation,
+    Restart,
+    AimedCrash,
+    /// The leader crashes with records that its followers lack.
+    Failover,
+    UncleanElection,
+    FullDisk,
+    SlowDisk,
+}
+
+const INCIDENTS: [Incident; 12] = [
+    Incident::PolicyChange,
+    Incident::Retention,
+    Incident::DeleteRecords,
+    Incident::Reassignment,
+    Incident::DirectoryMove,
+    Incident::Recreation,
+    Incident::Restart,
+    Incident::AimedCrash,
+    Incident::Failover,
+    Incident::UncleanElection,
+    Incident::FullDisk,
+    Incident::SlowDisk,
+];
+
+const AIMS: [&[Trigger]; 7] = [
+    &[Trigger::Roll],
+    &[Trigger::Roll, Trigger::Checkpoint],
+    &[Trigger::Roll, Trigger::Checkpoint],
+    &[Trigger::Truncation],
+    &[Trigger::Checkpoint],
+    &[Trigger::Compaction],
+    &[Trigger::DirectoryMove],
+];
+
+#[derive(Debug)]
+pub(super) struct Generator {
+    pub(super) setup: Setup,
+    pub(super) data_shards: [u16; BROKERS],
+    pub(super) faults: FaultPlan,
+    incidents: Vec<Incident>,
+    crashes: &'static [Crash],
+    /// The settings with which each topic is created.
+    topics: Vec<Settings>,
+    keys: u64,
+    remaining: u64,
+    dice: Random,
+    steps: Vec<Step>,
+}
+
+/// The partition that an incident aims at.
+#[derive(Debug)]
+struct Subject {
+    topic: usize,
+    leader: usize,
+    followers: Vec<usize>,
+    end_offset: i64,
+}
+
+impl Subject {
+    fn replicas(&self) -> Vec<usize> {
+        [&[self.leader][..], &self.followers].concat()
+    }
+}
+
+impl Generator {
+    pub(super) fn new(random: &Random) -> Self {
+        let mut dice = random.fork("storage steps");
+        let mut incidents: Vec<_> = INCIDENTS.into_iter().filter(|_| dice.chance(35)).collect();
+        incidents.push(pick(&mut dice, &INCIDENTS));
+        let topics: Vec<_> =
+            (0..pick(&mut dice, &[1, 1, 1, 2])).map(|_| topic(&mut dice)).collect();
+        let mut faults = FaultPlan::calm();
+        if dice.chance(50) {
+            let rough = FaultPlan::rough(&mut dice);
+            // Fragmented streams cost many events and do not concern storage.
+            faults = FaultPlan { network: faults.network, ..rough };
+            faults.network.latency = rough.network.latency;
+        }
+        let crashes: &[Crash] = match dice.chance(50) {
+            true => &[Crash::Process],
+            false => &[Crash::Process, Crash::Machine, Crash::Machine],
+        };
+        Self {
+            setup: setup(&mut dice, topics.len()),
+            data_shards: [(); BROKERS].map(|()| pick(&mut dice, &[1, 1, 2, 3])),
+            faults,
+            incidents,
+            crashes,
+            topics,
+            keys: pick(&mut dice, &[3, 8, 40]),
+            remaining: 3 + dice.below(7),
+            dice,
+            steps: Vec::new(),
+        }
+    }
+
+    /// The steps of the next incident, aimed at the current replicas.
+    pub(super) fn next(&mut self, ledger: &Ledger) -> Option<Vec<Step>> {
+        self.remaining = self.remaining.checked_sub(1)?;
+        let topic = self.dice.below(self.topics.len() as u64) as usize;
+        if let Some(partition) = ledger.partition(topic) {
+            let mut followers = nodes(&partition.replicas);
+            let leader = nodes(&[partition.leader]).pop().unwrap_or(followers[0]);
+            followers.retain(|node| *node != leader);
+            let end_offset = ledger.model(topic).map_or(0, |model| model.end_offset());
+            let incident = pick(&mut self.dice, &self.incidents);
+            self.incident(incident, &Subject { topic, leader, followers, end_offset });
+        } else {
+            (0..self.topics.len()).for_each(|topic| self.create(topic));
+            self.traffic();
+        }
+        self.traffic();
+        Some(std::mem::take(&mut self.steps))
+    }
+
+    fn incident(&mut self, incident: Incident, subject: &Subject) {
+        let (topic, any) = (subject.topic, pick(&mut self.dice, &subject.replicas()));
+        let node = pick(&mut self.dice, &[subject.leader, any]);
+        match incident {
+            Incident::PolicyChange => {
+                let policy = policy(&mut self.dice);
+                self.admin(topic, Admin::Alter(settings(&[policy])));
+            }
+            Incident::Retention => {
+                let choices = [
+                    [("retention.ms", "400"), ("retention.bytes", "-1")],
+                    [("retention.ms", "-1"), ("retention.bytes", "3000")],
+                    [("retention.ms", "-1"), ("retention.bytes", "-1")],
+                ];
+                let changes = settings(&pick(&mut self.dice, &choices));
+                self.admin(topic, Admin::Alter(changes));
+            }
+            Incident::DeleteRecords => {
+                let kept = self.dice.below(subject.end_offset as u64 + 1) as i64;
+                let kept = pick(&mut self.dice, &[0, kept / 4, kept]);
+                self.admin(topic, Admin::DeleteRecords(subject.end_offset - kept));
+            }
+            Incident::Reassignment => self.reassignment(subject),
+            Incident::DirectoryMove => {
+                let directory = self.dice.below(2) as usize;
+                self.admin(topic, Admin::Move(node, directory));
+            }
+            Incident::Recreation => {
+                self.admin(topic, Admin::Delete);
+                self.create(topic);
+            }
+            Incident::Restart => {
+                self.take_down(node);
+                self.meanwhile(subject);
+                self.steps.push(Step::Start(node));
+                self.sleep(600);
+            }
+            Incident::AimedCrash => {
+                let after = pick(&mut self.dice, &AIMS);
+                self.aim(node, after);
+                self.meanwhile(subject);
+            }
+            Incident::Failover => self.failover(subject),
+            Incident::UncleanElection => self.unclean_election(subject),
+            Incident::FullDisk => self.full_disk(subject, node),
+            Incident::SlowDisk => {
+                self.steps.push(Step::SlowSyncs(node, pick(&mut self.dice, &[20, 150])));
+                self.meanwhile(subject);
+                self.steps.extend(self.dice.chance(70).then_some(Step::RepairDisk(node)));
+            }
+        }
+    }
+
+    /// A new replica may get other settings than its records had, and crash before a checkpoint.
+    fn reassignment(&mut self, subject: &Subject) {
+        if self.dice.chance(30) {
+            self.incident(Incident::PolicyChange, subject);
+        }
+        let replicas = self.replicas();
+        self.admin(subject.topic, Admin::Reassign(replicas.clone()));
+        if self.dice.chance(40) {
+            replicas.iter().for_each(|node| self.take_down(*node));
+            self.steps.extend(replicas.into_iter().map(Step::Start));
+        }
+    }
+
+    fn failover(&mut self, subject: &Subject) {
+        let pause_ms = 300 + self.dice.below(600);
+        self.steps.extend(subject.followers.iter().map(|node| Step::Pause(*node, pause_ms)));
+        // The first write completes the fetches that the followers have left at the leader.
+        for _ in 0..2 {
+            let (batch, ms) = (self.batch(), pick(&mut self.dice, &[20, 120]));
+            self.steps.extend([Step::Produce(subject.topic, vec![batch]), Step::Sleep(ms)]);
+        }
+        if self.dice.chance(50) {
+            self.meanwhile(subject);
+        }
+        self.sleep(pause_ms);
+        self.steps.push(Step::Crash(subject.leader, pick(&mut self.dice, self.crashes)));
+        self.sleep(pause_ms);
+        self.traffic();
+        self.bring_back(subject);
+    }
+
+    fn unclean_election(&mut self, subject: &Subject) {
+        let Some(&successor) = subject.followers.first() else { return };
+        subject.followers.iter().for_each(|node| self.take_down(*node));
+        self.steps.push(Step::AwaitIsr(subject.topic, vec![subject.leader]));
+        self.traffic();
+        if self.incidents.contains(&Incident::DeleteRecords) {
+            self.admin(subject.topic, Admin::DeleteRecords(-1));
+        }
+        self.meanwhile(&Subject { followers: Vec::new(), ..*subject });
+        self.take_down(subject.leader);
+        self.steps.extend([Step::Start(successor), Step::Sleep(300)]);
+        self.admin(subject.topic, Admin::ElectUnclean);
+        self.traffic();
+        self.steps.extend(subject.followers.iter().map(|node| Step::Start(*node)));
+        self.bring_back(subject);
+    }
+
+    /// Restarts the former leader, which truncates its log and often leads again.
+    fn bring_back(&mut self, subject: &Subject) {
+        if self.incidents.contains(&Incident::AimedCrash) && self.dice.chance(50) {
+            self.aim(subject.leader, &[Trigger::Truncation]);
+        }
+        self.steps.push(Step::Start(subject.leader));
+        if self.dice.chance(60) {
+            self.admin(subject.topic, Admin::Reassign(subject.replicas()));
+        }
+    }
+
+    fn full_disk(&mut self, subject: &Subject, node: usize) {
+        let is_only_fault = self.dice.chance(25);
+        self.steps.extend(is_only_fault.then_some(Step::Heal));
+        if !is_only_fault && self.dice.chance(40) {
+            // Batches that are stored then time out, and are sent again.
+            self.steps.extend(subject.followers.first().map(|node| Step::Pause(*node, 900)));
+        }
+        let room_bytes = pick(&mut self.dice, &[0, 150, 400, 700, 3_000]);
+        let filled = match self.dice.below(10) {
+            0 => (0..BROKERS).collect(),
+            _ => vec![node],
+        };
+        for &node in &filled {
+            let ways = [Step::Fill(node, room_bytes), Step::FillSecondDirectory(node)];
+            self.steps.push(ways[usize::from(self.dice.chance(15))].clone());
+        }
+        self.traffic();
+        if !is_only_fault {
+            self.meanwhile(subject);
+        } else if self.incidents.contains(&Incident::Recreation) && self.dice.chance(50) {
+            self.admin(subject.topic, Admin::Delete);
+            self.steps.push(Step::ExpectRemoved(subject.topic));
+        } else {
+            self.steps.push(Step::ExpectWritable(subject.topic));
+        }
+        self.steps.extend(filled.into_iter().map(Step::RepairDisk));
+    }
+
+    /// Traffic during an incident, often with another one that takes few steps.
+    fn meanwhile(&mut self, subject: &Subject) {
+        let incident = pick(&mut self.dice, &self.incidents);
+        let is_long = matches!(incident, Incident::Failover | Incident::UncleanElection);
+        if !is_long && incident != Incident::FullDisk && self.dice.chance(60) {
+            self.incident(incident, subject);
+        }
+        self.traffic();
+    }
+
+    fn traffic(&mut self) {
+        for _ in 0..1 + self.dice.below(5) {
+            let producer = self.dice.below(self.setup.producers.len() as u64) as usize;
+            let batches = (0..1 + self.dice.below(5)).map(|_| self.batch()).collect();
+            self.steps.push(Step::Produce(producer, batches));
+            if matches!(self.setup.producers[producer].1, ProducerKind::Transactional(_)) {
+                let ends = [Step::Commit(producer), Step::Abort(producer), Step::Abort(producer)];
+                self.steps.extend(ends.get(self.dice.below(4) as usize).cloned());
+            } else if self.dice.chance(25) {
+                self.steps.push(Step::RestartProducer(producer));
+            }
+            let ms = pick(&mut self.dice, &[5, 40, 200]);
+            self.sleep(ms);
+        }
+    }
+
+    /// At most 900 bytes, so that it fits the smallest segment.
+    fn batch(&mut self) -> Batch {
+        let records = pick(&mut self.dice, &[1, 1, 2, 3]);
+        let bytes = pick(&mut self.dice, &[3, 3, 200, 750]) / usize::from(records);
+        let value_bytes = (!self.dice.chance(8)).then_some(bytes);
+        Batch { key: self.dice.below(self.keys) as u8, records, value_bytes }
+    }
+
+    fn create(&mut self, topic: usize) {
+        let request = Admin::Create(self.replicas(), self.topics[topic].clone());
+        self.admin(topic, request);
+    }
+
+    fn replicas(&mut self) -> Vec<usize> {
+        let mut replicas: Vec<usize> = (0..BROKERS).collect();
+        replicas.sort_by_cached_key(|_| self.dice.next_u64());
+        replicas.truncate(pick(&mut self.dice, &[1, 2, 2, 3, 3]));
+        replicas
+    }
+
+    fn take_down(&mut self, node: usize) {
+        let crash = Step::Crash(node, pick(&mut self.dice, self.crashes));
+        self.steps.push(if self.dice.chance(25) { Step::Stop(node) } else { crash });
+    }
+
+    fn aim(&mut self, node: usize, after: &'static [Trigger]) {
+        let changes_max = pick(&mut self.dice, &[1, 6, 25]);
+        let (changes, crash) = (self.dice.below(changes_max), pick(&mut self.dice, self.crashes));
+        self.steps.push(Step::Aim(node, Aim { after, changes, crash }));
+    }
+
+    fn admin(&mut self, topic: usize, request: Admin) {
+        self.steps.push(Step::Admin(topic, request));
+    }
+
+    fn sleep(&mut self, ms_max: u64) {
+        self.steps.push(Step::Sleep(self.dice.below(ms_max)));
+    }
+}
+
+/// The first producers have `acks=1`, one for each topic.
+fn setup(dice: &mut Random, topics: usize) -> Setup {
+    let mut producers: Vec<_> = (0..topics).map(|it| (it, ProducerKind::LeaderOnly)).collect();
+    let has_transactions = dice.chance(60);
+    for index in 0..topics + dice.below(3) as usize {
+        let library = pick(dice, &[Library::Java, Library::Librdkafka]);
+        let kind = match dice.below(8) {
+            0 => ProducerKind::Plain,
+            3.. if has_transactions => ProducerKind::Transactional(library),
+            _ => ProducerKind::Idempotent(library),
+        };
+        producers.push((index % topics, kind));
+    }
+    let checkpoint_ms = pick(dice, &["50", "300", "300", "1000", "1000", "60000"]);
+    let settings = settings(&[
+        ("log.flush.offset.checkpoint.interval.ms", checkpoint_ms),
+        ("log.index.interval.bytes", pick(dice, &["0", "500", "4096"])),
+        ("replica.fetch.max.bytes", pick(dice, &["500", "1048576", "1048576"])),
+        ("transaction.state.log.min.isr", pick(dice, &["1", "2"])),
+    ]);
+    Setup {
+        settings,
+        producers,
+        is_synced: dice.chance(50),
+        pacing_percent: pick(dice, &[0, 30, 70]),
+    }
+}
+
+fn topic(dice: &mut Random) -> Settings {
+    let mut topic = settings(&[
+        if dice.chance(40) { ("cleanup.policy", "delete") } else { policy(dice) },
+        ("internal.segment.bytes", pick(dice, &["1000", "2500", "2500", "1000000"])),
+        ("min.insync.replicas", pick(dice, &["1", "1", "2"])),
+        ("min.cleanable.dirty.ratio", pick(dice, &["0", "0.3"])),
+    ]);
+    topic.extend(dice.chance(40).then(|| ("delete.retention.ms", "0".to_owned())));
+    topic.extend(dice.chance(25).then(|| ("segment.ms", "100".to_owned())));
+    topic
+}
+
+fn policy(dice: &mut Random) -> (&'static str, &'static str) {
+    ("cleanup.policy", pick(dice, &["delete", "compact", "compact,delete"]))
+}

@@ -1,0 +1,173 @@
+//! Watches the brokers' disks. It reports what the model needs, and fires aimed crashes.
+
+use std::cell::RefCell;
+use std::fmt;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use api::FileEffect;
+use base::{Token, TopicId};
+use bytes::Bytes;
+use fakeworld::{Crash, Disk, World};
+use metadata::Image;
+use node::Message;
+use records::Batches;
+
+use super::ledger::nodes;
+use super::script::{Aim, BROKERS, TOPICS, Trigger};
+
+#[derive(Debug)]
+pub(super) enum Observation {
+    /// Committed metadata. A node may publish what others have published before.
+    Image(Arc<Image>),
+    /// A broker attempts to append batches to a replica.
+    Write {
+        node: usize,
+        topic: usize,
+        id: Option<TopicId>,
+        bytes: Bytes,
+    },
+    Change {
+        node: usize,
+        topic: usize,
+        trigger: Trigger,
+    },
+}
+
+impl fmt::Display for Observation {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Image(image) => {
+                let topics = TOPICS.iter().filter_map(|name| image.topic_by_name(name));
+                topics.flat_map(|topic| topic.partitions.values()).try_for_each(|it| {
+                    let (leader, epoch, isr) =
+                        (nodes(&[it.leader]), it.leader_epoch, nodes(&it.isr));
+                    write!(out, "leader {leader:?} in epoch {epoch}, ISR {isr:?}; ")
+                })
+            }
+            Self::Write { node, topic, bytes, .. } => {
+                write!(out, "n{node} {}: offset/epoch/producer", TOPICS[*topic])?;
+                Batches::new(bytes.clone()).map_while(Result::ok).try_for_each(|batch| {
+                    let it = batch.header();
+                    let marker = if it.is_control() { "/marker" } else { "" };
+                    write!(
+                        out,
+                        " {}/{}/{}{marker}",
+                        it.base_offset, it.leader_epoch, it.producer_id
+                    )
+                })
+            }
+            Self::Change { node, topic, trigger } => {
+                write!(out, "n{node} {}: {trigger:?}", TOPICS[*topic])
+            }
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Observer {
+    /// The run takes these after every event.
+    pub(super) observations: Vec<Observation>,
+    pub(super) aims: [Option<Aim>; BROKERS],
+}
+
+impl Observer {
+    pub(super) fn install(world: &mut World<Message>) -> Rc<RefCell<Self>> {
+        let observer = Rc::<RefCell<Self>>::default();
+        let shared = Rc::clone(&observer);
+        world.observe_posts(move |message| {
+            if let Message::Published(published) = message {
+                let image = Arc::clone(&published.image);
+                shared.borrow_mut().observations.push(Observation::Image(image));
+            }
+        });
+        for node in 0..BROKERS {
+            let shared = Rc::clone(&observer);
+            world.observe_changes(node, move |disk, effect| {
+                let mut observer = shared.borrow_mut();
+                let trigger = observer.on_change(node, disk, effect);
+                observer.advance_aim(node, trigger)
+            });
+        }
+        observer
+    }
+
+    fn on_change(
+        &mut self,
+        node: usize,
+        disk: &Disk,
+        effect: &FileEffect<Token>,
+    ) -> Option<Trigger> {
+        let (topic, trigger) = match effect {
+            FileEffect::Write { file, position, parts, .. } => {
+                let path = file.path();
+                let topic = topic_of_file(&path, ".log")?;
+                let (id, bytes) = (topic_id(disk, path.parent()?), parts.concat().into());
+                self.observations.push(Observation::Write { node, topic, id, bytes });
+                let is_roll = *position == 0 && segments(disk, &path).any(|it| it < name(&path));
+                (topic, is_roll.then_some(Trigger::Roll)?)
+            }
+            FileEffect::Truncate { file, length, .. } => {
+                let path = file.path();
+                let topic = topic_of_file(&path, ".log")?;
+                let is_shorter = *length < disk.peek(&path)?.len() as u64;
+                (topic, is_shorter.then_some(Trigger::Truncation)?)
+            }
+            FileEffect::Rename { to, .. } if to.ends_with("recovery-point-offset-checkpoint") => {
+                return Some(Trigger::Checkpoint);
+            }
+            FileEffect::Rename { from, to, .. } => classify_rename(disk, from, to)?,
+            _ => return None,
+        };
+        self.observations.push(Observation::Change { node, topic, trigger });
+        Some(trigger)
+    }
+
+    fn advance_aim(&mut self, node: usize, trigger: Option<Trigger>) -> Option<Crash> {
+        let aim = self.aims[node].as_mut()?;
+        match aim.after {
+            [first, rest @ ..] if Some(*first) == trigger => aim.after = rest,
+            [] => aim.changes = aim.changes.saturating_sub(1),
+            _ => {}
+        }
+        self.aims[node].take_if(|aim| aim.after.is_empty() && aim.changes == 0).map(|aim| aim.crash)
+    }
+}
+
+fn classify_rename(disk: &Disk, from: &Path, to: &Path) -> Option<(usize, Trigger)> {
+    if let Some(topic) = topic_of_file(to, ".log.swap") {
+        return Some((topic, Trigger::Compaction));
+    }
+    if name(from).ends_with("-future") {
+        return Some((topic_of_directory(to)?, Trigger::DirectoryMove));
+    }
+    let topic = topic_of_file(from, ".log")?;
+    let is_last = segments(disk, from).all(|segment| segment <= name(from));
+    is_last.then_some((topic, Trigger::Truncation))
+}
+
+/// The topic of a current replica's file, if the file has this suffix.
+fn topic_of_file(path: &Path, suffix: &str) -> Option<usize> {
+    path.to_str()?.ends_with(suffix).then(|| topic_of_directory(path.parent()?))?
+}
+
+fn topic_of_directory(path: &Path) -> Option<usize> {
+    let topic = path.file_name()?.to_str()?.strip_suffix("-0")?;
+    TOPICS.iter().position(|name| *name == topic)
+}
+
+fn topic_id(disk: &Disk, directory: &Path) -> Option<TopicId> {
+    let text = std::str::from_utf8(disk.peek(&directory.join("partition.metadata"))?).ok()?;
+    text.rsplit_once("topic_id: ")?.1.parse().ok()
+}
+
+/// The names of the `.log` files in the directory of `file`.
+fn segments(disk: &Disk, file: &Path) -> impl Iterator<Item = String> {
+    let entries = file.parent().and_then(|directory| disk.list(directory).ok());
+    entries.into_iter().flatten().map(|entry| entry.name).filter(|name| name.ends_with(".log"))
+}
+
+fn name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}

@@ -1,0 +1,205 @@
+//! What the brokers must achieve once faults stop, and while one of them has a full disk.
+
+use std::path::{Path, PathBuf};
+
+use base::Duration;
+use fakeworld::FaultPlan;
+
+use super::DIRECTORIES;
+use super::admin::setting;
+use super::ledger::{Depth, Scan, nodes};
+use super::run::{DEADLINE, StorageRun};
+use super::script::{Admin, BROKERS, Batch, Step, TOPICS, settings};
+use super::view::View;
+use crate::cluster::actors::Phase;
+use crate::history::{Violation, ensure};
+
+/// Its key is one that no other batch has.
+const PROBE: Batch = Batch { key: u8::MAX, records: 1, value_bytes: Some(800) };
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The size of an entry of a `.txnindex` file, and the place of the marker's offset in it.
+const TXN_INDEX_ENTRY_BYTES: usize = 34;
+const MARKER_OFFSET_BYTES: std::ops::Range<usize> = 18..26;
+
+impl StorageRun {
+    /// The end of every run.
+    pub(super) fn check_progress(&mut self) -> Result<(), Violation> {
+        self.cluster.world.set_faults(FaultPlan::calm());
+        self.clients.enter(Phase::Recovery);
+        self.heal()?;
+        let topics = (0..TOPICS.len()).filter(|topic| self.ledger().partition(*topic).is_some());
+        let topics: Vec<usize> = topics.collect();
+        for producer in 0..self.setup.producers.len() {
+            let topic = self.setup.producers[producer].0;
+            if !topics.contains(&topic) {
+                self.execute(Step::Admin(topic, Admin::Create(vec![0], Vec::new())), true)?;
+            }
+            self.execute(Step::Abort(producer), true)?;
+        }
+        self.expect("no progress: the producers do not finish", Self::is_flushed)?;
+        for topic in topics {
+            self.write_probe(topic)?;
+            if self.ledger().model(topic).is_some_and(|model| !model.is_undefined) {
+                self.expect_convergence(topic)?;
+                self.expect_compaction(topic)?;
+                self.expect_retention(topic)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn heal(&mut self) -> Result<(), Violation> {
+        self.end_faults()?;
+        self.expect("no progress: replicas stay out of sync", |run| {
+            let (ledger, world) = (run.ledger(), &run.cluster.world);
+            let topics = ledger.image.topics().values();
+            let mut partitions = topics.flat_map(|topic| topic.partitions.values());
+            ledger.admins_running == 0
+                && (0..BROKERS).all(|node| world.is_running(node))
+                && ledger.image.alive_brokers().count() == BROKERS
+                && partitions.all(|it| it.leader.0 >= 0 && it.isr.len() == it.replicas.len())
+        })
+    }
+
+    pub(super) fn expect_writable(&mut self, topic: usize) -> Result<(), Violation> {
+        let Some(partition) = self.ledger().partition(topic) else { return Ok(()) };
+        let with_space = nodes(&partition.isr).into_iter().filter(|node| !self.is_full(*node));
+        let minimum = setting(self.ledger(), topic, "min.insync.replicas");
+        if with_space.count() < minimum.and_then(|it| it.parse().ok()).unwrap_or(1) {
+            return Ok(());
+        }
+        self.write_probe(topic)
+    }
+
+    pub(super) fn expect_removed(&mut self, topic: usize) -> Result<(), Violation> {
+        self.expect("deletion stalls", |run| {
+            let has_log = |node| {
+                let disk = run.cluster.world.peek_disk(node);
+                replica_directories(topic).iter().any(|directory| disk.list(directory).is_ok())
+            };
+            run.ledger().partition(topic).is_some() || !(0..BROKERS).any(has_log)
+        })
+    }
+
+    fn write_probe(&mut self, topic: usize) -> Result<(), Violation> {
+        let producer = self.setup.producers.len() - TOPICS.len() + topic;
+        self.produce(producer, PROBE);
+        self.expect("not writable", |run| run.ledger().work[producer].is_empty())
+    }
+
+    /// Every replica reaches the end of the model, and has its state.
+    fn expect_convergence(&mut self, topic: usize) -> Result<(), Violation> {
+        self.await_replicas(topic, false, |run, view, node, scan| {
+            let ledger = run.ledger();
+            let model = ledger.model(topic).expect("the topic exists");
+            let end = model.end_offset();
+            ensure(model.divergence(node).is_none(), || "diverged replica".to_owned())?;
+            ensure(scan.offsets.high_watermark == end, || {
+                format!("no progress: {:?} in a log that ends at {end}", scan.offsets)
+            })?;
+            view.check_start(scan.offsets.start)?;
+            view.check_present((scan.offsets.start, end), &scan.present)?;
+            view.check_producers(&scan.producers, scan.offsets, true)?;
+            // An unclean election can lose a marker, as in Kafka.
+            if model.unclean_epoch.is_none() && !ledger.has_lost_coordinator_state {
+                view.check_outcomes(&ledger.committed)?;
+                ensure(scan.offsets.stable == end, || format!("no progress: {:?}", scan.offsets))?;
+            }
+            let indexed = run.indexed_markers(node, topic);
+            let missing =
+                view.abort_markers(&scan.present).into_iter().find(|it| !indexed.contains(it));
+            ensure(missing.is_none(), || format!("abort not indexed: the marker at {missing:?}"))
+        })
+    }
+
+    /// Compaction reaches what was stable before. Further writes roll the active segment.
+    fn expect_compaction(&mut self, topic: usize) -> Result<(), Violation> {
+        let scans = self.ledger().topics[topic].scans.iter().flatten();
+        let end = scans.map(|scan| scan.offsets.stable).min().unwrap_or_default();
+        if self.ledger().model(topic).is_some_and(|model| end < model.end_offset()) {
+            return Ok(());
+        }
+        let changes = settings(&[
+            ("cleanup.policy", "compact"),
+            ("min.cleanable.dirty.ratio", "0"),
+            ("segment.ms", "100"),
+        ]);
+        self.execute(Step::Admin(topic, Admin::Alter(changes)), true)?;
+        self.await_replicas(topic, true, |_, view, _, scan| {
+            view.check_compacted(&scan.present, end)
+        })
+    }
+
+    fn expect_retention(&mut self, topic: usize) -> Result<(), Violation> {
+        let end = self.ledger().model(topic).map_or(0, |model| model.end_offset());
+        let changes = settings(&[("cleanup.policy", "delete"), ("retention.ms", "1")]);
+        self.execute(Step::Admin(topic, Admin::Alter(changes)), true)?;
+        self.await_replicas(topic, false, |_, _, _, scan| {
+            ensure(scan.offsets.start >= end, || format!("retention stalls: {:?}", scan.offsets))
+        })
+    }
+
+    /// Reads all replicas until each passes `check` against the leader's log.
+    fn await_replicas(
+        &mut self,
+        topic: usize,
+        keeps_writing: bool,
+        check: impl Fn(&Self, &View<'_>, usize, &Scan) -> Result<(), Violation>,
+    ) -> Result<(), Violation> {
+        let until = self.now() + DEADLINE;
+        loop {
+            if keeps_writing {
+                self.wait(POLL_INTERVAL / 2, |_| false)?;
+                self.write_probe(topic)?;
+            }
+            self.wait(POLL_INTERVAL, |_| false)?;
+            let replicas = self.scan_replicas(topic)?;
+            let ledger = self.ledger();
+            let model = ledger.model(topic).expect("the topic exists");
+
+            let result = replicas.into_iter().try_for_each(|node| {
+                let view = View::new(model, node, ledger.rules(topic, self.now()));
+                let scan = ledger.topics[topic].scans[node].as_ref();
+                scan.ok_or_else(|| Violation("no progress: unreadable replica".to_owned()))
+                    .and_then(|scan| check(self, &view, node, scan))
+                    .map_err(|it| Violation(format!("{it}; in {} on n{node}", TOPICS[topic])))
+            });
+            if result.is_ok() || model.is_undefined {
+                return Ok(());
+            } else if self.now() >= until {
+                return result;
+            }
+        }
+    }
+
+    fn scan_replicas(&mut self, topic: usize) -> Result<Vec<usize>, Violation> {
+        let ledger = &mut self.clients.ledger;
+        let replicas = ledger.partition(topic).map(|it| nodes(&it.replicas)).unwrap_or_default();
+        ledger.topics[topic].scans = Default::default();
+        replicas.iter().for_each(|node| ledger.inspect(*node, topic, Depth::Everything));
+        self.wait(POLL_INTERVAL * 4, |run| {
+            replicas.iter().all(|node| run.ledger().topics[topic].scans[*node].is_some())
+        })?;
+        Ok(replicas)
+    }
+
+    /// The offsets of the abort markers in a replica's `.txnindex` files.
+    fn indexed_markers(&self, node: usize, topic: usize) -> Vec<i64> {
+        let disk = self.cluster.world.peek_disk(node);
+        let mut markers = Vec::new();
+        for directory in replica_directories(topic) {
+            let files = disk.list(&directory).unwrap_or_default();
+            for file in files.iter().filter(|file| file.name.ends_with(".txnindex")) {
+                let bytes = disk.peek(&directory.join(&file.name)).unwrap_or_default();
+                markers.extend(bytes.as_chunks::<TXN_INDEX_ENTRY_BYTES>().0.iter().map(|entry| {
+                    i64::from_be_bytes(entry[MARKER_OFFSET_BYTES].try_into().expect("eight bytes"))
+                }));
+            }
+        }
+        markers
+    }
+}
+
+fn replica_directories(topic: usize) -> [PathBuf; 2] {
+    DIRECTORIES.map(|directory| Path::new(directory).join(format!("{}-0", TOPICS[topic])))
+}
