@@ -20,6 +20,7 @@ mod logs;
 mod plan;
 mod requests;
 mod stages;
+pub mod storage;
 mod traffic;
 mod transactions;
 mod worker;
@@ -42,6 +43,7 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
     match focus {
         Focus::Transactions => transactions::run(plan, options),
         Focus::Groups => groups::run(plan, options),
+        Focus::Storage => storage::run(options),
         _ => ClusterRun::of(plan, options, ()).run(|run| {
             run.start_cluster(plan)?;
             run.run_incidents(plan)?;
@@ -53,5 +55,8 @@ pub fn run_with(focus: Focus, options: Options) -> Report {
 
 /// The nodes, topics, limits and settings of a seed.
 pub fn describe(focus: Focus, seed: u64) -> String {
-    format!("{:?}", Plan::draw(&Random::new(seed), focus))
+    match focus {
+        Focus::Storage => storage::describe(seed),
+        _ => format!("{:?}", Plan::draw(&Random::new(seed), focus)),
+    }
 }

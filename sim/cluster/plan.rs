@@ -1,6 +1,7 @@
 //! What a cluster is made of and what happens to it, drawn from its seed.
 
 mod groups;
+mod storage;
 
 use base::{Duration, Random};
 use clap::ValueEnum;
@@ -37,6 +38,9 @@ pub enum Focus {
     /// Consumer, streams and share groups under random faults, also with its own seeds.
     #[value(skip)]
     Groups,
+    /// Storage events combined with replication, also with its own seeds.
+    #[value(skip)]
+    Storage,
 }
 
 impl Focus {
@@ -84,6 +88,8 @@ pub(crate) struct Plan {
     /// `replica.lag.time.max.ms`.
     pub(crate) replica_lag_max: Duration,
     pub(crate) groups: GroupSettings,
+    /// `log.dirs` of every node.
+    directories: &'static [&'static str],
     /// Settings of every node.
     settings: Vec<(&'static str, String)>,
     /// Feature levels at formatting that differ from the default.
@@ -139,6 +145,7 @@ impl Plan {
             limits,
             replica_lag_max,
             groups,
+            directories: &[FIRST_DIRECTORY],
             settings,
             features,
         }
@@ -146,7 +153,7 @@ impl Plan {
 
     /// The node with this number.
     pub(crate) fn node(&self, index: usize) -> RealNode {
-        RealNode::new(&self.members, index, &[FIRST_DIRECTORY], self.settings.iter().cloned())
+        RealNode::new(&self.members, index, self.directories, self.settings.iter().cloned())
             .with_limits(self.limits)
             .with_features(self.features.clone())
     }
