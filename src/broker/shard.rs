@@ -35,6 +35,9 @@ use crate::throttle::{Quota, Side};
 use crate::topics::SHARE_TOPIC;
 use crate::transactions::{Handovers, MarkerChannel, Origin, VerificationChannel};
 
+/// The id of a request for checkpoints that truncations wait for.
+const TRUNCATION_CHECKPOINT: Token = Token::from_bits(0);
+
 /// A data shard: client connections, replicas and coordinators on one core.
 #[derive(Debug)]
 pub struct Shard {
@@ -413,7 +416,10 @@ impl Router {
             Message::Reply { id: Token::NONE, body: Reply::Quorum(reply) } => {
                 self.on_quorum_reply(cx, *reply);
             }
-            Message::Reply { body: Reply::Checkpointed(offset), .. } => {
+            Message::Reply { id, body: Reply::Checkpointed(offset) } => {
+                if id == TRUNCATION_CHECKPOINT {
+                    self.replicas.on_checkpointed(cx);
+                }
                 self.deletions.on_checkpointed(cx, offset);
                 self.publisher.on_checkpointed(offset);
                 self.add_deferred_replicas(cx);
@@ -754,6 +760,10 @@ impl Router {
                     self.assignments.assign(cx, key, directory)
                 }
                 ReplicaEvent::Moved => self.request_checkpoint(cx),
+                ReplicaEvent::CheckpointNeeded if self.lifecycle.is_active() => {
+                    self.report_positions(cx, TRUNCATION_CHECKPOINT, false);
+                }
+                ReplicaEvent::CheckpointNeeded => {}
                 ReplicaEvent::Cleaned => self.scheduler.on_log_cleaned(cx.now.mono),
                 ReplicaEvent::FollowerChanged(key) => self.fetcher.refresh(key),
                 ReplicaEvent::FollowerAppendFailed(key) => self.fetcher.back_off(cx.now.mono, key),
@@ -812,11 +822,11 @@ impl Router {
     /// A stopping shard sends only its final report.
     fn request_checkpoint(&self, cx: &mut Context<'_>) {
         if self.lifecycle.is_active() {
-            self.report_positions(cx, false);
+            self.report_positions(cx, Token::NONE, false);
         }
     }
 
-    fn report_positions(&self, cx: &mut Context<'_>, is_final: bool) {
+    fn report_positions(&self, cx: &mut Context<'_>, id: Token, is_final: bool) {
         let report = CheckpointReport {
             settled: self.renamed_offset(cx),
             positions: self
@@ -829,7 +839,7 @@ impl Router {
                 false => Vec::new(),
             },
         };
-        cx.request(Setup::PRIMARY, Token::NONE, Request::Checkpoints(report));
+        cx.request(Setup::PRIMARY, id, Request::Checkpoints(report));
     }
 }
 
@@ -866,7 +876,7 @@ impl Router {
     fn on_logs_closed(&mut self, cx: &mut Context<'_>) {
         // Connections close last, so that the writes in progress get their responses.
         self.handlers.close_all(cx);
-        self.report_positions(cx, true);
+        self.report_positions(cx, Token::NONE, true);
         self.lifecycle.on_logs_closed(cx);
     }
 }

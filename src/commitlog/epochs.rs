@@ -61,13 +61,6 @@ impl Epochs {
         true
     }
 
-    /// Forgets everything: whether there was anything.
-    pub(crate) fn clear(&mut self) -> bool {
-        let any = !self.entries.is_empty();
-        self.entries.clear();
-        any
-    }
-
     /// The epoch in which the record at `offset` was written, as far as it is known.
     pub(crate) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let reached = self.entries.partition_point(|(_, start)| *start <= offset);
@@ -136,7 +129,6 @@ mod tests {
         assert_eq!(all, epochs(&[(0, 4), (1, 5)]));
         assert!(all.truncate_from_start(Offset(7)));
         assert_eq!(all, epochs(&[(1, 7)]));
-        assert!(all.clear());
     }
 
     #[test]

@@ -188,7 +188,8 @@ impl SegmentIndex {
         bytes.freeze()
     }
 
-    fn largest_timestamp(&self) -> i64 {
+    /// The largest timestamp so far, or −1.
+    pub(crate) fn largest_timestamp(&self) -> i64 {
         self.state.largest.map_or(NO_TIMESTAMP, |entry| entry.timestamp)
     }
 }

@@ -1,8 +1,10 @@
 //! One partition's log as a state machine.
 
+mod aborted_index;
 mod append;
 mod cleaning;
 mod ending;
+mod invariants;
 mod moving;
 mod place;
 mod producers;
@@ -219,6 +221,7 @@ impl Log {
             Step::WriteBack => self.on_written_back(outcome.done(), out, events),
             Step::Seal(base) => self.on_sealed(now, base, outcome.done(), out, events),
             Step::Snapshot(base) => self.on_snapshot(now, base, outcome.done(), out, events),
+            Step::Aborted(base) => self.on_aborted_written(now, base, outcome.done(), out, events),
             Step::Undo => self.on_undone(now, outcome.done(), events),
             Step::Epochs => self.on_epochs_written(now, outcome.done(), out, events),
             Step::Flow(token) => self.on_flow(token, outcome.read(), out, events),
@@ -285,15 +288,15 @@ impl Log {
     }
 
     /// The offset below which nothing needs to be checked after a crash, for the checkpoint of the
-    /// log directory. It lies in the segment that is written, whatever of it is durable: its
-    /// indexes are not, until it is sealed, and a crash in the middle of that leaves any bytes in
-    /// them.
+    /// log directory. It never passes a segment that is not sealed, even if its records are synced:
+    /// the indexes and the producer snapshot are not durable before then.
     pub fn recovery_point(&self) -> Offset {
         let EpochsFile { stale_from, writing_from, .. } = &self.epochs_file;
         let stale = stale_from.iter().chain(writing_from).min().copied();
         let is_closed = self.state == LogState::Closed;
-        let unsealed = self.segments.last().filter(|_| !is_closed).map(|active| active.base);
-        let limits = stale.into_iter().chain(unsealed);
+        let active = self.segments.last().filter(|_| !is_closed).map(|active| active.base);
+        let rolled = self.writer.sealing.front().map(|sealing| sealing.base);
+        let limits = stale.into_iter().chain(rolled).chain(active);
         limits.fold(self.writer.flushed_end, Offset::min)
     }
 
@@ -367,6 +370,7 @@ impl Log {
             self.rename_again(out);
             self.undo_again(out);
             self.write_epochs(now, out);
+            self.write_aborted(out);
             self.seal_next(out);
             self.drop_again(out);
             if self.state == LogState::Removing {
@@ -417,6 +421,7 @@ impl Log {
                 if event.is_some() {
                     self.roll_after_truncation(now, out);
                 }
+                self.assert_loaded();
                 let opened = LogEvent::Opened { log_start_offset, end_offset, cases };
                 events.push(event.unwrap_or(opened));
                 self.write_epochs(now, out);
@@ -447,6 +452,8 @@ impl Log {
         self.epochs = opened.epochs;
         self.producers = opened.producers;
         self.aborted = opened.aborted;
+        let indexed = self.aborted.between(self.active().base, self.writer.end).len();
+        self.active_mut().aborted_entries = indexed;
         let due = now.mono + self.config.file_delete_delay;
         self.set_aside.extend(opened.set_aside.into_iter().map(|file| (due, file)));
         self.dirty_at_most_from(self.writer.end);

@@ -7,14 +7,15 @@
 //! of what was set aside.
 
 mod ending;
+mod gap;
 mod listing;
+mod producers;
 mod rebuild;
 mod swap;
 mod walk;
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::ops::ControlFlow;
 use std::path::PathBuf;
 
 use api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult};
@@ -30,12 +31,13 @@ use crate::epochs::Epochs;
 use crate::index::SegmentIndex;
 use crate::marks::Marks;
 use crate::names;
-use crate::producers::{Producers, Snapshot};
+use crate::producers::Producers;
 use crate::scan::{Invalid, Scanner};
 use crate::segment::{Segment, SegmentFiles};
 use crate::step::{LogStep, Step};
 use crate::text;
 
+use producers::{ProducersStage, Resume};
 use rebuild::Rebuild;
 use swap::{Swap, SwapProgress};
 use walk::Walk;
@@ -46,8 +48,6 @@ const TEXT_BYTES_MAX: u32 = 4 << 20;
 const INDEX_BYTES_MAX: u32 = 64 << 20;
 /// The largest index of aborted transactions that is loaded, in bytes: every marker of a segment.
 const ABORTED_BYTES_MAX: u32 = 1 << 30;
-/// The largest snapshot of producers that is loaded, in bytes: more than a million of them.
-const SNAPSHOT_BYTES_MAX: u32 = 64 << 20;
 const STEP: LogStep = LogStep(Step::Open);
 
 type Out = Vec<FileEffect<LogStep>>;
@@ -104,11 +104,15 @@ pub(crate) struct Opening {
     rebuild: Rebuild,
     segments: Vec<Segment>,
     last: Last,
+    /// After a crash, the segments from this base offset on are recovered.
+    recovers_from: Offset,
     /// Where the segments begin that were recovered: their `.txnindex` is made again.
     recovered: Vec<Offset>,
     set_aside: Vec<FileRef>,
     /// Files that go before the log is open: a new segment could have their names.
     leftovers: Vec<String>,
+    /// Whether removals are in progress that must be durable before the log is open.
+    must_sync_directory: bool,
     cases: Cases,
 }
 
@@ -142,23 +146,14 @@ enum Stage {
     ReadingEpochs,
     ReadingMetadata,
     WritingMetadata(AtomicFile),
-    /// A snapshot of the producers; then the segments, or a walk over their batches once more.
-    LoadingSnapshot {
-        offset: Offset,
-        up_to: Offset,
-        replays: bool,
-    },
-    /// One that belongs to the end of a segment that was recovered, or of the log.
-    WritingSnapshot {
-        file: AtomicFile,
-        replayed: bool,
-    },
-    Replaying(Box<Replay>),
+    Producers(ProducersStage),
     LoadingAborted(SegmentFiles),
     LoadingOffsets(SegmentFiles),
     LoadingTimes(SegmentFiles, Bytes),
     LoadingFirst(Box<Walk>),
     Walking(Box<Walk>),
+    /// A gap follows this segment, whose `.timeindex` is being read.
+    CheckingGap(Box<Walk>),
     /// The log ends in this segment, and the ones behind it get the names of deleted ones.
     SettingLaterAside {
         walk: Box<Walk>,
@@ -177,16 +172,6 @@ enum Stage {
     WritingEpochs(AtomicFile),
     /// Nothing is under way: a decision is being made.
     Deciding,
-}
-
-/// A walk over batches of open segments that only looks for producers.
-#[derive(Debug)]
-struct Replay {
-    /// The index of the segment.
-    place: usize,
-    log: FileRef,
-    scanner: Scanner,
-    follows: bool,
 }
 
 impl Opening {
@@ -251,9 +236,11 @@ impl Opening {
             rebuild: Rebuild::default(),
             segments: Vec::new(),
             last: Last::default(),
+            recovers_from: Offset(0),
             recovered: Vec::new(),
             set_aside: Vec::new(),
             leftovers: Vec::new(),
+            must_sync_directory: false,
             cases: Cases::default(),
         }
     }
@@ -336,9 +323,8 @@ impl Opening {
                 self.epochs_changed |= walk.take(&bytes, config, epochs, &mut self.rebuild);
                 return self.walk_on(now, walk, out);
             }
-            stage @ (Stage::LoadingSnapshot { .. }
-            | Stage::WritingSnapshot { .. }
-            | Stage::Replaying(_)) => return self.on_producers(now, stage, outcome, out),
+            Stage::CheckingGap(walk) => return self.on_time_index(now, walk, outcome.read(), out),
+            Stage::Producers(stage) => return self.on_producers(now, stage, outcome, out),
             stage => return self.on_end(now, stage, outcome, out),
         }
         Ok(Progress::Going)
@@ -388,58 +374,6 @@ impl Opening {
         Ok(Progress::Going)
     }
 
-    /// Takes the outcome of what finds the state of the producers.
-    fn on_producers(
-        &mut self,
-        now: Now,
-        stage: Stage,
-        outcome: FileOutcome,
-        out: &mut Out,
-    ) -> IoResult<Progress> {
-        match stage {
-            Stage::LoadingSnapshot { offset, up_to, replays } => {
-                let bytes = found_bytes(outcome)?;
-                let expiration_ms = self.params.config.producer_id_expiration_ms;
-                if let Err(bad) = self.rebuild.load(now, expiration_ms, offset, &bytes) {
-                    self.note(
-                        Case::SnapshotUnreadable,
-                        format_args!("unreadable producer snapshot at offset {offset}: {bad}"),
-                    );
-                    return self.load_snapshot(now, up_to, replays, out);
-                }
-                if replays {
-                    return self.replay_from(now, 0, out);
-                }
-                return self.next_segment(now, out);
-            }
-            Stage::WritingSnapshot { mut file, replayed } => {
-                if !file.on_done(outcome.done(), STEP, out)? {
-                    self.stage = Stage::WritingSnapshot { file, replayed };
-                } else if replayed {
-                    return self.end(now, out);
-                } else {
-                    return self.next_segment(now, out);
-                }
-            }
-            Stage::Replaying(mut replay) => {
-                let bytes = outcome.read()?;
-                let (rebuild, follows) = (&mut self.rebuild, &mut replay.follows);
-                let walked = replay.scanner.feed(&bytes, |_, header, records| {
-                    rebuild.take(header, &records, follows);
-                    ControlFlow::Continue(())
-                });
-                if let Err(invalid) = walked {
-                    let (partition, log) = (&self.params.partition, replay.log.path());
-                    tracing::warn!(%partition, ?invalid, log = %log.display(), "invalid batch");
-                    return self.replay_from(now, replay.place + 1, out);
-                }
-                return self.replay_on(now, replay, bytes.is_empty(), out);
-            }
-            stage => panic!("an outcome came in the stage {stage:?}"),
-        }
-        Ok(Progress::Going)
-    }
-
     /// Takes the outcome of what ends a segment, or the whole.
     fn on_end(
         &mut self,
@@ -471,10 +405,15 @@ impl Opening {
             }
             Stage::Ending { outstanding } => {
                 done_or_missing(outcome)?;
-                if outstanding == 1 {
+                if outstanding > 1 {
+                    self.stage = Stage::Ending { outstanding: outstanding - 1 };
+                } else if std::mem::take(&mut self.must_sync_directory) {
+                    let directory = self.params.directory.clone();
+                    out.push(FileEffect::SyncDirectory { token: STEP, directory });
+                    self.stage = Stage::Ending { outstanding: 1 };
+                } else {
                     return Ok(self.write_epochs(out));
                 }
-                self.stage = Stage::Ending { outstanding: outstanding - 1 };
             }
             Stage::WritingEpochs(mut file) => {
                 if file.on_done(outcome.done(), STEP, out)? {
@@ -487,88 +426,10 @@ impl Opening {
         Ok(Progress::Going)
     }
 
-    /// Begins to find the state of the producers, then treats the segments.
-    fn begin_producers(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
-        let first = self.waiting.front().map_or(Offset(0), |files| files.base);
-        let is_clean = self.found.clean_shutdown;
-        let skips = is_clean && !self.is_again() && self.rebuild.found.is_empty();
-        if skips && !self.waiting.is_empty() {
-            self.note(Case::ProducersUnknown, format_args!("no producer snapshot"));
-        }
-        self.rebuild.begin(self.found.log_start_offset.max(first), skips);
-        let up_to = if is_clean { None } else { self.recovers_from().or(Some(first)) };
-        self.load_snapshot(now, up_to.unwrap_or(Offset(i64::MAX)), false, out)
-    }
-
-    /// Loads the newest snapshot up to an offset, if there is one, then goes on.
-    fn load_snapshot(
-        &mut self,
-        now: Now,
-        up_to: Offset,
-        replays: bool,
-        out: &mut Out,
-    ) -> IoResult<Progress> {
-        if let Some(offset) = self.rebuild.newest(up_to) {
-            let path = names::segment_file(&self.params.directory, offset, names::SNAPSHOT);
-            let (file, length) = (FileRef::new(path), SNAPSHOT_BYTES_MAX);
-            out.push(FileEffect::Read { token: STEP, file, position: 0, length });
-            self.stage = Stage::LoadingSnapshot { offset, up_to, replays };
-            return Ok(Progress::Going);
-        }
-        if replays { self.replay_from(now, 0, out) } else { self.next_segment(now, out) }
-    }
-
-    /// Walks over the segments from the one at `place` on that the state does not cover yet.
-    fn replay_from(&mut self, now: Now, place: usize, out: &mut Out) -> IoResult<Progress> {
-        let covered = |place: &usize| {
-            let next = self.segments.get(place + 1);
-            self.segments[*place].bytes == 0 || next.is_some_and(|it| it.base <= self.rebuild.end)
-        };
-        let Some(place) = (place..self.segments.len()).find(|place| !covered(place)) else {
-            self.rebuild.end = self.last.end;
-            let snapshot = self.rebuild.producers.snapshot(self.last.end);
-            let Some(snapshot) = snapshot else { return self.end(now, out) };
-            self.write_snapshot(snapshot, true, out);
-            return Ok(Progress::Going);
-        };
-        let segment = &self.segments[place];
-        let scanner = Scanner::headers(0, u64::from(segment.bytes));
-        // Between two segments there can only be what compaction removed.
-        let replay = Replay { place, log: segment.log.clone(), scanner, follows: true };
-        self.replay_on(now, Box::new(replay), false, out)
-    }
-
-    fn replay_on(
-        &mut self,
-        now: Now,
-        replay: Box<Replay>,
-        is_short: bool,
-        out: &mut Out,
-    ) -> IoResult<Progress> {
-        match replay.scanner.next_read() {
-            Some((position, length)) if !is_short => {
-                let file = replay.log.clone();
-                out.push(FileEffect::Read { token: STEP, file, position, length });
-                self.stage = Stage::Replaying(replay);
-                Ok(Progress::Going)
-            }
-            _ => self.replay_from(now, replay.place + 1, out),
-        }
-    }
-
-    fn write_snapshot(&mut self, snapshot: Snapshot, replayed: bool, out: &mut Out) {
-        let Snapshot { offset, content, .. } = snapshot;
-        self.rebuild.replaces(offset);
-        let path = names::segment_file(&self.params.directory, offset, names::SNAPSHOT);
-        let file = AtomicFile::replace(path, content, STEP, out);
-        self.stage = Stage::WritingSnapshot { file, replayed };
-    }
-
     /// Treats the next segment that was listed, as the table at the top says.
     fn next_segment(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
-        if let Some(snapshot) = self.rebuild.pending.take() {
-            self.write_snapshot(snapshot, false, out);
-            return Ok(Progress::Going);
+        if let Some(base) = self.rebuild.reached.take() {
+            return self.cross_boundary(now, base, Resume::Segments, out);
         }
         let leftovers = std::mem::take(&mut self.leftovers);
         if !leftovers.is_empty() {
@@ -580,10 +441,8 @@ impl Opening {
             self.stage = Stage::Settling { outstanding };
             return Ok(Progress::Going);
         }
-        let recovers_from = self.recovers_from();
         while let Some(files) = self.waiting.pop_front() {
-            let unchecked =
-                !self.found.clean_shutdown && recovers_from.is_none_or(|from| files.base >= from);
+            let unchecked = !self.found.clean_shutdown && files.base >= self.recovers_from;
             if unchecked || files.index_bytes.is_none() {
                 let case = if unchecked { Case::Unflushed } else { Case::IndexMissing };
                 self.note(case, format_args!("recovering segment {}", files.base));
@@ -611,29 +470,16 @@ impl Opening {
         self.end_producers(now, out)
     }
 
-    /// Every segment was treated: finds what the state of the producers still lacks.
-    fn end_producers(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
-        let (start, end) = (self.found.log_start_offset, self.last.end);
-        if self.segments.is_empty() || end < start {
-            self.rebuild.restart(start);
-            return self.end(now, out);
-        }
-        let needed = self.rebuild.needs(end, self.found.clean_shutdown);
-        let Some(up_to) = needed else { return self.end(now, out) };
-        let known = self.rebuild.end;
-        self.note(
-            Case::SnapshotMissing,
-            format_args!("replaying offsets {known}..{end} for producer state"),
-        );
-        self.rebuild.restart(start.max(self.segments[0].base));
-        self.load_snapshot(now, up_to, true, out)
-    }
-
-    /// The segment that holds the recovery point: from it on all is checked. `None` for the first.
-    fn recovers_from(&self) -> Option<Offset> {
-        let loaded = self.segments.iter().map(|segment| segment.base);
-        let waiting = self.waiting.iter().map(|files| files.base);
-        loaded.chain(waiting).take_while(|base| *base <= self.found.recovery_point).last()
+    /// The base offset of the first segment to recover after a crash: the one with the recovery
+    /// point. Release 486841b could checkpoint it beyond segments that were not sealed yet, which
+    /// have records but an empty `.timeindex`.
+    fn first_unflushed(&self) -> Offset {
+        let above = self.waiting.partition_point(|it| it.base <= self.found.recovery_point);
+        let holder = above.saturating_sub(1);
+        let is_unsealed =
+            |files: &&SegmentFiles| files.log_bytes > 0 && files.time_index_bytes == 0;
+        let unsealed = self.waiting.range(..holder).rev().take_while(is_unsealed).count();
+        self.waiting.get(holder - unsealed).map_or(Offset(0), |files| files.base)
     }
 
     /// Loads the last segment of a clean log: its end lies behind the last entry of its index.
@@ -746,21 +592,10 @@ impl Opening {
                 self.found.required_end
             )));
         }
-        if let Some(invalid) = walk.invalid {
-            let lost = walk.files.log_bytes - walk.valid_bytes;
-            let case = if invalid == Invalid::Torn { Case::Torn } else { Case::Corrupt };
-            self.note(case, format_args!("truncating to offset {end}, discarding {lost} bytes"));
-        } else if walk.recovers && self.waiting.front().is_some_and(|next| self.lacks(end, next)) {
-            // The end of the segment was lost with the power, whole batches of it, while what was
-            // written to the next one later was not.
-            self.note(Case::BatchesMissing, format_args!("truncating to offset {end}"));
-        } else {
-            let next = self.waiting.front().map_or(end, |next| next.base);
-            if walk.recovers && next > end && !self.is_compacted() {
-                self.note(Case::Gap, format_args!("records from {end} up to {next} are missing"));
-            }
-            return self.take_segment(now, *walk, out);
-        }
+        let Some(invalid) = walk.invalid else { return self.check_gap(now, walk, out) };
+        let lost = walk.files.log_bytes - walk.valid_bytes;
+        let case = if invalid == Invalid::Torn { Case::Torn } else { Case::Corrupt };
+        self.note(case, format_args!("truncating to offset {end}, discarding {lost} bytes"));
         self.set_later_aside(now, walk, out)
     }
 
@@ -796,39 +631,19 @@ impl Opening {
             walk.marks.settle();
             walk.index.add_largest_time();
             outstanding += segment.seal(&self.params.directory, &walk.index, STEP, out);
+            segment.use_index_files(&walk.index);
         }
         segment.marks = walk.marks;
         self.segments.push(segment);
         let first_timestamp = walk.first_timestamp;
         self.last = Last { index: walk.index, first_timestamp, end: walk.end };
-        self.snapshot_between(walk.recovers && walk.follows);
+        let is_covered = walk.recovers && walk.follows;
+        self.rebuild.reached = self.waiting.front().map(|next| next.base).filter(|_| is_covered);
         if outstanding == 0 {
             return self.next_segment(now, out);
         }
         self.stage = Stage::Settling { outstanding };
         Ok(Progress::Going)
-    }
-
-    /// Whether batches are missing between a segment and the next one. Where compaction was at
-    /// work, where all of them were to be deleted, or no crash can have taken anything, they are
-    /// not.
-    fn lacks(&self, end: Offset, next: &SegmentFiles) -> bool {
-        let needed_from = self.found.recovery_point.max(self.found.log_start_offset);
-        let may_be_lost = !self.found.clean_shutdown && next.base > needed_from;
-        next.base > end && may_be_lost && !self.is_compacted()
-    }
-
-    /// Whether gaps are no damage.
-    fn is_compacted(&self) -> bool {
-        self.params.config.compact || self.found.first_dirty.is_some()
-    }
-
-    /// A segment that was recovered ends where the next one begins: the snapshot that belongs there
-    /// is made again if it is missing.
-    fn snapshot_between(&mut self, is_covered: bool) {
-        if let Some(next) = self.waiting.front().filter(|_| is_covered) {
-            self.rebuild.reach(next.base);
-        }
     }
 
     /// Gives the files of a segment the suffix of deleted ones. Returns the number of outcomes.

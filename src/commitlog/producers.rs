@@ -23,11 +23,13 @@ use transactions::Transactions;
 pub use entry::{EarlierBatch, ProducerError, ProducerState};
 pub use snapshot::{BadSnapshot, format_snapshot, parse_snapshot};
 
-/// Producers that one log remembers. Kafka has no such limit; with more, those that wrote longest
-/// ago are forgotten, as if they had expired, but none whose transaction is open.
-const PRODUCERS_MAX: usize = 1 << 16;
-/// Which part of them goes at once when there are too many: one of so many.
-const FORGOTTEN_PART: usize = 8;
+/// A leader refuses the batches of further producers until some have expired.
+const PRODUCERS_MAX: usize = 400_000;
+/// Replicated and replayed batches cannot be refused, and a replica may expire producers later than
+/// its leader. At this many it evicts those that expire first, but no open transaction.
+const ENTRIES_MAX: usize = 2 * PRODUCERS_MAX;
+/// How many are evicted at once. More than [`PRODUCERS_MAX`] stay, so the leader has expired these.
+const EVICTED_AT_ONCE: usize = ENTRIES_MAX / 8;
 
 /// The producers of one log.
 #[derive(Debug, Default)]
@@ -82,7 +84,7 @@ impl Producers {
             }
         }
         producers.expire(now_ms, expiration_ms);
-        producers.make_room(PRODUCERS_MAX);
+        producers.make_room();
         producers
     }
 
@@ -94,7 +96,45 @@ impl Producers {
         if !header.has_producer_id() {
             return Ok(None);
         }
-        self.entries.get(&header.producer_id).map_or(Ok(None), |entry| entry.check(header))
+        match self.entries.get(&header.producer_id) {
+            Some(entry) => entry.check(header),
+            None if self.is_full() => Err(ProducerError::TooManyProducers { limit: PRODUCERS_MAX }),
+            None => Ok(None),
+        }
+    }
+
+    /// Whether new producers are refused.
+    pub(crate) fn is_full(&self) -> bool {
+        self.entries.len() >= PRODUCERS_MAX
+    }
+
+    /// Keeps the cached batches of `replayed` for the producers on which both states agree. A
+    /// snapshot has only the last one.
+    pub(crate) fn keep_batches_of(&mut self, replayed: &Self) {
+        for (id, entry) in &mut self.entries {
+            if let Some(other) = replayed.entries.get(id)
+                && other.state(*id) == entry.state(*id)
+            {
+                *entry = *other;
+            }
+        }
+    }
+
+    /// Whether a transaction that began below `offset` is open.
+    pub(crate) fn has_open_below(&self, offset: Offset) -> bool {
+        self.entries.values().filter_map(Entry::transaction_start).any(|start| start < offset)
+    }
+
+    /// Closes the transactions that are not open in `replayed`, the state of the whole log.
+    /// Compaction has removed their batches and markers.
+    pub(crate) fn close_transactions_absent_from(&mut self, replayed: &Self) {
+        for (id, entry) in &mut self.entries {
+            if replayed.transaction_start(*id).is_none()
+                && let Some(start) = entry.close_transaction()
+            {
+                self.transactions.forget(start, *id);
+            }
+        }
     }
 
     /// A batch was appended and will be written. Returns the transaction that it aborts.
@@ -211,7 +251,7 @@ impl Producers {
         }
         let is_known = self.entries.contains_key(&header.producer_id);
         if !is_known {
-            self.make_room(PRODUCERS_MAX - 1);
+            self.make_room();
         }
         let entry = self.entries.entry(header.producer_id).or_default();
         let begun = entry.transaction_start();
@@ -224,18 +264,20 @@ impl Producers {
         Some((before, aborted))
     }
 
-    /// Forgets those that wrote longest ago, when there are more than `most`.
-    fn make_room(&mut self, most: usize) {
-        if self.entries.len() <= most {
+    /// Makes room for one more producer.
+    fn make_room(&mut self) {
+        if self.entries.len() < ENTRIES_MAX {
             return;
         }
-        let idle = self.entries.values().filter_map(Entry::idle_since);
-        let mut ends: Vec<Offset> = idle.collect();
-        let surplus = (self.entries.len() - most).max(most / FORGOTTEN_PART).min(ends.len());
-        let Some(last) = surplus.checked_sub(1) else { return };
-        let (_, &mut newest, _) = ends.select_nth_unstable(last);
-        self.entries.retain(|_, entry| entry.idle_since().is_none_or(|end| end > newest));
-        tracing::warn!(limit = most, "too many producers; evicting the least recently used");
+        let idle = self.entries.iter().filter_map(|(id, entry)| Some((entry.idle_since()?, *id)));
+        let mut idle: Vec<(i64, ProducerId)> = idle.collect();
+        let count = (self.entries.len() - ENTRIES_MAX + EVICTED_AT_ONCE).min(idle.len());
+        let Some(last) = count.checked_sub(1) else { return };
+        let (_, &mut (last_timestamp, _), _) = idle.select_nth_unstable(last);
+        for (_, id) in &idle[..count] {
+            self.entries.remove(id);
+        }
+        tracing::warn!(count, last_timestamp, "too many producers; evicted the oldest");
     }
 }
 

@@ -32,6 +32,8 @@ pub(crate) struct Segment {
     pub(crate) is_prepared: bool,
     /// Whether it has a `.txnindex`.
     pub(crate) has_aborted: bool,
+    /// The entries that were appended to the `.txnindex` while the segment was active.
+    pub(crate) aborted_entries: usize,
 }
 
 impl Segment {
@@ -49,6 +51,7 @@ impl Segment {
             modified_ms: now_ms,
             is_prepared: false,
             has_aborted: false,
+            aborted_entries: 0,
         }
     }
 
@@ -79,9 +82,6 @@ impl Segment {
     ) -> u32 {
         let before = out.len();
         self.is_prepared = true;
-        self.offset_entries = u32::try_from(index.offsets().len()).expect("indexes fit 2 GB");
-        self.time_entries = u32::try_from(index.times().len()).expect("indexes fit 2 GB");
-        self.largest_timestamp = Some(index.largest().map_or(-1, |entry| entry.timestamp));
         let length = u64::from(self.bytes);
         out.push(FileEffect::Truncate { token, file: self.log.clone(), length });
         out.push(FileEffect::Sync { token, file: self.log.clone() });
@@ -93,6 +93,13 @@ impl Segment {
         }
         out.push(FileEffect::SyncDirectory { token, directory: folder.to_path_buf() });
         u32::try_from(out.len() - before).expect("a handful of effects")
+    }
+
+    /// Lets searches use the index files, which hold `index`.
+    pub(crate) fn use_index_files(&mut self, index: &SegmentIndex) {
+        self.offset_entries = u32::try_from(index.offsets().len()).expect("indexes fit 2 GB");
+        self.time_entries = u32::try_from(index.times().len()).expect("indexes fit 2 GB");
+        self.largest_timestamp = Some(index.largest_timestamp());
     }
 
     /// Asks for a `.txnindex` with these aborted transactions: none where it has none and there is

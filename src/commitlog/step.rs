@@ -29,6 +29,8 @@ pub(crate) enum Step {
     /// The snapshot of the producers that belongs to the end of a segment, named by its base
     /// offset.
     Snapshot(Offset),
+    /// New entries in the `.txnindex` of the segment with this base offset.
+    Aborted(Offset),
     /// A write that did not fit the disk is taken back.
     Undo,
     /// The checkpoint of the leader epochs.

@@ -4,6 +4,8 @@
 
 pub(crate) mod harness;
 mod old_messages;
+mod rolls;
+mod truncation;
 
 use api::{FileEffect, FileSlice, IoErrorKind, Part};
 use base::{Duration, Instant, LeaderEpoch, Now, Offset, Uuid};

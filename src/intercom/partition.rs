@@ -240,6 +240,9 @@ impl Fetched {
             return;
         }
         self.bytes = if self.first_batch_bytes <= bytes_max { bytes_max } else { 0 };
+        if self.bytes == 0 {
+            self.aborted.clear();
+        }
         let mut left = self.bytes as usize;
         self.parts.retain_mut(|part| {
             part.truncate(left);

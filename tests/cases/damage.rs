@@ -85,6 +85,11 @@ fn lies_are_noticed(is_killed: bool) {
         lie(&folder(INDEXES[1]).join(LAST).with_extension("index"));
     }
     lose_second_segment(&folder(GAP));
+    if is_killed {
+        // A segment that a power loss can take has no snapshot at its end yet.
+        fs::remove_file(folder(GAP).join(format!("{:020}.snapshot", 2 * SEGMENT)))
+            .expect("removed");
+    }
     let id = "version: 0\ntopic_id: 9jcF9wv3TpWUT8nwaSgqyg";
     fs::write(folder(STRANGER).join("partition.metadata"), id).expect("written");
     make_second_segment_old(&folder(OLD));

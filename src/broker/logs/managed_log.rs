@@ -41,7 +41,17 @@ pub(crate) struct ManagedLog {
     flush: FlushState,
     ack_limit: Option<AckLimit>,
     is_paused: bool,
-    is_truncating: bool,
+    truncation: Option<CheckpointLimits>,
+    /// The highest offset that the checkpoints found at startup may still hold for this log. After
+    /// a clean shutdown that is its end.
+    stale_checkpoint: Offset,
+}
+
+/// The highest offsets that may be checkpointed while a truncation waits or runs.
+#[derive(Clone, Copy, Debug)]
+struct CheckpointLimits {
+    recovery_point: Offset,
+    others: Offset,
 }
 
 #[derive(Debug, Default)]
@@ -89,7 +99,14 @@ impl ManagedLog {
             flush: FlushState::default(),
             ack_limit: None,
             is_paused: false,
-            is_truncating: false,
+            truncation: None,
+            stale_checkpoint: match stored {
+                StoredLog::Existing(found, high_watermark) => {
+                    let compacted_end = found.first_dirty.unwrap_or_default();
+                    found.recovery_point.max(high_watermark).max(compacted_end)
+                }
+                StoredLog::Absent | StoredLog::Offline => Offset(0),
+            },
         }
     }
 
@@ -123,7 +140,7 @@ impl ManagedLog {
     /// Whether requests must wait: the log is opening, truncating or paused.
     pub(crate) fn is_loading(&self) -> bool {
         self.is_paused
-            || (self.is_truncating && self.state() != LogState::Failed)
+            || (self.is_truncating() && self.state() != LogState::Failed)
             || (self.state() == LogState::Opening && !self.waits_for_space())
     }
 
@@ -137,18 +154,27 @@ impl ManagedLog {
     }
 
     pub(crate) fn is_truncating(&self) -> bool {
-        self.is_truncating
+        self.truncation.is_some()
     }
 
-    pub(super) fn start_truncation(&mut self) {
-        self.is_truncating = true;
+    /// Lowers the offsets to checkpoint for a truncation to `offset`. Returns whether the files may
+    /// hold higher ones, and so must be rewritten before the log changes.
+    pub(super) fn start_truncation(&mut self, offset: Offset) -> bool {
+        let recovery_point = self.recovery_point_after_truncation(offset);
+        self.truncation = Some(CheckpointLimits { recovery_point, others: offset });
+        let compacted_end = self.first_dirty_offset().unwrap_or_default();
+        let current = [self.recovery_point(), self.log_start_offset(), self.high_watermark];
+        let highest = current.into_iter().fold(compacted_end, Offset::max);
+        let must_rewrite = highest.max(self.stale_checkpoint) > offset;
+        if must_rewrite {
+            self.stale_checkpoint = Offset(0);
+        }
+        must_rewrite
     }
 
     pub(super) fn on_truncated(&mut self) {
-        self.is_truncating = false;
-        let clamped = self.high_watermark.max(self.log_start_offset()).min(self.end_offset());
-        self.set_high_watermark(clamped);
-        self.count_unsynced_tail();
+        self.truncation = None;
+        self.on_loaded(self.high_watermark);
     }
 
     /// Starts from the checkpointed high watermark.
@@ -157,9 +183,19 @@ impl ManagedLog {
             Some(StoredLog::Existing(_, high_watermark)) => high_watermark,
             _ => Offset(0),
         };
-        let clamped = checkpointed.max(self.log_start_offset()).min(self.written_end_offset());
-        self.set_high_watermark(clamped);
+        self.on_loaded(checkpointed);
+    }
+
+    fn on_loaded(&mut self, high_watermark: Offset) {
+        let (start, end) = (self.log_start_offset(), self.written_end_offset());
+        self.set_high_watermark(high_watermark.max(start).min(end));
         self.count_unsynced_tail();
+        let offsets = [start, self.last_stable_offset(), self.high_watermark, end];
+        assert!(
+            offsets.is_sorted(),
+            "{}: log start, last stable offset, high watermark and log end are {offsets:?}",
+            self.partition()
+        );
     }
 
     /// Exchanges the files with those of a future replica that is complete and synced.
@@ -179,13 +215,15 @@ impl ManagedLog {
             }
             Some(StoredLog::Absent | StoredLog::Offline) => return None,
         };
+        let limit = |offset: Offset| self.truncation.map_or(offset, |it| it.others.min(offset));
+        let highest_point = self.truncation.map_or(recovery_point, |it| it.recovery_point);
         Some(LogPosition {
             directory: self.directory,
             partition: self.partition().clone(),
-            recovery_point,
-            log_start_offset,
-            high_watermark,
-            first_dirty: self.first_dirty_offset(),
+            recovery_point: recovery_point.min(highest_point),
+            log_start_offset: limit(log_start_offset),
+            high_watermark: limit(high_watermark),
+            first_dirty: self.first_dirty_offset().map(limit),
         })
     }
 }

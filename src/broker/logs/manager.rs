@@ -20,6 +20,7 @@ use super::log_set::LogSet;
 use super::managed_log::ManagedLog;
 use super::retention::Retention;
 use super::time_slices::{SEARCHES_MAX, Slice, SliceQueue};
+use super::truncations::{Truncation, Truncations};
 use super::write_back::WriteBack;
 use crate::context::Context;
 use crate::files::ReplicaStep;
@@ -66,6 +67,8 @@ pub(crate) enum ReplicaEvent {
     AssignDirectory(PartitionKey, u16),
     /// A future replica has replaced a log. Checkpoints are due.
     Moved,
+    /// Truncations wait for checkpoints. [`LogManager::on_checkpointed`] must follow.
+    CheckpointNeeded,
     /// A log was compacted. Checkpoints are due soon.
     Cleaned,
     /// The disk had no space for records from the leader.
@@ -85,6 +88,7 @@ pub(crate) struct LogManager {
     cleaner: Cleaner,
     retention: Retention,
     futures: FutureReplicas,
+    truncations: Truncations,
     /// Logs with timestamp searches that have a batch to decompress, as a queue and as a set.
     searches: SliceQueue<SEARCHES_MAX>,
     searching: BTreeSet<Token>,
@@ -113,6 +117,7 @@ impl LogManager {
             cleaner: Cleaner::new(&setup.config, setup.data_shards, random.fork("cleaning")),
             retention: Retention::default(),
             futures: FutureReplicas::new(random.fork("moves")),
+            truncations: Truncations::default(),
             searches: SliceQueue::default(),
             searching: BTreeSet::new(),
             deleting: Map::default(),
@@ -158,15 +163,21 @@ impl LogManager {
         // A future replica would keep the truncated records.
         self.futures.restart(cx, &mut self.logs, token);
         self.logs.set_loading(token, true);
-        self.logs.run(cx, token, |log, now, effects, events| {
-            let (partition, log_end) = (log.partition(), log.end_offset());
-            tracing::info!(%partition, %log_end, %offset, fully, "truncating to the leader's log");
-            log.start_truncation();
-            match fully {
-                true => log.begin_anew(now, offset, effects, events),
-                false => log.truncate_to(now, offset, effects, events),
-            }
-        });
+        let (partition, log_end) = (self.logs[token].partition(), self.logs[token].end_offset());
+        tracing::info!(%partition, %log_end, %offset, fully, "truncating to the leader's log");
+        let truncation = Truncation { token, offset, fully };
+        if !self.logs[token].start_truncation(offset) {
+            truncation.run(cx, &mut self.logs);
+        } else if self.truncations.defer(truncation) {
+            self.events.push(ReplicaEvent::CheckpointNeeded);
+        }
+    }
+
+    /// The checkpoints that [`ReplicaEvent::CheckpointNeeded`] asked for are written.
+    pub(crate) fn on_checkpointed(&mut self, cx: &mut Context<'_>) {
+        if self.truncations.on_checkpointed(cx, &mut self.logs) {
+            self.events.push(ReplicaEvent::CheckpointNeeded);
+        }
     }
 
     /// Deletes a log and its future replica, as the metadata at `offset` demands.

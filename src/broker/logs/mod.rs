@@ -17,6 +17,7 @@ mod table;
 #[cfg(test)]
 pub(crate) mod testing;
 mod time_slices;
+mod truncations;
 mod write_back;
 
 pub(crate) use self::config::PartitionConfig;

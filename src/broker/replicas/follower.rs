@@ -36,6 +36,8 @@ pub(crate) struct LeaderData {
 #[derive(Debug, Default)]
 pub(super) struct Followers {
     leader_starts: LogTable<Offset>,
+    /// The leader epoch in which the log was last truncated to where it diverges.
+    reconciled: LogTable<Option<LeaderEpoch>>,
     /// Records to append after a full truncation, with the epoch in which they were fetched.
     first_batches: Map<Token, (LeaderEpoch, Bytes)>,
 }
@@ -55,7 +57,17 @@ impl Followers {
             let leader = EpochEnd { epoch, end };
             let (epoch, end) = logs[token].end_offset_for_epoch(epoch);
             let offset = replica::cut_by_epochs(leader, EpochEnd { epoch, end }, log_end);
+            *self.reconciled.get_or_default(token) = Some(partition.leader_epoch());
             return Ok(Some(Restart::Cut(offset)));
+        }
+        // The leader cannot check an empty log without epochs, whose start offset may come from a
+        // history that an unclean election has discarded. As a leader this replica would spread it.
+        // It is out of sync, so it loses nothing by restarting where the leader does.
+        let is_unchecked = start == log_end
+            && logs[token].latest_leader_epoch().is_none()
+            && self.reconciled.get(token) != Some(&Some(partition.leader_epoch()));
+        if is_unchecked && (0..start.0).contains(&data.log_start.0) && data.high_watermark > start {
+            return Ok(Some(Restart::Anew(data.log_start)));
         }
         *self.leader_starts.get_or_default(token) = data.log_start;
         match append(cx.now, logs, token, partition.leader_epoch(), &data.records) {
@@ -94,7 +106,12 @@ impl Followers {
         partition: &Partition,
         token: Token,
     ) {
-        if let Some((epoch, records)) = self.first_batches.remove(&token)
+        let first = self.first_batches.remove(&token);
+        if first.is_none() {
+            // It may be that of a previous leader, and above the offsets that are now reused.
+            self.leader_starts.remove(token);
+        }
+        if let Some((epoch, records)) = first
             && partition.is_follower()
             && partition.leader_epoch() == epoch
             && let Err(error) = append(now, logs, token, epoch, &records)
@@ -106,6 +123,7 @@ impl Followers {
 
     pub(super) fn forget(&mut self, token: Token) {
         self.leader_starts.remove(token);
+        self.reconciled.remove(token);
         self.first_batches.remove(&token);
     }
 }

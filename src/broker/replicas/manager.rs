@@ -603,6 +603,12 @@ impl ReplicaManager {
         self.storage.expire_producers();
     }
 
+    /// The checkpoints that [`ReplicaEvent::CheckpointNeeded`] asked for are written.
+    pub(crate) fn on_checkpointed(&mut self, cx: &mut Context<'_>) {
+        self.storage.on_checkpointed(cx);
+        self.apply_log_updates(cx);
+    }
+
     pub(crate) fn start_cleaning(&mut self) {
         self.storage.start_cleaning();
     }
@@ -881,6 +887,9 @@ impl ReplicaManager {
     ) -> Result<(), ErrorCode> {
         let logs = self.storage.logs_mut();
         let token = self.partitions.leader(logs, key)?;
+        if self.partitions[token].is_under_min_isr(&logs[token]) {
+            return Err(ErrorCode::NOT_ENOUGH_REPLICAS);
+        }
         logs.schedule_flush(token);
         let log = &mut logs[token];
         let batch = Batch::read(batch).ok().flatten().expect("this shard built the batch");

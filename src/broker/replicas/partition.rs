@@ -257,7 +257,12 @@ impl Partition {
             Err(error) => {
                 tracing::debug!(partition = %log.partition(), %error, "rejected producer batch");
                 let log_start_offset = log.log_start_offset();
-                Some(Appended { log_start_offset, ..Appended::rejected(error_code(&error), None) })
+                let is_full = matches!(error, ProducerError::TooManyProducers { .. });
+                let message = is_full.then(|| error.to_string());
+                Some(Appended {
+                    log_start_offset,
+                    ..Appended::rejected(error_code(&error), message)
+                })
             }
         }
     }
@@ -440,6 +445,8 @@ fn error_code(error: &ProducerError) -> ErrorCode {
         ProducerError::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
         ProducerError::InvalidEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
         ProducerError::InvalidTransactionState { .. } => ErrorCode::INVALID_TXN_STATE,
+        // Every client retries this code, and knows that nothing was appended.
+        ProducerError::TooManyProducers { .. } => ErrorCode::NOT_ENOUGH_REPLICAS,
     }
 }
 

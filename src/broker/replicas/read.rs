@@ -172,7 +172,8 @@ fn read_records(
     read_committed: bool,
     mut fetched: Fetched,
 ) -> Result<Fetched, (Token, Blocker)> {
-    match logs.run(cx, token, |log, _, effects, _| log.read(request, effects)) {
+    let read = if read_committed { Log::read_committed } else { Log::read };
+    match logs.run(cx, token, |log, _, effects, _| read(log, request, effects)) {
         Ok(Read::Plan(plan)) => {
             fetched.bytes_available = bytes_available(&plan, request.bytes_max);
             fetched.parts = plan.parts;

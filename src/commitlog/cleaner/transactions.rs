@@ -43,6 +43,9 @@ pub(crate) struct OpenTransactions {
     aborted: Map<ProducerId, (AbortedTransaction, bool)>,
     /// Whose batches were met of a transaction that was not aborted.
     committed: Set<ProducerId>,
+    /// Whose batches were met below the log start offset without an entry in the index. Recovery
+    /// does not index those, so their outcome is unknown.
+    deleted: Set<ProducerId>,
 }
 
 impl OpenTransactions {
@@ -54,6 +57,7 @@ impl OpenTransactions {
             ahead: BTreeMap::new(),
             aborted: Map::default(),
             committed: Set::default(),
+            deleted: Set::default(),
         }
     }
 
@@ -63,7 +67,12 @@ impl OpenTransactions {
     /// # Errors
     /// A marker says otherwise than the index: aborted records were taken for committed ones, and
     /// must not supersede any, or the other way round.
-    pub(crate) fn pass(&mut self, batch: &Batch, index: &Aborted) -> Result<Fate, Damage> {
+    pub(crate) fn pass(
+        &mut self,
+        batch: &Batch,
+        index: &Aborted,
+        log_start: Offset,
+    ) -> Result<Fate, Damage> {
         let header = batch.header();
         let (producer_id, last_offset) = (header.producer_id, header.last_offset());
         if header.is_control() {
@@ -79,6 +88,10 @@ impl OpenTransactions {
             Some((entry, has_batch)) if entry.last_offset > last_offset => {
                 *has_batch = true;
                 Ok(Fate::Aborted)
+            }
+            _ if last_offset < log_start => {
+                self.deleted.insert(producer_id);
+                Ok(Fate::Records)
             }
             _ => {
                 self.committed.insert(producer_id);
@@ -98,7 +111,9 @@ impl OpenTransactions {
         };
         let was_committed = self.committed.remove(&producer_id);
         let aborted = self.aborted.remove(&producer_id).filter(|(_, has_batch)| *has_batch);
+        let has_deleted = self.deleted.remove(&producer_id);
         match (was_committed, aborted) {
+            (false, None) if has_deleted => Ok(Fate::Marker(None)),
             (false, None) => Ok(Fate::NeedlessMarker),
             (true, None) if marker.is_commit => Ok(Fate::Marker(None)),
             (false, Some((entry, _))) if !marker.is_commit && entry.last_offset == offset => {

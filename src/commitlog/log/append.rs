@@ -7,6 +7,7 @@ use base::{Duration, Instant, Now, Offset};
 use bytes::{BufMut, Bytes, BytesMut};
 use records::{BatchHeader, HEADER_BYTES};
 
+use super::aborted_index::AbortedWrite;
 use super::producers::SnapshotFile;
 use super::write_back::WriteBack;
 use super::{Log, LogEffects, LogState};
@@ -93,6 +94,7 @@ pub(super) struct Writer {
     undo_failed: bool,
     /// Outcomes that are awaited of the making of a segment's files.
     pub(super) preparing: u32,
+    pub(super) aborted_write: Option<AbortedWrite>,
     pub(super) sync: SyncState,
     pub(super) write_back: WriteBack,
     /// Bytes of the segments before the one that is written, since the log was opened.
@@ -148,12 +150,15 @@ pub(super) struct Sealing {
     pub(super) base: Offset,
     index: SegmentIndex,
     created_ms: i64,
-    /// What was known of producers behind it; none once that is written.
+    /// The producer state at its end. It is written last, so that the file proves that the segment
+    /// is complete (decision 0013).
     pub(super) snapshot: Option<SnapshotFile>,
     /// Outcomes that are awaited; none before it has begun.
     outstanding: Option<u32>,
     /// The disk was full: it has to be done again.
     failed: bool,
+    /// Whether the records and indexes are durable.
+    is_synced: bool,
 }
 
 /// Disk space ahead of the end, and the rate that it follows.
@@ -186,7 +191,10 @@ impl Writer {
 
     /// Forgets what is under way: the log has failed, and outcomes mean nothing any more.
     pub(super) fn give_up(&mut self) {
-        let (end, written_end, flushed_end) = (self.end, self.written_end, self.flushed_end);
+        // The recovery point is still checkpointed, and these segments will never be sealed.
+        let unsealed = self.sealing.front().map_or(self.flushed_end, |sealing| sealing.base);
+        let flushed_end = self.flushed_end.min(unsealed);
+        let (end, written_end) = (self.end, self.written_end);
         *self = Self { end, written_end, flushed_end, ..Self::default() };
     }
 
@@ -207,7 +215,7 @@ impl Writer {
             sealing.outstanding.is_some() || snapshot.is_some_and(SnapshotFile::is_under_way)
         });
         let goes_to_disk = self.sync.under_way.is_some() || self.write_back.is_under_way();
-        self.is_under_way() || goes_to_disk || seals
+        self.is_under_way() || goes_to_disk || seals || self.aborted_write.is_some()
     }
 
     fn oldest_run_of(&self, segment: Offset) -> bool {
@@ -277,7 +285,9 @@ impl Log {
     /// Whether [`Log::flush_turn`] has something to do at the end of this turn.
     pub fn needs_flush(&self) -> bool {
         let is_free = self.writer.writing.is_none() && !self.writer.undoing;
-        is_free && !self.writer.waiting.is_empty() && self.state != LogState::Removing
+        // A segment that starts beyond a gap gets its files once the previous one is sealed.
+        let next = self.writer.waiting.front().filter(|run| run.segment <= self.writer.written_end);
+        is_free && next.is_some() && self.state != LogState::Removing
     }
 
     /// How much was appended and is not written yet, in bytes.
@@ -353,7 +363,9 @@ impl Log {
         }
         let bytes = u32::try_from(HEADER_BYTES + records.len()).expect("a segment is below 2 GB");
         if self.must_roll(now, &header, bytes) {
-            self.roll(now, header.base_offset);
+            // A gap in copied batches stays inside a segment, where recovery expects no contiguity.
+            let fits = index::fits(before, header.last_offset());
+            self.roll(now, if fits { before } else { header.base_offset });
         }
         if let Some(aborted) = self.producers.append(&header, records) {
             self.aborted.insert(aborted);
@@ -414,7 +426,11 @@ impl Log {
         segment.modified_ms = now.wall_ms;
         let (old, bytes) = (segment.base, u64::from(segment.bytes));
         let first_timestamp = self.writer.first_timestamp;
-        self.active_mut().first_timestamp = first_timestamp;
+        let largest_timestamp = Some(self.writer.index.largest_timestamp());
+        let segment = self.active_mut();
+        (segment.first_timestamp, segment.largest_timestamp) = (first_timestamp, largest_timestamp);
+        // Its index files are incomplete until it is sealed.
+        (segment.offset_entries, segment.time_entries) = (0, 0);
         self.writer.rolled_bytes += bytes;
         let mut index = std::mem::take(&mut self.writer.index);
         index.add_largest_time();
@@ -425,6 +441,7 @@ impl Log {
             snapshot: self.producers.snapshot(base).map(SnapshotFile::new),
             outstanding: None,
             failed: false,
+            is_synced: false,
         });
         self.segments.push(Segment::empty(&self.directory, base, now.wall_ms));
         self.writer.created_ms = now.wall_ms;
@@ -516,6 +533,8 @@ impl Log {
                 self.writer.written_to = (run.segment, run.position + run.bytes);
                 self.writer.unwritten_bytes -= run.bytes as usize;
                 events.push(LogEvent::Written { end_offset: run.next });
+                self.assert_offsets();
+                self.write_aborted(out);
                 self.seal_next(out);
                 self.sync_on(out);
             }
@@ -663,7 +682,8 @@ impl Log {
         let base = sealing.base;
         // The files are made empty by other references than those that fill them: one after the
         // other.
-        let waits = self.retry_at.is_some() || self.writer.preparing > 0;
+        let is_busy = self.writer.preparing > 0 || self.writer.aborted_write.is_some();
+        let waits = self.retry_at.is_some() || is_busy;
         if waits || sealing.outstanding.is_some() || self.writer.oldest_run_of(base) {
             return;
         }
@@ -679,7 +699,7 @@ impl Log {
             self.writer.sealing.pop_front();
             return self.seal_next(out);
         };
-        if let Some(snapshot) = &mut sealing.snapshot {
+        if let Some(snapshot) = sealing.snapshot.as_mut().filter(|_| sealing.is_synced) {
             return snapshot.write(&self.directory, LogStep(Step::Snapshot(base)), out);
         }
         let token = LogStep(Step::Seal(base));
@@ -702,6 +722,7 @@ impl Log {
             snapshot: self.producers.snapshot(self.writer.end).map(SnapshotFile::new),
             outstanding: None,
             failed: false,
+            is_synced: false,
         });
         self.seal_next(out);
     }
@@ -734,15 +755,33 @@ impl Log {
             sealing.outstanding = Some(outstanding - 1);
             return;
         }
-        if std::mem::take(&mut sealing.failed) {
-            sealing.outstanding = None;
-            return;
+        sealing.outstanding = None;
+        sealing.is_synced = !std::mem::take(&mut sealing.failed);
+        match sealing.is_synced && sealing.snapshot.is_none() {
+            true => self.finish_sealing(now, out, events),
+            false => self.seal_next(out),
         }
-        self.writer.sealing.pop_front();
+    }
+
+    /// Every file of the oldest rolled segment is durable.
+    pub(super) fn finish_sealing(
+        &mut self,
+        now: Now,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        let Sealing { base, index, .. } =
+            self.writer.sealing.pop_front().expect("a segment is being sealed");
         let place = self.place_of(base);
-        if let Some(sealed) = self.segments.get(place).filter(|segment| segment.base == base) {
+        if let Some(sealed) = self.segments.get_mut(place).filter(|segment| segment.base == base) {
+            sealed.use_index_files(&index);
             let bytes = sealed.bytes;
             self.is_clean_to(self.taken_bytes_at(base, bytes));
+        }
+        let next = self.segments.get(place + 1).map(|next| next.base);
+        if let Some(next) = next.filter(|next| *next > self.writer.written_end) {
+            // The log now extends over the gap before the next segment.
+            (self.writer.written_end, self.writer.written_to) = (next, (next, 0));
         }
         if base == self.active().base {
             self.writer.sync.done = self.writer.end;
@@ -763,6 +802,7 @@ impl Log {
             self.writer.flushed_end = reached;
             events.push(LogEvent::Synced { end_offset: reached });
         }
+        self.assert_offsets();
     }
 
     /// How many bytes of the segment at `place` are written.

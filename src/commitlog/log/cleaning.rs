@@ -161,6 +161,9 @@ struct Named {
     next: Offset,
     offset_entries: u32,
     time_entries: u32,
+    /// The indexes and snapshots of the replaced segments after the first. They go after the
+    /// records: a crash can leave some of these segments, and each must then be whole.
+    remaining: Vec<FileRef>,
 }
 
 impl Place {
@@ -468,7 +471,10 @@ impl Log {
                 self.set_aside.extend(old.into_iter().map(|file| (due, file)));
                 Some(Stage::SettingAside(named, Vec::new(), true))
             }
-            Stage::SettingAside(named, _, true) => Some(Stage::Naming(named, false)),
+            Stage::SettingAside(mut named, _, true) => match std::mem::take(&mut named.remaining) {
+                files if files.is_empty() => Some(Stage::Naming(named, false)),
+                files => Some(Stage::SettingAside(named, files, false)),
+            },
             Stage::Naming(named, false) => Some(Stage::Naming(named, true)),
             Stage::Naming(named, true) => {
                 let place = self.place_of(named.base);
@@ -619,7 +625,7 @@ impl Log {
             None => {
                 batch.check_crc()?;
                 self.check_place(round, batch)?;
-                let fate = round.transactions.pass(batch, &self.aborted)?;
+                let fate = round.transactions.pass(batch, &self.aborted, self.log_start_offset)?;
                 let seed = round.limits.hash_seed;
                 if round.is_mapping() {
                     if fate != Fate::Records || header.last_offset() < round.first_dirty {
@@ -733,6 +739,7 @@ impl Log {
         let base = group.output.segment().base;
         let (first, last) = (self.place_of(base), self.place_of(group.last));
         let next = self.segments[last + 1].base;
+        assert!(next <= self.sealed_end(), "{}: only sealed segments are replaced", self.partition);
         self.aborted.replace(base, next, group.output.aborted());
         let (segment, offset_entries, time_entries) = group.output.into_segment();
         let bytes = segment.bytes;
@@ -750,11 +757,18 @@ impl Log {
         self.overtake_flows(base, group.last);
         self.forget_places();
         self.tail.forget_below(next);
+        self.assert_offsets();
         // A snapshot of the producers stays where the new segment begins.
-        let files = old.iter().flat_map(|it| it.files(&self.directory, it.base != base));
-        let files: Vec<_> = files.map(|(_, file)| file).collect();
+        let (mut files, mut remaining) = (Vec::new(), Vec::new());
+        for segment in &old {
+            let is_first = segment.base == base;
+            for (ending, file) in segment.files(&self.directory, !is_first) {
+                if is_first || ending == names::LOG { &mut files } else { &mut remaining }
+                    .push(file);
+            }
+        }
         self.revoke_replaced_by(&files);
-        (Named { base, next, offset_entries, time_entries }, files)
+        (Named { base, next, offset_entries, time_entries, remaining }, files)
     }
 }
 

@@ -9,7 +9,7 @@ use super::{Log, LogEffects, LogState, RETRY_AFTER};
 use crate::config::{Checkpoints, LogParams};
 use crate::names;
 use crate::opening::{Opened, Opening};
-use crate::segment::Segment;
+use crate::segment::{Segment, set_file_aside};
 use crate::step::{LogEvent, LogStep, Step};
 
 /// An offset that the log does not hold (OFFSET_OUT_OF_RANGE).
@@ -35,6 +35,9 @@ pub(super) struct Cutting {
     dropped: Vec<Segment>,
     /// What stays of the last one that does, in bytes.
     position: u32,
+    /// The base offset of the oldest dropped segment, if an empty one replaces it. Its producer
+    /// snapshot stays: a replay of compacted segments could not reproduce that state.
+    emptied: Option<Offset>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +52,8 @@ enum CuttingStage {
     Truncating,
     /// That becomes durable: else a loss of power could bring old batches back behind new ones.
     Settling,
+    /// The files of the segment that replaces the emptied one are created.
+    Recreating { outstanding: u32 },
     /// The last segment is loaded again, as when a log is opened.
     Opening,
 }
@@ -175,6 +180,7 @@ impl Log {
         let token = LogStep(Step::Prepare);
         self.writer.preparing += self.active_mut().prepare(&directory, token, out);
         self.seal_next(out);
+        self.assert_offsets();
     }
 
     /// Moves the start of the log on, and deletes what lies below it.
@@ -183,10 +189,18 @@ impl Log {
         self.epochs_file.stale |= self.epochs.truncate_from_start(log_start_offset);
         self.write_epochs(now, out);
         self.delete_below_start(now, out);
+        self.assert_offsets();
     }
 
-    /// Cuts off everything from `offset` on. [`LogEvent::Truncated`] says that it is done; until
-    /// then appends are refused.
+    /// The highest recovery point that stays valid through a truncation to `offset`.
+    pub fn recovery_point_after_truncation(&self, offset: Offset) -> Offset {
+        let base = self.segments.get(self.segment_of(offset)).map_or(offset, |it| it.base);
+        base.min(offset)
+    }
+
+    /// Cuts off everything from `offset` on, and lowers the log start offset to it if necessary.
+    /// [`LogEvent::Truncated`] says that it is done; until then appends are refused. Checkpoints
+    /// above `offset` must be lowered first, or a crash would apply them to the new records.
     ///
     /// # Panics
     /// If the log is not open, or is being cut already.
@@ -230,6 +244,7 @@ impl Log {
             stage: CuttingStage::Waiting,
             dropped: Vec::new(),
             position: 0,
+            emptied: None,
         });
         self.cut_on(now, out, events);
     }
@@ -458,13 +473,16 @@ impl Log {
             events.push(LogEvent::Truncated { end_offset: self.writer.end });
             return;
         }
+        let holder = self.segment_of(offset);
         let (keep, position) = if is_whole || offset <= self.segments[0].base {
             // Nothing stays: the log begins anew at the offset.
             (0, 0)
-        } else if self.is_empty_from(self.segment_of(offset)) {
-            (self.segment_of(offset) + 1, 0)
+        } else if self.is_empty_from(holder) {
+            (holder + 1, 0)
         } else {
             match self.start_of(offset) {
+                // The offset lies in the gap at the end of its segment.
+                Ok(Some((place, _))) if place > holder => (holder + 1, self.segments[holder].bytes),
                 Ok(Some((place, position))) if position > 0 => (place + 1, position),
                 Ok(Some((0, _))) => {
                     // The file is deleted, since an emptied one would be refilled.
@@ -474,7 +492,7 @@ impl Log {
                 }
                 Ok(Some((place, _))) => (place, self.segments[place - 1].bytes),
                 Err(_) => {
-                    let kept = &self.segments[..self.segment_of(offset)];
+                    let kept = &self.segments[..holder];
                     (kept.len(), kept.last().map_or(0, |segment| segment.bytes))
                 }
                 Ok(None) => {
@@ -494,10 +512,9 @@ impl Log {
         let offset = cutting.offset;
         let from = if cutting.is_whole { Offset(0) } else { offset };
         tracing::info!(partition = %self.partition, %offset, keep, "truncating log");
+        cutting.emptied = dropped.first().map(|it| it.base).filter(|it| keep > 0 && *it <= offset);
         (cutting.dropped, cutting.position) = (dropped, position);
-        if keep == 0 {
-            self.log_start_offset = offset;
-        }
+        self.log_start_offset = if keep == 0 { offset } else { self.log_start_offset.min(offset) };
         self.forget_places();
         self.tail.clear();
         self.forget_searches();
@@ -506,6 +523,12 @@ impl Log {
         self.dirty_at_most_from(offset);
         self.aborted.truncate_from_end(from);
         self.writer.flushed_end = self.writer.flushed_end.min(offset);
+        let (point, start) = (self.recovery_point(), self.log_start_offset);
+        assert!(
+            point.max(start) <= offset,
+            "{}: recovery point {point} or log start {start} is above the truncation to {offset}",
+            self.partition
+        );
         self.drop_newest(now, out);
     }
 
@@ -516,12 +539,19 @@ impl Log {
         let cutting = self.cutting.as_mut().expect("it is being cut");
         let token = LogStep(Step::Truncate);
         if let Some(segment) = cutting.dropped.pop() {
-            let files = segment.set_aside(&self.directory, |_| token, out);
+            let files = segment.files(&self.directory, cutting.emptied != Some(segment.base));
+            let files: Vec<_> = files.into_iter().map(|(_, file)| file).collect();
+            files.iter().for_each(|file| set_file_aside(file, token, out));
             let outstanding = u32::try_from(files.len()).expect("a segment has few files");
             cutting.stage = CuttingStage::Dropping { outstanding };
             let due = now.mono + self.config.file_delete_delay;
             self.revoke_replaced_by(&files);
             self.set_aside.extend(files.into_iter().map(|file| (due, file)));
+        } else if let Some(base) = cutting.emptied {
+            let mut segment = Segment::empty(&self.directory, base, now.wall_ms);
+            let outstanding = segment.prepare(&self.directory, token, out);
+            cutting.stage = CuttingStage::Recreating { outstanding };
+            self.segments.push(segment);
         } else if let Some(last) = self.segments.last_mut() {
             last.bytes = cutting.position;
             let (file, length) = (last.log.clone(), u64::from(cutting.position));
@@ -545,7 +575,16 @@ impl Log {
         }
         let Some(cutting) = &mut self.cutting else { return };
         match &mut cutting.stage {
-            CuttingStage::Dropping { outstanding } if *outstanding > 1 => *outstanding -= 1,
+            CuttingStage::Dropping { outstanding } | CuttingStage::Recreating { outstanding }
+                if *outstanding > 1 =>
+            {
+                *outstanding -= 1;
+            }
+            CuttingStage::Recreating { .. } => {
+                cutting.stage = CuttingStage::Settling;
+                let directory = self.directory.clone();
+                out.push(FileEffect::SyncDirectory { token: LogStep(Step::Truncate), directory });
+            }
             CuttingStage::Dropping { .. } => {
                 cutting.stage = CuttingStage::Syncing;
                 let directory = self.directory.clone();
@@ -591,6 +630,10 @@ impl Log {
     pub(super) fn keep_over_cut(&mut self, opened: &mut Opened) -> Option<LogEvent> {
         self.cutting.take()?;
         self.carry_over_files(&mut opened.segments);
+        // The log may end below the requested offset, at a batch boundary or before a gap.
+        self.epochs.truncate_from_end(opened.end_offset);
+        self.epochs_file.stale |= self.epochs != opened.epochs;
+        self.aborted.truncate_from_end(opened.end_offset);
         opened.epochs = std::mem::take(&mut self.epochs);
         opened.aborted = std::mem::take(&mut self.aborted);
         opened.flushed_end_offset = self.writer.flushed_end.min(opened.end_offset);
@@ -611,7 +654,7 @@ impl Log {
     }
 
     /// Where the segments end that are neither written nor being sealed.
-    fn sealed_end(&self) -> Offset {
+    pub(super) fn sealed_end(&self) -> Offset {
         self.writer.sealing.front().map_or(self.active().base, |sealing| sealing.base)
     }
 

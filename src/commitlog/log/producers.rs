@@ -70,6 +70,12 @@ impl Log {
     /// time (`producer.id.expiration.check.interval.ms`).
     pub fn expire_producers(&mut self, now: Now) {
         self.producers.expire(now.wall_ms, self.config.producer_id_expiration_ms);
+        if self.producers.is_full() {
+            tracing::warn!(
+                partition = %self.partition,
+                "too many producer ids, refusing new ones; lower producer.id.expiration.ms"
+            );
+        }
     }
 
     /// Where the first transaction begins that is not decided as far as readers below `up_to`, the
@@ -103,10 +109,7 @@ impl Log {
         let Some(file) = file else { return };
         match file.on_done(result, LogStep(Step::Snapshot(base)), out) {
             Ok(false) => {}
-            Ok(true) => {
-                sealing.snapshot = None;
-                self.seal_next(out);
-            }
+            Ok(true) => self.finish_sealing(now, out, events),
             Err(cause) => {
                 if let Some(snapshot) = &mut sealing.snapshot {
                     snapshot.writing = None;

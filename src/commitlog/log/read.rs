@@ -17,6 +17,11 @@ const LOCATED_MAX: usize = 128;
 /// By how much a read of at least one batch may go beyond its limit to the next known boundary,
 /// rather than look up where the first batch ends, in bytes.
 const OVERSHOOT_BYTES_MAX: u32 = 128 << 10;
+/// A `read_committed` read covers at most one abort marker per this many bytes. An aborted
+/// transaction takes more than that in the log, unless it was compacted.
+const BYTES_PER_ABORT: usize = 128;
+/// So many abort markers are allowed in a read of any size.
+const ABORTS_MIN: usize = 16;
 
 /// What is to be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,11 +104,39 @@ impl Log {
             let next = last.map(|header| BatchHeader::read(header).next_offset());
             let is_limited = next.map_or(!request.at_least_one, |next| next < up_to);
             let parts = found.into_iter().map(Part::Bytes).collect();
-            let (below, has_later_segment) = (up_to, false);
+            let (below, has_later_segment) = (next.unwrap_or(offset), false);
             let plan = ReadPlan { parts, bytes, first_bytes, below, is_limited, has_later_segment };
             return Ok(Read::Plan(plan));
         }
         self.read_file(request, up_to, out)
+    }
+
+    /// Like [`Self::read`], but keeps [`Self::aborted_transactions`] up to [`ReadPlan::below`] in
+    /// proportion to the bytes that are read. That may take a lookup, and may shorten the read.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn read_committed(
+        &mut self,
+        request: ReadRequest,
+        out: &mut LogEffects,
+    ) -> Result<Read, ReadError> {
+        let full = match self.read(request, out)? {
+            Read::Plan(plan) => plan,
+            pending => return Ok(pending),
+        };
+        let allowed = ABORTS_MIN.max(full.bytes as usize / BYTES_PER_ABORT);
+        let Some(excess) = self.aborted.between(request.offset, full.below).get(allowed) else {
+            return Ok(Read::Plan(full));
+        };
+        Ok(match self.read(ReadRequest { up_to: excess.last_offset, ..request }, out)? {
+            Read::Plan(plan) => Read::Plan(ReadPlan {
+                is_limited: full.is_limited || plan.bytes < full.bytes,
+                has_later_segment: full.has_later_segment,
+                ..plan
+            }),
+            pending => pending,
+        })
     }
 
     /// Whether slices of this file can still be read.
@@ -173,12 +206,25 @@ impl Log {
         // Where the first batch ends is not looked up for this: the next known boundary will do.
         let boundary = || segment.marks.first_behind(start).map(|mark| mark.position - start);
         let first_bytes = first_bytes.or_else(boundary).unwrap_or(length).min(length);
-        let behind = segment.marks.first_behind((start + length).saturating_sub(1));
-        let below = behind
-            .map_or(up_to, |mark| up_to.min(segment.base.plus(i64::from(mark.relative_offset))));
+        let below = self.offset_bound(place, start + length).map_or(up_to, |it| it.min(up_to));
         let (file, position) = (segment.log.clone(), u64::from(start));
         let parts = vec![Part::File(FileSlice { file, position, length })];
         Ok(Read::Plan(ReadPlan { parts, bytes: length, first_bytes, below, ..empty }))
+    }
+
+    /// The lowest offset that is known to be above every batch that starts before `position` in the
+    /// segment at `place`.
+    fn offset_bound(&self, place: usize, position: u32) -> Option<Offset> {
+        let segment = &self.segments[place];
+        let next = self.segments.get(place + 1).map(|next| next.base);
+        let entries = match next {
+            None => self.writer.index.offsets(),
+            Some(_) => self.window.as_ref().map_or(&[][..], |it| it.entries_of(segment.base)),
+        };
+        let entry = entries.get(entries.partition_point(|entry| entry.position < position));
+        let mark = segment.marks.first_behind(position - 1);
+        let relative = [entry.map(|it| it.relative_offset), mark.map(|it| it.relative_offset)];
+        relative.into_iter().flatten().min().map(|it| segment.base.plus(i64::from(it))).or(next)
     }
 
     /// The segment and position at which reading from `offset` begins, if they are known.

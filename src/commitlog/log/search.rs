@@ -112,6 +112,8 @@ pub(super) struct TimeSearch {
     timestamp: Option<i64>,
     /// The base offset of the segment that is looked at.
     segment: Offset,
+    /// Segments that start below it were searched in vain.
+    first_segment: Offset,
     stage: TimeStage,
 }
 
@@ -200,7 +202,8 @@ impl IndexSearch {
 
 impl TimeSearch {
     fn new(asked: Option<i64>, segment: Offset) -> Self {
-        Self { asked, timestamp: asked, segment, stage: TimeStage::Segments { asked: false } }
+        let stage = TimeStage::Segments { asked: false };
+        Self { asked, timestamp: asked, segment, first_segment: segment, stage }
     }
 }
 
@@ -592,7 +595,7 @@ impl Log {
                         Next::Turn
                     }
                     Walked::On => self.walk_reads(search.segment, scanner),
-                    Walked::Over => Next::Time(None),
+                    Walked::Over => self.search_next_segment(search, place),
                     Walked::Corrupt => Next::Failed,
                 }
             }
@@ -642,7 +645,7 @@ impl Log {
     /// known yet one by one.
     fn choose_segment(&mut self, search: &mut TimeSearch) -> Next {
         let mut largest_of_all = None;
-        for place in 0..self.segments.len() {
+        for place in self.place_of(search.first_segment)..self.segments.len() {
             let is_active = place + 1 == self.segments.len();
             let segment = &mut self.segments[place];
             if is_active {
@@ -720,11 +723,18 @@ impl Log {
     fn walk_from(&self, search: &mut TimeSearch, place: usize, position: u32) -> Next {
         let scanner = scan_from(position, self.written_bytes_of(place));
         if scanner.next_read().is_none() {
-            return Next::Time(None);
+            return self.search_next_segment(search, place);
         }
         let next = self.walk_reads(search.segment, &scanner);
         search.stage = TimeStage::Walk(scanner);
         next
+    }
+
+    /// The segment at `place` reaches the timestamp only below the log start offset.
+    fn search_next_segment(&self, search: &mut TimeSearch, place: usize) -> Next {
+        let Some(next) = self.segments.get(place + 1) else { return Next::Time(None) };
+        *search = TimeSearch::new(search.asked, next.base);
+        self.first_read()
     }
 
     /// The last boundary behind `start` up to `up_to` that the index knows, in the segment at
@@ -790,6 +800,11 @@ impl IndexWindow {
         let entries = bytes.as_chunks::<OFFSET_ENTRY_BYTES>().0.iter();
         let entries = entries.map(|entry| OffsetEntry::read(*entry));
         Self { segment, entries: entries.take_while(|entry| entry.position > 0).collect() }
+    }
+
+    /// Its entries, if they are those of the segment with this base offset.
+    pub(super) fn entries_of(&self, segment: Offset) -> &[OffsetEntry] {
+        if self.segment == segment { &self.entries } else { &[] }
     }
 
     /// The last entry up to `relative_offset`, if a later one shows that it is the last.

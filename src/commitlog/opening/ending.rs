@@ -26,7 +26,7 @@ impl Opening {
             for segment in std::mem::take(&mut self.segments) {
                 outstanding += self.set_segment_aside(&segment, out);
             }
-            self.epochs_changed |= self.epochs.clear();
+            self.epochs_changed |= self.epochs.truncate_from_end(start.plus(1));
         }
         self.name_what_is_missing();
         if self.segments.is_empty() {
@@ -62,8 +62,11 @@ impl Opening {
             self.note(Case::EpochsAboveEnd, detail);
             self.epochs_changed = true;
         }
-        // One that begins at the end itself has no record: its leader wrote nothing.
-        self.epochs_changed |= self.epochs.truncate_from_end(end);
+        // One that begins at the end itself has no record: its leader wrote nothing. A log whose
+        // records were all deleted keeps it, or no leader could tell that the log has diverged.
+        if end > log_start || end == Offset(0) {
+            self.epochs_changed |= self.epochs.truncate_from_end(end);
+        }
         self.epochs_changed |= self.epochs.truncate_from_start(log_start);
         if outstanding == 0 {
             return Ok(self.write_epochs(out));
@@ -72,15 +75,17 @@ impl Opening {
         Ok(Progress::Going)
     }
 
-    /// Writes which transactions were aborted in the segments that were recovered, but for the last
-    /// one, whose indexes are written when it ends. Returns the number of outcomes.
+    /// Writes which transactions were aborted in the segments that were recovered or truncated.
+    /// Returns the number of outcomes.
     fn write_aborted(&mut self, out: &mut Out) -> u32 {
         self.rebuild.aborted.truncate_from_end(self.last.end);
         self.rebuild.aborted.truncate_from_start(self.segments[0].base);
         let mut outstanding = 0;
+        let truncated = self.segments.last().map(|last| last.base).filter(|_| self.is_again());
         let ends: Vec<Offset> = self.segments.iter().skip(1).map(|next| next.base).collect();
-        for (segment, end) in self.segments.iter_mut().zip(ends) {
-            if self.recovered.contains(&segment.base) {
+        for (segment, end) in self.segments.iter_mut().zip(ends.into_iter().chain([self.last.end]))
+        {
+            if self.recovered.contains(&segment.base) || truncated == Some(segment.base) {
                 let aborted = self.rebuild.aborted.between(segment.base, end);
                 outstanding += segment.write_aborted(&self.params.directory, aborted, STEP, out);
             }
@@ -107,6 +112,10 @@ impl Opening {
         for offset in &gone {
             let path = names::segment_file(&self.params.directory, *offset, names::SNAPSHOT);
             out.push(FileEffect::Remove { token: STEP, path, files: Vec::new() });
+        }
+        if gone.iter().any(|offset| *offset > self.last.end) {
+            // If it came back, it would pass for the snapshot of the records that get its offsets.
+            self.must_sync_directory = true;
         }
         u32::try_from(gone.len()).expect("a folder has few files")
     }

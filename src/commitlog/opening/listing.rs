@@ -1,9 +1,9 @@
 //! What the files in the folder of a log are, and those that say whose log it is.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::{DirectoryEntry, FileEffect};
-use base::Uuid;
+use base::{Offset, Uuid};
 
 use super::{Begins, Opening, Out, STEP, Stage};
 use crate::atomic_file::AtomicFile;
@@ -47,6 +47,9 @@ impl Opening {
                 }
                 _ => {}
             }
+        }
+        if !self.found.clean_shutdown {
+            distrust_half_deleted(&mut segments, &leftovers);
         }
         if !self.is_again() {
             if let Some(first) = leftovers.first() {
@@ -123,5 +126,23 @@ impl Opening {
         let path = self.params.directory.join(names::PARTITION_METADATA);
         let content = text::format_partition_metadata(self.params.topic_id);
         self.stage = Stage::WritingMetadata(AtomicFile::replace(path, content, STEP, out));
+    }
+}
+
+/// A power loss during the deletion of a segment can bring back its `.log` without some indexes. A
+/// missing `.txnindex` would go unnoticed, so such a segment is recovered.
+fn distrust_half_deleted(segments: &mut BTreeMap<Offset, SegmentFiles>, leftovers: &[String]) {
+    let deleted = leftovers.iter().filter_map(|name| {
+        let (base, ending) = names::parse_segment_file(name)?;
+        Some((base, ending.strip_suffix(names::DELETED)?))
+    });
+    let deleted: BTreeSet<(Offset, &str)> = deleted.collect();
+    for (base, files) in segments {
+        let is_deleted = |ending| deleted.contains(&(*base, ending));
+        let lacks_index = is_deleted(names::TRANSACTION_INDEX) && !files.has_aborted
+            || is_deleted(names::TIME_INDEX) && files.time_index_bytes == 0;
+        if lacks_index && !is_deleted(names::LOG) {
+            files.index_bytes = None;
+        }
     }
 }

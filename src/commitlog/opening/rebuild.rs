@@ -11,7 +11,7 @@ use bytes::Bytes;
 use records::BatchHeader;
 
 use crate::aborted::Aborted;
-use crate::producers::{BadSnapshot, Producers, Snapshot, parse_snapshot};
+use crate::producers::{BadSnapshot, Producers, parse_snapshot};
 
 /// The state on its way through the segments.
 #[derive(Debug, Default)]
@@ -28,8 +28,10 @@ pub(super) struct Rebuild {
     pub(super) found: BTreeSet<Offset>,
     /// Snapshots that can be of no use.
     bad: Vec<Offset>,
-    /// A snapshot that is to be written.
-    pub(super) pending: Option<Snapshot>,
+    /// The base offset that the recovery of a segment has just brought the state to.
+    pub(super) reached: Option<Offset>,
+    /// The state whose open transactions are being verified.
+    unverified: Option<Producers>,
     /// The stop was clean and left no snapshot: nothing is known of the producers.
     is_skipped: bool,
 }
@@ -64,8 +66,10 @@ impl Rebuild {
     ) -> Result<(), BadSnapshot> {
         match parse_snapshot(bytes) {
             Ok(states) => {
-                let now_ms = now.wall_ms;
-                self.producers = Producers::from_snapshot(offset, states, now_ms, expiration_ms);
+                let mut loaded =
+                    Producers::from_snapshot(offset, states, now.wall_ms, expiration_ms);
+                loaded.keep_batches_of(&self.producers);
+                self.producers = loaded;
                 self.end = offset;
                 Ok(())
             }
@@ -95,17 +99,29 @@ impl Rebuild {
         self.found.insert(offset);
     }
 
-    /// The state covers everything below `base`, where a segment begins.
-    pub(super) fn reach(&mut self, base: Offset) {
-        if base < self.end {
-            return;
-        }
-        self.end = base;
-        if self.found.contains(&base) {
-            self.producers.set_snapshot_end(base);
-        } else {
-            self.pending = self.producers.snapshot(base);
-        }
+    /// Whether the directory has a snapshot at `offset`, readable or not.
+    pub(super) fn has_snapshot_file(&self, offset: Offset) -> bool {
+        self.found.contains(&offset) || self.bad.contains(&offset)
+    }
+
+    /// Whether a replay that reaches the segment at `base` must load or write a snapshot there.
+    pub(super) fn lacks_snapshot_at(&self, base: Offset) -> bool {
+        self.unverified.is_none() && base >= self.end && base > self.producers.snapshot_end()
+    }
+
+    /// Sets the state aside, for a replay of the whole log from `start` without snapshots.
+    pub(super) fn begin_verification(&mut self, start: Offset) {
+        self.unverified = Some(std::mem::take(&mut self.producers));
+        self.restart(start);
+    }
+
+    /// Restores the state, without the transactions that the replay did not find open. Returns
+    /// whether a verification was in progress.
+    pub(super) fn end_verification(&mut self) -> bool {
+        let Some(mut state) = self.unverified.take() else { return false };
+        state.close_transactions_absent_from(&self.producers);
+        self.producers = state;
+        true
     }
 
     /// The segment that begins at `base` is recovered, in a log that begins at `start`.
@@ -118,18 +134,11 @@ impl Rebuild {
 
     /// Whether the state is that at `end`, where the log ends, and no segment needs another one:
     /// else up to where the snapshot may lie from which all is gone over again.
-    pub(super) fn needs(&mut self, end: Offset, is_clean: bool) -> Option<Offset> {
+    pub(super) fn needs(&mut self, end: Offset) -> Option<Offset> {
         if self.is_skipped {
             self.end = end;
         }
-        if let Some(base) = self.uncovered.take() {
-            if !is_clean {
-                // Nobody looks into those behind it, and one that is damaged must not stay.
-                self.bad.extend(self.found.split_off(&base.plus(1)));
-            }
-            return Some(base);
-        }
-        (self.end != end).then_some(end)
+        self.uncovered.take().or((self.end != end).then_some(end))
     }
 
     /// The snapshots that go: those that are bad; and those above the end of the log and those that

@@ -245,7 +245,8 @@ fn what_was_set_aside_is_not_back_after_a_loss_of_power() {
     let bench = Bench::open(disk, LogConfig::default(), Checkpoints::default());
     let (cases, _, end) = opened(&bench);
     assert!(cases.contains(&Case::Torn) && end == Offset(0), "{cases:?}, {end}");
-    assert_eq!((bench.disk.count("sync"), bench.disk.count("sync directory")), (0, later));
+    // One more makes the removal of the snapshot at the old end durable.
+    assert_eq!((bench.disk.count("sync"), bench.disk.count("sync directory")), (0, later + 1));
 }
 
 #[test]

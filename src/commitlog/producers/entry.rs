@@ -52,6 +52,12 @@ pub enum ProducerError {
         /// Whose batch.
         producer_id: ProducerId,
     },
+    /// The producer is unknown, and the log has no room for it before others expire.
+    #[error("the partition has reached its limit of {limit} unexpired producer ids")]
+    TooManyProducers {
+        /// How many a log admits.
+        limit: usize,
+    },
 }
 
 /// What is known of a producer, without all but its last batch: an entry of a snapshot, and what
@@ -260,10 +266,16 @@ impl Entry {
         (self.transaction_start >= 0).then_some(Offset(self.transaction_start))
     }
 
-    /// Where it wrote last, if it has no transaction open.
-    pub(super) fn idle_since(&self) -> Option<Offset> {
-        let end = self.last().map_or(Offset(-1), |span| span.last_offset);
-        (self.transaction_start < 0).then_some(end)
+    /// Ends its open transaction without a marker, and returns where it began.
+    pub(super) fn close_transaction(&mut self) -> Option<Offset> {
+        let start = self.transaction_start();
+        self.transaction_start = -1;
+        start
+    }
+
+    /// The timestamp from which it expires, unless it has an open transaction.
+    pub(super) fn idle_since(&self) -> Option<i64> {
+        (self.transaction_start < 0).then_some(self.last_timestamp)
     }
 
     fn last(&self) -> Option<&Span> {

@@ -84,6 +84,7 @@ fn verdict(checked: Result<Option<EarlierBatch>, ProducerError>) -> String {
         Err(ProducerError::OutOfOrderSequence { last, .. }) => format!("after {last}"),
         Err(ProducerError::InvalidEpoch { current, .. }) => format!("epoch {current}"),
         Err(ProducerError::InvalidTransactionState { .. }) => "transaction".to_owned(),
+        Err(ProducerError::TooManyProducers { .. }) => "full".to_owned(),
     }
 }
 
@@ -177,7 +178,7 @@ fn transactions_begin_and_end_by_their_batches() {
 }
 
 #[test]
-fn the_idle_are_forgotten_and_the_memory_is_bounded() {
+fn idle_producers_expire() {
     let mut producers = Producers::default();
     for id in 0..100 {
         let batch = batch_of(Offset(id), (id, 0), 0, 1, id * 10);
@@ -185,16 +186,29 @@ fn the_idle_are_forgotten_and_the_memory_is_bounded() {
     }
     producers.expire(1000, 500);
     assert_eq!(producers.states().map(|it| it.producer_id.0).min(), Some(51));
-    for id in 100..PRODUCERS_MAX as i64 + 1000 {
-        let batch = batch_of(Offset(id), (id, 0), 0, 1, 0);
-        producers.append(batch.header(), &batch.record_bytes());
-        producers.written(Offset(id + 1));
+}
+
+#[test]
+fn a_full_log_refuses_new_producers_and_a_replica_evicts_only_expired_ones() {
+    let (limit, template) = (PRODUCERS_MAX as i64, header_of((0, 0), 0, 1));
+    let header = |id, max_timestamp| {
+        let (producer_id, base_offset) = (ProducerId(id), Offset(id));
+        BatchHeader { producer_id, base_offset, max_timestamp, ..template }
+    };
+    let mut producers = Producers::default();
+    for id in 0..limit {
+        producers.replay(&header(id, 1_000), &Bytes::new());
     }
-    let count = producers.states().count();
-    assert!((PRODUCERS_MAX / 4 * 3..=PRODUCERS_MAX).contains(&count), "{count}");
-    let oldest = producers.states().map(|it| it.producer_id.0).min();
-    assert!(oldest.is_some_and(|id| id > 1000), "{oldest:?}");
-    assert!(producers.unwritten.is_empty());
+    let said = |producers: &Producers, id| verdict(producers.check(&header(id, 1_000)));
+    assert_eq!([said(&producers, 0), said(&producers, limit)], ["at 0", "full"]);
+    // The leader expires these as they come. This replica does not.
+    for id in limit..=2 * limit {
+        producers.replay(&header(id, 5), &Bytes::new());
+    }
+    assert_eq!(producers.entries.len(), ENTRIES_MAX - EVICTED_AT_ONCE + 1);
+    assert_eq!(producers.states().filter(|it| it.last_timestamp == 1_000).count(), PRODUCERS_MAX);
+    producers.expire(2_000, 1_000);
+    assert_eq!(said(&producers, 2 * limit + 1), "new");
 }
 
 #[test]
@@ -349,7 +363,12 @@ fn aborted_transactions_are_found_again_whatever_is_damaged() {
         remove(disk, ABORTED);
         remove(disk, "00000000000000000105.index");
     };
-    let table: [(&str, Checkpoints, Damage<'_>); 9] = [
+    let half_deleted: Damage<'_> = &|disk| {
+        remove(disk, ABORTED);
+        disk.files.insert(Bench::path(&format!("{ABORTED}.deleted")), Vec::new());
+    };
+    let table: [(&str, Checkpoints, Damage<'_>); 10] = [
+        ("killed behind, half deleted", killed_behind, half_deleted),
         ("killed", killed, &|_| {}),
         ("killed, without", killed, without),
         ("killed, torn", killed, torn),

@@ -66,6 +66,11 @@ impl Transactions {
         self.open.insert((begun, producer_id));
     }
 
+    /// An open transaction has nothing left in the log.
+    pub(super) fn forget(&mut self, begun: Offset, producer_id: ProducerId) {
+        self.open.remove(&(begun, producer_id));
+    }
+
     /// Where the first one begins that is open, or has its marker at `up_to` or above; those with
     /// a marker below it count no more.
     pub(super) fn first_unstable(&mut self, up_to: Offset) -> Option<Offset> {

@@ -288,6 +288,18 @@ impl Bench {
         all
     }
 
+    /// Calls `act` with the log and a copy of the disk after each effect, until none is left.
+    pub(crate) fn at_every_step(&mut self, mut act: impl FnMut(&Log, Disk)) {
+        loop {
+            act(&self.log, self.disk.clone());
+            self.log.flush_turn(self.now, &mut self.out);
+            if self.out.is_empty() {
+                return;
+            }
+            self.run_some(1);
+        }
+    }
+
     pub(crate) fn close(mut self) -> Disk {
         self.log.close(self.now, &mut self.out, &mut self.events);
         self.run();

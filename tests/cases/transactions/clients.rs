@@ -20,11 +20,10 @@ fn commit_abort_commit() {
         batches(&broker, "u12-txn-0"),
         "0-2(0) 3-3(1) COMMIT 4-6(1) 7-7(2) ABORT 8-9(2) 10-10(3) COMMIT"
     );
-    // The active segment's indexes are written when it rolls or closes.
-    broker.stop();
     dump(&broker, "u12-txn-0", "txnindex").prints(
         "Dumping *\nversion: 0 producerId: 0 firstOffset: 4 lastOffset: 7 lastStableOffset: 8",
     );
+    broker.stop();
     let records = state_records(&broker, 23);
     assert_eq!(
         states(&records),

@@ -235,7 +235,7 @@ impl FutureReplicas {
         target: u16,
     ) -> Result<(), ErrorCode> {
         let partition = logs[source].partition();
-        if !logs[source].is_open() {
+        if !logs[source].is_open() && !logs[source].is_truncating() {
             return Err(ErrorCode::REPLICA_NOT_AVAILABLE);
         }
         if !logs.has_room_for_future() {
@@ -260,7 +260,7 @@ impl FutureReplicas {
     ) {
         let log = &logs[source];
         let (key, config) = (log.key(), Arc::clone(log.config()));
-        let mut params = LogParams {
+        let params = LogParams {
             directory: cx.setup.log_directories[usize::from(target)].path.join(name),
             partition: log.partition().clone(),
             topic_id: key.topic,
@@ -269,11 +269,10 @@ impl FutureReplicas {
         };
         let manage = |log| ManagedLog::new(log, key, target, config, stored);
         let future = if let StoredLog::Existing(checkpoints, _) = stored {
-            // A power loss can leave a gap, which recovery would accept in a compacted log.
-            params.config.compact = false;
             logs.insert(cx, |effects| manage(Log::open(params, checkpoints, effects)))
         } else {
-            let (_, start) = log.copy_begins();
+            // A log that is being truncated may have no segment. `LogPair::prepare` checks this.
+            let start = if log.is_open() { log.copy_begins().1 } else { log.log_start_offset() };
             logs.insert(cx, |effects| manage(Log::create_at(params, start, effects)))
         };
         let state = Move {

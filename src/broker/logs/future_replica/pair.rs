@@ -30,9 +30,10 @@ impl LogPair {
         cx.files.file(cx.effects, effect, name);
     }
 
-    /// Prepares both logs for copying. `None` while one is opening or the source is compacted.
+    /// Prepares both logs for copying. `None` while either is loading or the source is compacted.
     pub(super) fn prepare(self, cx: &mut Context<'_>, logs: &mut LogSet) -> Option<Reusable> {
-        if !logs[self.source].is_open() || !logs[self.future].is_open() {
+        let source = &logs[self.source];
+        if !source.is_open() || source.is_truncating() || !logs[self.future].is_open() {
             return None;
         }
         // Compaction would replace the segments under the copy position.
@@ -41,10 +42,7 @@ impl LogPair {
             return None;
         }
         let first_dirty = logs[self.source].first_dirty_offset();
-        let future = &mut logs[self.future];
-        let config = future.config().log.clone();
-        future.set_config(config);
-        future.follow_cleaning(first_dirty);
+        logs[self.future].follow_cleaning(first_dirty);
 
         let (source, future) = (&logs[self.source], &logs[self.future]);
         let end = future.end_offset();

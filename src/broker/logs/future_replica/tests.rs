@@ -51,3 +51,20 @@ fn a_cancelled_move_acknowledges_nothing_until_the_assignment_is_reverted() {
     assign(&mut test, 0);
     assert!(may_acknowledge(&test));
 }
+
+#[test]
+fn a_move_continues_after_a_truncation_that_waits_for_its_checkpoint() {
+    let (mut test, token) = assigning();
+    test.manager.logs_mut()[token].set_high_watermark(Offset(2));
+    test.manager.truncate(&mut test.shard.cx(), token, replica::Restart::Cut(Offset(0)));
+    test.settle();
+    assert!(test.manager.take_events().contains(&ReplicaEvent::CheckpointNeeded));
+    assert_eq!(test.manager.logs()[token].end_offset(), Offset(2));
+    assert!(test.manager.positions().iter().all(|it| it.high_watermark == Offset(0)));
+    test.manager.on_checkpointed(&mut test.shard.cx());
+    test.settle();
+    test.commit(token);
+    assign(&mut test, 1);
+    assert_eq!(test.manager.settled_directory(key(0)), Some(1));
+    assert_eq!(test.manager.logs()[token].end_offset(), Offset(1));
+}

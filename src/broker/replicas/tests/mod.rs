@@ -303,6 +303,21 @@ fn a_coordinator_gets_the_offset_of_each_append_before_the_high_watermark() {
 }
 
 #[test]
+fn a_coordinator_append_is_rejected_below_the_minimum_isr() {
+    let mut test = Fixture::new(0);
+    test.add("__consumer_offsets", 0);
+    test.replicas.set_config(key(0), &config(&[("min.insync.replicas", "2")]).into());
+    test.run();
+    for (in_sync, expected) in [(1, Err(ErrorCode::NOT_ENOUGH_REPLICAS)), (2, Ok(()))] {
+        let (cx, mut state) = (&mut test.shard.cx(), state(&[1, 2], 1, in_sync));
+        state.isr.truncate(in_sync as usize);
+        test.replicas.update_partition(cx, key(0), &state);
+        assert_eq!(test.replicas.append_as_coordinator(cx, key(0), &batch(b"state"), 7), expected);
+    }
+    assert_eq!(test.replicas.coordinator_log(key(0)).unwrap().end, Offset(1));
+}
+
+#[test]
 fn a_coordinator_reloads_only_if_a_rollback_keeps_an_unreported_append() {
     use PartitionEvent::{Appended, Elected, HighWatermark, Resigned};
     for flush_messages in ["1", "100"] {

@@ -8,6 +8,7 @@ mod parked;
 mod reports;
 mod safety;
 mod throttles;
+mod unclean;
 
 use std::collections::BTreeMap;
 use std::path::Path;

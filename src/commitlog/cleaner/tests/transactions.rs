@@ -1,5 +1,7 @@
 //! Logs with transactions.
 
+mod recovery;
+
 use records::{Batch, Batches, ControlKey, ControlType, end_transaction_marker};
 
 use super::*;

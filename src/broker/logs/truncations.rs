@@ -1,0 +1,53 @@
+//! Truncations that wait until the checkpoints of their logs are lowered.
+//!
+//! A truncated log reuses offsets. If it crashed with the old checkpoints, recovery would delete
+//! the new records below the old log start offset, and trust those below the old recovery point.
+
+use base::{Offset, Token};
+
+use super::log_set::LogSet;
+use crate::context::Context;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Truncation {
+    pub(super) token: Token,
+    pub(super) offset: Offset,
+    /// Whether the log is emptied and restarts at the offset.
+    pub(super) fully: bool,
+}
+
+impl Truncation {
+    /// Does nothing if the log was deleted, closed or taken offline meanwhile.
+    pub(super) fn run(self, cx: &mut Context<'_>, logs: &mut LogSet) {
+        if logs.get(self.token).is_some_and(|log| log.is_open()) {
+            logs.run(cx, self.token, |log, now, effects, events| match self.fully {
+                true => log.begin_anew(now, self.offset, effects, events),
+                false => log.truncate_to(now, self.offset, effects, events),
+            });
+        }
+    }
+}
+
+/// At most one truncation per log. One checkpoint is requested at a time and serves many.
+#[derive(Debug, Default)]
+pub(super) struct Truncations {
+    /// Those that the requested checkpoint covers.
+    requested: Vec<Truncation>,
+    next: Vec<Truncation>,
+}
+
+impl Truncations {
+    /// Returns whether a checkpoint must be requested.
+    pub(super) fn defer(&mut self, truncation: Truncation) -> bool {
+        let is_first = self.requested.is_empty();
+        if is_first { &mut self.requested } else { &mut self.next }.push(truncation);
+        is_first
+    }
+
+    /// Starts the covered truncations. Returns whether another checkpoint must be requested.
+    pub(super) fn on_checkpointed(&mut self, cx: &mut Context<'_>, logs: &mut LogSet) -> bool {
+        let covered = std::mem::replace(&mut self.requested, std::mem::take(&mut self.next));
+        covered.into_iter().for_each(|truncation| truncation.run(cx, logs));
+        !self.requested.is_empty()
+    }
+}

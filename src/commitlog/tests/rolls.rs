@@ -1,0 +1,141 @@
+//! The time between a roll and the sealing of the segment, and gaps between segments.
+
+use super::*;
+use crate::Case;
+
+fn config() -> LogConfig {
+    LogConfig { segment_bytes: 300, ..LogConfig::default() }
+}
+
+/// Appends a batch that fills a segment.
+fn append_at(bench: &mut Bench, offset: i64, timestamp: i64) {
+    let batch = batch(Offset(offset), 2, 70, timestamp);
+    bench.log.append(bench.now, &[appended(&batch)]).expect("there is room");
+}
+
+fn cases(bench: &Bench) -> Cases {
+    let [LogEvent::Opened { cases, .. }] = bench.events[..] else { panic!("{:?}", bench.events) };
+    cases
+}
+
+fn find(bench: &mut Bench, timestamp: i64) -> Option<i64> {
+    bench.log.find_timestamp(timestamp, &mut bench.out);
+    bench.run();
+    match bench.events.last() {
+        Some(LogEvent::TimestampFound { found, .. }) => found.map(|it| it.offset.0),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_kill_at_any_step_keeps_the_batches_behind_a_replicated_gap() {
+    let far = i64::from(i32::MAX) + 100;
+    let mut bench = Bench::create(config());
+    for offset in [1, 5, 9, far, far + 7] {
+        append_at(&mut bench, offset, 1_000);
+    }
+    bench.at_every_step(|log, disk| {
+        let recovered = Bench::open(disk, config(), Checkpoints::default());
+        assert!(!cases(&recovered).contains(Case::BatchesMissing));
+        // The end of the last batch, if the log has only just skipped to `far`.
+        let written = Some(log.written_end_offset().0).filter(|end| *end != far).unwrap_or(11);
+        assert_eq!(recovered.log.end_offset().0.min(written), written);
+    });
+    assert_eq!(bench.consume(Offset(0), Offset(far + 9), 1_000).len(), 5);
+}
+
+#[test]
+fn a_power_loss_before_the_sync_ends_the_log_at_the_gap_under_any_policy() {
+    for compact in [false, true] {
+        let config = LogConfig { compact, ..config() };
+        let mut bench = Bench::create(config.clone());
+        let syncs = bench.disk.count("sync");
+        append_at(&mut bench, 0, 1_000);
+        append_at(&mut bench, 2, 1_000);
+        let mut crashes = 0;
+        bench.at_every_step(|log, mut disk| {
+            if log.written_end_offset() == Offset(4) && disk.count("sync") == syncs {
+                disk.files.insert(Bench::path("00000000000000000000.log"), Vec::new());
+                let recovered = Bench::open(disk, config.clone(), Checkpoints::default());
+                assert_eq!(recovered.log.end_offset(), Offset(0), "compact: {compact}");
+                crashes += 1;
+            }
+        });
+        assert!(crashes > 0);
+    }
+}
+
+/// Kafka and release 486841b start a segment at its first batch.
+#[test]
+fn a_gap_after_a_sealed_segment_is_kept_and_one_without_a_snapshot_is_not() {
+    let mut bench = Bench::create(config());
+    append_at(&mut bench, 0, 1_000);
+    bench.run();
+    bench.log.skip_to(bench.now, Offset(5), &mut bench.out);
+    append_at(&mut bench, 5, 1_000);
+    bench.run();
+    let recovered = Bench::open(bench.disk.clone(), config(), Checkpoints::default());
+    assert_eq!(recovered.log.end_offset(), Offset(7));
+    bench.disk.files.remove(&Bench::path("00000000000000000005.snapshot")).expect("it is sealed");
+    let recovered = Bench::open(bench.disk, config(), Checkpoints::default());
+    assert_eq!(recovered.log.end_offset(), Offset(2));
+}
+
+#[test]
+fn the_recovery_point_waits_for_the_indexes_and_the_snapshot() {
+    let mut bench = Bench::create(config());
+    append_at(&mut bench, 0, 1_000);
+    bench.log.request_sync(&mut bench.out);
+    bench.run();
+    append_at(&mut bench, 2, 2_000);
+    bench.at_every_step(|log, disk| {
+        let has_snapshot = disk.files.contains_key(&Bench::path("00000000000000000002.snapshot"));
+        let has_index = !disk.files[&Bench::path("00000000000000000000.timeindex")].is_empty();
+        assert!(has_index || !has_snapshot, "the snapshot comes last");
+        assert!(has_snapshot || log.recovery_point() == Offset(0));
+    });
+    assert_eq!(bench.log.recovery_point(), Offset(2));
+
+    bench.log.request_sync(&mut bench.out);
+    bench.run();
+    append_at(&mut bench, 4, 3_000);
+    bench.log.give_up();
+    assert_eq!(bench.log.recovery_point(), Offset(2), "a failed log seals nothing");
+}
+
+#[test]
+fn an_unsealed_segment_below_an_older_releases_recovery_point_is_recovered() {
+    let mut bench = Bench::create(config());
+    append_at(&mut bench, 0, 1_000);
+    append_at(&mut bench, 2, 2_000);
+    bench.run();
+    bench.disk.files.insert(Bench::path("00000000000000000000.timeindex"), Vec::new());
+    let found = Checkpoints { recovery_point: Offset(2), ..Checkpoints::default() };
+    assert_eq!(find(&mut Bench::open(bench.disk, config(), found), 1_001), Some(1));
+}
+
+#[test]
+fn a_timestamp_is_found_in_a_segment_that_is_not_sealed_yet() {
+    let mut bench = Bench::create(config());
+    append_at(&mut bench, 0, 1_000);
+    append_at(&mut bench, 2, 2_000);
+    while bench.log.written_end_offset() < Offset(4) {
+        bench.run_some(1);
+    }
+    let sealing = std::mem::take(&mut bench.out);
+    assert!(!sealing.is_empty());
+    assert_eq!([1_001, 1_002].map(|it| find(&mut bench, it)), [Some(1), Some(2)]);
+}
+
+#[test]
+fn a_timestamp_search_continues_behind_a_match_below_the_log_start() {
+    let mut bench = Bench::create(config());
+    for timestamp in [5_000, 1_000] {
+        bench.append(1, 50, timestamp).expect("there is room");
+    }
+    append_at(&mut bench, 2, 6_000);
+    bench.run();
+    assert_eq!(bench.log.segment_count(), 2);
+    bench.log.delete_records(bench.now, Offset(1), &mut bench.out).expect("it is in range");
+    assert_eq!(find(&mut bench, 4_000), Some(2));
+}
