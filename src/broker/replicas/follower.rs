@@ -4,6 +4,7 @@
 use base::{LeaderEpoch, Map, Now, Offset, Token};
 use bytes::Bytes;
 use commitlog::LogState;
+use intercom::DiskSpace;
 use records::{BatchHeader, StoredBatch};
 use replica::{EpochEnd, Restart};
 
@@ -36,6 +37,8 @@ pub(crate) struct LeaderData {
 #[derive(Debug, Default)]
 pub(super) struct Followers {
     leader_starts: LogTable<Offset>,
+    /// The leader epoch in which the log was last truncated to where it diverges.
+    reconciled: LogTable<Option<LeaderEpoch>>,
     /// Records to append after a full truncation, with the epoch in which they were fetched.
     first_batches: Map<Token, (LeaderEpoch, Bytes)>,
 }
@@ -55,7 +58,17 @@ impl Followers {
             let leader = EpochEnd { epoch, end };
             let (epoch, end) = logs[token].end_offset_for_epoch(epoch);
             let offset = replica::cut_by_epochs(leader, EpochEnd { epoch, end }, log_end);
+            *self.reconciled.get_or_default(token) = Some(partition.leader_epoch());
             return Ok(Some(Restart::Cut(offset)));
+        }
+        // The leader cannot check an empty log without epochs, whose start offset may come from a
+        // history that an unclean election has discarded. As a leader this replica would spread it.
+        // It is out of sync, so it loses nothing by restarting where the leader does.
+        let is_unchecked = start == log_end
+            && logs[token].latest_leader_epoch().is_none()
+            && self.reconciled.get(token) != Some(&Some(partition.leader_epoch()));
+        if is_unchecked && (0..start.0).contains(&data.log_start.0) && data.high_watermark > start {
+            return Ok(Some(Restart::Anew(data.log_start)));
         }
         *self.leader_starts.get_or_default(token) = data.log_start;
         match append(cx.now, logs, token, partition.leader_epoch(), &data.records) {
@@ -94,7 +107,12 @@ impl Followers {
         partition: &Partition,
         token: Token,
     ) {
-        if let Some((epoch, records)) = self.first_batches.remove(&token)
+        let first = self.first_batches.remove(&token);
+        if first.is_none() {
+            // It may be that of a previous leader, and above the offsets that are now reused.
+            self.leader_starts.remove(token);
+        }
+        if let Some((epoch, records)) = first
             && partition.is_follower()
             && partition.leader_epoch() == epoch
             && let Err(error) = append(now, logs, token, epoch, &records)
@@ -106,6 +124,7 @@ impl Followers {
 
     pub(super) fn forget(&mut self, token: Token) {
         self.leader_starts.remove(token);
+        self.reconciled.remove(token);
         self.first_batches.remove(&token);
     }
 }
@@ -118,7 +137,7 @@ pub(super) fn fetch_position(
     token: Token,
 ) -> Option<FetchPosition> {
     let log = &logs[token];
-    let is_ready = log.is_open()
+    let is_ready = may_fetch(logs, partition, token)
         && partition.is_follower()
         && !log.is_paused()
         && !is_flushing(log, partition)
@@ -130,6 +149,47 @@ pub(super) fn fetch_position(
         log_start: log.log_start_offset(),
         high_watermark: log.high_watermark(),
     })
+}
+
+/// On a full disk only an in-sync follower fetches, so that producers do not wait while it leaves
+/// the ISR. Any other would rejoin, or make the high watermark wait for it.
+pub(super) fn may_fetch(logs: &LogSet, partition: &Partition, token: Token) -> bool {
+    let log = &logs[token];
+    log.is_open()
+        && match logs.space(log.directory()) {
+            DiskSpace::Available => true,
+            DiskSpace::Full => partition.is_in_sync(),
+            DiskSpace::Exhausted => false,
+        }
+}
+
+/// Whether a follower holds records, and does not fetch for lack of space.
+pub(super) fn is_suspended(logs: &LogSet, partition: &Partition, token: Token) -> bool {
+    let log = &logs[token];
+    partition.is_follower()
+        && log.is_open()
+        && !log.is_loading()
+        && !may_fetch(logs, partition, token)
+        && log.log_start_offset() < log.end_offset()
+}
+
+/// Advances a suspended follower's log start offset, or returns the truncation that does so.
+pub(super) fn delete_below(
+    cx: &mut Context<'_>,
+    logs: &mut LogSet,
+    token: Token,
+    leader_start: Offset,
+) -> Restart {
+    let log = &logs[token];
+    if leader_start >= log.end_offset() {
+        return Restart::Anew(leader_start);
+    }
+    // The records above the high watermark may diverge from the leader's.
+    let start = leader_start.min(log.high_watermark()).min(log.written_end_offset());
+    logs.run(cx, token, |log, now, effects, _| log.delete_records(now, start, effects))
+        .expect("the offset is within the log");
+    logs.schedule_flush(token);
+    Restart::GoOn
 }
 
 /// Whether a follower is still storing fetched records, or truncating.

@@ -8,6 +8,7 @@ mod parked;
 mod reports;
 mod safety;
 mod throttles;
+mod unclean;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -171,6 +172,7 @@ impl Quorum {
         if offset > self.published {
             self.published = offset;
             let published = Published {
+                is_obsolete: false,
                 image: Arc::new(image),
                 authorizer: Default::default(),
                 placement: self.placement.clone(),
