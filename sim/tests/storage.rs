@@ -122,7 +122,7 @@ fn a_broker_that_cannot_append_metadata_does_not_keep_leadership() {
 #[test]
 fn a_topic_deletion_reaches_a_broker_with_a_full_disk() {
     check(
-        setup(Plain),
+        Setup { reserve_bytes: 65_536, ..setup(Plain) },
         [
             create(&[0, 1, 2], &[]),
             Produce(PLAIN, vec![large(0)]),

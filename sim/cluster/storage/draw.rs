@@ -264,7 +264,7 @@ impl Generator {
         self.traffic();
         if !is_only_fault {
             self.meanwhile(subject);
-        } else if self.incidents.contains(&Incident::Recreation) && self.dice.chance(50) {
+        } else if self.setup.reserve_bytes > 0 && self.dice.chance(30) {
             self.admin(subject.topic, Admin::Delete);
             self.steps.push(Step::ExpectRemoved(subject.topic));
         } else {
@@ -364,6 +364,7 @@ fn setup(dice: &mut Random, topics: usize) -> Setup {
         producers,
         is_synced: dice.chance(50),
         pacing_percent: pick(dice, &[0, 30, 70]),
+        reserve_bytes: pick(dice, &[0, 16_384, 65_536]),
     }
 }
 

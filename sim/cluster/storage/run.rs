@@ -18,8 +18,9 @@ use crate::fault::Fault;
 use crate::history::{Violation, ensure};
 use crate::runner::{Options, Report, Runner};
 
-/// How long the cluster may take for something that must happen.
-pub(super) const DEADLINE: Duration = Duration::from_secs(20);
+/// How long the cluster may take for something that must happen. A directory that has filled up
+/// repeatedly stays out of use for up to 30 s.
+pub(super) const DEADLINE: Duration = Duration::from_secs(40);
 /// How long a seed waits for a step, which its other faults may prevent.
 const PATIENCE: Duration = Duration::from_millis(1_500);
 /// How long a broker stays down after an aimed crash.
@@ -192,13 +193,8 @@ impl StorageRun {
         self.expect("the brokers do not start", |run| {
             run.ledger().image.alive_brokers().count() == BROKERS
         })?;
-        if self
-            .workload
-            .setup
-            .producers
-            .iter()
-            .any(|it| matches!(it.1, ProducerKind::Transactional(_)))
-        {
+        let mut producers = self.workload.setup.producers.iter();
+        if producers.any(|it| matches!(it.1, ProducerKind::Transactional(_))) {
             self.workload.clients.spawn(CoordinatorLookup);
             self.expect("no coordinators", |run| {
                 run.ledger().image.topic_id(STATE_TOPIC).is_some()
@@ -247,6 +243,7 @@ fn broker_settings(setup: &Setup) -> Settings {
         ("transaction.state.log.min.isr", "1"),
     ]);
     defaults.push(("transaction.state.log.num.partitions", WORKLOAD_PARTITIONS.to_string()));
+    defaults.push(("corelane.log.dir.reserve.bytes", setup.reserve_bytes.to_string()));
     defaults.extend(setup.is_synced.then(|| ("log.flush.interval.messages", "1".to_owned())));
     defaults.retain(|(name, _)| setup.settings.iter().all(|(other, _)| other != name));
     [defaults, setup.settings.clone()].concat()

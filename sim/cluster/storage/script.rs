@@ -21,6 +21,8 @@ pub struct Setup {
     pub is_synced: bool,
     /// How many of 100 pipelines reach the leader one request at a time.
     pub pacing_percent: u64,
+    /// `corelane.log.dir.reserve.bytes`. With 0, only a failed write reveals a full disk.
+    pub reserve_bytes: u64,
 }
 
 /// The guarantees that a producer asks for.
