@@ -604,6 +604,12 @@ impl ReplicaManager {
         self.storage.expire_producers();
     }
 
+    /// The checkpoints that [`ReplicaEvent::CheckpointNeeded`] asked for are written.
+    pub(crate) fn on_checkpointed(&mut self, cx: &mut Context<'_>) {
+        self.storage.on_checkpointed(cx);
+        self.apply_log_updates(cx);
+    }
+
     pub(crate) fn start_cleaning(&mut self) {
         self.storage.start_cleaning();
     }
@@ -916,6 +922,9 @@ impl ReplicaManager {
     ) -> Result<(), ErrorCode> {
         let logs = self.storage.logs_mut();
         let token = self.partitions.leader(logs, key)?;
+        if self.partitions[token].is_under_min_isr(&logs[token]) {
+            return Err(ErrorCode::NOT_ENOUGH_REPLICAS);
+        }
         if logs.space(logs[token].directory()) == DiskSpace::Exhausted {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }

@@ -24,6 +24,7 @@ fn commit_abort_commit() {
     dump(&broker, "u12-txn-0", "txnindex").prints(
         "Dumping *\nversion: 0 producerId: 0 firstOffset: 4 lastOffset: 7 lastStableOffset: 8",
     );
+    broker.stop();
     let records = state_records(&broker, 23);
     assert_eq!(
         states(&records),

@@ -1,0 +1,66 @@
+//! The storage workload: replication, idempotence and transactions on a few partitions, combined
+//! with compaction, retention, reassignment, directory moves, topic recreation, unclean elections,
+//! full disks and crashes. See `docs/simulator_storage.md`.
+//!
+//! | file | job |
+//! |---|---|
+//! | `script`, `draw` | the steps of a run, and how a seed draws them |
+//! | `run`, `progress` | execute the steps, then require that the brokers catch up |
+//! | `workload` | passes the runner's events to the clients and the ledger |
+//! | `producer`, `admin`, `inspector` | the clients |
+//! | `observer`, `ledger` | collect the brokers' appends and metadata |
+//! | `model`, `view` | the expected log, and its comparison with a replica |
+//! | `coverage` | which events met on a partition |
+
+mod admin;
+mod coverage;
+mod draw;
+mod inspector;
+mod ledger;
+mod model;
+mod observer;
+mod producer;
+mod progress;
+mod run;
+mod script;
+mod view;
+mod workload;
+
+use base::Random;
+use fakeworld::FaultPlan;
+
+pub use self::coverage::EventPairs;
+use self::draw::Generator;
+use self::ledger::Ledger;
+use self::run::StorageRun;
+pub use self::script::{
+    Admin, Aim, BROKERS, Batch, Library, ProducerKind, Settings, Setup, Step, Trigger, settings,
+};
+use crate::cluster::actors;
+use crate::runner::{Options, Report};
+use crate::terms::{FIRST_DIRECTORY, SECOND_DIRECTORY};
+
+type Context<'a> = actors::Context<'a, Ledger>;
+
+const DIRECTORIES: [&str; 2] = [FIRST_DIRECTORY, SECOND_DIRECTORY];
+
+/// Runs the steps, and then the final checks. The seed selects only latencies and what is read.
+pub fn run_script(setup: Setup, steps: Vec<Step>, options: Options) -> Report {
+    let run = StorageRun::of(setup, [1, 2, 1], FaultPlan::calm(), options);
+    run.report(|run| steps.into_iter().try_for_each(|step| run.execute(step, true)))
+}
+
+pub(super) fn run(options: Options) -> Report {
+    let mut generator = Generator::new(&Random::new(options.seed));
+    let Generator { setup, data_shards, faults, .. } = &generator;
+    StorageRun::of(setup.clone(), *data_shards, faults.clone(), options).report(|run| {
+        while let Some(steps) = generator.next(run.ledger()) {
+            steps.into_iter().try_for_each(|step| run.execute(step, false))?;
+        }
+        Ok(())
+    })
+}
+
+pub(super) fn describe(seed: u64) -> String {
+    format!("{:?}", Generator::new(&Random::new(seed)))
+}

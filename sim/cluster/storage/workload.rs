@@ -1,0 +1,77 @@
+//! Passes the runner's events and the observations of the disks to the clients and their ledger.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use base::Duration;
+use fakeworld::Crash;
+use node::Message;
+
+use super::coverage;
+use super::ledger::{Depth, Ledger};
+use super::observer::Observer;
+use super::script::{BROKERS, Setup, TOPICS};
+use crate::cluster::actors::Clients;
+use crate::cluster::plan::Plan;
+use crate::history::Violation;
+use crate::workload::{Env, Event, Timers, Workload};
+
+/// How often idle clients look for work. The runner's ticks are too far apart.
+const POLL_INTERVAL: Duration = Duration::from_millis(4);
+
+#[derive(Debug)]
+pub(super) struct Storage {
+    pub(super) clients: Clients<Ledger>,
+    pub(super) setup: Setup,
+    pub(super) plan: Plan,
+    pub(super) observer: Rc<RefCell<Observer>>,
+    /// Whether a step has filled a broker's disk.
+    pub(super) is_full: [bool; BROKERS],
+    /// How many batches were queued.
+    pub(super) batches: u32,
+    polls: Timers<()>,
+}
+
+impl Storage {
+    pub(super) fn new(clients: Clients<Ledger>, setup: Setup, plan: Plan) -> Self {
+        let (observer, polls) = Default::default();
+        Self { clients, setup, plan, observer, is_full: [false; BROKERS], batches: 0, polls }
+    }
+
+    /// The nodes must have been added.
+    pub(super) fn start(&mut self, env: &mut Env<Message>) {
+        Observer::install(&self.observer, env);
+        self.polls.set(env, Duration::ZERO, ());
+    }
+}
+
+impl Workload<Message> for Storage {
+    fn handle(&mut self, env: &mut Env<Message>, event: &Event) -> Result<(), Violation> {
+        let ledger = &mut self.clients.ledger;
+        for observation in std::mem::take(&mut self.observer.borrow_mut().observations) {
+            env.world.note(format_args!("observed {observation}"), &[]);
+            ledger.observe(env.world.now(), observation)?;
+        }
+        match *event {
+            Event::Socket(..) => self.clients.handle(env, event)?,
+            Event::Timer(id) if self.polls.take(id).is_some() => {
+                self.polls.set(env, POLL_INTERVAL, ());
+                self.clients.handle(env, &Event::Tick)?;
+            }
+            Event::Started(node) if node < BROKERS => {
+                (0..TOPICS.len()).for_each(|topic| ledger.inspect(node, topic, Depth::Everything));
+            }
+            Event::Exited(node, Some(Crash::Process)) => {
+                ledger.on_broker_event(node, coverage::Event::Kill);
+            }
+            Event::Exited(node, Some(Crash::Machine)) => {
+                ledger.on_broker_event(node, coverage::Event::PowerLoss);
+                if !self.setup.is_synced {
+                    ledger.on_unsynced_writes_lost(node);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
