@@ -59,10 +59,7 @@ impl Cluster {
         let mut runner = Runner::new(options, FaultPlan::calm(), RealNode::LANE_SLOTS, caller);
         let specs = [NodeSpec { data_shards: 2, ..NodeSpec::new(true, true) }; 3];
         for node in 0..3 {
-            let settings = [
-                ("corelane.log.dir.reserve.bytes", reserve_bytes.to_string()),
-                ("log.segment.delete.delay.ms", "100".to_owned()),
-            ];
+            let settings = [("corelane.log.dir.reserve.bytes", reserve_bytes.to_string())];
             runner.add_node(RealNode::new(&specs, node, &["/data"], settings));
             runner.start(node).expect("the node is formatted");
         }

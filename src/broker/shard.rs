@@ -38,8 +38,9 @@ use crate::throttle::{Quota, Side};
 use crate::topics::SHARE_TOPIC;
 use crate::transactions::{Handovers, MarkerChannel, Origin, VerificationChannel};
 
-/// The id of a request for checkpoints that truncations wait for.
+/// The ids of the requests for checkpoints that truncations and deletions wait for.
 const TRUNCATION_CHECKPOINT: Token = Token::from_bits(0);
+const DELETION_CHECKPOINT: Token = Token::from_bits(1);
 
 /// A data shard: client connections, replicas and coordinators on one core.
 #[derive(Debug)]
@@ -377,7 +378,8 @@ impl Router {
         self.dead_letters.on_time(cx);
         self.client.on_time(cx);
         self.acceptor.on_time(cx);
-        self.log_dir_manager.on_time(cx);
+        let events = self.log_dir_manager.on_time(cx);
+        self.route_log_dir_events(cx, events);
         let retries = self.alter_partition.due_retries(cx.now.mono);
         self.replicas.retry_isr_changes(cx, &retries);
         while let Some(task) = self.scheduler.next_due(cx.now.mono, &cx.setup.config.simple) {
@@ -872,7 +874,7 @@ impl Router {
                 self.replicas.logs().is_any_loading(),
             )
         {
-            self.request_checkpoint(cx);
+            self.report_positions(cx, DELETION_CHECKPOINT, false);
         }
     }
 
@@ -897,6 +899,7 @@ impl Router {
                 .log_dirs
                 .has_opened_logs()
                 .then(|| self.replicas.log_manager().positions()),
+            is_awaited: id != Token::NONE,
             is_final,
             unclean_directories: match is_final {
                 true => self.replicas.log_manager().unclosed_directories(),

@@ -72,6 +72,8 @@ pub enum DirectoryEvent {
     CopiesFound(Vec<TopicPartition>),
     /// A checkpoint with at least what was last given is durable.
     CheckpointWritten(CheckpointKind),
+    /// A checkpoint did not fit, and the previous one stays.
+    CheckpointRefused,
     /// Everything is durable, and the mark of a clean shutdown is set; or the disk is too full for
     /// it, and the next start recovers what it finds.
     Closed,
@@ -474,8 +476,8 @@ impl Directory {
             Ok(false) => return Ok(()),
             Ok(true) => events.push(DirectoryEvent::CheckpointWritten(kind)),
             Err(cause) if cause.kind == IoErrorKind::NoSpace => {
-                // The old checkpoint is still there, and the next one comes soon.
                 tracing::warn!(%cause, "cannot write checkpoint: disk full");
+                events.push(DirectoryEvent::CheckpointRefused);
             }
             Err(cause) => return Err(cause),
         }

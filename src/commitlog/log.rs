@@ -109,6 +109,8 @@ pub struct Log {
     window: Option<IndexWindow>,
     /// Files that go when their time has come, in that order.
     set_aside: VecDeque<(Instant, FileRef)>,
+    /// Whether deleted files are removed without waiting for `file.delete.delay.ms`.
+    needs_space: bool,
     retry_at: Option<Instant>,
     cleaner: Cleaner,
     cutting: Option<ending::Cutting>,
@@ -188,6 +190,7 @@ impl Log {
             located: VecDeque::new(),
             window: None,
             set_aside: VecDeque::new(),
+            needs_space: false,
             retry_at: None,
             cleaner: Cleaner::default(),
             cutting: None,
@@ -348,7 +351,21 @@ impl Log {
         let first_file = self.set_aside.front().filter(|_| !is_still).map(|(due, _)| *due);
         let folder = self.removing.as_ref().and_then(|removing| removing.due);
         let cleaning = self.cleaning_resumes_at();
-        Instant::earliest([first_file, self.retry_at, folder, cleaning])
+        let removal = Instant::earliest([first_file, folder]);
+        let removal =
+            removal.map(|due| if self.skips_delete_delay() { Instant::ZERO } else { due });
+        Instant::earliest([removal, self.retry_at, cleaning])
+    }
+
+    /// While the disk is full, deleted files are removed at once. A response that still refers to
+    /// one fails its connection, and the client fetches again.
+    pub fn set_needs_space(&mut self, needs_space: bool) {
+        self.needs_space = needs_space;
+    }
+
+    /// A removal that has failed keeps its backoff.
+    fn skips_delete_delay(&self) -> bool {
+        self.needs_space && self.removing.as_ref().is_none_or(|it| !it.is_retry)
     }
 
     /// Does what had to wait: old files go, a log is cleaned further, and what did not fit the disk

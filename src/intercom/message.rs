@@ -278,6 +278,9 @@ pub struct CheckpointReport {
     pub settled: Offset,
     /// Every log of the shard; none if it stops before opening them.
     pub positions: Option<Vec<LogPosition>>,
+    /// Whether a truncation or deletion waits for the reply. Otherwise there is none if a disk is
+    /// too full.
+    pub is_awaited: bool,
     /// Whether the shard has closed its logs.
     pub is_final: bool,
     /// The indexes of the directories with a log that was not closed cleanly.

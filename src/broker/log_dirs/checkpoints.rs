@@ -1,15 +1,26 @@
 //! Merges the log positions of all shards and decides when the checkpoint files are rewritten.
 //!
 //! A *round* rewrites every checkpoint of every online directory. Reports that arrive during a
-//! round share the next one; otherwise a slow disk would never become idle.
+//! round share the next one; otherwise a slow disk would never become idle. A round that does not fit
+//! on a disk completes no request, because the old files would be wrong after a truncation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{Offset, ShardId, TopicPartition};
+use base::{Duration, Instant, Offset, ShardId, TopicPartition};
 use commitlog::CheckpointKind;
 use intercom::{CheckpointReport, LogPosition};
 
 use crate::mail::Requester;
+
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug)]
+struct Request {
+    requester: Requester,
+    /// The offset to reply with.
+    settled: Offset,
+    is_awaited: bool,
+}
 
 /// The latest report of every shard, and the shards that wait for a round.
 #[derive(Debug, Default)]
@@ -17,9 +28,12 @@ pub(super) struct CheckpointRounds {
     shards: usize,
     /// None for a shard that stopped before it opened its logs.
     positions: BTreeMap<ShardId, Option<Vec<LogPosition>>>,
-    /// The requests that the current round completes, with the offset to reply with.
-    current: Vec<(Requester, Offset)>,
-    next: Vec<(Requester, Offset)>,
+    /// The requests that the current round completes.
+    current: Vec<Request>,
+    next: Vec<Request>,
+    /// While awaited requests remain from refused rounds: when the first was refused.
+    refused_since: Option<Instant>,
+    retry_at: Option<Instant>,
     is_round_due: bool,
     closed_shards: usize,
     /// Directories with a log that was not closed cleanly.
@@ -36,7 +50,11 @@ impl CheckpointRounds {
         self.unclean.extend(report.unclean_directories);
         match report.is_final {
             true => self.closed_shards += 1,
-            false => self.next.push((requester, report.settled)),
+            false => self.next.push(Request {
+                requester,
+                settled: report.settled,
+                is_awaited: report.is_awaited,
+            }),
         }
         if self.positions.values().any(Option::is_none) {
             // The files on disk are more complete. The next start recovers as after a crash.
@@ -66,7 +84,32 @@ impl CheckpointRounds {
 
     /// No write is in progress. Returns the requests that are complete.
     pub(super) fn end_round(&mut self) -> Vec<(Requester, Offset)> {
-        if self.has_all_reports() { std::mem::take(&mut self.current) } else { Vec::new() }
+        if !self.has_all_reports() || self.current.is_empty() {
+            return Vec::new();
+        }
+        (self.refused_since, self.retry_at) = (None, None);
+        self.current.drain(..).map(|it| (it.requester, it.settled)).collect()
+    }
+
+    /// A file of the current round did not fit. Returns how long awaited requests have been refused.
+    pub(super) fn on_refused(&mut self, now: Instant) -> Duration {
+        self.next.extend(self.current.drain(..).filter(|request| request.is_awaited));
+        if self.next.iter().any(|request| request.is_awaited) {
+            self.retry_at = Some(now + RETRY_BACKOFF);
+            self.refused_since.get_or_insert(now);
+        }
+        self.refused_since.map_or(Duration::ZERO, |since| now.since(since))
+    }
+
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        self.retry_at
+    }
+
+    /// Returns whether a refused round is due again.
+    pub(super) fn on_time(&mut self, now: Instant) -> bool {
+        let is_due = self.retry_at.take_if(|at| *at <= now).is_some() && self.closed_shards == 0;
+        self.is_round_due |= is_due;
+        is_due
     }
 
     /// The content of one checkpoint file.
@@ -109,7 +152,13 @@ mod tests {
 
     fn report(settled: i64, is_final: bool) -> CheckpointReport {
         let (settled, positions) = (Offset(settled), Some(Vec::new()));
-        CheckpointReport { settled, positions, is_final, unclean_directories: Vec::new() }
+        CheckpointReport {
+            settled,
+            positions,
+            is_awaited: false,
+            is_final,
+            unclean_directories: Vec::new(),
+        }
     }
 
     #[test]
@@ -124,6 +173,24 @@ mod tests {
         assert!(rounds.begin_round());
         assert_eq!(rounds.end_round(), [(from(0), Offset(3))]);
         assert!(!rounds.begin_round());
+    }
+
+    #[test]
+    fn a_refused_round_completes_nothing_and_is_repeated_for_awaited_requests() {
+        let (mut rounds, mut now) = (CheckpointRounds::new(1), Instant::ZERO);
+        rounds.on_report(from(0), report(1, false));
+        assert!(rounds.begin_round());
+        assert_eq!((rounds.on_refused(now), rounds.next_timer()), (Duration::ZERO, None));
+        rounds.on_report(from(0), CheckpointReport { is_awaited: true, ..report(2, false) });
+        for attempt in 0..3 {
+            assert!(rounds.end_round().is_empty() && rounds.begin_round());
+            assert_eq!(rounds.on_refused(now), RETRY_BACKOFF * attempt);
+            assert!(rounds.end_round().is_empty() && !rounds.begin_round() && !rounds.on_time(now));
+            now = now + RETRY_BACKOFF;
+            assert!(rounds.on_time(now));
+        }
+        assert!(rounds.begin_round());
+        assert_eq!(rounds.end_round(), [(from(0), Offset(2))]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::{Effect, FileEffect, FileOutcome};
-use base::{Instant, Random, ShardId};
+use base::{Duration, Instant, Random, ShardId};
 use commitlog::{CheckpointKind, Directory, DirectoryEvent, DirectoryStep};
 use intercom::{CheckpointReport, DiskSpace, LogDirectory, Message, Reply};
 
@@ -19,6 +19,9 @@ use crate::context::Context;
 use crate::files::{FileStep, ReserveStep};
 use crate::mail::Requester;
 use crate::setup::Setup;
+
+/// How long a full directory may hold up the truncations and deletions of the others.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the manager reports to its own shard.
 #[derive(Debug)]
@@ -133,6 +136,13 @@ impl LogDirManager {
                 }
                 DirectoryEvent::Failed { cause } => {
                     events.extend(self.on_failure(cx, index, &cause.to_string()));
+                }
+                DirectoryEvent::CheckpointRefused => {
+                    events.extend(self.on_no_space(cx, index));
+                    let has_timed_out = self.rounds.on_refused(cx.now.mono) >= CHECKPOINT_TIMEOUT;
+                    if has_timed_out && self.is_dispensable(cx.setup, index) {
+                        events.extend(self.on_failure(cx, index, "it is too full for checkpoints"));
+                    }
                 }
                 DirectoryEvent::CheckpointWritten(_) | DirectoryEvent::Closed => {}
             }
@@ -298,15 +308,16 @@ impl LogDirManager {
 /// Disk space.
 impl LogDirManager {
     pub(crate) fn next_timer(&self) -> Option<Instant> {
-        self.reserves.values().filter_map(Reserve::next_timer).min()
+        self.reserves.values().filter_map(Reserve::next_timer).chain(self.rounds.next_timer()).min()
     }
 
-    pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) -> Option<LogDirEvent> {
         for (index, reserve) in &mut self.reserves {
             if let Some(effect) = reserve.poll(cx.now.mono) {
                 cx.files.file(cx.effects, effect, |step| FileStep::Reserve(*index, step));
             }
         }
+        self.rounds.on_time(cx.now.mono).then(|| self.advance_checkpoints(cx)).flatten()
     }
 
     pub(crate) fn on_reserve_file(
@@ -339,9 +350,7 @@ impl LogDirManager {
         index: u16,
     ) -> Option<LogDirEvent> {
         self.reserves.get(&index).filter(|it| it.state().is_full())?;
-        if self.reserves.values().any(|it| !it.state().is_full())
-            && !holds_metadata(cx.setup, index)
-        {
+        if self.is_dispensable(cx.setup, index) {
             let error = "it is full, and the controller cannot move its partitions otherwise";
             return self.on_failure(cx, index, error);
         }
@@ -350,6 +359,12 @@ impl LogDirManager {
             tracing::warn!(%directory, "requesting to be fenced until the log directory has space");
         }
         None
+    }
+
+    /// Whether the node would keep working without this directory.
+    fn is_dispensable(&self, setup: &Setup, index: u16) -> bool {
+        let mut others = self.reserves.iter().filter(|(other, _)| **other != index);
+        others.any(|(_, it)| !it.state().is_full()) && !holds_metadata(setup, index)
     }
 
     pub(crate) fn wants_fence(&self) -> bool {

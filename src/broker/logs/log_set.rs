@@ -196,7 +196,10 @@ impl LogSet {
         cx: &mut Context<'_>,
         open: impl FnOnce(&mut LogEffects) -> ManagedLog,
     ) -> Token {
-        let token = self.logs.insert(open(&mut self.new_effects)).expect("logs are bounded");
+        let mut log = open(&mut self.new_effects);
+        let is_full = self.space(log.directory()).is_full();
+        log.set_needs_space(is_full);
+        let token = self.logs.insert(log).expect("logs are bounded");
         submit(cx, token, &mut self.new_effects);
         token
     }
@@ -363,7 +366,15 @@ impl LogSet {
             DiskSpace::Available => self.full.remove(&directory),
             _ => self.full.insert(directory, space),
         };
-        old.unwrap_or_default() != space
+        if old.unwrap_or_default() == space {
+            return false;
+        }
+        let affected = self.iter().filter(|(_, log)| log.directory() == directory);
+        for token in affected.map(|(token, _)| token).collect::<Vec<Token>>() {
+            self[token].set_needs_space(space.is_full());
+            self.set_timer(token);
+        }
+        true
     }
 
     pub(crate) fn count_dirty_bytes(&mut self, token: Token) {

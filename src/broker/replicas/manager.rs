@@ -1,5 +1,7 @@
 //! Routes requests, metadata changes and log updates to the components that handle them.
 
+mod following;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -26,7 +28,7 @@ use super::coordinator_feed::{CoordinatorFeed, CoordinatorLog, LoadRead, Partiti
 use super::deferred::{Blocker, Deferred, Retry};
 use super::expiry::Expiry;
 use super::fetch_purgatory::FetchPurgatory;
-use super::follower::{self, FetchPosition, Followers, LeaderData};
+use super::follower::Followers;
 use super::guards::{VerificationGuard, Writer};
 use super::isr::IsrChanges;
 use super::operations::{Operations, delete_records};
@@ -373,19 +375,7 @@ impl ReplicaManager {
                 self.reject_queued(cx, token);
                 self.retry(cx, token, |_| true);
             }
-            LogUpdate::RolledBack(from) => {
-                if partition.is_follower() {
-                    let event = ReplicaEvent::FollowerAppendFailed(logs[token].key());
-                    self.storage.report(event);
-                }
-                self.fail_appends(cx, token, from, ErrorCode::KAFKA_STORAGE_ERROR);
-                // A coordinator undoes all its pending appends when one fails. If an earlier one
-                // stays in the log, awaiting a sync or a future replica, it must reload instead.
-                if self.partitions[token].has_unstored_coordinator_appends() {
-                    self.feed.resign(token);
-                    self.feed.update(token, &self.storage.logs()[token], &self.partitions[token]);
-                }
-            }
+            LogUpdate::RolledBack(from) => self.on_rolled_back(cx, token, from),
             LogUpdate::Located(ticket) => {
                 self.retry(cx, token, |it| it == Blocker::Lookup(ticket));
                 self.retry(cx, token, |it| it == Blocker::Busy);
@@ -413,6 +403,21 @@ impl ReplicaManager {
             LogUpdate::Closed => self.fail_writes(cx, token, ErrorCode::KAFKA_STORAGE_ERROR),
             LogUpdate::Deleted => self.stop(cx, token, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
             LogUpdate::Offline => self.stop(cx, token, ErrorCode::KAFKA_STORAGE_ERROR),
+        }
+    }
+
+    fn on_rolled_back(&mut self, cx: &mut Context<'_>, token: Token, from: Offset) {
+        if self.partitions[token].is_follower() {
+            self.storage.report(ReplicaEvent::FollowerAppendFailed(self.logs()[token].key()));
+        }
+        self.fail_appends(cx, token, from, ErrorCode::KAFKA_STORAGE_ERROR);
+        self.partitions[token].on_rolled_back(&mut self.storage.logs_mut()[token]);
+        self.start_epoch(cx, token);
+        // A coordinator undoes all its pending appends when one fails. If an earlier one stays in
+        // the log, awaiting a sync or a future replica, it must reload instead.
+        if self.partitions[token].has_unstored_coordinator_appends() {
+            self.feed.resign(token);
+            self.feed.update(token, &self.storage.logs()[token], &self.partitions[token]);
         }
     }
 
@@ -762,96 +767,6 @@ impl ReplicaManager {
         self.advance(cx, token);
         let log = &self.storage.logs()[token];
         self.operations.complete_deletions(cx, log, &self.partitions[token], token);
-    }
-}
-
-/// Replication as a follower.
-impl ReplicaManager {
-    /// The position of the next fetch, or `None` while the log cannot take records.
-    pub(crate) fn fetch_position(&self, key: PartitionKey) -> Option<FetchPosition> {
-        let token = self.logs().find(key)?;
-        follower::fetch_position(self.logs(), &self.partitions[token], token)
-    }
-
-    /// Whether a follower's log is open, and its log directory lets it fetch.
-    pub(crate) fn may_fetch(&self, key: PartitionKey) -> bool {
-        let logs = self.logs();
-        logs.find(key).is_some_and(|it| follower::may_fetch(logs, &self.partitions[it], it))
-    }
-
-    /// The followers that hold records, and do not fetch for lack of space.
-    pub(crate) fn suspended_followers(&self) -> impl Iterator<Item = PartitionKey> {
-        let (logs, all) = (self.logs(), self.partitions.iter());
-        all.filter(|(token, it)| follower::is_suspended(logs, it, *token))
-            .map(|it| logs[it.0].key())
-    }
-
-    /// Deletes what a suspended follower has below the log start offset of the leader of `epoch`.
-    pub(crate) fn follow_log_start(
-        &mut self,
-        cx: &mut Context<'_>,
-        key: PartitionKey,
-        epoch: LeaderEpoch,
-        start: Offset,
-    ) {
-        let Some(token) = self.logs().find(key) else { return };
-        let (logs, partition) = (self.storage.logs_mut(), &self.partitions[token]);
-        if partition.leader_epoch() == epoch && follower::is_suspended(logs, partition, token) {
-            let restart = follower::delete_below(cx, logs, token, start);
-            self.storage.truncate(cx, token, restart);
-            self.apply_log_updates(cx);
-        }
-    }
-
-    /// Whether a follower is still storing fetched records, or truncating.
-    pub(crate) fn is_flushing(&self, key: PartitionKey) -> bool {
-        let logs = self.logs();
-        logs.find(key).is_some_and(|it| follower::is_flushing(&logs[it], &self.partitions[it]))
-    }
-
-    /// Whether a follower has everything that it knows to be committed.
-    pub(crate) fn has_caught_up(&self, key: PartitionKey) -> bool {
-        self.logs().find(key).is_some_and(|token| {
-            let committed = self.partitions[token].leader_high_watermark();
-            committed.is_some_and(|offset| offset <= self.logs()[token].end_offset())
-        })
-    }
-
-    /// Applies the response to a fetch from `position`, unless it is stale.
-    pub(crate) fn append_from_leader(
-        &mut self,
-        cx: &mut Context<'_>,
-        key: PartitionKey,
-        position: FetchPosition,
-        data: &LeaderData,
-    ) -> Result<(), String> {
-        let Some(token) = self.follower_at(key, position) else { return Ok(()) };
-        let (logs, partition) = (self.storage.logs_mut(), &mut self.partitions[token]);
-        match self.followers.apply(cx, logs, partition, token, data).map_err(|it| it.to_string())? {
-            None => self.wake_fetches(token),
-            Some(restart) => self.storage.truncate(cx, token, restart),
-        }
-        self.apply_log_updates(cx);
-        Ok(())
-    }
-
-    /// `position` is outside the leader's log, which reaches from `start` to `end`.
-    pub(crate) fn handle_out_of_range(
-        &mut self,
-        cx: &mut Context<'_>,
-        key: PartitionKey,
-        position: FetchPosition,
-        (start, end): (Offset, Offset),
-    ) {
-        let Some(token) = self.follower_at(key, position) else { return };
-        self.storage.truncate(cx, token, replica::restart_after(start, end, position.offset));
-        self.apply_log_updates(cx);
-    }
-
-    fn follower_at(&self, key: PartitionKey, sent: FetchPosition) -> Option<Token> {
-        let token = self.logs().find(key)?;
-        let now = follower::fetch_position(self.logs(), &self.partitions[token], token)?;
-        ((now.leader_epoch, now.offset) == (sent.leader_epoch, sent.offset)).then_some(token)
     }
 }
 

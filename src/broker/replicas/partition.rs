@@ -118,6 +118,16 @@ impl Partition {
         }
     }
 
+    /// A follower adopts a high watermark, and may be elected, before the batches that it has
+    /// fetched are written. Neither offset may stay beyond the log end if they did not fit.
+    pub(super) fn on_rolled_back(&mut self, log: &mut ManagedLog) {
+        let end = log.end_offset();
+        log.set_high_watermark(log.high_watermark().min(end));
+        if self.followers().is_some_and(|leader| leader.epoch_start() > end) {
+            self.reset_epoch_start(log);
+        }
+    }
+
     pub(super) fn is_leader(&self) -> bool {
         self.is_leader
     }

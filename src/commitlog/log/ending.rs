@@ -76,6 +76,8 @@ pub(super) struct Removing {
     stage: RemovingStage,
     /// When the folder goes, once it is renamed.
     pub(super) due: Option<Instant>,
+    /// Whether `due` is the end of a backoff.
+    pub(super) is_retry: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,7 +98,7 @@ enum RemovingStage {
 impl Removing {
     /// A log whose folder has the name of a deleted one, and goes at `due`.
     pub(super) fn renamed(path: PathBuf, due: Instant) -> Self {
-        Self { path, stage: RemovingStage::Renamed, due: Some(due) }
+        Self { path, stage: RemovingStage::Renamed, due: Some(due), is_retry: false }
     }
 }
 
@@ -268,7 +270,8 @@ impl Log {
         assert!(self.removing.is_none(), "a log is deleted once");
         self.live_on();
         let path = self.directory.with_file_name(names::deleted_folder(&self.partition, unique));
-        self.removing = Some(Removing { path, stage: RemovingStage::Waiting, due: None });
+        self.removing =
+            Some(Removing { path, stage: RemovingStage::Waiting, due: None, is_retry: false });
         self.retry_nothing();
         self.dropping.take_if(|it| matches!(it, Dropping::Refused(..)));
         self.tail.clear();
@@ -323,7 +326,7 @@ impl Log {
                     self.retry_at = Some(again_at);
                 } else {
                     removing.stage = RemovingStage::Renamed;
-                    removing.due = Some(again_at);
+                    (removing.due, removing.is_retry) = (Some(again_at), true);
                 }
                 return;
             }
@@ -357,7 +360,8 @@ impl Log {
         if self.renaming.is_some() || self.keeps_still {
             return;
         }
-        while let Some((_, file)) = self.set_aside.pop_front_if(|(due, _)| *due <= now.mono) {
+        let due_by = if self.skips_delete_delay() { Instant::FAR_FUTURE } else { now.mono };
+        while let Some((_, file)) = self.set_aside.pop_front_if(|(due, _)| *due <= due_by) {
             file.revoke();
             let path = file.path().to_path_buf();
             // What was not there to be renamed has the name that a new file may have by now.
@@ -368,7 +372,7 @@ impl Log {
             }
         }
         if let Some(removing) = &mut self.removing
-            && removing.due.take_if(|due| *due <= now.mono).is_some()
+            && removing.due.take_if(|due| *due <= due_by).is_some()
         {
             removing.stage = RemovingStage::Syncing;
             let directory = removing.path.parent().map(Path::to_path_buf).unwrap_or_default();

@@ -10,7 +10,7 @@ use intercom::{ListOffset, PartitionOperation, Reply, Request};
 use protocol::ErrorCode;
 use records::{BatchBuilder, Compression, NewRecord};
 
-use super::{PartitionEvent, ReplicaManager};
+use super::{LeaderData, PartitionEvent, ReplicaManager};
 use crate::context::Context;
 use crate::logs::testing::*;
 use crate::logs::{BYTES_PER_TURN, VALIDATIONS_MAX};
@@ -181,6 +181,32 @@ fn the_batch_behind_a_refused_one_is_retried_whatever_the_cause() {
                 (5, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, -1),
             ];
             assert_eq!(test.shard.appended(), expected, "cause {cause} after {stored} batches");
+        }
+    }
+}
+
+#[test]
+fn a_rollback_of_fetched_batches_lowers_the_high_watermark_and_the_epoch_start() {
+    for is_elected in [false, true] {
+        let mut test = Fixture::new(1);
+        test.set_leader(&[1, 2], 2, 1);
+        let (records, high_watermark) = (stamped(&batch(b"fetched"), 0, 1), Offset(1));
+        let data = LeaderData { records, high_watermark, log_start: Offset(0), diverging: None };
+        let position = test.replicas.fetch_position(key(0)).unwrap();
+        test.replicas.append_from_leader(&mut test.shard.cx(), key(0), position, &data).unwrap();
+        test.replicas.end_of_turn(&mut test.shard.cx());
+        test.shard.error = Some(IoErrorKind::NoSpace);
+        let completions = test.shard.perform_io();
+        test.shard.error = None;
+        if is_elected {
+            test.set_leader(&[1, 2], 1, 2);
+        }
+        test.complete(completions);
+        let logs = test.replicas.logs();
+        let log = &logs[logs.find(key(0)).unwrap()];
+        assert_eq!([log.high_watermark(), log.last_stable_offset()], [Offset(0); 2]);
+        if is_elected {
+            assert_eq!(log.leader_epoch_at(Offset(0)), Some(LeaderEpoch(2)));
         }
     }
 }

@@ -454,6 +454,8 @@ impl Store {
             Err(AppendError::Busy) if !self.is_congested() => {
                 self.retry_at = Some(now.mono + DISK_FULL_BACKOFF);
             }
+            // The node is stopping, or has reported a failure. The batch is never acknowledged.
+            Err(AppendError::NotOpen) => return,
             Err(error) => {
                 let directory = self.directory.display();
                 return self.io.fail(format!("Cannot append to the log in {directory}: {error}"));

@@ -1,0 +1,97 @@
+//! The replica manager's port for the replica fetcher.
+
+use base::{LeaderEpoch, Offset, Token};
+use intercom::PartitionKey;
+
+use super::ReplicaManager;
+use crate::context::Context;
+use crate::replicas::follower::{self, FetchPosition, LeaderData};
+
+impl ReplicaManager {
+    /// The position of the next fetch, or `None` while the log cannot take records.
+    pub(crate) fn fetch_position(&self, key: PartitionKey) -> Option<FetchPosition> {
+        let token = self.logs().find(key)?;
+        follower::fetch_position(self.logs(), &self.partitions[token], token)
+    }
+
+    /// Whether a follower's log is open, and its log directory lets it fetch.
+    pub(crate) fn may_fetch(&self, key: PartitionKey) -> bool {
+        let logs = self.logs();
+        logs.find(key).is_some_and(|it| follower::may_fetch(logs, &self.partitions[it], it))
+    }
+
+    /// The followers that hold records, and do not fetch for lack of space.
+    pub(crate) fn suspended_followers(&self) -> impl Iterator<Item = PartitionKey> {
+        let (logs, all) = (self.logs(), self.partitions.iter());
+        all.filter(|(token, it)| follower::is_suspended(logs, it, *token))
+            .map(|it| logs[it.0].key())
+    }
+
+    /// Deletes what a suspended follower has below the log start offset of the leader of `epoch`.
+    pub(crate) fn follow_log_start(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        epoch: LeaderEpoch,
+        start: Offset,
+    ) {
+        let Some(token) = self.logs().find(key) else { return };
+        let (logs, partition) = (self.storage.logs_mut(), &self.partitions[token]);
+        if partition.leader_epoch() == epoch && follower::is_suspended(logs, partition, token) {
+            let restart = follower::delete_below(cx, logs, token, start);
+            self.storage.truncate(cx, token, restart);
+            self.apply_log_updates(cx);
+        }
+    }
+
+    /// Whether a follower is still storing fetched records, or truncating.
+    pub(crate) fn is_flushing(&self, key: PartitionKey) -> bool {
+        let logs = self.logs();
+        logs.find(key).is_some_and(|it| follower::is_flushing(&logs[it], &self.partitions[it]))
+    }
+
+    /// Whether a follower has everything that it knows to be committed.
+    pub(crate) fn has_caught_up(&self, key: PartitionKey) -> bool {
+        self.logs().find(key).is_some_and(|token| {
+            let committed = self.partitions[token].leader_high_watermark();
+            committed.is_some_and(|offset| offset <= self.logs()[token].end_offset())
+        })
+    }
+
+    /// Applies the response to a fetch from `position`, unless it is stale.
+    pub(crate) fn append_from_leader(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        position: FetchPosition,
+        data: &LeaderData,
+    ) -> Result<(), String> {
+        let Some(token) = self.follower_at(key, position) else { return Ok(()) };
+        let (logs, partition) = (self.storage.logs_mut(), &mut self.partitions[token]);
+        match self.followers.apply(cx, logs, partition, token, data).map_err(|it| it.to_string())? {
+            None => self.wake_fetches(token),
+            Some(restart) => self.storage.truncate(cx, token, restart),
+        }
+        self.apply_log_updates(cx);
+        Ok(())
+    }
+
+    /// `position` is outside the leader's log, which reaches from `start` to `end`.
+    pub(crate) fn handle_out_of_range(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        position: FetchPosition,
+        (start, end): (Offset, Offset),
+    ) {
+        let Some(token) = self.follower_at(key, position) else { return };
+        self.storage.truncate(cx, token, replica::restart_after(start, end, position.offset));
+        self.apply_log_updates(cx);
+    }
+
+    fn follower_at(&self, key: PartitionKey, sent: FetchPosition) -> Option<Token> {
+        let token = self.logs().find(key)?;
+        let now = follower::fetch_position(self.logs(), &self.partitions[token], token)?;
+        ((now.leader_epoch, now.offset) == (sent.leader_epoch, sent.offset)).then_some(token)
+    }
+}
