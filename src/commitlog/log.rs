@@ -347,8 +347,8 @@ impl Log {
 
     /// When [`Log::on_timer`] wants to be called.
     pub fn next_timer(&self) -> Option<Instant> {
-        let is_still = self.renaming.is_some() || self.keeps_still;
-        let first_file = self.set_aside.front().filter(|_| !is_still).map(|(due, _)| *due);
+        let first_file = self.set_aside.front().map(|(due, _)| *due);
+        let first_file = first_file.filter(|_| !self.defers_removals());
         let folder = self.removing.as_ref().and_then(|removing| removing.due);
         let cleaning = self.cleaning_resumes_at();
         let removal = Instant::earliest([first_file, folder]);

@@ -1032,6 +1032,24 @@ fn epochs_are_kept_in_their_file_and_found_by_recovery() {
 }
 
 #[test]
+fn a_log_that_needs_space_removes_deleted_segments_once_they_are_renamed() {
+    let mut bench = Bench::create(LogConfig { segment_bytes: 1_500, ..LogConfig::default() });
+    for _ in 0..2 {
+        bench.append(1, 1_000, 0).expect("there is room");
+        bench.run();
+    }
+    bench.log.set_needs_space(true);
+    let before = bench.disk.count("remove");
+    bench.log.delete_records(bench.now, Offset(1), &mut bench.out).expect("it is in the log");
+    for is_renamed in [false, true] {
+        assert_eq!(bench.log.next_timer().is_some_and(|at| at <= bench.now.mono), is_renamed);
+        bench.log.on_timer(bench.now, &mut bench.out, &mut Vec::new());
+        bench.run();
+        assert_eq!(bench.disk.count("remove") > before, is_renamed);
+    }
+}
+
+#[test]
 fn a_busy_log_takes_space_ahead_and_a_quiet_one_gives_it_back() {
     let mut bench = Bench::create(LogConfig::default());
     for turn in 0..100_u64 {

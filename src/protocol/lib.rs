@@ -22,8 +22,8 @@ mod throttle;
 /// feature that they show to nobody else.
 pub const SOFTWARE_NAME: &str = "corelane";
 
-/// An empty tagged field on a partition of AlterPartition, by which the sender asks to leave the ISR
-/// itself. A controller that ignores the field rejects that change with INVALID_REQUEST.
+/// An empty tagged field on a partition of AlterPartition, by which the sender asks to leave the
+/// ISR. A controller that ignores the field rejects that change with INVALID_REQUEST.
 pub const RESIGNATION_TAG: u32 = 10_000;
 
 pub use api_key::{ApiKey, Listener, Request};

@@ -24,7 +24,9 @@ pub(super) fn node(sample: &Sample, history: &History) -> Value {
     let servers = || sample.node.servers();
     let log_dirs = sample.node.data.iter().take(1).flat_map(|shard| &shard.log_dirs);
     let log_dirs =
-        log_dirs.map(|it| json!({ "path": it.path.to_string_lossy(), "online": it.is_online, "full": it.is_full }));
+        log_dirs.map(|it| {
+json!({ "path": it.path.to_string_lossy(), "online": it.is_online, "full": it.is_full })
+});
     json!({
         "node_id": identity.node_id.0,
         "cluster_id": identity.cluster_id,

@@ -1,8 +1,8 @@
 //! Merges the log positions of all shards and decides when the checkpoint files are rewritten.
 //!
 //! A *round* rewrites every checkpoint of every online directory. Reports that arrive during a
-//! round share the next one; otherwise a slow disk would never become idle. A round that does not fit
-//! on a disk completes no request, because the old files would be wrong after a truncation.
+//! round share the next one; otherwise a slow disk would never become idle. A round that does not
+//! fit on a disk completes no request, because the old files would be wrong after a truncation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,7 +91,7 @@ impl CheckpointRounds {
         self.current.drain(..).map(|it| (it.requester, it.settled)).collect()
     }
 
-    /// A file of the current round did not fit. Returns how long awaited requests have been refused.
+    /// A file of the current round did not fit. Returns how long awaited requests have waited.
     pub(super) fn on_refused(&mut self, now: Instant) -> Duration {
         self.next.extend(self.current.drain(..).filter(|request| request.is_awaited));
         if self.next.iter().any(|request| request.is_awaited) {

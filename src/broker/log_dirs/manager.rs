@@ -386,7 +386,7 @@ impl LogDirManager {
             }
             DiskSpace::Full => tracing::warn!(
                 %directory,
-                "log directory is full: it refuses records and hands its partitions to other replicas"
+                "log directory is full: refusing records and handing its partitions over"
             ),
             DiskSpace::Exhausted => {
                 tracing::warn!(%directory, "log directory is full and has used up its reserve");

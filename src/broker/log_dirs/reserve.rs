@@ -7,7 +7,7 @@
 //! | State | Begins when | Who still writes |
 //! |---|---|---|
 //! | `Available` | twice the reserve is free, and the hold has ended | everyone |
-//! | `Full` | less than the reserve is free, or a write did not fit | in-sync followers, coordinators |
+//! | `Full` | less than the reserve is free, or a write fails | in-sync followers, coordinators |
 //! | `Exhausted` | at most one of the files is left | the metadata log, checkpoints |
 
 use std::path::PathBuf;

@@ -355,9 +355,18 @@ impl Log {
         }
     }
 
+    /// Whether files must keep their paths, or are about to get those under which they are removed.
+    pub(super) fn defers_removals(&self) -> bool {
+        let stage = self.cutting.as_ref().map(|it| it.stage);
+        self.renaming.is_some()
+            || self.keeps_still
+            || matches!(self.dropping, Some(Dropping::Renaming { .. }))
+            || matches!(stage, Some(CuttingStage::Dropping { .. }))
+    }
+
     /// Removes the files, and the folder, whose time has come.
     pub(super) fn remove_due(&mut self, now: Now, out: &mut LogEffects) {
-        if self.renaming.is_some() || self.keeps_still {
+        if self.defers_removals() {
             return;
         }
         let due_by = if self.skips_delete_delay() { Instant::FAR_FUTURE } else { now.mono };

@@ -39,7 +39,7 @@ const UNREGISTERED_NODE_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) enum LifecycleEvent {
     Reply(Requester, QuorumReply),
-    /// [`BrokerLifecycle::valid_epoch`] or [`BrokerLifecycle::has_obsolete_metadata`] may have changed.
+    /// What the data shards are told may have changed: the epoch, or whether metadata is obsolete.
     Changed,
     /// The node must exit with this error message.
     Failed(String),
