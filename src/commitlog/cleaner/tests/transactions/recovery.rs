@@ -65,7 +65,10 @@ fn a_crash_after_compaction_keeps_the_gaps_and_reopens_no_transaction() {
 #[test]
 fn a_truncation_to_a_base_offset_keeps_the_producer_state_there() {
     let mut ledger = with_vanished_transaction();
-    let base = ledger.active_base();
+    // The segment that has lost the marker becomes the last one with records.
+    let names = ledger.bench.disk.files.keys().filter_map(|path| path.file_name()?.to_str());
+    let mut segments = names.filter_map(crate::parse_segment_file).filter(|it| it.1 == ".log");
+    let (base, _) = segments.find(|it| it.0 > Offset(11)).expect("the log has rolled");
     ledger.truncate_to(base);
     let config = ledger.config.clone();
     ledger.bench.at_every_step(|log, disk| {
@@ -74,6 +77,8 @@ fn a_truncation_to_a_base_offset_keeps_the_producer_state_there() {
         assert_eq!(killed.first_unstable_offset(killed.end_offset()), None);
     });
     assert_eq!((ledger.bench.log.end_offset(), ledger.last_stable_offset()), (base, base));
+    let coordinator_epoch = ledger.bench.log.producer(ProducerId(1)).map(|it| it.coordinator_epoch);
+    assert_eq!(coordinator_epoch, Some(3), "only the snapshot still knows the marker");
 }
 
 #[test]
