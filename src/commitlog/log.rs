@@ -111,6 +111,7 @@ pub struct Log {
     set_aside: VecDeque<(Instant, FileRef)>,
     /// Whether deleted files are removed without waiting for `file.delete.delay.ms`.
     needs_space: bool,
+    may_preallocate: bool,
     retry_at: Option<Instant>,
     cleaner: Cleaner,
     cutting: Option<ending::Cutting>,
@@ -191,6 +192,7 @@ impl Log {
             window: None,
             set_aside: VecDeque::new(),
             needs_space: false,
+            may_preallocate: true,
             retry_at: None,
             cleaner: Cleaner::default(),
             cutting: None,
@@ -361,6 +363,11 @@ impl Log {
     /// one fails its connection, and the client fetches again.
     pub fn set_needs_space(&mut self, needs_space: bool) {
         self.needs_space = needs_space;
+    }
+
+    /// Preallocation must not be what fills a disk.
+    pub fn set_may_preallocate(&mut self, may_preallocate: bool) {
+        self.may_preallocate = may_preallocate;
     }
 
     /// A removal that has failed keeps its backoff.

@@ -1070,6 +1070,29 @@ fn a_busy_log_takes_space_ahead_and_a_quiet_one_gives_it_back() {
     }
     let size = bench.log.size_bytes();
     assert_eq!(bench.content("00000000000000000000.log").len() as u64, size);
+
+    bench.log.set_may_preallocate(false);
+    let before = bench.disk.count("allocate");
+    for _ in 0..50 {
+        bench.now.mono = bench.now.mono + Duration::from_millis(10);
+        bench.append(1, 100_000, 0).expect("there is room");
+        bench.run();
+    }
+    assert_eq!(bench.disk.count("allocate"), before);
+}
+
+#[test]
+fn a_log_that_needs_space_deletes_its_active_segment_below_the_log_start() {
+    for needs_space in [false, true] {
+        let mut bench = Bench::create(LogConfig { retention_ms: None, ..LogConfig::default() });
+        bench.append(1, 1_000, 0).expect("there is room");
+        bench.run();
+        bench.log.set_needs_space(needs_space);
+        bench.log.delete_records(bench.now, Offset(1), &mut bench.out).expect("it is in the log");
+        bench.log.apply_retention(bench.now, Offset(1), &mut bench.out, &mut Vec::new());
+        bench.run();
+        assert_eq!(bench.log.size_bytes() == 0, needs_space);
+    }
 }
 
 #[derive(Clone, Debug)]

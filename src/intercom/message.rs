@@ -198,6 +198,8 @@ pub enum DiskSpace {
     /// Everyone.
     #[default]
     Available,
+    /// Everyone, but logs do not preallocate.
+    Low,
     /// Its replicas leave their ISRs. Meanwhile followers and coordinators use the reserve.
     Full,
     /// What is left of the reserve belongs to the metadata log and the checkpoints.
@@ -207,7 +209,7 @@ pub enum DiskSpace {
 impl DiskSpace {
     /// Whether producers are refused.
     pub fn is_full(self) -> bool {
-        self != Self::Available
+        matches!(self, Self::Full | Self::Exhausted)
     }
 }
 

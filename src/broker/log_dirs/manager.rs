@@ -380,7 +380,8 @@ impl LogDirManager {
         let new = Some(self.reserves[&index].state()).filter(|new| *new != old)?;
         let directory = cx.setup.log_directories[usize::from(index)].path.display();
         match new {
-            DiskSpace::Available => {
+            DiskSpace::Available | DiskSpace::Low if !old.is_full() => {}
+            DiskSpace::Available | DiskSpace::Low => {
                 self.fencing.remove(&index);
                 tracing::info!(%directory, "log directory has space again");
             }

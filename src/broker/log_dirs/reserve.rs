@@ -7,6 +7,7 @@
 //! | State | Begins when | Who still writes |
 //! |---|---|---|
 //! | `Available` | twice the reserve is free, and the hold has ended | everyone |
+//! | `Low` | instead of that, with less than 4 GiB beyond the reserve | everyone |
 //! | `Full` | less than the reserve is free, or a write fails | in-sync followers, coordinators |
 //! | `Exhausted` | at most one of the files is left | the metadata log, checkpoints |
 
@@ -23,10 +24,11 @@ const DEFAULT_RESERVE_BYTES_MAX: u64 = 1 << 30;
 /// The number of preallocated files, and the limit on their total size.
 const FILES: u8 = 4;
 const FILES_BYTES_MAX: u64 = 64 << 20;
-/// Between two measurements: long while no disk could fill within that time, otherwise short.
+/// The free space beyond the reserve that preallocation, or a second of writes, could use up.
+const LOW_HEADROOM_BYTES: u64 = 4 << 30;
+/// Between two measurements: long while space is available, otherwise short.
 const SLOW_INTERVAL: Duration = Duration::from_secs(1);
 const FAST_INTERVAL: Duration = Duration::from_millis(100);
-const FAST_BELOW_HEADROOM_BYTES: u64 = 4 << 30;
 /// The least time that a directory stays full. It doubles whenever the directory fills again within
 /// `HOLD_RESET_AFTER`, because a quota or a lack of inodes does not show in the free space.
 const HOLD_MIN: Duration = Duration::from_secs(1);
@@ -43,6 +45,7 @@ pub(super) struct Reserve {
     /// While the directory is full: the earliest time at which it may return.
     held_until: Option<Instant>,
     hold: Duration,
+    is_low: bool,
     returned_at: Option<Instant>,
     /// The files that may exist. An earlier process may have left all of them.
     present: u8,
@@ -60,6 +63,7 @@ impl Reserve {
             configured_bytes,
             held_until: None,
             hold: HOLD_MIN,
+            is_low: false,
             returned_at: None,
             present: FILES,
             allocated: 0,
@@ -70,6 +74,7 @@ impl Reserve {
 
     pub(super) fn state(&self) -> DiskSpace {
         match self.held_until {
+            None if self.is_low => DiskSpace::Low,
             None => DiskSpace::Available,
             Some(_) if self.present > 1 => DiskSpace::Full,
             Some(_) => DiskSpace::Exhausted,
@@ -133,6 +138,8 @@ impl Reserve {
         let default = (total_bytes / 100).min(DEFAULT_RESERVE_BYTES_MAX);
         let reserve = self.configured_bytes.unwrap_or(default);
         let file_bytes = reserve.min(FILES_BYTES_MAX) / u64::from(FILES);
+        let headroom = LOW_HEADROOM_BYTES * if self.is_low { 2 } else { 1 };
+        self.is_low = free.saturating_sub(reserve) < headroom;
         if free < reserve.max(1) && self.held_until.is_none() {
             self.fill(now);
         }
@@ -149,9 +156,8 @@ impl Reserve {
             let (token, file) = (ReserveStep::Allocate, FileRef::new(self.file(self.allocated)));
             return Some(FileEffect::Allocate { token, file, position: 0, length: file_bytes });
         }
-        let is_near = free.saturating_sub(reserve) < FAST_BELOW_HEADROOM_BYTES;
         let interval =
-            if is_near || self.held_until.is_some() { FAST_INTERVAL } else { SLOW_INTERVAL };
+            if self.state() == DiskSpace::Available { SLOW_INTERVAL } else { FAST_INTERVAL };
         self.measure_at = Some(now + interval);
         None
     }
@@ -194,7 +200,7 @@ mod tests {
             let reserve = Reserve::new("/a".into(), configured_bytes);
             let mut disk =
                 Self { reserve, now: Instant::ZERO, free: 100 * MB, files: BTreeMap::new() };
-            assert_eq!(disk.run(100), DiskSpace::Available);
+            assert_eq!(disk.run(100), DiskSpace::Low);
             disk
         }
 
@@ -238,10 +244,20 @@ mod tests {
         let mut disk = Disk::new(None);
         assert_eq!((disk.files.len(), disk.free), (4, 96 * MB));
         for (free, expected) in
-            [(4 * MB, Available), (4 * MB - 1, Full), (8 * MB, Full), (8 * MB + 1, Available)]
+            [(4 * MB, Low), (4 * MB - 1, Full), (8 * MB, Full), (8 * MB + 1, Low)]
         {
             disk.free = free;
             assert_eq!((disk.run(2_000), disk.files.len()), (expected, 4), "{free} bytes");
+        }
+    }
+
+    #[test]
+    fn space_is_low_below_one_threshold_until_it_exceeds_a_higher_one() {
+        use DiskSpace::*;
+        let mut disk = Disk::new(None);
+        for (gigabytes, expected) in [(8, Low), (9, Available), (5, Available), (4, Low)] {
+            disk.free = gigabytes << 30;
+            assert_eq!(disk.run(2_000), expected, "{gigabytes} GiB");
         }
     }
 
@@ -256,7 +272,7 @@ mod tests {
         disk.free = 12 * MB;
         assert_eq!((disk.run(2_000), disk.files.len(), disk.free), (Full, 4, 8 * MB));
         disk.free += 1;
-        assert_eq!(disk.run(100), Available);
+        assert_eq!(disk.run(100), Low);
     }
 
     #[test]
@@ -270,7 +286,7 @@ mod tests {
             }
             disk.reserve.on_no_space(disk.now);
             assert_eq!(disk.run(seconds * 1_000 - 1), DiskSpace::Full);
-            assert_eq!(disk.run(100), DiskSpace::Available, "after {seconds} s");
+            assert_eq!(disk.run(100), DiskSpace::Low, "after {seconds} s");
         }
     }
 }

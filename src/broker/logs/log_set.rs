@@ -56,7 +56,7 @@ pub(crate) struct LogSet {
     unflushed: Vec<Token>,
     write_back: WriteBack,
     /// The log directories that are short of space.
-    full: BTreeMap<u16, DiskSpace>,
+    short: BTreeMap<u16, DiskSpace>,
     cache_flush: Option<CacheFlush>,
     creations: Creations<LogEffects>,
     timers: Timers<Timer>,
@@ -91,7 +91,7 @@ impl LogSet {
             loading: BTreeSet::new(),
             unflushed: Vec::new(),
             write_back,
-            full: BTreeMap::new(),
+            short: BTreeMap::new(),
             cache_flush,
             creations: Creations::default(),
             timers: Timers::default(),
@@ -197,8 +197,7 @@ impl LogSet {
         open: impl FnOnce(&mut LogEffects) -> ManagedLog,
     ) -> Token {
         let mut log = open(&mut self.new_effects);
-        let is_full = self.space(log.directory()).is_full();
-        log.set_needs_space(is_full);
+        log.set_space(self.space(log.directory()));
         let token = self.logs.insert(log).expect("logs are bounded");
         submit(cx, token, &mut self.new_effects);
         token
@@ -357,21 +356,21 @@ impl LogSet {
     }
 
     pub(crate) fn space(&self, directory: u16) -> DiskSpace {
-        self.full.get(&directory).copied().unwrap_or_default()
+        self.short.get(&directory).copied().unwrap_or_default()
     }
 
     /// Returns whether that is a change.
     pub(super) fn set_space(&mut self, directory: u16, space: DiskSpace) -> bool {
         let old = match space {
-            DiskSpace::Available => self.full.remove(&directory),
-            _ => self.full.insert(directory, space),
+            DiskSpace::Available => self.short.remove(&directory),
+            _ => self.short.insert(directory, space),
         };
         if old.unwrap_or_default() == space {
             return false;
         }
         let affected = self.iter().filter(|(_, log)| log.directory() == directory);
         for token in affected.map(|(token, _)| token).collect::<Vec<Token>>() {
-            self[token].set_needs_space(space.is_full());
+            self[token].set_space(space);
             self.set_timer(token);
         }
         true

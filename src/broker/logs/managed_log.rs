@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base::{Duration, Now, Offset};
 use commitlog::{Checkpoints, Durability, Log, LogEffects, LogState};
-use intercom::{LogPosition, PartitionKey};
+use intercom::{DiskSpace, LogPosition, PartitionKey};
 
 use super::config::PartitionConfig;
 
@@ -127,6 +127,12 @@ impl ManagedLog {
         self.log.set_config(config.log.clone());
         self.config = config;
         self.count_unsynced_tail();
+    }
+
+    /// Takes the state of its log directory.
+    pub(super) fn set_space(&mut self, space: DiskSpace) {
+        self.log.set_needs_space(space.is_full());
+        self.log.set_may_preallocate(space == DiskSpace::Available);
     }
 
     pub(crate) fn is_open(&self) -> bool {

@@ -157,7 +157,7 @@ pub(super) fn may_fetch(logs: &LogSet, partition: &Partition, token: Token) -> b
     let log = &logs[token];
     log.is_open()
         && match logs.space(log.directory()) {
-            DiskSpace::Available => true,
+            DiskSpace::Available | DiskSpace::Low => true,
             DiskSpace::Full => partition.is_in_sync(),
             DiskSpace::Exhausted => false,
         }

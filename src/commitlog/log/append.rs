@@ -488,7 +488,7 @@ impl Log {
             space.window_bytes = 0;
         }
         let (begin, end) = (u64::from(run.position), u64::from(run.position + run.bytes));
-        if space.refused || end <= space.allocated_to {
+        if !self.may_preallocate || space.refused || end <= space.allocated_to {
             return None;
         }
         let room = u64::from(self.config.segment_bytes).saturating_sub(end);

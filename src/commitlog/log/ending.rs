@@ -140,6 +140,11 @@ impl Log {
             return;
         }
         self.delete_below_start(now, out);
+        let is_all_deleted = self.log_start_offset == self.writer.end && self.active().bytes > 0;
+        if self.needs_space && is_all_deleted && self.writer.is_idle() {
+            // Only a sealed segment can be deleted.
+            return self.roll_at_end(now, out);
+        }
         if !self.config.delete_by_retention {
             return;
         }

@@ -31,8 +31,9 @@ impl Opening {
         self.name_what_is_missing();
         if self.segments.is_empty() {
             let known = self.found.recovery_point.max(start);
-            // One that nothing was written to has no segment yet.
+            // A log that was never written or was just emptied has no segment.
             if known > Offset(0)
+                && !self.is_again()
                 && !matches!(self.begins, Begins::Create(_))
                 && !self.has(Case::EndsBeforeStart)
             {
