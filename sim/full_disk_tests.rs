@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::{Duration, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId};
 use bytes::Bytes;
-use fakeworld::{Crash, FaultPlan};
+use fakeworld::{Crash, Delay, FaultPlan, Trouble};
 use metadata::{Partition, ids_of};
 use node::Message;
 use protocol::create_topics_request::{
@@ -22,6 +22,7 @@ use protocol::{
 use records::{BatchBuilder, Compression, NewRecord};
 
 use crate::client::Client;
+use crate::cluster::requests;
 use crate::fault::Fault;
 use crate::node::{Node, NodeSpec, RealNode};
 use crate::runner::{Options, Runner};
@@ -155,6 +156,11 @@ impl Cluster {
         (self.leader("t"), isr)
     }
 
+    fn controller(&mut self) -> usize {
+        let response = self.call(0, 0, &requests::describe_quorum()).expect("a response");
+        usize::try_from(response.topics[0].partitions[0].leader_id - 1).expect("there is a leader")
+    }
+
     fn is_fenced(&self, node: i32) -> bool {
         self.0.env.image().broker(NodeId(node + 1)).expect("it has registered").fenced
     }
@@ -217,6 +223,11 @@ fn when_all_disks_fill_reads_and_commits_continue_and_nothing_flaps() {
     assert_eq!(cluster.end_offset(leader), 1);
     assert!(cluster.produce(leader, "t", 1, 10).is_retriable());
 
+    // A restart takes a member out of the coordinator's ISR.
+    let restarted = cluster.leader("__consumer_offsets");
+    cluster.0.stop(&[restarted], Duration::from_secs(30)).expect("it stops");
+    cluster.0.start(restarted).expect("the node is formatted");
+    cluster.run(8_000);
     let partitions = vec![OffsetCommitRequestPartition::default()];
     let topics =
         vec![OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
@@ -224,10 +235,40 @@ fn when_all_disks_fill_reads_and_commits_continue_and_nothing_flaps() {
     let response = cluster.call(cluster.leader("__consumer_offsets"), 8, &commit);
     assert_eq!(response.expect("a response").topics[0].partitions[0].error_code, OK);
 
+    let leader = cluster.leader("t");
     (0..3).for_each(|node| cluster.set_free(node, None));
     cluster.run(1_000);
     assert_eq!(cluster.state(), (leader, vec![0, 1, 2]));
     assert_eq!(cluster.produce(leader, "t", 1, 10), OK);
+}
+
+#[test]
+fn a_full_leader_hands_over_below_the_minimum_isr_only_once_its_follower_can_serve_reads() {
+    let mut cluster = Cluster::start(RESERVE_BYTES);
+    assert_eq!(cluster.produce(0, "t", 0, 10), OK);
+    (1..3).for_each(|node| cluster.set_free(node, Some(0)));
+    cluster.run(10_000);
+    cluster.set_free(0, Some(0));
+    cluster.run(10_000);
+    assert_eq!(cluster.state(), (0, vec![0]));
+    cluster.set_free(1, None);
+    cluster.run(4_000);
+    assert_eq!(cluster.state(), (0, vec![0, 1]));
+    cluster.run(3_000);
+    assert_eq!((cluster.state(), cluster.end_offset(1)), ((1, vec![1]), 1));
+}
+
+#[test]
+fn a_slow_metadata_disk_fences_its_broker_only_after_a_minute() {
+    let mut cluster = Cluster::start(RESERVE_BYTES);
+    let slow = Trouble::SlowSyncs(Delay::us(90_000_000, 90_000_000));
+    let fenced = |cluster: &Cluster| (0..3).filter(|node| cluster.is_fenced(*node)).count();
+    let standby = (cluster.controller() + 1) % 3;
+    cluster.0.schedule(Duration::ZERO, Fault::Directory(standby, "/data", Some(slow)));
+    for (ms, expected) in [(55_000, 0), (15_000, 1)] {
+        cluster.run(ms);
+        assert_eq!(fenced(&cluster), expected);
+    }
 }
 
 #[test]

@@ -18,7 +18,7 @@ mod limits;
 mod load;
 mod logs;
 mod plan;
-mod requests;
+pub(crate) mod requests;
 mod stages;
 pub mod storage;
 mod traffic;

@@ -40,20 +40,19 @@ impl Probe {
         if self == Self::Liveness {
             return None;
         }
+        if sample.node.quorum.as_ref().is_some_and(|quorum| quorum.is_metadata_stalled) {
+            return Some("the metadata log is stalled");
+        }
+        if sample.node.data.iter().flat_map(|shard| &shard.log_dirs).any(|it| it.is_full) {
+            return Some("a log directory is full");
+        }
         let Some(image) = sample.node.image().filter(|_| sample.is_complete()) else {
             return Some("starting");
         };
         let leader = sample.node.quorum.as_ref().and_then(|quorum| quorum.raft.as_ref()?.leader);
         let is_fenced = image.broker(sample.identity.node_id).is_none_or(|broker| broker.fenced);
-        if sample.node.quorum.as_ref().is_some_and(|quorum| quorum.is_metadata_stalled) {
-            return Some("the metadata log is stalled");
-        }
-        let is_full = sample.node.data.iter().flat_map(|it| &it.log_dirs).any(|it| it.is_full);
         match sample.node.broker_state() {
             None => leader.is_none().then_some("the quorum has no leader"),
-            Some(BrokerState::Recovery | BrokerState::Running) if is_full => {
-                Some("a log directory is full")
-            }
             Some(BrokerState::Starting) => Some("starting"),
             Some(BrokerState::Recovery) => Some("recovering"),
             Some(BrokerState::Running) => is_fenced.then_some("fenced"),

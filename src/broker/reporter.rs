@@ -14,7 +14,7 @@ use crate::cluster::Lifecycle;
 use crate::context::Context;
 use crate::coordinators::{Coordinators, GroupCursor, ShareCursor};
 use crate::handlers::Handlers;
-use crate::log_dirs::LogDirs;
+use crate::log_dirs::{LogDirManager, LogDirs};
 use crate::replicas::ReplicaManager;
 use crate::setup::Setup;
 use crate::share::{DeadLetterWriter, SharePartitions};
@@ -28,6 +28,7 @@ pub(crate) struct Sources<'a> {
     pub(crate) dead_letters: &'a DeadLetterWriter,
     pub(crate) lifecycle: &'a Lifecycle,
     pub(crate) log_dirs: &'a LogDirs,
+    pub(crate) log_dir_manager: &'a LogDirManager,
 }
 
 #[derive(Debug)]
@@ -103,11 +104,12 @@ fn complete(cx: &Context<'_>, sources: Sources<'_>, report: &mut DataReport) {
     (report.topics, report.other_topics) = sources.handlers.topic_traffic().report();
     sources.coordinators.report_totals(report);
     report.dead_letters = sources.dead_letters.counts();
-    let directories = cx.setup.log_directories.iter().enumerate().map(|(index, directory)| {
-        // Until they are loaded, only a failure at startup is known.
-        let found = sources.log_dirs.all().get(index);
+    let directories = (0..).zip(cx.setup.log_directories.iter()).map(|(index, directory)| {
+        // Until they are loaded, only a failure at startup and the primary's measurements are known.
+        let found = sources.log_dirs.all().get(usize::from(index));
         let is_online = found.map_or(&directory.offline, |it| &it.offline).is_none();
-        let is_full = found.is_some_and(|it| it.space.is_full());
+        let is_full =
+            sources.log_dir_manager.is_full(index) || found.is_some_and(|it| it.space.is_full());
         LogDirReport { path: directory.path.clone(), is_online, is_full }
     });
     report.log_dirs = directories.collect();

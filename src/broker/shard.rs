@@ -312,14 +312,14 @@ impl Router {
             self.fetcher.send_fetches(cx, &mut self.client, &self.replicas);
             self.log_starts.send_requests(cx, &mut self.client, &self.replicas);
         }
+        if self.replicas.has_isr_changes() && self.alter_partition.is_idle() {
+            self.alter_partition.send(cx, self.replicas.take_isr_changes());
+        }
         if self.may_resign() {
             let changes = self.resignations.due(cx, self.replicas.logs());
             if !changes.is_empty() {
                 self.alter_partition.resign(cx, changes);
             }
-        }
-        if self.replicas.has_isr_changes() && self.alter_partition.is_idle() {
-            self.alter_partition.send(cx, self.replicas.take_isr_changes());
         }
         self.drain(cx);
         self.handlers.end_of_turn(cx);
@@ -330,8 +330,17 @@ impl Router {
         self.coordinators.poll(cx, &mut self.replicas);
         let Self { handlers, replicas, coordinators, lifecycle, log_dirs, reporter, .. } = self;
         let (shares, dead_letters) = (&self.shares, &self.dead_letters);
-        let sources =
-            Sources { handlers, replicas, shares, coordinators, dead_letters, lifecycle, log_dirs };
+        let log_dir_manager = &self.log_dir_manager;
+        let sources = Sources {
+            handlers,
+            replicas,
+            shares,
+            coordinators,
+            dead_letters,
+            lifecycle,
+            log_dirs,
+            log_dir_manager,
+        };
         reporter.end_of_turn(cx, sources);
     }
 
@@ -855,9 +864,9 @@ impl Router {
     fn apply_disk_space(&mut self, now: Instant, directories: &[LogDirectory]) {
         for (index, directory) in (0..).zip(directories) {
             self.replicas.set_space(index, directory.space);
-            self.resignations.on_space(now, index, directory.space);
         }
         let is_any_full = directories.iter().any(|directory| directory.space.is_full());
+        self.resignations.set_enabled(now, is_any_full);
         self.log_starts.set_enabled(now, is_any_full);
         self.scheduler.set_disk_full(now, is_any_full);
     }

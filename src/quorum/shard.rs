@@ -545,11 +545,8 @@ impl Quorum {
         self.route_broker_events(now, effects);
     }
 
-    /// When the metadata log counts as stalled, unless a write completes first. A crashed broker
-    /// would be fenced after as long.
     fn stalls_at(&self) -> Option<Instant> {
-        let timeout = millis(self.params.config.simple.broker_session_timeout_ms);
-        self.driver.waiting_for_disk_since().map(|since| since + timeout)
+        self.driver.stalls_at(millis(self.params.config.simple.broker_session_timeout_ms))
     }
 
     fn route_broker_events(&mut self, now: Now, effects: &mut Effects<Message>) {

@@ -349,7 +349,9 @@ impl LogDirManager {
         cx: &mut Context<'_>,
         index: u16,
     ) -> Option<LogDirEvent> {
-        self.reserves.get(&index).filter(|it| it.state().is_full())?;
+        if !self.is_full(index) {
+            return None;
+        }
         if self.is_dispensable(cx.setup, index) {
             let error = "it is full, and the controller cannot move its partitions otherwise";
             return self.on_failure(cx, index, error);
@@ -365,6 +367,10 @@ impl LogDirManager {
     fn is_dispensable(&self, setup: &Setup, index: u16) -> bool {
         let mut others = self.reserves.iter().filter(|(other, _)| **other != index);
         others.any(|(_, it)| !it.state().is_full()) && !holds_metadata(setup, index)
+    }
+
+    pub(crate) fn is_full(&self, index: u16) -> bool {
+        self.reserves.get(&index).is_some_and(|reserve| reserve.state().is_full())
     }
 
     pub(crate) fn wants_fence(&self) -> bool {
@@ -387,6 +393,7 @@ impl LogDirManager {
             }
             DiskSpace::Full => tracing::warn!(
                 %directory,
+                free_bytes_to_return = self.reserves[&index].return_bytes(),
                 "log directory is full: refusing records and handing its partitions over"
             ),
             DiskSpace::Exhausted => {

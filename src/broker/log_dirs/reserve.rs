@@ -46,6 +46,8 @@ pub(super) struct Reserve {
     held_until: Option<Instant>,
     hold: Duration,
     is_low: bool,
+    /// The free space above which a full directory returns, as of the last measurement.
+    return_bytes: u64,
     returned_at: Option<Instant>,
     /// The files that may exist. An earlier process may have left all of them.
     present: u8,
@@ -64,6 +66,7 @@ impl Reserve {
             held_until: None,
             hold: HOLD_MIN,
             is_low: false,
+            return_bytes: 0,
             returned_at: None,
             present: FILES,
             allocated: 0,
@@ -79,6 +82,10 @@ impl Reserve {
             Some(_) if self.present > 1 => DiskSpace::Full,
             Some(_) => DiskSpace::Exhausted,
         }
+    }
+
+    pub(super) fn return_bytes(&self) -> u64 {
+        self.return_bytes
     }
 
     pub(super) fn next_timer(&self) -> Option<Instant> {
@@ -138,6 +145,8 @@ impl Reserve {
         let default = (total_bytes / 100).min(DEFAULT_RESERVE_BYTES_MAX);
         let reserve = self.configured_bytes.unwrap_or(default);
         let file_bytes = reserve.min(FILES_BYTES_MAX) / u64::from(FILES);
+        let missing_bytes = file_bytes * u64::from(FILES - self.present);
+        self.return_bytes = reserve.saturating_mul(2).saturating_add(missing_bytes);
         let headroom = LOW_HEADROOM_BYTES * if self.is_low { 2 } else { 1 };
         self.is_low = free.saturating_sub(reserve) < headroom;
         if free < reserve.max(1) && self.held_until.is_none() {
@@ -149,8 +158,7 @@ impl Reserve {
             let (token, path) = (ReserveStep::Release, self.file(self.present));
             return Some(FileEffect::Remove { token, path, files: Vec::new() });
         }
-        let missing_bytes = file_bytes * u64::from(FILES - self.present);
-        self.return_if(now, free > reserve.saturating_mul(2).saturating_add(missing_bytes));
+        self.return_if(now, free > self.return_bytes);
         let is_wanted = may_allocate && self.allocated < FILES && self.allocate_at <= now;
         if is_wanted && file_bytes > 0 && free >= reserve.saturating_add(2 * file_bytes) {
             let (token, file) = (ReserveStep::Allocate, FileRef::new(self.file(self.allocated)));

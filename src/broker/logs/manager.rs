@@ -462,7 +462,11 @@ impl LogManager {
             }
             LogEvent::Removed => self.logs.remove(token),
             LogEvent::NoSpace { cause } => {
-                tracing::warn!(%partition, %cause, "disk full, will retry opening the log");
+                if let Some(suppressed) = self.disk_full_warnings.allow(cx.now.mono, directory) {
+                    tracing::warn!(
+                        %partition, %cause, suppressed, "disk full, will retry opening the log"
+                    );
+                }
                 self.events.push(ReplicaEvent::NoSpace(directory));
                 self.on_closed(token);
                 return Some(LogUpdate::OpenDelayed);

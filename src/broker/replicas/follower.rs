@@ -151,14 +151,15 @@ pub(super) fn fetch_position(
     })
 }
 
-/// On a full disk only an in-sync follower fetches, so that producers do not wait while it leaves
-/// the ISR. Any other would rejoin, or make the high watermark wait for it.
+/// On a full disk a follower fetches while it is in sync, so that producers do not wait until it
+/// has left the ISR, or if a coordinator needs it. Any other would rejoin, or make the high
+/// watermark wait for it.
 pub(super) fn may_fetch(logs: &LogSet, partition: &Partition, token: Token) -> bool {
     let log = &logs[token];
     log.is_open()
         && match logs.space(log.directory()) {
             DiskSpace::Available | DiskSpace::Low => true,
-            DiskSpace::Full => partition.is_in_sync(),
+            DiskSpace::Full => partition.is_in_sync() || partition.is_needed_in_isr(),
             DiskSpace::Exhausted => false,
         }
 }

@@ -308,6 +308,8 @@ impl ReplicaManager {
 
     fn sweep(&mut self, cx: &mut Context<'_>) {
         let Some(expired) = self.expiry.take_due(cx.now.mono) else { return };
+        // A follower that a deletion waits for may have stopped fetching.
+        self.operations.deleting().into_iter().for_each(|it| self.check_followers(cx, it));
         let (parked, logs) = (self.parked_requests(), self.storage.logs());
         self.produces.sweep(cx, &expired, &mut self.expiry, |token, end| {
             if self.partitions.get(token).is_none_or(|it| it.stored_end(&logs[token]) >= end) {

@@ -22,6 +22,8 @@ pub(super) struct Partition {
     /// Without the replicas that a reassignment is adding.
     replication_factor: usize,
     is_in_sync: bool,
+    /// Whether an internal topic's ISR has been too small since this replica was last in it.
+    is_needed_in_isr: bool,
     /// The followers' progress, while this broker leads a replicated partition.
     followers: Option<Box<Leader>>,
     /// As a follower: the latest high watermark from the current leader.
@@ -48,6 +50,7 @@ impl Default for Partition {
             replica_count: 0,
             replication_factor: 0,
             is_in_sync: false,
+            is_needed_in_isr: false,
             followers: None,
             leader_high_watermark: None,
             acks: Acks::default(),
@@ -68,6 +71,10 @@ impl Partition {
         let (now, node) = (cx.now.mono, cx.setup.node);
         self.is_leader = state.leader == node;
         self.is_in_sync = state.isr.contains(&node);
+        let is_short =
+            is_internal(&log.partition().topic) && state.isr.len() < log.config().isr_min;
+        // It stays set until the replica joins, or the high watermark would wait for it in vain.
+        self.is_needed_in_isr = !self.is_in_sync && (self.is_needed_in_isr || is_short);
         self.replica_count = state.replicas.len();
         self.replication_factor = self.replica_count.saturating_sub(state.adding_replicas.len());
         let isr_before = self.isr_len();
@@ -151,6 +158,10 @@ impl Partition {
 
     pub(super) fn is_in_sync(&self) -> bool {
         self.is_in_sync
+    }
+
+    pub(super) fn is_needed_in_isr(&self) -> bool {
+        self.is_needed_in_isr
     }
 
     pub(super) fn leader_epoch(&self) -> LeaderEpoch {

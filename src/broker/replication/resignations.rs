@@ -3,17 +3,18 @@
 //!
 //! | ISR without this replica | A follower leaves | A leader leaves |
 //! |---|---|---|
-//! | at least `min.insync.replicas` | at once | at once |
+//! | at least `min.insync.replicas` | at once | when its records are replicated, or after 1 s |
 //! | smaller | after 2 s | after 5 s |
 //! | empty | never | never |
 //!
-//! Below the minimum the high watermark stops, so it gets time to settle first. A leader waits
-//! longer, so that a follower that is still in the ISR by then has space. Coordinators keep their
-//! minimum ISR while the reserve lasts, because consumers need them.
+//! The times count from the last change of the partition. Below the minimum the high watermark
+//! stops, so it must settle first. A leader waits longer, so that a follower that is still in the
+//! ISR by then has space. Coordinators keep their minimum ISR while the reserve lasts, because
+//! consumers need them.
 
 use std::collections::BTreeMap;
 
-use base::{Duration, Instant, NodeId};
+use base::{Duration, Instant, NodeId, Offset};
 use intercom::{DiskSpace, PartitionKey};
 use replica::Change;
 
@@ -21,34 +22,37 @@ use crate::context::Context;
 use crate::logs::{LogSet, ManagedLog};
 use crate::topics::is_internal;
 
+const REPLICATION_DELAY: Duration = Duration::from_secs(1);
 const FOLLOWER_DELAY: Duration = Duration::from_secs(2);
 const LEADER_DELAY: Duration = Duration::from_secs(5);
-/// Between two scans of the shard's logs: short after one that found a replica.
+/// Between two scans of the shard's logs: short while a replica has yet to leave.
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// Partitions in one request. The next scan finds the others.
+/// Partitions in one request. A later scan finds the others.
 const RESIGNATIONS_MAX: usize = 2_000;
 
 /// Decides which of a shard's replicas resign.
 #[derive(Debug, Default)]
 pub(crate) struct Resignations {
-    /// The full log directories, and when each filled.
-    full_since: BTreeMap<u16, Instant>,
-    scan_at: Instant,
+    /// `None` while no log directory is full.
+    scan_at: Option<Instant>,
+    /// The replicas that have yet to leave: their partition epochs, and when each was first seen.
+    leaving: BTreeMap<PartitionKey, (i32, Instant)>,
+    /// The metadata offset on which the last request was based, and when it was made.
+    requested: Option<(Offset, Instant)>,
 }
 
 impl Resignations {
-    pub(crate) fn on_space(&mut self, now: Instant, directory: u16, space: DiskSpace) {
-        if space.is_full() {
-            self.full_since.entry(directory).or_insert(now);
-            self.scan_at = now;
-        } else {
-            self.full_since.remove(&directory);
+    /// The state of a log directory has changed.
+    pub(crate) fn set_enabled(&mut self, now: Instant, is_enabled: bool) {
+        self.scan_at = is_enabled.then_some(now);
+        if !is_enabled {
+            self.leaving.clear();
         }
     }
 
     pub(crate) fn next_timer(&self) -> Option<Instant> {
-        (!self.full_since.is_empty()).then_some(self.scan_at)
+        self.scan_at
     }
 
     /// The ISR changes to request now. Each is based on the partition epoch in the metadata, so a
@@ -58,47 +62,81 @@ impl Resignations {
         cx: &Context<'_>,
         logs: &LogSet,
     ) -> BTreeMap<PartitionKey, Change> {
-        let now = cx.now.mono;
-        if self.next_timer().is_none_or(|at| now < at) {
-            return BTreeMap::new();
+        let (now, node, mut changes) = (cx.now.mono, cx.setup.node, BTreeMap::new());
+        if self.scan_at.is_none_or(|at| now < at) {
+            return changes;
         }
-        let current = logs.iter().filter(|(token, _)| logs.is_current(*token));
-        let changes = current.filter_map(|(_, log)| Some((log.key(), self.change(cx, logs, log)?)));
-        let changes: BTreeMap<_, _> = changes.take(RESIGNATIONS_MAX).collect();
-        self.scan_at = now + if changes.is_empty() { SCAN_INTERVAL } else { RETRY_INTERVAL };
+        self.scan_at = Some(now + SCAN_INTERVAL);
+        let Some(view) = cx.view.filter(|view| !view.is_obsolete) else { return changes };
+        let offset = view.image.provenance().last_offset;
+        // Until the metadata moves, the request would be the same. It may have been lost, though.
+        if self.requested.is_some_and(|(last, at)| last == offset && now < at + FOLLOWER_DELAY) {
+            self.scan_at = Some(now + RETRY_INTERVAL);
+            return changes;
+        }
+        let seen = std::mem::take(&mut self.leaving);
+        for (token, log) in logs.iter() {
+            let (space, key) = (logs.space(log.directory()), log.key());
+            if space.is_full()
+                && logs.is_current(token)
+                && let Some(state) = view.image.partition(key.topic, key.partition)
+                && let Some(delay) = delay(state, node, Replica::of(log, space))
+            {
+                let first = seen.get(&key).filter(|(epoch, _)| *epoch == state.partition_epoch);
+                let first = first.copied().unwrap_or((state.partition_epoch, now));
+                self.leaving.insert(key, first);
+                if first.1 + delay <= now && changes.len() < RESIGNATIONS_MAX {
+                    changes.insert(key, resignation(state, node));
+                }
+            }
+        }
+        if !self.leaving.is_empty() {
+            self.scan_at = Some(now + RETRY_INTERVAL);
+        }
+        self.requested = (!changes.is_empty()).then_some((offset, now));
         changes
-    }
-
-    fn change(&self, cx: &Context<'_>, logs: &LogSet, log: &ManagedLog) -> Option<Change> {
-        let full_for = cx.now.mono.since(*self.full_since.get(&log.directory())?);
-        let (node, key) = (cx.setup.node, log.key());
-        let state = cx.image?.partition(key.topic, key.partition)?;
-        let is_coordinator = is_internal(&log.partition().topic);
-        let has_reserve = logs.space(log.directory()) != DiskSpace::Exhausted;
-        let isr_min = log.config().isr_min.min(state.replicas.len());
-        let delay = delay(state, node, isr_min, is_coordinator && has_reserve)?;
-        (delay <= full_for).then(|| Change {
-            leader_epoch: state.leader_epoch,
-            partition_epoch: state.partition_epoch,
-            isr: state.isr.iter().filter(|it| **it != node).map(|it| (*it, -1)).collect(),
-        })
     }
 }
 
-/// How long after its directory has filled a replica leaves the ISR, if it does.
-fn delay(
-    state: &metadata::Partition,
-    node: NodeId,
+/// What the decision needs to know of a local replica.
+#[derive(Clone, Copy, Debug)]
+struct Replica {
     isr_min: usize,
     keeps_minimum: bool,
-) -> Option<Duration> {
+    is_replicated: bool,
+}
+
+impl Replica {
+    fn of(log: &ManagedLog, space: DiskSpace) -> Self {
+        Self {
+            isr_min: log.config().isr_min,
+            keeps_minimum: is_internal(&log.partition().topic) && space != DiskSpace::Exhausted,
+            is_replicated: log.high_watermark() >= log.end_offset(),
+        }
+    }
+}
+
+/// How long a replica stays in the ISR, if it leaves.
+fn delay(state: &metadata::Partition, node: NodeId, replica: Replica) -> Option<Duration> {
+    let is_leader = state.leader == node;
     match state.isr.len() {
         _ if !state.isr.contains(&node) || state.leader == NodeId::NONE => None,
         1 => None,
-        members if members > isr_min => Some(Duration::ZERO),
-        _ if keeps_minimum => None,
-        _ if state.leader == node => Some(LEADER_DELAY),
+        members if members > replica.isr_min => match is_leader && !replica.is_replicated {
+            true => Some(REPLICATION_DELAY),
+            false => Some(Duration::ZERO),
+        },
+        _ if replica.keeps_minimum => None,
+        _ if is_leader => Some(LEADER_DELAY),
         _ => Some(FOLLOWER_DELAY),
+    }
+}
+
+fn resignation(state: &metadata::Partition, node: NodeId) -> Change {
+    Change {
+        leader_epoch: state.leader_epoch,
+        partition_epoch: state.partition_epoch,
+        isr: state.isr.iter().filter(|it| **it != node).map(|it| (*it, -1)).collect(),
     }
 }
 
@@ -108,23 +146,29 @@ mod tests {
     use crate::logs::testing::state;
 
     #[test]
-    fn a_replica_leaves_at_once_only_if_the_minimum_isr_remains() {
-        // The ISR, the leader, min.insync.replicas, whether it is kept, and node 1's delay.
-        let cases: [(&[i32], _, _, _, _); 8] = [
-            (&[1, 2, 3], 1, 2, false, Some(0)),
-            (&[1, 2, 3], 2, 2, true, Some(0)),
-            (&[1, 2], 1, 1, false, Some(0)),
-            (&[1, 2], 2, 2, false, Some(2)),
-            (&[1, 2], 1, 2, false, Some(5)),
-            (&[1, 2], 1, 2, true, None),
-            (&[1], 1, 1, false, None),
-            (&[2, 3], 2, 1, false, None),
+    fn a_replica_leaves_at_once_only_if_nothing_is_lost_by_it() {
+        let plain = Replica { isr_min: 2, keeps_minimum: false, is_replicated: true };
+        let (ahead, lax) =
+            (Replica { is_replicated: false, ..plain }, Replica { isr_min: 1, ..plain });
+        let coordinator = Replica { keeps_minimum: true, ..plain };
+        // The ISR, the leader, and node 1's replica and delay.
+        let cases: [(&[i32], _, _, _); 10] = [
+            (&[1, 2, 3], 1, plain, Some(0)),
+            (&[1, 2, 3], 1, ahead, Some(1)),
+            (&[1, 2, 3], 2, ahead, Some(0)),
+            (&[1, 2, 3], 2, coordinator, Some(0)),
+            (&[1, 2], 1, lax, Some(0)),
+            (&[1, 2], 2, plain, Some(2)),
+            (&[1, 2], 1, plain, Some(5)),
+            (&[1, 2], 1, coordinator, None),
+            (&[1], 1, lax, None),
+            (&[2, 3], 2, lax, None),
         ];
-        for (isr, leader, isr_min, keeps_minimum, expected) in cases {
+        for (isr, leader, replica, expected) in cases {
             let isr = metadata::nodes_of(isr).to_vec();
             let state = metadata::Partition { isr, ..state(&[1, 2, 3], leader, 0) };
-            let seconds = delay(&state, NodeId(1), isr_min, keeps_minimum).map(|it| it.as_secs());
-            assert_eq!(seconds, expected, "{:?} led by {leader}", state.isr);
+            let seconds = delay(&state, NodeId(1), replica).map(|it| it.as_secs());
+            assert_eq!(seconds, expected, "{replica:?} in {:?} led by {leader}", state.isr);
         }
     }
 }

@@ -13,7 +13,7 @@ pub(crate) mod wire;
 use std::collections::VecDeque;
 
 use api::{Effect, Effects, FileOutcome};
-use base::{Instant, NodeId, Now, Offset, Token};
+use base::{Duration, Instant, NodeId, Now, Offset, Token};
 use bytes::Bytes;
 use controller::ApiError;
 use intercom::Message;
@@ -29,6 +29,9 @@ use crate::report;
 use crate::request::{Requester, ResponseFrame};
 use inbound::{InboundRequests, RaftRequest};
 use leaderless::Leaderless;
+
+/// How long a sync may take before the disk counts as hung. Write-back can delay one for seconds.
+const SLOW_DISK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An output for the shard to route. It must be handled before the next [`RaftDriver::poll`].
 #[derive(Debug)]
@@ -143,9 +146,12 @@ impl RaftDriver {
         self.store.is_full()
     }
 
-    /// Since when the running replica has had something to store, and has stored nothing.
-    pub(crate) fn waiting_for_disk_since(&self) -> Option<Instant> {
-        self.store.waiting_since().filter(|_| self.is_running())
+    /// When the metadata log counts as stalled, unless a write completes first. Without space that
+    /// takes `session_timeout`, after which a crashed broker would be fenced too.
+    pub(crate) fn stalls_at(&self, session_timeout: Duration) -> Option<Instant> {
+        let wait = self.store.wait().filter(|_| self.is_running())?;
+        let slow_timeout = session_timeout.max(SLOW_DISK_TIMEOUT);
+        Some(wait.since + if wait.lacks_space { session_timeout } else { slow_timeout })
     }
 
     /// Whether new appends should wait for the disk.

@@ -88,6 +88,14 @@ pub(crate) enum SnapshotStep {
     Removed,
 }
 
+/// A time in which the replica has had something to store, and has stored nothing.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DiskWait {
+    pub(crate) since: Instant,
+    /// Whether a write has failed. Otherwise the disk may only be slow.
+    pub(crate) lacks_space: bool,
+}
+
 /// A validated snapshot from the leader.
 #[derive(Debug)]
 pub(crate) struct Installed {
@@ -151,8 +159,7 @@ pub(crate) struct Store {
     unwritten: VecDeque<Batch>,
     /// When to retry `unwritten`; set while the disk is full.
     retry_at: Option<Instant>,
-    /// When the oldest wait for the disk began that no progress has followed.
-    waiting_since: Option<Instant>,
+    wait: Option<DiskWait>,
 }
 
 impl Store {
@@ -174,7 +181,7 @@ impl Store {
             appended_bytes: 0,
             unwritten: VecDeque::new(),
             retry_at: None,
-            waiting_since: None,
+            wait: None,
             directory,
         }
     }
@@ -207,8 +214,17 @@ impl Store {
         self.retry_at.is_some()
     }
 
-    pub(crate) fn waiting_since(&self) -> Option<Instant> {
-        self.waiting_since
+    pub(crate) fn wait(&self) -> Option<DiskWait> {
+        self.wait
+    }
+
+    fn track_wait(&mut self, now: Instant) {
+        let mut wait = self.wait.unwrap_or(DiskWait { since: now, lacks_space: false });
+        wait.lacks_space |= self.is_full()
+            || self.election_write.as_ref().is_some_and(|write| write.next_timer().is_some())
+            || self.log.as_ref().is_some_and(Log::waits_for_space)
+            || self.downloader.has_failed();
+        self.wait = self.is_waiting().then_some(wait);
     }
 
     /// Whether raft cannot continue until a write succeeds.
@@ -546,7 +562,7 @@ impl Store {
 
     /// Writes and syncs the turn's appends.
     pub(crate) fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
-        self.waiting_since = self.is_waiting().then(|| self.waiting_since.unwrap_or(now.mono));
+        self.track_wait(now.mono);
         let Some(log) = &mut self.log else { return };
         if log.needs_flush() {
             log.flush_turn(now, &mut self.log_effects);
@@ -693,7 +709,7 @@ impl Store {
                 LogEvent::Opened { .. } => self.on_opened(now, effects),
                 LogEvent::Truncated { .. } => self.on_truncated(now, effects),
                 LogEvent::Synced { end_offset } => {
-                    self.waiting_since = None;
+                    self.wait = None;
                     self.io.emit(StoreEvent::Synced(end_offset));
                 }
                 LogEvent::Located { .. } => self.start_reads(&self.reads.waiting(), effects),
