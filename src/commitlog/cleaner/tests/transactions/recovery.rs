@@ -40,6 +40,7 @@ fn with_vanished_transaction() -> Ledger {
     ledger.write(None, &std::array::from_fn::<_, 6, _>(|key| (30 + key as u8, true)));
     ledger.end(1, false, true);
     ledger.write(None, &[(50, true)]);
+    ledger.write(None, &std::array::from_fn::<_, 10, _>(|key| (60 + key as u8, true)));
     for _ in 0..4 {
         ledger.bench.now.wall_ms += 1;
         ledger.roll();
@@ -65,7 +66,10 @@ fn a_crash_after_compaction_keeps_the_gaps_and_reopens_no_transaction() {
 #[test]
 fn a_truncation_to_a_base_offset_keeps_the_producer_state_there() {
     let mut ledger = with_vanished_transaction();
-    let base = ledger.active_base();
+    // The segment that has lost the marker becomes the last one with records.
+    let names = ledger.bench.disk.files.keys().filter_map(|path| path.file_name()?.to_str());
+    let mut segments = names.filter_map(crate::parse_segment_file).filter(|it| it.1 == ".log");
+    let (base, _) = segments.find(|it| it.0 > Offset(11)).expect("the log has rolled");
     ledger.truncate_to(base);
     let config = ledger.config.clone();
     ledger.bench.at_every_step(|log, disk| {
@@ -74,6 +78,8 @@ fn a_truncation_to_a_base_offset_keeps_the_producer_state_there() {
         assert_eq!(killed.first_unstable_offset(killed.end_offset()), None);
     });
     assert_eq!((ledger.bench.log.end_offset(), ledger.last_stable_offset()), (base, base));
+    let coordinator_epoch = ledger.bench.log.producer(ProducerId(1)).map(|it| it.coordinator_epoch);
+    assert_eq!(coordinator_epoch, Some(3), "only the snapshot still knows the marker");
 }
 
 #[test]
