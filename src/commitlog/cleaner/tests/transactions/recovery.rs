@@ -40,6 +40,7 @@ fn with_vanished_transaction() -> Ledger {
     ledger.write(None, &std::array::from_fn::<_, 6, _>(|key| (30 + key as u8, true)));
     ledger.end(1, false, true);
     ledger.write(None, &[(50, true)]);
+    ledger.write(None, &std::array::from_fn::<_, 10, _>(|key| (60 + key as u8, true)));
     for _ in 0..4 {
         ledger.bench.now.wall_ms += 1;
         ledger.roll();
