@@ -127,6 +127,8 @@ fn a_topic_deletion_reaches_a_broker_with_a_full_disk() {
             create(&[0, 1, 2], &[]),
             Produce(PLAIN, vec![large(0)]),
             Flush,
+            // A broker allocates its reserve within a second.
+            Sleep(1_100),
             Fill(0, 0),
             admin(Admin::Delete),
             ExpectRemoved(TOPIC),
@@ -152,8 +154,8 @@ fn a_new_replica_keeps_its_records_after_compaction_gaps() {
     );
 }
 
-#[test]
-fn truncation_below_the_log_start_lowers_it() {
+/// The leader deletes records that only it has, and returns after an unclean election.
+fn check_deletion_of_divergent_records(below: i64, end_of_leader: Step) {
     check(
         setup(Plain),
         [
@@ -163,14 +165,43 @@ fn truncation_below_the_log_start_lowers_it() {
             Stop(1),
             Produce(PLAIN, vec![small(1); 10]),
             Flush,
-            admin(Admin::DeleteRecords(10)),
-            Stop(0),
+            admin(Admin::DeleteRecords(below)),
+            Sleep(50),
+            end_of_leader,
             Start(1),
             admin(Admin::ElectUnclean),
             Produce(PLAIN, vec![small(2); 20]),
             Flush,
             Start(0),
             admin(Admin::Reassign(vec![0, 1])),
+        ],
+    );
+}
+
+#[test]
+fn truncation_below_the_log_start_lowers_it() {
+    check_deletion_of_divergent_records(10, Stop(0));
+}
+
+#[test]
+fn records_that_a_kill_undeletes_are_checked_for_divergence() {
+    check_deletion_of_divergent_records(13, Crash(0, Process));
+}
+
+#[test]
+fn a_follower_lowers_its_high_watermark_after_a_failed_write() {
+    check(
+        setup(Idempotent(Java)),
+        [
+            create(&[0, 1], &[]),
+            Produce(SUBJECT, vec![small(0)]),
+            Flush,
+            Stop(1),
+            Produce(SUBJECT, vec![large(1); 5]),
+            Flush,
+            Fill(1, 3_000),
+            Start(1),
+            Sleep(1_000),
         ],
     );
 }

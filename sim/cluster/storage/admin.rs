@@ -85,6 +85,7 @@ impl Actor<Ledger> for AdminClient {
                     topic.events.extend((*below > 0).then_some(Event::DeleteRecords));
                     cx.ledger.counts.starts_moved += 1;
                 } else if !result.error_code.is_retriable() {
+                    topic.policy.deletions[self.deletion].0 = 0;
                     self.gives_up_at = cx.now;
                 }
             }

@@ -108,7 +108,7 @@ impl Generator {
             crashes,
             topics,
             keys: pick(&mut dice, &[3, 8, 40]),
-            remaining: 3 + dice.below(7),
+            remaining: 3 + dice.below(6),
             dice,
             steps: Vec::new(),
         }
@@ -247,7 +247,10 @@ impl Generator {
 
     fn full_disk(&mut self, subject: &Subject, node: usize) {
         let is_only_fault = self.dice.chance(25);
+        let deletes = is_only_fault && self.setup.reserve_bytes > 0 && self.dice.chance(30);
         self.steps.extend(is_only_fault.then_some(Step::Heal));
+        // A broker allocates its reserve within a second.
+        self.steps.extend(deletes.then_some(Step::Sleep(1_100)));
         if !is_only_fault && self.dice.chance(40) {
             // Batches that are stored then time out, and are sent again.
             self.steps.extend(subject.followers.first().map(|node| Step::Pause(*node, 900)));
@@ -264,7 +267,7 @@ impl Generator {
         self.traffic();
         if !is_only_fault {
             self.meanwhile(subject);
-        } else if self.setup.reserve_bytes > 0 && self.dice.chance(30) {
+        } else if deletes {
             self.admin(subject.topic, Admin::Delete);
             self.steps.push(Step::ExpectRemoved(subject.topic));
         } else {

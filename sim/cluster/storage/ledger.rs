@@ -155,11 +155,11 @@ impl Ledger {
     pub(super) fn observe(&mut self, now: Instant, what: Observation) -> Result<(), Violation> {
         match what {
             Observation::Image(image) => self.on_image(image),
-            Observation::Write { node, topic, id, bytes } => {
+            Observation::Write { node, topic, id, bytes, is_first } => {
                 let id = id.ok_or_else(|| {
                     Violation(format!("n{node} appends to {} without a topic id", TOPICS[topic]))
                 })?;
-                self.on_write(now, node, (topic, id), bytes)
+                self.on_write(now, node, (topic, id), bytes, is_first)
                     .map_err(|violation| Violation(format!("{violation}; in {}", TOPICS[topic])))?;
             }
             Observation::Change { node, topic, trigger } => {
@@ -184,13 +184,15 @@ impl Ledger {
         node: usize,
         (topic, id): (usize, TopicId),
         bytes: Bytes,
+        mut is_first: bool,
     ) -> Result<(), Violation> {
         let Topic { models, policy, events, .. } = &mut self.topics[topic];
         for batch in Batches::new(bytes) {
             let batch = batch.map_err(|error| Violation(format!("n{node} writes {error}")))?;
             let batch = Content::of(&batch)?;
             events.extend((batch.is_commit == Some(false)).then_some(Event::Abort));
-            models.entry(id).or_default().on_write(node, batch, Rules { policy, now })?;
+            let is_first = std::mem::take(&mut is_first);
+            models.entry(id).or_default().on_write(node, batch, is_first, Rules { policy, now })?;
         }
         Ok(())
     }

@@ -201,11 +201,12 @@ impl Model {
             || policy.retention_bytes_min.is_some_and(|bytes| later_bytes as i64 >= bytes)
     }
 
-    /// A broker writes a batch, as the leader or as a follower.
+    /// A broker writes a batch, as the leader or as a follower. With `is_first`, its log is empty.
     pub(super) fn on_write(
         &mut self,
         node: usize,
         batch: Content,
+        is_first: bool,
         rules: Rules<'_>,
     ) -> Result<(), Violation> {
         let known = self.positions.get(&(batch.epoch(), batch.base())).copied();
@@ -222,18 +223,22 @@ impl Model {
                 index
             }
             // A leader reuses offsets after it has rolled back a write.
-            _ => return self.append(node, batch, rules),
+            _ => {
+                let parent = self.parent_of(node, batch.base(), is_first);
+                return self.append(node, batch, parent, rules);
+            }
         };
         let is_emptied = batch.records.is_empty();
         let old_path = self.replicas[node].path.clone();
         let kept = self.move_replica(node, index);
         let path = &self.replicas[node].path;
         // It continues after a batch of its old branch, because the leader has deleted its own.
-        let has_diverged = self.entries[index].parent.is_some_and(|parent| {
-            let offset = batch.base();
-            old_path[kept..].iter().any(|old| self.entries[*old].batch.end() == offset)
-                && self.is_deletable(parent, offset - 1, rules)
-        });
+        let has_diverged = !is_first
+            && self.entries[index].parent.is_some_and(|parent| {
+                let offset = batch.base();
+                old_path[kept..].iter().any(|old| self.entries[*old].batch.end() == offset)
+                    && self.is_deletable(parent, offset - 1, rules)
+            });
         let skipped = kept..path.len() - usize::from(!is_emptied);
         let misses_marker = rules.policy.was_compacted
             && rules.policy.expires_markers
@@ -266,8 +271,14 @@ impl Model {
         Ok(true)
     }
 
-    fn append(&mut self, node: usize, batch: Content, rules: Rules<'_>) -> Result<(), Violation> {
-        let (index, parent) = (self.entries.len(), self.parent_of(node, batch.base(), rules));
+    fn append(
+        &mut self,
+        node: usize,
+        batch: Content,
+        parent: Option<usize>,
+        rules: Rules<'_>,
+    ) -> Result<(), Violation> {
+        let index = self.entries.len();
         self.check_idempotence(&batch, parent, rules)?;
         self.positions.insert((batch.epoch(), batch.base()), index);
         let is_latest = self.head.is_none_or(|it| self.entries[it].batch.epoch() <= batch.epoch());
@@ -290,16 +301,12 @@ impl Model {
     }
 
     /// The entry after which a leader appends at `offset`.
-    fn parent_of(&self, node: usize, offset: i64, rules: Rules<'_>) -> Option<usize> {
+    fn parent_of(&self, node: usize, offset: i64, is_first: bool) -> Option<usize> {
         let is_below = |index: &usize| self.entries[*index].batch.base() < offset;
         let own = self.replicas[node].path.iter().copied().rfind(is_below);
         // A follower that restarts its log at the leader's start offset writes nothing.
-        let deleted = self.ancestors(self.head).find(is_below).filter(|index| {
-            self.entries[*index].batch.end() >= offset
-                && (self.is_deletable(*index, offset - 1, rules)
-                    || own.is_none_or(|own| self.entries[own].batch.end() < offset))
-        });
-        deleted.or(own)
+        let reaches = |index: &usize| is_first && self.entries[*index].batch.end() >= offset;
+        self.ancestors(self.head).find(is_below).filter(reaches).or(own)
     }
 
     fn check_idempotence(

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use api::FileEffect;
+use api::{DirectoryEntry, FileEffect};
 use base::{Token, TopicId};
 use bytes::Bytes;
 use fakeworld::{Crash, Disk};
@@ -28,6 +28,8 @@ pub(super) enum Observation {
         topic: usize,
         id: Option<TopicId>,
         bytes: Bytes,
+        /// Whether the log has no other batch.
+        is_first: bool,
     },
     Change {
         node: usize,
@@ -103,8 +105,10 @@ impl Observer {
                 let path = file.path();
                 let topic = topic_of_file(&path, ".log")?;
                 let (id, bytes) = (topic_id(disk, path.parent()?), parts.concat().into());
-                self.observations.push(Observation::Write { node, topic, id, bytes });
-                let is_roll = *position == 0 && segments(disk, &path).any(|it| it < name(&path));
+                let is_earlier = |it: &DirectoryEntry| it.name < name(&path) && it.length > 0;
+                let is_roll = *position == 0 && segments(disk, &path).any(|it| is_earlier(&it));
+                let is_first = *position == 0 && !is_roll;
+                self.observations.push(Observation::Write { node, topic, id, bytes, is_first });
                 (topic, is_roll.then_some(Trigger::Roll)?)
             }
             FileEffect::Truncate { file, length, .. } => {
@@ -142,7 +146,7 @@ fn classify_rename(disk: &Disk, from: &Path, to: &Path) -> Option<(usize, Trigge
         return Some((topic_of_directory(to)?, Trigger::DirectoryMove));
     }
     let topic = topic_of_file(from, ".log")?;
-    let is_last = segments(disk, from).all(|segment| segment <= name(from));
+    let is_last = segments(disk, from).all(|segment| segment.name <= name(from));
     is_last.then_some((topic, Trigger::Truncation))
 }
 
@@ -161,10 +165,10 @@ fn topic_id(disk: &Disk, directory: &Path) -> Option<TopicId> {
     text.rsplit_once("topic_id: ")?.1.parse().ok()
 }
 
-/// The names of the `.log` files in the directory of `file`.
-fn segments(disk: &Disk, file: &Path) -> impl Iterator<Item = String> {
+/// The `.log` files in the directory of `file`.
+fn segments(disk: &Disk, file: &Path) -> impl Iterator<Item = DirectoryEntry> {
     let entries = file.parent().and_then(|directory| disk.list(directory).ok());
-    entries.into_iter().flatten().map(|entry| entry.name).filter(|name| name.ends_with(".log"))
+    entries.into_iter().flatten().filter(|entry| entry.name.ends_with(".log"))
 }
 
 fn name(path: &Path) -> String {

@@ -177,8 +177,8 @@ impl<'a> View<'a> {
             let first = entry.first_offset;
             let is_known = self.transactions.iter().any(|it| {
                 it.producer == entry.producer_id
-                    && it.first() <= first
-                    && it.aborted_at().is_some_and(|marker| marker >= first.max(from))
+                    // A replay can join it to an earlier one that compaction has removed entirely.
+&& (it.first() <= first || self.rules.policy.expires_markers) && it.aborted_at().is_some_and(|marker| marker >= first.max(from))
             });
             let between = self.items.iter().filter(|it| (to..first).contains(&it.batch.base()));
             let is_near = self.rules.policy.was_compacted
@@ -221,7 +221,13 @@ impl<'a> View<'a> {
         let committed = self.items.iter().filter(|it| it.batch.end() <= offsets.high_watermark);
         let last: BTreeMap<i64, _> = committed.map(|it| (it.batch.producer(), it)).collect();
         for (&producer, item @ Item { batch, .. }) in last.range(0..) {
-            if batch.base() < offsets.start || !(is_exact || self.was_seen(item)) {
+            // Compaction keeps a producer's last batch, unless a later one was truncated afterwards.
+            let is_kept = || {
+                self.model.entries[item.index + 1..]
+                    .iter()
+                    .all(|it| it.batch.producer() != producer)
+            };
+            if batch.base() < offsets.start || !(self.was_seen(item) || is_exact && is_kept()) {
                 continue;
             }
             let state = states.iter().find(|state| state.producer_id == producer);
