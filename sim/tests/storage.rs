@@ -168,6 +168,7 @@ fn check_deletion_of_divergent_records(below: i64, end_of_leader: Step) {
             admin(Admin::DeleteRecords(below)),
             Sleep(50),
             end_of_leader,
+            AwaitIsr(TOPIC, Vec::new()),
             Start(1),
             admin(Admin::ElectUnclean),
             Produce(PLAIN, vec![small(2); 20]),
