@@ -42,6 +42,23 @@ impl Epochs {
         true
     }
 
+    /// Adds the epoch of a batch that [`Self::truncate_from_start`] has dropped. The epochs are
+    /// written at once but the log start offset is not, so a crash can bring such batches back.
+    /// Without their epochs a follower could not tell that they diverge from the leader's.
+    /// Returns whether anything changed.
+    pub(crate) fn restore(&mut self, epoch: LeaderEpoch, offset: Offset) -> bool {
+        if epoch <= self.epoch_at(offset).unwrap_or(LeaderEpoch::NONE) {
+            return false;
+        }
+        let place = self.entries.partition_point(|(_, start)| *start <= offset);
+        match self.entries.get_mut(place) {
+            Some((next, start)) if *next == epoch => *start = offset,
+            Some((next, _)) if *next > epoch => self.entries.insert(place, (epoch, offset)),
+            _ => return false,
+        }
+        true
+    }
+
     /// Drops the epochs that began at `end` or later: whether anything changed.
     pub(crate) fn truncate_from_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
@@ -98,6 +115,15 @@ mod tests {
     fn epochs(entries: &[(i32, i64)]) -> Epochs {
         let entries = entries.iter().map(|(epoch, at)| (LeaderEpoch(*epoch), Offset(*at)));
         Epochs::from_entries(entries.collect())
+    }
+
+    #[test]
+    fn batches_before_the_first_entry_get_their_epochs_back() {
+        let mut known = epochs(&[(4, 68), (6, 70)]);
+        let batches = [(-1, 0), (1, 10), (1, 20), (3, 30), (4, 65), (4, 68), (6, 70)];
+        let changed = batches.map(|(epoch, at)| known.restore(LeaderEpoch(epoch), Offset(at)));
+        assert_eq!(changed, [false, true, false, true, true, false, false]);
+        assert_eq!(known, epochs(&[(1, 10), (3, 30), (4, 65), (6, 70)]));
     }
 
     #[test]

@@ -319,7 +319,8 @@ impl Opening {
             }
             Stage::Walking(mut walk) => {
                 let bytes = outcome.read()?;
-                let (config, epochs) = (&self.params.config, &mut self.epochs);
+                let config = &self.params.config;
+                let epochs = (&mut self.epochs, self.found.log_start_offset);
                 self.epochs_changed |= walk.take(&bytes, config, epochs, &mut self.rebuild);
                 return self.walk_on(now, walk, out);
             }

@@ -36,7 +36,7 @@ impl Walk {
         &mut self,
         bytes: &[u8],
         config: &LogConfig,
-        epochs: &mut Epochs,
+        (epochs, log_start): (&mut Epochs, Offset),
         rebuild: &mut Rebuild,
     ) -> bool {
         if bytes.is_empty() {
@@ -76,6 +76,8 @@ impl Walk {
             }
             if header.leader_epoch > epochs.latest().unwrap_or(LeaderEpoch::NONE) {
                 new_epoch |= epochs.assign(header.leader_epoch, header.base_offset);
+            } else if next > log_start {
+                new_epoch |= epochs.restore(header.leader_epoch, header.base_offset.max(log_start));
             }
             rebuild.take(header, &records, follows);
             *end = next;
