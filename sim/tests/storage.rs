@@ -252,7 +252,7 @@ fn truncation_to_a_segment_boundary_does_not_reopen_a_transaction() {
 #[test]
 fn a_small_fetch_lists_only_nearby_aborted_transactions() {
     let mut steps = vec![create(&[0], &[])];
-    for _ in 0..25 {
+    for _ in 0..40 {
         steps.extend([Produce(SUBJECT, vec![large(0)]), Abort(SUBJECT)]);
     }
     steps.extend([Flush, Stop(0)]);

@@ -9,7 +9,7 @@ use super::DIRECTORIES;
 use super::admin::setting;
 use super::ledger::{Depth, Scan, nodes};
 use super::run::{DEADLINE, StorageRun};
-use super::script::{Admin, BROKERS, Batch, Step, TOPICS, settings};
+use super::script::{Admin, BROKERS, Batch, ProducerKind, Step, TOPICS, settings};
 use super::view::View;
 use crate::cluster::actors::Phase;
 use crate::history::{Violation, ensure};
@@ -36,7 +36,15 @@ impl StorageRun {
             }
             self.execute(Step::Abort(producer), true)?;
         }
-        self.expect("no progress: the producers do not finish", Self::is_flushed)?;
+        self.expect("no progress: the producers do not finish", |run| {
+            // A coordinator that has lost epochs writes markers that the partitions reject.
+            let may_hang = |kind| {
+                matches!(kind, ProducerKind::Transactional(_))
+                    && run.ledger().has_lost_coordinator_state
+            };
+            let mut producers = run.workload.setup.producers.iter().zip(&run.ledger().work);
+            producers.all(|(&(_, kind), queue)| queue.is_empty() || may_hang(kind))
+        })?;
         for topic in topics {
             self.write_probe(topic)?;
             if self.ledger().model(topic).is_some_and(|model| !model.is_undefined) {

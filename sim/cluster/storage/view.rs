@@ -11,6 +11,8 @@ use crate::history::{Violation, ensure};
 /// How far beyond a response an aborted transaction may begin and still be listed, in bytes. Kafka
 /// rounds the end of a response up to an index entry.
 const ABORTED_SLACK_BYTES: u64 = 6_000;
+/// A list of at most this many may reach further: a broker need not look up where a read ends.
+const SHORT_LIST_MAX: usize = 20;
 
 /// The offsets that a replica reports in a Fetch response.
 #[derive(Clone, Copy, Debug, Default)]
@@ -108,7 +110,7 @@ impl<'a> View<'a> {
         let lowest = bound(open().map(Transaction::first).min());
         // Recovery forgets a transaction that has its marker, even above the high watermark.
         let undecided = open().filter(|it| it.is_open_at(self.written_end()));
-        let bases = undecided.flat_map(|it| &it.batches).filter(|(_, end)| *end > start);
+        let bases = undecided.flat_map(|it| &it.batches).filter(|(base, _)| *base >= start);
         let known =
             bases.filter_map(|(base, _)| self.item_at(*base)).filter(|it| self.was_seen(it));
         let highest = bound(known.map(|item| item.batch.base()).min());
@@ -181,7 +183,8 @@ impl<'a> View<'a> {
 && (it.first() <= first || self.rules.policy.expires_markers) && it.aborted_at().is_some_and(|marker| marker >= first.max(from))
             });
             let between = self.items.iter().filter(|it| (to..first).contains(&it.batch.base()));
-            let is_near = self.rules.policy.was_compacted
+            let is_near = listed.len() <= SHORT_LIST_MAX
+                || self.rules.policy.was_compacted
                 || between.map(|it| it.batch.bytes).sum::<u64>() <= ABORTED_SLACK_BYTES;
             ensure(is_known && is_near, || {
                 format!("irrelevant aborted transaction: {entry:?} for offsets {from} to {to}")
