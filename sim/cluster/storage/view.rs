@@ -11,6 +11,8 @@ use crate::history::{Violation, ensure};
 /// How far beyond a response an aborted transaction may begin and still be listed, in bytes. Kafka
 /// rounds the end of a response up to an index entry.
 const ABORTED_SLACK_BYTES: u64 = 6_000;
+/// A list of at most this many may reach further: a broker need not look up where a read ends.
+const SHORT_LIST_MAX: usize = 20;
 
 /// The offsets that a replica reports in a Fetch response.
 #[derive(Clone, Copy, Debug, Default)]
@@ -108,7 +110,7 @@ impl<'a> View<'a> {
         let lowest = bound(open().map(Transaction::first).min());
         // Recovery forgets a transaction that has its marker, even above the high watermark.
         let undecided = open().filter(|it| it.is_open_at(self.written_end()));
-        let bases = undecided.flat_map(|it| &it.batches).filter(|(_, end)| *end > start);
+        let bases = undecided.flat_map(|it| &it.batches).filter(|(base, _)| *base >= start);
         let known =
             bases.filter_map(|(base, _)| self.item_at(*base)).filter(|it| self.was_seen(it));
         let highest = bound(known.map(|item| item.batch.base()).min());
@@ -177,11 +179,12 @@ impl<'a> View<'a> {
             let first = entry.first_offset;
             let is_known = self.transactions.iter().any(|it| {
                 it.producer == entry.producer_id
-                    && it.first() <= first
-                    && it.aborted_at().is_some_and(|marker| marker >= first.max(from))
+                    // A replay can join it to an earlier one that compaction has removed entirely.
+&& (it.first() <= first || self.rules.policy.expires_markers) && it.aborted_at().is_some_and(|marker| marker >= first.max(from))
             });
             let between = self.items.iter().filter(|it| (to..first).contains(&it.batch.base()));
-            let is_near = self.rules.policy.was_compacted
+            let is_near = listed.len() <= SHORT_LIST_MAX
+                || self.rules.policy.was_compacted
                 || between.map(|it| it.batch.bytes).sum::<u64>() <= ABORTED_SLACK_BYTES;
             ensure(is_known && is_near, || {
                 format!("irrelevant aborted transaction: {entry:?} for offsets {from} to {to}")
@@ -221,7 +224,13 @@ impl<'a> View<'a> {
         let committed = self.items.iter().filter(|it| it.batch.end() <= offsets.high_watermark);
         let last: BTreeMap<i64, _> = committed.map(|it| (it.batch.producer(), it)).collect();
         for (&producer, item @ Item { batch, .. }) in last.range(0..) {
-            if batch.base() < offsets.start || !(is_exact || self.was_seen(item)) {
+            // Compaction keeps a producer's last batch, unless a later one was truncated afterwards.
+            let is_kept = || {
+                self.model.entries[item.index + 1..]
+                    .iter()
+                    .all(|it| it.batch.producer() != producer)
+            };
+            if batch.base() < offsets.start || !(self.was_seen(item) || is_exact && is_kept()) {
                 continue;
             }
             let state = states.iter().find(|state| state.producer_id == producer);
