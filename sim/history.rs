@@ -298,7 +298,7 @@ pub struct Counts {
     /// Records of a share group that were found in its dead-letter topic.
     pub dead_letters: u64,
     /// The storage events that met on one partition.
-    pub event_pairs: crate::cluster::storage::EventPairs,
+    pub event_pairs: crate::coverage::EventPairs,
 }
 
 impl Counts {

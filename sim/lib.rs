@@ -15,6 +15,7 @@ pub mod checkers;
 mod client;
 pub mod cluster;
 pub mod commits;
+pub mod coverage;
 pub mod fault;
 #[cfg(test)]
 mod full_disk_tests;

@@ -14,15 +14,15 @@ use protocol::{
     ElectLeadersRequest, ErrorCode, FindCoordinatorRequest, IncrementalAlterConfigsRequest,
 };
 
-use super::coverage::Event;
-use super::ledger::{Ledger, node_id, nodes};
-use super::script::{Admin, BROKERS, Settings, TOPICS};
+use super::ledger::Ledger;
+use super::script::{Admin, BROKERS, Settings, TOPICS, node_id, nodes};
 use super::{Context, DIRECTORIES};
 use crate::cluster::actors::{
     Actor, Call, Next, Outcome, Phase, Progress, STATE_TOPIC, Target, only,
 };
 use crate::cluster::limits::pick;
 use crate::cluster::requests;
+use crate::coverage::Event;
 use crate::history::ensure;
 use crate::operations::reply;
 

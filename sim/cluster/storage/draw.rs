@@ -4,9 +4,10 @@
 use base::Random;
 use fakeworld::{Crash, FaultPlan};
 
-use super::ledger::{Ledger, nodes};
+use super::ledger::Ledger;
 use super::script::{
-    Admin, Aim, BROKERS, Batch, Library, ProducerKind, Settings, Setup, Step, Trigger, settings,
+    Admin, Aim, BROKERS, Batch, Library, ProducerKind, Settings, Setup, Step, Trigger, nodes,
+    settings,
 };
 use crate::cluster::limits::pick;
 

@@ -10,13 +10,13 @@ use protocol::{DescribeProducersRequest, ErrorCode, FetchRequest, ListOffsetsReq
 use records::Batches;
 
 use super::Context;
-use super::coverage::Event;
-use super::ledger::{Depth, Ledger, Scan, node_id};
+use super::ledger::{Depth, Ledger, Scan};
 use super::model::{Content, Model};
-use super::script::TOPICS;
+use super::script::{TOPICS, node_id};
 use super::view::{Offsets, View};
 use crate::cluster::actors::{Actor, Call, Next, Outcome, Phase, Progress, Target, only, retry};
 use crate::cluster::limits::pick;
+use crate::coverage::Event;
 use crate::history::{Violation, ensure};
 use crate::operations::{frame, reply};
 

@@ -9,11 +9,11 @@ use metadata::{Image, LeaderRecovery, Partition};
 use protocol::describe_producers_response::ProducerState;
 use records::Batches;
 
-use super::coverage::Event;
 use super::model::{BatchId, Content, Model, Policy, Rules};
 use super::observer::Observation;
-use super::script::{BROKERS, Batch, Settings, TOPICS, Trigger};
+use super::script::{BROKERS, Batch, Settings, TOPICS, Trigger, node_id, nodes};
 use super::view::Offsets;
+use crate::coverage::Event;
 use crate::history::{Counts, Violation, ensure};
 
 #[derive(Debug, Default)]
@@ -74,14 +74,6 @@ struct Leadership {
     last_leader: NodeId,
     /// Brokers that lost unsynced writes, and have not caught up since.
     incomplete: BTreeSet<NodeId>,
-}
-
-pub(super) fn node_id(node: usize) -> NodeId {
-    NodeId(node as i32 + 1)
-}
-
-pub(super) fn nodes(ids: &[NodeId]) -> Vec<usize> {
-    ids.iter().filter_map(|id| usize::try_from(id.0 - 1).ok()).collect()
 }
 
 impl Ledger {

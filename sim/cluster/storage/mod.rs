@@ -10,10 +10,8 @@
 //! | `producer`, `admin`, `inspector` | the clients |
 //! | `observer`, `ledger` | collect the brokers' appends and metadata |
 //! | `model`, `view` | the expected log, and its comparison with a replica |
-//! | `coverage` | which events met on a partition |
 
 mod admin;
-mod coverage;
 mod draw;
 mod inspector;
 mod ledger;
@@ -29,7 +27,6 @@ mod workload;
 use base::Random;
 use fakeworld::FaultPlan;
 
-pub use self::coverage::EventPairs;
 use self::draw::Generator;
 use self::ledger::Ledger;
 use self::run::StorageRun;

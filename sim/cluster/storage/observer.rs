@@ -14,8 +14,7 @@ use metadata::Image;
 use node::Message;
 use records::Batches;
 
-use super::ledger::nodes;
-use super::script::{Aim, BROKERS, TOPICS, Trigger};
+use super::script::{Aim, BROKERS, TOPICS, Trigger, nodes};
 use crate::workload::Env;
 
 #[derive(Debug)]

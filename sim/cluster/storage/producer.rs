@@ -7,7 +7,6 @@ use protocol::{ErrorCode, InitProducerIdRequest, ProduceRequest, Records};
 use records::{BatchBuilder, Compression, NewRecord, RecordHeader};
 
 use super::Context;
-use super::coverage::Event;
 use super::ledger::{Ledger, Work};
 use super::model::BatchId;
 use super::script::{Batch, Library, ProducerKind, TOPICS};
@@ -16,6 +15,7 @@ use crate::cluster::actors::{
 };
 use crate::cluster::checkers::transactions::Identity;
 use crate::cluster::transactions::requests::{Protocol, Session};
+use crate::coverage::Event;
 use crate::history::{Violation, ensure};
 use crate::operations::{frame, reply};
 

@@ -7,9 +7,9 @@ use fakeworld::FaultPlan;
 
 use super::DIRECTORIES;
 use super::admin::setting;
-use super::ledger::{Depth, Scan, nodes};
+use super::ledger::{Depth, Scan};
 use super::run::{DEADLINE, StorageRun};
-use super::script::{Admin, BROKERS, Batch, ProducerKind, Step, TOPICS, settings};
+use super::script::{Admin, BROKERS, Batch, ProducerKind, Step, TOPICS, nodes, settings};
 use super::view::View;
 use crate::cluster::actors::Phase;
 use crate::history::{Violation, ensure};

@@ -5,15 +5,17 @@ use fakeworld::{Delay, FaultPlan, Trouble};
 
 use super::DIRECTORIES;
 use super::admin::{AdminClient, CoordinatorLookup};
-use super::coverage::Event;
 use super::inspector::Inspector;
-use super::ledger::{Ledger, Work, nodes};
+use super::ledger::{Ledger, Work};
 use super::model::{BatchId, wall_ms};
 use super::producer::Producer;
-use super::script::{Admin, BROKERS, Batch, ProducerKind, Settings, Setup, Step, TOPICS, settings};
+use super::script::{
+    Admin, BROKERS, Batch, ProducerKind, Settings, Setup, Step, TOPICS, nodes, settings,
+};
 use super::workload::Storage;
 use crate::cluster::actors::{Clients, Phase, STATE_TOPIC};
 use crate::cluster::plan::{Plan, WORKLOAD_PARTITIONS};
+use crate::coverage::Event;
 use crate::fault::Fault;
 use crate::history::{Violation, ensure};
 use crate::runner::{Options, Report, Runner};

@@ -1,5 +1,6 @@
 //! The operations and faults of a storage run. A seed draws them, and a test spells them out.
 
+use base::NodeId;
 use fakeworld::Crash;
 
 /// The brokers are nodes 0 to 2. Node 3 is the controller, which has no faults.
@@ -154,4 +155,12 @@ pub enum Step {
 /// Converts settings that are written as literals.
 pub fn settings(pairs: &[(&'static str, &str)]) -> Settings {
     pairs.iter().map(|&(name, value)| (name, value.to_owned())).collect()
+}
+
+pub(super) fn node_id(node: usize) -> NodeId {
+    NodeId(node as i32 + 1)
+}
+
+pub(super) fn nodes(ids: &[NodeId]) -> Vec<usize> {
+    ids.iter().filter_map(|id| usize::try_from(id.0 - 1).ok()).collect()
 }

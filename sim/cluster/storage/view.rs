@@ -177,10 +177,12 @@ impl<'a> View<'a> {
         }
         for entry in listed {
             let first = entry.first_offset;
+            // A replay can join it to an earlier one that compaction has removed entirely.
+            let may_be_early = self.rules.policy.expires_markers;
             let is_known = self.transactions.iter().any(|it| {
                 it.producer == entry.producer_id
-                    // A replay can join it to an earlier one that compaction has removed entirely.
-&& (it.first() <= first || self.rules.policy.expires_markers) && it.aborted_at().is_some_and(|marker| marker >= first.max(from))
+                    && (it.first() <= first || may_be_early)
+                    && it.aborted_at().is_some_and(|marker| marker >= first.max(from))
             });
             let between = self.items.iter().filter(|it| (to..first).contains(&it.batch.base()));
             let is_near = listed.len() <= SHORT_LIST_MAX
@@ -224,7 +226,7 @@ impl<'a> View<'a> {
         let committed = self.items.iter().filter(|it| it.batch.end() <= offsets.high_watermark);
         let last: BTreeMap<i64, _> = committed.map(|it| (it.batch.producer(), it)).collect();
         for (&producer, item @ Item { batch, .. }) in last.range(0..) {
-            // Compaction keeps a producer's last batch, unless a later one was truncated afterwards.
+            // Compaction keeps a producer's last batch, but that may be truncated later.
             let is_kept = || {
                 self.model.entries[item.index + 1..]
                     .iter()

@@ -7,12 +7,12 @@ use base::Duration;
 use fakeworld::Crash;
 use node::Message;
 
-use super::coverage;
 use super::ledger::{Depth, Ledger};
 use super::observer::Observer;
 use super::script::{BROKERS, Setup, TOPICS};
 use crate::cluster::actors::Clients;
 use crate::cluster::plan::Plan;
+use crate::coverage;
 use crate::history::Violation;
 use crate::workload::{Env, Event, Timers, Workload};
 

@@ -7,7 +7,7 @@ const SEEDS_FOR_ALL_PAIRS: u64 = 500;
 
 /// Something that happened to a partition. A request that had no effect does not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Event {
+pub(crate) enum Event {
     Roll,
     Truncation,
     Compaction,
@@ -74,7 +74,7 @@ impl EventPairs {
         }
     }
 
-    pub(super) fn add_partition(&mut self, events: &BTreeSet<Event>) {
+    pub(crate) fn add_partition(&mut self, events: &BTreeSet<Event>) {
         for &first in events {
             for &second in events {
                 self.0[first as usize][second as usize] += 1;
