@@ -105,7 +105,7 @@ fn complete(cx: &Context<'_>, sources: Sources<'_>, report: &mut DataReport) {
     sources.coordinators.report_totals(report);
     report.dead_letters = sources.dead_letters.counts();
     let directories = (0..).zip(cx.setup.log_directories.iter()).map(|(index, directory)| {
-        // Until they are loaded, only a failure at startup and the primary's measurements are known.
+        // Until they are loaded, only a failure at startup is known, and the primary's space.
         let found = sources.log_dirs.all().get(usize::from(index));
         let is_online = found.map_or(&directory.offline, |it| &it.offline).is_none();
         let is_full =

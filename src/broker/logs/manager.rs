@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use api::{FileOutcome, IoErrorKind};
+use api::{FileOutcome, IoError, IoErrorKind};
 use base::{Instant, Map, Offset, Random, Token, Uuid};
 use commitlog::{Case, Cases, FoundTimestamp, LogEvent, LogState, Ticket};
 use intercom::{DiskSpace, LogPosition, LogSize, PartitionKey};
@@ -462,13 +462,7 @@ impl LogManager {
             }
             LogEvent::Removed => self.logs.remove(token),
             LogEvent::NoSpace { cause } => {
-                if let Some(suppressed) = self.disk_full_warnings.allow(cx.now.mono, directory) {
-                    tracing::warn!(
-                        %partition, %cause, suppressed, "disk full, will retry opening the log"
-                    );
-                }
-                self.events.push(ReplicaEvent::NoSpace(directory));
-                self.on_closed(token);
+                self.on_open_delayed(cx.now.mono, token, &cause);
                 return Some(LogUpdate::OpenDelayed);
             }
             LogEvent::NotClosed { cause } => {
@@ -524,6 +518,15 @@ impl LogManager {
         log.on_opened();
         self.events.push(ReplicaEvent::Opened(log.key(), log.directory()));
         self.updates.push_back((token, LogUpdate::Opened));
+    }
+
+    fn on_open_delayed(&mut self, now: Instant, token: Token, cause: &IoError) {
+        let (partition, directory) = (self.logs[token].partition(), self.logs[token].directory());
+        if let Some(suppressed) = self.disk_full_warnings.allow(now, directory) {
+            tracing::warn!(%partition, %cause, suppressed, "disk full, will retry opening the log");
+        }
+        self.events.push(ReplicaEvent::NoSpace(directory));
+        self.on_closed(token);
     }
 
     fn on_stray(&mut self, cx: &mut Context<'_>, token: Token) {
