@@ -190,6 +190,29 @@ fn records_that_a_kill_undeletes_are_checked_for_divergence() {
 }
 
 #[test]
+fn a_diverged_follower_restarts_if_the_leaders_log_starts_within_a_batch() {
+    check(
+        setup(LeaderOnly),
+        [
+            create(&[0, 1], &[]),
+            Produce(PLAIN, vec![small(0)]),
+            Flush,
+            // The follower's pending fetch expires, and the next batches are on the leader only.
+            Sleep(50),
+            Pause(1, 700),
+            Sleep(550),
+            Produce(SUBJECT, vec![small(1); 3]),
+            Flush,
+            Crash(0, Process),
+            AwaitIsr(TOPIC, vec![1]),
+            Produce(PLAIN, vec![Batch { records: 3, ..small(2) }]),
+            Flush,
+            admin(Admin::DeleteRecords(2)),
+        ],
+    );
+}
+
+#[test]
 fn a_follower_lowers_its_high_watermark_after_a_failed_write() {
     check(
         setup(Idempotent(Java)),

@@ -96,6 +96,7 @@ impl StorageRun {
                 run.workload.observer.borrow().aims.iter().all(Option::is_none)
             })?,
             &Step::Stop(node) => {
+                self.workload.is_stopping[node] = self.env.world.is_running(node);
                 self.begin_stop(node);
                 self.run_until(patience, |run| !run.env.world.is_running(node))?
             }
@@ -209,6 +210,11 @@ impl StorageRun {
         self.workload.observer.borrow_mut().aims = Default::default();
         for node in 0..BROKERS {
             self.apply(&Step::RepairDisk(node))?;
+            self.start(node)?;
+        }
+        // A shutdown can outlast its step.
+        for node in 0..BROKERS {
+            self.expect("a broker does not stop", |run| !run.workload.is_stopping[node])?;
             self.start(node)?;
         }
         Ok(())

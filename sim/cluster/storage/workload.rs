@@ -27,6 +27,8 @@ pub(super) struct Storage {
     pub(super) observer: Rc<RefCell<Observer>>,
     /// Whether a step has filled a broker's disk.
     pub(super) is_full: [bool; BROKERS],
+    /// Whether the running process has been asked to shut down.
+    pub(super) is_stopping: [bool; BROKERS],
     /// How many batches were queued.
     pub(super) batches: u32,
     polls: Timers<()>,
@@ -35,7 +37,16 @@ pub(super) struct Storage {
 impl Storage {
     pub(super) fn new(clients: Clients<Ledger>, setup: Setup, plan: Plan) -> Self {
         let (observer, polls) = Default::default();
-        Self { clients, setup, plan, observer, is_full: [false; BROKERS], batches: 0, polls }
+        Self {
+            clients,
+            setup,
+            plan,
+            observer,
+            is_full: [false; BROKERS],
+            is_stopping: [false; BROKERS],
+            batches: 0,
+            polls,
+        }
     }
 
     /// The nodes must have been added.
@@ -51,6 +62,9 @@ impl Workload<Message> for Storage {
         for observation in std::mem::take(&mut self.observer.borrow_mut().observations) {
             env.world.note(format_args!("observed {observation}"), &[]);
             ledger.observe(env.world.now(), observation)?;
+        }
+        if let Event::Exited(node @ ..BROKERS, _) = *event {
+            self.is_stopping[node] = false;
         }
         match *event {
             Event::Socket(..) => self.clients.handle(env, event)?,

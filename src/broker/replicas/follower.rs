@@ -73,8 +73,9 @@ impl Followers {
         *self.leader_starts.get_or_default(token) = data.log_start;
         match append(cx.now, logs, token, partition.leader_epoch(), &data.records) {
             // After DeleteRecords the leader's log can start within a batch. An empty follower
-            // restarts at that batch (`Partition.appendRecordsToFollowerOrFutureReplica`).
-            Err(error @ InvalidBatches::BelowLogEnd) if start == log_end => {
+            // restarts at that batch (`Partition.appendRecordsToFollowerOrFutureReplica`). So does
+            // one that has diverged below the leader's start, where the epochs no longer tell.
+            Err(error @ InvalidBatches::BelowLogEnd) if log_end <= start.max(data.log_start) => {
                 let first = StoredBatch::read(&data.records).ok().flatten().map(|it| it.batch);
                 let first = first.filter(|it| it.header().next_offset() > log_end).ok_or(error)?;
                 self.first_batches.insert(token, (partition.leader_epoch(), data.records.clone()));
