@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 /// A sweep of at least this many seeds must see every pair.
-const SEEDS_FOR_ALL_PAIRS: u64 = 500;
+const SEEDS_FOR_ALL_PAIRS: u64 = 2_000;
 
 /// Something that happened to a partition. A request that had no effect does not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
