@@ -156,7 +156,12 @@ impl StorageRun {
     ) -> Result<(), Violation> {
         let until = self.now() + DEADLINE;
         loop {
-            if keeps_writing {
+            // Only a write tells the model that a replica has restarted its log at the leader's end.
+            let (ledger, model) = (self.ledger(), self.ledger().model(topic));
+            let replicas =
+                ledger.partition(topic).map(|it| nodes(&it.replicas)).unwrap_or_default();
+            let is_stale = |node| model.is_some_and(|model| model.divergence(node).is_some());
+            if keeps_writing || replicas.into_iter().any(is_stale) {
                 self.run_for(POLL_INTERVAL / 2)?;
                 self.write_probe(topic)?;
             }
