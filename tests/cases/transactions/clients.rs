@@ -14,7 +14,7 @@ high watermark 11, last stable offset 11";
 
 #[test]
 fn commit_abort_commit() {
-    let broker = Broker::start(&[]);
+    let mut broker = Broker::start(&[]);
     run(&broker, "commit-abort-commit", "u12-txn").prints(COMMIT_ABORT_COMMIT);
     assert_eq!(
         batches(&broker, "u12-txn-0"),
