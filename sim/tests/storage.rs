@@ -327,3 +327,18 @@ fn a_follower_of_a_compacted_topic_has_no_hole_after_a_power_loss() {
     }
     check(setup(Plain), steps);
 }
+
+#[test]
+fn a_coordinator_below_its_minimum_isr_rejects_a_write_at_once() {
+    let settings = settings(&[("transaction.state.log.min.isr", "2")]);
+    check(
+        Setup { settings, ..setup(Transactional(Java)) },
+        [create(&[0], &[]), Produce(PLAIN, vec![small(0)]), Flush, Step::ExpectPromptRejection],
+    );
+}
+
+#[test]
+fn a_retry_is_recognised_after_70_000_other_producers() {
+    let first_write = Produce(PLAIN, vec![small(0)]);
+    check(setup(Plain), [create(&[0], &[]), first_write, Step::ExpectDeduplication(70_000)]);
+}

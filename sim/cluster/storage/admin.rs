@@ -187,7 +187,7 @@ fn any_broker(cx: &mut Context<'_>) -> Option<Target> {
     (!alive.is_empty()).then(|| Target::Node(pick(cx.random, &alive)))
 }
 
-fn create(name: &str, replicas: &[usize], settings: &Settings) -> CreateTopicsRequest {
+pub(super) fn create(name: &str, replicas: &[usize], settings: &Settings) -> CreateTopicsRequest {
     let broker_ids = replicas.iter().map(|node| node_id(*node).0).collect();
     let configs = settings.iter().map(|(name, value)| CreatableTopicConfig {
         name: (*name).into(),

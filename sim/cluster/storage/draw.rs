@@ -43,6 +43,8 @@ const INCIDENTS: [Incident; 12] = [
     Incident::SlowDisk,
 ];
 
+const STATE_MIN_ISR: &str = "transaction.state.log.min.isr";
+
 const AIMS: [&[Trigger]; 7] = [
     &[Trigger::Roll],
     &[Trigger::Roll, Trigger::Checkpoint],
@@ -132,6 +134,14 @@ impl Generator {
         }
         self.traffic();
         Some(std::mem::take(&mut self.steps))
+    }
+
+    /// The steps after the last incident. Few seeds have any, because they are expensive.
+    pub(super) fn probes(&mut self) -> Vec<Step> {
+        let needs_two = self.setup.settings.contains(&(STATE_MIN_ISR, "2".to_owned()));
+        let rejection = (needs_two && self.dice.chance(10)).then_some(Step::ExpectPromptRejection);
+        let producers = self.dice.chance(1).then(|| self.dice.below(100_000) as i64);
+        rejection.into_iter().chain(producers.map(Step::ExpectDeduplication)).collect()
     }
 
     fn incident(&mut self, incident: Incident, subject: &Subject) {
@@ -361,7 +371,7 @@ fn setup(dice: &mut Random, topics: usize) -> Setup {
         ("log.flush.offset.checkpoint.interval.ms", checkpoint_ms),
         ("log.index.interval.bytes", pick(dice, &["0", "500", "4096"])),
         ("replica.fetch.max.bytes", pick(dice, &["500", "1048576", "1048576"])),
-        ("transaction.state.log.min.isr", pick(dice, &["1", "2"])),
+        (STATE_MIN_ISR, pick(dice, &["1", "2"])),
     ]);
     Setup {
         settings,

@@ -32,6 +32,7 @@ pub(super) struct Ledger {
     pub(super) committed: BTreeSet<BatchId>,
     /// Whether a partition of a coordinator had an unclean election.
     pub(super) has_lost_coordinator_state: bool,
+    pub(super) probe_response: Option<Bytes>,
     pub(super) counts: Counts,
     leaderships: BTreeMap<(TopicId, PartitionIndex), Leadership>,
 }

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `script`, `draw` | the steps of a run, and how a seed draws them |
 //! | `run`, `progress` | execute the steps, then require that the brokers catch up |
+//! | `probes` | checks at the limits of coordinators and logs |
 //! | `workload` | passes the runner's events to the clients and the ledger |
 //! | `producer`, `admin`, `inspector` | the clients |
 //! | `observer`, `ledger` | collect the brokers' appends and metadata |
@@ -17,6 +18,7 @@ mod inspector;
 mod ledger;
 mod model;
 mod observer;
+mod probes;
 mod producer;
 mod progress;
 mod run;
@@ -54,7 +56,7 @@ pub(super) fn run(options: Options) -> Report {
         while let Some(steps) = generator.next(run.ledger()) {
             steps.into_iter().try_for_each(|step| run.execute(step, false))?;
         }
-        Ok(())
+        generator.probes().into_iter().try_for_each(|step| run.execute(step, false))
     })
 }
 

@@ -108,6 +108,8 @@ impl StorageRun {
             }
             Step::Start(node) => self.start(*node).map(|()| true)?,
             Step::ExpectRemoved(topic) => self.expect_removed(*topic).map(|()| true)?,
+            Step::ExpectPromptRejection => self.expect_prompt_rejection().map(|()| true)?,
+            &Step::ExpectDeduplication(count) => self.expect_deduplication(count).map(|()| true)?,
             Step::Heal => self.heal().map(|()| true)?,
             Step::ExpectWritable(topic) => self.expect_writable(*topic).map(|()| true)?,
             _ => self.apply(&step).map(|()| true)?,

@@ -150,6 +150,11 @@ pub enum Step {
     ExpectWritable(usize),
     /// Requires that the brokers remove a topic's logs, if it has been deleted.
     ExpectRemoved(usize),
+    /// Leaves a transaction coordinator alone in its ISR, and requires that it rejects a write at
+    /// once. It needs `transaction.state.log.min.isr=2`.
+    ExpectPromptRejection,
+    /// Requires that a retry is recognised after so many other producers have written.
+    ExpectDeduplication(i64),
 }
 
 /// Converts settings that are written as literals.

@@ -44,6 +44,7 @@ use crate::logs::{LogManager, LogSet, LogUpdate, NewLog, PartitionConfig, Replic
 use crate::mail::Requester;
 use crate::setup::Setup;
 use crate::throttle::Quota;
+use crate::topics::OFFSETS_TOPIC;
 
 /// The partitions of a shard. Every method applies the log updates that it causes before it
 /// returns.
@@ -839,7 +840,10 @@ impl ReplicaManager {
     ) -> Result<(), ErrorCode> {
         let logs = self.storage.logs_mut();
         let token = self.partitions.leader(logs, key)?;
-        if self.partitions[token].is_under_min_isr(&logs[token]) {
+        // Brokers share their connections to these coordinators, so a request that waits delays
+        // those for healthy ones. A group's write waits for the ISR, as in Kafka.
+        let is_shared = &*logs[token].partition().topic != OFFSETS_TOPIC;
+        if is_shared && self.partitions[token].is_under_min_isr(&logs[token]) {
             return Err(ErrorCode::NOT_ENOUGH_REPLICAS);
         }
         if logs.space(logs[token].directory()) == DiskSpace::Exhausted {

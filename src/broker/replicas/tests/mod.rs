@@ -387,18 +387,27 @@ fn a_coordinator_gets_the_offset_of_each_append_before_the_high_watermark() {
 }
 
 #[test]
-fn a_coordinator_append_is_rejected_below_the_minimum_isr() {
-    let mut test = Fixture::new(0);
-    test.add("__consumer_offsets", 0);
-    test.replicas.set_config(key(0), &config(&[("min.insync.replicas", "2")]).into());
-    test.run();
-    for (in_sync, expected) in [(1, Err(ErrorCode::NOT_ENOUGH_REPLICAS)), (2, Ok(()))] {
-        let (cx, mut state) = (&mut test.shard.cx(), state(&[1, 2], 1, in_sync));
-        state.isr.truncate(in_sync as usize);
-        test.replicas.update_partition(cx, key(0), &state);
-        assert_eq!(test.replicas.append_as_coordinator(cx, key(0), &batch(b"state"), 7), expected);
+fn only_the_group_coordinator_appends_below_the_minimum_isr() {
+    let rejected = Err(ErrorCode::NOT_ENOUGH_REPLICAS);
+    for (topic, below) in [
+        ("__transaction_state", rejected),
+        ("__share_group_state", rejected),
+        ("__consumer_offsets", Ok(())),
+    ] {
+        let mut test = Fixture::new(0);
+        test.add(topic, 0);
+        test.replicas.set_config(key(0), &config(&[("min.insync.replicas", "2")]).into());
+        test.run();
+        for (in_sync, expected) in [(1, below), (2, Ok(()))] {
+            let (cx, mut state) = (&mut test.shard.cx(), state(&[1, 2], 1, in_sync));
+            state.isr.truncate(in_sync as usize);
+            test.replicas.update_partition(cx, key(0), &state);
+            let result = test.replicas.append_as_coordinator(cx, key(0), &batch(b"state"), 7);
+            assert_eq!(result, expected, "{topic} with {in_sync} in sync");
+        }
+        let end = test.replicas.coordinator_log(key(0)).unwrap().end;
+        assert_eq!(end, Offset(1 + i64::from(below.is_ok())));
     }
-    assert_eq!(test.replicas.coordinator_log(key(0)).unwrap().end, Offset(1));
 }
 
 #[test]
