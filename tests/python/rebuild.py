@@ -444,7 +444,10 @@ READERS = {
     ".properties": check_properties, "leader-epoch-checkpoint": check_epochs,
     "quorum-state": check_quorum_state, "committed-offset-checkpoint": check_committed,
     ".kafka_cleanshutdown": check_clean,
-    ".lock": lambda _, path: path.stat().st_size and sys.exit(f"{path} is not empty"),
+    **dict.fromkeys(
+        [".lock", *(f".reserve-{index}" for index in range(4))],
+        lambda _, path: path.stat().st_size and sys.exit(f"{path} is not empty"),
+    ),
     "recovery-point-offset-checkpoint": lambda _, path: checkpoint(path),
     "log-start-offset-checkpoint": lambda _, path: checkpoint(path),
     "replication-offset-checkpoint": lambda _, path: checkpoint(path),
