@@ -117,7 +117,7 @@ impl StorageRun {
         self.workload.clients.spawn(Probe(Some(call)));
         self.run_until(DEADLINE, |run| run.ledger().probe_response.is_some())?;
         let response = self.workload.clients.ledger.probe_response.take();
-        response.ok_or_else(|| Violation("slow rejection or no progress: no response".to_owned()))
+        response.ok_or_else(|| Violation("no response to a probe".to_owned()))
     }
 }
 
