@@ -1012,7 +1012,7 @@ fn a_replica_resigns_from_the_isr_unless_it_is_the_last() {
     let mut image =
         with_topics(&image_with_brokers(&brokers), vec![assigned("t", &[(0, &[1, 2, 3])])]);
     // The broker, how far its partition epoch is off, and the code, leader, leader epoch and ISR.
-    let steps: [(i32, i32, ErrorCode, (i32, i32), &[i32]); 6] = [
+    let steps: [(i32, i32, _, _, &[i32]); 6] = [
         (3, 1, ErrorCode::NOT_CONTROLLER, (1, 0), &[1, 2, 3]),
         (3, 0, ErrorCode::NONE, (1, 1), &[1, 2]),
         (3, 0, ErrorCode::INELIGIBLE_REPLICA, (1, 1), &[1, 2]),

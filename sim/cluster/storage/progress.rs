@@ -156,7 +156,7 @@ impl StorageRun {
     ) -> Result<(), Violation> {
         let until = self.now() + DEADLINE;
         loop {
-            // Only a write tells the model that a replica has restarted its log at the leader's end.
+            // Only a write tells the model that a replica has restarted at the leader's end.
             let (ledger, model) = (self.ledger(), self.ledger().model(topic));
             let replicas =
                 ledger.partition(topic).map(|it| nodes(&it.replicas)).unwrap_or_default();

@@ -604,7 +604,8 @@ fn an_isr_that_has_shrunk_is_judged_by_what_its_topic_demands_since() {
 /// It asks again after `replica.fetch.backoff.ms`, and not as often as the leader can answer.
 #[test]
 fn a_follower_without_space_is_patient() {
-    let mut world = Brokers::new(1, FaultPlan::calm());
+    // The produce request waits for a second, in which five backoffs fit.
+    let mut world = Brokers::with_settings(1, FaultPlan::calm(), "replica.fetch.backoff.ms=200\n");
     while world.produce("first").is_none() {
         world.pause(Duration::from_millis(50));
     }
