@@ -36,7 +36,7 @@ impl StorageRun {
     /// A coordinator below its minimum ISR must reject a write at once. Otherwise the request
     /// holds up those behind it, which may be for healthy coordinators.
     pub(super) fn expect_prompt_rejection(&mut self) -> Result<(), Violation> {
-        self.calm()?;
+        self.stop_faults_and_heal()?;
         let partition = partition_of(STATE_TOPIC, TRANSACTIONAL_ID);
         let Some(node) = leader(&self.ledger().image, partition) else { return Ok(()) };
         for other in (0..BROKERS).filter(|other| *other != node) {
@@ -69,7 +69,7 @@ impl StorageRun {
 
     /// The retry of a batch must be recognised after `count` further producers have written.
     pub(super) fn expect_deduplication(&mut self, count: i64) -> Result<(), Violation> {
-        self.calm()?;
+        self.stop_faults_and_heal()?;
         self.probe(Call::new(Target::Node(0), 5, &create(CROWDED_TOPIC, &[0], &Vec::new())))?;
         self.run_for(SETTLING_TIME)?;
         let original = self.write_first_batches(0..1)?;
@@ -104,7 +104,7 @@ impl StorageRun {
         rows.map(|row| row.base_offset).next().ok_or_else(|| Violation("no offset".to_owned()))
     }
 
-    fn calm(&mut self) -> Result<(), Violation> {
+    fn stop_faults_and_heal(&mut self) -> Result<(), Violation> {
         self.env.world.set_faults(FaultPlan::calm());
         self.heal()?;
         // A pause outlasts its step.

@@ -97,7 +97,9 @@ impl Actor<Ledger> for Producer {
                 self.session.identity = Identity::NONE;
                 return Next::Sleep(Duration::ZERO);
             }
-            Some(_) if self.library().is_some() && self.session.identity == Identity::NONE => {
+            Some(_)
+                if self.client_library().is_some() && self.session.identity == Identity::NONE =>
+            {
                 Request::Init
             }
             Some(Work::Batch { .. }) if needs_partition => Request::AddPartition,
@@ -192,7 +194,7 @@ impl Producer {
         matches!(self.kind, ProducerKind::Transactional(_))
     }
 
-    fn library(&self) -> Option<Library> {
+    fn client_library(&self) -> Option<Library> {
         match self.kind {
             ProducerKind::LeaderOnly | ProducerKind::Plain => None,
             ProducerKind::Idempotent(library) | ProducerKind::Transactional(library) => {
@@ -245,7 +247,7 @@ impl Producer {
 
     fn encode(&self, id: BatchId, batch: Batch, timestamp: i64, sequence: i32) -> Bytes {
         let mut builder = BatchBuilder::new(Offset(0), Compression::None);
-        if self.library().is_some() {
+        if self.client_library().is_some() {
             let Identity { id, epoch } = self.session.identity;
             builder = builder.producer(ProducerId(id), ProducerEpoch(epoch), sequence);
         }
@@ -286,7 +288,7 @@ impl Producer {
                 Err(code)
             });
         }
-        let is_librdkafka = self.library() == Some(Library::Librdkafka);
+        let is_librdkafka = self.client_library() == Some(Library::Librdkafka);
         let mut errors = Vec::new();
         for (at, &result) in results.iter().enumerate() {
             let later = results[at..].iter().find_map(|it| it.ok()).filter(|_| is_librdkafka);
@@ -316,7 +318,7 @@ impl Producer {
                 model.forgotten.extend(errors.iter().map(|(id, _)| *id));
             }
         }
-        let is_librdkafka = self.library() == Some(Library::Librdkafka);
+        let is_librdkafka = self.client_library() == Some(Library::Librdkafka);
         let mut codes = errors.iter().map(|(_, code)| *code);
         let is_fatal = |code: &ErrorCode| !code.is_retriable() && *code != OUT_OF_ORDER;
         let fatal = codes.clone().find(is_fatal);
@@ -333,7 +335,7 @@ impl Producer {
         if self.is_transactional() {
             self.transaction.push(id);
         }
-        if self.library().is_some() && self.resent.contains(&id) {
+        if self.client_library().is_some() && self.resent.contains(&id) {
             cx.ledger.topics[self.topic].events.insert(Event::Deduplication);
         }
         match self.kind {

@@ -24,7 +24,7 @@ use crate::runner::{Options, Report, Runner};
 /// repeatedly stays out of use for up to 30 s.
 pub(super) const DEADLINE: Duration = Duration::from_secs(40);
 /// How long a seed waits for a step, which its other faults may prevent.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const STEP_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long a broker stays down after an aimed crash.
 const RESTART_DELAY: Duration = Duration::from_millis(40);
 /// Events after which a run counts as a busy loop.
@@ -82,23 +82,23 @@ impl StorageRun {
     /// With `is_strict`, a step that waits in vain is a violation.
     pub(super) fn execute(&mut self, step: Step, is_strict: bool) -> Result<(), Violation> {
         self.env.world.note(format_args!("step {step:?}"), &[]);
-        let patience = if is_strict { DEADLINE } else { PATIENCE };
+        let timeout = if is_strict { DEADLINE } else { STEP_TIMEOUT };
         let is_done = match &step {
-            Step::Admin(topic, request) => self.administer(*topic, request.clone(), patience)?,
-            Step::Flush => self.run_until(patience, Self::is_flushed)?,
+            Step::Admin(topic, request) => self.administer(*topic, request.clone(), timeout)?,
+            Step::Flush => self.run_until(timeout, Self::is_flushed)?,
             Step::Sleep(ms) => !self.run_until(Duration::from_millis(*ms), |_| false)?,
-            Step::AwaitIsr(topic, expected) => self.run_until(patience, |run| {
+            Step::AwaitIsr(topic, expected) => self.run_until(timeout, |run| {
                 let isr =
                     run.ledger().partition(*topic).map(|it| nodes(&it.isr)).unwrap_or_default();
                 isr.len() == expected.len() && isr.iter().all(|node| expected.contains(node))
             })?,
-            Step::AwaitCrashes => self.run_until(patience, |run| {
+            Step::AwaitCrashes => self.run_until(timeout, |run| {
                 run.workload.observer.borrow().aims.iter().all(Option::is_none)
             })?,
             &Step::Stop(node) => {
                 self.workload.is_stopping[node] = self.env.world.is_running(node);
                 self.begin_stop(node);
-                self.run_until(patience, |run| !run.env.world.is_running(node))?
+                self.run_until(timeout, |run| !run.env.world.is_running(node))?
             }
             &Step::Crash(node, crash) => {
                 if self.env.world.is_running(node) {
@@ -185,12 +185,12 @@ impl StorageRun {
         &mut self,
         topic: usize,
         request: Admin,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<bool, Violation> {
         let failed = self.ledger().admins_failed;
         self.workload.clients.ledger.admins_running += 1;
-        self.workload.clients.spawn(AdminClient::new(topic, request, self.now() + patience));
-        let has_ended = self.run_until(patience, |run| run.ledger().admins_running == 0)?;
+        self.workload.clients.spawn(AdminClient::new(topic, request, self.now() + timeout));
+        let has_ended = self.run_until(timeout, |run| run.ledger().admins_running == 0)?;
         Ok(has_ended && self.ledger().admins_failed == failed)
     }
 
