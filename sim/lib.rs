@@ -3,7 +3,7 @@
 //! One [`runner`] drives any number of real nodes on a fake clock, disk, network and mesh (crate
 //! `fakeworld`). A [`workload`] speaks the real protocol through one client, and checks what it
 //! observes. The scripts in [`single`], [`boundaries`] and [`cluster`] take a run through faults,
-//! recovery and audits. See `docs/simulator.md`.
+//! recovery and audits. See `docs/contributing/simulator.md`.
 //!
 //! Depends on: the machines of a node, `protocol` and `records` for its clients, `fakeworld`.
 //! Deliberately absent: real time and I/O, and anything that a client could not see, so that the

@@ -22,7 +22,7 @@ enum Command {
     Test(test::Options),
     /// Run the long-running tests: `campaign` for all, `campaign recovery` for one.
     Campaign {
-        /// Which one: `fuzz`, `boundaries`, or another name in `docs/campaigns.md`.
+        /// Which one: `fuzz`, `boundaries`, or another name in `docs/contributing/campaigns.md`.
         name: Option<String>,
     },
     /// Build a tarball and a Debian package.

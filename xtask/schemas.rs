@@ -51,7 +51,7 @@ const FILES: [&str; 10] = [
 
 const HEAD: &str = "# Made by `cargo xtask schemas` from Apache Kafka 4.4.0. Do not edit.\n";
 
-/// Writes all schema texts and `docs/protocol_support.md` under `root`.
+/// Writes all schema texts and `docs/contributing/protocol_support.md` under `root`.
 ///
 /// # Errors
 /// A sentence when the jars cannot be had, or hold a schema that the compact text cannot say.
@@ -105,12 +105,12 @@ pub fn support_document(root: &Path) -> Result<(PathBuf, String), String> {
          Finalized features such as `group.version` and `share.version` have the levels that\n\
          formatting wrote, as in Kafka, so that the data stays usable there. They do not imply\n\
          that an API is served: \
-         see [unsupported features](differences.md#unsupported-features).\n\n\
+         see [unsupported features](../differences.md#unsupported-features).\n\n\
          `cargo xtask schemas` generates this page, and a test compares it with the schemas.\n\n\
          {}",
         schema::support_table(&files)
     );
-    Ok((root.join("docs/protocol_support.md"), text))
+    Ok((root.join("docs/contributing/protocol_support.md"), text))
 }
 
 fn write_support_table(root: &Path) -> Result<(), String> {
@@ -286,7 +286,7 @@ mod tests {
     #[test]
     fn the_table_of_the_documents_is_current() {
         let (path, expected) = support_document(&crate::workspace_root()).expect("well formed");
-        let found = fs::read_to_string(path).expect("docs/protocol_support.md is there");
+        let found = fs::read_to_string(path).expect("the page exists");
         assert!(found == expected, "run `cargo xtask schemas`");
     }
 

@@ -53,7 +53,7 @@ pub fn run(root: &Path) -> Result<(), String> {
     }
     match findings.len() {
         0 => Ok(()),
-        count => Err(format!("tidy has {count} findings; docs/HACKING.md says what it checks")),
+        count => Err(format!("tidy has {count} findings; see docs/contributing/development.md")),
     }
 }
 

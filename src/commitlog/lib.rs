@@ -4,7 +4,8 @@
 //! A [`Log`] gathers what is appended in a turn into one write, tells what is written and what is
 //! durable, plans reads as slices of files, finds records by timestamp, knows the leader epochs,
 //! remembers producers, deletes, cuts and compacts segments, and recovers what a crash left. A
-//! [`Directory`] reads and writes the checkpoints. `docs/data_format.md` has every file.
+//! [`Directory`] reads and writes the checkpoints. `docs/contributing/data_format.md` has every
+//! file.
 //!
 //! Depends on: `base`, `records`, and `api` for the effects on files. Deliberately absent: I/O
 //! (effects are appended to a list and their outcomes handed back), the wire, the high watermark

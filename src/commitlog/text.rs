@@ -1,5 +1,5 @@
 //! The small text files: checkpoints, `partition.metadata`, `.kafka_cleanshutdown` and
-//! `meta.properties`, as text alone. `docs/data_format.md` shows each.
+//! `meta.properties`, as text alone. `docs/contributing/data_format.md` shows each.
 
 use std::fmt::Write;
 use std::str::{FromStr, Lines};

@@ -1,5 +1,5 @@
 //! What takes long in full: each test has a short form, which is what runs by default, and its
-//! full form under `cargo xtask campaign`. `docs/campaigns.md` has what the full ones found.
+//! full form under `cargo xtask campaign`. See `docs/contributing/campaigns.md`.
 #![allow(clippy::print_stderr, reason = "a campaign says what it has measured")]
 
 use std::fs;

@@ -1,4 +1,4 @@
-//! The files of a log made by hand, with nothing but what `docs/data_format.md` and
+//! The files of a log made by hand, with nothing but what `docs/contributing/data_format.md` and
 //! `docs/recovery.md` say (`tests/python/rebuild.py`): they are those that a broker makes when it
 //! finds the `.log` files alone. And no file of Kafka's has anything that the page does not tell.
 
@@ -120,7 +120,9 @@ fn made_by_hand(from: &Path, to: &Path, interval: &str) -> BTreeMap<String, i64>
 fn rebuild(words: &[&str]) -> Finished {
     let root = workspace_root();
     let mut command = Command::new("python3");
-    command.arg(root.join("tests/python/rebuild.py")).arg(root.join("docs/data_format.md"));
+    command
+        .arg(root.join("tests/python/rebuild.py"))
+        .arg(root.join("docs/contributing/data_format.md"));
     Running::start(command.args(words)).finish()
 }
 

@@ -1,5 +1,5 @@
-"""What docs/data_format.md says of the files of a log, done by hand: no code of a broker is used,
-and where a field lies in a file is read from the tables of the page itself.
+"""What docs/contributing/data_format.md says of the files of a log, done by hand: no code of
+a broker is used, and where a field lies in a file is read from the tables of the page itself.
 
     rebuild.py PAGE rebuild FROM TO [index.interval.bytes]
         writes into TO what the `.log` files of each folder of FROM tell, as if Corelane had opened

@@ -116,7 +116,7 @@ fn default_message(name: &str) -> String {
     }
 }
 
-/// The table of `docs/protocol_support.md`: every message with its versions.
+/// The table of `docs/contributing/protocol_support.md`: every message with its versions.
 pub fn support_table(files: &[SchemaFile]) -> String {
     let mut out = String::from("| message | key | versions | flexible |\n|---|---|---|---|\n");
     let mut all: Vec<_> = files.iter().flat_map(|file| &file.schemas).collect();

@@ -1,6 +1,6 @@
 //! The storage workload: replication, idempotence and transactions on a few partitions, combined
 //! with compaction, retention, reassignment, directory moves, topic recreation, unclean elections,
-//! full disks and crashes. See `docs/simulator_storage.md`.
+//! full disks and crashes. See `docs/contributing/simulator_storage.md`.
 //!
 //! | file | job |
 //! |---|---|
