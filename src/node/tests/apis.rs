@@ -70,7 +70,7 @@ fn the_api_page_is_current() {
         "# APIs\n\n\
          The APIs that a node serves. With an authorizer it checks the listed permissions;\n\
          [ACLs](acls.md#permissions) explains how they combine. The class selects a\n\
-         request's [memory reserve](contributing/architecture.md#the-memory-budget).\n\
+         request's [memory reserve](contributing/flow_control.md#the-memory-budget).\n\
          Produce also advertises\n\
          versions 0–2 for old librdkafka releases, and rejects them.\n\n\
          `UPDATE_DOCS=1 cargo test -p node --test apis` generates this page.\n\n\
