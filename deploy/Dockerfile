@@ -1,4 +1,4 @@
-# Build from the repository's root: docker build -f deploy/Dockerfile -t corelane:0.1.0 .
+# Build from the repository's root: docker build -f deploy/Dockerfile -t corelane:0.2.0 .
 FROM rust:1.95.0-bookworm AS build
 WORKDIR /source
 COPY . .

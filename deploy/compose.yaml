@@ -3,7 +3,7 @@
 name: corelane
 
 x-node: &node
-  image: corelane:0.1.0
+  image: corelane:0.2.0
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 2m

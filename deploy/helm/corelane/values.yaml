@@ -8,7 +8,7 @@ image:
 
 # Every node is a broker. Its id is the index of its pod.
 replicas: 3
-# So many of the first nodes are also controllers. Fixed after the first install.
+# How many of the nodes, counted from the first, are also controllers. Fixed after the first install.
 controllers: 3
 
 # Fixed after the first install. Defaults to an id derived from the namespace and release name.
@@ -16,6 +16,7 @@ clusterId: ""
 clusterDomain: cluster.local
 
 # Broker configs, such as `log.retention.hours: 72`. They override those of the chart.
+# Values cannot refer to the variables of `env`.
 config: {}
 # Further variables, in a container's format. KAFKA_* ones override `config`: use them for secrets.
 env: []
