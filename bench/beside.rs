@@ -9,7 +9,7 @@ use crate::load::{Load, Pace, Plan};
 use crate::measure::{self, FETCH_WAIT_MAX, Measured, PREFILL_SHAPE, Producing, Times};
 use crate::servers::{Server, Target};
 use crate::work::{Fetch, FetchFrom, FetchShape, Produce};
-use loadgen::wire::{Client, Topic};
+use client::{Client, Topic};
 
 /// The topic with the old log, which stays from round to round. The bare program has it, too.
 pub(crate) const OLD_TOPIC: &str = "old-log";

@@ -8,7 +8,8 @@ use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{ProduceRequest, Records, Str};
 use records::{BatchBuilder, Compression, NewRecord};
 
-use loadgen::wire::{Topic, request_frame};
+use client::Topic;
+use loadgen::request_frame;
 
 /// How many different frames are sent in turn, at least: more than a core's cache takes for free,
 /// few enough to be made in no time.

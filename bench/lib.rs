@@ -30,9 +30,9 @@ mod upkeep;
 mod warmup;
 mod work;
 
+pub use client::{Client, Topic};
 pub use frames::BatchShape;
 pub use load::{Answer, Load, Outcome, Pace, Plan, Work};
-pub use loadgen::wire::{Client, Topic};
 pub use loadgen::{Latencies, Schedule};
 pub use servers::Target;
 pub use work::{Fetch, FetchFrom, FetchShape, OffsetUnit, Produce};

@@ -151,7 +151,7 @@ fn load(options: &LoadOptions) -> Result<(), String> {
     if let Some(bytes_max) = options.fetch_bytes {
         fetch(options, &mut client, &topic, bytes_max)?;
     }
-    if options.keep { Ok(()) } else { client.delete_topic(&topic) }
+    if options.keep { Ok(()) } else { Ok(client.delete_topic(&topic)?) }
 }
 
 fn fetch(

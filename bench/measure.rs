@@ -8,7 +8,7 @@ use crate::frames::BatchShape;
 use crate::load::{Load, Outcome, Pace, Plan};
 use crate::servers::{Server, Target};
 use crate::work::{Fetch, FetchFrom, FetchShape, Produce};
-use loadgen::wire::{Client, Topic};
+use client::{Client, Topic};
 
 /// What is fetched is produced before, in such batches.
 pub(crate) const PREFILL_SHAPE: BatchShape =
@@ -220,7 +220,7 @@ pub(crate) fn long_poll(
 pub(crate) fn idle(server: &Server, connections: usize) -> Result<Measured, String> {
     thread::sleep(SETTLE_TIME);
     let before = server.process().resident_bytes()?;
-    let clients: Result<Vec<Client>, String> =
+    let clients: client::Result<Vec<Client>> =
         (0..connections).map(|_| Client::connect(server.address())).collect();
     let clients = clients?;
     thread::sleep(SETTLE_TIME);

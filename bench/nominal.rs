@@ -11,7 +11,9 @@ use protocol::{
 };
 
 use crate::load::{Answer, Work};
-use loadgen::wire::{Client, read_response, request_frame, succeeded};
+use client::frame::read_response;
+use client::{Client, succeeded};
+use loadgen::request_frame;
 
 /// Its number, which no server of a comparison has.
 pub(crate) const ID: i32 = 99;

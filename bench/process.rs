@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use core_affinity::CoreId;
 
-use loadgen::wire::Client;
+use client::Client;
 
 /// The core of the server, and that of the client, where there are two.
 const SERVER_CORE: usize = 0;

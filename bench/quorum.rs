@@ -15,7 +15,7 @@ use crate::nominal;
 use crate::servers::{Place, Server, Target};
 use crate::table::median;
 use crate::work::Produce;
-use loadgen::wire::Client;
+use client::Client;
 
 /// The controllers have the numbers from 1 on; then comes the broker.
 const CONTROLLERS: usize = 3;
@@ -76,7 +76,7 @@ pub(crate) fn kill_leaders(
     if let Some(Producing { partitions, .. }) = load {
         for node in &nodes[..CONTROLLERS] {
             let name = own_topic(node);
-            retry(|| Client::connect(broker)?.create_topic_on(node.id, &name, *partitions))?;
+            retry(|| Ok(Client::connect(broker)?.create_topic_on(node.id, &name, *partitions)?))?;
         }
     }
     let (mut times, mut throughputs) = (Latencies::default(), Vec::new());
@@ -186,7 +186,7 @@ pub(crate) fn many_partitions(target: Target, place: &Place) -> Result<Measured,
     server.stop();
     let started = Instant::now();
     server.start_again()?;
-    retry(|| Client::connect(server.address())?.create_topic_on(nominal::ID, "after", 1))?;
+    retry(|| Ok(Client::connect(server.address())?.create_topic_on(nominal::ID, "after", 1)?))?;
     Ok(Measured {
         failover_ms: Some(started.elapsed().as_secs_f64() * 1e3),
         cpu_per_million: Some(cpu / CHANGES as f64 * 1e6),
@@ -257,7 +257,7 @@ fn create_topic(broker: SocketAddr, topics: &mut usize) -> Result<(), String> {
     retry(|| {
         *topics += 1;
         let name = format!("failover-{topics}");
-        Client::connect(broker)?.create_topics(&[&name], 1, &[])
+        Ok(Client::connect(broker)?.create_topics(&[&name], 1, &[])?)
     })
 }
 
@@ -268,7 +268,7 @@ pub(crate) fn own_topic(node: &Node) -> String {
 
 /// As much as this broker takes, to its own topic.
 fn own_load(node: &Node, how: &Producing) -> Result<(SocketAddr, Produce, Plan), String> {
-    let mut client = retry(|| Client::connect(node.address))?;
+    let mut client = retry(|| Ok(Client::connect(node.address)?))?;
     let topic = client.await_leaders(&own_topic(node), how.partitions)?;
     let work = Produce::new(&client, &topic, &how.shape(), how.connections)?;
     let plan = how.plan(work.payload_bytes(), LOAD_PART);

@@ -9,7 +9,7 @@ use xtask::kafka;
 
 use crate::measure::Measured;
 use crate::servers::Server;
-use loadgen::wire::Client;
+use client::Client;
 
 /// Bytes of a record's value.
 const RECORD_BYTES: u64 = 1_000;

@@ -20,7 +20,7 @@ use crate::Latencies;
 use crate::cluster::{self, Node, Roles, retry};
 use crate::servers::{Place, Server, Target};
 use crate::warmup::CpuUsage;
-use loadgen::wire::{Client, succeeded};
+use client::{Client, succeeded};
 
 /// Connections that register transactional ids concurrently.
 const ID_CONNECTIONS: usize = 16;
@@ -110,7 +110,10 @@ fn commits(nodes: &[Node], producers: u16, options: &Options) -> Result<String, 
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
     retry(|| {
         let response = Client::connect(address)?.call(&request)?;
-        response.topics.iter().try_for_each(|topic| succeeded("CreateTopics", topic.error_code))
+        Ok(response
+            .topics
+            .iter()
+            .try_for_each(|topic| succeeded("CreateTopics", topic.error_code))?)
     })?;
 
     let source = xtask::workspace_root().join("bench/java/TransactionLoad.java");
@@ -166,7 +169,10 @@ fn many_ids(target: Target, place: &Place, count: usize) -> Result<String, Strin
     };
     retry(|| {
         let response = Client::connect(address)?.call(&find)?;
-        response.coordinators.iter().try_for_each(|it| succeeded("FindCoordinator", it.error_code))
+        Ok(response
+            .coordinators
+            .iter()
+            .try_for_each(|it| succeeded("FindCoordinator", it.error_code))?)
     })?;
     let before = server.process().resident_bytes()?;
     thread::scope(|scope| {
@@ -197,7 +203,7 @@ fn register(address: SocketAddr, ids: impl Iterator<Item = usize>) -> Result<(),
             transaction_timeout_ms: 60_000,
             ..Default::default()
         };
-        retry(|| succeeded("InitProducerId", client.call(&request)?.error_code))?;
+        retry(|| Ok(succeeded("InitProducerId", client.call(&request)?.error_code)?))?;
     }
     Ok(())
 }

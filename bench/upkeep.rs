@@ -11,7 +11,7 @@ use crate::load::Load;
 use crate::measure::{self, Measured, PREFILL_SHAPE, Producing, Times};
 use crate::servers::{Place, Server, Target};
 use crate::work::Produce;
-use loadgen::wire::Client;
+use client::Client;
 
 /// How much is produced before, in bytes: less than any broker syncs by itself.
 const BYTES: u64 = 1 << 30;

@@ -9,7 +9,9 @@ use records::Batches;
 
 use crate::frames::{BatchShape, Frames};
 use crate::load::{Answer, Work};
-use loadgen::wire::{Client, Topic, read_response, request_frame, succeeded};
+use client::frame::read_response;
+use client::{Client, Topic, succeeded};
+use loadgen::request_frame;
 
 /// Room to receive the small answers of produce requests.
 const PRODUCE_ANSWER_BYTES: usize = 4 << 10;

@@ -8,15 +8,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::{Args, Subcommand, value_parser};
+use client::requests::new_topic;
+use client::{ClientSettings, Cluster};
 use uring::{Bell, Signals};
 
-use crate::cluster::Cluster;
+use crate::link::CLIENT_ID;
 use crate::payload::unix_time;
 use crate::report;
 use crate::results::{Interval, Run, Target, number, significant};
 use crate::step::run_step;
-use crate::transport::ClientSettings;
-use crate::wire::new_topic;
 use crate::workload::{Rate, Workload, positive_seconds};
 
 const DEFAULT_PARTITIONS: i32 = 12;
@@ -123,7 +123,8 @@ fn benchmark(options: &Options) -> Result<(), String> {
     let settings = options.command_config.as_deref().map(read_settings).transpose()?;
     let settings =
         settings.unwrap_or_default().with_timeout(Duration::from_secs_f64(options.timeout));
-    let mut cluster = Cluster::new(options.bootstrap_server.clone(), settings);
+    let mut cluster =
+        Cluster::new(options.bootstrap_server.clone(), settings.with_default_client_id(CLIENT_ID));
     let temporary = || format!("corelane-bench-{}", unix_time().as_micros());
     let topic = options.topic.clone().unwrap_or_else(temporary);
     prepare_topic(options, &mut cluster, &topic)?;
@@ -150,7 +151,7 @@ fn prepare_topic(options: &Options, cluster: &mut Cluster, topic: &str) -> Resul
         let default = layout.brokers.len().clamp(1, DEFAULT_REPLICAS_MAX) as i16;
         let replicas = options.replication_factor.unwrap_or(default);
         let configs: Vec<_> = options.topic_config.iter().map(|it| (&*it.0, &*it.1)).collect();
-        return cluster.create_topic(new_topic(topic, partitions, replicas, &configs));
+        return Ok(cluster.create_topic(new_topic(topic, partitions, replicas, &configs))?);
     }
     if options.partitions.is_some_and(|wanted| wanted != partitions)
         || options.replication_factor.is_some_and(|wanted| wanted != replicas)

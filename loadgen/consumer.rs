@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use client::Topic;
 use protocol::fetch_request::{FetchPartition, FetchTopic};
 use protocol::{ErrorCode, FetchRequest, FetchResponse, Records};
 use records::{BatchError, Batches};
-
-use crate::wire::Topic;
 
 /// Also bounds how long a partition that changes leader waits to be included in a request.
 pub(crate) const FETCH_WAIT: Duration = Duration::from_millis(100);

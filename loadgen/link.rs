@@ -5,11 +5,24 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use protocol::Request;
+use client::frame::{check_correlation, response_length};
+use client::{Client, Error};
+use protocol::{Encoded, Request, encode_request, static_str};
 
 use crate::producer::Batch;
-use crate::transport::describe;
-use crate::wire::{Client, check_correlation, response_length};
+
+/// The default client id of benchmarks. Its length is part of every frame's size.
+pub(crate) const CLIENT_ID: &str = "bench";
+
+/// Encodes a request with the benchmarks' client id, for a load that has its own sockets.
+pub fn request_frame<R: Request>(
+    correlation_id: i32,
+    version: i16,
+    request: &R,
+) -> Result<Bytes, String> {
+    let encoded = encode_request(correlation_id, Some(static_str(CLIENT_ID)), version, request);
+    encoded.map(Encoded::into_bytes).map_err(|error| error.to_string())
+}
 
 /// A request that awaits its response.
 pub(crate) struct Pending {
@@ -48,7 +61,8 @@ impl Link {
         batches: Vec<Batch>,
     ) -> Result<(), String> {
         let version = self.client.version::<R>()?;
-        let (correlation_id, frame) = self.client.encode(version, request)?;
+        let (in_flight, frame) = self.client.encode(version, request)?;
+        let correlation_id = in_flight.correlation_id();
         self.output.push_back(frame);
         self.pending.push_back(Pending { correlation_id, sent_at: now, version, batches });
         Ok(())
@@ -57,7 +71,7 @@ impl Link {
     /// Writes as much as the socket takes.
     pub(crate) fn flush(&mut self) -> Result<(), String> {
         match self.write() {
-            Err(error) if error.kind() != ErrorKind::WouldBlock => Err(describe(error)),
+            Err(error) if error.kind() != ErrorKind::WouldBlock => Err(Error::from(error).into()),
             _ => Ok(()),
         }
     }
@@ -79,10 +93,10 @@ impl Link {
                 self.input.reserve(end - self.input.len());
             }
             match self.client.stream().read(scratch) {
-                Ok(0) => return Err(describe(ErrorKind::UnexpectedEof.into())),
+                Ok(0) => return Err(Error::from(io::Error::from(ErrorKind::UnexpectedEof)).into()),
                 Ok(length) => self.input.extend_from_slice(&scratch[..length]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
-                Err(error) => return Err(describe(error)),
+                Err(error) => return Err(Error::from(error).into()),
             }
         }
     }

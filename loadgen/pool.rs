@@ -8,16 +8,14 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
+use client::{Client, ClientSettings, Cluster, Layout, connect_broker};
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
-use crate::cluster::{Cluster, Layout, connect_broker};
-use crate::link::Link;
+use crate::link::{CLIENT_ID, Link};
 use crate::producer::{Batch, RETRY_BACKOFF};
-use crate::transport::ClientSettings;
-use crate::wire::Client;
 
 const METADATA_MAX_AGE: Duration = Duration::from_secs(5);
 /// Short, so that a hung broker is soon replaced as the source of metadata.
@@ -34,8 +32,8 @@ pub(crate) struct Key {
 
 /// A result from a background thread.
 pub(crate) enum Update {
-    Connection(Key, Result<Client, String>),
-    Metadata(Result<Layout, String>),
+    Connection(Key, client::Result<Client>),
+    Metadata(client::Result<Layout>),
 }
 
 pub(crate) struct Pool {
@@ -65,7 +63,7 @@ impl Pool {
             }
         })?;
         Ok(Self {
-            settings: cluster.settings().clone(),
+            settings: cluster.settings().clone().with_default_client_id(CLIENT_ID),
             clients,
             epoll: epoll::create(epoll::CreateFlags::CLOEXEC)?,
             links: BTreeMap::new(),
@@ -80,14 +78,19 @@ impl Pool {
         self.links.get_mut(&key)
     }
 
-    pub(crate) fn insert(&mut self, key: Key, mut client: Client) -> Result<(), String> {
-        let socket = client.stream().socket();
+    pub(crate) fn insert(&mut self, key: Key, client: Client) -> Result<(), String> {
+        let socket = client.socket();
         let data = EventData::new_u64((key.client as u64) << 32 | u64::from(key.broker as u32));
         let flags = EventFlags::IN | EventFlags::OUT | EventFlags::ET;
         socket.set_nonblocking(true).map_err(|error| format!("configuring a socket: {error}"))?;
         epoll::add(&self.epoll, socket, data, flags).map_err(|error| format!("epoll: {error}"))?;
         self.links.insert(key, Link::new(client));
         Ok(())
+    }
+
+    /// Connects to a broker on the calling thread.
+    pub(crate) fn connect_now(&self, broker: i32, address: &str) -> client::Result<Client> {
+        connect_broker(broker, address, &self.settings)
     }
 
     /// Starts to connect, unless an attempt is under way or has just failed.

@@ -5,7 +5,8 @@ use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::cluster::Cluster;
+use client::Cluster;
+
 use crate::payload::unix_time;
 use crate::results::{Interval, Step, Tally};
 use crate::worker::{Shared, Worker};

@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use client::frame::read_response;
+use client::{Cluster, Error, Layout, Topic};
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{ErrorCode, FetchRequest, ProduceRequest, Records, Str};
 
-use crate::cluster::{Cluster, Layout, broker_error, connect_broker};
 use crate::consumer::{Consumer, FETCH_WAIT};
 use crate::link::Pending;
 use crate::payload::Payload;
 use crate::pool::{Key, Pool, Update};
 use crate::producer::{Batch, Producer};
 use crate::results::Tally;
-use crate::wire::{Topic, read_response};
 use crate::workload::{Rate, Workload};
 
 /// How often background results, timeouts and the end of the step are checked.
@@ -83,7 +83,7 @@ impl<'a> Worker<'a> {
             .map_err(|error| format!("starting a worker: {error}"))?;
         for (broker, address) in layout.leading_brokers() {
             for client in (0..clients).take_while(|_| !shared.stop.load(SeqCst)) {
-                let connection = connect_broker(broker, address, cluster.settings())?;
+                let connection = pool.connect_now(broker, address)?;
                 pool.insert(Key { client, broker }, connection)?;
             }
         }
@@ -171,7 +171,7 @@ impl<'a> Worker<'a> {
         while let Some(update) = self.pool.next_update() {
             match update {
                 Update::Connection(key, Ok(client)) => self.pool.insert(key, client)?,
-                Update::Connection(key, Err(error)) => self.disconnect(key, &error),
+                Update::Connection(key, Err(error)) => self.disconnect(key, &error.to_string()),
                 Update::Metadata(layout) => {
                     if let Some(layout) = layout.ok().filter(|it| it.topic.partitions > 0) {
                         self.leading_brokers = layout.leading_brokers().map(|it| it.0).collect();
@@ -290,7 +290,7 @@ impl<'a> Worker<'a> {
     /// Ends the run unless the error is retriable.
     fn on_error(&mut self, api: &str, code: ErrorCode, text: Option<&Str>) -> Result<(), String> {
         if !code.is_retriable() {
-            return Err(format!("{api} failed: {}", broker_error(code, text)));
+            return Err(format!("{api} failed: {}", Error::kafka(code, text)));
         }
         self.tally.count_error(&format!("{api}: {}", code.name()), 1);
         self.pool.refresh_metadata();

@@ -2,8 +2,9 @@
 //! people use against it.
 //!
 //! The same tests run against Apache Kafka itself with `CORELANE_TEST_TARGET=kafka`: what a test
-//! expects was seen there first. Depends on: `xtask`, for Kafka's tools. Deliberately absent: any
-//! crate of the broker, since a test that shares code with what it judges shares its mistakes.
+//! expects was seen there first. Depends on `xtask`, for Kafka's tools, and on `client`. The tests
+//! thus share the broker's codec (`protocol`, `records`), which `tests/crossproof` proves against
+//! Kafka's classes. They use no other logic of the broker to judge it.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -14,8 +15,11 @@
 mod broker;
 mod certificates;
 mod cluster;
+pub mod connection;
 mod mixed;
+mod node_client;
 mod process;
+mod test_client;
 mod tools;
 pub mod wire;
 
@@ -25,7 +29,9 @@ pub use broker::{
 pub use certificates::{Certificates, STORE_PASSWORD};
 pub use cluster::{Cluster, segments};
 pub use mixed::{Layout, MixedCluster, Quorum, Roles};
+pub use node_client::{NodeClient, PlainRecord};
 pub use process::{Finished, PAUSE, Running, TIME_MAX, allow_open_files, await_that, signal};
+pub use test_client::TestClient;
 pub use tools::{compiled, kcat, python, quick_java, tool_at};
 
 /// Whether each line of `text` fits the line of `expected` in its place; `*` stands for any

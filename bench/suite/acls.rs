@@ -1,6 +1,6 @@
 //! The cost of authorization with many ACLs.
 
-use loadgen::wire::{Client, succeeded};
+use client::{Client, succeeded};
 use protocol::CreateAclsRequest;
 use protocol::create_acls_request::AclCreation;
 
@@ -37,6 +37,9 @@ pub(super) fn create(session: &Session<'_>) -> Result<(), String> {
     all.chunks(1_000).try_for_each(|creations| {
         let request = CreateAclsRequest { creations: creations.to_vec(), ..Default::default() };
         let response = client.call(&request)?;
-        response.results.iter().try_for_each(|result| succeeded("CreateAcls", result.error_code))
+        Ok(response
+            .results
+            .iter()
+            .try_for_each(|result| succeeded("CreateAcls", result.error_code))?)
     })
 }

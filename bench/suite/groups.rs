@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use client::Topic;
 use loadgen::significant;
-use loadgen::wire::Topic;
 use protocol::Str;
 
 use super::members::{Activity, Members};

@@ -5,7 +5,9 @@ use std::time::Instant;
 
 use base::Uuid;
 use bytes::Bytes;
-use loadgen::wire::{Topic, read_response, request_frame, succeeded};
+use client::frame::read_response;
+use client::{Topic, succeeded};
+use loadgen::request_frame;
 use protocol::consumer_group_heartbeat_request::TopicPartitions;
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::{ConsumerGroupHeartbeatRequest, OffsetCommitRequest, Str};

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use loadgen::wire::Client;
+use client::Client;
 use loadgen::{Rate, Workload, significant};
 
 use super::session::{Round, Session};

@@ -3,8 +3,8 @@
 use std::thread;
 use std::time::Duration;
 
+use client::Client;
 use loadgen::significant;
-use loadgen::wire::Client;
 
 use super::session::{Round, Session};
 use super::store::Measurement;

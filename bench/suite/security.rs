@@ -5,8 +5,8 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use loadgen::ClientSettings;
-use loadgen::wire::Client;
+use client::Client;
+use client::ClientSettings;
 
 use super::native;
 use super::perf::{self, Perf};

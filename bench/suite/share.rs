@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use base::TopicId;
 use bytes::Bytes;
+use client::frame::read_response;
+use client::{Client, Topic, succeeded};
+use loadgen::request_frame;
 use loadgen::significant;
-use loadgen::wire::{Client, Topic, read_response, request_frame, succeeded};
 use protocol::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
 use protocol::{ShareFetchRequest, ShareGroupHeartbeatRequest, Str};
 
@@ -118,7 +120,7 @@ impl Group {
                 member_epoch: LEAVE_EPOCH,
                 ..Default::default()
             })?;
-            succeeded("ShareGroupHeartbeat", response.error_code)
+            Ok(succeeded("ShareGroupHeartbeat", response.error_code)?)
         })
     }
 }

@@ -8,8 +8,10 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use loadgen::wire::{Client, Topic, new_topic, succeeded};
-use loadgen::{ClientSettings, Cluster, Partitioner, Rate, Step, Workload};
+use client::requests::new_topic;
+use client::{Client, Topic, succeeded};
+use client::{ClientSettings, Cluster};
+use loadgen::{Partitioner, Rate, Step, Workload};
 use protocol::{FindCoordinatorRequest, Str};
 use tempfile::TempDir;
 

@@ -58,6 +58,7 @@ mod start;
 mod strangers;
 mod streams_groups;
 mod takeover;
+mod test_client;
 mod tls;
 mod topics;
 mod transactions;

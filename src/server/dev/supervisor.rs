@@ -1,13 +1,15 @@
 //! The processes of a local cluster: start, readiness, exits and shutdown.
 
 use std::fs;
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
+use client::{Client, ClientSettings};
+use protocol::MetadataRequest;
 use uring::{Bell, Signals};
 
 use super::plan::Member;
@@ -150,18 +152,10 @@ fn watch_signals() -> io::Result<Receiver<()>> {
 }
 
 /// How many unfenced brokers a node reports. It responds only once it is unfenced itself.
-fn broker_count(address: SocketAddr) -> io::Result<usize> {
-    /// Size, Metadata, version 1, correlation id, empty client id, no topics.
-    const REQUEST: [u8; 18] = [0, 0, 0, 14, 0, 3, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-    let mut stream = TcpStream::connect_timeout(&address, PROBE_TIMEOUT)?;
-    stream.set_read_timeout(Some(PROBE_TIMEOUT))?;
-    stream.write_all(&REQUEST)?;
-    let mut fields = [[0; 4]; 3];
-    stream.read_exact(fields.as_flattened_mut())?;
-    let [size, _correlation_id, brokers] = fields.map(u32::from_be_bytes);
-    // Closing with unread bytes would reset the connection.
-    io::copy(&mut stream.take(size.saturating_sub(8).into()), &mut io::sink())?;
-    Ok(brokers as usize)
+fn broker_count(address: SocketAddr) -> client::Result<usize> {
+    let settings = ClientSettings::default().with_timeout(PROBE_TIMEOUT);
+    let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+    Ok(Client::open(&address.to_string(), &settings)?.call(&request)?.brokers.len())
 }
 
 /// A node that exits with code 1 has logged the reason last.

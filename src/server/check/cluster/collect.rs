@@ -4,18 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use client::{Client, ClientSettings, ErrorKind, join_address, requests};
 use config::Source;
-use loadgen::wire::{Client, is_rejection};
-use loadgen::{ClientSettings, join_address};
-use metadata::{METADATA_TOPIC, METADATA_VERSION};
+use metadata::METADATA_VERSION;
 use protocol::describe_configs_request::DescribeConfigsResource;
 use protocol::describe_configs_response::DescribeConfigsResult;
 use protocol::metadata_request::MetadataRequestTopic;
 use protocol::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use protocol::{
-    ApiKey, DescribeClusterRequest, DescribeConfigsRequest, DescribeLogDirsRequest,
-    DescribeQuorumRequest, ErrorCode, ListPartitionReassignmentsRequest, MetadataRequest,
-    MetadataResponse, Request, SOFTWARE_NAME, describe_quorum_request, describe_quorum_response,
+    ApiKey, DescribeClusterRequest, DescribeConfigsRequest, DescribeLogDirsRequest, ErrorCode,
+    ListPartitionReassignmentsRequest, MetadataRequest, MetadataResponse, Request, SOFTWARE_NAME,
+    describe_quorum_response,
 };
 
 use super::facts::{
@@ -52,7 +51,7 @@ struct Connection(Known<Client>);
 impl Collector {
     pub(super) fn collect(&self) -> Known<Facts> {
         let mut bootstrap = self.bootstrap()?;
-        let versions = bootstrap.client()?.api_versions().map_err(Gap::transient)?;
+        let versions = bootstrap.client()?.api_versions().map_err(transient)?;
         let features = versions.finalized_features.iter();
         let features = features.map(|it| (it.name.to_string(), it.max_version_level)).collect();
         // The controller answers these. They can time out, so each has its own connection.
@@ -129,7 +128,7 @@ impl Collector {
 
 fn describe(id: i32, address: &str, settings: &ClientSettings) -> Known<Process> {
     let mut connection = Connection::open(address, settings);
-    let versions = connection.client().and_then(|it| it.api_versions().map_err(Gap::transient));
+    let versions = connection.client().and_then(|it| it.api_versions().map_err(transient));
     let versions = versions
         .map_err(|gap| Gap { cause: format!("cannot reach {address}: {}", gap.cause), ..gap })?;
     let serves = |api: ApiKey| versions.api_keys.iter().any(|it| it.api_key == api.code());
@@ -152,7 +151,10 @@ fn describe(id: i32, address: &str, settings: &ClientSettings) -> Known<Process>
 
 impl Connection {
     fn open(address: &str, settings: &ClientSettings) -> Self {
-        let gap = |cause: String| Gap { is_transient: !is_rejection(&cause), cause };
+        let gap = |error: client::Error| Gap {
+            is_transient: error.kind() != ErrorKind::Authentication,
+            cause: error.into(),
+        };
         Self(Client::open(address, settings).map_err(gap))
     }
 
@@ -161,12 +163,12 @@ impl Connection {
     }
 
     fn version<R: Request>(&mut self) -> Known<i16> {
-        self.client()?.version::<R>().map_err(Gap::permanent)
+        self.client()?.version::<R>().map_err(|error| Gap::permanent(error.into()))
     }
 
     fn call<R: Request>(&mut self, request: &R) -> Known<R::Response> {
         self.version::<R>()?;
-        let response = self.client()?.call(request).map_err(Gap::transient);
+        let response = self.client()?.call(request).map_err(transient);
         response.inspect_err(|gap| self.0 = Err(gap.clone()))
     }
 
@@ -319,12 +321,7 @@ impl Connection {
     }
 
     fn describe_quorum(&mut self) -> Known<(describe_quorum_response::PartitionData, Addresses)> {
-        let topics = vec![describe_quorum_request::TopicData {
-            topic_name: METADATA_TOPIC.into(),
-            partitions: vec![describe_quorum_request::PartitionData::default()],
-            ..Default::default()
-        }];
-        let mut response = self.call(&DescribeQuorumRequest { topics, ..Default::default() })?;
+        let mut response = self.call(&requests::describe_quorum())?;
         succeeded(ApiKey::DescribeQuorum, response.error_code)?;
         let state = response.topics.pop().and_then(|mut it| it.partitions.pop());
         let state = state.ok_or_else(|| empty(ApiKey::DescribeQuorum))?;
@@ -370,6 +367,10 @@ fn succeeded(api: ApiKey, code: ErrorCode) -> Known<()> {
         ErrorCode::TOPIC_AUTHORIZATION_FAILED => Err(denied("all topics")),
         _ => Err(Gap { cause: format!("{api}: {code}"), is_transient: code.is_retriable() }),
     }
+}
+
+fn transient(error: client::Error) -> Gap {
+    Gap::transient(error.into())
 }
 
 fn empty(api: ApiKey) -> Gap {

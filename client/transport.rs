@@ -1,6 +1,6 @@
 //! Client properties, and the plain or encrypted streams that they describe.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use sasl::ClientMechanism;
 
+use crate::error::{Error, ErrorKind, Result};
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
-pub(crate) const TIMED_OUT: &str = "timed out";
-pub(crate) const CLOSED: &str = "the broker closed the connection";
 
 /// How to connect to brokers. The default is PLAINTEXT.
 #[derive(Clone, Default)]
@@ -27,14 +27,14 @@ pub struct ClientSettings {
 impl ClientSettings {
     /// Reads `security.protocol`, `ssl.*`, `sasl.*` and `client.id`. With GSSAPI this re-executes
     /// the process, so call it early.
-    pub fn from_properties(properties: &Pairs) -> Result<Self, String> {
+    pub fn from_properties(properties: &Pairs) -> Result<Self> {
         let protocol = properties.get("security.protocol").map_or("PLAINTEXT", |it| it.trim());
         let tls = match protocol.to_ascii_uppercase().as_str() {
             "PLAINTEXT" | "SASL_PLAINTEXT" => None,
-            "SSL" | "SASL_SSL" => Some(tls::client_config(properties)?),
-            _ => return Err(format!("unknown security.protocol {protocol:?}")),
+            "SSL" | "SASL_SSL" => Some(tls::client_config(properties).map_err(invalid)?),
+            _ => return Err(invalid(format!("unknown security.protocol {protocol:?}"))),
         };
-        let sasl = login::client(properties)?;
+        let sasl = login::client(properties).map_err(invalid)?;
         Ok(Self { tls, sasl, client_id: properties.get("client.id").cloned(), timeout: None })
     }
 
@@ -48,11 +48,13 @@ impl ClientSettings {
         Self { client_id: self.client_id.or_else(|| Some(id.to_owned())), ..self }
     }
 
-    pub(crate) fn timeout(&self) -> Duration {
+    /// The request timeout.
+    pub fn timeout(&self) -> Duration {
         self.timeout.unwrap_or(DEFAULT_TIMEOUT)
     }
 
-    pub(crate) fn protocol(&self) -> &'static str {
+    /// The value of `security.protocol`.
+    pub fn protocol(&self) -> &'static str {
         match (&self.sasl, &self.tls) {
             (None, None) => "PLAINTEXT",
             (None, Some(_)) => "SSL",
@@ -70,15 +72,14 @@ impl ClientSettings {
     }
 
     /// Opens a blocking stream and completes its TLS handshake.
-    pub(crate) fn connect(&self, address: &str) -> Result<Stream, String> {
-        let mut socket = self.connect_socket(address).map_err(describe)?;
+    pub(crate) fn connect(&self, address: &str) -> Result<Stream> {
+        let mut socket = self.connect_socket(address)?;
         let Some(config) = &self.tls else { return Ok(Stream::Plain(socket)) };
-        let name = ServerName::try_from(host(address).to_owned()).map_err(|it| it.to_string())?;
-        let mut session =
-            ClientConnection::new(Arc::clone(config), name).map_err(|it| it.to_string())?;
+        let name = ServerName::try_from(host(address).to_owned()).map_err(invalid)?;
+        let mut session = ClientConnection::new(Arc::clone(config), name).map_err(invalid)?;
         while session.is_handshaking() {
             let progress = session.complete_io(&mut socket);
-            progress.map_err(|error| format!("TLS handshake: {}", describe(error)))?;
+            progress.map_err(|error| Error::from(error).context("TLS handshake"))?;
         }
         Ok(Stream::Tls(Box::new(StreamOwned::new(session, socket))))
     }
@@ -113,17 +114,16 @@ pub(crate) fn host(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
-pub(crate) fn describe(error: io::Error) -> String {
-    match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => TIMED_OUT.to_owned(),
-        ErrorKind::UnexpectedEof => CLOSED.to_owned(),
-        _ => error.to_string(),
-    }
+fn invalid(cause: impl ToString) -> Error {
+    Error::new(ErrorKind::Settings, cause.to_string())
 }
 
+/// A plain or encrypted byte stream.
 #[derive(Debug)]
-pub(crate) enum Stream {
+pub enum Stream {
+    /// PLAINTEXT or SASL_PLAINTEXT.
     Plain(TcpStream),
+    /// SSL or SASL_SSL.
     Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
 }
 

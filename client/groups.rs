@@ -1,0 +1,55 @@
+//! A group's coordinator and its committed offsets.
+
+use protocol::FindCoordinatorRequest;
+
+use crate::connection::Client;
+use crate::error::{Result, single, succeeded};
+use crate::requests;
+use crate::transport::join_address;
+
+/// Later versions take a list of keys.
+const FIND_COORDINATOR_VERSION_MAX: i16 = 3;
+/// Later versions identify topics by id.
+const OFFSET_COMMIT_VERSION_MAX: i16 = 9;
+/// Later versions take a list of groups.
+const OFFSET_FETCH_VERSION_MAX: i16 = 7;
+
+impl Client {
+    /// The id and the `HOST:PORT` of a group's coordinator.
+    pub fn find_coordinator(&mut self, group: &str) -> Result<(i32, String)> {
+        let request = FindCoordinatorRequest { key: group.into(), ..Default::default() };
+        let response = self.call_up_to(FIND_COORDINATOR_VERSION_MAX, &request)?;
+        succeeded("FindCoordinator", response.error_code)?;
+        Ok((response.node_id, join_address(&response.host, response.port)))
+    }
+
+    /// Commits an offset of an empty group that this broker coordinates.
+    pub fn commit_offset(
+        &mut self,
+        group: &str,
+        topic: &str,
+        partition: i32,
+        offset: i64,
+    ) -> Result<()> {
+        const API: &str = "OffsetCommit";
+        let request = requests::offset_commit(group, topic, partition, offset);
+        let response = self.call_up_to(OFFSET_COMMIT_VERSION_MAX, &request)?;
+        succeeded(API, single(API, single(API, response.topics)?.partitions)?.error_code)
+    }
+
+    /// The committed offset, if any, of a group that this broker coordinates.
+    pub fn committed_offset(
+        &mut self,
+        group: &str,
+        topic: &str,
+        partition: i32,
+    ) -> Result<Option<i64>> {
+        const API: &str = "OffsetFetch";
+        let request = requests::offset_fetch(group, topic, partition);
+        let response = self.call_up_to(OFFSET_FETCH_VERSION_MAX, &request)?;
+        succeeded(API, response.error_code)?;
+        let result = single(API, single(API, response.topics)?.partitions)?;
+        succeeded(API, result.error_code)?;
+        Ok(Some(result.committed_offset).filter(|offset| *offset >= 0))
+    }
+}
