@@ -18,7 +18,7 @@ mod store;
 mod testbed;
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
@@ -59,13 +59,13 @@ pub struct Options {
     /// Run one tiny round of each load, to test the suite.
     #[arg(long)]
     smoke: bool,
-    /// Only write the page from the stored results.
+    /// Only write the pages from the stored results.
     #[arg(long)]
     render: bool,
     /// List the rows.
     #[arg(long)]
     list: bool,
-    /// Where the page and results go [default: docs, or target/bench-smoke with --smoke].
+    /// Where the pages and results go [default: docs, or target/bench-smoke with --smoke].
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
     /// Parent of the temporary data directories.
@@ -73,7 +73,7 @@ pub struct Options {
     folder: PathBuf,
 }
 
-/// Measures, stores and prints each result, and keeps the page current.
+/// Measures, stores and prints each result, and keeps the pages current.
 ///
 /// # Errors
 /// An unknown row, unwritable output, or, at the end, a list of the measurements that failed.
@@ -104,16 +104,17 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
         print(&format!("    result: {} {}", number(result.value), load.unit));
         failed.extend(result.value.is_none().then_some(name));
         store.put(load.name, setup.name, &result)?;
-        publish(&output, &store)?;
+        page::publish(&output, &store)?;
         let uses = |row: &Row, job: &Job| row.jobs().any(|own| id(&own) == id(job));
         for row in ROWS.iter().filter(|row| uses(row, job)) {
             if !jobs[index + 1..].iter().any(|later| uses(row, later)) {
-                print(&page::summary_line(row, &store));
+                print(&page::result_line(row, &store));
             }
         }
     }
-    publish(&output, &store)?;
-    print(&format!("\n{}\nWrote {}/benchmarks.md", page::summary(&store), output.display()));
+    page::publish(&output, &store)?;
+    print(&format!("\n{}\n{}", page::result_table(&store), page::goal_table(&store)));
+    print(&format!("Wrote the pages in {}", output.display()));
     if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join(", "))) }
 }
 
@@ -195,18 +196,6 @@ impl Runner<'_> {
             print: self.print,
         });
         bed.check_alive().and(result)
-    }
-}
-
-fn publish(output: &Path, store: &Store) -> Result<(), String> {
-    let write = |path: &Path, text| {
-        fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
-    };
-    write(&output.join("benchmarks.md"), page::render(store))?;
-    let readme = workspace_root().join("README.md");
-    match page::quote(&fs::read_to_string(&readme).unwrap_or_default(), store) {
-        Some(text) if output == workspace_root().join("docs") => write(&readme, text),
-        _ => Ok(()),
     }
 }
 

@@ -1,121 +1,190 @@
-//! Renders the benchmark page from stored results.
+//! Renders the benchmark page, the goals page and the README's table from stored results.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use loadgen::number;
+use xtask::workspace_root;
 
-use super::rows::{Job, ROWS, Row, SOAK, id, shard_jobs};
+use super::rows::{HEADLINES, Job, ROWS, Row, SOAK, shard_jobs};
+use super::shards;
 use super::store::{Measurement, Store};
-use super::{shards, soak};
 use crate::scenario::Bound;
 use crate::table::ratio;
 
 const NOT_MEASURED: &str = "not measured";
-/// The README has the summary table between two of these lines.
+/// The README has its table between two of these lines.
 const README_MARK: &str = "<!-- benchmark summary -->\n";
 
-pub(super) fn render(store: &Store) -> String {
+/// Writes the pages under `output`, and the README's table if `output` is the project's `docs`.
+pub(super) fn publish(output: &Path, store: &Store) -> Result<(), String> {
+    for (path, text) in pages(output, store)? {
+        let written = fs::create_dir_all(path.parent().unwrap_or(output));
+        let written = written.and_then(|()| fs::write(&path, text));
+        written.map_err(|error| format!("{}: {error}", path.display()))?;
+    }
+    Ok(())
+}
+
+fn pages(output: &Path, store: &Store) -> Result<Vec<(PathBuf, String)>, String> {
+    let goals = include_str!("goals.md.in").replace("{goals}\n", &goal_table(store));
+    let mut pages = vec![
+        (output.join("benchmarks.md"), benchmark_page(store)),
+        (output.join("contributing/goals.md"), goals),
+    ];
+    if output == workspace_root().join("docs") {
+        let path = workspace_root().join("README.md");
+        let text = fs::read_to_string(&path).map_err(|error| format!("README.md: {error}"))?;
+        let text = with_headlines(&text, store).ok_or("README.md lacks the marks of its table")?;
+        pages.push((path, text));
+    }
+    Ok(pages)
+}
+
+fn benchmark_page(store: &Store) -> String {
     let jobs = ROWS.iter().flat_map(Row::jobs).chain(shard_jobs()).chain([SOAK]);
-    let results: Vec<_> = jobs.filter_map(|job| get(store, job)).collect();
-    let distinct = |field: fn(&Measurement) -> &str| {
-        let values: BTreeSet<_> = results.iter().map(field).collect();
-        if values.is_empty() { NOT_MEASURED.to_owned() } else { Vec::from_iter(values).join("; ") }
+    let machines: BTreeSet<_> = jobs.filter_map(|job| Some(get(store, job)?.machine)).collect();
+    let machines = Vec::from_iter(machines).join("; ");
+    let soak = match get(store, SOAK) {
+        Some(result) => format!("{} Commit: `{}`.", result.note, result.commit),
+        None => "Not measured.".to_owned(),
     };
     include_str!("page.md.in")
-        .replace("{summary}\n", &summary(store))
-        .replace("{machine}", &distinct(|result| &result.machine))
-        .replace("{commit}", &distinct(|result| &result.commit))
+        .replace("{machine}", if machines.is_empty() { NOT_MEASURED } else { &machines })
+        .replace("{results}\n", &result_table(store))
         .replace("{shards}\n", &shard_table(store))
-        .replace("{soak}\n", &soak_table(store))
-        .replace("{rounds}\n", &rounds_table(store))
+        .replace("{soak}", &soak)
 }
 
-/// `readme` with the current summary, if it has the marks.
-pub(super) fn quote(readme: &str, store: &Store) -> Option<String> {
+/// `readme` with the current table between its marks, or `None` if it lacks them.
+fn with_headlines(readme: &str, store: &Store) -> Option<String> {
     let (before, rest) = readme.split_once(README_MARK)?;
     let (_, after) = rest.split_once(README_MARK)?;
-    Some(format!("{before}{README_MARK}\n{}\n{README_MARK}{after}", summary(store)))
+    let lines = HEADLINES.map(|(title, name)| {
+        let row = ROWS.iter().find(|row| row.name == name).expect("a headline names a row");
+        let (kafka, _) = row.baseline.expect("a headline compares with Kafka");
+        let [corelane, kafka] = [row.subject, kafka].map(|job| cell(store, job, job.0.unit));
+        format!("| {title} | {corelane} | {kafka} | {} |", commits(row, store))
+    });
+    let table = table("| | Corelane | Kafka 4.4.0 | Commit |\n|---|--:|--:|---|", lines);
+    Some(format!("{before}{README_MARK}\n{table}\n{README_MARK}{after}"))
 }
 
-pub(super) fn summary(store: &Store) -> String {
-    let lines: String = ROWS.iter().map(|row| summary_line(row, store) + "\n").collect();
-    let note = "\n† The warm-up ended before the CPU per round was steady.\n";
-    let note = if lines.contains('†') { note } else { "" };
+/// Every row's values, then the cause of each failed measurement.
+pub(super) fn result_table(store: &Store) -> String {
+    let heading = "| | Corelane | Compared with | Ratio | Commit |\n|---|--:|--:|--:|---|";
+    let mut text = table(heading, ROWS.iter().map(|row| result_line(row, store)));
+    for row in ROWS {
+        for result in row.jobs().filter_map(|job| get(store, job)) {
+            if result.value.is_none() {
+                text += &format!("\n*{}.* {}.\n", row.title, result.note.trim_end_matches('.'));
+            }
+        }
+    }
+    text
+}
+
+pub(super) fn result_line(row: &Row, store: &Store) -> String {
+    let baseline = row.baseline.map(|(job, label)| format!("{label}: {}", cell(store, job, "")));
     format!(
-        "| | Corelane | Compared with | Ratio | Goal | Result |\n\
-         |---|--:|--:|--:|--:|---|\n{lines}{note}"
+        "| {} | {} | {} | {} | {} |",
+        row.title,
+        cell(store, row.subject, row.subject.0.unit),
+        baseline.unwrap_or_default(),
+        row.baseline.map(|_| number(judged_value(row, store))).unwrap_or_default(),
+        commits(row, store)
     )
 }
 
-pub(super) fn summary_line(row: &Row, store: &Store) -> String {
+/// The rows that have a goal, each with its verdict.
+pub(super) fn goal_table(store: &Store) -> String {
+    let heading = "| Name | | Baseline | Measured | Goal | Result | Commit |\n\
+                   |---|---|---|--:|--:|---|---|";
+    table(heading, ROWS.iter().filter_map(|row| goal_line(row, store)))
+}
+
+fn goal_line(row: &Row, store: &Store) -> Option<String> {
+    let value = judged_value(row, store);
+    let (sign, limit, is_met) = match row.goal? {
+        Bound::AtMost(limit) => ('≤', limit, value.map(|value| value <= limit)),
+        Bound::AtLeast(limit) => ('≥', limit, value.map(|value| value >= limit)),
+    };
+    let (baseline, unit) = match row.baseline {
+        Some((_, label)) => (label, String::new()),
+        None => ("", format!(" {}", row.subject.0.unit)),
+    };
+    let is_warming = compared(row, store).any(|result| result.still_warming);
+    Some(format!(
+        "| `{}` | {} | {baseline} | {}{unit}{} | {sign} {}{unit} | {} | {} |",
+        row.name,
+        row.title,
+        number(value),
+        if is_warming { "†" } else { "" },
+        number(Some(limit)),
+        is_met.map_or("not judged", |is_met| if is_met { "met" } else { "**missed**" }),
+        commits(row, store)
+    ))
+}
+
+/// The ratio to the baseline, or the value itself in a row without one.
+fn judged_value(row: &Row, store: &Store) -> Option<f64> {
     let value = |job| get(store, job).and_then(|result| result.value);
-    let cell = |job, unit: &str| match get(store, job) {
+    row.baseline.map_or(value(row.subject), |(job, _)| ratio(value(row.subject), value(job)))
+}
+
+/// The commit of Corelane's result, then the baseline's if it differs.
+fn commits(row: &Row, store: &Store) -> String {
+    let mut commits: Vec<_> = compared(row, store).map(|it| format!("`{}`", it.commit)).collect();
+    commits.dedup();
+    commits.join(", ")
+}
+
+/// The stored results of a row's subject and baseline.
+fn compared(row: &Row, store: &Store) -> impl Iterator<Item = Measurement> {
+    let jobs = [Some(row.subject), row.baseline.map(|(job, _)| job)];
+    jobs.into_iter().filter_map(|job| get(store, job?))
+}
+
+fn cell(store: &Store, job: Job, unit: &str) -> String {
+    match get(store, job) {
         None => NOT_MEASURED.to_owned(),
         Some(Measurement { value: None, .. }) => "failed".to_owned(),
         Some(Measurement { value, still_warming, .. }) => {
-            format!("{}{unit}{}", number(value), if still_warming { "†" } else { "" })
+            let text = format!("{} {unit}", number(value));
+            format!("{}{}", text.trim_end(), if still_warming { "†" } else { "" })
         }
-    };
-    let unit = format!(" {}", row.subject.0.unit);
-    let ratio = row.baseline.map(|(job, _)| ratio(value(row.subject), value(job)));
-    let (judged, goal_unit) = ratio.map_or((value(row.subject), &*unit), |ratio| (ratio, ""));
-    let bound = |sign, limit| format!("{sign} {}{goal_unit}", number(Some(limit)));
-    let (goal, is_met) = match row.goal {
-        Some(Bound::AtMost(limit)) => (bound('≤', limit), judged.map(|it| it <= limit)),
-        Some(Bound::AtLeast(limit)) => (bound('≥', limit), judged.map(|it| it >= limit)),
-        None => (String::new(), None),
-    };
-    format!(
-        "| {} | {} | {} | {} | {goal} | {} |",
-        row.title,
-        cell(row.subject, &unit),
-        row.baseline.map(|(job, label)| format!("{label}: {}", cell(job, ""))).unwrap_or_default(),
-        ratio.map(number).unwrap_or_default(),
-        is_met.map_or("", |is_met| if is_met { "met" } else { "**missed**" })
-    )
+    }
+}
+
+/// A Markdown table, with the footnote if a line refers to it.
+fn table(heading: &str, lines: impl IntoIterator<Item = String>) -> String {
+    let lines: String = lines.into_iter().map(|line| line + "\n").collect();
+    let footnote = "\n† The warm-up ended before the CPU per round was steady.\n";
+    format!("{heading}\n{lines}{}", if lines.contains('†') { footnote } else { "" })
 }
 
 fn shard_table(store: &Store) -> String {
-    let mut text = heading(&[&["Load", "Shards"], &shards::COLUMNS[..]].concat());
-    for job @ (load, setup) in shard_jobs() {
-        let line = get(store, job).and_then(|mut result| result.table.pop()).unwrap_or_default();
-        let cells = cells(&shards::COLUMNS, &line);
-        text += &format!("| {} | {} {cells}", load.name, setup.settings[0].1);
-    }
-    text
+    let heading = format!(
+        "| Load | Shards | {} | Commit |\n|---|--:|{}---|",
+        shards::COLUMNS.join(" | "),
+        "--:|".repeat(shards::COLUMNS.len())
+    );
+    let lines = shard_jobs().into_iter().map(|job @ (load, setup)| {
+        let mut result = get(store, job).unwrap_or_default();
+        let cells = shard_cells(&result.table.pop().unwrap_or_default());
+        let commit = if result.commit.is_empty() { "–" } else { &result.commit };
+        format!("| {} | {} | {cells} | `{commit}` |", load.name, setup.settings[0].1)
+    });
+    table(&heading, lines)
 }
 
-fn soak_table(store: &Store) -> String {
-    let Some(result) = get(store, SOAK) else { return "Not measured.\n".to_owned() };
-    let lines: String = result.table.iter().map(|line| cells(&soak::COLUMNS, line)).collect();
-    format!("{}\n\n{}{lines}", result.note, heading(&soak::COLUMNS))
-}
-
-fn rounds_table(store: &Store) -> String {
-    let mut text = "| Row | Setup | Rounds | Last round |\n|---|---|---|---|\n".to_owned();
-    let mut seen = BTreeSet::new();
-    for row in ROWS {
-        for job @ (load, setup) in row.jobs().filter(|job| seen.insert(id(job))) {
-            let Some(result) = get(store, job) else { continue };
-            let rounds: Vec<_> = result.rounds.iter().map(|value| number(Some(*value))).collect();
-            let (rounds, note) = (rounds.join("; "), result.note.replace('|', "\\|"));
-            let (name, unit) = (row.name, load.unit);
-            text += &format!("| `{name}` | {} | {rounds} {unit} | {note} |\n", setup.name);
-        }
-    }
-    text
-}
-
-fn heading(columns: &[&str]) -> String {
-    format!("| {} |\n|{}\n", columns.join(" | "), "--:|".repeat(columns.len()))
-}
-
-fn cells(columns: &[&str], line: &BTreeMap<String, f64>) -> String {
-    let cell = |column: &&str| match line.get(*column) {
+fn shard_cells(line: &BTreeMap<String, f64>) -> String {
+    let cell = |column: &str| match line.get(column) {
         Some(count) if count.fract() == 0.0 && *count < 100.0 => count.to_string(),
         value => number(value.copied()),
     };
-    format!("| {} |\n", columns.iter().map(cell).collect::<Vec<_>>().join(" | "))
+    shards::COLUMNS.map(cell).join(" | ")
 }
 
 fn get(store: &Store, (load, setup): Job) -> Option<Measurement> {
@@ -126,25 +195,64 @@ fn get(store: &Store, (load, setup): Job) -> Option<Measurement> {
 mod tests {
     use super::*;
 
+    fn measured(value: f64, commit: &str) -> Measurement {
+        Measurement { commit: commit.to_owned(), ..Measurement::of(value) }
+    }
+
     #[test]
     fn a_goal_is_judged_only_from_measured_values() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = Store::open(folder.path().to_owned()).unwrap();
-        let check = |setup, result: Measurement, expected: &str| {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path().to_owned()).unwrap();
+        let check = |setup, result: Measurement, values: &str, verdict: &str| {
             store.put("rf3-bulk", setup, &result).unwrap();
-            let page = render(&store);
-            let first_row = page.lines().nth(4).unwrap();
-            assert!(first_row.ends_with(expected), "{first_row}");
+            let line = result_line(&ROWS[0], &store);
+            assert!(line.ends_with(values), "{line}");
+            let line = goal_line(&ROWS[0], &store).unwrap();
+            assert!(line.contains(verdict), "{line}");
         };
-        let of = Measurement::of;
-        check("corelane-3", of(2.0), "| 2.00 s/GB | Kafka: not measured | – | ≤ 0.250 |  |");
-        check("kafka-3", of(8.0), "| Kafka: 8.00 | 0.250 | ≤ 0.250 | met |");
-        let cold = Measurement { still_warming: true, ..of(5.0) };
-        check("kafka-3", cold, "| Kafka: 5.00† | 0.400 | ≤ 0.250 | **missed** |");
-        check("corelane-3", Measurement::default(), "| failed | Kafka: 5.00† | – | ≤ 0.250 |  |");
+        let unjudged = "| – | ≤ 0.250 | not judged |";
+        let values = "| 2.00 s/GB | Kafka: not measured | – | `a` |";
+        check("corelane-3", measured(2.0, "a"), values, unjudged);
+        let values = "| Kafka: 8.00 | 0.250 | `a` |";
+        check("kafka-3", measured(8.0, "a"), values, "| 0.250 | ≤ 0.250 | met | `a` |");
+        let cold = Measurement { still_warming: true, ..measured(5.0, "b") };
+        let values = "| Kafka: 5.00† | 0.400 | `a`, `b` |";
+        check("kafka-3", cold, values, "| 0.400† | ≤ 0.250 | **missed** |");
+        let failed = Measurement { value: None, note: "Failed: x".into(), ..measured(0.0, "b") };
+        let values = "| failed | Kafka: 5.00† | – | `b` |";
+        check("corelane-3", failed, values, "| ≤ 0.250 | not judged |");
+        assert!(result_table(&store).ends_with("full speed: CPU.* Failed: x.\n"));
+    }
 
-        let readme = quote(&format!("a\n{README_MARK}stale\n{README_MARK}b\n"), &store).unwrap();
-        assert!(readme.contains(&summary(&store)) && !readme.contains("stale"), "{readme}");
-        assert_eq!(quote(&readme, &store), Some(readme));
+    #[test]
+    fn only_the_text_between_the_readme_marks_is_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path().to_owned()).unwrap();
+        store.put("memory", "corelane-1", &measured(20.0, "a")).unwrap();
+        let stale = format!("before\n{README_MARK}stale\n{README_MARK}after\n");
+        let readme = with_headlines(&stale, &store).unwrap();
+        assert!(readme.starts_with("before\n") && readme.ends_with("after\n"), "{readme}");
+        assert!(readme.contains("| 20.0 MB | not measured | `a` |"), "{readme}");
+        assert!(!readme.contains("stale"), "{readme}");
+        assert_eq!(with_headlines(&readme, &store), Some(readme));
+        assert_eq!(with_headlines("no marks", &store), None);
+    }
+
+    #[test]
+    fn the_pages_equal_the_stored_results() {
+        let docs = workspace_root().join("docs");
+        let store = Store::open(docs.join("benchmarks/results")).unwrap();
+        if std::env::var_os("UPDATE_DOCS").is_some() {
+            publish(&docs, &store).unwrap();
+        }
+        let pages = pages(&docs, &store).unwrap();
+        assert_eq!(pages.len(), 3);
+        for (path, text) in pages {
+            assert!(
+                fs::read_to_string(&path).is_ok_and(|stored| stored == text),
+                "{} is stale: run UPDATE_DOCS=1 cargo test -p bench --lib page",
+                path.display()
+            );
+        }
     }
 }

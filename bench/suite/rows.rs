@@ -1,4 +1,4 @@
-//! The rows of the benchmark page: which load runs on which setups, and the goal.
+//! The rows of the benchmark pages: which load runs on which setups, and the goal.
 
 use super::perf::{self, Perf};
 use super::session::Session;
@@ -33,7 +33,7 @@ pub(super) enum Order {
 
 pub(super) type Job = (Load, Setup);
 
-/// A line of the summary table.
+/// A line of the result table.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row {
     /// Its name for `--only`.
@@ -104,6 +104,15 @@ pub(super) const ROWS: &[Row] = &[
         .goal(AtMost(1.0)),
     alone("The same: memory growth", GROUP_MEMORY, CORELANE_LARGE).goal(AtMost(50.0)),
     alone("The same: longest hold of the shard", GROUP_HOLD, LARGE_PINNED).goal(AtMost(5.0)),
+];
+
+/// The README's table: a title, and the name of a row that compares with Kafka.
+pub(super) const HEADLINES: [(&str, &str); 5] = [
+    ("Peak throughput, three replicas, one consumer", RF3_PEAK.name),
+    ("End-to-end p99 at half of Kafka's peak", RF3_LATENCY.name),
+    ("CPU of three nodes, 1 KB records at full speed", RF3_BULK.name),
+    ("A producer's longest wait after `kill -9` of a leader", KILL.name),
+    ("Memory of an idle node", MEMORY.name),
 ];
 
 pub(super) const CORELANE_1: Setup = Setup {

@@ -10,7 +10,7 @@ use super::store::Measurement;
 use super::testbed::{Testbed, log_bytes, resident_megabytes};
 use crate::table::median;
 
-pub(super) const COLUMNS: [&str; 7] =
+const COLUMNS: [&str; 7] =
     ["Minute", "Records/s", "Produce p99, ms", END_TO_END, MEMORY, "Logs, MB", "Retried errors"];
 const END_TO_END: &str = "End-to-end p99, ms";
 const MEMORY: &str = "Memory, MB";
