@@ -1,7 +1,8 @@
 //! Generates `docs/configuration.md` from the key tables and from what the other crates read.
 //!
 //! A key is honoured if production code outside this crate names it or reads its typed field.
-//! Every other key needs a reason in `ignored_keys.txt`.
+//! Every other key needs a reason in `ignored_keys.txt`, as does a key that is read but accepts
+//! only Kafka's built-in values.
 #![allow(clippy::disallowed_methods, reason = "the test reads the source tree")]
 
 use std::collections::BTreeSet;
@@ -11,7 +12,7 @@ use std::path::Path;
 use regex::Regex;
 
 use crate::broker::{ignores_updates, is_used};
-use crate::key::{BROKER, BROKER_DYNAMIC, CORELANE, Default, Key, TOPIC, Table, Update};
+use crate::key::{BROKER, BROKER_DYNAMIC, CORELANE, Default, GROUP, Key, TOPIC, Table, Update};
 
 const BROKER_TABLES: [&Table; 3] = [&BROKER, &BROKER_DYNAMIC, &CORELANE];
 const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p config reference";
@@ -37,20 +38,38 @@ const DERIVED: &[(&str, &[&str])] = &[
 const INTRODUCTION: &str = "\
 # Configuration reference
 
-Corelane knows every broker and topic config of Apache Kafka 4.4.0, with Kafka's type, default and
-validation. Each is [honoured](#honoured), [irrelevant](#irrelevant) to this design, or
-[unsupported](#unsupported). A node logs a warning for broker configs of the last two kinds.
-Such topic configs are stored without a warning.
+Corelane knows every broker, topic and group config of Apache Kafka 4.4.0, with Kafka's \
+type, default
+and validation. Each has one of four statuses:
 
-Honoured configs mean what they mean in Kafka, apart from the listed [differences](differences.md).
-[Running a node](running.md#configuration) explains `corelane.*`. Group and client metrics configs
-are validated and stored, but have no effect.
+| Status | Meaning |
+|---|---|
+| [Honoured](#honoured) | It means what it means in Kafka, apart from the listed \
+[differences](differences.md). |
+| [Restricted](#restricted) | It selects a Java implementation, and only Kafka's built-in \
+ones work. |
+| [Irrelevant](#irrelevant) | It tunes a part of Kafka that Corelane does not have. |
+| [Unsupported](#unsupported) | Its feature is missing. |
+
+A node logs a warning for irrelevant and unsupported broker configs. Such topic and group \
+configs are
+stored without a warning. Client metrics configs are validated and stored, but have no effect.
+[Running a node](running.md#configuration) explains `corelane.*`.
+";
+
+const GROUP_HEADING: &str = "\
+### Group configs
+
+Set these with `kafka-configs.sh --alter --entity-type groups --entity-name GROUP`. The pages on
+[consumer](groups.md#settings), [share](share_groups.md) and [streams](streams_groups.md#settings) \
+groups
+explain them and their bounds.
 ";
 
 #[test]
 fn the_reference_is_up_to_date() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
-    let page = page(&honoured_keys());
+    let page = page(&read_keys());
     if std::env::var_os("UPDATE_DOCS").is_some() {
         fs::write(&path, &page).expect("the page is writable");
     }
@@ -60,9 +79,9 @@ fn the_reference_is_up_to_date() {
 
 #[test]
 fn the_startup_warning_covers_exactly_the_keys_that_are_not_read() {
-    let honoured = honoured_keys();
+    let read = read_keys();
     let mut wrong: Vec<&str> = sorted(&BROKER_TABLES).iter().map(|key| key.name).collect();
-    wrong.retain(|name| is_used(name) != honoured.contains(name));
+    wrong.retain(|name| is_used(name) != read.contains(name));
     assert!(wrong.is_empty(), "`is_used` disagrees with what the code reads: {wrong:?}");
 }
 
@@ -90,7 +109,8 @@ impl Reason {
     }
 }
 
-fn honoured_keys() -> BTreeSet<&'static str> {
+/// The keys whose values take effect: the honoured and the restricted ones.
+fn read_keys() -> BTreeSet<&'static str> {
     let mut words = BTreeSet::new();
     collect_words(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut words);
     collect_words(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shards/login"), &mut words);
@@ -107,18 +127,23 @@ fn honoured_keys() -> BTreeSet<&'static str> {
     }
     fields.extend(DERIVED.iter().flat_map(|(field, keys)| keys.iter().map(|key| (*field, *key))));
     fields.retain(|(field, _)| words.contains(&format!(".{field}")));
-    let mut honoured = all_names();
-    honoured.retain(|name| words.contains(&format!("\"{name}\"")));
-    honoured.extend(fields.iter().map(|(_, key)| key));
+    let mut read = all_names();
+    read.retain(|name| words.contains(&format!("\"{name}\"")));
+    read.extend(fields.iter().map(|(_, key)| key));
+    // Settings that all group types share are read by their suffix, such as `.session.timeout.ms`.
+    let is_read_by_suffix = |name: &&str| {
+        name.split_once('.').is_some_and(|(_, suffix)| words.contains(&format!("\".{suffix}\"")))
+    };
+    read.extend(GROUP.keys().iter().map(|key| key.name).filter(is_read_by_suffix));
     for key in TOPIC.keys() {
-        if honoured.contains(key.name) {
-            honoured.extend(key.synonyms.iter().map(|(name, _)| name));
+        if read.contains(key.name) {
+            read.extend(key.synonyms.iter().map(|(name, _)| name));
         }
     }
     for reason in Reason::all().filter(|reason| reason.status == "refused") {
-        honoured.retain(|name| !reason.covers(name));
+        read.retain(|name| !reason.covers(name));
     }
-    honoured
+    read
 }
 
 /// Collects `.field` accesses and `"key"` literals from production code. `corelane dev` is skipped
@@ -143,12 +168,40 @@ fn collect_words(directory: &Path, words: &mut BTreeSet<String>) {
     }
 }
 
-fn page(honoured: &BTreeSet<&'static str>) -> String {
-    let mut page = format!(
-        "{INTRODUCTION}\nGenerated by `{UPDATE}`.\n\n## Honoured\n\n### Broker configs\n\n\
+fn page(read: &BTreeSet<&'static str>) -> String {
+    let mut honoured = read.clone();
+    let mut ignored = &all_names() - read;
+    let (mut restricted, mut irrelevant, mut unsupported) = <(String, String, String)>::default();
+    for reason in Reason::all() {
+        let (names, table) = match reason.status {
+            "restricted" => (&mut honoured, &mut restricted),
+            "irrelevant" => (&mut ignored, &mut irrelevant),
+            "unsupported" | "refused" => (&mut ignored, &mut unsupported),
+            status => panic!("unknown status in ignored_keys.txt: {status}"),
+        };
+        let keys = code_list(names.iter().copied().filter(|name| reason.covers(name)));
+        assert!(!keys.is_empty(), "obsolete line in ignored_keys.txt: {}", reason.patterns);
+        names.retain(|name| !reason.covers(name));
+        *table += &format!("| {} | {keys} |\n", reason.text);
+    }
+    assert!(ignored.is_empty(), "not read, and not in ignored_keys.txt: {ignored:?}");
+    let mut classes = honoured.clone();
+    classes.retain(|name| name.ends_with(".class") || name.ends_with(".class.name"));
+    assert!(classes.is_empty(), "a Java class cannot be honoured: {classes:?}");
+    let header = "| Reason | Configs |\n|---|---|\n";
+    format!(
+        "{INTRODUCTION}\nGenerated by `{UPDATE}`.\n\n## Honoured\n\n{}\n\
+         ## Restricted\n\n| Accepted values | Configs |\n|---|---|\n{restricted}\n\
+         ## Irrelevant\n\n{header}{irrelevant}\n## Unsupported\n\n{header}{unsupported}",
+        honoured_tables(&honoured)
+    )
+}
+
+fn honoured_tables(honoured: &BTreeSet<&'static str>) -> String {
+    let mut text = "### Broker configs\n\n\
          *Dynamic* is the widest scope at which `kafka-configs.sh` can change the value.\n\n\
          | Config | Type | Default | Dynamic |\n|---|---|---|---|\n"
-    );
+        .to_owned();
     for key in sorted(&BROKER_TABLES).into_iter().filter(|key| honoured.contains(key.name)) {
         let scope = match key.update {
             Update::ReadOnly => "",
@@ -156,27 +209,17 @@ fn page(honoured: &BTreeSet<&'static str>) -> String {
             Update::PerBroker => "broker",
             Update::ClusterWide => "cluster",
         };
-        page += &row(key, scope);
+        text += &row(key, scope);
     }
-    page +=
-        "\n### Topic configs\n\n| Config | Type | Default | Inherits from |\n|---|---|---|---|\n";
-    for key in sorted(&[&TOPIC]).into_iter().filter(|key| honoured.contains(key.name)) {
-        page += &row(key, &code_list(key.synonyms.iter().map(|(name, _)| *name)));
+    for (heading, table) in [("### Topic configs\n", &TOPIC), (GROUP_HEADING, &GROUP)] {
+        text += &format!(
+            "\n{heading}\n| Config | Type | Default | Inherits from |\n|---|---|---|---|\n"
+        );
+        for key in sorted(&[table]).into_iter().filter(|key| honoured.contains(key.name)) {
+            text += &row(key, &code_list(key.synonyms.iter().map(|(name, _)| *name)));
+        }
     }
-    let mut ignored = &all_names() - honoured;
-    let (mut irrelevant, mut unsupported) = (String::new(), String::new());
-    for reason in Reason::all() {
-        let keys = code_list(ignored.iter().copied().filter(|name| reason.covers(name)));
-        assert!(!keys.is_empty(), "obsolete line in ignored_keys.txt: {}", reason.patterns);
-        ignored.retain(|name| !reason.covers(name));
-        let table = if reason.status == "irrelevant" { &mut irrelevant } else { &mut unsupported };
-        *table += &format!("| {} | {keys} |\n", reason.text);
-    }
-    assert!(ignored.is_empty(), "not read, and not in ignored_keys.txt: {ignored:?}");
-    let header = "| Reason | Configs |\n|---|---|\n";
-    format!(
-        "{page}\n## Irrelevant\n\n{header}{irrelevant}\n## Unsupported\n\n{header}{unsupported}"
-    )
+    text
 }
 
 fn row(key: &Key, last: &str) -> String {
@@ -193,7 +236,8 @@ fn code_list<'a>(names: impl Iterator<Item = &'a str>) -> String {
 }
 
 fn all_names() -> BTreeSet<&'static str> {
-    sorted(&BROKER_TABLES).into_iter().chain(TOPIC.keys()).map(|key| key.name).collect()
+    let keys = sorted(&BROKER_TABLES).into_iter().chain(TOPIC.keys()).chain(GROUP.keys());
+    keys.map(|key| key.name).collect()
 }
 
 fn sorted(tables: &[&Table]) -> Vec<&'static Key> {
