@@ -3,6 +3,7 @@
 
 mod acls;
 mod admin;
+mod backup;
 mod bad_input;
 mod bench;
 mod campaign;
@@ -44,6 +45,7 @@ mod quorum;
 mod quotas;
 mod rebuild;
 mod rejection;
+mod repair;
 mod replication;
 mod sasl;
 mod secured_cluster;
