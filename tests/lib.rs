@@ -19,7 +19,9 @@ pub mod connection;
 mod mixed;
 mod node_client;
 mod process;
+mod shared_jvm;
 mod test_client;
+mod test_setup;
 mod tools;
 pub mod wire;
 
@@ -31,7 +33,9 @@ pub use cluster::{Cluster, segments};
 pub use mixed::{Layout, MixedCluster, Quorum, Roles};
 pub use node_client::{NodeClient, PlainRecord};
 pub use process::{Finished, PAUSE, Running, TIME_MAX, allow_open_files, await_that, signal};
+pub use shared_jvm::run_java;
 pub use test_client::TestClient;
+pub use test_setup::single_record_batch;
 pub use tools::{compiled, kcat, python, quick_java, tool_at};
 
 /// Whether each line of `text` fits the line of `expected` in its place; `*` stands for any

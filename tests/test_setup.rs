@@ -1,0 +1,79 @@
+//! Further set-up steps and waits of [`TestClient`].
+
+use base::{Offset, ProducerEpoch, ProducerId};
+use client::{Client, ConfigResource};
+use protocol::MetadataRequest;
+use records::{Batch, BatchBuilder, Compression, NewRecord};
+
+use crate::{Broker, TestClient, await_that};
+
+impl TestClient {
+    /// A client of these nodes' controller listeners, for [`TestClient::describe_quorum`].
+    pub fn of_controllers<'a>(nodes: impl IntoIterator<Item = &'a Broker>) -> Self {
+        let address = |node: &Broker| format!("127.0.0.1:{}", node.controller_port());
+        Self::new(nodes.into_iter().map(address).collect())
+    }
+
+    /// Creates a topic of one partition that holds these values.
+    #[track_caller]
+    pub fn create_topic_with_values(&self, topic: &str, values: &[impl AsRef<[u8]>]) {
+        self.create_topic(topic, 1, &[]);
+        self.produce(topic, 0, values);
+    }
+
+    /// As [`TestClient::alter_configs`], and waits until the bootstrap server has the change.
+    #[track_caller]
+    pub fn apply_configs(&self, resource: ConfigResource<'_>, changes: &[(&str, Option<&str>)]) {
+        self.alter_configs(resource, changes);
+        self.await_metadata();
+    }
+
+    /// Waits until the bootstrap server has applied all metadata that is committed now.
+    #[track_caller]
+    pub fn await_metadata(&self) {
+        let last_offset = self.describe_quorum().high_watermark - 1;
+        // Both implementations report the offset of their metadata as the epoch of the features.
+        await_that("the node applies the committed metadata", || {
+            self.on_any(Client::api_versions).finalized_features_epoch >= last_offset
+        });
+    }
+
+    /// Waits until so many more records are committed to the metadata log.
+    #[track_caller]
+    pub fn await_metadata_records(&self, count: i64) {
+        let end = self.describe_quorum().high_watermark + count;
+        await_that("the metadata log grows", || self.describe_quorum().high_watermark >= end);
+    }
+
+    /// Waits until exactly so many brokers are unfenced.
+    #[track_caller]
+    pub fn await_brokers(&self, count: usize) {
+        let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+        await_that(&format!("{count} brokers are unfenced"), || {
+            self.call(&request).brokers.len() == count
+        });
+    }
+
+    /// Waits until there are topics, and every replica of each is in sync.
+    #[track_caller]
+    pub fn await_full_isrs(&self) {
+        let request = MetadataRequest { topics: None, ..Default::default() };
+        await_that("every replica is in sync", || {
+            let topics = self.call(&request).topics;
+            let mut partitions = topics.iter().flat_map(|topic| &topic.partitions).peekable();
+            partitions.peek().is_some()
+                && partitions.all(|it| it.isr_nodes.len() == it.replica_nodes.len())
+        });
+    }
+}
+
+/// A batch of one record from November 2023. `producer` is an id and a sequence number in epoch 0.
+pub fn single_record_batch(value: &[u8], producer: Option<(i64, i32)>) -> Batch {
+    let mut batch = BatchBuilder::new(Offset(0), Compression::None);
+    if let Some((id, sequence)) = producer {
+        batch = batch.producer(ProducerId(id), ProducerEpoch(0), sequence);
+    }
+    let timestamp = 1_700_000_000_000;
+    batch.append(&NewRecord { timestamp, key: None, value: Some(value), headers: &[] });
+    batch.build()
+}
