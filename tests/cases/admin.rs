@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write;
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use blackbox::{Broker, CLUSTER_ID, Running, TIME_MAX, Target, quick_java, wire};
+use blackbox::{Broker, CLUSTER_ID, Running, TIME_MAX, Target, connection, quick_java};
+use client::{Client, requests};
+use protocol::ErrorCode;
 use serde_json::Value;
 
 use crate::rejection::Rejection;
@@ -107,7 +107,7 @@ fn records(broker: &Broker) -> Vec<String> {
     let log = "data/__cluster_metadata-0/00000000000000000000.log";
     let line =
         format!("dump-log --cluster-metadata-decoder --files {}", broker.path(log).display());
-    let dumped = broker.kafka(&line).ok().stdout;
+    let dumped = broker.tool(&line).ok().stdout;
     let (mut all, mut batch) = (Vec::new(), Vec::new());
     let mut topics: BTreeMap<String, String> = BTreeMap::new();
     for line in dumped.lines() {
@@ -158,7 +158,7 @@ fn quotas_are_kept() {
         ),
     ];
     for (entity, config) in entities {
-        broker.kafka(&set(entity, config)).ok();
+        broker.tool(&set(entity, config)).ok();
     }
     for is_again in [false, true] {
         if is_again {
@@ -166,15 +166,15 @@ fn quotas_are_kept() {
             broker.start_again();
         }
         for (entity, config) in entities {
-            broker.kafka(&format!("configs --describe {entity}")).ok().says(config);
+            broker.tool(&format!("configs --describe {entity}")).ok().says(config);
         }
     }
     let alice = "--entity-type users --entity-name alice";
-    broker.kafka(&format!("configs --alter {alice} --delete-config producer_byte_rate")).ok();
-    let described = broker.kafka(&format!("configs --describe {alice}")).ok();
+    broker.tool(&format!("configs --alter {alice} --delete-config producer_byte_rate")).ok();
+    let described = broker.tool(&format!("configs --describe {alice}")).ok();
     assert!(!described.stdout.contains("producer_byte_rate"), "{described}");
     broker
-        .kafka(&set("--entity-type clients --entity-name app", "producer_byte_rate=-1"))
+        .tool(&set("--entity-type clients --entity-name app", "producer_byte_rate=-1"))
         .fails()
         .rejected(&["InvalidRequestException", "producer_byte_rate"], "must be positive");
 }
@@ -184,70 +184,49 @@ fn quotas_are_kept() {
 /// served; both times the client is told to be silent, and its connection is.
 #[test]
 fn partitions_are_made_at_the_rate_of_a_quota() {
-    const TOO_MANY: i16 = 89;
     // A client can have forty at once.
     let broker = Broker::start(&[("controller.quota.window.num", "2")]);
     let quota = "--entity-type clients --entity-name blackbox";
-    broker.kafka(&format!("configs --alter {quota} --add-config controller_mutation_rate=20")).ok();
+    broker.tool(&format!("configs --alter {quota} --add-config controller_mutation_rate=20")).ok();
     for (port, name) in [(broker.port(), "passed-on"), (broker.controller_port(), "direct")] {
-        let mut stream = wire::connect(port).expect("it takes connections");
-        let large = create_topic(&mut stream, 6, name, 160);
-        assert_eq!(large, (wire::NONE, Duration::ZERO), "it may take more than there is");
+        let mut client = connection::open(port).expect("connecting");
+        let large = create_topic(&mut client, 6, name, 160);
+        assert_eq!(large, (ErrorCode::NONE, Duration::ZERO), "it may take more than there is");
         let asked = Instant::now();
-        let (error, throttle_time) = create_topic(&mut stream, 6, "refused", 1);
-        assert_eq!(error, TOO_MANY);
+        let (error, throttle_time) = create_topic(&mut client, 6, "refused", 1);
+        assert_eq!(error, ErrorCode::THROTTLING_QUOTA_EXCEEDED);
         assert!(!throttle_time.is_zero() && throttle_time <= Duration::from_secs(8));
-        wire::api_versions(&mut stream).expect("it is served when the time is over");
+        connection::ping(&mut client).expect("it is served when the time is over");
         let muted = asked.elapsed();
         assert!(muted > throttle_time, "{muted:?} of {throttle_time:?}");
     }
     // What follows is refused however long the tool takes to start.
-    broker.kafka(&format!("configs --alter {quota} --add-config controller_mutation_rate=1")).ok();
-    let (error, throttle_time) = create_topic(&mut broker.connect(), 4, "old", 400);
-    assert_eq!(error, wire::NONE);
+    broker.tool(&format!("configs --alter {quota} --add-config controller_mutation_rate=1")).ok();
+    let (error, throttle_time) = create_topic(&mut broker.connection(), 4, "old", 400);
+    assert_eq!(error, ErrorCode::NONE);
     assert!(throttle_time > Duration::from_secs(15), "{throttle_time:?}");
     let settings = broker.path("client.properties");
     fs::write(&settings, "client.id=blackbox\n").expect("there is room");
     let delete = "topics --delete --topic old";
     broker
-        .kafka(&format!("{delete} --command-config {}", settings.display()))
+        .tool(&format!("{delete} --command-config {}", settings.display()))
         .fails()
         .says("ThrottlingQuotaExceededException");
     // Others have no quota.
-    broker.kafka(delete).ok();
+    broker.tool(delete).ok();
 }
 
-/// Asks for a topic, and gives the error and for how long the client is throttled.
+/// Returns the error code and the throttle time.
 fn create_topic(
-    stream: &mut TcpStream,
+    client: &mut Client,
     version: i16,
     name: &str,
     partitions: i32,
-) -> (i16, Duration) {
-    // From version 5 on lengths are one more than they are, in one byte, and tagged fields follow.
-    let is_flexible = version >= 5;
-    let short = i8::try_from(name.len()).expect("a short name");
-    let mut body = wire::Bytes::default();
-    match is_flexible {
-        true => {
-            body.i8(2).i8(short + 1).raw(name.as_bytes()).i32(partitions).i16(1).raw(&[1, 1, 0])
-        }
-        false => body.i32(1).string(name).i32(partitions).i16(1).i32(0).i32(0),
-    };
-    body.i32(30_000).i8(0);
-    let request = match is_flexible {
-        true => {
-            wire::flexible_request(wire::CREATE_TOPICS, version, 1, &[&body.0[..], &[0]].concat())
-        }
-        false => wire::request(wire::CREATE_TOPICS, version, 1, &body.0),
-    };
-    stream.write_all(&request).expect("it reads");
-    let answer = wire::answer(stream, 1).expect("it answers");
-    let mut rest = wire::Rest(&answer);
-    rest.take(usize::from(is_flexible));
-    let throttle_time = Duration::from_millis(u64::try_from(rest.i32()).expect("a time"));
-    rest.take(if is_flexible { 2 } else { 6 } + name.len());
-    (rest.i16(), throttle_time)
+) -> (ErrorCode, Duration) {
+    let request = requests::create_topic(requests::new_topic(name, partitions, 1, &[]));
+    let response = client.call_at(version, &request).expect("a response");
+    let throttle_ms = u64::try_from(response.throttle_time_ms).expect("it is not negative");
+    (response.topics[0].error_code, Duration::from_millis(throttle_ms))
 }
 
 #[test]
@@ -256,10 +235,10 @@ fn credentials_are_kept() {
     let alter = "configs --alter --entity-type users --entity-name carol";
     let describe = "configs --describe --entity-type users --entity-name carol";
     broker
-        .kafka(&format!("{alter} --add-config SCRAM-SHA-256=[iterations=8192,password=secret]"))
+        .tool(&format!("{alter} --add-config SCRAM-SHA-256=[iterations=8192,password=secret]"))
         .ok()
         .prints("Completed updating config for user carol.");
-    broker.kafka(&format!("{alter} --add-config SCRAM-SHA-512=[password=secret]")).ok();
+    broker.tool(&format!("{alter} --add-config SCRAM-SHA-512=[password=secret]")).ok();
     for is_again in [false, true] {
         if is_again {
             broker.stop();
@@ -267,22 +246,22 @@ fn credentials_are_kept() {
         }
         // In which order Kafka's table of mechanisms has them differs from run to run.
         broker
-            .kafka(describe)
+            .tool(describe)
             .ok()
             .says("SCRAM credential configs for user-principal 'carol' are SCRAM-SHA-")
             .says("SCRAM-SHA-256=iterations=8192")
             .says("SCRAM-SHA-512=iterations=4096");
     }
-    broker.kafka(&format!("{alter} --delete-config SCRAM-SHA-256")).ok();
-    broker.kafka(describe).ok().says(
+    broker.tool(&format!("{alter} --delete-config SCRAM-SHA-256")).ok();
+    broker.tool(describe).ok().says(
         "SCRAM credential configs for user-principal 'carol' are SCRAM-SHA-512=iterations=4096",
     );
     broker
-        .kafka(&format!("{alter} --add-config SCRAM-SHA-256=[iterations=10,password=secret]"))
+        .tool(&format!("{alter} --add-config SCRAM-SHA-256=[iterations=10,password=secret]"))
         .fails()
         .says("Iterations 10 is less than the minimum 4096 required for SCRAM-SHA-256");
     broker
-        .kafka(&format!("{alter} --delete-config SCRAM-SHA-256"))
+        .tool(&format!("{alter} --delete-config SCRAM-SHA-256"))
         .fails()
         .says("ResourceNotFoundException");
 }
@@ -291,9 +270,9 @@ fn credentials_are_kept() {
 fn access_rules_and_tokens_need_security() {
     let broker = Broker::shared();
     let none = "SecurityDisabledException";
-    broker.kafka("acls --list").fails().says(none);
+    broker.tool("acls --list").fails().says(none);
     broker
-        .kafka("acls --add --allow-principal User:a --operation Read --topic t")
+        .tool("acls --add --allow-principal User:a --operation Read --topic t")
         .fails()
         .says(none);
     let refused = "UnsupportedByAuthenticationException";
@@ -302,7 +281,7 @@ fn access_rules_and_tokens_need_security() {
     let settings = settings.display();
     for line in ["--create --max-life-time-period -1", "--describe"] {
         broker
-            .kafka(&format!("delegation-tokens --command-config {settings} {line}"))
+            .tool(&format!("delegation-tokens --command-config {settings} {line}"))
             .fails()
             .says(refused);
     }

@@ -9,12 +9,9 @@ use std::{fs, thread};
 use blackbox::{
     Broker, CLUSTER_ID, Certificates, Cluster, Running, await_that, corelane, free_port,
 };
+use protocol::ErrorCode;
 use serde_json::Value;
 use tempfile::TempDir;
-
-use crate::load::Client;
-
-const UNKNOWN_TOPIC: i16 = 3;
 
 #[test]
 fn a_sweep_measures_every_record_and_writes_all_outputs() {
@@ -243,6 +240,8 @@ fn latency(run: &Value, kind: &str, figure: &str) -> f64 {
 
 fn await_deleted(broker: &Broker, run: &Value) {
     let topic = run["target"]["topic"].as_str().expect("a topic");
-    let mut client = Client::new(broker.port());
-    await_that("the topic is deleted", || client.topic_error(topic) == Some(UNKNOWN_TOPIC));
+    await_that("the topic is deleted", || {
+        let response = broker.client().on_any(|client| client.metadata(topic));
+        response.topics[0].error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+    });
 }

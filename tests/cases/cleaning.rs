@@ -5,16 +5,21 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use blackbox::{Broker, CLUSTER_ID, Running, Target, quick_java, target};
+use blackbox::{Broker, CLUSTER_ID, Target, quick_java, run_java, target};
 
+/// Kafka clears 128 MiB for each cleaning by default, and opens 50 logs for transactions.
+pub(crate) const SMALL_FOOTPRINT: [(&str, &str); 2] =
+    [("log.cleaner.dedupe.buffer.size", "2097152"), ("transaction.state.log.num.partitions", "4")];
 /// While the logs are written nothing is cleaned.
-pub(crate) const NEVER: [(&str, &str); 4] =
-    [("log.cleaner.enable", "false"), EAGER[0], EAGER[1], EAGER[2]];
+pub(crate) const NEVER: [(&str, &str); 6] =
+    [("log.cleaner.enable", "false"), EAGER[0], EAGER[1], EAGER[2], EAGER[3], EAGER[4]];
 /// Cleaned at once, whatever the ratio.
-pub(crate) const EAGER: [(&str, &str); 3] = [
+pub(crate) const EAGER: [(&str, &str); 5] = [
     ("log.cleaner.backoff.ms", "100"),
     ("log.cleaner.min.cleanable.ratio", "0.0001"),
     ("log.flush.offset.checkpoint.interval.ms", "200"),
+    SMALL_FOOTPRINT[0],
+    SMALL_FOOTPRINT[1],
 ];
 pub(crate) const CHECKPOINT: &str = "data/cleaner-offset-checkpoint";
 
@@ -37,7 +42,7 @@ impl Workload {
         let mut command = quick_java("Cleaning");
         command.arg(broker.address()).arg(self.seed.to_string()).arg(self.first.to_string());
         command.arg(self.steps.to_string()).arg(word);
-        let said = Running::start(&mut command).finish().ok().stdout;
+        let said = run_java(&command, "").ok().stdout;
         said.lines().map(str::to_owned).collect()
     }
 }
@@ -176,7 +181,7 @@ fn dump(broker: &Broker, topics: &[(String, i64)]) -> Vec<String> {
     }
     let names: Vec<String> = files.iter().map(|path| path.display().to_string()).collect();
     let line = format!("dump-log --deep-iteration --print-data-log --files {}", names.join(","));
-    let said = broker.kafka(&line).ok().stdout;
+    let said = broker.tool(&line).ok().stdout;
     let folder = broker.data().display().to_string();
     said.lines().map(|line| line.replace(&folder, "")).map(|line| comparable(&line)).collect()
 }

@@ -30,11 +30,11 @@ fn a_broker_for_trying_out_needs_no_file() {
         return;
     }
     let mut broker = Broker::dev();
-    broker.kafka_reads("console-producer --topic tried", "hello\n").ok();
+    broker.tool_with_input("console-producer --topic tried", "hello\n").ok();
     broker.stop();
     broker.start_again();
     broker
-        .kafka("console-consumer --topic tried --from-beginning --max-messages 1")
+        .tool("console-consumer --topic tried --from-beginning --max-messages 1")
         .ok()
         .prints("hello");
     broker.logs(&broker.address());
@@ -43,7 +43,7 @@ fn a_broker_for_trying_out_needs_no_file() {
 #[test]
 fn versions_are_those_of_kafka() {
     let broker = Broker::shared();
-    let printed = broker.kafka("broker-api-versions").ok();
+    let printed = broker.tool("broker-api-versions").ok();
     let of_kafka = include_str!("../golden/api_versions.txt");
     let mut listed = 0;
     for line in printed.stdout.lines().map(|line| line.trim_end_matches(',')) {
@@ -71,16 +71,16 @@ fn every_api_answers_in_every_version() {
 fn identity_and_endpoints() {
     let broker = Broker::shared();
     broker
-        .kafka("cluster cluster-id --bootstrap-server {}")
+        .tool("cluster cluster-id --bootstrap-server {}")
         .ok()
         .prints(&format!("Cluster ID: {CLUSTER_ID}"));
-    broker.kafka("cluster list-endpoints --bootstrap-server {}").ok().says("unfenced   broker");
+    broker.tool("cluster list-endpoints --bootstrap-server {}").ok().says("unfenced   broker");
 }
 
 #[test]
 fn features() {
     let broker = Broker::shared();
-    let printed = broker.kafka("features --bootstrap-server {} describe").ok();
+    let printed = broker.tool("features --bootstrap-server {} describe").ok();
     for (feature, lowest, highest, level) in [
         ("eligible.leader.replicas.version", "0", "1", "1"),
         ("group.version", "0", "1", "1"),
@@ -101,7 +101,7 @@ fn features() {
 #[test]
 fn quorum() {
     let broker = Broker::shared();
-    let status = broker.kafka("metadata-quorum --bootstrap-server {} describe --status").ok();
+    let status = broker.tool("metadata-quorum --bootstrap-server {} describe --status").ok();
     for pattern in [
         &format!("ClusterId: *{CLUSTER_ID}"),
         "LeaderId: *1",
@@ -111,17 +111,14 @@ fn quorum() {
     ] {
         assert!(status.stdout.lines().any(|line| fits(line, pattern)), "{pattern}: {status}");
     }
-    broker
-        .kafka("metadata-quorum --bootstrap-server {} describe --replication")
-        .ok()
-        .says("Leader");
+    broker.tool("metadata-quorum --bootstrap-server {} describe --replication").ok().says("Leader");
 }
 
 #[test]
 fn what_there_is_none_of() {
     let broker = Broker::shared();
-    broker.kafka("reassign-partitions --list").ok().prints("No partition reassignments found.");
-    broker.kafka("configs --describe --entity-type users").ok().prints("");
-    broker.kafka("configs --describe --entity-type clients").ok().prints("");
-    broker.kafka("client-metrics --list").ok().prints("");
+    broker.tool("reassign-partitions --list").ok().prints("No partition reassignments found.");
+    broker.tool("configs --describe --entity-type users").ok().prints("");
+    broker.tool("configs --describe --entity-type clients").ok().prints("");
+    broker.tool("client-metrics --list").ok().prints("");
 }

@@ -1,6 +1,7 @@
 //! Topics that keep the newest record of each key.
 
 use blackbox::{Broker, await_that};
+use client::ConfigResource;
 
 /// Cleaned at once, whatever the ratio.
 const EAGER: [(&str, &str); 4] = [
@@ -19,91 +20,83 @@ const FULL: &str = "--formatter-property print.key=true --formatter-property pri
 #[test]
 fn the_newest_record_of_each_key_stays() {
     let mut broker = Broker::start(&EAGER);
-    broker
-        .kafka(
-            "topics --create --topic compacted --config cleanup.policy=compact \
-             --config segment.ms=1",
-        )
-        .ok();
+    broker.client().create_topic(
+        "compacted",
+        1,
+        &[("cleanup.policy", "compact"), ("segment.ms", "1")],
+    );
     let produce = format!("console-producer --topic compacted --compression-codec gzip {KEYED}");
     for lines in ["a:1\nb:1\nc:1\n", "a:2\nb:2\n", "a:3\n", "z:1\n"] {
-        broker.kafka_reads(&produce, lines).ok();
+        broker.tool_with_input(&produce, lines).ok();
     }
     broker.waits_for(CHECKPOINT, "compacted 0 6");
     let consume =
         format!("console-consumer --topic compacted --from-beginning --max-messages 4 {FULL}");
     let newest = "Offset:2\tc\t1\nOffset:4\tb\t2\nOffset:5\ta\t3\nOffset:6\tz\t1";
-    broker.kafka(&consume).ok().prints(newest);
-    broker.kafka("get-offsets --topic compacted --time earliest").ok().prints("compacted:0:0");
+    broker.tool(&consume).ok().prints(newest);
+    broker.tool("get-offsets --topic compacted --time earliest").ok().prints("compacted:0:0");
     broker.kill();
     broker.start_again();
-    broker.kafka(&consume).ok().prints(newest);
+    broker.tool(&consume).ok().prints(newest);
     // A batch without a key has no place in it.
     broker
-        .kafka_reads("console-producer --topic compacted", "keyless\n")
+        .tool_with_input("console-producer --topic compacted", "keyless\n")
         .says("InvalidRecordException")
         .says(" key ")
         .says("partition compacted-0");
     broker.stop();
     let log = broker.data().join("compacted-0/00000000000000000000.log");
     let dump = format!("dump-log --deep-iteration --print-data-log --files {}", log.display());
-    broker.kafka(&dump).ok().says("compresscodec: gzip").says("key: c payload: 1");
+    broker.tool(&dump).ok().says("compresscodec: gzip").says("key: c payload: 1");
 }
 
 #[test]
 fn what_was_deleted_and_what_is_old_goes() {
     let settings = [&EAGER[..], &[("log.retention.check.interval.ms", "200")]].concat();
     let broker = Broker::start(&settings);
-    broker
-        .kafka(
-            "topics --create --topic emptied --config cleanup.policy=compact,delete \
-             --config segment.ms=1 --config delete.retention.ms=0",
-        )
-        .ok();
+    broker.client().create_topic(
+        "emptied",
+        1,
+        &[("cleanup.policy", "compact,delete"), ("segment.ms", "1"), ("delete.retention.ms", "0")],
+    );
     let produce = format!("console-producer --topic emptied {KEYED}");
     let consume =
         format!("console-consumer --topic emptied --from-beginning --max-messages 3 {FULL}");
     for lines in ["a:1\nb:1\n", "a:NULL\n", "z:1\n"] {
-        broker.kafka_reads(&produce, lines).ok();
+        broker.tool_with_input(&produce, lines).ok();
     }
     broker.waits_for(CHECKPOINT, "emptied 0 3");
-    broker.kafka(&consume).ok().prints("Offset:1\tb\t1\nOffset:2\ta\tnull\nOffset:3\tz\t1");
+    broker.tool(&consume).ok().prints("Offset:1\tb\t1\nOffset:2\ta\tnull\nOffset:3\tz\t1");
     // Cleaned once more, the tombstone has had its time.
-    broker.kafka_reads(&produce, "z:2\n").ok();
+    broker.tool_with_input(&produce, "z:2\n").ok();
     broker.waits_for(CHECKPOINT, "emptied 0 4");
-    broker.kafka(&consume).ok().prints("Offset:1\tb\t1\nOffset:3\tz\t1\nOffset:4\tz\t2");
-    let alter = "configs --alter --entity-type topics --entity-name emptied";
-    broker.kafka(&format!("{alter} --add-config retention.ms=1")).ok();
-    await_that("the log is empty", || {
-        let start = broker.kafka("get-offsets --topic emptied --time earliest");
-        start.stdout.contains("emptied:0:5")
-    });
+    broker.tool(&consume).ok().prints("Offset:1\tb\t1\nOffset:3\tz\t1\nOffset:4\tz\t2");
+    let client = broker.client();
+    client.alter_configs(ConfigResource::Topic("emptied"), &[("retention.ms", Some("1"))]);
+    await_that("the log is empty", || client.start_offset("emptied", 0) == 5);
+    broker.tool("get-offsets --topic emptied --time earliest").ok().prints("emptied:0:5");
 }
 
 #[test]
 fn offsets_of_groups_outlive_the_compaction_of_their_topic() {
     let mut broker = Broker::start(&EAGER);
-    broker.kafka_reads("console-producer --topic read", "a\nb\nc\nd\ne\n").ok();
+    broker.client().create_topic_with_values("read", &["a", "b", "c", "d", "e"]);
     let consume = "console-consumer --topic read --group kept --from-beginning --max-messages 1";
-    broker.kafka(consume).ok().prints("a");
-    broker
-        .kafka(
-            "configs --alter --entity-type topics --entity-name __consumer_offsets \
-             --add-config segment.ms=1",
-        )
-        .ok();
-    broker.kafka(consume).ok().prints("b");
-    broker.kafka(consume).ok().prints("c");
+    broker.tool(consume).ok().prints("a");
+    let offsets = ConfigResource::Topic("__consumer_offsets");
+    broker.client().apply_configs(offsets, &[("segment.ms", Some("1"))]);
+    broker.tool(consume).ok().prints("b");
+    broker.tool(consume).ok().prints("c");
     broker.waits_for(CHECKPOINT, "__consumer_offsets 0");
     for _ in 0..2 {
         broker.kill();
         broker.start_again();
         broker
-            .kafka("consumer-groups --describe --group kept")
+            .tool("consumer-groups --describe --group kept")
             .ok()
             .says("kept            read            0          3               5               2");
         broker.stop();
         broker.start_again();
     }
-    broker.kafka(consume).ok().prints("d");
+    broker.tool(consume).ok().prints("d");
 }

@@ -7,31 +7,31 @@ use crate::rejection::Rejection;
 #[test]
 fn settings_of_a_topic_change() {
     let broker = Broker::shared();
-    broker.kafka("topics --create --topic configs-topic").ok();
+    broker.client().create_topic("configs-topic", 1, &[]);
     let alter = "configs --entity-type topics --entity-name configs-topic --alter";
     let describe = "configs --entity-type topics --entity-name configs-topic --describe";
     broker
-        .kafka(&format!("{alter} --add-config retention.ms=1000,cleanup.policy=compact"))
+        .tool(&format!("{alter} --add-config retention.ms=1000,cleanup.policy=compact"))
         .ok()
         .prints("Completed updating config for topic configs-topic.");
-    broker.kafka(describe).ok().prints(
+    broker.tool(describe).ok().prints(
         "Dynamic configs for topic configs-topic are:\n  \
          cleanup.policy=compact sensitive=false synonyms={DYNAMIC_TOPIC_CONFIG:\
          cleanup.policy=compact, DEFAULT_CONFIG:log.cleanup.policy=delete}\n  \
          retention.ms=1000 sensitive=false synonyms={DYNAMIC_TOPIC_CONFIG:retention.ms=1000}",
     );
-    broker.kafka(&format!("{alter} --delete-config retention.ms")).ok();
-    broker.kafka(describe).ok().prints(
+    broker.tool(&format!("{alter} --delete-config retention.ms")).ok();
+    broker.tool(describe).ok().prints(
         "Dynamic configs for topic configs-topic are:\n  \
          cleanup.policy=compact sensitive=false synonyms={DYNAMIC_TOPIC_CONFIG:\
          cleanup.policy=compact, DEFAULT_CONFIG:log.cleanup.policy=delete}",
     );
     broker
-        .kafka(&format!("{alter} --add-config retention.ms=abc"))
+        .tool(&format!("{alter} --add-config retention.ms=abc"))
         .fails()
         .rejected(&["InvalidConfigurationException", "retention.ms", "abc"], "expected an integer");
     broker
-        .kafka(&format!("{alter} --add-config nonsense=abc"))
+        .tool(&format!("{alter} --add-config nonsense=abc"))
         .fails()
         .rejected(&["InvalidConfigurationException", "nonsense"], "is not a topic config");
 }
@@ -39,9 +39,9 @@ fn settings_of_a_topic_change() {
 #[test]
 fn all_settings_of_a_topic_are_shown_as_kafka_shows_them() {
     let broker = Broker::shared();
-    broker.kafka("topics --create --topic configs-all").ok();
+    broker.client().create_topic("configs-all", 1, &[]);
     broker
-        .kafka("configs --entity-type topics --entity-name configs-all --describe --all")
+        .tool("configs --entity-type topics --entity-name configs-all --describe --all")
         .ok()
         .prints(include_str!("../golden/topic_configs.txt"));
 }
@@ -50,7 +50,7 @@ fn all_settings_of_a_topic_are_shown_as_kafka_shows_them() {
 fn all_settings_of_a_broker_are_shown_as_kafka_shows_them() {
     let broker = Broker::start(&[]);
     let mut described =
-        broker.kafka("configs --entity-type brokers --entity-name 1 --describe --all");
+        broker.tool("configs --entity-type brokers --entity-name 1 --describe --all");
     if blackbox::backend().is_some() {
         let lines = described.stdout.split_inclusive('\n');
         described.stdout = lines.filter(|line| !line.contains("corelane.io.backend=")).collect();
@@ -63,22 +63,22 @@ fn settings_of_a_broker_change() {
     let broker = Broker::start(&[]);
     let of_one = "configs --entity-type brokers --entity-name 1";
     broker
-        .kafka(&format!("{of_one} --alter --add-config log.cleaner.threads=2"))
+        .tool(&format!("{of_one} --alter --add-config log.cleaner.threads=2"))
         .ok()
         .prints("Completed updating config for broker 1.");
-    broker.kafka(&format!("{of_one} --describe")).ok().prints(
+    broker.tool(&format!("{of_one} --describe")).ok().prints(
         "Dynamic configs for broker 1 are:\n  \
          log.cleaner.threads=2 sensitive=false synonyms={DYNAMIC_BROKER_CONFIG:\
          log.cleaner.threads=2, DEFAULT_CONFIG:log.cleaner.threads=1}",
     );
-    broker.kafka(&format!("{of_one} --alter --delete-config log.cleaner.threads")).ok();
-    broker.kafka(&format!("{of_one} --describe")).ok().prints("Dynamic configs for broker 1 are:");
+    broker.tool(&format!("{of_one} --alter --delete-config log.cleaner.threads")).ok();
+    broker.tool(&format!("{of_one} --describe")).ok().prints("Dynamic configs for broker 1 are:");
     let of_all = "configs --entity-type brokers --entity-default";
     broker
-        .kafka(&format!("{of_all} --alter --add-config message.max.bytes=2000000"))
+        .tool(&format!("{of_all} --alter --add-config message.max.bytes=2000000"))
         .ok()
         .prints("Completed updating default config for brokers in the cluster.");
-    broker.kafka(&format!("{of_all} --describe")).ok().prints_in_any_order(&[
+    broker.tool(&format!("{of_all} --describe")).ok().prints_in_any_order(&[
         "Default configs for brokers in the cluster are:",
         "  message.max.bytes=2000000 sensitive=false \
          synonyms={DYNAMIC_DEFAULT_BROKER_CONFIG:message.max.bytes=2000000}",
@@ -86,12 +86,12 @@ fn settings_of_a_broker_change() {
          synonyms={DYNAMIC_DEFAULT_BROKER_CONFIG:min.insync.replicas=1}",
     ]);
     broker
-        .kafka(&format!("{of_one} --alter --add-config log.dirs=/tmp/other"))
+        .tool(&format!("{of_one} --alter --add-config log.dirs=/tmp/other"))
         .fails()
         .rejected(&["InvalidRequestException", "[log.dirs]"], "requires a restart");
     // A name that nobody knows may be a plugin's: it is kept, and its value shown to nobody.
-    broker.kafka(&format!("{of_one} --alter --add-config nonsense=1")).ok();
-    broker.kafka(&format!("{of_one} --describe")).ok().prints(
+    broker.tool(&format!("{of_one} --alter --add-config nonsense=1")).ok();
+    broker.tool(&format!("{of_one} --describe")).ok().prints(
         "Dynamic configs for broker 1 are:\n  \
          nonsense=null sensitive=true synonyms={DYNAMIC_BROKER_CONFIG:nonsense=null}",
     );
@@ -107,10 +107,10 @@ fn log_levels_change_while_a_node_runs() {
     };
     let of_broker = "configs --entity-type broker-loggers --entity-name 1";
     let of_controller = format!("{of_broker} --bootstrap-controller {{controller}}");
-    let alter = |asked: &str, options: &str| broker.kafka(&format!("{asked} --alter {options}"));
+    let alter = |asked: &str, options: &str| broker.tool(&format!("{asked} --alter {options}"));
     let done = "Completed updating config for broker-logger 1.";
     let shows = |asked: &str, root: &str, other: &str| {
-        let shown = broker.kafka(&format!("{asked} --describe")).ok();
+        let shown = broker.tool(&format!("{asked} --describe")).ok();
         shown
             .says(&format!("\n  root={root} sensitive=false synonyms={{}}"))
             .says(&format!("\n  {logger}={other} sensitive=false synonyms={{}}"));
@@ -143,7 +143,7 @@ fn a_broker_is_altered_by_its_own_file() {
     let node = cluster.node(1);
     for entity in ["--entity-name 1", "--entity-default"] {
         let alter = |words: &str| {
-            node.kafka(&format!(
+            node.tool(&format!(
                 "configs --alter --entity-type brokers {entity} --add-config {words}"
             ))
         };
@@ -154,7 +154,7 @@ fn a_broker_is_altered_by_its_own_file() {
         );
     }
     // Controllers have settings as well.
-    node.kafka(
+    node.tool(
         "configs --bootstrap-controller {controller} --alter --entity-type brokers --entity-name \
          101 --add-config log.retention.ms=12345",
     )

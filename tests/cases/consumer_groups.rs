@@ -1,6 +1,6 @@
 //! Consumer groups (KIP-848).
 
-use blackbox::{Broker, Cluster, Running, kcat, python, quick_java};
+use blackbox::{Broker, Cluster, Running, kcat, python, quick_java, run_java};
 
 /// The settings that make the responses to a script reproducible.
 pub(crate) const SCRIPT_SETTINGS: [(&str, &str); 6] = [
@@ -22,7 +22,7 @@ pub(crate) fn run_script(broker: &Broker, script: &str) {
 #[track_caller]
 pub(crate) fn run_script_of(class: &str, broker: &Broker, script: &str) {
     let mut command = quick_java(class);
-    let printed = Running::start_with_input(command.arg(broker.address()), script).finish().ok();
+    let printed = run_java(command.arg(broker.address()), script).ok();
     let lines = printed.stdout.lines().zip(script.lines());
     let differences: Vec<_> = lines.filter(|(actual, expected)| actual != expected).collect();
     assert!(differences.is_empty(), "actual and expected: {differences:#?}");
@@ -67,7 +67,8 @@ fn a_mixed_group_is_upgraded_survives_its_coordinator_and_is_downgraded() {
     ];
     let mut cluster = Cluster::start_combined(3, &settings);
     let addresses = [1, 2, 3].map(|id| cluster.node(id).address()).join(",");
-    cluster.node(1).kafka("topics --create --topic t --partitions 6 --replication-factor 3").ok();
+    cluster.client().await_brokers(3);
+    cluster.client().create_replicated_topic("t", 6, 3, &[]);
     let member = |line: &str| {
         Running::start(python("group_member.py").args([&addresses, "g"]).args(line.split(' ')))
     };
@@ -92,7 +93,7 @@ fn a_mixed_group_is_upgraded_survives_its_coordinator_and_is_downgraded() {
     classic.wait_for("committed 2");
     modern.wait_for("committed 2");
     java.wait_for(r#""success":true"#);
-    survivor.kafka("consumer-groups --describe --group g --state").ok().prints(
+    survivor.tool("consumer-groups --describe --group g --state").ok().prints(
         "\nGROUP * COORDINATOR (ID) * ASSIGNMENT-STRATEGY * STATE * #MEMBERS\n\
          g * uniform * Stable * 3",
     );
@@ -102,7 +103,7 @@ fn a_mixed_group_is_upgraded_survives_its_coordinator_and_is_downgraded() {
     classic.wait_for("owns 3");
     let modern = modern.stop().ok();
     classic.wait_for("owns 6");
-    survivor.kafka("consumer-groups --list --type classic").ok().says("Classic");
+    survivor.tool("consumer-groups --list --type classic").ok().says("Classic");
     for member in [modern, classic.stop().ok()] {
         let count = |word| member.stdout.matches(word).count();
         assert_eq!((count("read"), count("lost")), (2, 0), "{member}");

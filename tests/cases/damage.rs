@@ -6,13 +6,14 @@ use std::io::Write;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use blackbox::wire::{Batch, Bytes, NONE};
-use blackbox::{Broker, Running, Target, kcat, target};
+use blackbox::wire::Bytes;
+use blackbox::{Broker, Running, Target, TestClient, kcat, single_record_batch, target};
+use client::ErrorKind;
 use flate2::Crc;
 
 use crate::cleaning::entries;
 use crate::directories::{BOTH, files, topic_in};
-use crate::load::Client;
+use crate::durability::produce_once;
 
 /// Each of one record.
 const BATCHES: i64 = 40;
@@ -62,12 +63,12 @@ fn files_that_lie_are_noticed_after_a_kill() {
 
 fn lies_are_noticed(is_killed: bool) {
     let mut broker = Broker::start(&[]);
-    let mut client = Client::new(broker.port());
+    let client = broker.client();
     let others = [INDEXES[0], INDEXES[1], GAP, STRANGER, OLD, OLD_AT_THE_END];
     for topic in HARMLESS.iter().map(|(topic, _)| *topic).chain(others) {
-        assert_eq!(client.create_topic(topic, 1, &SETTINGS), Some(NONE));
+        client.create_topic(topic, 1, &SETTINGS);
         for number in 0..BATCHES {
-            assert_eq!(produced(&mut client, topic, number), number);
+            assert_eq!(produced(&client, topic, number), number);
         }
     }
     // The index of the last segment is on the disk after an orderly stop alone.
@@ -98,11 +99,11 @@ fn lies_are_noticed(is_killed: bool) {
     file.write_all(&old_message(BATCHES)).expect("written");
 
     broker.start_again();
-    let mut client = Client::new(broker.port());
+    let client = broker.client();
     for topic in HARMLESS.iter().map(|(topic, _)| *topic).chain(INDEXES) {
-        assert_eq!(read(&mut client, topic), (0..BATCHES).collect::<Vec<_>>(), "{topic}");
+        assert_eq!(read(&client, topic), (0..BATCHES).collect::<Vec<_>>(), "{topic}");
         // What the producer wrote last is known.
-        assert_eq!(produced(&mut client, topic, BATCHES), BATCHES, "{topic}");
+        assert_eq!(produced(&client, topic, BATCHES), BATCHES, "{topic}");
     }
     let behind = if is_killed && target() == Target::Corelane {
         // A crash can have taken what is missing: nothing that was written later counts.
@@ -110,17 +111,17 @@ fn lies_are_noticed(is_killed: bool) {
     } else {
         2 * SEGMENT..BATCHES
     };
-    assert_eq!(read(&mut client, GAP), (0..SEGMENT).chain(behind).collect::<Vec<_>>());
-    assert!(read(&mut client, STRANGER).is_empty());
+    assert_eq!(read(&client, GAP), (0..SEGMENT).chain(behind).collect::<Vec<_>>());
+    assert!(read(&client, STRANGER).is_empty());
     let is_stray = |path: &PathBuf| path.to_string_lossy().ends_with("-stray");
     let stray = entries(&broker.data()).into_iter().find(is_stray).expect("it is kept");
     assert!(stray.join(LAST).with_extension("log").is_file());
     for (topic, records, old) in [(OLD, BATCHES, 9), (OLD_AT_THE_END, BATCHES + 1, 1)] {
         let consume = format!("console-consumer --topic {topic} --from-beginning --max-messages");
-        let values = broker.kafka(&format!("{consume} {records}")).ok().stdout;
+        let values = broker.tool(&format!("{consume} {records}")).ok().stdout;
         assert_eq!(values.lines().filter(|line| *line == "old").count(), old, "{values}");
     }
-    assert_eq!(produced(&mut client, OLD_AT_THE_END, BATCHES), BATCHES + 1);
+    assert_eq!(produced(&client, OLD_AT_THE_END, BATCHES), BATCHES + 1);
     if target() == Target::Corelane {
         let words = "partition=gap-0 case=\"batches-missing\"";
         if is_killed {
@@ -146,8 +147,8 @@ const OLD_INDEXES: [&str; 2] = [
 fn a_log_of_old_messages_is_taken_over() {
     const TOPIC: &str = "ancient";
     let mut broker = Broker::start(&[]);
-    let mut client = Client::new(broker.port());
-    assert_eq!(client.create_topic(TOPIC, 1, &[("index.interval.bytes", "1")]), Some(NONE));
+    let client = broker.client();
+    client.create_topic(TOPIC, 1, &[("index.interval.bytes", "1")]);
     broker.stop();
     let log = broker.data().join(format!("{TOPIC}-0/00000000000000000000.log"));
     let indexes = ["index", "timeindex"].map(|ending| log.with_extension(ending));
@@ -166,18 +167,17 @@ fn a_log_of_old_messages_is_taken_over() {
              --formatter-property print.key=true",
             expected.len()
         );
-        let seen = broker.kafka(&consume).ok().stdout;
+        let seen = broker.tool(&consume).ok().stdout;
         assert_eq!(seen.lines().count(), expected.len(), "{seen}");
         assert!(seen.contains("CreateTime:1700000016000\tOffset:16\tkey-16\tnull"), "{seen}");
         for (time, offset) in [("1700000015500", 16), ("1700000023001", 24), ("max-timestamp", 24)]
         {
             let line = format!("get-offsets --topic {TOPIC} --time {time}");
-            broker.kafka(&line).ok().prints(&format!("{TOPIC}:0:{offset}"));
+            broker.tool(&line).ok().prints(&format!("{TOPIC}:0:{offset}"));
         }
-        let batch = Batch { timestamp: 1_700_000_000_000, ..Batch::default() }.encode();
+
         let next = expected.len();
-        let produced = Client::new(broker.port()).produce(TOPIC, 0, &batch);
-        assert_eq!(produced, Some((NONE, i64::try_from(next).expect("few"))));
+        assert_eq!(produce_once(&broker, TOPIC, b"value"), Ok(i64::try_from(next).expect("few")));
         expected.push(format!("1700000000000 {next}  value"));
         stop(&mut broker);
     }
@@ -221,22 +221,20 @@ fn make_second_segment_old(log: &Path) {
 
 /// Appends the next record of a producer that numbers them; returns its offset.
 #[track_caller]
-fn produced(client: &mut Client, topic: &str, number: i64) -> i64 {
+fn produced(client: &TestClient, topic: &str, number: i64) -> i64 {
     let sequence = i32::try_from(number).expect("few");
-    let values = vec![format!("{number:040}").into_bytes()];
-    let batch = Batch { values, producer: (5, 0, sequence), ..Batch::default() }.encode();
-    client.insist("take a record", |client| {
-        client.produce(topic, 0, &batch).filter(|(error, _)| *error == NONE).map(|it| it.1)
-    })
+    let batch = single_record_batch(format!("{number:040}").as_bytes(), Some((5, sequence)));
+    client.on_leader(topic, 0, |leader| leader.produce(topic, 0, batch.bytes().clone()))
 }
 
 /// The offsets of all records, each of which is also found by its offset.
 #[track_caller]
-fn read(client: &mut Client, topic: &str) -> Vec<i64> {
-    let (start, end) = client.insist("lead it", |client| client.bounds(topic, 0));
+fn read(client: &TestClient, topic: &str) -> Vec<i64> {
+    let (start, end) = (client.start_offset(topic, 0), client.end_offset(topic, 0));
+    let mut leader = client.retry("connect to the leader", |cluster| cluster.leader(topic, 0));
     let first = |offset| {
-        let found = client.fetch(topic, 0, offset).expect("an answer").expect("no error");
-        found.first().expect("there are more").offset
+        let fetched = leader.fetch(topic, 0, offset).expect("no error");
+        fetched.records.first().expect("there are more").offset
     };
     let mut found: Vec<i64> = (start..end).map(first).collect();
     found.dedup();
@@ -277,14 +275,12 @@ fn a_directory_that_cannot_be_written_takes_no_other_with_it() {
     let folder = broker.path("more").join(format!("{there}-0"));
     let before = files(&folder);
     broker.start_read_only("more");
-    let read =
-        |topic| format!("console-consumer --topic {topic} --from-beginning --max-messages 1");
-    broker.kafka(&read(&here)).ok().prints("a");
-    let produced = Client::new(broker.port()).produce(&there, 0, &Batch::default().encode());
-    assert_ne!(produced.expect("an answer").0, NONE);
+    assert_eq!(broker.client().read_values(&here, 0), ["a"]);
+    let produced = produce_once(&broker, &there, b"value");
+    assert!(matches!(produced, Err(ErrorKind::Kafka(_))), "{produced:?}");
     broker.logs("Read-only file system");
     assert_eq!(files(&folder), before);
     broker.stop();
     broker.start_again();
-    broker.kafka(&read(&there)).ok().prints("a");
+    assert_eq!(broker.client().read_values(&there, 0), ["a"]);
 }

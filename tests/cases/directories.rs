@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use blackbox::{Broker, CLUSTER_ID, Running, Target, await_that, quick_java, target};
+use blackbox::{Broker, CLUSTER_ID, Target, await_that, quick_java, run_java, target};
+use client::ConfigResource;
 
 pub(crate) const BOTH: (&str, &str) = ("log.dirs", "{folder}/data,{folder}/more");
 /// With it, Kafka looks at its limit of bytes a second after every few batches.
@@ -15,7 +16,7 @@ fn admin(broker: &Broker, words: &[&str]) -> String {
     let folder = broker.path("").display().to_string();
     let words = words.iter().map(|word| word.replace("{folder}", folder.trim_end_matches('/')));
     let mut command = quick_java("LogDirs");
-    let said = Running::start(command.arg(broker.address()).args(words)).finish().ok();
+    let said = run_java(command.arg(broker.address()).args(words), "").ok();
     said.stdout.replace(&folder, "")
 }
 
@@ -73,14 +74,14 @@ fn plan(broker: &Broker, topic: &str, directory: &str) -> String {
 #[test]
 fn the_tool_moves_a_partition_there_and_back() {
     let mut broker = Broker::start(&[BOTH]);
-    broker.kafka_reads("console-producer --topic moved", "a\nb\nc\n").ok();
-    let read = "console-consumer --topic moved --from-beginning --max-messages 3";
+    broker.client().create_topic_with_values("moved", &["a", "b", "c"]);
+
     let mut directory = settled(&broker, "moved-0");
     for _ in 0..2 {
         let to = other(directory);
         let reassign = plan(&broker, "moved", to);
         broker
-            .kafka(&format!("{reassign} --execute"))
+            .tool(&format!("{reassign} --execute"))
             .ok()
             .says("Successfully started partition reassignment for moved-0")
             .says(&format!(
@@ -89,17 +90,17 @@ fn the_tool_moves_a_partition_there_and_back() {
             ));
         comes_to(&broker, "moved-0", to);
         broker
-            .kafka(&format!("{reassign} --verify"))
+            .tool(&format!("{reassign} --verify"))
             .ok()
             .says("Reassignment of partition moved-0 is completed.")
             .says("Reassignment of replica moved-0-1 completed successfully.");
-        broker.kafka(read).ok().prints("a\nb\nc");
+        assert_eq!(broker.client().read_values("moved", 0), ["a", "b", "c"]);
         directory = to;
     }
     broker.stop();
     broker.start_again();
     comes_to(&broker, "moved-0", directory);
-    broker.kafka(read).ok().prints("a\nb\nc");
+    assert_eq!(broker.client().read_values("moved", 0), ["a", "b", "c"]);
 }
 
 /// KIP-1066, with the setting of one broker.
@@ -108,11 +109,11 @@ fn nothing_new_comes_into_a_directory_that_is_cordoned() {
     let broker = Broker::start(&[BOTH]);
     let configs = "configs --alter --entity-type brokers --entity-name 1";
     let cordon = |directories: &str| {
-        broker.kafka(&format!("{configs} --add-config cordoned.log.dirs={directories}"))
+        broker.tool(&format!("{configs} --add-config cordoned.log.dirs={directories}"))
     };
     cordon("/nowhere").fails().says("InvalidRequestException").says(": /nowhere");
     cordon(&broker.path("more").display().to_string()).ok();
-    broker.kafka("topics --create --topic filled --partitions 4").ok();
+    broker.client().create_topic("filled", 4, &[]);
     for partition in 0..4 {
         comes_to(&broker, &format!("filled-{partition}"), "data");
     }
@@ -120,14 +121,14 @@ fn nothing_new_comes_into_a_directory_that_is_cordoned() {
     assert_eq!(said.trim(), "filled-0 InvalidReplicaAssignmentException");
 
     cordon("*").ok();
-    let create = |topic: &str| broker.kafka(&format!("topics --create --topic {topic}"));
+    let create = |topic: &str| broker.tool(&format!("topics --create --topic {topic}"));
     let mut topics = 0;
     await_that("the controller to know", || {
         topics += 1;
         let said = create(&format!("last-{topics}")).stdout;
         said.contains("fenced") && said.contains("cordoned")
     });
-    broker.kafka(&format!("{configs} --delete-config cordoned.log.dirs")).ok();
+    broker.tool(&format!("{configs} --delete-config cordoned.log.dirs")).ok();
     await_that("it to be lifted", || create("next").status.success());
 }
 
@@ -137,7 +138,7 @@ fn moves_that_cannot_be_are_refused_and_what_is_not_there_yet_is_remembered() {
     // The names of folders have 255 bytes at most.
     let [longest, too_long] = ["l".repeat(213), "m".repeat(214)];
     for topic in ["here", &longest, &too_long] {
-        broker.kafka(&format!("topics --create --topic {topic}")).ok();
+        broker.client().create_topic(topic, 1, &[]);
     }
     let said = admin(
         &broker,
@@ -164,7 +165,7 @@ fn moves_that_cannot_be_are_refused_and_what_is_not_there_yet_is_remembered() {
         ]
     );
     for (topic, directory) in [("later", "more"), ("last", "data")] {
-        broker.kafka(&format!("topics --create --topic {topic}")).ok();
+        broker.client().create_topic(topic, 1, &[]);
         comes_to(&broker, &format!("{topic}-0"), directory);
     }
 }
@@ -174,15 +175,11 @@ fn a_move_is_seen_while_it_lasts_and_can_be_changed_and_goes_on_after_a_kill() {
     const RECORDS: usize = 12_000;
     const BYTES: usize = 1_000;
     let mut broker = Broker::start(&[BOTH, FEW]);
-    let value = "x".repeat(BYTES);
-    let input = format!("{value}\n").repeat(RECORDS);
-    create(&broker, "slow");
-    broker.kafka_reads("console-producer --topic slow", &input).ok();
+    let values = vec!["x".repeat(BYTES); RECORDS];
+    broker.client().create_topic_with_values("slow", &values);
     let from = settled(&broker, "slow-0");
     let to = other(from);
-    let throttle = "configs --alter --entity-type brokers --entity-name 1";
-    let limit = "replica.alter.log.dirs.io.max.bytes.per.second";
-    broker.kafka(&format!("{throttle} --add-config {limit}=1")).ok();
+    throttle_moves(&broker, Some("1"));
     let word = |directory: &str| format!("slow,0,{{folder}}/{directory}");
     let is_moving = |broker: &Broker| {
         let said = admin(broker, &["describe"]);
@@ -197,66 +194,72 @@ fn a_move_is_seen_while_it_lasts_and_can_be_changed_and_goes_on_after_a_kill() {
         })
     };
     assert_eq!(admin(&broker, &[&word(to)]), "slow-0 NONE\n");
-    assert!(is_moving(&broker).is_some());
+    await_that("the move starts", || is_moving(&broker).is_some());
     // Where it is already: the move is given up.
     assert_eq!(admin(&broker, &[&word(from)]), "slow-0 NONE\n");
-    assert_eq!(is_moving(&broker), None);
+    await_that("the move is cancelled", || is_moving(&broker).is_none());
     comes_to(&broker, "slow-0", from);
     assert_eq!(admin(&broker, &[&word(to)]), "slow-0 NONE\n");
-    assert!(is_moving(&broker).is_some());
+    await_that("the move starts", || is_moving(&broker).is_some());
+    // The cancelled move has used up the limit, so this one copies nothing.
+    await_future_log(&broker, "slow-0", to, 0);
     broker.kill();
     broker.start_again();
-    assert!(is_moving(&broker).is_some(), "it goes on");
-    broker.kafka(&format!("{throttle} --delete-config {limit}")).ok();
+    broker.client().end_offsets("slow");
+    await_that("the move continues", || is_moving(&broker).is_some());
+    throttle_moves(&broker, None);
     comes_to(&broker, "slow-0", to);
-    let consume =
-        format!("console-consumer --topic slow --from-beginning --max-messages {RECORDS}");
-    assert_eq!(broker.kafka(&consume).ok().stdout, input);
+    assert_eq!(broker.client().read_values("slow", 0), values);
 }
 
 #[test]
 fn a_move_that_one_broker_began_is_ended_by_the_other() {
     const RECORDS: usize = 12_000;
-    let input = format!("{}\n", "x".repeat(1_000)).repeat(RECORDS);
+    let values = vec!["x".repeat(1_000); RECORDS];
     for (first, second) in [(target(), Target::Kafka), (Target::Kafka, target())] {
         let mut broker = Broker::prepare(&[BOTH, FEW]);
         broker.set_program(first);
         broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
         broker.start_again();
-        create(&broker, "passed-on");
-        broker.kafka_reads("console-producer --topic passed-on", &input).ok();
+        broker.client().create_topic_with_values("passed-on", &values);
         let from = settled(&broker, "passed-on-0");
         let to = other(from);
-        let limit = "replica.alter.log.dirs.io.max.bytes.per.second";
-        let configs = "configs --alter --entity-type brokers --entity-name 1";
-        broker.kafka(&format!("{configs} --add-config {limit}=1")).ok();
+        throttle_moves(&broker, Some("1"));
         let word = format!("passed-on,0,{{folder}}/{to}");
         assert_eq!(admin(&broker, &[&word]), "passed-on-0 NONE\n");
-        let shown = admin(&broker, &["describe"]);
-        assert!(shown.contains("future"), "{shown}");
+        await_that("the move is shown", || admin(&broker, &["describe"]).contains("future"));
+        await_future_log(&broker, "passed-on-0", to, 1);
         broker.kill();
         broker.set_program(second);
         broker.start_again();
-        let shown = admin(&broker, &["describe"]);
-        assert!(shown.contains("future"), "{shown}");
-        broker.kafka(&format!("{configs} --delete-config {limit}")).ok();
+        await_that("the move is shown", || admin(&broker, &["describe"]).contains("future"));
+        throttle_moves(&broker, None);
         comes_to(&broker, "passed-on-0", to);
-        let consume =
-            format!("console-consumer --topic passed-on --from-beginning --max-messages {RECORDS}");
-        assert_eq!(broker.kafka(&consume).ok().stdout, input);
+
+        assert_eq!(broker.client().read_values("passed-on", 0), values);
         // And the other one finds it where it is.
         broker.kill();
         broker.set_program(first);
         broker.start_again();
-        assert_eq!(broker.kafka(&consume).ok().stdout, input);
+        assert_eq!(broker.client().read_values("passed-on", 0), values);
     }
 }
 
-/// Makes a topic and waits for its log: Kafka says who leads before it has one, and of several
-/// batches that come at once it would take the later ones.
-pub(crate) fn create(broker: &Broker, topic: &str) {
-    broker.kafka(&format!("topics --create --topic {topic}")).ok();
-    broker.kafka(&format!("get-offsets --topic {topic}")).ok().prints(&format!("{topic}:0:0"));
+/// Sets or removes the limit of moves, in bytes per second.
+fn throttle_moves(broker: &Broker, limit: Option<&str>) {
+    let change = ("replica.alter.log.dirs.io.max.bytes.per.second", limit);
+    broker.client().apply_configs(ConfigResource::Broker(1), &[change]);
+}
+
+/// Waits until a future replica has a segment of at least this size.
+fn await_future_log(broker: &Broker, partition: &str, directory: &str, bytes_min: u64) {
+    let directory = broker.path(directory);
+    await_that("the future replica has a segment", || {
+        let futures = names(&directory).into_iter();
+        let futures = futures.filter(|it| it.starts_with(partition) && it.ends_with("-future"));
+        let mut segments = futures.flat_map(|name| blackbox::segments(&directory.join(name)));
+        segments.any(|segment| segment.metadata().is_ok_and(|file| file.len() >= bytes_min))
+    });
 }
 
 /// Every file of a folder, and what is in it.
@@ -286,8 +289,8 @@ fn set_directories(broker: &Broker, list: &str) {
 /// A topic of one partition, with a record, that lies in one of these directories.
 pub(crate) fn topic_in(broker: &Broker, directories: &[&str]) -> String {
     for number in 0..20 {
-        let topic = format!("placed-{number}");
-        broker.kafka_reads(&format!("console-producer --topic {topic}"), "a\n").ok();
+        let topic = format!("in-{}-{number}", directories.join("-"));
+        broker.client().create_topic_with_values(&topic, &["a"]);
         let folder = format!("{topic}-0");
         if directories.iter().any(|it| names(&broker.path(it)).contains(&folder)) {
             return topic;
@@ -317,8 +320,8 @@ fn two_logs_of_a_partition_are_refused_and_left_as_they_are() {
     }
     fs::rename(&two, broker.path("aside")).expect("it is there");
     broker.start_again();
-    let read = format!("console-consumer --topic {topic} --from-beginning --max-messages 1");
-    broker.kafka(&read).ok().prints("a");
+
+    assert_eq!(broker.client().read_values(&topic, 0), ["a"]);
 }
 
 #[test]
@@ -331,8 +334,7 @@ fn a_directory_that_was_dropped_and_put_back_is_not_forgotten_in_silence() {
     await_that("an empty log for it", || names(&broker.data()).contains(&format!("{topic}-0")));
     // Kafka leads it from the next start on.
     if target() == Target::Corelane {
-        let said = broker.kafka(&format!("get-offsets --topic {topic}")).ok();
-        said.prints(&format!("{topic}:0:0"));
+        assert_eq!(broker.client().end_offsets(&topic), [0]);
         says_once(&broker, "assigned directory is no longer in log.dirs");
     }
     broker.stop();
@@ -346,8 +348,8 @@ fn a_directory_that_was_dropped_and_put_back_is_not_forgotten_in_silence() {
     fs::rename(broker.data().join(format!("{topic}-0")), broker.path("aside")).expect("there");
     set_directories(&broker, "{folder}/data,{folder}/more");
     broker.start_again();
-    let read = format!("console-consumer --topic {topic} --from-beginning --max-messages 1");
-    broker.kafka(&read).ok().prints("a");
+
+    assert_eq!(broker.client().read_values(&topic, 0), ["a"]);
 }
 
 /// What the broker has logged has one line with this.
@@ -362,14 +364,14 @@ fn says_once(broker: &Broker, words: &str) {
 fn a_folder_that_is_missing_is_named() {
     let mut broker = Broker::start(&[]);
     for topic in ["missing", "there"] {
-        broker.kafka_reads(&format!("console-producer --topic {topic}"), "a\nb\n").ok();
+        broker.client().create_topic_with_values(topic, &["a", "b"]);
     }
     broker.stop();
     let folder = broker.data().join("missing-0");
     fs::remove_dir_all(&folder).expect("it is there");
     broker.start_again();
-    broker.kafka("get-offsets --topic missing").ok().prints("missing:0:0");
-    broker.kafka("get-offsets --topic there").ok().prints("there:0:2");
+    assert_eq!(broker.client().end_offsets("missing"), [0]);
+    assert_eq!(broker.client().end_offsets("there"), [2]);
     // Kafka says nothing.
     if target() == Target::Corelane {
         let line = format!("partition=missing-0 path={} recovery_point=2", folder.display());
@@ -388,7 +390,7 @@ fn a_copy_that_was_taking_its_logs_place_is_told_by_its_mark() {
     let mut broker = Broker::start(&[BOTH]);
     let topic = topic_in(&broker, &["data"]);
     let partition = format!("{topic}-0");
-    let read = format!("console-consumer --topic {topic} --from-beginning --max-messages 1");
+
     broker.stop();
     let [one, two] = ["data", "more"].map(|it| broker.path(it).join(&partition));
     copy_folder(&one, &two);
@@ -397,12 +399,12 @@ fn a_copy_that_was_taking_its_logs_place_is_told_by_its_mark() {
     comes_to(&broker, &partition, "data");
     let is_aside = |name: &String| name.starts_with(&partition) && name.ends_with("-stray");
     assert!(names(&broker.path("more")).iter().any(is_aside));
-    broker.kafka(&read).ok().prints("a");
+    assert_eq!(broker.client().read_values(&topic, 0), ["a"]);
     // A copy that is alone is the log, and has no mark for long.
     broker.stop();
     fs::write(one.join(MARK), []).expect("a mark");
     broker.start_again();
-    broker.kafka(&read).ok().prints("a");
+    assert_eq!(broker.client().read_values(&topic, 0), ["a"]);
     broker.stop();
     assert!(!names(&one).contains(&MARK.to_owned()));
 }
@@ -417,8 +419,8 @@ fn no_partition_begins_to_move_while_a_directory_is_offline() {
     fs::rename(&third, broker.path("away")).expect("it is there");
     fs::write(&third, []).expect("a file in the way of the directory");
     broker.start_again();
-    let read = format!("console-consumer --topic {topic} --from-beginning --max-messages 1");
-    broker.kafka(&read).ok().prints("a");
+
+    assert_eq!(broker.client().read_values(&topic, 0), ["a"]);
     let partition = format!("{topic}-0");
     let from = settled(&broker, &partition);
     for to in [other(from), "third"] {

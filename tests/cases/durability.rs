@@ -1,11 +1,11 @@
 //! What was acknowledged stays, however the broker ends.
 
 use std::fs;
-use std::io::Write;
 use std::path::PathBuf;
 
-use blackbox::wire::{self, Batch, NONE};
-use blackbox::{Broker, Running, Target, await_that, target};
+use blackbox::{Broker, Running, Target, await_that, connection, single_record_batch, target};
+use client::{ErrorKind, Record};
+use protocol::ErrorCode;
 
 /// Enough that the load is in full swing at the kill, and more than one batch is in flight.
 const RECORDS_BEFORE_THE_KILL: &str = "\"value\":\"3000\"";
@@ -34,17 +34,17 @@ fn a_topic_that_is_made_again_has_its_own_records_only_and_its_predecessor_goes(
     let offsets = format!("{{\"partitions\":[{partition}],\"version\":1}}");
     fs::write(&list, offsets).expect("a file for the tool");
     for kill in [false, true] {
-        broker.kafka("topics --create --topic again").ok();
-        produce_first(&broker, "again");
+        broker.client().create_topic("again", 1, &[]);
+        produce_one(&broker, "again");
         for _ in 0..4 {
-            assert_eq!(produce_one(&broker, "again"), NONE);
+            produce_one(&broker, "again");
         }
-        broker.kafka(&format!("delete-records --offset-json-file {}", list.display())).ok();
-        broker.kafka("topics --delete --topic again").ok();
-        broker.kafka("topics --create --topic again").ok();
-        produce_first(&broker, "again");
+        broker.tool(&format!("delete-records --offset-json-file {}", list.display())).ok();
+        broker.client().delete_topic("again");
+        broker.client().create_topic("again", 1, &[]);
+        produce_one(&broker, "again");
         for _ in 0..2 {
-            assert_eq!(produce_one(&broker, "again"), NONE);
+            produce_one(&broker, "again");
         }
         if kill {
             broker.kill()
@@ -53,23 +53,23 @@ fn a_topic_that_is_made_again_has_its_own_records_only_and_its_predecessor_goes(
         }
         assert!(!deleted(&broker).is_empty(), "it was removed too early to see what becomes of it");
         broker.start_again();
-        broker.kafka("get-offsets --topic again --time earliest").ok().prints("again:0:0");
-        broker.kafka("get-offsets --topic again --time latest").ok().prints("again:0:3");
+        broker.tool("get-offsets --topic again --time earliest").ok().prints("again:0:0");
+        broker.tool("get-offsets --topic again --time latest").ok().prints("again:0:3");
         let consume = "console-consumer --topic again --partition 0 --offset earliest";
-        broker.kafka(&format!("{consume} --max-messages 3")).ok().prints("value\nvalue\nvalue");
+        broker.tool(&format!("{consume} --max-messages 3")).ok().prints("value\nvalue\nvalue");
         await_that("what was deleted goes", || deleted(&broker).is_empty());
-        broker.kafka("topics --delete --topic again").ok();
+        broker.client().delete_topic("again");
     }
 }
 
 #[test]
 fn topics_groups_and_settings_survive_a_restart() {
     let mut broker = Broker::start(&[]);
-    broker.kafka("topics --create --topic kept --partitions 3 --config retention.ms=7000000").ok();
-    broker.kafka_reads("console-producer --topic read", "a\nb\n").ok();
+    broker.client().create_topic("kept", 3, &[("retention.ms", "7000000")]);
+    broker.client().create_topic_with_values("read", &["a", "b"]);
     let consume = "console-consumer --topic read --group kept --from-beginning --max-messages 1";
-    broker.kafka(consume).ok().prints("a");
-    let described = broker.kafka("topics --describe --topic kept").ok().stdout;
+    broker.tool(consume).ok().prints("a");
+    let described = broker.tool("topics --describe --topic kept").ok().stdout;
     for kill in [false, true] {
         if kill {
             broker.kill()
@@ -77,11 +77,12 @@ fn topics_groups_and_settings_survive_a_restart() {
             broker.stop()
         }
         broker.start_again();
-        broker.kafka("topics --describe --topic kept").ok().prints(&described);
+        broker.client().end_offsets("kept");
+        broker.tool("topics --describe --topic kept").ok().prints(&described);
     }
-    broker.kafka(consume).ok().prints("b");
+    broker.tool(consume).ok().prints("b");
     broker
-        .kafka("consumer-groups --describe --group kept")
+        .tool("consumer-groups --describe --group kept")
         .ok()
         .says("kept            read            0          2               2               0");
 }
@@ -95,7 +96,7 @@ fn a_disk_that_is_full_acknowledges_nothing_more() {
         fs::write(filler(&broker, number), vec![0; 6 << 20]).expect("the disk has room yet");
     }
     // A full disk triggers retention, and the records' timestamps are old.
-    broker.kafka("topics --create --topic full --config retention.ms=-1").ok();
+    broker.client().create_topic("full", 1, &[("retention.ms", "-1")]);
     let mut acknowledged = 0;
     let code = fill(&broker, "full", &mut acknowledged);
     assert!(code.is_none_or(|code| code == STORAGE_ERROR), "{code:?}");
@@ -106,26 +107,26 @@ fn a_disk_that_is_full_acknowledges_nothing_more() {
         return;
     }
     // What is there can be read, and with space again writing goes on where it stopped.
-    let get_offsets = "get-offsets --topic full --time latest";
-    broker.kafka(get_offsets).ok().prints(&format!("full:0:{acknowledged}"));
-    let consume = "console-consumer --topic full --from-beginning --max-messages 1 \
-                   --formatter-property print.value=false";
-    broker.kafka(consume).ok();
+    assert_eq!(broker.client().end_offsets("full"), [acknowledged]);
+    let fetched = broker.client().on_leader("full", 0, |leader| leader.fetch("full", 0, 0));
+    assert!(!fetched.records.is_empty());
     fs::remove_file(filler(&broker, 0)).expect("it is there");
     let before = acknowledged;
-    assert_eq!(fill(&broker, "full", &mut acknowledged), Some(STORAGE_ERROR));
-    assert!(acknowledged > before, "nothing could be written after there was space again");
+    await_that("the broker finds the free space", || {
+        assert_eq!(fill(&broker, "full", &mut acknowledged), Some(STORAGE_ERROR));
+        acknowledged > before
+    });
     // A kill on a full disk leaves nothing that the next start chokes on.
     broker.kill();
     fs::remove_file(filler(&broker, 1)).expect("it is there");
     broker.start_again();
-    broker.kafka(get_offsets).ok().prints(&format!("full:0:{acknowledged}"));
+    assert_eq!(broker.client().end_offsets("full"), [acknowledged]);
     assert_eq!(fill(&broker, "full", &mut acknowledged), Some(STORAGE_ERROR));
     // And one that is asked to stop does not wait for space.
     broker.stop();
     fs::remove_file(filler(&broker, 2)).expect("it is there");
     broker.start_again();
-    broker.kafka(get_offsets).ok().prints(&format!("full:0:{acknowledged}"));
+    assert_eq!(broker.client().end_offsets("full"), [acknowledged]);
 }
 
 #[test]
@@ -140,14 +141,11 @@ fn a_full_disk_leaves_the_other_directories_alone() {
     // In Kafka the directory is offline from then on, and nobody leads what is in it.
     let code = fill(&broker, full, &mut acknowledged);
     assert!(code.is_some_and(|code| code == STORAGE_ERROR), "{code:?}");
-    assert_eq!(produce_one(&broker, sound), NONE);
+    produce_one(&broker, sound);
     if target() == Target::Kafka {
         return;
     }
-    broker
-        .kafka(&format!("get-offsets --topic {full} --time latest"))
-        .ok()
-        .prints(&format!("{full}:0:{acknowledged}"));
+    assert_eq!(broker.client().end_offsets(full), [acknowledged]);
 }
 
 #[test]
@@ -160,33 +158,34 @@ fn a_directory_that_fails_takes_no_other_with_it() {
     // The next segment cannot be made, if nothing was written there before. One record is there.
     let mut acknowledged = 1;
     assert_eq!(fill(&broker, &lost, &mut acknowledged), Some(STORAGE_ERROR));
-    assert_eq!(produce_one(&broker, &sound), NONE);
+    produce_one(&broker, &sound);
     broker
-        .kafka("log-dirs --describe")
+        .tool("log-dirs --describe")
         .ok()
         .says("\"error\":\"org.apache.kafka.common.errors.KafkaStorageException")
         .says(&format!("{sound}-0"));
     let describe = format!("topics --describe --topic {lost}");
-    await_that("nobody leads it", || broker.kafka(&describe).stdout.contains("Leader: none"));
-    broker.kafka(&format!("topics --describe --topic {sound}")).ok().says("Leader: 1");
+    broker.client().await_partitions(&lost, |partition| partition.leader == -1);
+    broker.tool(&describe).ok().says("Leader: none");
+    broker.tool(&format!("topics --describe --topic {sound}")).ok().says("Leader: 1");
     // Nor does it keep the broker from starting, and what was in it is not made anew elsewhere.
     broker.stop();
     broker.start_again();
-    broker.kafka(&format!("topics --describe --topic {lost}")).ok().says("Leader: none");
-    assert_eq!(produce_one(&broker, &sound), NONE);
+    broker.client().end_offsets(&sound);
+    broker.tool(&describe).ok().says("Leader: none");
+    produce_one(&broker, &sound);
     assert!(!broker.data().join(format!("{lost}-0")).exists());
     // It is back, with all that was acknowledged.
     broker.stop();
     fs::remove_file(broker.path("more")).expect("it is in the way");
     fs::rename(broker.path("away"), broker.path("more")).expect("it is there");
     broker.start_again();
-    let get_offsets = format!("get-offsets --topic {lost} --time latest");
-    broker.kafka(&get_offsets).ok().prints(&format!("{lost}:0:{acknowledged}"));
-    assert_eq!(produce_one(&broker, &lost), NONE);
+    assert_eq!(broker.client().end_offsets(&lost), [acknowledged]);
+    produce_one(&broker, &lost);
 }
 
 /// What a broker answers where a disk failed or is full.
-const STORAGE_ERROR: i16 = 56;
+const STORAGE_ERROR: ErrorCode = ErrorCode::KAFKA_STORAGE_ERROR;
 /// The folders of deleted logs.
 fn deleted(broker: &Broker) -> Vec<String> {
     let entries = fs::read_dir(broker.data()).expect("the data are there");
@@ -200,8 +199,8 @@ fn two_topics(broker: &Broker, folder: impl Fn(&str) -> PathBuf) -> [String; 2] 
     let (mut first, mut second) = (None, None);
     for number in 0..10 {
         let topic = format!("placed{number}");
-        broker.kafka(&format!("topics --create --topic {topic}")).ok();
-        produce_first(broker, &topic);
+        broker.client().create_topic(&topic, 1, &[]);
+        produce_one(broker, &topic);
         let place = if folder(&topic).exists() { &mut second } else { &mut first };
         place.get_or_insert(topic);
         if let (Some(first), Some(second)) = (&first, &second) {
@@ -211,33 +210,27 @@ fn two_topics(broker: &Broker, folder: impl Fn(&str) -> PathBuf) -> [String; 2] 
     panic!("all topics lie in one directory");
 }
 
-/// The code that one record is answered with.
-fn produce_one(broker: &Broker, topic: &str) -> i16 {
-    let body = wire::produce_body(topic, 1, &Batch::default().encode());
-    let mut stream = broker.connect();
-    stream.write_all(&wire::request(wire::PRODUCE, 8, 1, &body)).expect("the broker reads");
-    let answer = wire::answer(&mut stream, 1).expect("an answer to Produce");
-    wire::produce_result(&answer, topic).0
+/// Sends one record, without a retry. Returns its offset.
+pub(crate) fn produce_once(broker: &Broker, topic: &str, value: &[u8]) -> Result<i64, ErrorKind> {
+    let batch = single_record_batch(value, None).bytes().clone();
+    let client = connection::open(broker.port());
+    client.and_then(|mut client| client.produce(topic, 0, batch)).map_err(|error| error.kind())
 }
 
-/// Produces one record to a topic that is new, or whose broker is, once somebody leads it.
 #[track_caller]
-fn produce_first(broker: &Broker, topic: &str) {
-    await_that("somebody leads it", || produce_one(broker, topic) == NONE);
+fn produce_one(broker: &Broker, topic: &str) {
+    produce_once(broker, topic, b"value").expect("an acknowledgement");
 }
 
 /// Produces until an error comes, and gives its code; none where the broker has ended.
-fn fill(broker: &Broker, topic: &str, acknowledged: &mut i64) -> Option<i16> {
+fn fill(broker: &Broker, topic: &str, acknowledged: &mut i64) -> Option<ErrorCode> {
     const BATCHES_MAX: i64 = 200;
-    let batch = Batch { values: vec![vec![b'x'; 900_000]], ..Batch::default() }.encode();
-    let request = wire::request(wire::PRODUCE, 8, 1, &wire::produce_body(topic, 1, &batch));
-    let mut stream = broker.connect();
+    let value = vec![b'x'; 900_000];
     for _ in 0..BATCHES_MAX {
-        let sent = stream.write_all(&request);
-        let answer = sent.and_then(|()| wire::answer(&mut stream, 1)).ok()?;
-        match wire::produce_result(&answer, topic) {
-            (0, offset) => *acknowledged = offset + 1,
-            (code, _) => return Some(code),
+        match produce_once(broker, topic, &value) {
+            Ok(offset) => *acknowledged = offset + 1,
+            Err(ErrorKind::Kafka(code)) => return Some(code),
+            Err(_) => return None,
         }
     }
     panic!("more than fits was acknowledged");
@@ -268,22 +261,11 @@ fn survives(settings: &[(&str, &str)]) {
     let acknowledged = offsets(&produced.stdout, "producer_send_success");
     assert!(acknowledged.len() > 3000, "{}", acknowledged.len());
     let count: usize = acknowledged.len();
-    let end = broker.kafka("get-offsets --topic killed").ok().stdout;
-    let end = end.trim().strip_prefix("killed:0:").expect("it has one partition").to_owned();
-    let consumed = broker
-        .kafka(&format!(
-            "console-consumer --topic killed --partition 0 --offset earliest --max-messages {end} \
-             --formatter-property print.offset=true"
-        ))
-        .ok()
-        .stdout;
-    let mut found: Vec<(u64, String)> = consumed
-        .lines()
-        .filter_map(|line| {
-            let (offset, value) = line.strip_prefix("Offset:")?.split_once('\t')?;
-            Some((offset.parse().ok()?, value.to_owned()))
-        })
-        .collect();
+    let record = |record: Record| {
+        let value = String::from_utf8(record.value.expect("a value")).expect("a number");
+        (record.offset.cast_unsigned(), value)
+    };
+    let mut found = Vec::from_iter(broker.client().read("killed", 0).into_iter().map(record));
     found.sort();
     for (index, (offset, _)) in found.iter().enumerate() {
         assert_eq!(*offset, index as u64, "offsets have a gap or repeat");

@@ -6,11 +6,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use blackbox::{Broker, CLUSTER_ID, Running, Target, compiled, fits, quick_java, target, wire};
+use blackbox::{Broker, CLUSTER_ID, Target, compiled, fits, quick_java, run_java, target, wire};
+use client::ConfigResource;
 
-use crate::cleaning::entries;
+use crate::cleaning::{SMALL_FOOTPRINT, entries};
 use crate::consumer_groups::{SCRIPT_SETTINGS, run_script};
-use crate::directories::create;
+
 use crate::streams_groups;
 
 /// What Kafka complains of on its own directory, too.
@@ -54,7 +55,7 @@ fn to_kafka_and_back_killed() {
 }
 
 fn goes_and_returns(home: Target, guest: Target, end: End) {
-    let mut exchange = Exchange::prepare(&[], home);
+    let mut exchange = Exchange::prepare(&SMALL_FOOTPRINT, home);
     let mut words = vec!["fill", "transact"];
     if let End::Stop = end {
         // Kafka writes down where a log starts once a minute: one that is killed forgets it.
@@ -110,8 +111,7 @@ fn a_topic_in_a_tier_is_refused_and_nothing_is_changed() {
         ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
     ];
     let mut exchange = Exchange::prepare(&settings, Target::Kafka);
-    let create = "topics --create --topic x-tiered --config remote.storage.enable=true";
-    exchange.broker.kafka(create).ok();
+    exchange.broker.client().create_topic("x-tiered", 1, &[("remote.storage.enable", "true")]);
     exchange.broker.stop();
     exchange.is_refused("The topic x-tiered has remote.storage.enable=true");
     Broker::fails_to_start(&exchange.broker, &settings).says("there is no tiered storage yet");
@@ -153,6 +153,7 @@ fn groups_continue_on_each_broker() {
     const CHECKPOINT: &str = "data/cleaner-offset-checkpoint";
     let settings = [
         ("log.cleaner.backoff.ms", "100"),
+        ("log.cleaner.dedupe.buffer.size", "2097152"),
         ("log.cleaner.min.cleanable.ratio", "0.01"),
         ("log.flush.offset.checkpoint.interval.ms", "200"),
         ("share.coordinator.state.topic.num.partitions", "1"),
@@ -168,27 +169,27 @@ fn groups_continue_on_each_broker() {
     let broker = &exchange.broker;
     run_script(broker, GROUPS_BEFORE);
     streams_groups::run_script(broker, streams_groups::EXCHANGE[0]);
-    create(broker, "x-kept");
-    broker.kafka_reads("console-producer --topic x-kept", "a\nb\nc\n").ok();
-    broker.kafka(&format!("{new} 2")).ok().prints("a\nb");
-    let group = "configs --alter --entity-type groups --entity-name x-share";
-    broker.kafka(&format!("{group} --add-config share.auto.offset.reset=earliest")).ok();
-    broker.kafka(&format!("{share} 1")).ok().prints("a");
+
+    broker.client().create_topic_with_values("x-kept", &["a", "b", "c"]);
+    broker.tool(&format!("{new} 2")).ok().prints("a\nb");
+    let earliest = ("share.auto.offset.reset", Some("earliest"));
+    broker.client().apply_configs(ConfigResource::Group("x-share"), &[earliest]);
+    broker.tool(&format!("{share} 1")).ok().prints("a");
     let transact = "producer-perf-test --topic x-transacted --num-records 10 --record-size 10 \
                     --throughput -1 --transactional-id x --transaction-duration-ms 1000";
-    broker.kafka(transact).ok();
+    broker.tool(transact).ok();
 
     exchange.ends(End::Stop);
     exchange.starts_as(target());
     let broker = &exchange.broker;
     run_script(broker, GROUPS_BETWEEN);
     streams_groups::run_script(broker, streams_groups::EXCHANGE[1]);
-    broker.kafka(&format!("{share} 1")).ok().prints("b");
-    let alter = "configs --alter --entity-type topics --entity-name __consumer_offsets";
-    broker.kafka(&format!("{alter} --add-config segment.ms=1")).ok();
+    broker.tool(&format!("{share} 1")).ok().prints("b");
+    let offsets = ConfigResource::Topic("__consumer_offsets");
+    broker.client().apply_configs(offsets, &[("segment.ms", Some("1"))]);
     let classic = "console-consumer --topic x-kept --group x-old --from-beginning --max-messages 1";
-    broker.kafka(classic).ok().prints("a");
-    broker.kafka(classic).ok().prints("b");
+    broker.tool(classic).ok().prints("a");
+    broker.tool(classic).ok().prints("b");
     broker.waits_for(CHECKPOINT, "__consumer_offsets 0");
 
     exchange.ends(End::Kill);
@@ -197,13 +198,10 @@ fn groups_continue_on_each_broker() {
     run_script(broker, GROUPS_AFTER);
     streams_groups::run_script(broker, streams_groups::EXCHANGE[2]);
     let describe = "consumer-groups --describe --group x-new";
-    broker
-        .kafka(describe)
-        .ok()
-        .says("x-new           x-kept          0          2               3");
-    broker.kafka(&format!("{new} 1")).ok().prints("c");
-    broker.kafka(&format!("{share} 1")).ok().prints("c");
-    broker.kafka(transact).ok();
+    broker.tool(describe).ok().says("x-new           x-kept          0          2               3");
+    broker.tool(&format!("{new} 1")).ok().prints("c");
+    broker.tool(&format!("{share} 1")).ok().prints("c");
+    broker.tool(transact).ok();
     exchange.ends(End::Stop);
     exchange.files_are_whole();
 }
@@ -302,7 +300,7 @@ impl Exchange {
         let names: Vec<String> = files.iter().map(|path| path.display().to_string()).collect();
         let checked = self
             .broker
-            .kafka(&format!(
+            .tool(&format!(
                 "dump-log --deep-iteration --verify-index-only --files {}",
                 names.join(",")
             ))
@@ -321,7 +319,7 @@ impl Exchange {
 pub(crate) fn run(broker: &Broker, first: u128, words: &[&str]) -> Vec<String> {
     let mut command = quick_java("Exchange");
     command.arg(broker.address()).arg(first.to_string()).args(words);
-    let said = Running::start(&mut command).finish().ok().stdout;
+    let said = run_java(&command, "").ok().stdout;
     said.split("--- read\n").skip(1).map(str::to_owned).collect()
 }
 

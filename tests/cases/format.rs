@@ -15,7 +15,7 @@ fn a_formatted_folder_is_read_by_kafkas_tools() {
         .format(&format!("--cluster-id {CLUSTER_ID}"))
         .ok()
         .says(&format!("Formatting metadata directory {data} with metadata.version 4.4-IV2."));
-    broker.kafka(&format!("storage info --config {}", broker.settings().display())).ok().prints(
+    broker.tool(&format!("storage info --config {}", broker.settings().display())).ok().prints(
         &format!(
             "Found log directory:\n  {data}\n\nFound metadata: {{cluster.id={CLUSTER_ID}, \
              directory.id=*, node.id=1, version=1}}"
@@ -23,7 +23,7 @@ fn a_formatted_folder_is_read_by_kafkas_tools() {
     );
     let checkpoint = "__cluster_metadata-0/00000000000000000000-0000000000.checkpoint";
     let dumped = broker
-        .kafka(&format!("dump-log --cluster-metadata-decoder --files {data}/{checkpoint}"))
+        .tool(&format!("dump-log --cluster-metadata-decoder --files {data}/{checkpoint}"))
         .ok();
     let payloads: Vec<&str> = dumped
         .stdout
@@ -74,7 +74,7 @@ fn a_cluster_begins_with_users() {
     let file = "data/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint";
     let file = broker.path(file);
     let dump = format!("dump-log --cluster-metadata-decoder --files {}", file.display());
-    let dumped = broker.kafka(&dump).ok();
+    let dumped = broker.tool(&dump).ok();
     // The keys that Apache Kafka makes of the same.
     for user in include_str!("../golden/scram_records.txt").lines() {
         assert!(dumped.stdout.contains(user), "no {user} in {dumped}");

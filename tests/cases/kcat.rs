@@ -5,7 +5,7 @@ use blackbox::{Broker, Running, kcat};
 #[test]
 fn metadata_is_listed() {
     let broker = Broker::shared();
-    broker.kafka("topics --create --topic kcat-list --partitions 2").ok();
+    broker.client().create_topic("kcat-list", 2, &[]);
     Running::start(&mut kcat(broker, "-L -t kcat-list")).finish().ok().prints(&format!(
         "Metadata for kcat-list (from broker *: {address}/*):\n 1 brokers:\n  \
          broker 1 at {address} (controller)\n 1 topics:\n  topic \"kcat-list\" with 2 \

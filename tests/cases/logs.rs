@@ -8,10 +8,10 @@ use blackbox::{Broker, await_that};
 #[test]
 fn offsets_by_time_and_deletion_of_records() {
     let broker = Broker::shared();
-    broker.kafka_reads("console-producer --topic logs-offsets", "a\nb\nc\n").ok();
+    broker.client().create_topic_with_values("logs-offsets", &["a", "b", "c"]);
     let check = |time: &str, offset: &str| {
         broker
-            .kafka(&format!("get-offsets --topic logs-offsets --time {time}"))
+            .tool(&format!("get-offsets --topic logs-offsets --time {time}"))
             .ok()
             .prints(&format!("logs-offsets:0:{offset}"));
     };
@@ -21,32 +21,31 @@ fn offsets_by_time_and_deletion_of_records() {
     // Records of one millisecond share the highest timestamp: any of them may be named.
     check("max-timestamp", "*");
     check("1000", "0");
-    broker.kafka("get-offsets --topic logs-offsets --time 99999999999999").ok().prints("");
+    broker.tool("get-offsets --topic logs-offsets --time 99999999999999").ok().prints("");
     let folder = tempfile::tempdir().expect("a folder for temporary files");
     let list = folder.path().join("delete.json");
     let text = r#"{"partitions":[{"topic":"logs-offsets","partition":0,"offset":2}],"version":1}"#;
     fs::write(&list, text).expect("writing a list");
     broker
-        .kafka(&format!("delete-records --offset-json-file {}", list.display()))
+        .tool(&format!("delete-records --offset-json-file {}", list.display()))
         .ok()
         .says("partition: logs-offsets-0\tlow_watermark: 2");
     check("earliest", "2");
     broker
-        .kafka("console-consumer --topic logs-offsets --from-beginning --max-messages 1")
+        .tool("console-consumer --topic logs-offsets --from-beginning --max-messages 1")
         .ok()
         .prints("c");
     let too_far = text.replace("\"offset\":2", "\"offset\":9");
     fs::write(&list, too_far).expect("writing a list");
     broker
-        .kafka(&format!("delete-records --offset-json-file {}", list.display()))
+        .tool(&format!("delete-records --offset-json-file {}", list.display()))
         .says("OffsetOutOfRangeException");
 }
 
 #[test]
 fn records_that_are_kept_by_key_are_not_deleted() {
     let broker = Broker::shared();
-    let create = "topics --create --topic logs-kept --config cleanup.policy=compact";
-    broker.kafka(create).ok();
+    broker.client().create_topic("logs-kept", 1, &[("cleanup.policy", "compact")]);
     let folder = tempfile::tempdir().expect("a folder for temporary files");
     let list = folder.path().join("delete.json");
     let refused = |topic: &str, partition: i32, sentence: &str| {
@@ -56,21 +55,19 @@ fn records_that_are_kept_by_key_are_not_deleted() {
         );
         fs::write(&list, text).expect("writing a list");
         let delete = format!("delete-records --offset-json-file {}", list.display());
-        broker.kafka(&delete).says(sentence);
+        broker.tool(&delete).says(sentence);
     };
     refused("logs-kept", 0, "PolicyViolationException");
     // A commit makes the offsets topic.
-    broker.kafka_reads("console-producer --topic logs-committed", "a\n").ok();
-    let consume = "console-consumer --group logs --topic logs-committed --from-beginning";
-    broker.kafka(&format!("{consume} --max-messages 1")).ok().prints("a");
+    broker.client().commit_offset("logs", "logs-kept", 0, 0);
     refused("__consumer_offsets", 0, "InvalidTopicException");
 }
 
 #[test]
 fn sizes_of_logs() {
     let broker = Broker::shared();
-    broker.kafka_reads("console-producer --topic logs-sizes", "a\n").ok();
-    broker.kafka("log-dirs --describe --topic-list logs-sizes").ok().prints(
+    broker.client().create_topic_with_values("logs-sizes", &["a"]);
+    broker.tool("log-dirs --describe --topic-list logs-sizes").ok().prints(
         "Querying brokers for log directories information\n\
          Received log directory information from brokers 1\n\
          {\"brokers\":[{\"broker\":1,\"logDirs\":[{\"partitions\":[{\"partition\":\
@@ -85,14 +82,14 @@ fn files_of_a_partition_are_read_by_dump_log() {
     // Both records go in one batch, however long the second one takes to come.
     let produce = "console-producer --topic dumped --timeout 60000 --reader-property \
                    parse.key=true --reader-property key.separator=:";
-    broker.kafka_reads(produce, "k1:v1\nk2:v2\n").ok();
+    broker.tool_with_input(produce, "k1:v1\nk2:v2\n").ok();
     broker
-        .kafka_reads("console-producer --topic dumped --compression-codec lz4", "compressed\n")
+        .tool_with_input("console-producer --topic dumped --compression-codec lz4", "compressed\n")
         .ok();
     broker.stop();
     let log = broker.data().join("dumped-0/00000000000000000000.log");
     let dumped = broker
-        .kafka(&format!("dump-log --deep-iteration --print-data-log --files {}", log.display()))
+        .tool(&format!("dump-log --deep-iteration --print-data-log --files {}", log.display()))
         .ok();
     dumped
         .says("baseOffset: 0 lastOffset: 1 count: 2 baseSequence: 0 lastSequence: 1")
@@ -106,10 +103,10 @@ fn files_of_a_partition_are_read_by_dump_log() {
 #[test]
 fn files_of_metadata_and_groups_are_read_by_dump_log() {
     let mut broker = Broker::start(&[]);
-    broker.kafka("topics --create --topic dumped --config retention.ms=5000").ok();
-    broker.kafka_reads("console-producer --topic dumped", "a\n").ok();
+    broker.client().create_topic("dumped", 1, &[("retention.ms", "5000")]);
+    broker.client().produce("dumped", 0, &["a"]);
     broker
-        .kafka(
+        .tool(
             "console-consumer --topic dumped --group dumped-group --from-beginning \
              --max-messages 1",
         )
@@ -117,7 +114,7 @@ fn files_of_metadata_and_groups_are_read_by_dump_log() {
     broker.stop();
     let metadata = broker.data().join("__cluster_metadata-0/00000000000000000000.log");
     broker
-        .kafka(&format!("dump-log --cluster-metadata-decoder --files {}", metadata.display()))
+        .tool(&format!("dump-log --cluster-metadata-decoder --files {}", metadata.display()))
         .ok()
         .says("LeaderChange: {\"version\":0,\"leaderId\":1,\"voters\":[{\"voterId\":1}]")
         .says("{\"name\":\"metadata.version\",\"featureLevel\":33}")
@@ -131,7 +128,7 @@ fn files_of_metadata_and_groups_are_read_by_dump_log() {
         .map(|path| path.join("00000000000000000000.log").display().to_string())
         .collect();
     broker
-        .kafka(&format!("dump-log --offsets-decoder --files {}", offsets.join(",")))
+        .tool(&format!("dump-log --offsets-decoder --files {}", offsets.join(",")))
         .ok()
         .says("key: {\"type\":\"2\",\"data\":{\"group\":\"dumped-group\"}}")
         .says("\"data\":{\"group\":\"dumped-group\",\"topic\":\"dumped\",\"partition\":0}}")
@@ -154,19 +151,19 @@ fn snapshots(broker: &Broker) -> Vec<PathBuf> {
 #[test]
 fn the_metadata_are_put_into_snapshots() {
     let mut broker = Broker::start(&[("metadata.log.max.record.bytes.between.snapshots", "1000")]);
-    broker.kafka("topics --create --topic snapped --config retention.ms=5000").ok();
+    broker.client().create_topic("snapped", 1, &[("retention.ms", "5000")]);
     // The second one from here on was begun when the topic was there.
     let before = snapshots(&broker).len();
     let mut numbers = 0..;
     await_that("two snapshots", || {
         let number = numbers.next().expect("they do not end");
-        broker.kafka(&format!("topics --create --topic more-{number} --partitions 20")).ok();
+        broker.client().create_topic(&format!("more-{number}"), 20, &[]);
         snapshots(&broker).len() >= before + 2
     });
     let newest = snapshots(&broker).pop().expect("there are two");
     broker.stop();
     broker
-        .kafka(&format!("dump-log --cluster-metadata-decoder --files {}", newest.display()))
+        .tool(&format!("dump-log --cluster-metadata-decoder --files {}", newest.display()))
         .ok()
         .says("SnapshotHeader")
         .says("{\"name\":\"metadata.version\",\"featureLevel\":33}")
@@ -174,6 +171,6 @@ fn the_metadata_are_put_into_snapshots() {
         .says("\"resourceName\":\"snapped\",\"name\":\"retention.ms\",\"value\":\"5000\"")
         .says("SnapshotFooter");
     broker.start_again();
-    broker.kafka("topics --describe --topic snapped").ok().says("retention.ms=5000");
-    broker.kafka("topics --describe --topic more-0").ok().says("PartitionCount: 20");
+    broker.tool("topics --describe --topic snapped").ok().says("retention.ms=5000");
+    broker.tool("topics --describe --topic more-0").ok().says("PartitionCount: 20");
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use blackbox::{
     Broker, CLUSTER_ID, Finished, Running, Target, await_that, corelane, free_port, quick_java,
-    target,
+    run_java, target,
 };
 use tempfile::TempDir;
 
@@ -165,7 +165,7 @@ fn setting(broker: &Broker, key: &str) -> String {
 
 fn make(broker: &Broker, words: &[&str]) {
     let mut command = quick_java("MetadataMaker");
-    Running::start(command.arg(broker.address()).args(words)).finish().ok();
+    run_java(command.arg(broker.address()).args(words), "").ok();
 }
 
 fn shell(arguments: &[&str]) -> Finished {
@@ -215,7 +215,7 @@ fn same_tree_of_a_copy(folder: &Path) {
 fn same_trees(all: &[(&str, PathBuf)]) {
     let mut command = quick_java("MetadataTree");
     command.args(all.iter().flat_map(|(kind, path)| [(*kind).to_owned(), shown(path)]));
-    let kafka = Running::start(&mut command).finish().ok().stdout;
+    let kafka = run_java(&command, "").ok().stdout;
     let parts: Vec<&str> = kafka.split("--- ").skip(1).collect();
     assert_eq!(parts.len(), 4 * all.len(), "{kafka}");
     for ((kind, path), parts) in all.iter().zip(parts.chunks(4)) {

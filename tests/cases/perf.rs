@@ -13,7 +13,7 @@ fn producer_perf_test_with_every_codec_and_acks() {
         for codec in CODECS {
             let topic = format!("perf-sent-{acks}-{codec}");
             broker
-                .kafka(&format!(
+                .tool(&format!(
                     "producer-perf-test --bootstrap-server {{}} --topic {topic} --num-records 300 \
                      --record-size 100 --throughput -1 \
                      --command-property acks={acks} compression.type={codec}"
@@ -24,19 +24,19 @@ fn producer_perf_test_with_every_codec_and_acks() {
         }
     }
     let expected: Vec<&str> = expected.iter().map(String::as_str).collect();
-    broker.kafka("get-offsets --topic perf-sent-.*").ok().prints_in_any_order(&expected);
+    broker.tool("get-offsets --topic perf-sent-.*").ok().prints_in_any_order(&expected);
 }
 
 #[test]
 fn consumer_perf_test_reads_what_was_sent() {
     let broker = Broker::shared();
     broker
-        .kafka(
+        .tool(
             "producer-perf-test --topic perf-read --num-records 20000 --record-size 200 \
              --throughput -1",
         )
         .ok();
-    let read = broker.kafka("consumer-perf-test --topic perf-read --num-records 20000").ok();
+    let read = broker.tool("consumer-perf-test --topic perf-read --num-records 20000").ok();
     let figures = read.stdout.lines().nth(1).unwrap_or_default();
     assert_eq!(figures.split(", ").nth(4), Some("20000"), "{read}");
 }
@@ -45,7 +45,7 @@ fn consumer_perf_test_reads_what_was_sent() {
 fn end_to_end_latency() {
     let broker = Broker::shared();
     broker
-        .kafka(
+        .tool(
             "e2e-latency --topic perf-latency --num-records 50 --producer-acks all \
              --record-size 100",
         )

@@ -6,7 +6,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use blackbox::{
-    Broker, CLUSTER_ID, Cluster, Running, Target, await_that, corelane, free_port, target,
+    Broker, CLUSTER_ID, Cluster, Running, Target, TestClient, await_that, corelane, free_port,
+    target,
 };
 use serde_json::{Value, json};
 
@@ -22,7 +23,7 @@ fn a_cluster_is_remembered_in_an_ordinary_log() {
     ]);
     node.format(&format!("--cluster-id {CLUSTER_ID} --standalone")).ok();
     node.start_again();
-    let status = node.kafka("metadata-quorum describe --status").ok().stdout;
+    let status = node.tool("metadata-quorum describe --status").ok().stdout;
     let fields = status.lines().filter_map(|line| line.split_once(':'));
     let fields: BTreeMap<&str, &str> = fields.map(|(name, value)| (name, value.trim())).collect();
     let voters: Value = serde_json::from_str(fields["CurrentVoters"]).expect("it is JSON");
@@ -43,9 +44,7 @@ fn a_cluster_is_remembered_in_an_ordinary_log() {
     ] {
         assert_eq!(fields[name], value, "{name}");
     }
-    node.kafka("topics --create --topic orders --partitions 3")
-        .ok()
-        .prints("Created topic orders.");
+    node.tool("topics --create --topic orders --partitions 3").ok().prints("Created topic orders.");
 
     let folder = node.path(LOG);
     let files = fs::read_dir(&folder).expect("it is there").map(|file| file.expect("a file"));
@@ -77,6 +76,7 @@ fn a_cluster_is_remembered_in_an_ordinary_log() {
 
 /// The records of the log: control records first, one batch for the topic, and idle ones behind.
 fn holds_the_topic(node: &Broker, directory: &str) {
+    node.client().await_metadata_records(3);
     let mut batches = Vec::new();
     let is_idle = |record: &Record| record.kind == "NO_OP_RECORD";
     await_that("records that say nothing", || {
@@ -170,7 +170,7 @@ struct Record {
 fn dumped(node: &Broker) -> Vec<Vec<Record>> {
     let log = node.path(LOG).join("00000000000000000000.log");
     let dump = format!("dump-log --cluster-metadata-decoder --files {}", log.display());
-    let said = node.kafka(&dump).ok().stdout;
+    let said = node.tool(&dump).ok().stdout;
     let mut batches: Vec<Vec<Record>> = Vec::new();
     for line in said.lines() {
         if line.starts_with("baseOffset: ") {
@@ -196,31 +196,24 @@ fn dumped(node: &Broker) -> Vec<Vec<Record>> {
 #[test]
 fn controllers_elect_another_leader_and_go_on() {
     let mut cluster = Cluster::start(3, 1, &[]);
-    let (leader, epoch) = cluster.leader(1);
-    let status = cluster.node(1).kafka("metadata-quorum describe --status").ok();
+    let (leader, epoch) = leader_and_epoch(&cluster);
+    let status = cluster.node(1).tool("metadata-quorum describe --status").ok();
     for controller in cluster.controllers() {
         let voter = format!("{{\"id\": {controller}, ");
         assert!(status.stdout.contains(&voter), "{controller} votes: {status}");
     }
-    cluster.node(1).kafka("topics --create --topic orders").ok();
-    await_that("everybody has the whole log", || {
-        let replication = cluster.node(1).kafka("metadata-quorum describe --replication");
-        let has =
-            |status: &str| replication.stdout.lines().filter(|it| it.contains(status)).count();
-        (has("Leader"), has("Follower"), has("Observer")) == (1, 2, 1)
-    });
+    cluster.node(1).client().create_topic("orders", 1, &[]);
+    await_that("the broker fetches", || !cluster.client().describe_quorum().observers.is_empty());
+    let replication = cluster.node(1).tool("metadata-quorum describe --replication").ok();
+    let has = |status: &str| replication.stdout.lines().filter(|it| it.contains(status)).count();
+    assert_eq!((has("Leader"), has("Follower"), has("Observer")), (1, 2, 1), "{replication}");
 
     cluster.node(leader).kill();
-    cluster.node(1).kafka("topics --create --topic payments").ok();
-    await_that("both topics", || {
-        let listed = cluster.node(1).kafka("topics --list").stdout;
-        let mut topics: Vec<&str> = listed.lines().collect();
-        topics.sort_unstable();
-        topics == ["orders", "payments"]
-    });
+    cluster.node(1).client().create_topic("payments", 1, &[]);
+    cluster.node(1).tool("topics --list").ok().prints_in_any_order(&["orders", "payments"]);
     // On a machine with much to do it may have been followed by another one.
     await_that("whoever leads remembers the election", || {
-        let (next, next_epoch) = cluster.leader(1);
+        let (next, next_epoch) = leader_and_epoch(&cluster);
         assert_ne!(next, leader);
         assert!(next_epoch > epoch, "epoch {next_epoch} after {epoch}");
         let state = cluster.node(next).path("data/__cluster_metadata-0/quorum-state");
@@ -231,12 +224,28 @@ fn controllers_elect_another_leader_and_go_on() {
     // Who was killed comes back as a follower, and has what was decided meanwhile.
     cluster.node(leader).start_again();
     await_that("the old leader follows", || {
-        let replication = cluster.node(1).kafka("metadata-quorum describe --replication");
-        let line = replication.stdout.lines().find(|it| it.starts_with(&leader.to_string()));
-        let words: Vec<&str> = line.unwrap_or_default().split_whitespace().collect();
-        let lag = words.get(3).and_then(|lag| lag.parse::<u64>().ok());
-        words.last() == Some(&"Follower") && lag.is_some_and(|lag| lag < 5)
+        let quorum = cluster.client().describe_quorum();
+        let end_offset = |id: i32| {
+            quorum
+                .current_voters
+                .iter()
+                .find(|it| it.replica_id == id)
+                .expect("a voter")
+                .log_end_offset
+        };
+        quorum.leader_id != leader && end_offset(quorum.leader_id) - end_offset(leader) < 5
     });
+    let replication = cluster.node(1).tool("metadata-quorum describe --replication").ok();
+    let line = replication.stdout.lines().find(|it| it.starts_with(&leader.to_string()));
+    let words: Vec<&str> = line.unwrap_or_default().split_whitespace().collect();
+    let lag = words.get(3).and_then(|lag| lag.parse::<u64>().ok());
+    assert!(words.last() == Some(&"Follower") && lag.is_some_and(|lag| lag < 5), "{replication}");
+}
+
+/// The active controller, as a broker reports it.
+fn leader_and_epoch(cluster: &Cluster) -> (i32, i32) {
+    let quorum = cluster.client().describe_quorum();
+    (quorum.leader_id, quorum.leader_epoch)
 }
 
 /// Others are told the name of the machine, since nobody can connect to every address.
@@ -249,10 +258,10 @@ fn controllers_that_listen_at_every_address_are_found() {
         });
     }
     cluster.start_all();
-    cluster.node(1).kafka("topics --create --topic orders").ok();
-    let (leader, _) = cluster.leader(1);
+    cluster.node(1).client().create_topic("orders", 1, &[]);
+    let (leader, _) = leader_and_epoch(&cluster);
     cluster.node(leader).kill();
-    cluster.node(1).kafka("topics --create --topic payments").ok();
+    cluster.node(1).client().create_topic("payments", 1, &[]);
 }
 
 /// The controller knows that it let the broker go, and does not wait for the end of its session.
@@ -263,10 +272,12 @@ fn a_broker_that_was_stopped_in_order_is_back_at_once() {
         return;
     }
     let mut cluster = Cluster::start(1, 1, &[("broker.session.timeout.ms", "3600000")]);
-    cluster.node(1).kafka("topics --create --topic orders").ok();
+    cluster.node(1).client().create_topic("orders", 1, &[]);
     cluster.node(1).stop();
     cluster.node(1).start_again();
-    cluster.await_partitions(1, "orders", "Leader: 1 Replicas: 1 Isr: 1");
+    cluster
+        .client()
+        .await_partitions("orders", |it| it.leader == 1 && it.replicas == [1] && it.isr == [1]);
 }
 
 /// Three controllers and a broker. Whoever leads stands still, so that no connection breaks, and
@@ -280,13 +291,16 @@ fn a_leader_that_stands_still_costs_no_broker_its_session() {
         ("controller.quorum.election.timeout.ms", "500"),
     ];
     let mut cluster = Cluster::start(3, 1, &settings);
-    cluster.node(1).kafka("topics --create --topic orders").ok();
-    let (leader, _) = cluster.leader(1);
+    cluster.node(1).client().create_topic("orders", 1, &[]);
+    let (leader, _) = leader_and_epoch(&cluster);
     cluster.node(leader).signal("STOP");
-    let others = cluster.controllers().into_iter().find(|id| *id != leader);
-    let other = others.expect("there are three");
-    let mut since = Vec::new();
+    let mut others = cluster.controllers();
+    others.retain(|id| *id != leader);
+    let other = others[0];
     // Each is a batch of its own, two a second: they last longer than two sessions.
+    let addresses = others.iter().map(|id| cluster.node(*id).address());
+    TestClient::new(addresses.collect()).await_metadata_records(27);
+    let mut since = Vec::new();
     await_that("idle records of the next leader", || {
         let records = metadata(&mut cluster, other);
         let Some(leads) = records.rfind("LeaderChange") else { return false };
@@ -303,17 +317,27 @@ fn a_leader_that_stands_still_costs_no_broker_its_session() {
 #[test]
 fn a_frozen_broker_is_fenced_and_returns() {
     let mut cluster = Cluster::start(1, 3, &[]);
-    cluster.node(1).kafka("topics --create --topic orders --replica-assignment 1:2:3").ok();
-    cluster.await_partitions(1, "orders", "Leader: 1 Replicas: 1,2,3 Isr: 1,2,3");
+    let client = cluster.node(1).client();
+    let await_isr = |client: &TestClient, isr: &[i32]| {
+        client.await_partitions("orders", |it| {
+            it.leader == 1 && it.replicas == [1, 2, 3] && it.isr == isr
+        });
+    };
+    client.await_brokers(3);
+    client.create_assigned_topic("orders", &[&[1, 2, 3]], &[]);
+    await_isr(&client, &[1, 2, 3]);
     let frozen = Instant::now();
     cluster.node(3).signal("STOP");
-    // Until it is fenced tools may ask it, and wait for it in vain.
-    await_that("it is fenced", || metadata(&mut cluster, 101).contains("\"fenced\":1}"));
+    client.await_brokers(2);
     let fenced_after = frozen.elapsed();
-    cluster.await_partitions(1, "orders", "Leader: 1 Replicas: 1,2,3 Isr: 1,2 ");
+    // The tool may ask either broker.
+    await_isr(&client, &[1, 2]);
+    await_isr(&cluster.node(2).client(), &[1, 2]);
+    let described = cluster.node(1).tool("topics --describe --topic orders").ok();
+    described.says("Leader: 1\tReplicas: 1,2,3\tIsr: 1,2\t");
     assert!(fenced_after > Duration::from_secs(5), "its session lasts longer: {fenced_after:?}");
     cluster.node(3).signal("CONT");
-    cluster.await_partitions(1, "orders", "Leader: 1 Replicas: 1,2,3 Isr: 1,2,3");
+    await_isr(&client, &[1, 2, 3]);
 
     let dump = metadata(&mut cluster, 101);
     let place = |text: &str| dump.find(text).unwrap_or_else(|| panic!("no {text} in {dump}"));
@@ -330,7 +354,7 @@ fn a_frozen_broker_is_fenced_and_returns() {
 fn said(node: &Broker, line: &str) -> String {
     let mut said = String::new();
     await_that(line, || {
-        let finished = node.kafka(line);
+        let finished = node.tool(line);
         said.clone_from(&finished.stdout);
         finished.status.success()
     });
@@ -360,19 +384,23 @@ fn controllers_come_and_go() {
     second.start_again();
     let row = |status: &str| {
         let tool = "metadata-quorum --bootstrap-controller {controller} describe --replication";
-        let said = first.kafka(tool).stdout;
+        let said = first.tool(tool).stdout;
         let mut rows = said.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
         let row = rows.find(|row| row.first() == Some(&"2") && row.last() == Some(&status));
         row.map(|row| row[1].to_owned())
     };
-    await_that("the second node to fetch", || row("Observer").is_some());
+    let client = TestClient::of_controllers([&first]);
+    await_that("the second node fetches", || !client.describe_quorum().observers.is_empty());
+    assert!(row("Observer").is_some(), "it begins as an observer");
     let config = second.settings().display().to_string();
     let tool = "metadata-quorum --bootstrap-controller {controller}";
-    first.kafka(&format!("{tool} --command-config {config} add-controller")).ok().says("Added");
+    first.tool(&format!("{tool} --command-config {config} add-controller")).ok().says("Added");
+    await_that("it votes", || client.describe_quorum().current_voters.len() == 2);
     let directory = row("Follower").expect("it votes");
     let remove =
         format!("remove-controller --controller-id 2 --controller-directory-id {directory}");
-    first.kafka(&format!("{tool} {remove}")).ok().says("Removed KRaft controller 2");
+    first.tool(&format!("{tool} {remove}")).ok().says("Removed KRaft controller 2");
+    await_that("it fetches again", || !client.describe_quorum().observers.is_empty());
     assert!(row("Observer").is_some(), "it goes on as an observer");
 }
 
@@ -393,18 +421,23 @@ fn controllers_join_by_themselves() {
         node.format(&format!("--cluster-id {CLUSTER_ID} {quorum}")).ok();
         node.start_again();
     }
-    await_that("all of them vote", || voters(&nodes[0]).len() == 3);
-    let before = voters(&nodes[0]);
+    let client = TestClient::of_controllers(&nodes);
+    let voters = || {
+        let voters = client.describe_quorum().current_voters;
+        Vec::from_iter(voters.iter().map(|voter| (voter.replica_id, voter.replica_directory_id)))
+    };
+    await_that("all of them vote", || voters().len() == 3);
+    let before = voters();
 
     let mut last = nodes.pop().expect("there are three");
     last.kill();
     std::fs::remove_dir_all(last.data()).expect("its disk is lost");
     last.format(&format!("--cluster-id {CLUSTER_ID} {NO_QUORUM}")).ok();
     last.start_again();
-    let is_replaced = |voters: &[Vec<String>]| {
-        voters.len() == 3 && voters.iter().filter(|voter| !before.contains(voter)).count() == 1
-    };
-    await_that("the third votes with its new directory", || is_replaced(&voters(&nodes[0])));
+    await_that("the third votes with its new directory", || {
+        let after = voters();
+        after.len() == 3 && after.iter().filter(|voter| !before.contains(voter)).count() == 1
+    });
 }
 
 /// Lets a node fetch the log of a quorum that it is no part of yet.
@@ -462,10 +495,10 @@ fn a_controller_that_was_away_for_long_gets_a_snapshot() {
             ("metadata.max.idle.interval.ms", "20"),
         ],
     );
-    let (leader, _) = cluster.leader(1);
+    let (leader, _) = leader_and_epoch(&cluster);
     let away = cluster.controllers().into_iter().find(|id| *id != leader).expect("two follow");
     cluster.node(away).kill();
-    cluster.node(1).kafka("topics --create --topic meanwhile --partitions 20").ok();
+    cluster.node(1).client().create_topic("meanwhile", 20, &[]);
     let last = last_log(cluster.node(away));
     await_that("the log begins later", || first_log(cluster.node(leader)) > last);
 
@@ -475,10 +508,10 @@ fn a_controller_that_was_away_for_long_gets_a_snapshot() {
     assert!(!snapshots(cluster.node(away)).is_empty());
     // It can lead with what the snapshot said.
     cluster.node(leader).kill();
-    cluster.node(1).kafka("topics --create --topic afterwards").ok();
+    cluster.node(1).client().create_topic("afterwards", 1, &[]);
     cluster.node(away).stop();
     cluster.node(away).start_again();
-    cluster.node(1).kafka("topics --list").ok().prints_in_any_order(&["meanwhile", "afterwards"]);
+    cluster.node(1).tool("topics --list").ok().prints_in_any_order(&["meanwhile", "afterwards"]);
 }
 
 /// Where the metadata log of a node begins, as the name of its first segment says.
@@ -504,7 +537,7 @@ fn metadata_files(node: &Broker, ending: &str) -> Vec<String> {
 #[test]
 fn a_broker_stops_though_no_controller_is_left() {
     let mut cluster = Cluster::start(1, 1, &[("broker.session.timeout.ms", "3000")]);
-    cluster.node(1).kafka("topics --create --topic orders").ok();
+    cluster.node(1).client().create_topic("orders", 1, &[]);
     cluster.node(101).stop();
     let asked = Instant::now();
     cluster.node(1).stop();

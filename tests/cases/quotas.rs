@@ -9,8 +9,6 @@ use blackbox::{
     Broker, Certificates, Running, TIME_MAX, Target, await_that, free_port, kcat, target,
 };
 
-use crate::directories::create;
-
 const SHARDS: (&str, &str) = ("corelane.shards", "3");
 const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
 const INVALID_REQUEST: i16 = 42;
@@ -85,7 +83,7 @@ fn java_and_librdkafka_clients_are_throttled_and_lose_nothing() {
     let broker = Broker::start(&[SHARDS, ("quota.window.num", "2")]);
     let rates = "producer_byte_rate=100000,consumer_byte_rate=100000";
     broker.kafka(&format!("configs --alter --user-defaults --add-config {rates}")).ok();
-    create(&broker, "limited");
+    broker.client().create_topic("limited", 1, &[]);
     let sent = broker.kafka(
         "producer-perf-test --topic limited --num-records 100 --record-size 5000 --throughput -1 \
          --print-metrics",
@@ -209,7 +207,7 @@ fn a_listener_added_at_run_time_is_secured_or_stays_closed() {
     // The broker may validate against the metadata from before the removal.
     await_that("the listener is added", || add("app-secret") == wire::NONE);
     await_that("the listener serves TLS", || files.is_served("node", port));
-    create(&broker, "visible");
+    broker.client().create_topic("visible", 1, &[]);
     let list = |options: &str| {
         let trust = files.path("ca.crt");
         let line = format!("-L -b 127.0.0.1:{port} -X ssl.ca.location={trust} {options}");

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use blackbox::{Broker, CLUSTER_ID, Finished, Running, Target, target};
+use protocol::MetadataRequest;
 use xtask::workspace_root;
 
 use crate::cleaning::{CHECKPOINT, EAGER, NEVER, Workload, entries};
@@ -73,7 +74,10 @@ fn is_made_again(written: &Broker) {
     let ends = made_by_hand(&broker.data(), &by_hand, INTERVAL_BYTES);
     broker.start_again();
     // A leader that answers has its log open: only such a log is closed.
-    broker.kafka("get-offsets").ok();
+    let client = broker.client();
+    for topic in client.call(&MetadataRequest { topics: None, ..Default::default() }).topics {
+        client.end_offsets(&topic.name.expect("a name"));
+    }
     broker.stop();
 
     let mut logs = 0;

@@ -1,7 +1,8 @@
 //! Nodes with TLS, authentication and ACLs on every link.
 
 use blackbox::{
-    Broker, CLUSTER_ID, Certificates, Cluster, Running, Target, await_that, kcat, python, tool_at,
+    Broker, CLUSTER_ID, Certificates, Cluster, Running, Target, await_that, kcat, python, run_java,
+    tool_at,
 };
 
 const NODES: [i32; 3] = [1, 2, 3];
@@ -52,7 +53,7 @@ fn tool(files: &Certificates, port: u16, line: &str, input: &str) {
     let login = format!("security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\n{LOGIN}");
     let config = files.write("admin", &(files.properties("node1") + &login));
     let line = format!("{line} --bootstrap-server {{}} --command-config {config}");
-    Running::start_with_input(&mut tool_at(&line, port), input).finish().ok();
+    run_java(&tool_at(&line, port), input).ok();
 }
 
 fn grant_app(files: &Certificates, port: u16) {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use blackbox::{Broker, Cluster, Running, Target, await_that, kcat, target};
-use serde_json::json;
+use blackbox::{Cluster, Running, Target, await_that, kcat, target};
+use client::ConfigResource;
+use protocol::{DescribeShareGroupOffsetsRequest, ErrorCode};
 
-use crate::acls::fixture::Client;
+use crate::share_membership::offsets_of_group;
 
 const NODES: [i32; 3] = [1, 2, 3];
 const SETTINGS: [(&str, &str); 13] = [
@@ -23,7 +24,7 @@ const SETTINGS: [(&str, &str); 13] = [
     ("group.share.min.heartbeat.interval.ms", "200"),
     ("group.share.heartbeat.interval.ms", "200"),
 ];
-const EARLIEST: (&str, &str) = ("share.auto.offset.reset", "earliest");
+const EARLIEST: (&str, Option<&str>) = ("share.auto.offset.reset", Some("earliest"));
 
 #[test]
 fn share_groups_survive_the_loss_of_each_node() {
@@ -46,15 +47,16 @@ fn kill_each_node(programs: [Target; 3]) {
     let mut cluster = Cluster::prepare_combined(3, &SETTINGS);
     NODES.into_iter().zip(programs).for_each(|(id, program)| cluster.node(id).set_program(program));
     cluster.start_all();
-    let mut admin = Client::connect(cluster.node(1).port());
-    admin.await_ok("CreateTopics", 7, json!({"NumPartitions": 3, "ReplicationFactor": 3}));
-    configure(&mut admin, "accepts", &[EARLIEST]);
+    let admin = cluster.client();
+    admin.await_brokers(3);
+    admin.create_replicated_topic("t", 3, 3, &[]);
+    admin.alter_configs(ConfigResource::Group("accepts"), &[EARLIEST]);
     let dead_letters = [
         EARLIEST,
-        ("errors.deadletterqueue.topic.name", "dlq.t"),
-        ("errors.deadletterqueue.copy.record.enable", "true"),
+        ("errors.deadletterqueue.topic.name", Some("dlq.t")),
+        ("errors.deadletterqueue.copy.record.enable", Some("true")),
     ];
-    configure(&mut admin, "rejects", &dead_letters);
+    admin.alter_configs(ConfigResource::Group("rejects"), &dead_letters);
     let consumers = ["accepts", "rejects --reject"].map(|options| {
         let line = format!("console-share-consumer --topic t --group {options}");
         Running::start(&mut cluster.node(1).kafka_command(&line))
@@ -65,7 +67,7 @@ fn kill_each_node(programs: [Target; 3]) {
         cluster.node(id).kill();
         run_round(&mut cluster, &[id % 3 + 1, (id + 1) % 3 + 1], id);
         cluster.node(id).start_again();
-        await_full_isrs(cluster.node(id));
+        cluster.node(id).client().await_full_isrs();
     }
 
     let places = || (0..=3).flat_map(|round| (0..3).map(move |partition| (round, partition)));
@@ -88,13 +90,6 @@ fn kill_each_node(programs: [Target; 3]) {
     assert_eq!(BTreeSet::from_iter(prefixes.map(|it| it.0.to_owned())), expected.collect());
 }
 
-fn configure(admin: &mut Client, group: &str, configs: &[(&str, &str)]) {
-    let configs = configs.iter().map(|(name, value)| json!({"Name": name, "Value": value}));
-    let fields =
-        json!({"ResourceType": 32, "ResourceName": group, "Configs": Vec::from_iter(configs)});
-    admin.await_ok("IncrementalAlterConfigs", 1, fields);
-}
-
 /// Produces the round's records and waits until both groups have durably passed them.
 fn run_round(cluster: &mut Cluster, alive: &[i32], round: i32) {
     for partition in 0..3 {
@@ -102,25 +97,17 @@ fn run_round(cluster: &mut Cluster, alive: &[i32], round: i32) {
         let value = format!("r{round}p{partition}\n");
         Running::start_with_input(&mut kcat(cluster.node(alive[0]), &line), &value).finish().ok();
     }
-    let mut clients =
-        Vec::from_iter(alive.iter().map(|id| Client::connect(cluster.node(*id).port())));
+    let clients = Vec::from_iter(alive.iter().map(|id| cluster.node(*id).client()));
     for group in ["accepts", "rejects"] {
-        let fields = json!({"GroupId": group, "TopicName": "t", "Partitions": [0, 1, 2]});
+        let groups = vec![offsets_of_group(group, vec![0, 1, 2])];
+        let request = DescribeShareGroupOffsetsRequest { groups, ..Default::default() };
         await_that(&format!("the group {group} finishes round {round}"), || {
-            clients.iter_mut().any(|client| {
-                let response = client.call("DescribeShareGroupOffsets", 1, fields.clone());
-                let lags = response.all("Lag").filter(|lag| **lag == 0).count();
-                lags == 3 && response.errors().is_empty()
+            clients.iter().any(|client| {
+                let group = &client.on_any(|it| it.call_at(1, &request)).groups[0];
+                let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+                let done = partitions.filter(|it| it.lag == 0 && it.error_code == ErrorCode::NONE);
+                group.error_code == ErrorCode::NONE && done.count() == 3
             })
         });
     }
-}
-
-fn await_full_isrs(node: &Broker) {
-    let mut client = Client::connect(node.port());
-    await_that("every replica is in sync", || {
-        let response = client.call("Metadata", 12, json!({"Topics": null}));
-        let replicas = response.all("ReplicaNodes").count();
-        replicas > 0 && replicas == response.all("IsrNodes").count()
-    });
 }

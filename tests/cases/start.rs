@@ -1,10 +1,9 @@
 //! What a broker says when it cannot start: in words that help, and without harm to the data.
 
 use std::fs;
-use std::io::Write;
 use std::os::unix::fs::symlink;
 
-use blackbox::{Broker, Target, target, wire};
+use blackbox::{Broker, Target, connection, target};
 
 use crate::rejection::Rejection;
 
@@ -18,7 +17,7 @@ fn a_folder_in_use_is_left_alone() {
     let broker = Broker::start(&[]);
     let folder = broker.data().display().to_string();
     Broker::fails_to_start(&broker, &[]).says(&folder).says("another process");
-    broker.kafka("topics --create --topic still-works").ok();
+    broker.client().create_topic("still-works", 1, &[]);
 }
 
 #[test]
@@ -133,8 +132,8 @@ fn an_invalid_config_is_named_with_its_value() {
 fn a_log_that_cannot_be_written_ends_no_broker() {
     let broker = Broker::without_log();
     // The broker has a line for a length that no request may have.
-    let mut stream = broker.connect();
-    stream.write_all(&i32::MAX.to_be_bytes()).expect("the broker reads");
-    wire::assert_closed(&mut stream);
-    broker.kafka("topics --create --topic still-there").ok();
+    let mut client = broker.connection();
+    client.send_bytes(&i32::MAX.to_be_bytes()).expect("the broker reads");
+    connection::assert_closed(&mut client);
+    broker.client().create_topic("still-there", 1, &[]);
 }

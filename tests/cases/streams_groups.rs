@@ -86,7 +86,7 @@ fn kafkas_tool_manages_a_group() {
         await beat idle a 2 => 3 [0_0,0_1,0_2,0_3]
         beat idle a -1 => -1";
     run_script(&broker, script);
-    let tool = |line: &str| broker.kafka(&format!("streams-groups {line}")).ok();
+    let tool = |line: &str| broker.tool(&format!("streams-groups {line}")).ok();
     tool("--list --state stable").prints("GROUP * STATE\napp * Stable");
     tool("--describe --group app --members").says("ACTIVE: 0:[0,1,2,3]");
     tool("--describe --group app --offsets").says("OFFSET-LAG");

@@ -1,7 +1,8 @@
 //! A secured Kafka node is replaced without a change to its directory or its `server.properties`.
 
 use blackbox::{
-    Broker, CLUSTER_ID, Certificates, Finished, Running, Target, await_that, kcat, tool_at,
+    Broker, CLUSTER_ID, Certificates, Finished, Running, Target, await_that, kcat, run_java,
+    tool_at,
 };
 
 use crate::quotas::metric;
@@ -62,7 +63,7 @@ impl Node {
     fn tool(&self, user: &str, line: &str) -> Finished {
         let config = self.certificates.path(&format!("{user}.properties"));
         let line = format!("{line} --bootstrap-server {{}} --command-config {config}");
-        Running::start(&mut tool_at(&line, self.broker.port())).finish().ok()
+        run_java(&tool_at(&line, self.broker.port()), "").ok()
     }
 
     fn kcat(&self, (user, password): (&str, &str), line: &str) -> Running {

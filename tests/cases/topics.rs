@@ -8,11 +8,11 @@ use crate::rejection::Rejection;
 fn a_topic_is_made_listed_described_grown_and_deleted() {
     let broker = Broker::shared();
     broker
-        .kafka("topics --create --topic topics-life --partitions 2")
+        .tool("topics --create --topic topics-life --partitions 2")
         .ok()
         .prints("Created topic topics-life.");
-    broker.kafka("topics --list --topic topics-life").ok().prints("topics-life");
-    broker.kafka("topics --describe --topic topics-life").ok().prints(
+    broker.tool("topics --list --topic topics-life").ok().prints("topics-life");
+    broker.tool("topics --describe --topic topics-life").ok().prints(
         "Topic: topics-life\tTopicId: *\tPartitionCount: 2\tReplicationFactor: 1\t\
          Configs: min.insync.replicas=1\n\
          \tTopic: topics-life\tPartition: 0\tLeader: 1\tReplicas: 1\tIsr: 1\t\
@@ -20,11 +20,11 @@ fn a_topic_is_made_listed_described_grown_and_deleted() {
          \tTopic: topics-life\tPartition: 1\tLeader: 1\tReplicas: 1\tIsr: 1\t\
          Elr: \tLastKnownElr: ",
     );
-    broker.kafka("topics --alter --topic topics-life --partitions 4").ok();
-    broker.kafka("topics --describe --topic topics-life").ok().says("PartitionCount: 4");
-    broker.kafka("topics --delete --topic topics-life").ok();
+    broker.tool("topics --alter --topic topics-life --partitions 4").ok();
+    broker.tool("topics --describe --topic topics-life").ok().says("PartitionCount: 4");
+    broker.tool("topics --delete --topic topics-life").ok();
     broker
-        .kafka("topics --describe --topic topics-life")
+        .tool("topics --describe --topic topics-life")
         .fails()
         .says("Topic 'topics-life' does not exist");
 }
@@ -33,13 +33,13 @@ fn a_topic_is_made_listed_described_grown_and_deleted() {
 fn settings_given_at_creation_are_shown() {
     let broker = Broker::shared();
     broker
-        .kafka(
+        .tool(
             "topics --create --topic topics-set --config retention.ms=5000 \
              --config cleanup.policy=compact",
         )
         .ok();
     broker
-        .kafka("topics --describe --topic topics-set")
+        .tool("topics --describe --topic topics-set")
         .ok()
         .says("Configs: min.insync.replicas=1,cleanup.policy=compact,retention.ms=5000");
 }
@@ -47,8 +47,8 @@ fn settings_given_at_creation_are_shown() {
 #[test]
 fn invalid_topic_requests_get_kafkas_error_codes() {
     let broker = Broker::shared();
-    broker.kafka("topics --create --topic topics-there").ok();
-    let fails = |line: &str| broker.kafka(&format!("topics {line}")).fails();
+    broker.client().create_topic("topics-there", 1, &[]);
+    let fails = |line: &str| broker.tool(&format!("topics {line}")).fails();
     fails("--create --topic topics-there")
         .rejected(&["TopicExistsException"], "'topics-there' already exists");
     fails("--create --topic a/b")
@@ -62,5 +62,5 @@ fn invalid_topic_requests_get_kafkas_error_codes() {
     fails("--create --topic topics-none --partitions 0").says("greater than 0");
     fails("--create --topic topics-odd --config nonsense=1").says("nonsense");
     fails("--delete --topic topics-nowhere").says("'topics-nowhere' does not exist");
-    broker.kafka("topics --create --if-not-exists --topic topics-there").ok();
+    broker.tool("topics --create --if-not-exists --topic topics-there").ok();
 }

@@ -59,9 +59,6 @@ public class Cleaning {
                 default -> throw new IllegalArgumentException(word);
             }
         }
-        System.out.flush();
-        // A transaction that is to stay open must not be ended by closing its producer.
-        Runtime.getRuntime().halt(0);
     }
 
     Map<String, Object> common(Object... more) {
@@ -165,9 +162,10 @@ public class Cleaning {
             send(producer, TOPICS.get(random.nextInt(TOPICS.size())));
         }
         end(TOPICS);
+        producers.forEach(KafkaProducer::close);
     }
 
-    /** Producers whose transactions lie one within the other, and some that have none. */
+    /** Interleaved transactions, one of which is never closed, and producers that have none. */
     void transact() throws Exception {
         List<String> topics = List.of(TOPICS.get(0), TOPICS.get(1), OPEN);
         List<String> codecs = List.of("none", "lz4", "zstd");

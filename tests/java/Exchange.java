@@ -48,9 +48,6 @@ public class Exchange {
                 default -> throw new IllegalArgumentException(word);
             }
         }
-        System.out.flush();
-        // A transaction that is to stay open must not be ended by closing its producer.
-        Runtime.getRuntime().halt(0);
     }
 
     Map<String, Object> common(Object... more) {
@@ -102,7 +99,7 @@ public class Exchange {
         }
     }
 
-    /** Committed and aborted ones, some over several segments, and one that stays open. */
+    /** Committed and aborted ones, some over several segments, and one that is never closed. */
     void transact() throws Exception {
         KafkaProducer<String, String> first = transactional("x-first");
         KafkaProducer<String, String> second = transactional("x-second");

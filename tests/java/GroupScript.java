@@ -69,7 +69,8 @@ public class GroupScript {
             String[] parts = line.split(" => ");
             System.out.println(parts.length == 1 ? line : parts[0] + " => " + run(parts));
         }
-        System.exit(0);
+        socket.close();
+        admin.close();
     }
 
     static String run(String[] line) throws Exception {

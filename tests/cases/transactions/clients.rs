@@ -4,7 +4,7 @@ use blackbox::{Broker, Finished, Running, await_that, python};
 use serde_json::Value;
 
 use super::extra_jars::java_with;
-use super::{scenario, start_at_version};
+use super::{has_complete_commit, scenario, start_at_version};
 
 const COMMIT_ABORT_COMMIT: &str = "\
 high watermark 7, last stable offset 4
@@ -89,8 +89,9 @@ fn a_deleted_topic_does_not_block_a_commit() {
 fn kafka_transactions_tool() {
     let broker = Broker::start(&[]);
     run(&broker, "leave-open", "tool");
-    let tool = |line: &str| broker.kafka(&format!("transactions {line}")).ok();
-    await_that("the commit completes", || tool("list").stdout.contains("CompleteCommit"));
+    let tool = |line: &str| broker.tool(&format!("transactions {line}")).ok();
+    await_that("the commit completes", || has_complete_commit(&broker));
+    tool("list").says("CompleteCommit");
     tool("list --transactional-id-pattern .*-0").prints("TransactionalId*\ntool-0*Ongoing*");
     tool("describe --transactional-id tool-1").prints("Coord*\n1*tool-1*Ongoing*900000*tool-0*");
     // The coordinator knows both open transactions, so neither hangs.
@@ -100,7 +101,7 @@ fn kafka_transactions_tool() {
     assert_eq!(producers.stdout.matches("None").count(), 2, "{producers}");
     tool("forceTerminateTransaction --transactionalId tool-1");
     let consume = "console-consumer --topic tool --partition 0 --offset 0 --max-messages 1";
-    broker.kafka(&format!("{consume} --isolation-level read_committed")).ok().prints("committed");
+    broker.tool(&format!("{consume} --isolation-level read_committed")).ok().prints("committed");
 }
 
 fn run(broker: &Broker, name: &str, topic: &str) -> Finished {
@@ -110,7 +111,7 @@ fn run(broker: &Broker, name: &str, topic: &str) -> Finished {
 /// `kafka-dump-log` on a partition's first segment. `rest` is the file extension and any options.
 fn dump(broker: &Broker, partition: &str, rest: &str) -> Finished {
     let directory = broker.data().join(partition);
-    broker.kafka(&format!("dump-log --files {}/{:020}.{rest}", directory.display(), 0)).ok()
+    broker.tool(&format!("dump-log --files {}/{:020}.{rest}", directory.display(), 0)).ok()
 }
 
 /// Each batch as `FIRST-LAST(EPOCH)`, followed by its type if it is a marker.

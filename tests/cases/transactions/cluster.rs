@@ -6,6 +6,7 @@ use blackbox::{Cluster, Running, await_that, kcat};
 use xtask::kafka;
 
 use super::extra_jars::java_with;
+use super::has_complete_commit;
 
 const REPLICATED: [(&str, &str); 6] = [
     ("default.replication.factor", "3"),
@@ -20,15 +21,17 @@ const REPLICATED: [(&str, &str); 6] = [
 fn producer_perf_test() {
     let mut cluster = Cluster::start_combined(3, &REPLICATED);
     let node = cluster.node(1);
-    node.kafka(
+    node.tool(
         "producer-perf-test --topic perf --num-records 5000 --record-size 1000 --throughput -1 \
          --transactional-id perf --transaction-duration-ms 10",
     )
     .ok()
     .says("5000 records sent");
     await_that("the last commit completes", || {
-        node.kafka("transactions list").ok().stdout.contains("CompleteCommit")
+        (1..=3).any(|id| has_complete_commit(cluster.node(id)))
     });
+    let node = cluster.node(1);
+    node.tool("transactions list").ok().says("CompleteCommit");
     let mut consume = kcat(node, "-C -e -t perf -X isolation.level=read_committed -f x");
     assert_eq!(Running::start(&mut consume).finish().ok().stdout.len(), 5000);
 }
@@ -83,13 +86,10 @@ fn count_while_processes_are_killed(protocol: &str) {
         }
         await_progress();
         cluster.node(id).start_again();
-        await_that("all replicas are in sync", || {
-            let lagging = "topics --describe --under-replicated-partitions";
-            cluster.node(id).kafka(lagging).ok().stdout.is_empty()
-        });
+        cluster.node(id).client().await_full_isrs();
     }
     fs::write(directory.path().join("stop"), "").expect("writing a signal");
     checker.finish().ok().says("exact");
-    cluster.node(1).kafka(&format!("groups --list --group-type {protocol}")).ok().says("count");
+    cluster.node(1).tool(&format!("groups --list --group-type {protocol}")).ok().says("count");
     kill(application);
 }

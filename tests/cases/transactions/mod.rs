@@ -10,6 +10,7 @@ mod sequences;
 use std::process::Command;
 
 use blackbox::{Broker, CLUSTER_ID, quick_java};
+use protocol::ListTransactionsRequest;
 
 /// A scenario of `Transactions.java`. `name` is its topic and transactional id.
 fn scenario(broker: &Broker, scenario: &str, name: &str) -> Command {
@@ -24,4 +25,10 @@ fn start_at_version(level: i16, settings: &[(&str, &str)]) -> Broker {
     broker.format(&format!("--cluster-id {CLUSTER_ID} --feature transaction.version={level}")).ok();
     broker.start_again();
     broker
+}
+
+/// Whether a transaction that this broker coordinates has written its commit markers.
+fn has_complete_commit(broker: &Broker) -> bool {
+    let listed = broker.client().call(&ListTransactionsRequest::default()).transaction_states;
+    listed.iter().any(|transaction| &*transaction.transaction_state == "CompleteCommit")
 }
