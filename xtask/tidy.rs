@@ -5,6 +5,7 @@
 
 mod crates;
 mod edges;
+mod links;
 mod modules;
 mod settings;
 mod sizes;
@@ -63,6 +64,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
     let crates = Crates::read(tree, &mut findings);
     crates.check(tree, &mut findings);
     edges::check(tree, &crates, &mut findings);
+    links::check(tree, &mut findings);
     modules::check(tree, &crates, &mut findings);
     settings::check(tree, &mut findings);
     sizes::check(tree, &mut findings);

@@ -1,6 +1,6 @@
 //! The text files of the project, in memory, so that a check can be tested on a made-up tree.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -12,6 +12,8 @@ const NAMES_SKIPPED: &[&str] = &["target", ".git", "node_modules", "__pycache__"
 #[derive(Debug, Default)]
 pub struct Tree {
     files: BTreeMap<String, String>,
+    /// The paths of the files that are not UTF-8.
+    binary_files: BTreeSet<String>,
 }
 
 impl Tree {
@@ -35,6 +37,12 @@ impl Tree {
         self.files.get(path).map(String::as_str)
     }
 
+    /// Whether `path` names a text file, a binary file or a directory that has one.
+    pub fn contains(&self, path: &str) -> bool {
+        let mut paths = self.files.keys().chain(&self.binary_files);
+        paths.any(|file| Path::new(file).starts_with(path))
+    }
+
     /// All files, ordered by path.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.files.iter().map(|(path, text)| (path.as_str(), text.as_str()))
@@ -51,10 +59,12 @@ impl Tree {
             let kind = entry.file_type()?;
             if kind.is_dir() {
                 self.read_folder(&entry.path(), &format!("{path}/"))?;
-            } else if kind.is_file()
-                && let Ok(text) = String::from_utf8(fs::read(entry.path())?)
-            {
-                self.files.insert(path, text);
+            } else if kind.is_file() {
+                if let Ok(text) = String::from_utf8(fs::read(entry.path())?) {
+                    self.files.insert(path, text);
+                } else {
+                    self.binary_files.insert(path);
+                }
             }
         }
         Ok(())
