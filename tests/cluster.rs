@@ -4,56 +4,50 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use crate::broker::{Broker, CLUSTER_ID, free_port};
-use crate::process::await_that;
+use harness::{Layout, Member, Roles};
 
-/// The number of the first controller; brokers are counted from 1 on.
-const FIRST_CONTROLLER: i32 = 101;
+use crate::CLUSTER_ID;
+use crate::broker::{Broker, FIRST_CONTROLLER};
+use crate::process::{OrPanic, await_that};
 
-/// Controllers, and brokers beside them.
+/// The nodes of a cluster. Methods panic when they fail or time out.
 #[derive(Debug)]
 pub struct Cluster {
+    pub(crate) layout: Layout,
     nodes: Vec<(i32, Broker)>,
 }
 
 impl Cluster {
-    /// Starts so many controllers, numbered from 101 on, and brokers, numbered from 1 on, all with
-    /// these settings.
-    ///
-    /// # Panics
-    /// When one of them doesn't come up; its log is shown.
+    /// Starts controllers with ids from 101 and brokers with ids from 1, all with these settings.
     pub fn start(controllers: usize, brokers: usize, settings: &[(&str, &str)]) -> Cluster {
         let mut cluster = Cluster::prepare(controllers, brokers, settings);
         cluster.start_all();
         cluster
     }
 
-    /// Starts nodes, numbered from 1 on, that are all both broker and controller.
-    ///
-    /// # Panics
-    /// When one of them doesn't come up; its log is shown.
+    /// Starts combined nodes with ids from 1.
     pub fn start_combined(count: i32, settings: &[(&str, &str)]) -> Cluster {
         let mut cluster = Cluster::prepare_combined(count, settings);
         cluster.start_all();
         cluster
     }
 
-    /// Writes the settings of such nodes, without formatting or starting them.
-    pub fn prepare_combined(count: i32, settings: &[(&str, &str)]) -> Cluster {
-        let ports: Vec<_> = (1..=count).map(|id| (id, (free_port(), free_port()))).collect();
-        let voters = ports.iter().map(|(id, (_, port))| format!("{id}@127.0.0.1:{port}"));
-        let voters = voters.collect::<Vec<_>>().join(",");
-        let node = |(id, ports): (i32, (u16, u16))| {
-            let own = [("node.id", &*id.to_string()), ("controller.quorum.voters", &voters)];
-            (id, Broker::prepare_at(ports, &[&own, settings].concat()))
-        };
-        Cluster { nodes: ports.into_iter().map(node).collect() }
+    /// As [`Cluster::start`], without formatting or starting the nodes.
+    pub fn prepare(controllers: usize, brokers: usize, settings: &[(&str, &str)]) -> Cluster {
+        Cluster::prepare_layout(separate_roles(controllers, brokers), settings)
     }
 
-    /// Formats and starts the nodes of a cluster that was only prepared.
-    ///
-    /// # Panics
-    /// When one of them doesn't come up; its log is shown.
+    /// As [`Cluster::start_combined`], without formatting or starting the nodes.
+    pub fn prepare_combined(count: i32, settings: &[(&str, &str)]) -> Cluster {
+        Cluster::prepare_layout(combined_roles(count), settings)
+    }
+
+    pub(crate) fn prepare_layout(layout: Layout, settings: &[(&str, &str)]) -> Cluster {
+        let node = |member: &Member| (member.id, Broker::prepare_in(&layout, *member, settings));
+        Cluster { nodes: layout.members.iter().map(node).collect(), layout }
+    }
+
+    /// Formats and starts the nodes of a prepared cluster.
     pub fn start_all(&mut self) {
         for (_, node) in &mut self.nodes {
             node.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
@@ -62,41 +56,7 @@ impl Cluster {
         self.nodes.iter_mut().for_each(|(_, node)| node.wait_until_ready());
     }
 
-    /// Writes the settings of nodes that are neither formatted nor started yet.
-    ///
-    /// # Panics
-    /// When they cannot be written.
-    pub fn prepare(controllers: usize, brokers: usize, settings: &[(&str, &str)]) -> Cluster {
-        let controllers: Vec<(i32, u16)> =
-            (FIRST_CONTROLLER..).zip((0..controllers).map(|_| free_port())).collect();
-        let voter = |(id, port): &(i32, u16)| format!("{id}@127.0.0.1:{port}");
-        let voters = controllers.iter().map(voter).collect::<Vec<_>>().join(",");
-        let node = |id: i32, role: &str, ports: (u16, u16)| {
-            let (name, port) =
-                if role == "broker" { ("PLAINTEXT", ports.0) } else { ("CONTROLLER", ports.1) };
-            let (number, listener) = (id.to_string(), format!("{name}://127.0.0.1:{port}"));
-            let own = [
-                ("process.roles", role),
-                ("node.id", &number),
-                ("listeners", &listener),
-                ("controller.quorum.voters", &voters),
-            ];
-            let own: Vec<(&str, &str)> = own.iter().chain(settings).copied().collect();
-            (id, Broker::prepare_at(ports, &own))
-        };
-        let some_controller = controllers.first().map_or(0, |(_, port)| *port);
-        let brokers = (1..).zip((0..brokers).map(|_| free_port()));
-        let brokers = brokers.map(|(id, port)| node(id, "broker", (port, some_controller)));
-        let brokers: Vec<(i32, Broker)> = brokers.collect();
-        // A controller answers only there.
-        let nodes = controllers.iter().map(|(id, port)| node(*id, "controller", (*port, *port)));
-        Cluster { nodes: nodes.chain(brokers).collect() }
-    }
-
-    /// The node with this number.
-    ///
-    /// # Panics
-    /// When there is none.
+    /// The node with this id.
     pub fn node(&mut self, id: i32) -> &mut Broker {
         let node = self.nodes.iter_mut().find(|(known, _)| *known == id);
         &mut node.unwrap_or_else(|| panic!("there is no node {id}")).1
@@ -159,15 +119,19 @@ impl Cluster {
         &node.unwrap_or_else(|| panic!("there is no node {id}")).1
     }
 
-    pub(crate) fn insert(&mut self, id: i32, node: Broker) {
-        self.nodes.push((id, node));
+    /// Prepares another node that is only a broker.
+    pub(crate) fn add_broker(&mut self, id: i32, settings: &[(&str, &str)]) {
+        let member = Member::reserve(id, Roles::Broker).or_panic();
+        self.layout.members.push(member);
+        self.nodes.push((id, Broker::prepare_in(&self.layout, member, settings)));
     }
 
     pub(crate) fn remove(&mut self, id: i32) {
+        self.layout.members.retain(|member| member.id != id);
         self.nodes.retain(|(known, _)| *known != id);
     }
 
-    /// The numbers of the controllers.
+    /// The ids of the nodes that are only controllers.
     pub fn controllers(&self) -> Vec<i32> {
         self.nodes.iter().map(|(id, _)| *id).filter(|id| *id >= FIRST_CONTROLLER).collect()
     }
@@ -207,6 +171,16 @@ impl Cluster {
             !lines.is_empty() && lines.iter().all(|line| line.contains(words))
         });
     }
+}
+
+pub(crate) fn separate_roles(controllers: usize, brokers: usize) -> Layout {
+    let controllers = (FIRST_CONTROLLER..).take(controllers).map(|id| (id, Roles::Controller));
+    let brokers = (1..).take(brokers).map(|id| (id, Roles::Broker));
+    Layout::reserve(controllers.chain(brokers)).or_panic()
+}
+
+pub(crate) fn combined_roles(count: i32) -> Layout {
+    Layout::reserve((1..=count).map(|id| (id, Roles::Combined))).or_panic()
 }
 
 /// The segment files in a partition's directory, in offset order.

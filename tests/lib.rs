@@ -2,7 +2,7 @@
 //! people use against it.
 //!
 //! The same tests run against Apache Kafka itself with `CORELANE_TEST_TARGET=kafka`: what a test
-//! expects was seen there first. Depends on `xtask`, for Kafka's tools, and on `client`. The tests
+//! expects was seen there first. Depends on `harness`, for processes, and on `client`. The tests
 //! thus share the broker's codec (`protocol`, `records`), which `tests/crossproof` proves against
 //! Kafka's classes. They use no other logic of the broker to judge it.
 #![allow(
@@ -25,12 +25,11 @@ mod test_setup;
 mod tools;
 pub mod wire;
 
-pub use broker::{
-    Broker, CLUSTER_ID, Program, Target, backend, corelane, free_port, free_ports, target,
-};
+pub use broker::{Broker, Target, backend, corelane, free_port, free_ports, target};
 pub use certificates::{Certificates, STORE_PASSWORD};
 pub use cluster::{Cluster, segments};
-pub use mixed::{Layout, MixedCluster, Quorum, Roles};
+pub use harness::{CLUSTER_ID, Program, Quorum};
+pub use mixed::{Layout, MixedCluster, Roles};
 pub use node_client::{NodeClient, PlainRecord};
 pub use process::{Finished, PAUSE, Running, TIME_MAX, allow_open_files, await_that, signal};
 pub use shared_jvm::run_java;

@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use xtask::kafka;
+use harness::{jvm, kafka, workspace_root};
 
-use crate::broker::jvm;
-use crate::process::Running;
+use crate::process::{OrPanic, Running};
 use crate::{Broker, Finished};
 
 impl Broker {
@@ -36,9 +35,9 @@ impl Broker {
     /// When the tool or Java cannot be had.
     pub fn kafka_command(&self, line: &str) -> Command {
         let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
-        let mut command = jvm::tool(name, &[]);
-        let says_where = line.contains("{}") || line.contains("{controller}");
-        if !says_where && !["dump-log", "storage"].contains(&name) {
+        let mut command = jvm::tool(kafka::VERSION, name).or_panic();
+        let has_address = line.contains("{}") || line.contains("{controller}");
+        if !has_address && !["dump-log", "storage"].contains(&name) {
             command.arg("--bootstrap-server").arg(self.address());
         }
         let controller = format!("127.0.0.1:{}", self.controller_port());
@@ -46,7 +45,7 @@ impl Broker {
         let placed = |word: &str| word.replace("{}", &address).replace("{controller}", &controller);
         command.args(arguments.split_whitespace().map(placed));
         if name == "console-producer" {
-            // By its defaults it gives up after seconds, and says so with the code of success.
+            // By default it gives up within seconds, and still exits successfully.
             command.args([
                 "--request-timeout-ms",
                 "60000",
@@ -61,7 +60,7 @@ impl Broker {
 /// The command of one of Kafka's tools, with the address of this local port in place of `{}`.
 pub fn tool_at(line: &str, port: u16) -> Command {
     let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
-    let mut command = jvm::tool(name, &[]);
+    let mut command = jvm::tool(kafka::VERSION, name).or_panic();
     command.args(arguments.replace("{}", &format!("127.0.0.1:{port}")).split_whitespace());
     command
 }
@@ -71,18 +70,16 @@ pub fn tool_at(line: &str, port: u16) -> Command {
 /// # Panics
 /// When it doesn't compile.
 pub fn quick_java(class: &str) -> Command {
-    let classes = compiled(class);
-    kafka::java(&jvm::options(), Some(&classes), class)
-        .unwrap_or_else(|sentence| panic!("{sentence}"))
+    jvm::java(&[&compiled(class)], class).or_panic()
 }
 
-/// Where a class of `tests/java` was compiled to.
+/// The directory with the compiled classes of `tests/java`, which must include this one.
 ///
 /// # Panics
 /// When it doesn't compile.
 pub fn compiled(class: &str) -> PathBuf {
-    let source = xtask::workspace_root().join("tests/java").join(format!("{class}.java"));
-    kafka::compile_java(&source).unwrap_or_else(|sentence| panic!("{sentence}"))
+    let source = workspace_root().join("tests/java").join(format!("{class}.java"));
+    kafka::compile_java(&source).or_panic()
 }
 
 /// The command of librdkafka's kcat, with the broker's address.
@@ -97,7 +94,7 @@ pub fn kcat(broker: &Broker, line: &str) -> Command {
 /// # Panics
 /// When `cargo xtask test --only python` has not made the environment yet.
 pub fn python(script: &str) -> Command {
-    let root = xtask::workspace_root();
+    let root = workspace_root();
     let python = root.join("target/python/bin/python");
     assert!(python.is_file(), "make target/python first: cargo xtask test --only python");
     let mut command = Command::new(python);

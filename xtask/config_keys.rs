@@ -1,29 +1,26 @@
 //! `cargo xtask config-keys`: the facts of Kafka's configuration keys from its classes into the
-//! tables of `src/config/keys`, and its answers into the files that the tests of `src/config`
+//! tables of `src/config/keys`, and its responses into the files that the tests of `src/config`
 //! compare with.
 //!
-//! The cases in `src/config/testdata` are written by hand, their answers by this command: wrong
+//! The cases in `src/config/testdata` are written by hand, their responses by this command: wrong
 //! files and changes are put to Kafka's classes, descriptions to a node that is started for it.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::time::Duration;
+use std::{env, fs};
 
-use crate::kafka;
+use harness::{Child, Jvm, Member, Node, Program, Roles, kafka};
 
-/// As `listeners` of `describe_server.properties` says.
-const SERVER: &str = "127.0.0.1:19292";
-/// As `log.dirs` of `describe_server.properties` says.
+/// The node of `describe_server.properties`. The recorded output contains its ports.
+const SERVER: Member = Member { id: 1, roles: Roles::Combined, port: 19292 };
+/// `log.dirs` in `describe_server.properties`.
 const DATA: &str = "/tmp/corelane-config-fixture";
-/// Any will do.
-const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
-const START_MAX: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(300);
+const CONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Writes all tables and answers under `root`.
+/// Writes all tables and responses under `root`.
 ///
 /// # Errors
 /// When Java or the jars cannot be had, or Kafka does not start.
@@ -68,47 +65,23 @@ fn strip_messages(file: &Path, keys: &Path) -> Result<(), String> {
 fn java(root: &Path, class: &str, arguments: &[&Path]) -> Result<(), String> {
     let classes = kafka::compile_java(&root.join(format!("xtask/java/{class}.java")))?;
     let mut command = kafka::java(&[], Some(&classes), class)?;
-    succeed(command.args(arguments), class)
+    Child::run(command.args(arguments), TIMEOUT).map(drop)
 }
 
-fn succeed(command: &mut Command, name: &str) -> Result<(), String> {
-    match command.stdout(Stdio::null()).status() {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(format!("{name} failed with {status}")),
-        Err(error) => Err(format!("cannot start {name}: {error}")),
-    }
-}
-
-/// Starts a node on an empty disk, and lets it run the commands.
+/// Runs the commands against a new Kafka node.
 fn describe(root: &Path, cases: &Path) -> Result<(), String> {
-    let file = cases.join("describe_server.properties");
+    let properties = fs::read_to_string(cases.join("describe_server.properties"));
+    let properties = properties.map_err(|error| format!("reading the properties: {error}"))?;
+    let program = Program::Kafka(kafka::VERSION);
+    let mut node = Node::create(&env::temp_dir(), SERVER, program, Jvm::Standard)?;
+    node.write_properties(properties)?;
     let _ = fs::remove_dir_all(DATA);
-    let mut format = kafka::tool("storage")?;
-    format.args(["format", "-t", CLUSTER_ID, "-c"]).arg(&file);
-    succeed(&mut format, "kafka-storage")?;
-    let mut start = kafka::tool("server-start")?;
-    let node = start.arg(&file).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    let node = Node(node.map_err(|error| format!("cannot start Kafka: {error}"))?);
-    let since = Instant::now();
-    while TcpStream::connect(SERVER).is_err() {
-        if since.elapsed() > START_MAX {
-            return Err(format!("Kafka is not listening on {SERVER}"));
-        }
-        thread::sleep(Duration::from_millis(100));
-    }
-    let commands = cases.join("describe_commands.txt");
-    let outcome = java(root, "ConfigDescribe", &[Path::new(SERVER), &commands, cases]);
+    node.format(&[])?;
+    node.launch()?;
+    node.await_ready(TIMEOUT, CONNECT_INTERVAL, || TcpStream::connect(SERVER.address()))?;
+    let (address, commands) = (SERVER.address().to_string(), cases.join("describe_commands.txt"));
+    let outcome = java(root, "ConfigDescribe", &[Path::new(&address), &commands, cases]);
     drop(node);
-    let _ = fs::remove_dir_all(PathBuf::from(DATA));
+    let _ = fs::remove_dir_all(DATA);
     outcome
-}
-
-/// A node that ends with the command.
-struct Node(Child);
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }

@@ -1,9 +1,8 @@
 //! The project's own commands: what `cargo xtask` runs, as functions.
 //!
-//! Depends on: nothing of this workspace but `schema`, so that it builds and judges a tree that is
-//! broken.
-//! Deliberately absent: anything that a running broker needs. The black-box tests use [`kafka`]
-//! too, so that they start Apache Kafka's tools exactly as `cargo xtask kafka` does.
+//! Depends on: nothing of this workspace but `schema` and `harness`, so that it builds and checks
+//! a broken tree.
+//! Deliberately absent: anything that a running broker needs.
 #![allow(
     clippy::disallowed_methods,
     reason = "these commands read files, wait for processes and look at the clock: it is their job"
@@ -12,7 +11,6 @@
 
 pub mod config_keys;
 pub mod dist;
-pub mod kafka;
 pub mod prerequisites;
 pub mod schemas;
 pub mod sim;
@@ -23,6 +21,8 @@ pub mod tree;
 use std::env;
 use std::path::PathBuf;
 use std::process::Command;
+
+pub use harness::kafka;
 
 /// The folder of the workspace: where `Cargo.toml`, `xtask/` and `target/` are.
 pub fn workspace_root() -> PathBuf {

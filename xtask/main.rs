@@ -5,6 +5,7 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use xtask::prerequisites::{self, Prerequisite};
 use xtask::{config_keys, dist, kafka, schemas, sim, test, tidy, workspace_root};
 
 #[derive(Parser)]
@@ -20,6 +21,8 @@ enum Command {
     Tidy,
     /// Run the lints, unit tests and black-box tests.
     Test(test::Options),
+    /// Fetch Kafka's jars, compile the tests' Java programs and build the class data archive.
+    Prepare,
     /// Run the long-running tests: `campaign` for all, `campaign recovery` for one.
     Campaign {
         /// Which one: `fuzz`, `boundaries`, or another name in `docs/contributing/campaigns.md`.
@@ -62,8 +65,9 @@ fn main() -> ExitCode {
         Command::Tidy => tidy::run(&workspace_root()),
         Command::Dist(options) => dist::run(&options),
         Command::Chart => run_chart(),
-        Command::Schemas => schemas::run(&workspace_root()),
-        Command::ConfigKeys => config_keys::run(&workspace_root()),
+        Command::Schemas => require_kafka().and_then(|()| schemas::run(&workspace_root())),
+        Command::ConfigKeys => require_kafka().and_then(|()| config_keys::run(&workspace_root())),
+        Command::Prepare => require_kafka().and_then(|()| harness::prepare_test_caches()),
         Command::Test(options) => test::run(&options),
         Command::Campaign { name } => run_campaign(name.as_deref().unwrap_or_default()),
         Command::Bench { line } => run_bench(&line),
@@ -138,13 +142,19 @@ fn run_bench(line: &[String]) -> Result<(), String> {
 }
 
 fn run_tool(line: &[String]) -> Result<ExitCode, String> {
-    match line.split_first() {
-        Some((tool, arguments)) if tool != "--help" => {
-            kafka::run(tool, arguments).map(ExitCode::from)
-        }
-        _ => {
-            kafka::print_tools();
-            Ok(ExitCode::SUCCESS)
-        }
-    }
+    let Some((tool, arguments)) = line.split_first().filter(|(tool, _)| *tool != "--help") else {
+        println!("Apache Kafka {}'s tools: cargo xtask kafka TOOL arguments…", kafka::VERSION);
+        kafka::TOOLS.iter().for_each(|(name, class)| println!("  {name:26} {class}"));
+        return Ok(ExitCode::SUCCESS);
+    };
+    require_kafka()?;
+    let status = kafka::tool(tool)?.args(arguments).status();
+    let status = status.map_err(|error| format!("starting java: {error}"))?;
+    Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1).into())
+}
+
+/// Explains how to install what Kafka's jars need, if it is missing.
+fn require_kafka() -> Result<(), String> {
+    prerequisites::require(Prerequisite::Java)?;
+    if kafka::is_fetched() { Ok(()) } else { prerequisites::require(Prerequisite::Maven) }
 }

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::process::{Command, Stdio};
-use std::sync::LazyLock;
 
 const JAVA_MAJOR_MIN: u32 = 17;
 
@@ -59,10 +58,8 @@ const FUSE_DEVICE: &str = "/dev/fuse";
 /// # Errors
 /// That message.
 pub fn require(prerequisite: Prerequisite) -> Result<(), String> {
-    // The check starts two JVMs, and every Java command needs it.
-    static HAS_JAVA: LazyLock<bool> = LazyLock::new(has_java);
     let found = match prerequisite {
-        Prerequisite::Java => *HAS_JAVA,
+        Prerequisite::Java => has_java(),
         Prerequisite::Maven => succeeds("mvn", &["--version"]),
         Prerequisite::Python => succeeds("python3", &["-c", "import venv, ensurepip"]),
         Prerequisite::Kcat => succeeds("kcat", &["-V"]),

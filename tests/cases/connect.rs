@@ -6,10 +6,9 @@ use std::io::{Read, Write};
 use std::path::Path;
 
 use blackbox::{Broker, Cluster, Running, await_that, compiled, free_port, kcat, wire};
+use harness::jvm;
 use serde_json::{Value, json};
-use xtask::kafka;
 
-const JVM_OPTIONS: [&str; 3] = ["-Xmx256M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 /// Two of the source and two of the sink.
 const TASKS: usize = 4;
 
@@ -78,7 +77,7 @@ fn start_worker(node: &Broker, directory: &Path, port: u16) -> Running {
     let file = directory.join(format!("{port}.properties"));
     fs::write(&file, settings).expect("writing the settings");
     let class = "org.apache.kafka.connect.cli.ConnectDistributed";
-    Running::start(kafka::java(&JVM_OPTIONS, Some(directory), class).expect("Java").arg(file))
+    Running::start(jvm::java(&[directory], class).expect("Java").arg(file))
 }
 
 /// The body of a successful response.

@@ -16,9 +16,9 @@ use records::{
 const BROKEN_BATCHES: usize = 1_000;
 
 fn java(arguments: &[&str], files: &[PathBuf]) -> String {
-    let source = xtask::workspace_root().join("tests/crossproof/RecordBatches.java");
-    let classes = xtask::kafka::compile_java(&source).unwrap_or_else(|error| panic!("{error}"));
-    let mut java = xtask::kafka::java(&["-Xmx512M"], Some(&classes), "RecordBatches")
+    let source = harness::workspace_root().join("tests/crossproof/RecordBatches.java");
+    let classes = harness::kafka::compile_java(&source).unwrap_or_else(|error| panic!("{error}"));
+    let mut java = harness::kafka::java(&["-Xmx512M"], Some(&classes), "RecordBatches")
         .unwrap_or_else(|error| panic!("{error}"));
     let output = java.args(arguments).args(files).output().expect("java was just compiled with");
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -30,7 +30,7 @@ fn java(arguments: &[&str], files: &[PathBuf]) -> String {
 fn kafka_still_writes_the_fixtures() {
     let folder = tempfile::tempdir().unwrap();
     java(&["write", folder.path().to_str().unwrap()], &[]);
-    let fixtures = xtask::workspace_root().join("src/records/fixtures");
+    let fixtures = harness::workspace_root().join("src/records/fixtures");
     let mut compared = 0;
     for entry in fs::read_dir(folder.path()).unwrap() {
         let path = entry.unwrap().path();

@@ -5,7 +5,7 @@
 //! decoded and encoded by the generated code, in the same version and in another one, where both
 //! must agree about what is lost, what is refused, and every byte of the rest.
 //!
-//! Depends on `fuzz` for samples and the table of messages, and on `xtask` for Java and Kafka's
+//! Depends on `fuzz` for samples and the table of messages, and on `harness` for Java and Kafka's
 //! jars. Deliberately absent: anything about the meaning of a message.
 #![allow(clippy::disallowed_methods, reason = "it exchanges files with a Java program")]
 
@@ -63,9 +63,9 @@ pub fn kafka_tables() -> Result<String, String> {
 }
 
 fn java(class: &str) -> Result<Command, String> {
-    let folder = xtask::workspace_root().join("tests/crossproof");
-    let classes = xtask::kafka::compile_java(&folder.join(format!("{class}.java")))?;
-    xtask::kafka::java(&["-Xmx1G"], Some(&classes), class)
+    let folder = harness::workspace_root().join("tests/crossproof");
+    let classes = harness::kafka::compile_java(&folder.join(format!("{class}.java")))?;
+    harness::kafka::java(&["-Xmx1G"], Some(&classes), class)
 }
 
 /// Samples that went through the generated code: name, version and bytes of each.

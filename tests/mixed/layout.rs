@@ -1,6 +1,9 @@
 //! The shape of a mixed cluster, and the properties files that both implementations read.
 
-use crate::{Broker, CLUSTER_ID, Certificates, Cluster, Program, free_port};
+use harness::Quorum;
+
+use crate::cluster::{combined_roles, separate_roles};
+use crate::{CLUSTER_ID, Certificates, Cluster, Program};
 
 /// Three replicas of everything, in few partitions.
 const SETTINGS: &[(&str, &str)] = &[
@@ -38,10 +41,6 @@ authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:node
 ";
 
-/// The directory ids of the initial voters of a dynamic quorum.
-const DIRECTORY_IDS: [&str; 3] =
-    ["bWl4ZWQtZGlyZWN0b3J5MQ", "bWl4ZWQtZGlyZWN0b3J5Mg", "bWl4ZWQtZGlyZWN0b3J5Mw"];
-
 /// How roles are spread over processes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Roles {
@@ -49,15 +48,6 @@ pub enum Roles {
     Combined,
     /// Controllers 101 to 103, and brokers 1 to 3.
     Separate,
-}
-
-/// Where the voter set is defined.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Quorum {
-    /// In `controller.quorum.voters`.
-    Static,
-    /// In the metadata log (KIP-853).
-    Dynamic,
 }
 
 /// What a mixed cluster consists of.
@@ -99,43 +89,35 @@ pub(super) struct Nodes {
     pub(super) controllers: Vec<i32>,
     pub(super) brokers: Vec<i32>,
     layout: Layout,
-    /// The controllers' addresses, in the order of their ids.
-    endpoints: Vec<String>,
     certificates: Option<Certificates>,
 }
 
 impl Nodes {
     pub(super) fn start(layout: &Layout, program: impl Fn(i32) -> Program) -> Self {
-        let (settings, brokers) = (settings(layout), vec![1, 2, 3]);
-        let (mut cluster, controllers) = match layout.roles {
-            Roles::Combined => (Cluster::prepare_combined(3, &settings), brokers.clone()),
-            Roles::Separate => (Cluster::prepare(3, 3, &settings), vec![101, 102, 103]),
+        let mut nodes = match layout.roles {
+            Roles::Combined => combined_roles(3),
+            Roles::Separate => separate_roles(3, 3),
         };
-        let endpoint = |id: &i32| format!("127.0.0.1:{}", cluster.node(*id).controller_port());
-        let endpoints = controllers.iter().map(endpoint).collect();
+        nodes.quorum = layout.quorum;
+        if layout.is_secured {
+            nodes.listener_name = "SASL_SSL";
+        }
+        let (controllers, brokers) = (nodes.voters().map(|(id, _)| id).collect(), vec![1, 2, 3]);
+        let cluster = Cluster::prepare_layout(nodes, &settings(layout));
         let certificates = layout.is_secured.then(Certificates::generate);
         certificates.iter().for_each(|certificates| certificates.issue("node", "ca"));
-        let mut this =
-            Self { cluster, controllers, brokers, layout: *layout, endpoints, certificates };
+        let mut this = Self { cluster, controllers, brokers, layout: *layout, certificates };
         let ids = this.cluster.ids();
-        ids.iter().for_each(|id| this.configure(*id));
+        ids.iter().for_each(|id| this.secure(*id));
         ids.iter().for_each(|id| this.format(*id, program(*id), true));
         ids.iter().for_each(|id| this.cluster.node(*id).launch());
         this
     }
 
     pub(super) fn add_broker(&mut self, id: i32, program: &Program) {
-        let (port, number, voters) = (free_port(), id.to_string(), self.voters().join(","));
-        let own = [
-            ("process.roles", "broker"),
-            ("node.id", &number),
-            ("listeners", &format!("PLAINTEXT://127.0.0.1:{port}")),
-            ("controller.quorum.voters", &voters),
-        ];
-        let node = Broker::prepare_at((port, port), &[&own[..], &settings(&self.layout)].concat());
-        self.cluster.insert(id, node);
+        self.cluster.add_broker(id, &settings(&self.layout));
         self.brokers.push(id);
-        self.configure(id);
+        self.secure(id);
         self.format(id, program.clone(), false);
         self.cluster.node(id).launch();
     }
@@ -158,40 +140,20 @@ impl Nodes {
         })
     }
 
-    fn voters(&self) -> Vec<String> {
-        let voters = self.controllers.iter().zip(&self.endpoints);
-        voters.map(|(id, endpoint)| format!("{id}@{endpoint}")).collect()
-    }
-
-    /// Adds the quorum and security settings to a node's properties file.
-    fn configure(&mut self, id: i32) {
-        let voters = format!("controller.quorum.voters={}", self.voters().join(","));
-        let node = self.cluster.node(id);
-        if self.layout.quorum == Quorum::Dynamic {
-            let servers =
-                format!("controller.quorum.bootstrap.servers={}", self.endpoints.join(","));
-            node.change_settings(|file| file.replace(&voters, &servers));
-        }
-        if let Some(certificates) = &self.certificates {
-            let (stores, login) = (certificates.properties("node"), login("node"));
-            node.change_settings(|file| {
-                let file = file.replace("PLAINTEXT", "SASL_SSL");
-                format!("{file}{SECURITY}{stores}listener.name.sasl_ssl.scram-sha-256.{login}")
-            });
-        }
+    /// Adds the security settings to a node's properties file.
+    fn secure(&mut self, id: i32) {
+        let Some(certificates) = &self.certificates else { return };
+        let (stores, login) = (certificates.properties("node"), login("node"));
+        self.cluster.node(id).change_settings(|file| {
+            format!("{file}{SECURITY}{stores}listener.name.sasl_ssl.scram-sha-256.{login}")
+        });
     }
 
     /// `is_initial` is false for a node that joins the running cluster.
     pub(super) fn format(&mut self, id: i32, program: Program, is_initial: bool) {
-        let mut options = format!("--cluster-id {CLUSTER_ID} {}", self.layout.format_options);
-        let is_dynamic = self.layout.quorum == Quorum::Dynamic && self.controllers.contains(&id);
-        if is_dynamic && is_initial {
-            let voters = self.voters().into_iter().zip(DIRECTORY_IDS);
-            let voters: Vec<_> = voters.map(|(voter, id)| format!("{voter}:{id}")).collect();
-            options += &format!(" --initial-controllers {}", voters.join(","));
-        } else if is_dynamic {
-            options += " --no-initial-controllers";
-        }
+        let quorum = self.cluster.layout.format_options(id, is_initial).join(" ");
+        let extra = self.layout.format_options;
+        let mut options = format!("--cluster-id {CLUSTER_ID} {extra} {quorum}");
         if self.layout.is_secured {
             options += " --add-scram SCRAM-SHA-256=[name=node,password=node-s3cret] \
                         --add-scram SCRAM-SHA-256=[name=app,password=app-s3cret]";
@@ -203,8 +165,7 @@ impl Nodes {
 }
 
 fn settings(layout: &Layout) -> Vec<(&'static str, &'static str)> {
-    let is_kept = |(key, _): &&(&str, &str)| layout.settings.iter().all(|(own, _)| own != key);
-    SETTINGS.iter().filter(is_kept).chain(layout.settings).copied().collect()
+    [SETTINGS, layout.settings].concat()
 }
 
 fn login(user: &str) -> String {

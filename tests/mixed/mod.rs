@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use self::clients::Clients;
 use self::layout::Nodes;
-pub use self::layout::{Layout, Quorum, Roles};
+pub use self::layout::{Layout, Roles};
 use crate::{Broker, Program, await_that};
 
 /// Nodes, and the Java clients of `tests/java/MixedLoad.java` that use and check them.

@@ -3,7 +3,7 @@
 use blackbox::{Broker, Finished, Running, await_that, python};
 use serde_json::Value;
 
-use super::extra_jars::java_with;
+use super::extra_jars::java_with_old_client;
 use super::{has_complete_commit, scenario, start_at_version};
 
 const COMMIT_ABORT_COMMIT: &str = "\
@@ -58,7 +58,7 @@ fn a_second_producer_fences_the_first() {
 #[test]
 fn java_3_9() {
     let broker = Broker::start(&[]);
-    let mut command = java_with("kafka-clients", "3.9.1", "Transactions");
+    let mut command = java_with_old_client("Transactions");
     command.arg(broker.address()).args(["commit-abort-commit", "old"]);
     Running::start(&mut command).finish().ok().prints(COMMIT_ABORT_COMMIT);
     assert_eq!(

@@ -3,9 +3,8 @@
 use std::fs;
 
 use blackbox::{Cluster, Running, await_that, kcat};
-use xtask::kafka;
 
-use super::extra_jars::java_with;
+use super::extra_jars::java_with_streams;
 use super::has_complete_commit;
 
 const REPLICATED: [(&str, &str); 6] = [
@@ -62,7 +61,7 @@ fn count_while_processes_are_killed(protocol: &str) {
     let addresses = [1, 2, 3].map(|id| cluster.node(id).address()).join(",");
     let directory = tempfile::TempDir::new().expect("a temporary directory");
     let start = |role: &str, file: &str| {
-        let mut command = java_with("kafka-streams", kafka::VERSION, "StreamsCount");
+        let mut command = java_with_streams("StreamsCount");
         Running::start(command.args([&addresses, role]).arg(directory.path().join(file)))
     };
     let kill = |application: Running| {

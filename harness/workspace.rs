@@ -1,0 +1,41 @@
+//! The workspace that this crate was compiled in, and what Cargo builds there.
+
+use std::env;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The directory that contains the workspace's `Cargo.toml` and `target/`.
+pub fn workspace_root() -> PathBuf {
+    let parent = Path::new(env!("CARGO_MANIFEST_DIR")).parent();
+    parent.expect("the crate is inside the workspace").to_path_buf()
+}
+
+/// A Cargo command in the workspace, with the toolchain that runs this program.
+///
+/// `cargo run` describes the running package in the environment. Some build scripts rerun when
+/// those variables change, so with them a direct build and this one would invalidate each other.
+pub fn cargo() -> Command {
+    let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    for (name, _) in env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
+    command.current_dir(workspace_root());
+    command
+}
+
+/// The binary to test or measure: `CORELANE_BIN`, or the release build.
+///
+/// # Errors
+/// The file does not exist.
+pub fn corelane_binary() -> Result<PathBuf, String> {
+    let built = workspace_root().join("target/release/corelane");
+    let binary = env::var_os("CORELANE_BIN").map_or(built, PathBuf::from);
+    if !binary.is_file() {
+        let path = binary.display();
+        return Err(format!("{path} is missing: run `cargo build --release`, or set CORELANE_BIN"));
+    }
+    Ok(binary)
+}

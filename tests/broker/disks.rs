@@ -1,0 +1,104 @@
+//! Small, read-only and faulty disks. Each is mounted in a namespace that only its node enters.
+
+use std::ffi::OsString;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use faultfs::{Left, Served};
+use harness::Process;
+
+use super::Broker;
+use crate::process::{OrPanic, await_that};
+
+#[derive(Debug)]
+pub(super) enum Disk {
+    /// A tmpfs, which exists as long as this process holds its namespace.
+    Small(Process),
+    Served(Box<Served>),
+}
+
+impl Broker {
+    /// Starts a node whose subdirectory `part` is on a disk of this size. The disk survives
+    /// restarts of the node.
+    pub fn on_small_disk(settings: &[(&str, &str)], part: &str, megabytes: u32) -> Broker {
+        let mut broker = Broker::start(settings);
+        broker.stop();
+        let script = format!(
+            "cp -a {part} {part}.copy && mount -t tmpfs -o size={megabytes}m none {part} && \
+             cp -a {part}.copy/. {part} && echo mounted && exec sleep infinity",
+            part = broker.path(part).display()
+        );
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--mount", "sh", "-c", &script]);
+        let log = broker.path("disk.log");
+        let mut holder = Process::spawn(command, &log, broker.node.directory()).or_panic();
+        await_that("the disk is mounted", || {
+            let output = || fs::read_to_string(&log).expect("reading a log");
+            assert!(holder.exit_status().is_none(), "cannot mount a disk: {}", output());
+            output().ends_with("mounted\n")
+        });
+        broker.node.wrapper = faultfs::entering(holder.pid()).map(OsString::from).into();
+        broker.disk = Some(Disk::Small(holder));
+        broker.start_again();
+        broker
+    }
+
+    /// Starts a node whose data is on a disk of this size that `program` serves
+    /// ([`faultfs::serve`]). The directories of `log.dirs` must be under `{folder}/data`.
+    pub fn on_served_disk(settings: &[(&str, &str)], program: &str, bytes: u64) -> Broker {
+        let mut broker = Broker::prepare(settings);
+        broker.mount_served_disk(program, bytes);
+        broker.format_and_start()
+    }
+
+    /// Mounts such a disk for a node that is not formatted yet.
+    pub fn mount_served_disk(&mut self, program: &str, bytes: u64) {
+        fs::create_dir(self.data()).expect("creating the mount point");
+        let disk = Served::start(Path::new(program), &self.data(), bytes);
+        self.node.wrapper = disk.wrapper().map(OsString::from).into();
+        self.disk = Some(Disk::Served(Box::new(disk)));
+    }
+
+    /// The node's served disk.
+    pub fn served_disk(&mut self) -> &mut Served {
+        match &mut self.disk {
+            Some(Disk::Served(disk)) => disk,
+            _ => panic!("the node has no served disk"),
+        }
+    }
+
+    /// Kills the node and discards the unsynced data of its served disk.
+    pub fn lose_power(&mut self, left: Left) {
+        if let Some(mut process) = self.node.process.take() {
+            // A process that waits for the disk exits only when the disk responds.
+            process.begin_kill();
+            self.served_disk().cut();
+            process.kill();
+        }
+        self.served_disk().lose_power(left);
+    }
+
+    /// Starts the node once with its subdirectory `part` mounted read-only.
+    pub fn start_read_only(&mut self, part: &str) {
+        let part = self.path(part).display().to_string();
+        let script = r#"mount --bind "$0" "$0" && mount -o remount,bind,ro "$0" && exec "$@""#;
+        let usual = std::mem::take(&mut self.node.wrapper);
+        self.wrap(&["unshare", "--map-root-user", "--mount", "sh", "-c", script, &part]);
+        self.start_again();
+        self.node.wrapper = usual;
+    }
+
+    /// [`Broker::path`] as the node sees it, through its own disk if it has one.
+    pub fn on_disk(&self, path: &str) -> PathBuf {
+        let path = self.path(path);
+        match &self.disk {
+            None => path,
+            Some(Disk::Small(holder)) => {
+                let relative = path.strip_prefix("/").expect("the path is absolute");
+                Path::new(&format!("/proc/{}/root", holder.pid())).join(relative)
+            }
+            Some(Disk::Served(disk)) => disk.path(&path),
+        }
+    }
+}
