@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::thread;
 
 use crate::beside;
+use crate::machine::{machine, pin_client};
 use crate::measure::{self, Measured, Producing};
 use crate::plot;
-use crate::process::{machine, pin_client};
 use crate::quorum;
 use crate::scenario::{Kind, SCENARIOS, Scenario, Size};
 use crate::servers::{Place, Server, Target};
@@ -220,7 +220,7 @@ impl Comparison<'_> {
 }
 
 fn start_times(target: Target, place: &Place) -> Result<Measured, String> {
-    let milliseconds = |server: &Server| Some(server.process().start_time.as_secs_f64() * 1e3);
+    let milliseconds = |server: &Server| Some(server.start_time.as_secs_f64() * 1e3);
     let mut server = Server::start(target, place, &[])?;
     let first_start_ms = milliseconds(&server);
     server.stop();

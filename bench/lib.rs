@@ -2,8 +2,8 @@
 //! ceiling and Apache Kafka.
 //!
 //! Depends on `loadgen` for clients, schedules and histograms, `uring` for a client that costs
-//! little, and `xtask` for Apache Kafka's jars. It uses no broker crate: what is measured is the
-//! released program in its own process.
+//! little, and `harness` for processes and Kafka's jars. It uses no broker crate: what is measured
+//! is the released program in its own process.
 #![allow(
     clippy::disallowed_methods,
     reason = "a measurement reads clocks and files, starts threads and processes, and waits"
@@ -15,10 +15,10 @@ mod cluster;
 pub mod compare;
 mod frames;
 mod load;
+mod machine;
 mod measure;
 mod nominal;
 mod plot;
-mod process;
 mod quorum;
 mod scenario;
 mod servers;

@@ -5,12 +5,14 @@
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
+use client::frame::response_length;
+use client::{Client, ClientSettings};
 use uring::{Completion, Operation, Ring, Socket, Wait};
 
 use crate::Latencies;
@@ -25,8 +27,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(20);
 const SPIN: Duration = Duration::from_micros(300);
 /// Completions that are handled at once.
 const COMPLETIONS_MAX: usize = 1024;
-/// The largest answer that is believed.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// When requests are sent.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -144,9 +144,11 @@ impl<W: Work> Load<W> {
     pub(crate) fn connect_each(addresses: &[SocketAddr], work: W) -> Result<Self, String> {
         let fail = |error: std::io::Error| format!("opening the connections of a load: {error}");
         let mut ring = Ring::new().map_err(fail)?;
+        let settings = ClientSettings::default();
         let mut opened = Vec::with_capacity(addresses.len());
         for (index, address) in addresses.iter().enumerate() {
-            let stream = TcpStream::connect(address).map_err(fail)?;
+            let client = Client::open_transport(&address.to_string(), &settings)?;
+            let stream = client.socket().try_clone().map_err(fail)?;
             stream.set_nonblocking(true).map_err(fail)?;
             let socket = Arc::new(Socket::accepted(OwnedFd::from(stream)).map_err(fail)?);
             ring.start(Operation::WatchReadable(Arc::clone(&socket)), index);
@@ -326,10 +328,7 @@ impl<W: Work> Run<'_, W> {
         loop {
             let connection = &mut self.load.connections[index];
             let Some(length) = connection.input.first_chunk::<4>() else { return Ok(()) };
-            let length = u32::from_be_bytes(*length) as usize;
-            if length > ANSWER_BYTES_MAX {
-                return Err(format!("an answer of {length} bytes is no answer"));
-            }
+            let length = response_length(*length)?;
             if connection.input.len() < 4 + length {
                 let missing = 4 + length - connection.input.len();
                 connection.input.reserve(missing);

@@ -214,7 +214,7 @@ fn compare(options: &CompareOptions) -> Result<(), String> {
     };
     let report = compare::run(&options_of_run, &mut |line| eprintln!("{line}"))?;
     if options.write {
-        return write(&xtask::workspace_root().join("docs"), &report);
+        return write(&harness::workspace_root().join("docs"), &report);
     }
     println!("{}", report.text);
     Ok(())

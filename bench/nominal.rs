@@ -1,8 +1,6 @@
 //! A broker in name: it registers at a controller and sends heartbeats, and has no logs. So a
 //! controller can have the metadata of any number of partitions.
 
-use std::net::SocketAddr;
-
 use base::Uuid;
 use bytes::Bytes;
 use protocol::broker_registration_request::{Feature, Listener};
@@ -110,9 +108,4 @@ impl Work for Heartbeats {
     fn answer_bytes(&self) -> usize {
         ANSWER_BYTES
     }
-}
-
-/// Where the controller of a server listens that is a broker as well.
-pub(crate) fn controller_of(broker: SocketAddr) -> SocketAddr {
-    SocketAddr::new(broker.ip(), broker.port() + 1)
 }

@@ -8,11 +8,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::Latencies;
-use crate::cluster::{self, Node, Roles, retry};
+use crate::cluster::{self, Roles, retry};
 use crate::load::{Load, Pace, Plan};
 use crate::measure::{self, Measured, Producing, Times};
 use crate::nominal;
-use crate::servers::{Place, Server, Target};
+use crate::servers::{Node, Place, Server, Target};
 use crate::table::median;
 use crate::work::Produce;
 use client::Client;
@@ -60,12 +60,11 @@ pub(crate) fn failover(
     let mut roles =
         vec![if load.is_some() { Roles::Combined } else { Roles::Controller }; CONTROLLERS];
     roles.push(Roles::Broker);
-    kill_leaders(target, &mut cluster::start(target, place, settings, &roles)?, load, KILLS)
+    kill_leaders(&mut cluster::start(target, place, settings, &roles)?, load, KILLS)
 }
 
 /// The same on three running controllers and a broker.
 pub(crate) fn kill_leaders(
-    target: Target,
     nodes: &mut [Node],
     load: Option<&Producing>,
     kills: usize,
@@ -95,7 +94,7 @@ pub(crate) fn kill_leaders(
         })?;
         times.record(time);
         throughputs.push(throughput);
-        nodes[victim].spawn(target)?;
+        nodes[victim].spawn()?;
     }
     Ok(Measured {
         failover_ms: Some(times.percentile_ms(50.0)),
@@ -173,7 +172,7 @@ pub(crate) fn create_many(
 pub(crate) fn many_partitions(target: Target, place: &Place) -> Result<Measured, String> {
     let mut server = Server::start(target, place, KEEPING)?;
     let idle = server.process().resident_bytes()?;
-    let mut controller = Client::connect(nominal::controller_of(server.address()))?;
+    let mut controller = Client::connect(server.controller_address())?;
     nominal::register(&mut controller)?.unfence(&mut controller)?;
     let mut client = Client::connect(server.address())?;
     let alone = changes(&mut client, "first")?;
@@ -222,7 +221,7 @@ pub(crate) fn heartbeats(
     times: Times,
 ) -> Result<Measured, String> {
     let server = Server::start(target, place, settings)?;
-    let controller = nominal::controller_of(server.address());
+    let controller = server.controller_address();
     let heartbeats = nominal::register(&mut Client::connect(controller)?)?;
     let mut heartbeats = Load::connect(controller, 1, heartbeats)?;
     let pace = Pace::Rate(HEARTBEATS_PER_SECOND);

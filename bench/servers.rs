@@ -1,16 +1,32 @@
-//! The three that are compared, each started the way people start it.
+//! The three servers that are compared, and how each is started.
 
 use std::env;
-use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::net::SocketAddr;
+use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
+use client::Client;
+use harness::{Jvm, Layout, Member, Process, Program, Properties, Roles, kafka};
 use tempfile::TempDir;
-use xtask::kafka;
 
-use crate::process::{Process, free_ports};
+use crate::machine::on_server_core;
 use crate::work::OffsetUnit;
+
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Short, because the time to the first response is measured.
+const CONNECT_INTERVAL: Duration = Duration::from_micros(500);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What a single Kafka node needs, and prompt removal of deleted topics' files.
+const SINGLE_KAFKA: &[(&str, &str)] = &[
+    ("offsets.topic.replication.factor", "1"),
+    ("transaction.state.log.replication.factor", "1"),
+    ("transaction.state.log.min.isr", "1"),
+    ("group.initial.rebalance.delay.ms", "0"),
+    ("log.segment.delete.delay.ms", "500"),
+];
 
 /// Whom a figure belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,9 +38,6 @@ pub enum Target {
     /// Apache Kafka.
     Kafka,
 }
-
-/// The id of clusters that are formatted before they start.
-const CLUSTER_ID: &str = "YmVuY2gtY2x1c3Rlci0xMQ";
 
 impl Target {
     /// All three, in the order of a round.
@@ -57,182 +70,140 @@ pub(crate) struct Place {
     pub(crate) pinned: bool,
 }
 
-/// A server with a folder of its own.
+/// A node of the harness that runs a target, pinned if its place says so.
+#[derive(Debug)]
+pub(crate) struct Node {
+    pub(crate) id: i32,
+    pub(crate) address: SocketAddr,
+    inner: harness::Node,
+    /// A directory in memory that the node's settings may refer to.
+    pub(crate) own_disk: Option<TempDir>,
+    target: Target,
+    pinned: bool,
+}
+
+impl Node {
+    pub(crate) fn create(target: Target, place: &Place, member: Member) -> Result<Self, String> {
+        let program = match target {
+            // The harness neither formats nor launches it: see `spawn`.
+            Target::Bare => Program::Corelane(PathBuf::new()),
+            Target::Corelane => Program::Corelane(harness::corelane_binary()?),
+            Target::Kafka => Program::Kafka(kafka::VERSION),
+        };
+        let inner = harness::Node::create(&place.folder, member, program, Jvm::Standard)?;
+        let (id, address, pinned) = (member.id, member.address(), place.pinned);
+        Ok(Self { id, address, inner, own_disk: None, target, pinned })
+    }
+
+    /// Starts it without waiting: a controller does not respond until it has a quorum.
+    pub(crate) fn spawn(&mut self) -> Result<(), String> {
+        if self.target != Target::Bare {
+            return self.on_its_core(harness::Node::launch);
+        }
+        let own = env::current_exe().map_err(|error| format!("finding this program: {error}"))?;
+        let mut command = Command::new(own);
+        command.args(["bare", "--port", &self.address.port().to_string(), "--data"]);
+        command.arg(self.data());
+        self.on_its_core(|node| node.launch_command(command))
+    }
+
+    /// Shuts it down, or kills it if that takes too long.
+    pub(crate) fn stop(&mut self) {
+        if let Some(process) = self.process.take() {
+            // After a timeout the process is gone too.
+            let _ = process.stop(STOP_TIMEOUT);
+        }
+    }
+
+    fn on_its_core(
+        &mut self,
+        launch: impl FnOnce(&mut harness::Node) -> Result<(), String> + Send,
+    ) -> Result<(), String> {
+        let node = &mut self.inner;
+        if self.pinned { on_server_core(|| launch(node)) } else { launch(node) }
+    }
+}
+
+impl Deref for Node {
+    type Target = harness::Node;
+
+    fn deref(&self) -> &harness::Node {
+        &self.inner
+    }
+}
+
+impl DerefMut for Node {
+    fn deref_mut(&mut self) -> &mut harness::Node {
+        &mut self.inner
+    }
+}
+
+/// A single combined node. Corelane runs as `corelane dev`.
 #[derive(Debug)]
 pub(crate) struct Server {
-    /// What it is.
     pub(crate) target: Target,
-    process: Option<Process>,
-    folder: TempDir,
-    port: u16,
-    pinned: bool,
+    /// From the latest launch to the first ApiVersions response.
+    pub(crate) start_time: Duration,
+    node: Node,
     settings: &'static [(&'static str, &'static str)],
 }
 
 impl Server {
-    /// Makes a folder, formats it where the target asks for that, and starts the server, with its
-    /// defaults but for these settings.
-    ///
-    /// # Errors
-    /// A sentence: something is missing, or it does not come up.
+    /// Starts a server on a new directory, with its defaults except for these settings.
     pub(crate) fn start(
         target: Target,
         place: &Place,
         settings: &'static [(&'static str, &'static str)],
     ) -> Result<Self, String> {
-        let folder = tempfile::Builder::new().prefix("bench-").tempdir_in(&place.folder);
-        let folder = folder.map_err(|error| format!("a folder for data: {error}"))?;
-        let port = free_ports()?;
-        let mut server =
-            Self { target, process: None, folder, port, pinned: place.pinned, settings };
+        let member = Member::reserve(1, Roles::Combined)?;
+        let node = Node::create(target, place, member)?;
         if target == Target::Kafka {
-            server.format_kafka()?;
+            let properties = Layout::new(vec![member]).properties(&member, &node.data());
+            node.write_properties(properties.with(SINGLE_KAFKA).with(settings))?;
+            node.format(&[])?;
         }
+        let mut server = Self { target, start_time: Duration::ZERO, node, settings };
         server.start_again()?;
         Ok(server)
     }
 
-    /// Starts it on the folder that it has, after [`Server::stop`].
-    ///
-    /// # Errors
-    /// A sentence: it does not come up.
+    /// Starts it on its existing directory and waits until it responds.
     pub(crate) fn start_again(&mut self) -> Result<(), String> {
-        let path = self.folder.path();
-        let command = match self.target {
-            Target::Bare => bare_command(path, self.port)?,
-            Target::Corelane => corelane_command(path, self.port, self.settings)?,
-            Target::Kafka => {
-                let mut command = start_command(self.target)?;
-                command.arg(path.join("server.properties"));
-                command
-            }
-        };
-        let log = path.join("output.txt");
-        let process = Process::start(command, &log, path, self.address(), self.pinned)
-            .map_err(|sentence| format!("{}: {sentence}", self.target.name()))?;
-        self.process = Some(process);
+        let (address, settings) = (self.address(), Properties::default().with(self.settings));
+        match self.target {
+            Target::Corelane => self.node.on_its_core(|node| node.launch_dev(&settings))?,
+            Target::Bare | Target::Kafka => self.node.spawn()?,
+        }
+        let ready =
+            self.node.await_ready(START_TIMEOUT, CONNECT_INTERVAL, || Client::connect(address));
+        self.start_time = ready.map_err(|error| format!("{}: {error}", self.target.name()))?;
         Ok(())
     }
 
-    /// Stops it and keeps its folder.
+    /// Shuts it down and keeps its directory.
     pub(crate) fn stop(&mut self) {
-        if let Some(process) = self.process.take() {
-            process.stop();
-        }
+        self.node.stop();
     }
 
-    /// Kills it and keeps its folder.
+    /// Kills it and keeps its directory.
     pub(crate) fn kill(&mut self) {
-        if let Some(process) = self.process.take() {
-            process.kill();
-        }
+        self.node.process = None;
     }
 
-    /// Where it listens.
     pub(crate) fn address(&self) -> SocketAddr {
-        SocketAddr::from((Ipv4Addr::LOCALHOST, self.port))
+        self.node.address
     }
 
-    /// Where it keeps its logs.
+    pub(crate) fn controller_address(&self) -> SocketAddr {
+        self.node.member.controller_address().expect("a server is a combined node")
+    }
+
+    /// Its log directory.
     pub(crate) fn data(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.node.data()
     }
 
-    /// Its process.
-    ///
-    /// # Panics
-    /// If it was stopped.
     pub(crate) fn process(&self) -> &Process {
-        self.process.as_ref().expect("nobody measures a server that was stopped")
+        self.node.process.as_ref().expect("only a running server is measured")
     }
-
-    fn format_kafka(&self) -> Result<(), String> {
-        let file = self.folder.path().join("server.properties");
-        let mut text = kafka_properties(self.folder.path(), self.port);
-        self.settings.iter().for_each(|(key, value)| text += &format!("{key}={value}\n"));
-        fs::write(&file, text).map_err(|error| format!("writing Kafka's settings: {error}"))?;
-        format(self.target, &file, &[])
-    }
-}
-
-/// Formats the directories that a file of settings names.
-///
-/// # Errors
-/// A sentence: the program is missing, or refuses.
-pub(crate) fn format(target: Target, properties: &Path, more: &[String]) -> Result<(), String> {
-    let mut command = match target {
-        Target::Kafka => kafka::tool_with("storage", &["-XX:TieredStopAtLevel=1"])?,
-        Target::Corelane | Target::Bare => corelane()?,
-    };
-    command.args(["format", "--cluster-id", CLUSTER_ID, "--config"]).arg(properties).args(more);
-    let output = command.output().map_err(|error| format!("starting to format: {error}"))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(format!("formatting: {}", String::from_utf8_lossy(&output.stderr))),
-    }
-}
-
-/// What starts a node with a file of settings, which is to be added.
-///
-/// # Errors
-/// A sentence: the program is missing.
-pub(crate) fn start_command(target: Target) -> Result<Command, String> {
-    match target {
-        Target::Kafka => kafka::tool("server-start"),
-        Target::Corelane | Target::Bare => {
-            let mut command = corelane()?;
-            command.arg("start");
-            Ok(command)
-        }
-    }
-}
-
-pub(crate) fn bare_command(folder: &Path, port: u16) -> Result<Command, String> {
-    let own = env::current_exe().map_err(|error| format!("finding this program: {error}"))?;
-    let mut command = Command::new(own);
-    command.args(["bare", "--port", &port.to_string(), "--data"]).arg(folder.join("data"));
-    Ok(command)
-}
-
-/// The program that is measured.
-fn corelane() -> Result<Command, String> {
-    let built = xtask::workspace_root().join("target/release/corelane");
-    let program = env::var_os("CORELANE_BIN").map_or(built, PathBuf::from);
-    if !program.is_file() {
-        let path = program.display();
-        return Err(format!("{path} is missing: run `cargo build --release`, or set CORELANE_BIN"));
-    }
-    Ok(Command::new(program))
-}
-
-fn corelane_command(
-    folder: &Path,
-    port: u16,
-    settings: &[(&str, &str)],
-) -> Result<Command, String> {
-    let mut command = corelane()?;
-    command.args(["dev", "--port", &port.to_string(), "--data"]).arg(folder.join("data"));
-    for (key, value) in settings {
-        command.args(["--set", &format!("{key}={value}")]);
-    }
-    Ok(command)
-}
-
-/// Kafka's defaults but for what a single node needs, and files of removed topics that go at once.
-fn kafka_properties(folder: &Path, port: u16) -> String {
-    let data = folder.join("data");
-    let (data, controller) = (data.display(), u32::from(port) + 1);
-    format!(
-        "process.roles=broker,controller\n\
-         node.id=1\n\
-         listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
-         controller.listener.names=CONTROLLER\n\
-         controller.quorum.voters=1@127.0.0.1:{controller}\n\
-         log.dirs={data}\n\
-         offsets.topic.replication.factor=1\n\
-         transaction.state.log.replication.factor=1\n\
-         transaction.state.log.min.isr=1\n\
-         group.initial.rebalance.delay.ms=0\n\
-         log.segment.delete.delay.ms=500\n"
-    )
 }

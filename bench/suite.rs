@@ -23,15 +23,15 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
+use harness::workspace_root;
 use loadgen::number;
-use xtask::workspace_root;
 
 use self::java::Java;
 use self::rows::{Job, Order, ROWS, Row, SOAK, id, shard_jobs};
 use self::session::Session;
 use self::store::{Measurement, Store};
 use self::testbed::Testbed;
-use crate::process::{machine, pin_client};
+use crate::machine::{machine, pin_client};
 use crate::servers::Target;
 
 /// Options of `bench suite`.
@@ -169,7 +169,7 @@ impl Runner<'_> {
         let _ = fs::create_dir_all(&kept);
         let _ = fs::copy(self.logs.join("client.log"), kept.join("client.log"));
         for node in self.bed.iter().flat_map(|bed| &bed.nodes) {
-            let _ = fs::copy(node.log(), kept.join(format!("node-{}.log", node.id)));
+            let _ = fs::copy(node.log_file(), kept.join(format!("node-{}.log", node.id)));
         }
         (self.bed, self.java) = (None, None);
         (self.print)(&format!("    failed: {error}\n    logs: {}", kept.display()));
@@ -201,7 +201,7 @@ impl Runner<'_> {
 
 /// Builds the release binary, unless `CORELANE_BIN` names one.
 fn build() -> Result<(), String> {
-    let mut cargo = xtask::cargo();
+    let mut cargo = harness::cargo();
     cargo.args(["build", "--release"]);
     match env::var_os("CORELANE_BIN").is_some() || cargo.status().is_ok_and(|it| it.success()) {
         true => Ok(()),

@@ -1,11 +1,8 @@
 //! Kafka's own perf tools, run against a server from outside.
 
-use std::process::{Command, Stdio};
-use std::sync::mpsc;
-use std::thread;
 use std::time::Duration;
 
-use xtask::kafka;
+use harness::{Child, kafka};
 
 use crate::measure::Measured;
 use crate::servers::Server;
@@ -15,8 +12,7 @@ use client::Client;
 const RECORD_BYTES: u64 = 1_000;
 /// What the tools call a megabyte, in bytes.
 const TOOL_MEGABYTE: f64 = 1_048_576.0;
-/// How long a tool may take.
-const TOOL_TIME_MAX: Duration = Duration::from_secs(180);
+const TOOL_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Lets `producer-perf-test` send so many records of 1,000 bytes, without a throttle.
 ///
@@ -43,7 +39,7 @@ pub(crate) fn consumer_perf(server: &Server, name: &str, records: u64) -> Result
     command.args(["--bootstrap-server", &address, "--topic", name]);
     command.args(["--num-records", &records.to_string(), "--timeout", "20000"]);
     let before = server.process().cpu_seconds()?;
-    let text = output_of(command)?;
+    let text = Child::run(&mut command, TOOL_TIMEOUT)?.stdout;
     let cpu_seconds = server.process().cpu_seconds()? - before;
     let fields = read_consumer(&text).ok_or_else(|| format!("consumer-perf-test said:\n{text}"))?;
     client.delete_topic(&topic)?;
@@ -62,7 +58,7 @@ fn run_producer(server: &Server, topic: &str, records: u64) -> Result<Measured, 
     command.args(["--record-size", &RECORD_BYTES.to_string()]);
     command.args(["--command-property", "acks=1"]);
     let before = server.process().cpu_seconds()?;
-    let text = output_of(command)?;
+    let text = Child::run(&mut command, TOOL_TIMEOUT)?.stdout;
     let cpu_seconds = server.process().cpu_seconds()? - before;
     let said = read_producer(&text).ok_or_else(|| format!("producer-perf-test said:\n{text}"))?;
     if said.records != records {
@@ -78,28 +74,6 @@ fn run_producer(server: &Server, topic: &str, records: u64) -> Result<Measured, 
         max_ms: Some(said.max_ms),
         ..Measured::default()
     })
-}
-
-/// What a tool prints; it is killed when it takes too long.
-fn output_of(mut command: Command) -> Result<String, String> {
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let child = command.spawn().map_err(|error| format!("starting java: {error}"))?;
-    let pid = child.id().to_string();
-    let (done, finished) = mpsc::channel::<()>();
-    let watch = thread::spawn(move || {
-        if finished.recv_timeout(TOOL_TIME_MAX) == Err(mpsc::RecvTimeoutError::Timeout) {
-            let _ = Command::new("kill").args(["-KILL", &pid]).status();
-        }
-    });
-    let output = child.wait_with_output().map_err(|error| format!("awaiting a tool: {error}"));
-    drop(done);
-    let _ = watch.join();
-    let output = output?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    match output.status.success() {
-        true => Ok(text),
-        false => Err(format!("a tool failed: {text}{}", String::from_utf8_lossy(&output.stderr))),
-    }
 }
 
 #[derive(Debug, PartialEq)]

@@ -2,28 +2,28 @@
 //!
 //! The load comes from Kafka's Java client, so that its retry backoff is part of the result.
 
-use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use harness::{Child, kafka};
 use protocol::create_topics_request::CreatableTopic;
 use protocol::{
     CreateTopicsRequest, FindCoordinatorRequest, InitProducerIdRequest, ListTransactionsRequest,
     Str,
 };
-use xtask::kafka;
 
 use crate::Latencies;
-use crate::cluster::{self, Node, Roles, retry};
-use crate::servers::{Place, Server, Target};
+use crate::cluster::{self, Roles, retry};
+use crate::servers::{Node, Place, Server, Target};
 use crate::warmup::CpuUsage;
 use client::{Client, succeeded};
 
 /// Connections that register transactional ids concurrently.
 const ID_CONNECTIONS: usize = 16;
+/// How much longer than its nominal duration a round of the Java load may take.
+const ROUND_GRACE: Duration = Duration::from_secs(300);
 /// FindCoordinator's key type for a transactional id.
 const TRANSACTION_KEY: i8 = 1;
 
@@ -116,15 +116,15 @@ fn commits(nodes: &[Node], producers: u16, options: &Options) -> Result<String, 
             .try_for_each(|topic| succeeded("CreateTopics", topic.error_code))?)
     })?;
 
-    let source = xtask::workspace_root().join("bench/java/TransactionLoad.java");
+    let source = harness::workspace_root().join("bench/java/TransactionLoad.java");
     let classes = kafka::compile_java(&source)?;
     let mut command = kafka::java(&["-Xmx1G"], Some(&classes), "TransactionLoad")?;
     command.args([address.to_string(), name, producers.to_string(), seconds.to_string()]);
-    let fail = |error| format!("running the Java load: {error}");
-    let mut load = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map_err(fail)?;
+    let mut load = Child::spawn_interactive(&mut command)?;
+    let timeout = Duration::from_secs(seconds.into()) + ROUND_GRACE;
     let (mut cpu_samples, mut latencies) = (Vec::new(), Latencies::default());
-    let (started, mut is_warm) = (Instant::now(), false);
-    for line in BufReader::new(load.stdout.take().expect("piped")).lines().map_while(Result::ok) {
+    let (started, mut is_warm, mut is_over) = (Instant::now(), false, false);
+    while let Some(line) = load.read_line(timeout)? {
         if let Ok(nanos) = line.parse() {
             latencies.record(Duration::from_nanos(nanos));
             continue;
@@ -133,11 +133,12 @@ fn commits(nodes: &[Node], producers: u16, options: &Options) -> Result<String, 
         // Two rounds warm up the client. The first warm one after them is the measurement.
         if let [_, .., before, after] = cpu_samples[..] {
             is_warm = after.is_warm_since(before);
-            load.stdin.take_if(|_| is_warm || started.elapsed().as_secs() > options.warmup_max);
+            is_over |= is_warm || started.elapsed().as_secs() > options.warmup_max;
         }
-        load.stdin.iter_mut().try_for_each(|next_round| writeln!(next_round)).map_err(fail)?;
+        // An empty line starts another round.
+        if is_over { load.close_input() } else { load.write_line("")? }
     }
-    let status = load.wait().map_err(fail)?;
+    let status = load.finish(timeout)?.status;
     let cpu_seconds = match cpu_samples[..] {
         [.., start, stop] if status.success() && latencies.count() > 0 => stop.total - start.total,
         _ => return Err(format!("the Java load failed or committed nothing ({status})")),

@@ -117,7 +117,7 @@ pub(crate) fn recovery(target: Target, place: &Place) -> Result<Measured, String
     drop(client);
     server.kill();
     server.start_again()?;
-    let (started, before) = (Instant::now(), server.process().start_time);
+    let (started, before) = (Instant::now(), server.start_time);
     let mut client = Client::connect(server.address())?;
     wait_until(|| Ok(client.end_offsets(&topic).is_ok_and(|found| found == ends)))?;
     let recovered = before + started.elapsed();

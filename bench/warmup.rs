@@ -1,7 +1,7 @@
 //! When a JVM has warmed up. Its cost alone is too noisy to tell: it stays level for minutes while
 //! the JIT compiler works through its queue.
 
-use crate::cluster::Node;
+use crate::servers::Node;
 
 /// A warm JVM spends at most this part of its CPU on compiling.
 const COMPILER_SHARE_MAX: f64 = 0.1;

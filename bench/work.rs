@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::fetch_request::{FetchPartition, FetchTopic};
-use protocol::{FetchRequest, ProduceRequest, Records, Str};
+use protocol::{FetchRequest, ProduceRequest, Records};
 use records::Batches;
 
 use crate::frames::{BatchShape, Frames};
 use crate::load::{Answer, Work};
-use client::frame::read_response;
-use client::{Client, Topic, succeeded};
+use client::frame::{check_correlation, read_response};
+use client::{Client, Topic, requests, succeeded};
 use loadgen::request_frame;
 
 /// Room to receive the small answers of produce requests.
@@ -105,11 +104,9 @@ impl Work for Produce {
     }
 
     fn answer(&mut self, connection: usize, frame: Bytes) -> Result<Answer, String> {
-        let (correlation_id, answer) = read_response::<ProduceRequest>(frame, self.frames.version)?;
         let (_, expected) = &mut self.places[connection];
-        if correlation_id as usize != *expected {
-            return Err(format!("answer {correlation_id} came in the place of {expected}"));
-        }
+        check_correlation(&frame, *expected as i32)?;
+        let (_, answer) = read_response::<ProduceRequest>(frame, self.frames.version)?;
         *expected = (*expected + 1) % self.frames.frames.len();
         for partition in answer.responses.iter().flat_map(|topic| &topic.partition_responses) {
             succeeded("Produce", partition.error_code)?;
@@ -151,33 +148,18 @@ impl Fetch {
 impl Work for Fetch {
     fn next(&mut self, connection: usize) -> Result<Bytes, String> {
         let (partition, fetch_offset) = self.places[connection];
-        let partition = FetchPartition {
-            partition,
-            fetch_offset,
-            partition_max_bytes: self.shape.bytes_max,
-            ..Default::default()
-        };
-        let topic = FetchTopic {
-            topic: Str::from(self.topic.name.as_str()),
-            topic_id: self.topic.id,
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let request = FetchRequest {
+        let mut request = FetchRequest {
             max_wait_ms: self.shape.wait_max.as_millis() as i32,
             min_bytes: 1,
-            max_bytes: self.shape.bytes_max,
-            topics: vec![topic],
-            ..Default::default()
+            ..requests::fetch(&self.topic.name, partition, fetch_offset, self.shape.bytes_max)
         };
+        request.topics[0].topic_id = self.topic.id;
         request_frame(connection as i32, self.version, &request)
     }
 
     fn answer(&mut self, connection: usize, frame: Bytes) -> Result<Answer, String> {
-        let (correlation_id, answer) = read_response::<FetchRequest>(frame, self.version)?;
-        if correlation_id as usize != connection {
-            return Err(format!("an answer to {correlation_id} on connection {connection}"));
-        }
+        check_correlation(&frame, connection as i32)?;
+        let (_, answer) = read_response::<FetchRequest>(frame, self.version)?;
         succeeded("Fetch", answer.error_code)?;
         let partition = answer.responses.first().and_then(|topic| topic.partitions.first());
         let partition = partition.ok_or("a fetch was answered without its partition")?;

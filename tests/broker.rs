@@ -14,6 +14,7 @@ use std::process::Command;
 use std::sync::LazyLock;
 use std::thread;
 
+use client::Client;
 use harness::{Jvm, Layout, Member, Node, Process, Program, Properties, Roles, kafka};
 
 use self::disks::Disk;
@@ -241,9 +242,8 @@ impl Broker {
     /// Waits until the launched node responds to ApiVersions.
     #[track_caller]
     pub fn wait_until_ready(&mut self) {
-        let port = self.port();
-        let probe = || wire::connect(port).and_then(|mut stream| wire::api_versions(&mut stream));
-        self.node.await_ready(TIME_MAX, PAUSE, probe).or_panic();
+        let address = self.node.member.address();
+        self.node.await_ready(TIME_MAX, PAUSE, || Client::connect(address)).or_panic();
     }
 
     /// Sends the signal with this name.

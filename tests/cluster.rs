@@ -136,39 +136,25 @@ impl Cluster {
         self.nodes.iter().map(|(id, _)| *id).filter(|id| *id >= FIRST_CONTROLLER).collect()
     }
 
-    /// Who leads the controllers, and in which epoch, as a broker is told.
-    ///
-    /// # Panics
-    /// When nobody does for too long.
+    /// The quorum's leader and epoch as this broker reports them, once there is a leader.
     pub fn leader(&mut self, broker: i32) -> (i32, i32) {
-        let broker = self.node(broker);
-        let mut found = (-1, -1);
-        await_that("the controllers have a leader", || {
-            let status = broker.kafka("metadata-quorum describe --status");
-            let field = |name: &str| {
-                let line = status.stdout.lines().find_map(|line| line.strip_prefix(name));
-                line.and_then(|value| value.trim().parse().ok()).unwrap_or(-1)
-            };
-            found = (field("LeaderId:"), field("LeaderEpoch:"));
+        let (client, mut found) = (self.get(broker).client(), (-1, -1));
+        await_that("the quorum has a leader", || {
+            let quorum = client.describe_quorum();
+            found = (quorum.leader_id, quorum.leader_epoch);
             found.0 >= FIRST_CONTROLLER
         });
         found
     }
 
-    /// Waits until what `kafka-topics` says of a topic has these words in its lines about
-    /// partitions, in their order.
-    ///
-    /// # Panics
-    /// When they do not come in `TIME_MAX`.
+    /// Waits until this broker's metadata has `text` for every partition of a topic. A partition
+    /// reads as in `kafka-topics`, with a final space: `Leader: 1 Replicas: 1,2 Isr: 1 `.
     #[track_caller]
-    pub fn await_partitions(&mut self, broker: i32, topic: &str, words: &str) {
-        let broker = self.node(broker);
-        await_that(&format!("`{words}` of {topic}"), || {
-            let said = broker.kafka(&format!("topics --describe --topic {topic}"));
-            let lines = said.stdout.lines().filter(|line| line.contains("Partition: "));
-            let lines = lines.map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
-            let lines: Vec<String> = lines.collect();
-            !lines.is_empty() && lines.iter().all(|line| line.contains(words))
+    pub fn await_partitions(&mut self, broker: i32, topic: &str, text: &str) {
+        let list = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+        self.get(broker).client().await_partitions(topic, |partition| {
+            let (replicas, isr) = (list(&partition.replicas), list(&partition.isr));
+            format!("Leader: {} Replicas: {replicas} Isr: {isr} ", partition.leader).contains(text)
         });
     }
 }

@@ -2,13 +2,13 @@
 
 use std::io::{self, Write};
 use std::net::TcpStream;
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
 use super::native;
 use super::session::Session;
 use super::store::Measurement;
-use crate::cluster::Node;
+use crate::servers::Node;
 
 /// Port 0 lets the kernel choose.
 pub(super) const SETTINGS: &[(&str, &str)] = &[("corelane.admin.listener", "127.0.0.1:0")];
@@ -37,7 +37,7 @@ pub(super) fn p99_beside_scrapes(
 }
 
 fn admin_address(node: &Node) -> Result<String, String> {
-    let log = fs::read_to_string(node.log()).map_err(|error| format!("reading a log: {error}"))?;
+    let log = node.log_text();
     let address = log.split_once("http://").and_then(|(_, url)| url.split(['/', '"']).next());
     address.map(str::to_owned).ok_or_else(|| "the node has no admin listener".to_owned())
 }

@@ -99,8 +99,7 @@ pub(super) fn election(session: &mut Session<'_>) -> Result<Measurement, String>
     let kills = session.count(3) as usize;
     for _ in 0..session.count(2) {
         let bed = &mut *session.bed;
-        let found =
-            quorum::kill_leaders(bed.setup.target, &mut bed.nodes, Some(&SATURATING), kills)?;
+        let found = quorum::kill_leaders(&mut bed.nodes, Some(&SATURATING), kills)?;
         rounds.extend(found.latencies.map(|times| times.percentile_ms(100.0)));
         note = format!("beside {} MB/s", loadgen::number(found.megabytes_per_second));
         bed.await_brokers()?;

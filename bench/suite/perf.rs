@@ -68,7 +68,7 @@ pub(super) fn leader_killed(session: &mut Session<'_>, perf: Perf) -> Result<Mea
     for kill in 0..kills {
         let bed = &mut *session.bed;
         let mut dead = bed.nodes.iter_mut().filter(|node| node.process.is_none());
-        dead.try_for_each(|node| node.spawn(target))?;
+        dead.try_for_each(|node| node.spawn())?;
         bed.await_brokers()?;
         let topic = bed.create_topic(&format!("kill{kill}"), perf.partitions, &[])?.name;
         produce(session, &topic, Perf { throughput: -1, ..perf })?;

@@ -1,7 +1,5 @@
 //! Cross-shard traffic per request, from the counters that a node logs when it shuts down.
 
-use std::fs;
-
 use loadgen::{Partitioner, Rate, Workload};
 
 use super::native;
@@ -45,12 +43,11 @@ pub(super) fn replicated(session: &mut Session<'_>) -> Result<Measurement, Strin
 fn report(bed: &mut Testbed, requests: u64, cost: f64) -> Result<Measurement, String> {
     let memory = resident_megabytes(&bed.nodes)?;
     std::thread::scope(|scope| {
-        for process in bed.nodes.iter_mut().filter_map(|node| node.process.take()) {
-            scope.spawn(|| process.stop());
+        for node in &mut bed.nodes {
+            scope.spawn(|| node.stop());
         }
     });
-    let read = |node: &crate::cluster::Node| fs::read_to_string(node.log()).unwrap_or_default();
-    let logs: Vec<_> = bed.nodes.iter().map(read).collect();
+    let logs: Vec<_> = bed.nodes.iter().map(|node| node.log_text()).collect();
     let total = |name| {
         let sum: Option<f64> = logs.iter().map(|log| counter(log, name)).sum();
         sum.ok_or_else(|| format!("a node did not log the runtime counter {name}"))

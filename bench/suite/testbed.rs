@@ -11,13 +11,13 @@ use std::time::Duration;
 use client::requests::new_topic;
 use client::{Client, Topic, succeeded};
 use client::{ClientSettings, Cluster};
+use harness::Process;
 use loadgen::{Partitioner, Rate, Step, Workload};
 use protocol::{FindCoordinatorRequest, Str};
 use tempfile::TempDir;
 
-use crate::cluster::{self, Node, Roles, Secured, retry};
-use crate::process::Process;
-use crate::servers::{Place, Target};
+use crate::cluster::{self, Roles, Secured, retry};
+use crate::servers::{Node, Place, Target};
 
 /// Deleted topics leave the disk at once. Nothing else differs from the defaults.
 const PROMPT_DELETION: [(&str, &str); 2] =
@@ -91,7 +91,7 @@ impl Testbed {
     }
 
     pub(super) fn check_alive(&mut self) -> Result<(), String> {
-        match self.nodes.iter_mut().flat_map(|node| &mut node.process).any(Process::has_exited) {
+        match self.nodes.iter_mut().any(|node| node.has_exited()) {
             true => Err("a node has exited".to_owned()),
             false => Ok(()),
         }

@@ -1,0 +1,34 @@
+//! The machine that measures: its description, and the cores of the server and the client.
+
+use std::{fs, thread};
+
+use core_affinity::CoreId;
+
+const SERVER_CORE: usize = 0;
+const CLIENT_CORE: usize = 1;
+
+/// The processor and the kernel.
+pub(crate) fn machine() -> String {
+    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+    let (kernel, processor) = (read("/proc/sys/kernel/osrelease"), read("/proc/cpuinfo"));
+    let models: Vec<&str> =
+        processor.lines().filter_map(|line| line.strip_prefix("model name\t: ")).collect();
+    let model = models.first().unwrap_or(&"unknown");
+    format!("{} cores ({model}), Linux {}", models.len(), kernel.trim())
+}
+
+/// Pins the calling thread, and those that it starts, to the client's core.
+pub(crate) fn pin_client() -> bool {
+    let enough = core_affinity::get_core_ids().is_some_and(|cores| cores.len() > CLIENT_CORE);
+    enough && core_affinity::set_for_current(CoreId { id: CLIENT_CORE })
+}
+
+/// Runs `launch` on a thread that is pinned to the server's core. A process inherits the affinity
+/// of the thread that starts it.
+pub(crate) fn on_server_core<T: Send>(launch: impl FnOnce() -> T + Send) -> T {
+    let pinned = || {
+        core_affinity::set_for_current(CoreId { id: SERVER_CORE });
+        launch()
+    };
+    thread::scope(|scope| scope.spawn(pinned).join()).expect("launching does not panic")
+}
