@@ -11,11 +11,15 @@ pub fn workspace_root() -> PathBuf {
 }
 
 /// A Cargo command in the workspace, with the toolchain that runs this program.
+pub fn cargo() -> Command {
+    in_workspace(Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into())))
+}
+
+/// Prepares a command that builds the workspace.
 ///
 /// `cargo run` describes the running package in the environment. Some build scripts rerun when
 /// those variables change, so with them a direct build and this one would invalidate each other.
-pub fn cargo() -> Command {
-    let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+pub fn in_workspace(mut command: Command) -> Command {
     for (name, _) in env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {

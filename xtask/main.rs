@@ -5,8 +5,9 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use harness::kafka;
 use xtask::prerequisites::{self, Prerequisite};
-use xtask::{config_keys, dist, kafka, schemas, sim, test, tidy, workspace_root};
+use xtask::{config_keys, dist, schemas, sim, test, tidy, workspace_root};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Corelane's development tasks")]

@@ -12,7 +12,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::kafka;
+use harness::kafka;
 
 /// Jars that hold schemas, by the start of their names, and where those that are not requests,
 /// responses or files go.

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use harness::workspace_root;
 use loadgen::number;
-use xtask::workspace_root;
 
 use super::rows::{HEADLINES, Job, ROWS, Row, SOAK, shard_jobs};
 use super::shards;
