@@ -135,28 +135,6 @@ impl Cluster {
     pub fn controllers(&self) -> Vec<i32> {
         self.nodes.iter().map(|(id, _)| *id).filter(|id| *id >= FIRST_CONTROLLER).collect()
     }
-
-    /// The quorum's leader and epoch as this broker reports them, once there is a leader.
-    pub fn leader(&mut self, broker: i32) -> (i32, i32) {
-        let (client, mut found) = (self.get(broker).client(), (-1, -1));
-        await_that("the quorum has a leader", || {
-            let quorum = client.describe_quorum();
-            found = (quorum.leader_id, quorum.leader_epoch);
-            found.0 >= FIRST_CONTROLLER
-        });
-        found
-    }
-
-    /// Waits until this broker's metadata has `text` for every partition of a topic. A partition
-    /// reads as in `kafka-topics`, with a final space: `Leader: 1 Replicas: 1,2 Isr: 1 `.
-    #[track_caller]
-    pub fn await_partitions(&mut self, broker: i32, topic: &str, text: &str) {
-        let list = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
-        self.get(broker).client().await_partitions(topic, |partition| {
-            let (replicas, isr) = (list(&partition.replicas), list(&partition.isr));
-            format!("Leader: {} Replicas: {replicas} Isr: {isr} ", partition.leader).contains(text)
-        });
-    }
 }
 
 pub(crate) fn separate_roles(controllers: usize, brokers: usize) -> Layout {
