@@ -5,22 +5,18 @@ use std::time::{Duration, Instant};
 
 use base::Uuid;
 use protocol::delete_topics_request::DeleteTopicState;
-use protocol::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use protocol::{
-    CreateTopicsRequest, DeleteTopicsRequest, ErrorCode, IncrementalAlterConfigsRequest,
-    MetadataResponse, Str, describe_quorum_response,
+    CreateTopicsRequest, DeleteTopicsRequest, ErrorCode, MetadataResponse, Str,
+    describe_quorum_response,
 };
 
 use crate::connection::Client;
 use crate::error::{Error, ErrorKind, Result, single, succeeded};
-use crate::requests::{self, assigned_topic, new_topic};
+use crate::requests::{self, ConfigResource, assigned_topic, new_topic};
 
 /// How long a new topic may take until it has leaders.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(20);
-/// `AlterConfigOp.OpType`.
-const SET: i8 = 0;
-const DELETE: i8 = 1;
 
 /// A topic.
 #[derive(Clone, Debug)]
@@ -31,31 +27,6 @@ pub struct Topic {
     pub id: Uuid,
     /// The partition count.
     pub partitions: i32,
-}
-
-/// The owner of dynamic configs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConfigResource<'a> {
-    /// A topic.
-    Topic(&'a str),
-    /// One broker. Only that broker accepts the request.
-    Broker(i32),
-    /// The defaults of all brokers.
-    BrokerDefaults,
-    /// A group.
-    Group(&'a str),
-}
-
-impl ConfigResource<'_> {
-    /// The resource type (`ConfigResource.Type`) and the resource name of a request.
-    pub fn type_and_name(self) -> (i8, Str) {
-        match self {
-            Self::Topic(name) => (2, name.into()),
-            Self::Broker(id) => (4, id.to_string().into()),
-            Self::BrokerDefaults => (4, Str::default()),
-            Self::Group(name) => (32, name.into()),
-        }
-    }
 }
 
 impl Client {
@@ -141,20 +112,7 @@ impl Client {
         changes: &[(&str, Option<&str>)],
     ) -> Result<()> {
         const API: &str = "IncrementalAlterConfigs";
-        let config = |&(name, value): &(&str, Option<&str>)| AlterableConfig {
-            name: name.into(),
-            config_operation: if value.is_some() { SET } else { DELETE },
-            value: value.map(Str::from),
-            ..Default::default()
-        };
-        let (resource_type, resource_name) = resource.type_and_name();
-        let resources = vec![AlterConfigsResource {
-            resource_type,
-            resource_name,
-            configs: changes.iter().map(config).collect(),
-            ..Default::default()
-        }];
-        let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+        let request = requests::alter_configs(resource, changes);
         let result = single(API, self.call(&request)?.responses)?;
         match result.error_code {
             ErrorCode::NONE => Ok(()),

@@ -17,11 +17,14 @@ pub mod frame;
 mod groups;
 mod partitions;
 pub mod requests;
+#[cfg(test)]
+mod tests;
 mod transport;
 
-pub use admin::{ConfigResource, Topic};
+pub use admin::Topic;
 pub use cluster::{Cluster, Layout, Partition, connect_broker};
 pub use connection::{Client, InFlight};
 pub use error::{Error, ErrorKind, Result, succeeded};
 pub use partitions::{Fetched, Record};
+pub use requests::ConfigResource;
 pub use transport::{ClientSettings, Stream, join_address};

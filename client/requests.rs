@@ -4,16 +4,18 @@ use bytes::Bytes;
 use protocol::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
+use protocol::describe_configs_request::DescribeConfigsResource;
 use protocol::fetch_request::{FetchPartition, FetchTopic};
+use protocol::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::metadata_request::MetadataRequestTopic;
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::offset_fetch_request::OffsetFetchRequestTopic;
 use protocol::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::{
-    CreateTopicsRequest, DescribeQuorumRequest, FetchRequest, ListOffsetsRequest, MetadataRequest,
-    OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, Records, describe_quorum_request,
-    static_str,
+    CreateTopicsRequest, DescribeConfigsRequest, DescribeQuorumRequest, FetchRequest,
+    IncrementalAlterConfigsRequest, ListOffsetsRequest, MetadataRequest, OffsetCommitRequest,
+    OffsetFetchRequest, ProduceRequest, Records, Str, describe_quorum_request, static_str,
 };
 
 /// The timestamp by which ListOffsets asks for the end offset.
@@ -22,6 +24,34 @@ pub const LATEST: i64 = -1;
 pub const EARLIEST: i64 = -2;
 
 const TIMEOUT_MS: i32 = 30_000;
+/// `AlterConfigOp.OpType`.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+
+/// The owner of dynamic configs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConfigResource<'a> {
+    /// A topic.
+    Topic(&'a str),
+    /// One broker. Only that broker accepts the request.
+    Broker(i32),
+    /// The defaults of all brokers.
+    BrokerDefaults,
+    /// A group.
+    Group(&'a str),
+}
+
+impl ConfigResource<'_> {
+    /// The resource type (`ConfigResource.Type`) and the resource name of a request.
+    pub fn type_and_name(self) -> (i8, Str) {
+        match self {
+            Self::Topic(name) => (2, name.into()),
+            Self::Broker(id) => (4, id.to_string().into()),
+            Self::BrokerDefaults => (4, Str::default()),
+            Self::Group(name) => (32, name.into()),
+        }
+    }
+}
 
 /// Describes the brokers and one topic. Does not create the topic.
 pub fn metadata(topic: &str) -> MetadataRequest {
@@ -117,6 +147,39 @@ pub fn offset_fetch(group: &str, topic: &str, partition: i32) -> OffsetFetchRequ
     let (name, partition_indexes) = (topic.into(), vec![partition]);
     let topic = OffsetFetchRequestTopic { name, partition_indexes, ..Default::default() };
     OffsetFetchRequest { group_id: group.into(), topics: Some(vec![topic]), ..Default::default() }
+}
+
+/// Sets configs, and deletes those whose value is `None`.
+pub fn alter_configs(
+    resource: ConfigResource<'_>,
+    changes: &[(&str, Option<&str>)],
+) -> IncrementalAlterConfigsRequest {
+    let config = |&(name, value): &(&str, Option<&str>)| AlterableConfig {
+        name: name.into(),
+        config_operation: if value.is_some() { SET } else { DELETE },
+        value: value.map(Into::into),
+        ..Default::default()
+    };
+    let (resource_type, resource_name) = resource.type_and_name();
+    let configs = changes.iter().map(config).collect();
+    let resource =
+        AlterConfigsResource { resource_type, resource_name, configs, ..Default::default() };
+    IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() }
+}
+
+/// Describes these configs of a resource, or all of them.
+pub fn describe_configs(
+    resource: ConfigResource<'_>,
+    keys: Option<&[&str]>,
+) -> DescribeConfigsRequest {
+    let (resource_type, resource_name) = resource.type_and_name();
+    let resources = vec![DescribeConfigsResource {
+        resource_type,
+        resource_name,
+        configuration_keys: keys.map(|keys| keys.iter().map(|&key| key.into()).collect()),
+        ..Default::default()
+    }];
+    DescribeConfigsRequest { resources, ..Default::default() }
 }
 
 /// Describes the metadata quorum.

@@ -1,9 +1,10 @@
 //! Single connections, for tests that choose API versions, pipeline requests or send invalid bytes.
 
 use std::io;
+use std::net::{Ipv4Addr, TcpStream};
 
-use client::{Client, ClientSettings, ErrorKind, Result};
-use protocol::{ApiVersionsRequest, ErrorCode, ProduceResponse};
+use client::{Client, ClientSettings, ErrorKind, InFlight, Result};
+use protocol::{ApiVersionsRequest, ErrorCode, ProduceResponse, Request};
 
 use crate::{Broker, TIME_MAX};
 
@@ -29,9 +30,32 @@ pub fn open_as(port: u16, client_id: &str) -> Result<Client> {
     Client::open_transport(&format!("127.0.0.1:{port}"), &settings.with_timeout(TIME_MAX))
 }
 
+/// Connects to a local port that has another protocol, with the same timeouts.
+pub fn open_tcp(port: u16) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+    stream.set_read_timeout(Some(TIME_MAX))?;
+    stream.set_write_timeout(Some(TIME_MAX))?;
+    Ok(stream)
+}
+
 /// Succeeds if the node responds to ApiVersions version 0.
 pub fn ping(client: &mut Client) -> Result<()> {
     client.call_at(0, &ApiVersionsRequest::default()).map(drop)
+}
+
+/// Sends requests in a single write, so that the node receives them together.
+pub fn pipeline<R: Request>(
+    client: &mut Client,
+    version: i16,
+    requests: impl IntoIterator<Item = R>,
+) -> Result<Vec<InFlight<R>>> {
+    let (mut in_flight, mut bytes) = (Vec::new(), Vec::new());
+    for request in requests {
+        let (sent, frame) = client.encode(version, &request)?;
+        in_flight.push(sent);
+        bytes.extend_from_slice(&frame);
+    }
+    client.send_bytes(&bytes).map(|()| in_flight)
 }
 
 /// Asserts that the node closes the connection without another response.

@@ -19,6 +19,7 @@ pub mod connection;
 mod mixed;
 mod node_client;
 mod process;
+pub mod responses;
 mod shared_jvm;
 mod test_client;
 mod test_setup;

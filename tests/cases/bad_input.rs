@@ -2,38 +2,42 @@
 //! it, and nobody else notices.
 
 use std::io::{ErrorKind, Write};
-use std::net::{Shutdown, TcpStream};
+use std::net::Shutdown;
 use std::time::Duration;
 
-use blackbox::wire::{
-    self, API_VERSIONS, Batch, Bytes, FETCH, LIST_OFFSETS, METADATA, PRODUCE, Rest, answer,
-    api_versions, assert_closed, frame, produce_body, produce_result, request,
-};
+use base::Uuid;
+use blackbox::connection::{assert_closed, ping, produce_result};
+use blackbox::wire::{Batch, Bytes, frame, request};
+use blackbox::{Broker, Target, target};
+use client::{Client, requests};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use protocol::{ApiKey, ApiVersionsRequest, ErrorCode, FetchRequest, Message, MetadataRequest};
 
-use blackbox::{Broker, Target, target};
+const PRODUCE: i16 = ApiKey::Produce.code();
+const FETCH: i16 = ApiKey::Fetch.code();
+const METADATA: i16 = ApiKey::Metadata.code();
+const API_VERSIONS: i16 = ApiKey::ApiVersions.code();
 
-/// Sends bytes on a new connection. A broker that closes early may make the rest fail: that is
-/// what the reads afterwards find.
-fn send(broker: &Broker, bytes: &[u8]) -> TcpStream {
-    let mut stream = broker.connect();
-    drop(stream.write_all(bytes));
-    stream
+/// Sends bytes on a new connection. If the broker closes it early, the next read shows that.
+fn send(broker: &Broker, bytes: &[u8]) -> Client {
+    let mut client = broker.connection();
+    drop(client.send_bytes(bytes));
+    client
 }
 
 fn assert_serves(broker: &Broker) {
-    api_versions(&mut broker.connect()).expect("the broker still serves others");
+    ping(&mut broker.connection()).expect("the broker still serves others");
 }
 
 #[test]
 fn frames_that_cannot_be_are_answered_by_closing() {
     let broker = Broker::shared();
-    let good = request(API_VERSIONS, 0, 1, &[]);
+    let produce = requests::produce("x", 0, 1, Vec::new()).to_bytes(8).expect("encoding");
     let check = |name: &str, bytes: &[u8]| {
-        let mut stream = send(broker, bytes);
+        let mut client = send(broker, bytes);
         println!("{name}");
-        assert_closed(&mut stream);
+        assert_closed(&mut client);
         assert_serves(broker);
     };
     check("a length of -1", &(-1_i32).to_be_bytes());
@@ -45,7 +49,7 @@ fn frames_that_cannot_be_are_answered_by_closing() {
     check("a negative API", &request(-1, 0, 1, &[]));
     check("an unknown version", &request(METADATA, 99, 1, &[0, 0, 0, 0]));
     check("a negative version", &request(METADATA, -1, 1, &[0, 0, 0, 0]));
-    check("an old version of Produce", &request(PRODUCE, 2, 1, &produce_body("x", 1, &[])));
+    check("an old version of Produce", &request(PRODUCE, 2, 1, &produce));
     check("an old version of Fetch", &request(FETCH, 3, 1, &[0; 40]));
     check("a body cut short", &request(METADATA, 1, 1, &[0, 0]));
     check("an array longer than the frame", &request(METADATA, 1, 1, &[0x7f, 0xff, 0xff, 0xff]));
@@ -53,44 +57,48 @@ fn frames_that_cannot_be_are_answered_by_closing() {
     check("a client id longer than the frame", &frame(&[0, 18, 0, 0, 0, 0, 0, 1, 0x7f, 0xff]));
     check("a request of HTTP", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
     check("a greeting of TLS", &[0x16, 0x03, 0x01, 0x02, 0x00, 0x01, 0x00, 0x01, 0xfc, 0x03]);
-    api_versions(&mut send(broker, &[])).expect("nothing at all is no fault");
-    answer(&mut send(broker, &good), 1).expect("and the good frame is answered");
+    ping(&mut send(broker, &[])).expect("nothing at all is no fault");
+    send(broker, &request(API_VERSIONS, 0, 1, &[])).read_frame().expect("a valid frame is served");
 }
 
 #[test]
 fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
     let broker = Broker::shared();
     for version in [6, 99, i16::MAX] {
-        let mut stream = send(broker, &request(API_VERSIONS, version, 5, &[0]));
-        let answered = answer(&mut stream, 5).expect("an answer in version 0");
-        assert!(answered.starts_with(&35_i16.to_be_bytes()), "{answered:?}");
-        // Kafka lists just itself then, so that the client can ask again.
+        let mut client = send(broker, &request(API_VERSIONS, version, 5, &[0]));
+        let response = client.read_frame().expect("a response in version 0");
+        // The correlation id, UNSUPPORTED_VERSION, and only ApiVersions itself with its range.
         let mut expected = Bytes::default();
-        expected.i16(35).i32(1).i16(API_VERSIONS).i16(0).i16(5);
-        assert_eq!(answered, expected.0);
-        api_versions(&mut stream).expect("the connection goes on");
+        expected.i32(5).i16(35).i32(1).i16(API_VERSIONS).i16(0).i16(5);
+        assert_eq!(response, expected.0);
+        ping(&mut client).expect("the connection goes on");
     }
 }
 
 #[test]
 fn half_a_frame_disturbs_nobody() {
     let broker = Broker::shared();
-    let whole = request(API_VERSIONS, 0, 3, &[]);
+    let connect = || {
+        let mut client = broker.connection();
+        let (sent, frame) = client.encode(0, &ApiVersionsRequest::default()).expect("encoding");
+        (client, sent, frame)
+    };
+    let (mut client, sent, whole) = connect();
     let (half, rest) = whole.split_at(whole.len() / 2);
-    let mut stream = send(broker, half);
+    client.send_bytes(half).expect("the connection is open");
     assert_serves(broker);
-    stream.write_all(rest).expect("the connection is still open");
-    answer(&mut stream, 3).expect("the whole frame is answered");
+    client.send_bytes(rest).expect("the connection is still open");
+    client.receive(sent).expect("the whole frame has a response");
 
-    let mut stream = send(broker, half);
-    stream.shutdown(Shutdown::Write).expect("the connection is still open");
-    assert_closed(&mut stream);
+    let mut client = send(broker, half);
+    client.socket().shutdown(Shutdown::Write).expect("the connection is still open");
+    assert_closed(&mut client);
 
-    let mut stream = broker.connect();
-    for byte in &whole {
-        stream.write_all(&[*byte]).expect("the connection is still open");
+    let (mut client, sent, whole) = connect();
+    for byte in whole {
+        client.send_bytes(&[byte]).expect("the connection is still open");
     }
-    answer(&mut stream, 3).expect("a frame that comes byte by byte is answered");
+    client.receive(sent).expect("a frame that arrives byte by byte has a response");
 }
 
 #[test]
@@ -103,11 +111,11 @@ fn a_claimed_length_takes_no_memory() {
     assert_serves(&broker);
     let before = broker.memory_bytes();
     // 100 MB each is the most that may be claimed.
-    let streams: Vec<TcpStream> =
+    let clients: Vec<Client> =
         (0..50).map(|_| send(&broker, &104_857_600_i32.to_be_bytes())).collect();
     assert_serves(&broker);
     let taken = broker.memory_bytes().saturating_sub(before);
-    assert!(taken < 10 << 20, "{taken} bytes for {} lengths", streams.len());
+    assert!(taken < 10 << 20, "{taken} bytes for {} lengths", clients.len());
 }
 
 #[test]
@@ -143,51 +151,52 @@ fn requests_that_never_end_are_given_up_when_they_stand_in_the_way() {
     let before = broker.memory_bytes_most();
     let whole = frame(&vec![0; 90 << 20]);
     let part = &whole[..60 << 20];
-    let streams: Vec<TcpStream> = std::thread::scope(|scope| {
+    let clients: Vec<Client> = std::thread::scope(|scope| {
         let sends: Vec<_> = (0..CLIENTS).map(|_| scope.spawn(|| send(&broker, part))).collect();
         sends.into_iter().map(|sent| sent.join().expect("it sends")).collect()
     });
     // All of it was taken, so that some were closed: nobody sent the rest.
     assert_serves(&broker);
     let taken = broker.memory_bytes_most().saturating_sub(before);
-    assert!(taken < 300 << 20, "{taken} bytes for {} clients", streams.len());
+    assert!(taken < 300 << 20, "{taken} bytes for {} clients", clients.len());
     broker.logs("does not send the rest");
 }
 
 #[test]
 fn answers_come_in_the_order_of_the_requests() {
     let broker = Broker::shared();
-    let mut bytes = Vec::new();
-    for correlation in 0..200 {
-        let body = if correlation % 3 == 0 { vec![0, 0, 0, 0] } else { Vec::new() };
-        let (api, version) = if body.is_empty() { (API_VERSIONS, 0) } else { (METADATA, 1) };
-        bytes.extend(request(api, version, correlation, &body));
-    }
-    let mut stream = send(broker, &bytes);
-    for correlation in 0..200 {
-        answer(&mut stream, correlation).expect("in order");
+    let mut client = broker.connection();
+    let metadata = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+    let encode = |index| match index % 3 {
+        0 => client.encode(1, &metadata).map(|(sent, frame)| (sent.correlation_id(), frame)),
+        _ => client
+            .encode(0, &ApiVersionsRequest::default())
+            .map(|(sent, frame)| (sent.correlation_id(), frame)),
+    };
+    let (ids, frames): (Vec<_>, Vec<_>) = (0..200).map(encode).map(Result::unwrap).unzip();
+    client.send_bytes(&frames.concat()).expect("the connection is open");
+    for id in ids {
+        assert_eq!(client.read_frame().expect("a response")[..4], id.to_be_bytes());
     }
 }
 
-/// A topic exists once somebody asked for it and it is led.
-fn make_topic(broker: &Broker, topic: &str) {
-    broker.kafka(&format!("topics --create --topic {topic}")).ok();
+fn produce(client: &mut Client, topic: &str, acks: i16, records: &[u8]) -> (ErrorCode, i64) {
+    let request = requests::produce(topic, 0, acks, records.to_vec());
+    produce_result(&client.call_at(8, &request).expect("a response"))
 }
 
-fn produce(stream: &mut TcpStream, topic: &str, acks: i16, records: &[u8]) -> (i16, i64) {
-    let bytes = request(PRODUCE, 8, 11, &produce_body(topic, acks, records));
-    stream.write_all(&bytes).expect("the connection is open");
-    let answered = answer(stream, 11).expect("an answer to Produce");
-    produce_result(&answered, topic)
+/// A consumer's fetch of partition 0 that waits 100 ms for one byte.
+fn fetch_request(topic: &str, offset: i64, max_bytes: i32) -> FetchRequest {
+    FetchRequest { max_wait_ms: 100, min_bytes: 1, ..requests::fetch(topic, 0, offset, max_bytes) }
 }
 
 #[test]
 fn batches_that_lie_are_refused_and_leave_nothing_behind() {
     let broker = Broker::shared();
-    make_topic(broker, "bad-batches");
-    let mut stream = broker.connect();
+    broker.client().create_topic("bad-batches", 1, &[]);
+    let mut client = broker.connection();
     let good = Batch::default();
-    assert_eq!(produce(&mut stream, "bad-batches", 1, &good.encode()), (0, 0));
+    assert_eq!(produce(&mut client, "bad-batches", 1, &good.encode()), (ErrorCode::NONE, 0));
     let three = vec![b"a".to_vec(), b"b".to_vec(), b"c".to_vec()];
     let cut = |batch: &Batch, bytes: usize| {
         let mut encoded = batch.encode();
@@ -195,10 +204,10 @@ fn batches_that_lie_are_refused_and_leave_nothing_behind() {
         encoded
     };
     let twice = [good.encode(), good.encode()].concat();
-    const CORRUPT: &[i16] = &[2];
-    const INVALID: &[i16] = &[87];
+    const CORRUPT: &[ErrorCode] = &[ErrorCode::CORRUPT_MESSAGE];
+    const INVALID: &[ErrorCode] = &[ErrorCode::INVALID_RECORD];
     // Kafka's -1 is an exception that nobody caught there: a code with a meaning is better.
-    const UNCAUGHT: &[i16] = &[-1, 87];
+    const UNCAUGHT: &[ErrorCode] = &[ErrorCode::UNKNOWN_SERVER_ERROR, ErrorCode::INVALID_RECORD];
     let records_of = |attributes, bytes: &[u8]| {
         Batch { attributes, records: Some(bytes.to_vec()), ..good.clone() }.encode()
     };
@@ -207,7 +216,7 @@ fn batches_that_lie_are_refused_and_leave_nothing_behind() {
     let too_low = Batch { values: three, count: Some(2), ..good.clone() };
     let too_far = Batch { last_offset_delta: Some(5), ..good.clone() };
     let too_large = Batch { values: vec![vec![0; 1_100_000]], ..good.clone() };
-    let cases: Vec<(&str, Vec<u8>, &[i16])> = vec![
+    let cases: Vec<(&str, Vec<u8>, &[ErrorCode])> = vec![
         ("a corrupt checksum", Batch { checksum_flip: 1, ..good.clone() }.encode(), CORRUPT),
         ("a count too high", with_count(5), INVALID),
         ("a count of 2 G", with_count(i32::MAX), INVALID),
@@ -229,34 +238,31 @@ fn batches_that_lie_are_refused_and_leave_nothing_behind() {
         ("zstd that is garbage", records_of(4, &[7; 50]), UNCAUGHT),
         ("records that are garbage", records_of(0, &[0xff; 50]), UNCAUGHT),
         ("a control batch", Batch { attributes: 1 << 5, ..good.clone() }.encode(), INVALID),
-        ("too large", too_large.encode(), &[10]),
+        ("too large", too_large.encode(), &[ErrorCode::MESSAGE_TOO_LARGE]),
     ];
     let mut differences = Vec::new();
     for (name, records, expected) in cases {
-        stream = broker.connect();
-        let (code, offset) = produce(&mut stream, "bad-batches", 1, &records);
+        client = broker.connection();
+        let (code, offset) = produce(&mut client, "bad-batches", 1, &records);
         if !expected.contains(&code) || offset != -1 {
             differences.push(format!("{name}: {code} at {offset} instead of {expected:?} at -1"));
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
-    stream = broker.connect();
-    assert_eq!(produce(&mut stream, "bad-batches", 1, &good.encode()), (0, 1));
+    client = broker.connection();
+    assert_eq!(produce(&mut client, "bad-batches", 1, &good.encode()), (ErrorCode::NONE, 1));
 }
 
 #[test]
 fn what_the_broker_keeps_for_itself_is_not_written_by_clients() {
-    const INVALID_TOPIC_EXCEPTION: i16 = 17;
     let broker = Broker::shared();
     // A commit makes the topic.
-    make_topic(broker, "internal-source");
-    broker.kafka_reads("console-producer --topic internal-source", "a\n").ok();
-    let consume = "console-consumer --group internal --topic internal-source --from-beginning";
-    broker.kafka(&format!("{consume} --max-messages 1")).ok().prints("a");
-    let (mut stream, records) = (broker.connect(), Batch::default().encode());
+    broker.client().create_topic("internal-source", 1, &[]);
+    broker.client().commit_offset("internal", "internal-source", 0, 0);
+    let (mut client, records) = (broker.connection(), Batch::default().encode());
     for acks in [1, -1] {
-        let answered = produce(&mut stream, "__consumer_offsets", acks, &records);
-        assert_eq!(answered, (INVALID_TOPIC_EXCEPTION, -1));
+        let answered = produce(&mut client, "__consumer_offsets", acks, &records);
+        assert_eq!(answered, (ErrorCode::INVALID_TOPIC_EXCEPTION, -1));
     }
     assert_serves(broker);
 }
@@ -264,66 +270,65 @@ fn what_the_broker_keeps_for_itself_is_not_written_by_clients() {
 #[test]
 fn acks_that_cannot_be() {
     let broker = Broker::shared();
-    make_topic(broker, "bad-acks");
+    broker.client().create_topic("bad-acks", 1, &[]);
     let good = Batch::default().encode();
-    let mut stream = broker.connect();
-    assert_eq!(produce(&mut stream, "bad-acks", 5, &good), (21, -1));
-    assert_eq!(produce(&mut stream, "bad-acks", -1, &good), (0, 0));
+    let mut client = broker.connection();
+    assert_eq!(produce(&mut client, "bad-acks", 5, &good), (ErrorCode::INVALID_REQUIRED_ACKS, -1));
+    assert_eq!(produce(&mut client, "bad-acks", -1, &good), (ErrorCode::NONE, 0));
     // Without acks there is no answer, so an error can only be shown by closing.
     let corrupt = Batch { checksum_flip: 1, ..Batch::default() }.encode();
-    let body = produce_body("bad-acks", 0, &corrupt);
-    assert_closed(&mut send(broker, &request(PRODUCE, 8, 1, &body)));
-    let body = produce_body("bad-acks", 0, &good);
-    let mut stream = send(broker, &request(PRODUCE, 8, 1, &body));
-    api_versions(&mut stream).expect("a good batch without acks has no answer of its own");
+    let without_acks = |records| {
+        let mut client = broker.connection();
+        client.send(8, &requests::produce("bad-acks", 0, 0, records)).expect("it is open");
+        client
+    };
+    assert_closed(&mut without_acks(corrupt));
+    ping(&mut without_acks(good)).expect("a good batch without acks has no response");
 }
 
 #[test]
 fn fetching_beyond_the_end_is_out_of_range() {
     let broker = Broker::shared();
-    make_topic(broker, "bad-offsets");
-    produce(&mut broker.connect(), "bad-offsets", 1, &Batch::default().encode());
+    broker.client().create_topic("bad-offsets", 1, &[]);
+    produce(&mut broker.connection(), "bad-offsets", 1, &Batch::default().encode());
     let fetch = |offset: i64| {
-        let mut body = Bytes::default();
-        body.i32(-1).i32(100).i32(1).i32(1 << 20).i8(0);
-        body.i32(1).string("bad-offsets").i32(1).i32(0).i64(offset).i64(-1).i32(1 << 20);
-        let mut stream = send(broker, &request(FETCH, 5, 9, &body.0));
-        let answered = answer(&mut stream, 9).expect("an answer to Fetch");
-        let mut rest = Rest(&answered[4 + 4 + 2 + "bad-offsets".len() + 4 + 4..]);
-        // The error code, high watermark, last stable offset and log start offset.
-        (rest.i16(), rest.i64(), rest.i64(), rest.i64())
+        let response =
+            broker.connection().call_at(5, &fetch_request("bad-offsets", offset, 1 << 20));
+        let data = response.expect("a response").responses.remove(0).partitions.remove(0);
+        (data.error_code, data.high_watermark, data.last_stable_offset, data.log_start_offset)
     };
-    assert_eq!(fetch(0), (0, 1, 1, 0));
-    assert_eq!(fetch(1), (0, 1, 1, 0));
+    assert_eq!(fetch(0), (ErrorCode::NONE, 1, 1, 0));
+    assert_eq!(fetch(1), (ErrorCode::NONE, 1, 1, 0));
     for offset in [2, -5, i64::MAX] {
-        assert_eq!(fetch(offset), (1, -1, -1, -1), "{offset}");
+        assert_eq!(fetch(offset), (ErrorCode::OFFSET_OUT_OF_RANGE, -1, -1, -1), "{offset}");
     }
 }
 
 #[test]
 fn topics_and_partitions_that_are_not_there() {
     let broker = Broker::shared();
-    make_topic(broker, "bad-names");
+    broker.client().create_topic("bad-names", 1, &[]);
     let good = Batch::default().encode();
-    let mut stream = broker.connect();
-    assert_eq!(produce(&mut stream, "bad-nowhere", 1, &good), (3, -1));
-    assert_eq!(produce(&mut stream, "not/valid", 1, &good), (3, -1));
-    let mut body = Bytes::default();
-    body.i16(-1).i16(1).i32(10_000).i32(1).string("bad-names").i32(1).i32(99).bytes(&good);
-    stream.write_all(&request(PRODUCE, 8, 11, &body.0)).expect("the connection is open");
-    let answered = answer(&mut stream, 11).expect("an answer to Produce");
-    assert_eq!(produce_result(&answered, "bad-names"), (3, -1));
+    let mut client = broker.connection();
+    assert_eq!(
+        produce(&mut client, "bad-nowhere", 1, &good),
+        (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, -1)
+    );
+    assert_eq!(
+        produce(&mut client, "not/valid", 1, &good),
+        (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, -1)
+    );
+    let response = client.call_at(8, &requests::produce("bad-names", 99, 1, good));
+    assert_eq!(
+        produce_result(&response.expect("a response")),
+        (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, -1)
+    );
 
-    // Fetch version 13 names topics by their ids: this one is nobody's.
-    let mut body = Bytes::default();
-    body.i32(-1).i32(100).i32(1).i32(1 << 20).i8(0).i32(0).i32(-1);
-    body.i8(2).raw(&[0x5a; 16]).i8(2);
-    body.i32(0).i32(-1).i64(0).i32(-1).i64(-1).i32(1 << 20).raw(&[0, 0]);
-    body.i8(1).i8(1).i8(0);
-    stream.write_all(&wire::flexible_request(FETCH, 13, 12, &body.0)).expect("it is open");
-    let answered = answer(&mut stream, 12).expect("an answer to Fetch");
-    let at = 1 + 4 + 2 + 4 + 1 + 16 + 1 + 4;
-    assert_eq!(answered.get(at..at + 2), Some(&100_i16.to_be_bytes()[..]), "{answered:?}");
+    // Fetch version 13 identifies topics by id.
+    let mut request = fetch_request("", 0, 1 << 20);
+    request.topics[0].topic_id = Uuid([0x5a; 16]);
+    let response = client.call_at(13, &request).expect("a response");
+    assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::UNKNOWN_TOPIC_ID);
 }
 
 #[test]
@@ -331,7 +336,7 @@ fn a_compressed_bomb_takes_little_memory() {
     /// What the record claims to hold: zeros, a thousandth of it when compressed.
     const VALUE_BYTES: usize = 800 << 20;
     let broker = Broker::start(&[]);
-    make_topic(&broker, "bomb");
+    broker.client().create_topic("bomb", 1, &[]);
     let before = broker.memory_bytes_most();
     let mut records = GzEncoder::new(Vec::new(), Compression::best());
     let mut head = Bytes::default();
@@ -347,17 +352,15 @@ fn a_compressed_bomb_takes_little_memory() {
     }
     let records = records.write_all(&[0]).and_then(|()| records.finish()).expect("it ends");
     let bomb = Batch { attributes: 1, records: Some(records), ..Batch::default() }.encode();
-    let (code, _) = produce(&mut broker.connect(), "bomb", 1, &bomb);
-    assert!([0, 10, 87].contains(&code), "{code}");
+    let (code, _) = produce(&mut broker.connection(), "bomb", 1, &bomb);
+    let allowed = [ErrorCode::NONE, ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::INVALID_RECORD];
+    assert!(allowed.contains(&code), "{code}");
     if target() == Target::Corelane {
         // What is accepted can be searched. (Kafka unpacks the record whole, and has no memory.)
         let time = Batch::default().timestamp;
-        let mut body = Bytes::default();
-        body.i32(-1).i32(1).string("bomb").i32(1).i32(0).i64(time);
-        let mut stream = send(&broker, &request(LIST_OFFSETS, 1, 9, &body.0));
-        let answered = answer(&mut stream, 9).expect("an answer to ListOffsets");
-        let mut rest = Rest(&answered[4 + 2 + "bomb".len() + 4 + 4..]);
-        assert_eq!((rest.i16(), rest.i64(), rest.i64()), (0, time, 0));
+        let response = broker.connection().call_at(1, &requests::list_offsets("bomb", &[0], time));
+        let found = response.expect("a response").topics.remove(0).partitions.remove(0);
+        assert_eq!((found.error_code, found.timestamp, found.offset), (ErrorCode::NONE, time, 0));
         let taken = broker.memory_bytes_most().saturating_sub(before);
         assert!(taken < 64 << 20, "{taken} bytes for {} bytes", bomb.len());
     }
@@ -369,20 +372,23 @@ fn a_client_that_never_reads_is_held_back() {
     /// More than every buffer between the two, less than what would be taken without a limit.
     const BYTES_MAX: usize = 256 << 20;
     let broker = Broker::shared();
-    make_topic(broker, "never-read");
+    broker.client().create_topic("never-read", 1, &[]);
     let value = vec![b'x'; 900_000];
     let batch = Batch { values: vec![value], ..Batch::default() };
-    assert_eq!(produce(&mut broker.connect(), "never-read", 1, &batch.encode()).0, 0);
-    let body = wire::fetch_body(("never-read", 0), 0, 100, 1, 10 << 20);
-    // Each request is large besides, so that the broker would have to keep what it doesn't answer.
-    let mut filled = request(FETCH, 4, 9, &body);
-    filled.extend(request(METADATA, 1, 9, &metadata_of_many(2_000)));
+    assert_eq!(
+        produce(&mut broker.connection(), "never-read", 1, &batch.encode()).0,
+        ErrorCode::NONE
+    );
+    let mut client = broker.connection();
+    let (_, fetch) = client.encode(4, &fetch_request("never-read", 0, 10 << 20)).expect("encoding");
+    // Large requests, which the broker would have to keep while it does not respond.
+    let (_, metadata) = client.encode(1, &metadata_of_many(2_000)).expect("encoding");
+    let filled = [fetch, metadata].concat();
     let before = broker.memory_bytes();
-    let mut stream = broker.connect();
-    stream.set_write_timeout(Some(Duration::from_secs(3))).expect("a limit is set");
+    client.socket().set_write_timeout(Some(Duration::from_secs(3))).expect("a valid timeout");
     let mut sent = 0;
     let blocked = loop {
-        match stream.write(&filled) {
+        match client.stream().write(&filled) {
             Ok(count) => sent += count,
             Err(error) => break error.kind(),
         }
@@ -396,14 +402,10 @@ fn a_client_that_never_reads_is_held_back() {
     assert_serves(broker);
 }
 
-/// Metadata version 1 for topics whose names cannot be, so that none is created.
-fn metadata_of_many(count: i32) -> Vec<u8> {
-    let mut body = Bytes::default();
-    body.i32(count);
-    for index in 0..count {
-        body.string(&format!("no/{index}"));
-    }
-    body.0
+/// The topic names are invalid, so that no topic is created.
+fn metadata_of_many(count: i32) -> MetadataRequest {
+    let topics = (0..count).filter_map(|index| requests::metadata(&format!("no/{index}")).topics);
+    MetadataRequest { topics: Some(topics.flatten().collect()), ..Default::default() }
 }
 
 #[test]
@@ -414,21 +416,21 @@ fn ten_thousand_idle_connections_cost_little() {
     let broker = Broker::start(&[]);
     assert_serves(&broker);
     let before = broker.memory_bytes();
-    let mut streams = Vec::new();
+    let mut clients = Vec::new();
     for index in 0..CONNECTIONS {
-        let mut stream = broker.connect();
+        let mut client = broker.connection();
         // An answer to each is the event that says that the broker took it.
-        api_versions(&mut stream).unwrap_or_else(|error| panic!("connection {index}: {error}"));
-        streams.push(stream);
+        ping(&mut client).unwrap_or_else(|error| panic!("connection {index}: {error}"));
+        clients.push(client);
     }
     let taken = broker.memory_bytes().saturating_sub(before);
     let limit = CONNECTIONS as u64 * BYTES_PER_CONNECTION_MAX;
     if target() == Target::Corelane {
         assert!(taken <= limit, "{taken} bytes instead of {limit}");
     }
-    make_topic(&broker, "beside-idle");
-    for stream in streams.iter_mut().step_by(97) {
-        api_versions(stream).expect("an idle connection is still served");
+    broker.client().create_topic("beside-idle", 1, &[]);
+    for client in clients.iter_mut().step_by(97) {
+        ping(client).expect("an idle connection is still served");
     }
-    wire::api_versions(&mut broker.connect()).expect("and so is a new one");
+    ping(&mut broker.connection()).expect("and so is a new one");
 }

@@ -3,13 +3,15 @@
 #![allow(clippy::print_stderr, reason = "a campaign says what it has measured")]
 
 use std::fs;
-use std::io::Write;
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use blackbox::wire::{self, Batch, Bytes, LIST_OFFSETS, PRODUCE, Rest};
+use blackbox::wire::Batch;
 use blackbox::{Broker, TIME_MAX, Target, target};
+use client::Client;
+use client::requests::{self, LATEST};
 use faultfs::{Left, Random};
+use protocol::produce_request::PartitionProduceData;
+use protocol::{ErrorCode, ListOffsetsRequest};
 
 use crate::admin::Sequence;
 use crate::cleaning::{self, Workload};
@@ -49,8 +51,7 @@ impl Many {
     fn create(broker: &Broker, topics: usize, partitions: i32) -> Many {
         let topics: Vec<String> = (0..topics).map(|number| format!("many-{number}")).collect();
         for topic in &topics {
-            let line = format!("topics --create --topic {topic} --partitions {partitions}");
-            broker.kafka(&line).ok();
+            broker.client().create_topic(topic, partitions, &[]);
         }
         Many { topics, partitions }
     }
@@ -60,64 +61,44 @@ impl Many {
     }
 
     /// Appends one record of so many bytes to every partition.
-    fn produce(&self, stream: &mut TcpStream, bytes: usize) {
+    fn produce(&self, client: &mut Client, bytes: usize) {
         let batch = Batch { values: vec![vec![7; bytes]], ..Batch::default() }.encode();
         let indexes: Vec<i32> = (0..self.partitions).collect();
         for topic in &self.topics {
             for some in indexes.chunks(REQUEST_BYTES / bytes) {
-                let mut body = Bytes::default();
-                body.i16(-1).i16(1).i32(30_000).i32(1).string(topic);
-                body.i32(i32::try_from(some.len()).expect("few"));
-                for index in some {
-                    body.i32(*index).bytes(&batch);
-                }
-                stream.write_all(&wire::request(PRODUCE, 8, 1, &body.0)).expect("it is read");
-                let answer = wire::answer(stream, 1).expect("an answer");
-                let mut rest = Rest(&answer);
-                rest.take(4 + 2 + topic.len() + 4);
-                for index in some {
-                    assert_eq!((rest.i32(), rest.i16()), (*index, 0), "{topic}");
-                    // Offset, times, start; no errors of records and no message.
-                    rest.take(8 + 8 + 8 + 4 + 2);
-                }
+                let mut request = requests::produce(topic, 0, 1, batch.clone());
+                let data = &mut request.topic_data[0].partition_data;
+                *data = some
+                    .iter()
+                    .map(|&index| PartitionProduceData { index, ..data[0].clone() })
+                    .collect();
+                let response = client.call_at(8, &request).expect("a response");
+                let results = response.responses[0].partition_responses.iter();
+                let results = Vec::from_iter(results.map(|it| (it.index, it.error_code)));
+                let expected = Vec::from_iter(some.iter().map(|index| (*index, ErrorCode::NONE)));
+                assert_eq!(results, expected, "{topic}");
             }
         }
     }
 
-    /// The end of every partition; none while one of them says that it is not there yet.
-    fn ends(&self, stream: &mut TcpStream) -> Option<Vec<i64>> {
-        let mut body = Bytes::default();
-        body.i32(-1).i32(i32::try_from(self.topics.len()).expect("few"));
-        for topic in &self.topics {
-            body.string(topic).i32(self.partitions);
-            for index in 0..self.partitions {
-                body.i32(index).i64(-1);
-            }
-        }
-        stream.write_all(&wire::request(LIST_OFFSETS, 1, 2, &body.0)).expect("it is read");
-        let answer = wire::answer(stream, 2).expect("an answer");
-        let mut rest = Rest(&answer);
-        let mut ends = Vec::new();
-        for _ in 0..rest.i32() {
-            let name = rest.i16();
-            rest.take(usize::try_from(name).expect("a name"));
-            for _ in 0..rest.i32() {
-                let (_, error, _, offset) = (rest.i32(), rest.i16(), rest.i64(), rest.i64());
-                if error != 0 {
-                    return None;
-                }
-                ends.push(offset);
-            }
-        }
-        Some(ends)
+    /// The end offset of every partition, unless one is not available yet.
+    fn ends(&self, client: &mut Client) -> Option<Vec<i64>> {
+        let indexes: Vec<i32> = (0..self.partitions).collect();
+        let topics =
+            self.topics.iter().flat_map(|it| requests::list_offsets(it, &indexes, LATEST).topics);
+        let request =
+            ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
+        let response = client.call_at(1, &request).expect("a response");
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        partitions.map(|it| (it.error_code == ErrorCode::NONE).then_some(it.offset)).collect()
     }
 
     /// Waits until every partition is there, and checks where it ends.
     fn await_ends(&self, broker: &Broker, end: i64) {
         let deadline = Instant::now() + TIME_MAX;
-        let mut stream = broker.connect();
+        let mut client = broker.connection();
         loop {
-            if let Some(ends) = self.ends(&mut stream) {
+            if let Some(ends) = self.ends(&mut client) {
                 assert_eq!(ends, vec![end; self.count()]);
                 return;
             }
@@ -147,7 +128,7 @@ fn recovery() {
     let record_bytes = 200_000;
     let mut broker = Broker::start(&[]);
     let many = Many::create(&broker, topics, partitions);
-    many.produce(&mut broker.connect(), record_bytes);
+    many.produce(&mut broker.connection(), record_bytes);
     broker.kill();
     let begun = Instant::now();
     broker.start_again();
@@ -175,7 +156,7 @@ fn partitions() {
     let begun = Instant::now();
     let many = Many::create(&broker, topics, partitions);
     let created = begun.elapsed();
-    many.produce(&mut broker.connect(), 100);
+    many.produce(&mut broker.connection(), 100);
     many.await_ends(&broker, 1);
     let (memory, files) = (broker.memory_bytes_most(), open_files(&broker));
     let begun = Instant::now();

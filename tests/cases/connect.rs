@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::path::Path;
 
-use blackbox::{Broker, Cluster, Running, await_that, compiled, free_port, kcat, wire};
+use blackbox::{Broker, Cluster, Running, await_that, compiled, connection, free_port, kcat};
 use harness::jvm;
 use serde_json::{Value, json};
 
@@ -82,7 +82,7 @@ fn start_worker(node: &Broker, directory: &Path, port: u16) -> Running {
 
 /// The body of a successful response.
 fn rest(port: u16, line: &str, body: &str) -> Option<Value> {
-    let (mut stream, mut response) = (wire::connect(port).ok()?, String::new());
+    let (mut stream, mut response) = (connection::open_tcp(port).ok()?, String::new());
     let headers = format!("Content-Type: application/json\r\nContent-Length: {}", body.len());
     stream.write_all(format!("{line} HTTP/1.0\r\n{headers}\r\n\r\n{body}").as_bytes()).ok()?;
     stream.read_to_string(&mut response).ok()?;

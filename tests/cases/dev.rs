@@ -5,11 +5,10 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::Command;
 
-use blackbox::wire::{Batch, NONE};
-use blackbox::{Broker, Finished, Running, await_that, corelane, free_ports, signal};
+use blackbox::wire::Batch;
+use blackbox::{Broker, Finished, NodeClient, Running, await_that, corelane, free_ports, signal};
+use protocol::ErrorCode;
 use tempfile::TempDir;
-
-use crate::load::Client;
 
 const TOPIC: &str = "orders";
 const QUICK_FAILOVER: &str =
@@ -28,7 +27,7 @@ fn a_cluster_replicates_shuts_down_and_reuses_its_data() {
     let nodes: Vec<_> = consoles.expect("consoles").split(' ').filter_map(node_at).collect();
     assert_eq!(nodes, [1, 2, 3]);
     let mut client = dev.client(3);
-    assert_eq!(client.create_replicated_topic(TOPIC, 1, -1, &[]), Some(NONE));
+    assert_eq!(client.create_replicated_topic(TOPIC, 1, -1, &[]), Some(ErrorCode::NONE));
     assert_eq!(client.partitions(TOPIC)[0].isr.len(), 3);
     assert_eq!(dev.produce(), 0);
     client.find_coordinator("group");
@@ -53,7 +52,7 @@ fn a_killed_node_leaves_the_others_running_and_can_rejoin() {
     let (data, port) = (TempDir::new().expect("a directory"), free_ports(6));
     let mut dev = Dev::start(data.path(), &format!("--nodes 3 --port {port} {QUICK_FAILOVER}"));
     let mut client = dev.client(1);
-    assert_eq!(client.create_replicated_topic(TOPIC, 1, -1, &[]), Some(NONE));
+    assert_eq!(client.create_replicated_topic(TOPIC, 1, -1, &[]), Some(ErrorCode::NONE));
     assert_eq!(dev.produce(), 0);
     signal(dev.pids[1], "KILL");
     dev.process.wait_for("node 2 exited");
@@ -152,16 +151,17 @@ impl Dev {
         Dev { process, ports, pids }
     }
 
-    fn client(&self, node: usize) -> Client {
-        Client::new(self.ports[node - 1])
+    fn client(&self, node: usize) -> NodeClient {
+        NodeClient::new(self.ports[node - 1])
     }
 
     /// Appends one record with `acks=all` and returns its offset.
     fn produce(&self) -> i64 {
         let (batch, mut offset) = (Batch::default().encode(), None);
         await_that("a node leads the partition", || {
-            let produce = |port: &u16| Client::new(*port).produce(TOPIC, 0, &batch);
-            offset = self.ports.iter().filter_map(produce).find(|(error, _)| *error == NONE);
+            let produce = |port: &u16| NodeClient::new(*port).produce(TOPIC, 0, &batch);
+            offset =
+                self.ports.iter().filter_map(produce).find(|(error, _)| *error == ErrorCode::NONE);
             offset.is_some()
         });
         offset.expect("it was awaited").1

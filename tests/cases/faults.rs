@@ -2,37 +2,35 @@
 //! Kafka does not get through: it ends on a full disk, and a loss of power takes the directories
 //! that its formatting has made.
 
-use blackbox::wire::{Batch, NONE};
-use blackbox::{Broker, Target, await_that, target};
+use blackbox::wire::Batch;
+use blackbox::{Broker, NodeClient, Target, await_that, target};
+use client::ConfigResource;
 use faultfs::{Failing, Left};
-use serde_json::json;
-
-use crate::acls::fixture;
-use crate::load::Client;
+use protocol::ErrorCode;
 
 /// The program that serves the disk.
 const FAULTFS: &str = env!("CARGO_BIN_EXE_faultfs");
 const DISK_BYTES: u64 = 256 << 20;
-/// What a broker answers where a disk failed or is full.
-const STORAGE_ERROR: i16 = 56;
 /// A full disk triggers retention, and the timestamps of these tests' records are old.
 const KEEP_RECORDS: (&str, &str) = ("retention.ms", "-1");
 
 /// Produces one record, as soon as the partition is led.
 #[track_caller]
-fn produce(client: &mut Client, topic: &str, values: Vec<Vec<u8>>) -> (i16, i64) {
+fn produce(client: &mut NodeClient, topic: &str, values: Vec<Vec<u8>>) -> (ErrorCode, i64) {
     let batch = Batch { values, ..Batch::default() }.encode();
-    client.insist("lead", |client| {
-        client.produce(topic, 0, &batch).filter(|(error, _)| [NONE, STORAGE_ERROR].contains(error))
+    client.retry("lead", |client| {
+        client
+            .produce(topic, 0, &batch)
+            .filter(|(error, _)| [ErrorCode::NONE, ErrorCode::KAFKA_STORAGE_ERROR].contains(error))
     })
 }
 
 /// Produces until something else than success comes.
-fn fill(client: &mut Client, topic: &str, acknowledged: &mut i64) -> i16 {
+fn fill(client: &mut NodeClient, topic: &str, acknowledged: &mut i64) -> ErrorCode {
     const BATCHES_MAX: i64 = 1_000;
     for _ in 0..BATCHES_MAX {
         match produce(client, topic, vec![vec![b'x'; 100_000]]) {
-            (NONE, offset) => *acknowledged = offset + 1,
+            (ErrorCode::NONE, offset) => *acknowledged = offset + 1,
             (error, _) => return error,
         }
     }
@@ -45,14 +43,14 @@ fn a_start_on_a_full_disk_waits_for_space() {
         return;
     }
     let mut broker = Broker::on_served_disk(&[], FAULTFS, DISK_BYTES);
-    let mut client = Client::new(broker.port());
+    let mut client = NodeClient::new(broker.port());
     let settings = [("flush.messages", "1"), KEEP_RECORDS];
-    assert_eq!(client.create_topic("full", 1, &settings), Some(NONE));
-    assert_eq!(produce(&mut client, "full", vec![b"x".to_vec()]), (NONE, 0));
+    assert_eq!(client.create_topic("full", 1, &settings), Some(ErrorCode::NONE));
+    assert_eq!(produce(&mut client, "full", vec![b"x".to_vec()]), (ErrorCode::NONE, 0));
     let mut acknowledged = 1;
     for power in [false, true] {
         broker.served_disk().set_free(3_000_000);
-        assert_eq!(fill(&mut client, "full", &mut acknowledged), STORAGE_ERROR);
+        assert_eq!(fill(&mut client, "full", &mut acknowledged), ErrorCode::KAFKA_STORAGE_ERROR);
         // Reads go on.
         assert_eq!(client.bounds("full", 0), Some((0, acknowledged)));
         assert!(client.fetch("full", 0, 0).is_some_and(|found| found.is_ok()));
@@ -76,9 +74,12 @@ fn a_start_on_a_full_disk_waits_for_space() {
         }
         broker.served_disk().set_free(50_000_000);
         broker.wait_until_ready();
-        let bounds = client.insist("lead", |client| client.bounds("full", 0));
+        let bounds = client.retry("lead", |client| client.bounds("full", 0));
         assert_eq!(bounds, (0, acknowledged));
-        assert_eq!(produce(&mut client, "full", vec![b"x".to_vec()]), (NONE, acknowledged));
+        assert_eq!(
+            produce(&mut client, "full", vec![b"x".to_vec()]),
+            (ErrorCode::NONE, acknowledged)
+        );
         acknowledged += 1;
     }
 }
@@ -99,30 +100,35 @@ fn lower_retention_and_topic_deletion_free_a_full_disk() {
             ("log.segment.delete.delay.ms", "0"),
         ];
         let mut broker = Broker::on_served_disk(&settings, FAULTFS, DISK_BYTES);
-        let mut client = Client::new(broker.port());
+        let mut client = NodeClient::new(broker.port());
         for topic in ["kept", "large"] {
-            assert_eq!(client.create_topic(topic, 1, &[KEEP_RECORDS]), Some(NONE));
+            assert_eq!(client.create_topic(topic, 1, &[KEEP_RECORDS]), Some(ErrorCode::NONE));
         }
         for _ in 0..BATCHES {
-            assert_eq!(produce(&mut client, "large", vec![vec![b'x'; BATCH_BYTES]]).0, NONE);
+            assert_eq!(
+                produce(&mut client, "large", vec![vec![b'x'; BATCH_BYTES]]).0,
+                ErrorCode::NONE
+            );
         }
         // Room for little more than the records, even once preallocated space is released.
         broker.served_disk().set_capacity((BATCHES + 2) * BATCH_BYTES as u64);
         let mut acknowledged = 0;
-        assert_eq!(fill(&mut client, "kept", &mut acknowledged), STORAGE_ERROR);
+        assert_eq!(fill(&mut client, "kept", &mut acknowledged), ErrorCode::KAFKA_STORAGE_ERROR);
         broker.logs("log directory is full");
         if is_deleted {
-            assert_eq!(client.delete_topic("large"), Some(NONE));
+            assert_eq!(client.delete_topic("large"), Some(ErrorCode::NONE));
         } else {
-            let config = json!({"Name": "retention.ms", "Value": "1"});
-            let change = json!({"ResourceName": "large", "Configs": [config]});
-            fixture::Client::connect(broker.port()).call("IncrementalAlterConfigs", 1, change).ok();
+            let change = [("retention.ms", Some("1"))];
+            let altered =
+                broker.connection().alter_configs(ConfigResource::Topic("large"), &change);
+            assert_eq!(altered, Ok(()));
         }
         broker.logs("log directory has space again");
-        let accepted = client.insist("accept records again", |client| {
-            Some(produce(client, "kept", vec![b"x".to_vec()])).filter(|(error, _)| *error == NONE)
+        let accepted = client.retry("accept records again", |client| {
+            Some(produce(client, "kept", vec![b"x".to_vec()]))
+                .filter(|(error, _)| *error == ErrorCode::NONE)
         });
-        assert_eq!(accepted, (NONE, acknowledged));
+        assert_eq!(accepted, (ErrorCode::NONE, acknowledged));
     }
 }
 
@@ -135,13 +141,13 @@ fn a_directory_whose_disk_fails_takes_no_other_with_it() {
     for failing in [Failing::All, Failing::Writes, Failing::Syncs] {
         let settings = [("log.dirs", "{folder}/data/one,{folder}/data/two")];
         let mut broker = Broker::on_served_disk(&settings, FAULTFS, DISK_BYTES);
-        let mut client = Client::new(broker.port());
+        let mut client = NodeClient::new(broker.port());
         let (mut sound, mut lost) = (None, None);
         for number in 0.. {
             let topic = format!("placed-{number}");
             let settings = [("flush.messages", "1")];
-            assert_eq!(client.create_topic(&topic, 1, &settings), Some(NONE));
-            assert_eq!(produce(&mut client, &topic, vec![b"x".to_vec()]), (NONE, 0));
+            assert_eq!(client.create_topic(&topic, 1, &settings), Some(ErrorCode::NONE));
+            assert_eq!(produce(&mut client, &topic, vec![b"x".to_vec()]), (ErrorCode::NONE, 0));
             let is_second = broker.on_disk(&format!("data/two/{topic}-0")).exists();
             let place = if is_second { &mut lost } else { &mut sound };
             place.get_or_insert(topic);
@@ -151,24 +157,24 @@ fn a_directory_whose_disk_fails_takes_no_other_with_it() {
         }
         let (Some(sound), Some(lost)) = (sound, lost) else { panic!("there is one in each") };
         broker.served_disk().set_failing(Some(("two", failing)));
-        assert_eq!(produce(&mut client, &lost, vec![b"y".to_vec()]).0, STORAGE_ERROR);
-        assert_eq!(produce(&mut client, &sound, vec![b"y".to_vec()]), (NONE, 1));
-        let describe = format!("topics --describe --topic {lost}");
-        await_that("the partition has no leader", || {
-            broker.kafka(&describe).stdout.contains("Leader: none")
-        });
+        assert_eq!(
+            produce(&mut client, &lost, vec![b"y".to_vec()]).0,
+            ErrorCode::KAFKA_STORAGE_ERROR
+        );
+        assert_eq!(produce(&mut client, &sound, vec![b"y".to_vec()]), (ErrorCode::NONE, 1));
+        broker.client().await_partitions(&lost, |partition| partition.leader == -1);
         // Nor does a disk that fails keep the broker from starting with the other one.
         broker.kill();
         broker.start_again();
-        assert_eq!(produce(&mut client, &sound, vec![b"y".to_vec()]), (NONE, 2));
+        assert_eq!(produce(&mut client, &sound, vec![b"y".to_vec()]), (ErrorCode::NONE, 2));
         broker.served_disk().set_failing(None);
         broker.lose_power(Left::Nothing);
         broker.start_again();
         // What was refused may be there, and does not have to.
-        let (start, end) = client.insist("lead", |client| client.bounds(&lost, 0));
+        let (start, end) = client.retry("lead", |client| client.bounds(&lost, 0));
         assert!(start == 0 && (1..=2).contains(&end), "{failing:?}: from {start} to {end}");
-        assert_eq!(produce(&mut client, &lost, vec![b"z".to_vec()]), (NONE, end));
-        let bounds = client.insist("lead", |client| client.bounds(&sound, 0));
+        assert_eq!(produce(&mut client, &lost, vec![b"z".to_vec()]), (ErrorCode::NONE, end));
+        let bounds = client.retry("lead", |client| client.bounds(&sound, 0));
         assert_eq!(bounds, (0, 3), "{failing:?}");
     }
 }

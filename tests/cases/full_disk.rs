@@ -2,13 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use blackbox::wire::NONE;
-use blackbox::{Cluster, Running, await_that, free_port};
+use blackbox::{Cluster, NodeClient, Running, await_that, free_port};
+use client::Partition;
 use faultfs::Random;
-use serde_json::json;
+use protocol::{ElectLeadersRequest, ErrorCode};
 
-use crate::acls::fixture;
-use crate::load::{Client, Partition, ReplicatedLoad};
+use crate::load::ReplicatedLoad;
 use crate::monitoring::{await_ready, get};
 
 const FAULTFS: &str = env!("CARGO_BIN_EXE_faultfs");
@@ -86,7 +85,7 @@ pub(crate) fn run(seed: u64, duration: Duration, report: fn(&str)) {
 /// Combined nodes, each on a disk of its own.
 struct Nodes {
     cluster: Cluster,
-    clients: [Client; 3],
+    clients: [NodeClient; 3],
     admin_ports: [u16; 3],
 }
 
@@ -105,9 +104,12 @@ impl Nodes {
         });
         cluster.start_all();
         admin_ports.into_iter().for_each(await_ready);
-        let mut clients = NODES.map(|node| Client::new(cluster.node(node).port()));
+        let mut clients = NODES.map(|node| NodeClient::new(cluster.node(node).port()));
         for topic in TOPICS {
-            assert_eq!(clients[0].create_replicated_topic(topic, PARTITIONS, 3, &[]), Some(NONE));
+            assert_eq!(
+                clients[0].create_replicated_topic(topic, PARTITIONS, 3, &[]),
+                Some(ErrorCode::NONE)
+            );
         }
         Nodes { cluster, clients, admin_ports }
     }
@@ -154,9 +156,14 @@ impl Nodes {
         });
         let returned = since.elapsed();
         await_ready(self.admin_ports[node as usize - 1]);
-        let mut admin = fixture::Client::connect(self.port(node));
+        let mut admin = self.cluster.node(node).connection();
+        let elect = ElectLeadersRequest {
+            topic_partitions: None,
+            timeout_ms: 30_000,
+            ..Default::default()
+        };
         await_that("the preferred replicas lead", || {
-            admin.call("ElectLeaders", 2, json!({"TopicPartitions": null}));
+            admin.call_at(2, &elect).expect("a response");
             self.partitions(&NODES).iter().all(|it| it.leader == it.replicas[0])
         });
         returned
@@ -165,7 +172,7 @@ impl Nodes {
     fn check_perf_records(&mut self, count: u64) {
         let mut numbers = Vec::new();
         for (partition, port) in (0..).zip(self.leader_ports(PERF_TOPIC)) {
-            let records = Client::new(port).read_all(PERF_TOPIC, partition);
+            let records = NodeClient::new(port).read_all(PERF_TOPIC, partition);
             let number = |value: &[u8]| str::from_utf8(value).ok()?.parse::<u64>().ok();
             let found = records.iter().map(|record| number(&record.value).expect("a number"));
             let found = Vec::from_iter(found);

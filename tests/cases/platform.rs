@@ -3,14 +3,12 @@
 use std::collections::BTreeSet;
 use std::{fs, thread};
 
-use blackbox::wire::{Batch, NONE};
-use blackbox::{Broker, CLUSTER_ID, Cluster, Target, await_that, target};
+use blackbox::wire::Batch;
+use blackbox::{Broker, CLUSTER_ID, Cluster, NodeClient, Target, await_that, target};
+use protocol::ErrorCode;
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
-use crate::load::Client;
-
 const TOPIC: &str = "platform";
-const TOPIC_ALREADY_EXISTS: i16 = 36;
 const BACKEND: &str = "corelane.io.backend";
 const IO_URING: [i64; 3] =
     [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register];
@@ -97,28 +95,28 @@ fn a_cpu_list_confines_every_thread() {
 
 /// Produces with `acks=all`, stops the leader, and reads everything from the next one.
 fn replicate_across_a_failover(cluster: &mut Cluster) {
-    let mut admin = Client::new(cluster.node(1).port());
+    let mut admin = NodeClient::new(cluster.node(1).port());
     let configs = [("flush.messages", "1"), ("segment.bytes", "1048576"), ("retention.ms", "-1")];
     await_that("the topic is created", || {
         let error = admin.create_replicated_topic(TOPIC, 1, 3, &configs);
-        matches!(error, Some(NONE | TOPIC_ALREADY_EXISTS))
+        matches!(error, Some(ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS))
     });
-    let first = admin.insist("know the topic", |it| Some(it.partitions(TOPIC).first()?.leader));
-    let mut producer = Client::new(cluster.node(first).port());
-    producer.insist("lead", |client| client.bounds(TOPIC, 0));
+    let first = admin.retry("know the topic", |it| Some(it.partitions(TOPIC).first()?.leader));
+    let mut producer = NodeClient::new(cluster.node(first).port());
+    producer.retry("lead", |client| client.bounds(TOPIC, 0));
     // Large enough for sendfile and for several segments.
     let values: Vec<Vec<u8>> = (0..12).map(|byte| vec![byte; 200_000]).collect();
     for (offset, value) in (0..).zip(&values) {
         let batch = Batch { values: vec![value.clone()], ..Batch::default() }.encode();
-        assert_eq!(producer.produce(TOPIC, 0, &batch), Some((NONE, offset)));
+        assert_eq!(producer.produce(TOPIC, 0, &batch), Some((ErrorCode::NONE, offset)));
     }
 
     cluster.node(first).stop();
-    let mut admin = Client::new(cluster.node(first % 3 + 1).port());
-    let leader = admin.insist("elect a leader", |client| {
+    let mut admin = NodeClient::new(cluster.node(first % 3 + 1).port());
+    let leader = admin.retry("elect a leader", |client| {
         Some(client.partitions(TOPIC).first()?.leader).filter(|id| ![-1, first].contains(id))
     });
-    let mut consumer = Client::new(cluster.node(leader).port());
+    let mut consumer = NodeClient::new(cluster.node(leader).port());
     await_that("the records are readable", || consumer.bounds(TOPIC, 0) == Some((0, 12)));
     assert!(consumer.read_all(TOPIC, 0).iter().map(|record| &record.value).eq(&values));
 

@@ -1,57 +1,47 @@
 //! Client quotas, connection limits and listeners that change at run time.
 
-use std::io::{ErrorKind, Write};
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use blackbox::wire::{self, Bytes, Rest};
+use blackbox::connection::{self, assert_closed, ping};
 use blackbox::{
     Broker, Certificates, Running, TIME_MAX, Target, await_that, free_port, kcat, target,
 };
+use client::{Client, ConfigResource, ErrorKind, InFlight, requests};
+use protocol::{ApiVersionsRequest, ErrorCode};
 
 const SHARDS: (&str, &str) = ("corelane.shards", "3");
-const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
-const INVALID_REQUEST: i16 = 42;
 
-fn served(port: u16) -> Option<TcpStream> {
-    let mut stream = wire::connect(port).ok()?;
-    wire::api_versions(&mut stream).ok().map(|_| stream)
+fn served(port: u16) -> Option<Client> {
+    let mut client = connection::open(port).ok()?;
+    ping(&mut client).ok().map(|_| client)
 }
 
 #[track_caller]
-fn await_served(port: u16) -> TcpStream {
-    let mut stream = None;
+fn await_served(port: u16) -> Client {
+    let mut client = None;
     await_that("a connection is served", || {
-        stream = served(port);
-        stream.is_some()
+        client = served(port);
+        client.is_some()
     });
-    stream.expect("it was served")
+    client.expect("it was served")
 }
 
 /// A connection whose request gets no response for a while, and that is not closed.
 #[track_caller]
-fn waiting(port: u16) -> TcpStream {
-    let mut stream = wire::connect(port).expect("the listener accepts");
-    stream.set_read_timeout(Some(Duration::from_millis(200))).expect("the timeout is valid");
-    assert_eq!(
-        wire::api_versions(&mut stream).expect_err("it waits").kind(),
-        ErrorKind::WouldBlock
-    );
-    stream.set_read_timeout(Some(TIME_MAX)).expect("the timeout is valid");
-    stream
+fn waiting(port: u16) -> (Client, InFlight<ApiVersionsRequest>) {
+    let mut client = connection::open(port).expect("the listener accepts");
+    let sent = client.send(0, &ApiVersionsRequest::default()).expect("the connection is open");
+    client.socket().set_read_timeout(Some(Duration::from_millis(200))).expect("a valid timeout");
+    assert_eq!(client.read_frame().expect_err("the request waits").kind(), ErrorKind::Timeout);
+    client.socket().set_read_timeout(Some(TIME_MAX)).expect("a valid timeout");
+    (client, sent)
 }
 
-/// Sets dynamic configs of broker 1 without another connection. Returns the error code.
-fn set_configs(stream: &mut TcpStream, configs: &[(&str, &str)]) -> i16 {
-    let mut body = Bytes::default();
-    body.i32(1).i8(4).string("1").i32(configs.len() as i32);
-    for (name, value) in configs {
-        body.string(name).i8(0).string(value);
-    }
-    stream
-        .write_all(&wire::request(INCREMENTAL_ALTER_CONFIGS, 0, 1, &body.i8(0).0))
-        .expect("it is open");
-    Rest(&wire::answer(stream, 1).expect("a response")[8..]).i16()
+/// Sets dynamic configs of broker 1 without another connection.
+fn set_configs(client: &mut Client, configs: &[(&str, &str)]) -> ErrorCode {
+    let changes = Vec::from_iter(configs.iter().map(|&(name, value)| (name, Some(value))));
+    let request = requests::alter_configs(ConfigResource::Broker(1), &changes);
+    client.call_at(0, &request).expect("a response").responses[0].error_code
 }
 
 /// Restarts the broker with an unadvertised listener EXTERNAL. Returns the old `listeners`.
@@ -108,10 +98,9 @@ fn java_and_librdkafka_clients_are_throttled_and_lose_nothing() {
 fn request_and_connection_rate_quotas_apply() {
     let broker = Broker::start(&[SHARDS]);
     broker.kafka("configs --alter --client blackbox --add-config request_percentage=0.001").ok();
-    let mut stream = broker.connect();
+    let mut client = broker.connection();
     await_that("a response has a throttle time", || {
-        stream.write_all(&wire::request(wire::API_VERSIONS, 1, 1, &[])).unwrap();
-        !wire::answer(&mut stream, 1).unwrap().ends_with(&[0; 4])
+        client.call_at(1, &ApiVersionsRequest::default()).unwrap().throttle_time_ms != 0
     });
     broker.kafka("configs --alter --ip 127.0.0.1 --add-config connection_creation_rate=1").ok();
     await_that("a connection is rejected", || served(broker.port()).is_none());
@@ -129,12 +118,12 @@ fn an_allow_list_limits_broker_and_controller_listeners() {
         open.remove(0);
         open.push(await_served(broker.port()));
     }
-    assert_eq!(set_configs(&mut open[0], &[(OVERRIDES, "127.0.0.1:9")]), wire::NONE);
+    assert_eq!(set_configs(&mut open[0], &[(OVERRIDES, "127.0.0.1:9")]), ErrorCode::NONE);
     open.push(await_served(broker.port()));
     assert!(served(broker.controller_port()).is_some());
-    assert_eq!(set_configs(&mut open[0], &[(OVERRIDES, "127.0.0.2:9")]), wire::NONE);
+    assert_eq!(set_configs(&mut open[0], &[(OVERRIDES, "127.0.0.2:9")]), ErrorCode::NONE);
     await_that("the controller rejects it too", || served(broker.controller_port()).is_none());
-    wire::api_versions(&mut open[0]).expect("open connections stay");
+    ping(&mut open[0]).expect("open connections stay");
 }
 
 #[test]
@@ -144,17 +133,17 @@ fn clients_wait_at_the_limits_and_make_room_for_brokers() {
     let (mut broker, external) = (Broker::start(&limits), free_port());
     add_external_listener(&mut broker, external);
     let (first, mut second) = (await_served(external), await_served(external));
-    let mut third = waiting(external);
+    let (mut third, sent) = waiting(external);
     drop(first);
-    wire::answer(&mut third, 7).expect("it takes the free place");
+    third.receive(sent).expect("it takes the free place");
 
     let internal: Vec<_> =
         (0..12).map(|_| served(broker.port()).expect("it is protected")).collect();
-    wire::assert_closed(&mut second);
-    wire::assert_closed(&mut third);
-    let mut fourth = waiting(external);
+    assert_closed(&mut second);
+    assert_closed(&mut third);
+    let (mut fourth, sent) = waiting(external);
     drop(internal);
-    wire::answer(&mut fourth, 7).expect("the node has room again");
+    fourth.receive(sent).expect("the node has room again");
 }
 
 #[test]
@@ -164,19 +153,22 @@ fn listeners_are_added_and_removed_at_run_time() {
     let old: Vec<_> = (0..4).map(|_| await_served(external)).collect();
     let change = format!("listeners=[{listeners},NEW://localhost:{new}]");
     broker.kafka(&format!("configs --alter --broker 1 --add-config {change}")).ok();
-    old.into_iter().for_each(|mut stream| wire::assert_closed(&mut stream));
+    old.into_iter().for_each(|mut client| assert_closed(&mut client));
     await_served(new);
 
     broker.stop();
     broker.start_again();
     let added: Vec<_> = (0..4).map(|_| await_served(new)).collect();
-    await_that("the file's listener is closed", || wire::connect(external).is_err());
-    let admin = &mut broker.connect();
+    await_that("the file's listener is closed", || connection::open(external).is_err());
+    let admin = &mut broker.connection();
     let (_, without_advertised) = listeners.split_once(',').unwrap();
-    assert_eq!(set_configs(admin, &[("listeners", without_advertised)]), INVALID_REQUEST);
-    assert_eq!(set_configs(admin, &[("listeners", &listeners)]), wire::NONE);
-    added.into_iter().for_each(|mut stream| wire::assert_closed(&mut stream));
-    await_that("the added listener is closed", || wire::connect(new).is_err());
+    assert_eq!(
+        set_configs(admin, &[("listeners", without_advertised)]),
+        ErrorCode::INVALID_REQUEST
+    );
+    assert_eq!(set_configs(admin, &[("listeners", &listeners)]), ErrorCode::NONE);
+    added.into_iter().for_each(|mut client| assert_closed(&mut client));
+    await_that("the added listener is closed", || connection::open(new).is_err());
 }
 
 #[test]
@@ -195,17 +187,20 @@ fn a_listener_added_at_run_time_is_secured_or_stays_closed() {
         lines.push(format!("listeners={listeners},SAFE://127.0.0.1:{port}"));
         lines.push(format!("listener.security.protocol.map={PROTOCOLS},SAFE:SASL_SSL"));
         let configs: Vec<_> = lines.iter().filter_map(|line| line.split_once('=')).collect();
-        set_configs(&mut broker.connect(), &configs)
+        set_configs(&mut broker.connection(), &configs)
     };
     if target() == Target::Corelane {
-        assert_eq!(add("${env:PASSWORD}"), wire::NONE);
+        assert_eq!(add("${env:PASSWORD}"), ErrorCode::NONE);
         broker.logs("cannot add the listener");
-        assert!(wire::connect(port).is_err());
-        assert_eq!(add("app-secret"), INVALID_REQUEST);
-        assert_eq!(set_configs(&mut broker.connect(), &[("listeners", &listeners)]), wire::NONE);
+        assert!(connection::open(port).is_err());
+        assert_eq!(add("app-secret"), ErrorCode::INVALID_REQUEST);
+        assert_eq!(
+            set_configs(&mut broker.connection(), &[("listeners", &listeners)]),
+            ErrorCode::NONE
+        );
     }
     // The broker may validate against the metadata from before the removal.
-    await_that("the listener is added", || add("app-secret") == wire::NONE);
+    await_that("the listener is added", || add("app-secret") == ErrorCode::NONE);
     await_that("the listener serves TLS", || files.is_served("node", port));
     broker.client().create_topic("visible", 1, &[]);
     let list = |options: &str| {

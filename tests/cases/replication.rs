@@ -7,11 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use blackbox::wire::{Batch, NONE};
-use blackbox::{Cluster, await_that};
+use blackbox::wire::Batch;
+use blackbox::{Cluster, NodeClient, PlainRecord, await_that};
 use faultfs::Random;
-
-use crate::load::{Client, Record};
+use protocol::ErrorCode;
 
 const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 3;
@@ -30,14 +29,15 @@ impl Writer {
         let acknowledged = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&acknowledged);
         let thread = thread::spawn(move || {
-            let mut brokers: Vec<Client> = ports.into_iter().map(Client::impatient).collect();
+            let mut brokers: Vec<NodeClient> =
+                ports.into_iter().map(NodeClient::with_short_timeout).collect();
             let (mut known, mut at) = (Vec::new(), 0);
             for number in 0.. {
                 let value = format!("{partition}: {number}").into_bytes();
                 let batch = Batch { values: vec![value.clone()], ..Batch::default() }.encode();
                 await_that("a record is acknowledged", || {
                     let answer = brokers[at].produce(TOPIC, partition, &batch);
-                    let Some((NONE, offset)) = answer else {
+                    let Some((ErrorCode::NONE, offset)) = answer else {
                         at = (at + 1) % brokers.len();
                         return false;
                     };
@@ -70,9 +70,10 @@ fn await_writes(writers: &[Writer]) -> Duration {
 }
 
 /// What a partition holds, as its leader says.
-fn content(ports: &[u16], partition: i32) -> Vec<Record> {
-    let mut brokers: Vec<Client> = ports.iter().map(|port| Client::impatient(*port)).collect();
-    let mut found: Vec<Record> = Vec::new();
+fn content(ports: &[u16], partition: i32) -> Vec<PlainRecord> {
+    let mut brokers: Vec<NodeClient> =
+        ports.iter().map(|port| NodeClient::with_short_timeout(*port)).collect();
+    let mut found: Vec<PlainRecord> = Vec::new();
     let mut end = None;
     while end.is_none_or(|end| found.last().map_or(0, |last| last.offset + 1) < end) {
         for broker in &mut brokers {
@@ -101,8 +102,7 @@ pub(crate) fn survive(
         ("replica.lag.time.max.ms", "5000"),
     ];
     let mut cluster = Cluster::start(controllers, 3, &settings);
-    let create = format!("--create --topic {TOPIC} --partitions {PARTITIONS}");
-    cluster.node(1).kafka(&format!("topics {create} --replication-factor 3")).ok();
+    cluster.client().create_replicated_topic(TOPIC, PARTITIONS, 3, &[]);
     let ports: Vec<u16> = (1..=BROKERS).map(|id| cluster.node(id).port()).collect();
     let ends = Arc::new(AtomicBool::new(false));
     let writer = |partition| Writer::start(partition, ports.clone(), Arc::clone(&ends));
@@ -132,11 +132,7 @@ pub(crate) fn survive(
         } else {
             node.start_again()
         }
-        await_that("all replicas are in sync", || {
-            let behind = "topics --describe --under-replicated-partitions";
-            let said = cluster.node(1).kafka(behind);
-            said.status.success() && said.stdout.trim().is_empty()
-        });
+        cluster.node(1).client().await_partitions(TOPIC, |it| it.isr.len() == it.replicas.len());
         done += 1;
     }
     ends.store(true, Ordering::Relaxed);

@@ -1,31 +1,30 @@
 //! The built binary from format to restart. Needs no other program: `xtask test --quick` runs it.
 
-use blackbox::wire::{Batch, NONE};
-use blackbox::{Cluster, await_that};
-
-use crate::load::Client;
+use blackbox::wire::Batch;
+use blackbox::{Cluster, NodeClient, await_that};
+use protocol::ErrorCode;
 
 const TOPIC: &str = "smoke";
 
 #[test]
 fn three_nodes_replicate_a_record_and_serve_it_after_the_leader_stops() {
     let mut cluster = Cluster::start_combined(3, &[("min.insync.replicas", "2")]);
-    let mut admin = Client::new(cluster.node(1).port());
+    let mut admin = NodeClient::new(cluster.node(1).port());
     await_that("the topic is created", || {
-        admin.create_replicated_topic(TOPIC, 1, 3, &[]) == Some(NONE)
+        admin.create_replicated_topic(TOPIC, 1, 3, &[]) == Some(ErrorCode::NONE)
     });
     let first_leader = admin.partitions(TOPIC)[0].leader;
-    let mut producer = Client::new(cluster.node(first_leader).port());
-    producer.insist("lead", |client| client.bounds(TOPIC, 0));
+    let mut producer = NodeClient::new(cluster.node(first_leader).port());
+    producer.retry("lead", |client| client.bounds(TOPIC, 0));
     let batch = Batch { values: vec![b"hello".to_vec()], ..Batch::default() }.encode();
-    assert_eq!(producer.produce(TOPIC, 0, &batch), Some((NONE, 0)));
+    assert_eq!(producer.produce(TOPIC, 0, &batch), Some((ErrorCode::NONE, 0)));
 
     cluster.node(first_leader).stop();
-    let mut admin = Client::new(cluster.node(first_leader % 3 + 1).port());
-    let leader = admin.insist("elect a leader", |client| {
+    let mut admin = NodeClient::new(cluster.node(first_leader % 3 + 1).port());
+    let leader = admin.retry("elect a leader", |client| {
         Some(client.partitions(TOPIC)[0].leader).filter(|id| ![-1, first_leader].contains(id))
     });
-    let mut consumer = Client::new(cluster.node(leader).port());
+    let mut consumer = NodeClient::new(cluster.node(leader).port());
     await_that("the record is readable", || consumer.bounds(TOPIC, 0) == Some((0, 1)));
     assert_eq!(consumer.read_all(TOPIC, 0)[0].value, b"hello");
 

@@ -1,9 +1,7 @@
 //! The fixture that other tests set up and poll with.
 
 use blackbox::Cluster;
-use client::ConfigResource;
-use protocol::DescribeConfigsRequest;
-use protocol::describe_configs_request::DescribeConfigsResource;
+use client::{ConfigResource, requests};
 
 #[test]
 fn operations_follow_leaders_and_coordinators() {
@@ -28,13 +26,8 @@ fn operations_follow_leaders_and_coordinators() {
     assert_ne!(client.describe_quorum().leader_id, 1);
 
     client.alter_configs(ConfigResource::Broker(3), &[("log.retention.bytes", Some("123456"))]);
-    let resource = DescribeConfigsResource {
-        resource_type: 4,
-        resource_name: "3".into(),
-        configuration_keys: Some(vec!["log.retention.bytes".into()]),
-        ..Default::default()
-    };
-    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let request =
+        requests::describe_configs(ConfigResource::Broker(3), Some(&["log.retention.bytes"]));
     let third = cluster.node(3).client();
     blackbox::await_that("broker 3 applies the config", || {
         third.call(&request).results[0].configs[0].value.as_deref() == Some("123456")

@@ -2,7 +2,7 @@
 
 use blackbox::{
     Broker, CLUSTER_ID, Certificates, Finished, Running, STORE_PASSWORD, Target, await_that,
-    free_port, kcat, target, wire,
+    connection, free_port, kcat, target,
 };
 
 /// Starts a broker with a TLS listener `L0`, `L1`, … for each list of listener settings.
@@ -99,7 +99,7 @@ fn failures_name_their_cause() {
     files.issue_with("expired", "ca", "-days -1");
     files.keytool("-genkeypair -keyalg EC -dname CN=x -keystore k -storetype JKS -keypass s3cret");
     let (mut broker, ports) = start(&files.properties("broker"), &[String::new()]);
-    assert!(wire::api_versions(&mut wire::connect(ports[0]).unwrap()).is_err());
+    assert!(connection::ping(&mut connection::open(ports[0]).unwrap()).is_err());
     broker.logs("the peer sent plaintext");
     let client = list(&broker, ports[0], &files, "expired", "ca.crt");
     broker.logs("the certificate \"CN=expired,O=Test\" expired on");

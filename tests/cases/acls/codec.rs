@@ -7,7 +7,6 @@
 use std::path::Path;
 use std::sync::LazyLock;
 
-use blackbox::wire::Rest;
 use schema::{Field, Schema, Type};
 use serde_json::{Value, json};
 
@@ -21,7 +20,7 @@ pub(super) fn schema(name: &str) -> &'static Schema {
     SCHEMAS.iter().find(|it| it.name() == name).unwrap_or_else(|| panic!("no schema {name}"))
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
+pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -32,7 +31,7 @@ pub(super) struct Codec {
 }
 
 impl Codec {
-    pub(super) fn is_flexible(&self) -> bool {
+    fn is_flexible(&self) -> bool {
         self.schema.flexible.contains(self.version)
     }
 
@@ -43,9 +42,9 @@ impl Codec {
 
     /// Every scalar with the name of its field, in wire order.
     pub(super) fn decode(&self, bytes: &[u8]) -> Vec<(&'static str, Value)> {
-        let (mut rest, mut values) = (Rest(bytes), Vec::new());
+        let (mut rest, mut values) = (bytes, Vec::new());
         self.decode_fields(&self.schema.structure.fields, &mut rest, &mut values);
-        assert!(rest.0.is_empty(), "bytes after {} {}", self.schema.name(), self.version);
+        assert!(rest.is_empty(), "bytes after {} {}", self.schema.name(), self.version);
         values
     }
 
@@ -105,7 +104,7 @@ impl Codec {
     fn decode_fields(
         &self,
         fields: &'static [Field],
-        rest: &mut Rest<'_>,
+        rest: &mut &[u8],
         out: &mut Vec<(&'static str, Value)>,
     ) {
         for field in
@@ -124,14 +123,14 @@ impl Codec {
         &self,
         field: &'static Field,
         of: &Type,
-        rest: &mut Rest<'_>,
+        rest: &mut &[u8],
         out: &mut Vec<(&'static str, Value)>,
     ) {
         let length = match of {
             Type::Array(_) | Type::String | Type::Bytes | Type::Records => match self.is_flexible()
             {
                 true => read_varint(rest).saturating_sub(1),
-                false => integer(rest.take(width(of))).max(0) as usize,
+                false => integer(take(rest, width(of))).max(0) as usize,
             },
             _ => width(of),
         };
@@ -141,14 +140,14 @@ impl Codec {
             }
             Type::Structure(_) => {
                 let is_nullable = field.of == *of && field.nullable.contains(self.version);
-                if !is_nullable || rest.u8() == 1 {
+                if !is_nullable || take(rest, 1)[0] == 1 {
                     self.decode_fields(self.members(field), rest, out);
                 }
                 return;
             }
-            Type::String => json!(String::from_utf8_lossy(rest.take(length))),
-            Type::Bytes | Type::Records | Type::Uuid => json!(hex(rest.take(length))),
-            _ => json!(integer(rest.take(length))),
+            Type::String => json!(String::from_utf8_lossy(take(rest, length))),
+            Type::Bytes | Type::Records | Type::Uuid => json!(hex(take(rest, length))),
+            _ => json!(integer(take(rest, length))),
         };
         out.push((&field.name, value));
     }
@@ -182,6 +181,10 @@ fn width(of: &Type) -> usize {
     }
 }
 
+fn take<'a>(rest: &mut &'a [u8], length: usize) -> &'a [u8] {
+    rest.split_off(..length).expect("the response has all its fields")
+}
+
 fn integer(bytes: &[u8]) -> i64 {
     bytes[1..].iter().fold(i64::from(bytes[0] as i8), |value, byte| value << 8 | i64::from(*byte))
 }
@@ -193,8 +196,8 @@ fn varint(value: usize) -> Vec<u8> {
     }
 }
 
-fn read_varint(rest: &mut Rest<'_>) -> usize {
-    match usize::from(rest.u8()) {
+fn read_varint(rest: &mut &[u8]) -> usize {
+    match usize::from(take(rest, 1)[0]) {
         byte @ ..0x80 => byte,
         byte => byte & 0x7f | read_varint(rest) << 7,
     }

@@ -1,12 +1,12 @@
 //! Nodes with an authorizer, and a client for any API.
 
-use std::io::{ErrorKind, Write};
-use std::net::TcpStream;
-
-use blackbox::{Broker, CLUSTER_ID, await_that, free_port, wire};
+use blackbox::responses::call_ok;
+use blackbox::{Broker, CLUSTER_ID, await_that, connection, free_port};
+use client::ErrorKind;
+use protocol::{ApiKey, ErrorCode, SaslAuthenticateRequest, SaslHandshakeRequest};
 use serde_json::{Value, json};
 
-use super::codec::{Codec, hex, schema};
+use super::codec::{Codec, schema};
 
 pub(crate) const AUTHORIZER: (&str, &str) =
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
@@ -72,7 +72,21 @@ impl Secured {
     }
 }
 
-pub(crate) struct Client(TcpStream);
+/// Connects and authenticates with PLAIN.
+pub(super) fn login(port: u16, user: &str) -> client::Client {
+    let mut client = connection::open(port).expect("the listener is open");
+    let auth_bytes = format!("\0{user}\0{PASSWORD}").into();
+    call_ok(
+        &mut client,
+        1,
+        &SaslHandshakeRequest { mechanism: "PLAIN".into(), ..Default::default() },
+    );
+    call_ok(&mut client, 1, &SaslAuthenticateRequest { auth_bytes, ..Default::default() });
+    client
+}
+
+/// Sends requests whose fields are given by name, for tests that are tables.
+pub(crate) struct Client(client::Client);
 
 /// The scalars of a response.
 #[derive(Debug)]
@@ -80,28 +94,25 @@ pub(crate) struct Response(pub(crate) Vec<(&'static str, Value)>);
 
 impl Client {
     pub(crate) fn connect(port: u16) -> Self {
-        Self(wire::connect(port).expect("the listener is open"))
+        Self(connection::open(port).expect("the listener is open"))
     }
 
     pub(super) fn login(port: u16, user: &str) -> Self {
-        let mut client = Self::connect(port);
-        let token = hex(format!("\0{user}\0{PASSWORD}").as_bytes());
-        client.call("SaslHandshake", 1, json!({"Mechanism": "PLAIN"})).ok();
-        client.call("SaslAuthenticate", 1, json!({"AuthBytes": token})).ok();
-        client
+        Self(login(port, user))
     }
 
     /// `None` if the node closes the connection.
     pub(super) fn try_call(&mut self, api: &str, version: i16, fields: &Value) -> Option<Response> {
-        let sent = self.0.write_all(&request(api, version, fields));
-        let body = match sent.and_then(|()| wire::answer(&mut self.0, 1)) {
+        let (key, body) = body(api, version, fields);
+        let body = match self.0.call_body(key, version, &body) {
             Ok(body) => body,
-            Err(error) if error.kind() == ErrorKind::WouldBlock => panic!("{api} timed out"),
-            Err(_) => return None,
+            Err(error) if matches!(error.kind(), ErrorKind::Closed | ErrorKind::Io(_)) => {
+                return None;
+            }
+            Err(error) => panic!("{error}"),
         };
         let codec = Codec { schema: schema(&format!("{api}Response")), version };
-        let header_tags = usize::from(codec.is_flexible() && api != "ApiVersions");
-        Some(Response(codec.decode(&body[header_tags..])))
+        Some(Response(codec.decode(&body)))
     }
 
     pub(crate) fn call(&mut self, api: &str, version: i16, fields: Value) -> Response {
@@ -129,9 +140,9 @@ impl Client {
     }
 }
 
-/// A length-prefixed request. Unless `fields` say otherwise, it concerns partition 0 of the topic
+/// The body of a request. Unless `fields` say otherwise, it concerns partition 0 of the topic
 /// `t`, the group `g` and the transactional id `x`.
-pub(super) fn request(api: &str, version: i16, fields: &Value) -> Vec<u8> {
+fn body(api: &str, version: i16, fields: &Value) -> (ApiKey, Vec<u8>) {
     let defaults = json!({
         "Name": "t", "Topic": "t", "GroupId": "g", "TransactionalId": "x", "TimeoutMs": 30_000,
         "V3AndBelowTransactionalId": "x", "TransactionTimeoutMs": 600_000, "Acks": -1,
@@ -142,8 +153,8 @@ pub(super) fn request(api: &str, version: i16, fields: &Value) -> Vec<u8> {
         "PrincipalFilter": null, "HostFilter": null,
     });
     let codec = Codec { schema: schema(&format!("{api}Request")), version };
-    let frame = if codec.is_flexible() { wire::flexible_request } else { wire::request };
-    frame(codec.schema.key.expect("a request"), version, 1, &codec.encode(&[&defaults, fields]))
+    let key = codec.schema.key.and_then(ApiKey::from_code).expect("a request");
+    (key, codec.encode(&[&defaults, fields]))
 }
 
 impl Response {
@@ -156,20 +167,9 @@ impl Response {
         self.all(suffix).next().unwrap_or_else(|| panic!("no {suffix} in {self:?}")).clone()
     }
 
-    /// The values of the fields with these space-separated names, in wire order.
-    pub(crate) fn text(&self, names: &str) -> String {
-        let fields = self.0.iter().filter(|(name, _)| names.split(' ').any(|it| it == *name));
-        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        Vec::from_iter(fields.map(|(_, value)| text(value))).join(" ")
-    }
-
     /// The names of its error codes other than NONE.
     pub(crate) fn errors(&self) -> Vec<&'static str> {
-        let name = |code: &Value| {
-            let mut lines = include_str!("../../../src/protocol/errors.txt").lines();
-            let prefix = format!("{code}|");
-            lines.find_map(|it| it.strip_prefix(&prefix)?.split('|').next()).expect("a known code")
-        };
+        let name = |code: &Value| ErrorCode(code.as_i64().expect("a number") as i16).name();
         self.all("ErrorCode").filter(|code| **code != 0).map(name).collect()
     }
 

@@ -7,12 +7,14 @@ use std::fmt::Write;
 use std::ops::RangeInclusive;
 use std::{env, fs};
 
+use blackbox::connection::CLIENT_ID;
 use blackbox::wire::Batch;
 use blackbox::{Target, target};
+use protocol::{ListPartitionReassignmentsRequest, encode_request};
 use serde_json::{Value, json};
 
 use super::codec::{SCHEMAS, hex, schema};
-use super::fixture::{Client, Response, Secured, request};
+use super::fixture::{Client, Response, Secured};
 
 const PROBES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cases/acls/probes.txt");
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/authorization.txt");
@@ -211,7 +213,12 @@ impl Run {
                 }
                 .encode()))
             }
-            "$request" => json!(hex(&request("ListPartitionReassignments", 0, &json!({}))[4..])),
+            "$request" => {
+                let request =
+                    ListPartitionReassignmentsRequest { timeout_ms: 30_000, ..Default::default() };
+                let frame = encode_request(1, Some(CLIENT_ID.into()), 0, &request);
+                json!(hex(&frame.expect("a valid request").into_bytes()[4..]))
+            }
             "$principal" => {
                 json!(hex(&[
                     b"\0\0\x05User",

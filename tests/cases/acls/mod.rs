@@ -1,16 +1,31 @@
 //! Authorization by ACLs.
 
-pub(crate) mod codec;
+mod codec;
 pub(crate) mod fixture;
 mod matrix;
 
-use blackbox::wire::{self, Batch};
-use blackbox::{Broker, CLUSTER_ID, Cluster, Target, await_that, free_port, target};
-use codec::hex;
-use fixture::{AUTHORIZER, Client, PASSWORD, Secured};
+use blackbox::responses::{await_ok, call_ok, errors};
+use blackbox::wire::Batch;
+use blackbox::{Broker, CLUSTER_ID, Cluster, Target, await_that, connection, free_port, target};
+use client::ConfigResource;
+use client::requests::{self, LATEST, new_topic};
+use fixture::{AUTHORIZER, Client, PASSWORD, Secured, login};
+use protocol::delete_acls_request::DeleteAclsFilter;
+use protocol::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use protocol::{
+    DeleteAclsRequest, ErrorCode, FetchRequest, FindCoordinatorRequest, MetadataRequest,
+    OffsetFetchRequest,
+};
 use serde_json::json;
 
-const DENIED: [&str; 1] = ["TOPIC_AUTHORIZATION_FAILED"];
+const DENIED: [ErrorCode; 1] = [ErrorCode::TOPIC_AUTHORIZATION_FAILED];
+/// In an ACL filter.
+const ANY: i8 = 1;
+const ALLOW: i8 = 3;
+
+fn creating_metadata(topic: &str) -> MetadataRequest {
+    MetadataRequest { allow_auto_topic_creation: true, ..requests::metadata(topic) }
+}
 
 #[test]
 fn kafka_acls_grants_and_revokes_access_of_running_clients() {
@@ -20,26 +35,38 @@ fn kafka_acls_grants_and_revokes_access_of_running_clients() {
     cluster.nodes[0].kafka(&format!("acls --add {options}")).ok();
     cluster.nodes[0].kill();
     cluster.nodes[0].start_again();
-    let (broker, mut alice) = (&cluster.nodes[0], Client::login(cluster.broker_port, "alice"));
+    let (broker, alice) = (&cluster.nodes[0], &mut login(cluster.broker_port, "alice"));
     let listed = broker.kafka("acls --list --topic trades --resource-pattern-type match").ok();
     listed.says("principal=User:alice, host=127.0.0.0/8, operation=WRITE, permissionType=ALLOW");
 
     // Her own permission creates the topic; the broker's creates the offsets topic.
-    alice.await_ok("Metadata", 12, json!({}));
-    alice.await_ok("FindCoordinator", 1, json!({"Key": "g"}));
-    assert_eq!(alice.call("CreateTopics", 7, json!({"Name": "other"})).errors(), DENIED);
-    assert_eq!(alice.call("DeleteAcls", 3, json!({})).errors(), ["CLUSTER_AUTHORIZATION_FAILED"]);
-    let produce = json!({"TransactionalId": null, "Records": hex(&Batch::default().encode())});
-    alice.await_ok("Produce", 9, produce.clone());
-    let session = alice.call("Fetch", 12, json!({"SessionEpoch": 0, "FetchOffset": 1})).ok();
-    let next =
-        |epoch| json!({"SessionId": session.get("SessionId"), "SessionEpoch": epoch, "Topics": []});
-    alice.call("Fetch", 12, next(1)).ok();
+    let metadata = creating_metadata("t");
+    await_ok(alice, 12, &metadata);
+    await_ok(alice, 1, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
+    assert_eq!(errors(alice, 7, &requests::create_topic(new_topic("other", 1, 1, &[]))), DENIED);
+    let allowing = DeleteAclsFilter {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ALLOW,
+        ..Default::default()
+    };
+    let delete = DeleteAclsRequest { filters: vec![allowing], ..Default::default() };
+    assert_eq!(errors(alice, 3, &delete), [ErrorCode::CLUSTER_AUTHORIZATION_FAILED]);
+    let produce = requests::produce("t", 0, -1, Batch::default().encode());
+    await_ok(alice, 9, &produce);
+    let open = FetchRequest { session_epoch: 0, ..requests::fetch("t", 0, 1, 1000) };
+    let session_id = call_ok(alice, 12, &open).session_id;
+    let next = |session_epoch| FetchRequest { session_id, session_epoch, ..Default::default() };
+    call_ok(alice, 12, &next(1));
 
     broker.kafka(&format!("acls --remove --force {options}")).ok();
-    await_that("the ACLs are gone", || alice.call("Metadata", 12, json!({})).errors() == DENIED);
-    assert_eq!(alice.call("Produce", 9, produce).errors(), DENIED);
-    assert_eq!(alice.call("Fetch", 12, next(2)).errors(), DENIED);
+    await_that("the ACLs are gone", || errors(alice, 12, &metadata) == DENIED);
+    assert_eq!(errors(alice, 9, &produce), DENIED);
+    assert_eq!(errors(alice, 12, &next(2)), DENIED);
 }
 
 #[test]
@@ -51,24 +78,36 @@ fn denied_parts_of_a_request_change_nothing_and_are_audited() {
         json!({"Principal": "User:alice", "Operation": 2, "ResourceName": "u",
             "ResourcePatternType": 4, "Host": "127.0.0.1", "PermissionType": 2}),
     ]);
-    let (admin, mut alice) = (&mut cluster.admin, Client::login(cluster.broker_port, "alice"));
-    let topics = json!([{"Name": "u"}, {"Name": "t"}]);
-    let both = json!({"Topics": topics, "TopicData": topics, "CommittedOffset": 5,
-        "TransactionalId": null, "Records": hex(&Batch::default().encode())});
-    assert_eq!(alice.call("CreateTopics", 7, both.clone()).errors(), DENIED);
-    assert_eq!(admin.call("CreateTopics", 7, both.clone()).errors(), ["TOPIC_ALREADY_EXISTS"]);
-    admin.await_ok("FindCoordinator", 1, json!({"Key": "g"}));
-    admin.await_ok("OffsetFetch", 8, json!({}));
-    admin.await_ok("ListOffsets", 6, json!({"ReplicaId": -1, "Timestamp": -1}));
-    for api in ["Produce", "OffsetCommit"] {
-        assert_eq!(alice.call(api, 8, both.clone()).errors(), DENIED);
+    let admin = &mut cluster.nodes[0].connection();
+    let alice = &mut login(cluster.broker_port, "alice");
+    let mut create = requests::create_topic(new_topic("u", 1, 1, &[]));
+    create.topics.push(new_topic("t", 1, 1, &[]));
+    assert_eq!(errors(alice, 7, &create), DENIED);
+    assert_eq!(errors(admin, 7, &create), [ErrorCode::TOPIC_ALREADY_EXISTS]);
+    let latest = |topic| requests::list_offsets(topic, &[0], LATEST);
+    let committed = |topic: &str| {
+        let (name, partition_indexes) = (topic.into(), vec![0]);
+        let topics =
+            Some(vec![OffsetFetchRequestTopics { name, partition_indexes, ..Default::default() }]);
+        let group = OffsetFetchRequestGroup { group_id: "g".into(), topics, ..Default::default() };
+        OffsetFetchRequest { groups: vec![group], ..Default::default() }
+    };
+    await_ok(admin, 1, &FindCoordinatorRequest { key: "g".into(), ..Default::default() });
+    await_ok(admin, 8, &committed("t"));
+    await_ok(admin, 6, &latest("t"));
+    let [mut produce, other] =
+        ["u", "t"].map(|it| requests::produce(it, 0, -1, Batch::default().encode()));
+    produce.topic_data.extend(other.topic_data);
+    assert_eq!(errors(alice, 8, &produce), DENIED);
+    let [mut commit, other] = ["u", "t"].map(|it| requests::offset_commit("g", it, 0, 5));
+    commit.topics.extend(other.topics);
+    assert_eq!(errors(alice, 8, &commit), DENIED);
+    for (topic, end, offset) in [("t", 1, 5), ("u", 0, -1)] {
+        assert_eq!(await_ok(admin, 6, &latest(topic)).topics[0].partitions[0].offset, end);
+        let response = admin.call_at(8, &committed(topic)).expect("a response");
+        assert_eq!(response.groups[0].topics[0].partitions[0].committed_offset, offset);
     }
-    for (topic, end, committed) in [("t", 1, 5), ("u", 0, -1)] {
-        let fields = json!({"Name": topic, "ReplicaId": -1, "Timestamp": -1});
-        assert_eq!(admin.await_ok("ListOffsets", 6, fields.clone()).get("Offset"), end);
-        assert_eq!(admin.call("OffsetFetch", 8, fields).get("CommittedOffset"), committed);
-    }
-    assert_eq!(alice.call("Metadata", 12, json!({"Name": "u\nINFO forged"})).errors(), DENIED);
+    assert_eq!(errors(alice, 12, &creating_metadata("u\nINFO forged")), DENIED);
     if target() == Target::Corelane {
         cluster.nodes[0].logs(r#"name="u\nINFO forged" api=Metadata rule=DenyAcl"#);
         cluster.nodes[1].logs(r#"denied principal="User:alice" host=127.0.0.1 operation=Create"#);
@@ -78,14 +117,15 @@ fn denied_parts_of_a_request_change_nothing_and_are_audited() {
 #[test]
 fn secrets_are_not_described_or_logged() {
     let mut cluster = Secured::start(&["alice"], true);
-    let configs = json!([{"Name": "listener.name.b.ssl.key.password"}, {"Name": "plugin.key"}]);
-    let fields = json!({"ResourceType": 4, "ResourceName": "1", "ConfigurationKeys": null,
-        "IncludeSynonyms": true, "Configs": configs, "Value": PASSWORD});
-    cluster.admin.call("IncrementalAlterConfigs", 1, fields.clone()).ok();
+    let changes = ["listener.name.b.ssl.key.password", "plugin.key"].map(|it| (it, Some(PASSWORD)));
+    let alter = requests::alter_configs(ConfigResource::Broker(1), &changes);
+    call_ok(&mut cluster.nodes[0].connection(), 1, &alter);
+    let mut describe = requests::describe_configs(ConfigResource::Broker(1), None);
+    describe.include_synonyms = true;
     for port in [cluster.nodes[0].port(), cluster.nodes[0].controller_port()] {
-        let (mut client, mut text) = (Client::connect(port), String::new());
+        let (mut client, mut text) = (connection::open(port).expect("it listens"), String::new());
         await_that("the change arrives", || {
-            text = format!("{:?}", client.call("DescribeConfigs", 4, fields.clone()).ok());
+            text = format!("{:?}", call_ok(&mut client, 4, &describe));
             text.contains("plugin.key")
         });
         assert!(text.contains("b.plain.sasl.jaas.config") && !text.contains(PASSWORD), "{text}");
@@ -107,7 +147,7 @@ fn a_listener_that_does_not_start_early_waits_for_the_acls() {
     let (mut cluster, ports) = (Cluster::prepare(2, 0, &settings), [free_port(), free_port()]);
     for (id, port) in [101, 102].into_iter().zip(ports) {
         if target() == Target::Corelane {
-            assert!(wire::connect(ports[0]).is_err(), "there is no quorum yet");
+            assert!(connection::open(ports[0]).is_err(), "there is no quorum yet");
         }
         let node = cluster.node(id);
         node.change_settings(|it| {
@@ -117,7 +157,7 @@ fn a_listener_that_does_not_start_early_waits_for_the_acls() {
         node.start_again();
     }
     for port in ports {
-        await_that("the listener opens", || wire::connect(port).is_ok());
+        await_that("the listener opens", || connection::open(port).is_ok());
         assert_eq!(Client::connect(port).acl_count(), 0);
     }
 }

@@ -4,10 +4,13 @@ use std::fs;
 use std::net::TcpListener;
 use std::process::Command;
 
+use blackbox::responses::call_ok;
 use blackbox::{
     Broker, Certificates, Cluster, Finished, Running, await_that, corelane, free_port, kcat,
     segments,
 };
+use protocol::create_acls_request::AclCreation;
+use protocol::{CreateAclsRequest, DescribeAclsRequest};
 
 const NOT_YET: i32 = 3;
 
@@ -25,6 +28,32 @@ fn await_refusal(address: &str, options: &str, reason: &str) -> Finished {
     let mut report = None;
     await_that(reason, || report.insert(check(address, options, NOT_YET)).stdout.contains(reason));
     report.unwrap()
+}
+
+/// Allows a principal every operation on a topic, and waits until the broker has the ACL.
+fn allow_all(broker: &Broker, principal: &str, topic: &str) {
+    let (resource_type, operation, permission_type) = (2, 2, 3);
+    let creations = vec![AclCreation {
+        resource_type,
+        resource_name: topic.into(),
+        principal: principal.into(),
+        host: "*".into(),
+        operation,
+        permission_type,
+        ..Default::default()
+    }];
+    let client = &mut broker.connection();
+    call_ok(client, 3, &CreateAclsRequest { creations, ..Default::default() });
+    let describe = DescribeAclsRequest {
+        resource_type_filter: resource_type,
+        resource_name_filter: Some(topic.into()),
+        principal_filter: Some(principal.into()),
+        host_filter: None,
+        operation,
+        permission_type,
+        ..Default::default()
+    };
+    await_that("the ACL is applied", || !call_ok(client, 3, &describe).resources.is_empty());
 }
 
 fn create_topic(broker: &Broker, name: &str) {
@@ -95,7 +124,7 @@ fn a_secured_cluster_is_checked_without_a_change_and_hidden_topics_are_reported(
     node.format(&format!("--cluster-id {}", blackbox::CLUSTER_ID)).ok();
     node.start_again();
     create_topic(&node, "secret");
-    node.kafka("acls --add --allow-principal User:other --operation All --topic secret").ok();
+    allow_all(&node, "User:other", "secret");
     let login = |user: &str, password: &str| {
         let text = format!(
             "{}security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n\

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::path::Path;
 
-use blackbox::wire::{self, Batch, NONE};
-use blackbox::{Running, await_that, corelane, free_port};
+use blackbox::wire::Batch;
+use blackbox::{NodeClient, Running, await_that, connection, corelane, free_port};
+use protocol::ErrorCode;
 use tempfile::TempDir;
 
 use super::{RUNNING, confined, start_node};
-use crate::load::Client;
 
 const VOLUME: &str = "/var/lib/kafka/data";
 const ADDRESSES: [&str; 4] = [
@@ -63,7 +63,7 @@ impl Ports {
 
 fn is_ok(port: u16, path: &str) -> bool {
     let mut response = String::new();
-    let asked = wire::connect(port).and_then(|mut stream| {
+    let asked = connection::open_tcp(port).and_then(|mut stream| {
         write!(stream, "GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n")?;
         stream.read_to_string(&mut response)
     });
@@ -83,16 +83,16 @@ pub(super) fn assert_forms_a_cluster(containers: &[Container], probes: &[&str]) 
             await_that(path, || is_ok(ports.of(&container.host, ADMIN_PORT), path));
         }
     }
-    let mut admin = Client::new(ports.of(&containers[0].host, CLIENT_PORT));
+    let mut admin = NodeClient::new(ports.of(&containers[0].host, CLIENT_PORT));
     await_that("the topic is created", || {
-        admin.create_replicated_topic("orders", 1, -1, &[]) == Some(NONE)
+        admin.create_replicated_topic("orders", 1, -1, &[]) == Some(ErrorCode::NONE)
     });
     let partition = admin.partitions("orders").remove(0);
     assert_eq!(partition.replicas.len(), 3);
     let is_leader = |it: &&Container| it.variables["KAFKA_NODE_ID"] == partition.leader.to_string();
     let leader = containers.iter().find(is_leader).expect("the leader is a container");
-    let mut producer = Client::new(ports.of(&leader.host, CLIENT_PORT));
-    producer.insist("lead", |client| client.bounds("orders", 0));
+    let mut producer = NodeClient::new(ports.of(&leader.host, CLIENT_PORT));
+    producer.retry("lead", |client| client.bounds("orders", 0));
     let batch = Batch { values: vec![b"hello".to_vec()], ..Batch::default() }.encode();
-    assert_eq!(producer.produce("orders", 0, &batch), Some((NONE, 0)));
+    assert_eq!(producer.produce("orders", 0, &batch), Some((ErrorCode::NONE, 0)));
 }

@@ -2,18 +2,17 @@
 
 use std::thread;
 
-use blackbox::PAUSE;
-use blackbox::wire::{Batch, NONE};
+use blackbox::wire::Batch;
+use blackbox::{NodeClient, PAUSE};
 use faultfs::Random;
+use protocol::ErrorCode;
 
-use super::client::{Client, UNKNOWN_TOPIC};
 use super::{Ending, Signals};
 
 const NAMES: [&str; 4] = ["churn-a", "churn-b", "churn-c", "churn-d"];
 /// What was acknowledged to them is durable. Their records are years old, and are to stay.
 const SETTINGS: &[(&str, &str)] =
     &[("flush.messages", "1"), ("internal.segment.bytes", "2000"), ("retention.ms", "-1")];
-const ALREADY_EXISTS: i16 = 36;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -55,7 +54,7 @@ impl Churn {
 
     /// Makes, fills and deletes topics until it is told to stop.
     pub(crate) fn run(&mut self, port: u16, signals: &Signals) {
-        let mut client = Client::new(port);
+        let mut client = NodeClient::new(port);
         while !signals.has_stopped() {
             let index = self.random.below(NAMES.len() as u64) as usize;
             let deletes = self.random.below(4) == 0;
@@ -71,7 +70,7 @@ impl Churn {
     }
 
     /// Checks what is there. All that was acknowledged is to be, however the broker ended.
-    pub(crate) fn check(&mut self, client: &mut Client) {
+    pub(crate) fn check(&mut self, client: &mut NodeClient) {
         for name in &mut self.names {
             name.check(client);
         }
@@ -79,30 +78,34 @@ impl Churn {
 }
 
 impl Name {
-    fn create(&mut self, client: &mut Client) {
+    fn create(&mut self, client: &mut NodeClient) {
         self.generation += 1;
         (self.sent, self.acknowledged) = (0, Vec::new());
         self.state = match client.create_topic(self.name, 1, SETTINGS) {
-            Some(NONE) => State::Present,
-            Some(ALREADY_EXISTS) => panic!("{}: is there, though it was deleted", self.name),
+            Some(ErrorCode::NONE) => State::Present,
+            Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {
+                panic!("{}: is there, though it was deleted", self.name)
+            }
             _ => State::Made,
         };
     }
 
-    fn delete(&mut self, client: &mut Client) {
+    fn delete(&mut self, client: &mut NodeClient) {
         self.state = match client.delete_topic(self.name) {
-            Some(NONE) => State::Absent,
-            Some(UNKNOWN_TOPIC) => panic!("{}: is gone, though it was made", self.name),
+            Some(ErrorCode::NONE) => State::Absent,
+            Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+                panic!("{}: is gone, though it was made", self.name)
+            }
             _ => State::Deleted,
         };
     }
 
-    fn produce(&mut self, client: &mut Client) {
+    fn produce(&mut self, client: &mut NodeClient) {
         let number = self.sent;
         self.sent += 1;
         let values = vec![self.value(number)];
         match client.produce(self.name, 0, &Batch { values, ..Batch::default() }.encode()) {
-            Some((NONE, offset)) => self.acknowledged.push((offset, number)),
+            Some((ErrorCode::NONE, offset)) => self.acknowledged.push((offset, number)),
             // It is not led yet.
             _ => thread::sleep(PAUSE),
         }
@@ -112,10 +115,10 @@ impl Name {
         format!("{}:{number}", self.generation).into_bytes()
     }
 
-    fn check(&mut self, client: &mut Client) {
+    fn check(&mut self, client: &mut NodeClient) {
         let name = self.name;
-        let error = client.insist("answer", |client| client.topic_error(name));
-        let is_there = error != UNKNOWN_TOPIC;
+        let error = client.retry("answer", |client| client.topic_error(name));
+        let is_there = error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         self.state = match self.state {
             State::Absent => {
                 assert!(!is_there, "{name}: is back, though it was deleted");
@@ -131,11 +134,11 @@ impl Name {
         if self.state == State::Absent {
             return;
         }
-        let (_, end) = client.insist("lead", |client| client.bounds(name, 0));
+        let (_, end) = client.retry("lead", |client| client.bounds(name, 0));
         let mut found = Vec::new();
         while (found.len() as i64) < end {
             let from = found.len() as i64;
-            let some = client.insist("fetch", |client| client.fetch(name, 0, from)?.ok());
+            let some = client.retry("fetch", |client| client.fetch(name, 0, from)?.ok());
             assert!(!some.is_empty(), "{name}: nothing from {from} to {end}");
             found.extend(some);
         }
@@ -169,10 +172,10 @@ impl Committer {
 
     /// Commits until it is told to stop.
     pub(crate) fn run(&mut self, port: u16, signals: &Signals) {
-        let mut client = Client::new(port);
+        let mut client = NodeClient::new(port);
         while !signals.has_stopped() {
             self.sent += 1;
-            if client.commit(GROUP, self.topic, self.sent) == Some(NONE) {
+            if client.commit(GROUP, self.topic, self.sent) == Some(ErrorCode::NONE) {
                 self.acknowledged = self.sent;
             } else {
                 client.find_coordinator(GROUP);
@@ -181,9 +184,9 @@ impl Committer {
         }
     }
 
-    pub(crate) fn check(&mut self, client: &mut Client, ending: Ending) {
+    pub(crate) fn check(&mut self, client: &mut NodeClient, ending: Ending) {
         let topic = self.topic;
-        let found = client.insist("know the group", |client| {
+        let found = client.retry("know the group", |client| {
             let found = client.committed(GROUP, topic);
             if found.is_none() {
                 client.find_coordinator(GROUP);

@@ -2,7 +2,6 @@
 //! broker may end at any moment; what was acknowledged is checked afterwards.
 
 mod churn;
-mod client;
 mod replicated;
 mod writer;
 
@@ -12,11 +11,10 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
-use blackbox::await_that;
-use blackbox::wire::NONE;
+use blackbox::{NodeClient, await_that};
+use protocol::ErrorCode;
 
 use self::churn::{Churn, Committer};
-pub(crate) use self::client::{Client, Partition, Record};
 pub(crate) use self::replicated::ReplicatedLoad;
 pub(crate) use self::writer::Plan;
 use self::writer::Writer;
@@ -162,11 +160,11 @@ pub(crate) struct Load {
 impl Load {
     /// Makes the topics. `all_flushed`: whatever the broker acknowledges is durable.
     pub(crate) fn new(port: u16, seed: u64, all_flushed: bool) -> Load {
-        let mut client = Client::new(port);
+        let mut client = NodeClient::new(port);
         let mut writers = Vec::new();
         for mut plan in PLANS {
             let made = client.create_topic(plan.topic, plan.partitions, plan.settings);
-            assert_eq!(made, Some(NONE), "{}", plan.topic);
+            assert_eq!(made, Some(ErrorCode::NONE), "{}", plan.topic);
             plan.is_flushed |= all_flushed;
             let index = writers.len() as u64;
             let new = |partition| Writer::new(plan, partition, seed.wrapping_add(index));
@@ -202,7 +200,7 @@ impl Load {
         in_full: bool,
     ) {
         self.power_was_lost |= ending == Ending::PowerLoss;
-        let mut client = Client::new(self.port);
+        let mut client = NodeClient::new(self.port);
         for writer in &mut self.writers {
             let durable_end = durable_ends.get(&writer.name()).copied().unwrap_or(0);
             writer.check(&mut client, ending, durable_end, in_full);

@@ -3,8 +3,10 @@
 use std::thread;
 use std::time::Duration;
 
+use blackbox::NodeClient;
+
 use super::writer::{Plan, Writer};
-use super::{Client, Ending, Signals, StopAtLast};
+use super::{Ending, Signals, StopAtLast};
 
 /// One producer for each partition of a topic.
 #[derive(Debug)]
@@ -42,7 +44,7 @@ impl ReplicatedLoad {
     pub(crate) fn check(&mut self, leaders: &[u16]) {
         assert_eq!(leaders.len(), self.0.len());
         for (writer, port) in self.0.iter_mut().zip(leaders) {
-            writer.check(&mut Client::new(*port), Ending::Kill, 0, true);
+            writer.check(&mut NodeClient::new(*port), Ending::Kill, 0, true);
         }
     }
 

@@ -4,18 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use blackbox::PAUSE;
-use blackbox::wire::{Batch, NONE};
+use blackbox::wire::Batch;
+use blackbox::{NodeClient, PAUSE, PlainRecord};
 use faultfs::Random;
+use protocol::ErrorCode;
 
-use super::client::{Client, Record};
 use super::{Ending, Signals};
 
-const OUT_OF_RANGE: i16 = 1;
-const OUT_OF_ORDER: i16 = 45;
-const UNKNOWN_PRODUCER: i16 = 59;
-/// What a broker answers that does not lead, does not know yet, or cannot do it just now.
-const TRY_AGAIN: [i16; 7] = [3, 5, 6, 7, 19, 20, 56];
+/// The errors that a failover or a failed disk causes.
+const RETRIABLE_ERRORS: [ErrorCode; 7] = [
+    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode::LEADER_NOT_AVAILABLE,
+    ErrorCode::NOT_LEADER_OR_FOLLOWER,
+    ErrorCode::REQUEST_TIMED_OUT,
+    ErrorCode::NOT_ENOUGH_REPLICAS,
+    ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+    ErrorCode::KAFKA_STORAGE_ERROR,
+];
 /// Keys of a compacted topic.
 const KEYS: u64 = 20;
 /// Records of one batch, and bytes of one value, at most.
@@ -97,7 +102,7 @@ impl Writer {
 
     /// Produces until it is told to stop. After a retriable error it tries the next broker.
     pub(crate) fn run(&mut self, ports: &[u16], signals: &Signals) {
-        let mut clients = Vec::from_iter(ports.iter().copied().map(Client::new));
+        let mut clients = Vec::from_iter(ports.iter().copied().map(NodeClient::new));
         let mut acknowledged_at = None;
         while !signals.has_stopped() {
             let client = &mut clients[0];
@@ -113,7 +118,7 @@ impl Writer {
             let sent = self.in_doubt.unwrap_or_else(|| self.next_batch());
             let batch = self.encoded(sent);
             match client.produce(self.plan.topic, self.partition, &batch) {
-                Some((NONE, offset)) => {
+                Some((ErrorCode::NONE, offset)) => {
                     self.in_doubt = None;
                     self.acknowledged.insert(offset, sent);
                     signals.count();
@@ -121,10 +126,13 @@ impl Writer {
                         self.longest_pause = self.longest_pause.max(previous.elapsed());
                     }
                 }
-                Some((OUT_OF_ORDER | UNKNOWN_PRODUCER, _)) if signals.may_forget(&self.plan) => {
+                Some((
+                    ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID,
+                    _,
+                )) if signals.may_forget(&self.plan) => {
                     (self.in_doubt, self.id) = (None, None);
                 }
-                Some((error, _)) if !TRY_AGAIN.contains(&error) => {
+                Some((error, _)) if !RETRIABLE_ERRORS.contains(&error) => {
                     panic!("{}: {sent:?} is refused with {error}", self.name());
                 }
                 _ => {
@@ -163,19 +171,19 @@ impl Writer {
     /// where the broker has noted that everything below is durable.
     pub(crate) fn check(
         &mut self,
-        client: &mut Client,
+        client: &mut NodeClient,
         ending: Ending,
         durable_end: i64,
         in_full: bool,
     ) {
         let (topic, partition) = (self.plan.topic, self.partition);
-        let (start, end) = client.insist("lead", |client| client.bounds(topic, partition));
+        let (start, end) = client.retry("lead", |client| client.bounds(topic, partition));
         self.check_bounds(ending, start, end, durable_end);
         if in_full || self.plan.is_compacted || end < self.checked {
             (self.checked, self.checked_number) = (0, None);
         }
         let records = loop {
-            let (start, _) = client.insist("lead", |client| client.bounds(topic, partition));
+            let (start, _) = client.retry("lead", |client| client.bounds(topic, partition));
             if start > self.checked {
                 (self.checked, self.checked_number) = (start, None);
             }
@@ -202,15 +210,15 @@ impl Writer {
     }
 
     /// All records of a range; none where it begins below the log.
-    fn read(&self, client: &mut Client, from: i64, end: i64) -> Option<Vec<Record>> {
-        let mut records: Vec<Record> = Vec::new();
+    fn read(&self, client: &mut NodeClient, from: i64, end: i64) -> Option<Vec<PlainRecord>> {
+        let mut records: Vec<PlainRecord> = Vec::new();
         let mut at = from;
         while at < end {
             let (topic, partition) = (self.plan.topic, self.partition);
-            let some = client.insist("fetch", |client| {
+            let some = client.retry("fetch", |client| {
                 let fetched = client.fetch(topic, partition, at)?;
                 fetched.map_or_else(
-                    |error| (error == OUT_OF_RANGE).then_some(None),
+                    |error| (error == ErrorCode::OFFSET_OUT_OF_RANGE).then_some(None),
                     |some| Some(Some(some)),
                 )
             })?;
@@ -226,7 +234,7 @@ impl Writer {
     }
 
     /// Offsets and numbers rise, by one where nothing takes any away.
-    fn check_order(&self, records: &[Record], end: i64) {
+    fn check_order(&self, records: &[PlainRecord], end: i64) {
         let (mut before, mut at) = (self.checked_number, self.checked);
         for record in records {
             let number = self.number(record);
@@ -251,7 +259,7 @@ impl Writer {
         assert!(is_whole, "{}: ends at {at}, not {end}", self.name());
     }
 
-    fn check_acknowledged(&self, records: &[Record], end: i64) {
+    fn check_acknowledged(&self, records: &[PlainRecord], end: i64) {
         let found: BTreeMap<i64, u64> =
             records.iter().map(|record| (record.offset, self.number(record))).collect();
         let newest: BTreeMap<&[u8], i64> = records
@@ -280,7 +288,7 @@ impl Writer {
         }
     }
 
-    fn number(&self, record: &Record) -> u64 {
+    fn number(&self, record: &PlainRecord) -> u64 {
         let digits = record.value.split(|byte| *byte == b'.').next().unwrap_or_default();
         let number = std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
         number.unwrap_or_else(|| panic!("{}: {record:?} is nobody's", self.name()))

@@ -1,10 +1,11 @@
 //! Rolls from older releases to this build and back.
 
 use std::fs;
-use std::io::Write;
 use std::process::Command;
 
-use blackbox::{Broker, Layout, MixedCluster, Program, Quorum, wire};
+use blackbox::{Broker, Layout, MixedCluster, Program, Quorum};
+use protocol::update_features_request::FeatureUpdateKey;
+use protocol::{AlterPartitionReassignmentsRequest, ErrorCode, UpdateFeaturesRequest};
 
 use super::corelane;
 use crate::campaign::say;
@@ -14,11 +15,6 @@ const KAFKA_4_0: Program = Program::Kafka("4.0.2");
 /// The commit of Corelane's first release.
 const RELEASED: &str = "ced499e";
 const FREQUENT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=4096\n";
-
-const ALTER_PARTITION_REASSIGNMENTS: i16 = 45;
-const UPDATE_FEATURES: i16 = 57;
-const UNSUPPORTED_VERSION: i16 = 35;
-const INVALID_UPDATE_VERSION: i16 = 95;
 
 #[test]
 #[ignore = "a campaign"]
@@ -78,22 +74,30 @@ fn has_snapshot(node: &Broker) -> bool {
 
 /// Sends versions that the active controller, Kafka 3.9, lacks.
 fn forwards_newer_requests(broker: &Broker) {
-    let respond = |api, version, fields: &[u8]| {
-        let (mut stream, mut body) = (broker.connect(), wire::Bytes::default());
-        body.i32(30_000).raw(fields);
-        stream.write_all(&wire::flexible_request(api, version, 7, &body.0)).expect("sending");
-        // The header's tags and the throttle time come first.
-        wire::answer(&mut stream, 7).expect("a response")[5..].to_vec()
-    };
-    // Whether the replication factor may change, no topics, no tags.
-    for (may_change, expected) in [(1, wire::NONE), (0, UNSUPPORTED_VERSION)] {
-        let response = respond(ALTER_PARTITION_REASSIGNMENTS, 1, &[may_change, 1, 0]);
-        assert_eq!(response[1..3], expected.to_be_bytes(), "{response:?}");
+    let timeout_ms = 30_000;
+    for (allow_replication_factor_change, expected) in
+        [(true, ErrorCode::NONE), (false, ErrorCode::UNSUPPORTED_VERSION)]
+    {
+        let request = AlterPartitionReassignmentsRequest {
+            timeout_ms,
+            allow_replication_factor_change,
+            ..Default::default()
+        };
+        let response = broker.connection().call_at(1, &request).expect("a response");
+        assert_eq!(response.error_code, expected, "{response:?}");
     }
-    // One upgrade to level 1 of a feature that Kafka 3.9 does not know; only validated.
-    let update = [&[2, 14][..], b"group.version", &[0, 1, 1, 0, 1, 0]].concat();
-    let response = respond(UPDATE_FEATURES, 2, &update);
-    assert_eq!(response[..2], INVALID_UPDATE_VERSION.to_be_bytes(), "{response:?}");
+    // Kafka 3.9 does not know this feature.
+    let feature = "group.version".into();
+    let feature_updates =
+        vec![FeatureUpdateKey { feature, max_version_level: 1, ..Default::default() }];
+    let request = UpdateFeaturesRequest {
+        timeout_ms,
+        feature_updates,
+        validate_only: true,
+        ..Default::default()
+    };
+    let response = broker.connection().call_at(2, &request).expect("a response");
+    assert_eq!(response.error_code, ErrorCode::INVALID_UPDATE_VERSION, "{response:?}");
 }
 
 /// A debug build of the first release, made from this repository's history on first use.

@@ -1,13 +1,12 @@
 //! The console in Chromium. `tests/browser/console.js` has the assertions.
 
-use std::io::Write;
-use std::net::TcpStream;
 use std::process::Command;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 
-use blackbox::wire::{self, Batch, Bytes};
-use blackbox::{PAUSE, Running};
+use blackbox::wire::Batch;
+use blackbox::{PAUSE, Running, connection};
+use client::requests;
 use serde_json::json;
 
 use super::{HOSTILE, Monitored, TOPIC, is_kafka};
@@ -44,8 +43,8 @@ fn a_browser_shows_the_cluster_and_treats_ids_as_text() {
     let mut node = Command::new("node");
     let mut browser = Running::start(node.arg(package.join("console.js")).arg(facts.to_string()));
     browser.wait_for("start producing");
-    let (stream, (producing, stopped)) = (nodes.cluster.node(nodes.leader).connect(), channel());
-    let producer = thread::spawn(move || produce_with_hostile_id(stream, &stopped));
+    let (port, (producing, stopped)) = (nodes.cluster.node(nodes.leader).port(), channel());
+    let producer = thread::spawn(move || produce_with_hostile_id(port, &stopped));
     browser.wait_for("kill the victim");
     drop(producing);
     producer.join().expect("it has produced");
@@ -54,12 +53,10 @@ fn a_browser_shows_the_cluster_and_treats_ids_as_text() {
 }
 
 /// Goes on until the sender is dropped: only the slowest recent requests are listed.
-fn produce_with_hostile_id(mut stream: TcpStream, stopped: &Receiver<()>) {
-    let mut request = Bytes::default();
-    request.i16(wire::PRODUCE).i16(8).i32(1).string(HOSTILE);
-    request.raw(&wire::produce_body(TOPIC, -1, &Batch::default().encode()));
+fn produce_with_hostile_id(port: u16, stopped: &Receiver<()>) {
+    let mut client = connection::open_as(port, HOSTILE).expect("the broker accepts connections");
+    let request = requests::produce(TOPIC, 0, -1, Batch::default().encode());
     while stopped.recv_timeout(4 * PAUSE) == Err(RecvTimeoutError::Timeout) {
-        stream.write_all(&wire::frame(&request.0)).expect("sending");
-        wire::answer(&mut stream, 1).expect("a response");
+        client.call_at(8, &request).expect("a response");
     }
 }

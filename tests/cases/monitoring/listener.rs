@@ -6,7 +6,7 @@ use std::thread;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use blackbox::{Broker, CLUSTER_ID, Certificates, Running, await_that, free_port, wire};
+use blackbox::{Broker, CLUSTER_ID, Certificates, Running, await_that, connection, free_port};
 
 use super::{await_ready, get, is_kafka};
 
@@ -48,7 +48,8 @@ fn a_broker_is_live_without_a_quorum_and_ready_with_one() {
     });
 
     // More idle connections than the limit neither lock out a probe nor take the signal.
-    let _idle: Vec<_> = (0..100).map(|_| wire::connect(of_broker).expect("connecting")).collect();
+    let _idle: Vec<_> =
+        (0..100).map(|_| connection::open_tcp(of_broker).expect("connecting")).collect();
     assert_eq!(get(of_broker, "/healthz").map(|it| it.0), Some(200));
     broker.stop();
     assert!(broker.data().join(".kafka_cleanshutdown").exists());

@@ -7,24 +7,32 @@ mod stages;
 
 use std::io::{Read, Write};
 
-use blackbox::wire::{self, Batch, Bytes, NONE, Rest};
-use blackbox::{Cluster, Target, await_that, free_port, target};
-use serde_json::{Value, json};
+use base::Uuid;
+use blackbox::wire::Batch;
+use blackbox::{Cluster, NodeClient, Target, await_that, connection, free_port, target};
+use protocol::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use protocol::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use protocol::read_share_group_state_summary_request::ReadStateSummaryData;
+use protocol::{
+    AddPartitionsToTxnRequest, AlterShareGroupOffsetsRequest, ErrorCode, FindCoordinatorRequest,
+    InitProducerIdRequest, ReadShareGroupStateSummaryRequest,
+};
+use serde_json::Value;
 
-use crate::acls::fixture;
-use crate::load::Client;
+use crate::upgrade::streams_join;
 
 const TOPIC: &str = "orders";
 /// An id that breaks out of HTML, a label and a JSON string unless it is escaped.
 const HOSTILE: &str = r#""} 1 <img src=x onerror="document.title='owned'"></td>\é"#;
-const ADD_PARTITIONS_TO_TXN: i16 = 24;
 
 /// Three combined nodes with admin listeners, and one partition of [`TOPIC`] on all of them.
 struct Monitored {
     cluster: Cluster,
     admin_ports: [u16; 3],
     leader: i32,
-    producer: Client,
+    producer: NodeClient,
 }
 
 impl Monitored {
@@ -49,11 +57,11 @@ impl Monitored {
         });
         cluster.start_all();
         admin_ports.into_iter().for_each(await_ready);
-        let mut admin = Client::new(cluster.node(1).port());
-        assert_eq!(admin.create_replicated_topic(TOPIC, 1, 3, &[]), Some(NONE));
+        let mut admin = NodeClient::new(cluster.node(1).port());
+        assert_eq!(admin.create_replicated_topic(TOPIC, 1, 3, &[]), Some(ErrorCode::NONE));
         let leader = admin.partitions(TOPIC)[0].leader;
-        let mut producer = Client::new(cluster.node(leader).port());
-        producer.insist("lead", |client| client.bounds(TOPIC, 0));
+        let mut producer = NodeClient::new(cluster.node(leader).port());
+        producer.retry("lead", |client| client.bounds(TOPIC, 0));
         Self { cluster, admin_ports, leader, producer }
     }
 
@@ -64,7 +72,7 @@ impl Monitored {
     /// Appends one batch with `acks=all` and returns its size.
     fn produce(&mut self, records: usize) -> usize {
         let batch = Batch { values: vec![b"value".to_vec(); records], ..Batch::default() }.encode();
-        assert_eq!(self.producer.produce(TOPIC, 0, &batch).map(|it| it.0), Some(NONE));
+        assert_eq!(self.producer.produce(TOPIC, 0, &batch).map(|it| it.0), Some(ErrorCode::NONE));
         batch.len()
     }
 
@@ -72,63 +80,90 @@ impl Monitored {
     fn commit(&mut self, group: &str, offset: i64) -> i32 {
         self.on_some_node("commit", |client| {
             client.find_coordinator(group);
-            (client.commit(group, TOPIC, offset)? == NONE).then_some(())
+            (client.commit(group, TOPIC, offset)? == ErrorCode::NONE).then_some(())
         })
     }
 
     /// Begins a transaction that stays open, and returns its coordinator.
     fn begin_transaction(&mut self, id: &str) -> i32 {
         self.on_some_node("begin a transaction", |client| {
-            client.call(wire::FIND_COORDINATOR, 1, &Bytes::default().string(id).i8(1).0)?;
-            let mut init = Bytes::default();
-            let answer = client.call(wire::INIT_PRODUCER_ID, 0, &init.string(id).i32(900_000).0)?;
-            let mut rest = Rest(&answer[4..]);
-            let (producer, epoch) = (rest.i16() == NONE).then(|| (rest.i64(), rest.i16()))?;
-            let mut add = Bytes::default();
-            add.string(id).i64(producer).i16(epoch).i32(1).string(TOPIC).i32(1).i32(0);
-            client.call(ADD_PARTITIONS_TO_TXN, 0, &add.0)?.ends_with(&[0, 0]).then_some(())
+            let find = FindCoordinatorRequest { key: id.into(), key_type: 1, ..Default::default() };
+            client.call(1, &find)?;
+            let init = InitProducerIdRequest {
+                transactional_id: Some(id.into()),
+                transaction_timeout_ms: 900_000,
+                ..Default::default()
+            };
+            let producer = client.call(0, &init).filter(|it| it.error_code == ErrorCode::NONE)?;
+            let topic = AddPartitionsToTxnTopic {
+                name: TOPIC.into(),
+                partitions: vec![0],
+                ..Default::default()
+            };
+            let add = AddPartitionsToTxnRequest {
+                v3_and_below_transactional_id: id.into(),
+                v3_and_below_producer_id: producer.producer_id,
+                v3_and_below_producer_epoch: producer.producer_epoch,
+                v3_and_below_topics: vec![topic],
+                ..Default::default()
+            };
+            let topics = client.call(0, &add)?.results_by_topic_v3_and_below;
+            (topics[0].results_by_partition[0].partition_error_code == ErrorCode::NONE)
+                .then_some(())
         })
     }
 
-    /// Creates an empty share group. Returns its group coordinator and its share coordinator.
-    fn reset_share_group(&mut self, group: &str, offset: i64) -> (i32, i32) {
-        let fields = json!({"GroupId": group, "TopicName": TOPIC, "StartOffset": offset});
-        let (coordinator, response) = self.call_coordinator("AlterShareGroupOffsets", &fields);
-        let fields = json!({"GroupId": group, "TopicId": response.get("TopicId")});
-        (coordinator, self.call_coordinator("ReadShareGroupStateSummary", &fields).0)
+    /// Creates an empty share group. Returns its group coordinator and its share coordinator. The
+    /// offsets topic has to exist.
+    fn reset_share_group(&mut self, group: &str, start_offset: i64) -> (i32, i32) {
+        let partitions =
+            vec![AlterShareGroupOffsetsRequestPartition { start_offset, ..Default::default() }];
+        let topic_name = TOPIC.into();
+        let topics = vec![AlterShareGroupOffsetsRequestTopic {
+            topic_name,
+            partitions,
+            ..Default::default()
+        }];
+        let alter =
+            AlterShareGroupOffsetsRequest { group_id: group.into(), topics, ..Default::default() };
+        let mut topic_id = Uuid::default();
+        let coordinator = self.on_some_node("reset the share group", |client| {
+            let response = client.call(0, &alter).filter(|it| it.error_code == ErrorCode::NONE)?;
+            topic_id = response.responses[0].topic_id;
+            (response.responses[0].partitions[0].error_code == ErrorCode::NONE).then_some(())
+        });
+        let partitions = vec![Default::default()];
+        let topics = vec![ReadStateSummaryData { topic_id, partitions, ..Default::default() }];
+        let read = ReadShareGroupStateSummaryRequest {
+            group_id: group.into(),
+            topics,
+            ..Default::default()
+        };
+        let share_coordinator = self.on_some_node("read the share state", |client| {
+            (client.call(0, &read)?.results[0].partitions[0].error_code == ErrorCode::NONE)
+                .then_some(())
+        });
+        (coordinator, share_coordinator)
     }
 
-    /// Adds a member to a streams group, which stays `NotReady`. Returns its coordinator.
+    /// Adds a member to a streams group, which stays `NotReady`. Returns its coordinator. The
+    /// offsets topic has to exist.
     fn join_streams_group(&mut self, group: &str) -> i32 {
-        let subtopology = json!({
-            "SubtopologyId": "0", "SourceTopics": [TOPIC, "missing"], "SourceTopicRegex": [],
-            "StateChangelogTopics": [], "RepartitionSinkTopics": [], "RepartitionSourceTopics": [],
-            "CopartitionGroups": [],
-        });
-        let fields = json!({
-            "GroupId": group, "MemberId": "m", "ProcessId": "p", "RebalanceTimeoutMs": 60_000,
-            "ActiveTasks": [], "StandbyTasks": [], "WarmupTasks": [],
-            "Topology": {"Subtopologies": [subtopology]},
-        });
-        self.call_coordinator("StreamsGroupHeartbeat", &fields).0
+        let join = streams_join(group, "m", "p", &[TOPIC, "missing"]);
+        self.on_some_node("join the streams group", |client| {
+            (client.call(0, &join)?.error_code == ErrorCode::NONE).then_some(())
+        })
     }
 
-    /// Tries the nodes in turn. The offsets topic has to exist.
-    fn call_coordinator(&mut self, api: &str, fields: &Value) -> (i32, fixture::Response) {
-        let (mut node, mut last) = (0, None);
-        await_that(api, || {
-            node = node % 3 + 1;
-            let mut client = fixture::Client::connect(self.cluster.node(node).port());
-            last.insert(client.call(api, 0, fields.clone())).errors().is_empty()
-        });
-        (node, last.expect("there was a response"))
-    }
-
-    fn on_some_node(&mut self, what: &str, attempt: impl Fn(&mut Client) -> Option<()>) -> i32 {
+    fn on_some_node(
+        &mut self,
+        what: &str,
+        mut attempt: impl FnMut(&mut NodeClient) -> Option<()>,
+    ) -> i32 {
         let mut node = 0;
         await_that(what, || {
             node = node % 3 + 1;
-            attempt(&mut Client::new(self.cluster.node(node).port())).is_some()
+            attempt(&mut NodeClient::new(self.cluster.node(node).port())).is_some()
         });
         node
     }
@@ -144,7 +179,7 @@ pub(crate) fn await_ready(port: u16) {
 
 /// The status and body, or none if nothing responds on this local port.
 pub(crate) fn get(port: u16, path: &str) -> Option<(u16, String)> {
-    let (mut stream, mut response) = (wire::connect(port).ok()?, String::new());
+    let (mut stream, mut response) = (connection::open_tcp(port).ok()?, String::new());
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).ok()?;
     stream.read_to_string(&mut response).ok()?;
     let (head, body) = response.split_once("\r\n\r\n")?;

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use blackbox::wire::Batch;
 use blackbox::{Running, await_that, free_port};
+use protocol::ErrorCode;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -34,7 +35,8 @@ fn three_nodes_fill_the_dashboard_and_a_killed_one_fires_alerts() {
     nodes.join_streams_group("line\nbreak\0");
     nodes.begin_transaction(HOSTILE);
     let corrupt = Batch { checksum_flip: 1, ..Batch::default() }.encode();
-    assert_eq!(nodes.producer.produce(TOPIC, 0, &corrupt).map(|it| it.0), Some(2));
+    let rejected = nodes.producer.produce(TOPIC, 0, &corrupt);
+    assert_eq!(rejected.map(|it| it.0), Some(ErrorCode::CORRUPT_MESSAGE));
     prometheus.awaits("sum(up)", 3);
 
     for query in dashboard_queries() {

@@ -1,10 +1,11 @@
 //! A slow disk and a slow follower, each found in its stage through the JSON API.
 
-use std::net::TcpStream;
 use std::time::Duration;
 use std::{fs, thread};
 
+use blackbox::connection::{ping, produce_result};
 use blackbox::{Broker, signal};
+use client::{Client, requests};
 
 use super::*;
 
@@ -31,26 +32,24 @@ impl Drop for Paused {
 }
 
 /// Sends a Produce with `acks=all` while `pid` is paused, and waits for its response.
-fn produce_while_paused(broker: &Broker, pid: u32, is_waiting: impl FnMut() -> bool) -> TcpStream {
-    let mut stream = broker.connect();
-    wire::api_versions(&mut stream).expect("a response");
+fn produce_while_paused(broker: &Broker, pid: u32, is_waiting: impl FnMut() -> bool) -> Client {
+    let mut client = broker.connection();
+    ping(&mut client).expect("a response");
     let paused = Paused::new(pid);
-    let request = wire::produce_request(1, (TOPIC, 0), -1, &Batch::default().encode());
-    stream.write_all(&request).expect("it is connected");
+    let request = requests::produce(TOPIC, 0, -1, Batch::default().encode());
+    let sent = client.send(8, &request).expect("the connection is open");
     await_that("the request waits", is_waiting);
     thread::sleep(DELAY);
     drop(paused);
-    assert_eq!(
-        wire::produce_result(&wire::answer(&mut stream, 1).expect("a response"), TOPIC).0,
-        NONE
-    );
-    stream
+    assert_eq!(produce_result(&client.receive(sent).expect("a response")).0, ErrorCode::NONE);
+    client
 }
 
 /// The connection's Produce is listed with the delay in `stage`, and so is the histogram.
 #[track_caller]
-fn assert_delayed_in(admin_port: u16, client: &TcpStream, stage: &str) {
-    let (address, mut request) = (client.local_addr().expect("it is connected").to_string(), None);
+fn assert_delayed_in(admin_port: u16, client: &Client, stage: &str) {
+    let (address, mut request) =
+        (client.socket().local_addr().expect("it is connected").to_string(), None);
     await_that("the request is listed as slow", || {
         let slow = json(admin_port, "/api/v1/slow-requests?filter=Produce").expect("JSON");
         let mut items = slow["items"].as_array().expect("a list").iter();
@@ -88,10 +87,10 @@ fn a_stalled_disk_is_in_the_append_stage() {
         ("metadata.log.dir", "{folder}/metadata"),
     ];
     let mut broker = Broker::on_served_disk(&settings, FAULTFS, DISK_BYTES);
-    let mut client = Client::new(broker.port());
-    assert_eq!(client.create_topic(TOPIC, 1, &[]), Some(NONE));
+    let mut client = NodeClient::new(broker.port());
+    assert_eq!(client.create_topic(TOPIC, 1, &[]), Some(ErrorCode::NONE));
     let batch = Batch::default().encode();
-    client.insist("produce", |it| it.produce(TOPIC, 0, &batch).filter(|it| it.0 == NONE));
+    client.retry("produce", |it| it.produce(TOPIC, 0, &batch).filter(|it| it.0 == ErrorCode::NONE));
     // Nothing else may be on its way to the disk, or the core would wait for that instead.
     let epochs = broker.on_disk(&format!("data/{TOPIC}-0/leader-epoch-checkpoint"));
     await_that("the log is complete", || {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use blackbox::{Running, await_that, free_port, wire};
+use blackbox::{Running, await_that, connection, free_port};
 use tempfile::TempDir;
 
 use super::{java_login, properties, run, sasl_kcat, start_cluster};
@@ -48,7 +48,7 @@ impl Realm {
             }
         }
         let kdc = Running::start(&mut self.command("/usr/sbin/krb5kdc", "-n"));
-        await_that("the KDC listens", || wire::connect(port).is_ok());
+        await_that("the KDC listens", || connection::open_tcp(port).is_ok());
         kdc
     }
 

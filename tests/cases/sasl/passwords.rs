@@ -1,8 +1,8 @@
 //! PLAIN, SCRAM and delegation tokens.
 
-use std::io::Write as _;
-
-use blackbox::{Broker, Running, await_that, wire};
+use blackbox::connection::{self, assert_closed, ping};
+use blackbox::{Broker, Running, await_that};
+use protocol::{DescribeClusterRequest, ErrorCode, SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use super::{COMMON, PACKAGE, java_login, properties, run, sasl_kcat, start_cluster, write};
 
@@ -81,17 +81,21 @@ fn a_delegation_token_logs_in_until_it_is_expired() {
 fn nothing_is_served_before_a_login_and_failures_are_audited() {
     let broker = &start();
     for port in [broker.port(), broker.controller_port()] {
-        let stream = &mut wire::connect(port).unwrap();
-        wire::api_versions(stream).unwrap();
-        stream.write_all(&wire::flexible_request(60, 0, 1, &[0, 0])).unwrap();
-        wire::assert_closed(stream);
+        let client = &mut connection::open(port).unwrap();
+        ping(client).unwrap();
+        client.send(0, &DescribeClusterRequest::default()).unwrap();
+        assert_closed(client);
     }
     broker.logs("unexpected DescribeCluster request before authentication");
-    let stream = &mut broker.connect();
-    stream.write_all(&wire::request(17, 1, 1, b"\0\x05PLAIN")).unwrap();
-    stream.write_all(&wire::request(36, 1, 2, &wire::frame(b"\0eve\nforged\0s3cret"))).unwrap();
-    assert_eq!([1, 2].map(|id| wire::Rest(&wire::answer(stream, id).unwrap()).i16()), [0, 58]);
-    wire::assert_closed(stream);
+    let client = &mut broker.connection();
+    let handshake = SaslHandshakeRequest { mechanism: "PLAIN".into(), ..Default::default() };
+    let auth_bytes = "\0eve\nforged\0s3cret".into();
+    let handshake = client.send(1, &handshake).unwrap();
+    let login =
+        client.send(1, &SaslAuthenticateRequest { auth_bytes, ..Default::default() }).unwrap();
+    assert_eq!(client.receive(handshake).unwrap().error_code, ErrorCode::NONE);
+    assert_eq!(client.receive(login).unwrap().error_code, ErrorCode::SASL_AUTHENTICATION_FAILED);
+    assert_closed(client);
     broker.logs(r#"login failed user="eve\nforged" mechanism="PLAIN""#);
     assert!(!broker.log_text().contains("s3cret"));
 }

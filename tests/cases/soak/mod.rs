@@ -6,12 +6,11 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use blackbox::wire::NONE;
-use blackbox::{Cluster, Running, Target, await_that, target};
+use blackbox::{Cluster, NodeClient, Running, Target, await_that, target};
 use faultfs::Random;
+use protocol::ErrorCode;
 
 use self::pipeliners::{Acknowledged, Pipeliners};
-use crate::load::Client;
 
 const NODES: [i32; 3] = [1, 2, 3];
 const PARTITIONS: i32 = 6;
@@ -42,7 +41,7 @@ const FAULTS_MIN: usize = 3;
 
 pub(crate) struct Soak {
     cluster: Cluster,
-    clients: BTreeMap<i32, Client>,
+    clients: BTreeMap<i32, NodeClient>,
     pipeliners: Pipeliners,
     perf_records: i64,
     /// When the first record of the perf test was stored.
@@ -98,12 +97,16 @@ impl Soak {
         let mut cluster = Cluster::start_combined(3, &[]);
         let ports = BTreeMap::from(NODES.map(|node| (node, cluster.node(node).port())));
         for topic in [PERF_TOPIC, PIPELINED_TOPIC] {
-            let (mut client, min_isr) = (Client::new(ports[&1]), [("min.insync.replicas", "2")]);
-            assert_eq!(client.create_replicated_topic(topic, PARTITIONS, 3, &min_isr), Some(NONE));
+            let (mut client, min_isr) =
+                (NodeClient::new(ports[&1]), [("min.insync.replicas", "2")]);
+            assert_eq!(
+                client.create_replicated_topic(topic, PARTITIONS, 3, &min_isr),
+                Some(ErrorCode::NONE)
+            );
         }
         Soak {
             cluster,
-            clients: ports.iter().map(|(node, port)| (*node, Client::new(*port))).collect(),
+            clients: ports.iter().map(|(node, port)| (*node, NodeClient::new(*port))).collect(),
             pipeliners: Pipeliners::start(PIPELINED_TOPIC, PARTITIONS, CONNECTIONS, ports),
             perf_records: (PERF_RECORDS_PER_SECOND * duration.as_secs()).cast_signed(),
             started: Instant::now(),
@@ -231,7 +234,7 @@ impl Soak {
         found.expect("it was awaited")
     }
 
-    fn client(&mut self, node: i32) -> &mut Client {
+    fn client(&mut self, node: i32) -> &mut NodeClient {
         self.clients.get_mut(&node).expect("a node of the cluster")
     }
 }

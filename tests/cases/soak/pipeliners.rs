@@ -4,8 +4,7 @@
 //! would free what its requests hold, and so hide a deadlock.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32};
@@ -13,8 +12,11 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use blackbox::await_that;
-use blackbox::wire::{self, Batch, NONE};
+use blackbox::connection::{CLIENT_ID, pipeline, produce_result};
+use blackbox::wire::Batch;
+use client::{Client, ClientSettings, Error, ErrorKind, requests};
 use faultfs::Random;
+use protocol::ErrorCode;
 
 /// Requests in flight on one connection. While a node is away, thousands are parked on each shard.
 const DEPTH: i32 = 20;
@@ -22,9 +24,13 @@ const DEPTH: i32 = 20;
 const REST_MS_MAX: u64 = 2_500;
 /// How often a waiting connection checks whether leadership has moved.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, NOT_ENOUGH_REPLICAS and
-/// NOT_ENOUGH_REPLICAS_AFTER_APPEND.
-const FAILOVER_ERRORS: [i16; 5] = [3, 6, 7, 19, 20];
+const FAILOVER_ERRORS: [ErrorCode; 5] = [
+    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode::NOT_LEADER_OR_FOLLOWER,
+    ErrorCode::REQUEST_TIMED_OUT,
+    ErrorCode::NOT_ENOUGH_REPLICAS,
+    ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+];
 
 #[derive(Debug)]
 pub(super) struct Acknowledged {
@@ -115,7 +121,7 @@ struct Producer {
     partition: i32,
     sent: i32,
     /// With the node that it leads to.
-    connection: Option<(i32, TcpStream)>,
+    connection: Option<(i32, Client)>,
     acknowledged: Vec<Acknowledged>,
 }
 
@@ -133,10 +139,10 @@ impl Producer {
     }
 
     /// Sends requests and reads their responses. An error closes the connection.
-    fn pipeline(&mut self) -> io::Result<()> {
+    fn pipeline(&mut self) -> client::Result<()> {
         let (topic, partition, leader) = (self.shared.topic, self.partition, self.leader());
-        let mut stream = match self.connection.take() {
-            Some((node, stream)) if node == leader => stream,
+        let mut client = match self.connection.take() {
+            Some((node, client)) if node == leader => client,
             _ => self.connect(leader)?,
         };
         let numbers = self.sent..self.sent + DEPTH;
@@ -145,33 +151,37 @@ impl Producer {
             let values = vec![self.value(number).to_be_bytes().to_vec()];
             // Without a timestamp, retention goes by the age of the file.
             let batch = Batch { values, timestamp: -1, ..Batch::default() };
-            wire::produce_request(number, (topic, partition), -1, &batch.encode())
+            requests::produce(topic, partition, -1, batch.encode())
         });
-        stream.write_all(&requests.collect::<Vec<_>>().concat())?;
-        for number in numbers {
-            while let Err(error) = stream.peek(&mut [0]) {
-                if error.kind() != ErrorKind::WouldBlock || self.leader() != leader {
-                    return Err(error);
+        for (number, sent) in numbers.zip(pipeline(&mut client, 8, requests)?) {
+            while let Err(error) = client.socket().peek(&mut [0]) {
+                if error.kind() != io::ErrorKind::WouldBlock || self.leader() != leader {
+                    return Err(error.into());
                 }
             }
-            let response = wire::read_frame(&mut stream)?;
-            let body = response.strip_prefix(&number.to_be_bytes()).expect("responses in order");
+            let response = client.receive(sent).inspect_err(|error| {
+                assert_ne!(error.kind(), ErrorKind::Decode, "responses in order: {error}");
+            })?;
             let value = self.value(number);
-            match wire::produce_result(body, topic) {
-                (NONE, offset) => self.acknowledged.push(Acknowledged { partition, offset, value }),
+            match produce_result(&response) {
+                (ErrorCode::NONE, offset) => {
+                    self.acknowledged.push(Acknowledged { partition, offset, value });
+                }
                 (error, _) => assert!(FAILOVER_ERRORS.contains(&error), "error {error}"),
             }
         }
-        self.connection = Some((leader, stream));
+        self.connection = Some((leader, client));
         Ok(())
     }
 
-    fn connect(&self, node: i32) -> io::Result<TcpStream> {
-        let port = *self.shared.ports.get(&node).ok_or(ErrorKind::NotFound)?;
-        let stream =
-            TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, port).into(), POLL_INTERVAL)?;
-        stream.set_read_timeout(Some(POLL_INTERVAL))?;
-        Ok(stream)
+    fn connect(&self, node: i32) -> client::Result<Client> {
+        let port = self.shared.ports.get(&node);
+        let port = port.ok_or_else(|| Error::new(ErrorKind::Unavailable, "no leader"))?;
+        let settings = ClientSettings::default().with_default_client_id(CLIENT_ID);
+        let address = format!("127.0.0.1:{port}");
+        let client = Client::open_transport(&address, &settings.with_timeout(POLL_INTERVAL))?;
+        client.socket().set_write_timeout(None)?;
+        Ok(client)
     }
 
     fn leader(&self) -> i32 {

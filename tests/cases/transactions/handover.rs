@@ -1,22 +1,19 @@
 //! A transaction coordinator that moves away from a running broker.
 
-use std::io::Write;
 use std::time::{Duration, Instant};
 
-use blackbox::wire::{self, Bytes, Rest};
 use blackbox::{Broker, Cluster, await_that};
+use protocol::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+use protocol::{AlterPartitionReassignmentsRequest, ErrorCode, InitProducerIdRequest};
 
 const TOPIC: &str = "__transaction_state";
-const INIT_PRODUCER_ID: i16 = 22;
-const ALTER_PARTITION_REASSIGNMENTS: i16 = 45;
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 const TIMEOUT_WARNING: &str = "previous transaction coordinator has not resigned";
 
 #[test]
 fn a_new_coordinator_waits_for_its_predecessor_until_the_timeout() {
     let mut cluster = Cluster::start(1, 3, &[("broker.session.timeout.ms", "300000")]);
-    let create = format!("topics --create --topic {TOPIC} --replica-assignment 1:2:3");
-    cluster.node(1).kafka(&create).ok();
+    cluster.node(1).client().create_assigned_topic(TOPIC, &[&[1, 2, 3]], &[]);
     await_coordinator(cluster.node(1));
 
     reassign(cluster.node(2), &[2, 3]);
@@ -35,21 +32,21 @@ fn a_new_coordinator_waits_for_its_predecessor_until_the_timeout() {
 
 /// Kafka's tool would also contact the paused broker.
 fn reassign(broker: &Broker, replicas: &[i32]) {
-    let compact_length = |length: usize| i8::try_from(length + 1).expect("a short array");
-    let mut body = Bytes::default();
-    body.i32(60_000).i8(2).i8(compact_length(TOPIC.len())).raw(TOPIC.as_bytes());
-    body.i8(2).i32(0).i8(compact_length(replicas.len()));
-    replicas.iter().fold(&mut body, |body, id| body.i32(*id)).raw(&[0; 3]);
-    call(broker, &wire::flexible_request(ALTER_PARTITION_REASSIGNMENTS, 0, 1, &body.0));
+    let partition =
+        ReassignablePartition { replicas: Some(replicas.to_vec()), ..Default::default() };
+    let partitions = vec![partition];
+    let topics = vec![ReassignableTopic { name: TOPIC.into(), partitions, ..Default::default() }];
+    let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+    broker.connection().call_at(0, &request).expect("a response");
 }
 
 fn await_coordinator(broker: &Broker) {
-    let request = wire::request(INIT_PRODUCER_ID, 0, 1, &Bytes::default().string("id").i32(1000).0);
-    await_that("InitProducerId succeeds", || Rest(&call(broker, &request)[4..]).i16() == 0);
-}
-
-fn call(broker: &Broker, request: &[u8]) -> Vec<u8> {
-    let mut stream = broker.connect();
-    stream.write_all(request).expect("sending a request");
-    wire::answer(&mut stream, 1).expect("a response")
+    let request = InitProducerIdRequest {
+        transactional_id: Some("id".into()),
+        transaction_timeout_ms: 1000,
+        ..Default::default()
+    };
+    await_that("InitProducerId succeeds", || {
+        broker.connection().call_at(0, &request).expect("a response").error_code == ErrorCode::NONE
+    });
 }

@@ -3,14 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use blackbox::wire::Rest;
-use blackbox::{Broker, CLUSTER_ID, Running, Target, segments, target};
+use blackbox::{Broker, CLUSTER_ID, NodeClient, Running, Target, segments, target};
+use protocol::{EndTxnRequest, ErrorCode};
+use records::BatchHeader;
 
 use super::scenario;
-use crate::load::Client;
-
-const END_TXN: i16 = 26;
-const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
 
 #[test]
 fn each_broker_finishes_the_transactions_of_the_other() {
@@ -59,22 +56,21 @@ fn each_broker_finishes_the_transactions_of_the_other() {
 
 /// Corelane writes a record before this rejection, and Kafka must be able to load it.
 fn reject_unknown_id(broker: &Broker) {
-    // Version 0: transactional id "?", producer 0, epoch 0, abort.
-    let request = [&b"\0\x01?"[..], &[0; 11]].concat();
-    Client::new(broker.port()).insist("reject an unknown id", |client| {
-        let response = client.call(END_TXN, 0, &request)?;
-        (Rest(&response[4..]).i16() == INVALID_PRODUCER_ID_MAPPING).then_some(())
+    let request = EndTxnRequest { transactional_id: "?".into(), ..Default::default() };
+    NodeClient::new(broker.port()).retry("reject an unknown id", |client| {
+        let response = client.call(0, &request)?;
+        (response.error_code == ErrorCode::INVALID_PRODUCER_ID_MAPPING).then_some(())
     });
 }
 
 fn remove_last_batch(partition: &Path) {
     let segment = segments(partition).pop().expect("a segment");
     let bytes = fs::read(&segment).expect("reading the segment");
-    let (mut rest, mut last_start) = (Rest(&bytes), 0);
-    while !rest.0.is_empty() {
-        last_start = bytes.len() - rest.0.len();
-        let (_base_offset, length) = (rest.i64(), rest.i32());
-        rest.take(usize::try_from(length).expect("a batch length"));
+    let (mut end, mut last_start) = (0, 0);
+    while end < bytes.len() {
+        let header = BatchHeader::read(bytes[end..].first_chunk().expect("a batch header"));
+        (last_start, end) = (end, end + header.batch_bytes().expect("a batch length"));
     }
+    assert_eq!(end, bytes.len(), "the segment ends with a whole batch");
     fs::write(segment, &bytes[..last_start]).expect("truncating the segment");
 }

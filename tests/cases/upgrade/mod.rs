@@ -12,6 +12,7 @@ use std::process::Command;
 
 use blackbox::{Broker, CLUSTER_ID, Running, free_port, segments};
 
+pub(crate) use self::groups::streams_join;
 use crate::acls::fixture::AUTHORIZER;
 
 /// Producer state expires by the timestamps of its records, so these are from the year 2200.

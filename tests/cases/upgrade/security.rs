@@ -2,17 +2,18 @@
 
 use std::process::Command;
 
+use blackbox::responses::await_ok;
 use blackbox::{Broker, Finished, Running};
-use serde_json::json;
-
-use crate::acls::fixture::Client;
+use protocol::describe_acls_response::AclDescription;
+use protocol::describe_user_scram_credentials_response::CredentialInfo;
+use protocol::{DescribeAclsRequest, DescribeUserScramCredentialsRequest};
 
 pub(super) const JAAS: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required;";
 
 /// Resource type, name and pattern type, then principal, host, operation and permission.
 const ACLS: [&str; 4] = [
-    "2 orders 3 User:bob 127.0.0.1 8 2",
     "2 ord 4 User:* * 3 3",
+    "2 orders 3 User:bob 127.0.0.1 8 2",
     "3 classic 3 User:alice * 3 3",
     "5 open- 4 User:alice * 4 3",
 ];
@@ -46,12 +47,38 @@ pub(super) fn write_after_snapshots(broker: &Broker) {
 }
 
 pub(super) fn check(broker: &Broker, sasl_port: u16) {
-    let mut client = Client::connect(broker.port());
-    let acls = client.await_ok("DescribeAcls", 3, json!({"PermissionType": 1}));
-    let fields = "ResourceType ResourceName PatternType Principal Host Operation PermissionType";
-    assert_eq!(rows(&acls.text(fields), 7), rows(&ACLS.join(" "), 7));
-    let users = client.await_ok("DescribeUserScramCredentials", 0, json!({"Users": null}));
-    assert_eq!(rows(&users.text("User Mechanism Iterations"), 3), ["alice 1 4096", "bob 2 8192"]);
+    const ANY: i8 = 1;
+    let client = &mut broker.connection();
+    let all_acls = DescribeAclsRequest {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+        ..Default::default()
+    };
+    let mut acls = Vec::new();
+    for resource in await_ok(client, 3, &all_acls).resources {
+        let (kind, name, pattern) =
+            (resource.resource_type, resource.resource_name, resource.pattern_type);
+        acls.extend(resource.acls.iter().map(|acl| {
+            let AclDescription { principal, host, operation, permission_type, .. } = acl;
+            format!("{kind} {name} {pattern} {principal} {host} {operation} {permission_type}")
+        }));
+    }
+    acls.sort();
+    assert_eq!(acls, ACLS);
+    let all_users = DescribeUserScramCredentialsRequest { users: None, ..Default::default() };
+    let mut users = Vec::new();
+    for result in await_ok(client, 0, &all_users).results {
+        let text =
+            |it: &CredentialInfo| format!("{} {} {}", result.user, it.mechanism, it.iterations);
+        users.extend(result.credential_infos.iter().map(text));
+    }
+    users.sort();
+    assert_eq!(users, ["alice 1 4096", "bob 2 8192"]);
 
     describe_orders(sasl_port, "alice", 256).says("topic \"orders\" with 2 partitions");
     describe_orders(sasl_port, "bob", 512).says("Topic authorization failed");
@@ -65,12 +92,4 @@ fn describe_orders(port: u16, user: &str, sha_bits: u16) -> Finished {
          -X sasl.password={user}-password"
     );
     Running::start(Command::new("kcat").args(line.split(' '))).finish().ok()
-}
-
-/// Splits words into rows of this width, and sorts the rows.
-fn rows(text: &str, width: usize) -> Vec<String> {
-    let words = Vec::from_iter(text.split(' '));
-    let mut rows = Vec::from_iter(words.chunks(width).map(|row| row.join(" ")));
-    rows.sort();
-    rows
 }

@@ -1,0 +1,76 @@
+//! A connection against a scripted server on loopback.
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
+
+use base::Offset;
+use protocol::{ApiKey, ErrorCode, HeartbeatRequest, Message, Records, encode_request};
+use records::{BatchBuilder, Compression, NewRecord};
+
+use crate::{Client, ClientSettings, ErrorKind, Fetched, succeeded};
+
+/// A client, and the server's end of its connection.
+fn pair() -> (Client, TcpStream) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let settings = ClientSettings::default().with_timeout(Duration::from_secs(60));
+    let client = Client::open_transport(&listener.local_addr().unwrap().to_string(), &settings);
+    (client.unwrap(), listener.accept().unwrap().0)
+}
+
+#[test]
+fn failures_have_distinct_kinds() {
+    let kind = |response: &[u8], closes: bool| {
+        let (mut client, mut server) = pair();
+        server.write_all(response).unwrap();
+        if closes {
+            server.shutdown(std::net::Shutdown::Write).unwrap();
+        } else {
+            client.socket().set_read_timeout(Some(Duration::from_millis(1))).unwrap();
+        }
+        let response = client.call_at(0, &HeartbeatRequest::default());
+        response.and_then(|it| succeeded("Heartbeat", it.error_code)).map_err(|it| it.kind())
+    };
+    assert_eq!(kind(&[0, 0, 0, 6, 0, 0, 0, 1, 0, 0], true), Ok(()));
+    let not_coordinator = ErrorKind::Kafka(ErrorCode::NOT_COORDINATOR);
+    assert_eq!(kind(&[0, 0, 0, 6, 0, 0, 0, 1, 0, 16], true), Err(not_coordinator));
+    assert_eq!(kind(&[], false), Err(ErrorKind::Timeout));
+    assert_eq!(kind(&[0, 0, 0, 6, 0, 0], true), Err(ErrorKind::Closed));
+    // Another correlation id, a truncated body, and a length above the limit.
+    assert_eq!(kind(&[0, 0, 0, 6, 0, 0, 0, 2, 0, 0], true), Err(ErrorKind::Decode));
+    assert_eq!(kind(&[0, 0, 0, 5, 0, 0, 0, 1, 0], true), Err(ErrorKind::Decode));
+    assert_eq!(kind(b"HTTP/1.1 400", true), Err(ErrorKind::Decode));
+}
+
+#[test]
+fn an_encoded_body_is_framed_like_a_typed_request() {
+    let request = HeartbeatRequest { group_id: "group".into(), ..Default::default() };
+    // Version 4 has the flexible header.
+    for version in [0, 4] {
+        let (mut client, mut server) = pair();
+        client.send_body(ApiKey::Heartbeat, version, &request.to_bytes(version).unwrap()).unwrap();
+        drop(client);
+        let mut received = Vec::new();
+        server.read_to_end(&mut received).unwrap();
+        let expected = encode_request(1, Some("corelane".into()), version, &request).unwrap();
+        assert_eq!(received, expected.into_bytes());
+    }
+}
+
+#[test]
+fn fetched_records_omit_earlier_offsets_control_records_and_a_partial_batch() {
+    let batch = |base, is_control| {
+        let builder = BatchBuilder::new(Offset(base), Compression::Snappy);
+        let mut builder = if is_control { builder.control() } else { builder };
+        (0..2).for_each(|_| builder.append(&NewRecord::default()));
+        builder.build().bytes().to_vec()
+    };
+    let mut bytes = [batch(0, false), batch(2, true), batch(4, false)].concat();
+    bytes.pop();
+    let decode = |bytes: &[u8]| Fetched::decode(Some(&Records::Bytes(bytes.to_vec().into())), 1);
+    let fetched = decode(&bytes).unwrap();
+    assert_eq!(Vec::from_iter(fetched.records.iter().map(|record| record.offset)), [1]);
+    assert_eq!(fetched.next_offset, 4);
+    bytes[records::offsets::ATTRIBUTES + 2] ^= 1;
+    assert_eq!(decode(&bytes).unwrap_err().kind(), ErrorKind::Decode);
+}
