@@ -7,7 +7,6 @@ mod disks;
 use std::env;
 use std::ffi::OsString;
 use std::fs;
-use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,7 +18,6 @@ use harness::{Jvm, Layout, Member, Node, Process, Program, Properties, Roles, ka
 
 use self::disks::Disk;
 use crate::process::{Finished, OrPanic, PAUSE, Running, TIME_MAX, await_that, signal};
-use crate::wire;
 
 /// The id of the first node that is only a controller. Brokers count from 1.
 pub(crate) const FIRST_CONTROLLER: i32 = 101;
@@ -286,11 +284,6 @@ impl Broker {
     /// The port of its controller listener. For a node that is only a broker, the first voter's.
     pub fn controller_port(&self) -> u16 {
         self.controller_port
-    }
-
-    /// A connection for raw bytes, with timeouts.
-    pub fn connect(&self) -> TcpStream {
-        wire::connect(self.port()).expect("the broker accepts connections")
     }
 
     /// Its properties file.

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use blackbox::{Broker, CLUSTER_ID, Target, compiled, fits, quick_java, run_java, target, wire};
+use blackbox::{Broker, CLUSTER_ID, Target, compiled, fits, quick_java, run_java, target};
 use client::ConfigResource;
 
 use crate::cleaning::{SMALL_FOOTPRINT, entries};
@@ -225,7 +225,7 @@ fn raise_metadata_version(log: &mut [u8]) {
     };
     assert_eq!(log[level], 33, "the version is Kafka 4.4's");
     log[level] += 1;
-    let crc = wire::crc32c(&log[begin + SUMMED..end]);
+    let crc = records::crc_of(&log[begin + SUMMED..end]);
     log[begin + CRC..begin + SUMMED].copy_from_slice(&crc.to_be_bytes());
 }
 
