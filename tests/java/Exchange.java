@@ -236,12 +236,12 @@ public class Exchange {
 
     void read() throws Exception {
         System.out.println("--- read");
-        Map<IsolationLevel, KafkaConsumer<String, String>> consumers = new TreeMap<>();
+        Map<IsolationLevel, KafkaConsumer<String, byte[]>> consumers = new TreeMap<>();
         for (IsolationLevel level : IsolationLevel.values()) {
             Map<String, Object> settings = common("isolation.level", level.toString().toLowerCase(),
                 "fetch.max.bytes", 300_000);
             consumers.put(level, new KafkaConsumer<>(
-                settings, new StringDeserializer(), new StringDeserializer()));
+                settings, new StringDeserializer(), new ByteArrayDeserializer()));
         }
         try (Admin admin = Admin.create(common())) {
             Set<String> names = new TreeSet<>(admin.listTopics().names().get());
@@ -275,7 +275,7 @@ public class Exchange {
         return changed;
     }
 
-    void readPartition(Admin admin, Map<IsolationLevel, KafkaConsumer<String, String>> consumers,
+    void readPartition(Admin admin, Map<IsolationLevel, KafkaConsumer<String, byte[]>> consumers,
             TopicPartition partition) {
         // What a new start of a coordinator writes into its own log is its own affair.
         if (partition.topic().startsWith("__")) {
@@ -308,7 +308,7 @@ public class Exchange {
     }
 
     /** How many records a consumer gets, a sum of all that is in them, and where it ends. */
-    static String records(KafkaConsumer<String, String> consumer, TopicPartition partition) {
+    static String records(KafkaConsumer<String, byte[]> consumer, TopicPartition partition) {
         CRC32 sum = new CRC32();
         int count = 0;
         List<TopicPartition> list = List.of(partition);
@@ -316,11 +316,12 @@ public class Exchange {
         consumer.seekToBeginning(list);
         long end = consumer.endOffsets(list).get(partition);
         while (consumer.position(partition) < end) {
-            for (ConsumerRecord<String, String> record : consumer.poll(POLL)) {
+            for (ConsumerRecord<String, byte[]> record : consumer.poll(POLL)) {
                 count++;
                 String text = record.offset() + " " + record.timestamp() + " " + record.key()
-                    + " " + record.value() + "\n";
+                    + " " + record.serializedValueSize() + "\n";
                 sum.update(text.getBytes(StandardCharsets.UTF_8));
+                sum.update(record.value());
             }
         }
         return " " + count + " records " + Long.toHexString(sum.getValue()) + " to "
