@@ -64,3 +64,22 @@ fn invalid_topic_requests_get_kafkas_error_codes() {
     fails("--delete --topic topics-nowhere").says("'topics-nowhere' does not exist");
     broker.tool("topics --create --if-not-exists --topic topics-there").ok();
 }
+
+/// Topic names may start with a dot, so no file of a log directory may end in `-NUMBER`.
+#[test]
+fn no_partition_collides_with_a_file_of_the_log_directory() {
+    let mut broker = Broker::start(&[("corelane.log.dir.reserve.bytes", "4194304")]);
+    broker.client().create_topic(".reserve", 4, &[]);
+    broker.client().produce(".reserve", 0, &["a"]);
+    broker.stop();
+    let entries = std::fs::read_dir(broker.data()).unwrap().map(|entry| entry.unwrap());
+    let files = entries.filter(|entry| entry.path().is_file());
+    let names: Vec<String> = files.map(|file| file.file_name().into_string().unwrap()).collect();
+    assert!(names.iter().any(|name| name.starts_with(".reserve")), "{names:?}");
+    for name in names {
+        let suffix = name.rsplit_once('-').map_or("", |(_, suffix)| suffix);
+        assert!(suffix.parse::<u32>().is_err(), "{name} is also a partition's name");
+    }
+    broker.start_again();
+    assert_eq!(broker.client().read_values(".reserve", 0), ["a"]);
+}

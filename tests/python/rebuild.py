@@ -445,7 +445,7 @@ READERS = {
     "quorum-state": check_quorum_state, "committed-offset-checkpoint": check_committed,
     ".kafka_cleanshutdown": check_clean,
     **dict.fromkeys(
-        [".lock", *(f".reserve-{index}" for index in range(4))],
+        [".lock", *(f".reserve.{index}" for index in range(4))],
         lambda _, path: path.stat().st_size and sys.exit(f"{path} is not empty"),
     ),
     "recovery-point-offset-checkpoint": lambda _, path: checkpoint(path),

@@ -182,8 +182,9 @@ impl Reserve {
         }
     }
 
+    /// Not `.reserve-0`, which is a partition of the valid topic name `.reserve`.
     fn file(&self, index: u8) -> PathBuf {
-        self.path.join(format!(".reserve-{index}"))
+        self.path.join(format!(".reserve.{index}"))
     }
 }
 
