@@ -21,6 +21,7 @@ pub(crate) enum Received {
 pub(crate) struct Responder(Box<Reply<ProvideResponse>>);
 
 /// Reads a request of up to `bytes_max`. Pipelined bytes stay in `pending`.
+#[expect(clippy::indexing_slicing, reason = "a read returns at most the length of its buffer")]
 pub(crate) fn receive(
     stream: &mut dyn Read,
     pending: &mut Vec<u8>,
@@ -69,6 +70,7 @@ pub(crate) fn reject(stream: &mut dyn Write, status: StatusCode) -> io::Result<(
 
 impl Responder {
     /// Returns whether the connection may be reused.
+    #[expect(clippy::indexing_slicing, reason = "the encoder returns what it wrote")]
     pub(crate) fn send(
         self,
         stream: &mut dyn Write,

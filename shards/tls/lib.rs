@@ -3,6 +3,7 @@
 //!
 //! Depends on: `api` and rustls. Deliberately absent: sockets and threads, which are in `runtime`.
 //! Loading reads files, so it never runs on a core.
+#![deny(clippy::indexing_slicing)]
 
 mod certificate;
 mod context;

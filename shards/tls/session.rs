@@ -74,6 +74,7 @@ impl Session {
     ///
     /// # Errors
     /// The cause, safe to log. The output then has the alert for the peer.
+    #[expect(clippy::indexing_slicing, reason = "rustls consumes at most its input")]
     pub fn receive(&mut self, mut wire: &mut [u8], plain: &mut BytesMut) -> Result<(), String> {
         loop {
             let (consumed, progress) = self.step(wire, plain);
@@ -181,6 +182,7 @@ impl fmt::Debug for Session {
     }
 }
 
+#[expect(clippy::indexing_slicing, reason = "`output` only grows")]
 fn handle<Side>(
     state: ConnectionState<'_, '_, Side>,
     consumed: &mut usize,

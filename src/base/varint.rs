@@ -4,6 +4,7 @@
 //!
 //! An encoding longer than needed is accepted, and bits of the last byte above the width of the
 //! type are dropped, both as Kafka's reader does.
+#![deny(clippy::indexing_slicing)]
 
 use bytes::BufMut;
 

@@ -1,4 +1,5 @@
 //! Traffic classes: requests that wait for the same thing share a part of the memory budget.
+#![deny(clippy::indexing_slicing)]
 
 /// How much of a frame classification needs: the header, with the start of the client id.
 pub(crate) const HEADER_PREFIX_BYTES: usize = 48;
@@ -70,7 +71,7 @@ impl Class {
 pub(crate) fn is_from_node(role: Role, prefix: &[u8]) -> bool {
     let Some((head, rest)) = prefix.split_first_chunk::<CLIENT_ID_POSITION>() else { return false };
     let length = usize::try_from(i16::from_be_bytes([head[8], head[9]])).unwrap_or(0);
-    let mut words = rest[..length.min(rest.len())].split(|byte| *byte == b'-');
+    let mut words = rest.get(..length).unwrap_or(rest).split(|byte| *byte == b'-');
     let id = match (role, [(); 3].map(|()| words.next())) {
         (Role::Broker, [Some(b"broker"), id, Some(b"fetcher" | b"txn" | b"share")]) => id,
         (Role::Broker, [Some(b"AddPartitionsManager" | b"Persister"), Some(b"client"), id]) => id,

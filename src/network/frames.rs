@@ -1,4 +1,5 @@
 //! Cuts the byte stream of a connection into frames: a length of four bytes, then that many bytes.
+#![deny(clippy::indexing_slicing)]
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -98,7 +99,8 @@ impl Frames {
         }
         let bytes: &[u8] = if self.rest.is_empty() { &self.fresh } else { &self.rest };
         let Some(length) = claimed_length(bytes, limit)? else { return Ok(None) };
-        Ok(bytes[LENGTH_BYTES..].get(..length.min(wanted)).map(|prefix| (length, prefix)))
+        let prefix = bytes.get(LENGTH_BYTES..LENGTH_BYTES + length.min(wanted));
+        Ok(prefix.map(|prefix| (length, prefix)))
     }
 
     /// How many bytes of the next frame, which has this length, have not arrived yet.

@@ -8,6 +8,7 @@
 //!
 //! Depends on `base`. Deliberately absent: sockets, what a request means, record batches, and what
 //! stands in files (control records, quorum state, producer snapshots), which is in `records`.
+#![deny(clippy::indexing_slicing)]
 
 mod api_key;
 mod coordinator;

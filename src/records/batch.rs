@@ -26,6 +26,7 @@ pub struct Batch {
 
 impl Batch {
     /// The batch at the start of `bytes`; `None` when it is not whole there.
+    #[expect(clippy::indexing_slicing, reason = "`next_batch_bytes` checked the size")]
     pub fn read(bytes: &Bytes) -> Result<Option<Batch>, BatchError> {
         let Some(size) = next_batch_bytes(bytes)? else { return Ok(None) };
         let magic = bytes[offsets::MAGIC] as i8;
@@ -60,6 +61,7 @@ impl Batch {
     }
 
     /// Compares the header's checksum with that of the bytes.
+    #[expect(clippy::indexing_slicing, reason = "a batch has a whole header")]
     pub fn check_crc(&self) -> Result<(), BatchError> {
         let (stored, computed) = (self.header.crc, crc_of(&self.bytes[offsets::ATTRIBUTES..]));
         if stored == computed { Ok(()) } else { Err(BatchError::Crc { stored, computed }) }
@@ -75,6 +77,7 @@ impl Batch {
 
     /// The header with what the broker changes when it appends the batch. The records stay as
     /// they are, so header and [`Batch::record_bytes`] are what is written.
+    #[expect(clippy::indexing_slicing, reason = "a batch has a whole header")]
     pub fn stamp(&self, stamp: &Stamp) -> [u8; HEADER_BYTES] {
         let mut header = self.header;
         header.base_offset = stamp.base_offset;
@@ -127,10 +130,8 @@ pub(crate) fn next_batch_bytes(bytes: &[u8]) -> Result<Option<usize>, BatchError
     if length < LENGTH_MIN {
         return Err(BatchError::LengthTooSmall { length, min: LENGTH_MIN });
     }
-    if bytes.len() < PREFIX_BYTES {
-        return Ok(None);
-    }
-    let magic = bytes[offsets::MAGIC] as i8;
+    let Some(prefix) = bytes.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
+    let magic = prefix[offsets::MAGIC] as i8;
     if !(0..=MAGIC).contains(&magic) {
         return Err(BatchError::UnknownMagic(magic));
     }

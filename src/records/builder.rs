@@ -148,6 +148,7 @@ impl BatchBuilder {
     ///
     /// # Panics
     /// When the batch is larger than 2³¹ − 1 bytes: a bug, limits are far below.
+    #[expect(clippy::indexing_slicing, reason = "the output starts with room for the header")]
     pub fn build(self) -> Batch {
         let Self { mut header, compressor, .. } = self;
         let mut bytes = compressor.finish();

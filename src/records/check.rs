@@ -60,7 +60,7 @@ pub fn single_batch(bytes: &Bytes, zstd_allowed: bool) -> Result<Batch, BatchErr
     if !zstd_allowed && batch.header().codec() == Ok(Codec::Zstd) {
         return Err(BatchError::ZstdNotAllowed);
     }
-    match next_batch_bytes(&bytes[batch.size()..])? {
+    match next_batch_bytes(bytes.get(batch.size()..).unwrap_or_default())? {
         None => Ok(batch),
         Some(_) => Err(BatchError::SeveralBatches),
     }
@@ -215,7 +215,7 @@ impl Judge {
         position: &mut usize,
         budget_bytes: usize,
     ) -> Result<bool, BatchError> {
-        let mut fields = Fields { rest: &bytes[*position..] };
+        let mut fields = Fields { rest: bytes.get(*position..).unwrap_or_default() };
         let pause_below = fields.rest.len().saturating_sub(budget_bytes);
         while self.index < self.count {
             if fields.rest.len() < pause_below {

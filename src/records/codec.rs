@@ -282,6 +282,7 @@ impl Window {
     ///
     /// A hostile `wanted` takes no memory: the buffer doubles only when it is full of data.
     #[inline]
+    #[expect(clippy::indexing_slicing, reason = "start <= end <= buffer.len()")]
     pub(crate) fn peek(&mut self, wanted: usize) -> io::Result<&[u8]> {
         if self.end - self.start < wanted && !self.ended {
             self.fill(wanted)?;
@@ -303,10 +304,12 @@ impl Window {
     }
 
     /// The last `count` bytes that were stepped over by the latest [`Window::consume`].
+    #[expect(clippy::indexing_slicing, reason = "the caller has just consumed these bytes")]
     pub(crate) fn before(&self, count: usize) -> &[u8] {
         &self.buffer[self.start - count..self.start]
     }
 
+    #[expect(clippy::indexing_slicing, reason = "end <= buffer.len()")]
     fn fill(&mut self, wanted: usize) -> io::Result<()> {
         self.buffer.copy_within(self.start..self.end, 0);
         self.end -= self.start;

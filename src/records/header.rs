@@ -120,6 +120,7 @@ impl BatchHeader {
     }
 
     /// Writes the fields: the inverse of [`BatchHeader::read`].
+    #[expect(clippy::indexing_slicing, reason = "the offsets are constants within the header")]
     pub fn write(&self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         let mut put = |at: usize, field: &[u8]| bytes[at..at + field.len()].copy_from_slice(field);
@@ -247,6 +248,7 @@ pub fn decrement_sequence(sequence: i32, decrement: i32) -> i32 {
     wrapped as i32
 }
 
+#[expect(clippy::indexing_slicing, reason = "the offsets are constants within the header")]
 fn field<const LENGTH: usize>(bytes: &[u8; HEADER_BYTES], at: usize) -> [u8; LENGTH] {
     bytes[at..at + LENGTH].try_into().expect("the slice has the length of the array")
 }

@@ -8,6 +8,7 @@
 //! Depends on: `base`. Deliberately absent: writing the older formats (Apache Kafka 4 takes them
 //! from no client), the wire protocol (errors name Kafka's codes by number), files and segments,
 //! and the state of producers (sequences are only checked for shape).
+#![deny(clippy::indexing_slicing)]
 
 mod batch;
 mod builder;

@@ -53,6 +53,7 @@ impl Encoder {
         self.out
     }
 
+    #[expect(clippy::indexing_slicing, reason = "the compressor returns what it wrote")]
     fn write_block(&mut self) {
         let plain = self.block.len();
         if plain == 0 {
@@ -100,6 +101,7 @@ impl Decoder {
         Self { is_strict: false, ..Self::new(input) }
     }
 
+    #[expect(clippy::indexing_slicing, reason = "`rest` is a suffix of `descriptor`")]
     fn read_frame_header(&mut self) -> io::Result<Frame> {
         let mut rest = &self.input[..];
         if rest.try_get_u32_le().map_err(|_| ended())? != FRAME_MAGIC {
@@ -174,8 +176,7 @@ impl Read for Decoder {
         while self.position == self.block.len() && !self.ended {
             self.read_block(frame)?;
         }
-        let count = buffer.len().min(self.block.len() - self.position);
-        buffer[..count].copy_from_slice(&self.block[self.position..self.position + count]);
+        let count = self.block.get(self.position..).unwrap_or_default().read(buffer)?;
         self.position += count;
         Ok(count)
     }

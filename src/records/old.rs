@@ -45,6 +45,7 @@ impl BatchHeader {
 
     /// The checksum of the batch or old message, with no more than the bytes from which
     /// [`BatchHeader::stored`] read this: those behind them are to be added.
+    #[expect(clippy::indexing_slicing, reason = "`head` is a whole header")]
     pub fn digest(&self, head: &[u8]) -> Digest {
         let (algorithm, from) = match self.is_old() {
             true => (CrcAlgorithm::Crc32IsoHdlc, offsets::MAGIC),
@@ -80,15 +81,18 @@ fn old_header(magic: i8, bytes: &[u8; OLD_HEADER_BYTES]) -> BatchHeader {
     }
 }
 
+#[expect(clippy::indexing_slicing, reason = "the offsets are constants within the header")]
 fn i64_at(bytes: &[u8; OLD_HEADER_BYTES], at: usize) -> i64 {
     i64::from_be_bytes(*bytes[at..].first_chunk().expect("it lies within"))
 }
 
+#[expect(clippy::indexing_slicing, reason = "the offsets are constants within the header")]
 fn i32_at(bytes: &[u8; OLD_HEADER_BYTES], at: usize) -> i32 {
     i32::from_be_bytes(*bytes[at..].first_chunk().expect("it lies within"))
 }
 
 /// What an old message says, as a batch with the same codec. Its checksum is compared.
+#[expect(clippy::indexing_slicing, reason = "`header` was read from these bytes")]
 pub(crate) fn upgrade(bytes: &Bytes, header: BatchHeader) -> Result<Batch, BatchError> {
     let mut digest = header.digest(&bytes[..OLD_HEADER_BYTES]);
     digest.update(&bytes[OLD_HEADER_BYTES..]);

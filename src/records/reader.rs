@@ -55,7 +55,7 @@ impl RecordReader {
         self.index += 1;
         let record_bytes = match &mut self.source {
             Source::Plain { bytes, position } => {
-                let rest = &bytes[*position..];
+                let rest = bytes.get(*position..).unwrap_or_default();
                 let size = whole_record(rest, usize::MAX, index)?;
                 let truncated = BatchError::Record { index, fault: RecordFault::Truncated };
                 let (record, after) = rest.split_at_checked(size).ok_or(truncated)?;

@@ -154,6 +154,7 @@ impl Passage {
     }
 
     /// Takes what stands before the key of the next record.
+    #[expect(clippy::indexing_slicing, reason = "a varint's length is within its input")]
     pub(crate) fn head(&mut self) -> Result<PassedHead, BatchError> {
         let index = self.index;
         let fault = |fault| BatchError::Record { index, fault };
@@ -185,7 +186,7 @@ impl Passage {
             let fault = RecordFault::Truncated;
             return Err(BatchError::Record { index: self.index - 1, fault });
         }
-        let piece = &seen[..seen.len().min(self.rest)];
+        let piece = seen.get(..self.rest).unwrap_or(seen);
         if let Some(builder) = to {
             builder.append_rest(piece);
         }

@@ -184,6 +184,7 @@ impl<'a> Fields<'a> {
     }
 
     #[inline]
+    #[expect(clippy::indexing_slicing, reason = "a varint's length is within its input")]
     fn varint(&mut self) -> Result<i32, RecordFault> {
         let (value, length) = read_varint(self.rest).map_err(varint_fault)?;
         self.rest = &self.rest[length..];
@@ -191,6 +192,7 @@ impl<'a> Fields<'a> {
     }
 
     #[inline]
+    #[expect(clippy::indexing_slicing, reason = "a varint's length is within its input")]
     fn varlong(&mut self) -> Result<i64, RecordFault> {
         let (value, length) = read_varlong(self.rest).map_err(varint_fault)?;
         self.rest = &self.rest[length..];

@@ -49,6 +49,7 @@ impl Encoder {
         self.out
     }
 
+    #[expect(clippy::indexing_slicing, reason = "the compressor returns what it wrote")]
     fn write_block(&mut self) {
         if self.block.is_empty() {
             return;
@@ -145,8 +146,7 @@ impl Read for Decoder {
                 return Ok(0);
             }
         }
-        let count = buffer.len().min(self.block.len() - self.position);
-        buffer[..count].copy_from_slice(&self.block[self.position..self.position + count]);
+        let count = self.block.get(self.position..).unwrap_or_default().read(buffer)?;
         self.position += count;
         Ok(count)
     }

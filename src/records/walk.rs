@@ -236,10 +236,11 @@ impl Walk {
         if seen.is_empty() {
             return Err(RecordFault::Truncated.into());
         }
-        let count = self.skip.min(seen.len() as u64);
-        self.skip -= count;
-        show(&seen[..count as usize], self.skip);
-        self.take(count as usize)
+        let skipped = seen.get(..self.skip as usize).unwrap_or(seen);
+        let count = skipped.len();
+        self.skip -= count as u64;
+        show(skipped, self.skip);
+        self.take(count)
     }
 
     /// The size of a field; `None` for any negative one.

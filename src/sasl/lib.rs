@@ -5,6 +5,7 @@
 //!
 //! Depends on: `base`, `protocol`, `metadata`. Deliberately absent: configuration, the source of
 //! randomness, and whatever blocks (JWKS, token endpoints, Kerberos). Those are in `shards/login`.
+#![deny(clippy::indexing_slicing)]
 
 pub mod bearer;
 mod client;

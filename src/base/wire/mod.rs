@@ -7,6 +7,7 @@
 //! that is filled from a file.
 //!
 //! The limits are those that Apache Kafka 4.4's generated readers enforce.
+#![deny(clippy::indexing_slicing)]
 
 mod error;
 mod message;
