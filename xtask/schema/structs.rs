@@ -49,7 +49,9 @@ fn message(out: &mut String, schema: &Schema) {
                 if !Self::VERSIONS.contains(&version) {{
                     return Err(DecodeError::UnsupportedVersion {{ message: Self::NAME, version }});
                 }}
-                Self::read(reader, version)
+                let mut message = Self::default();
+                message.read(reader, version)?;
+                Ok(message)
             }}
             fn encode(&self, writer: &mut Writer, version: i16) {{
                 if !Self::VERSIONS.contains(&version) {{
@@ -156,18 +158,20 @@ impl Generator<'_> {
         }
     }
 
+    /// Decodes in place into a default value. A function that owned the structure would drop it at
+    /// each of its exits, and that code is most of what the compiler would have to optimise.
     fn read(&self, out: &mut String) {
-        out.push_str("fn read(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {\n");
-        out.push_str("let mut message = Self::default();\n");
+        out.push_str(
+            "#[inline(never)]
+            fn read(&mut self, reader: &mut Reader, version: i16) -> Result<(), DecodeError> {\n",
+        );
         self.head(out);
         for field in self.structure.fields.iter().filter(|field| field.tag.is_none()) {
-            let present = self.present(field);
-            let value = self.read_field(field, &self.flexible_of(field));
-            let assignment = format!("message.{} = {value};", snake(&field.name));
-            let _ = writeln!(out, "{}", present.choose(&assignment, ""));
+            let statements = self.read_field(field, &self.flexible_of(field));
+            let _ = writeln!(out, "{}", self.present(field).choose(&statements, ""));
         }
         let tags = self.flexible().choose(&self.read_tags(), "");
-        let _ = writeln!(out, "{tags}\nOk(message)\n}}");
+        let _ = writeln!(out, "{tags}\nOk(())\n}}");
     }
 
     fn read_tags(&self) -> String {
@@ -175,16 +179,18 @@ impl Generator<'_> {
         for field in self.tagged() {
             let tag = field.tag.unwrap_or_default();
             let refuse = "return Err(DecodeError::TagNotInVersion { tag, version });";
-            let value = self.read_field(field, "true");
-            let assignment = format!(
-                "message.{} = {value};\nreader.tag_end(tag, start, end)?;",
-                snake(&field.name)
+            // A repeated tag replaces the earlier value.
+            let statements = format!(
+                "{} = {};\n{}\nreader.tag_end(tag, start, end)?;",
+                place(field),
+                default_value(field),
+                self.read_field(field, "true")
             );
-            let body = self.present(field).choose(&assignment, refuse);
+            let body = self.present(field).choose(&statements, refuse);
             let _ = writeln!(arms, "{tag} => {{ {body} }}");
         }
         if arms.is_empty() {
-            return "reader.unknown_tags(&mut message.unknown_tags)?;".to_owned();
+            return "reader.unknown_tags(&mut self.unknown_tags)?;".to_owned();
         }
         format!(
             "for _ in 0..reader.tag_count()? {{
@@ -192,40 +198,53 @@ impl Generator<'_> {
                 let start = reader.position();
                 match tag {{
                     {arms}
-                    _ => reader.unknown_tag(&mut message.unknown_tags, tag, end)?,
+                    _ => reader.unknown_tag(&mut self.unknown_tags, tag, end)?,
                 }}
             }}"
         )
     }
 
-    /// An expression that reads a field, of the field's type.
+    /// Statements that read a field which has its default value.
     fn read_field(&self, field: &Field, flexible: &str) -> String {
-        let name = &field.name;
-        let wrap = |value: String| if field.is_option() { format!("Some({value})") } else { value };
+        let (name, place) = (&field.name, place(field));
+        let assign = |value: &str| match field.is_option() {
+            true => format!("{place} = Some({value});"),
+            false => format!("{place} = {value};"),
+        };
+        let borrowed = match field.is_option() {
+            true => format!("{place}.get_or_insert_default()"),
+            false => format!("&mut {place}"),
+        };
         let nullable = self.nullable(field);
         match &field.of {
             Type::String => nullable.choose(
-                &format!("reader.nullable_string({flexible}, \"{name}\")?"),
-                &wrap(format!("reader.string({flexible}, \"{name}\")?")),
+                &format!("{place} = reader.nullable_string({flexible}, \"{name}\")?;"),
+                &assign(&format!("reader.string({flexible}, \"{name}\")?")),
             ),
             Type::Bytes => nullable.choose(
-                &format!("reader.nullable_bytes({flexible})?"),
-                &wrap(format!("reader.bytes({flexible}, \"{name}\")?")),
+                &format!("{place} = reader.nullable_bytes({flexible})?;"),
+                &assign(&format!("reader.bytes({flexible}, \"{name}\")?")),
             ),
             Type::Records => nullable.choose(
-                &format!("reader.nullable_bytes({flexible})?.map(Records::Bytes)"),
-                &wrap(format!("Records::Bytes(reader.bytes({flexible}, \"{name}\")?)")),
+                &format!("{place} = reader.nullable_bytes({flexible})?.map(Records::Bytes);"),
+                &assign(&format!("Records::Bytes(reader.bytes({flexible}, \"{name}\")?)")),
             ),
             Type::Array(of) => {
-                let elements = read_elements(of, flexible, name);
+                let elements = match of.as_ref() {
+                    Type::Structure(of) => {
+                        format!("{of}::read_elements({borrowed}, reader, version, count)?;")
+                    }
+                    Type::String => {
+                        assign(&format!("reader.string_elements(count, {flexible}, \"{name}\")?"))
+                    }
+                    scalar => assign(&format!("reader.{}_elements(count)?", method(scalar))),
+                };
                 nullable.choose(
                     &format!(
                         "match reader.nullable_array({flexible}, \"{name}\")? {{
-                            Some(count) => Some({elements}), None => None }}"
+                            Some(count) => {{ {elements} }} None => {place} = None }}"
                     ),
-                    &wrap(format!(
-                        "{{ let count = reader.array({flexible}, \"{name}\")?; {elements} }}"
-                    )),
+                    &format!("let count = reader.array({flexible}, \"{name}\")?; {elements}"),
                 )
             }
             Type::Structure(of) => {
@@ -233,14 +252,12 @@ impl Generator<'_> {
                     Some(_) => "reader.unsigned_varint()? == 0",
                     None => "reader.i8()? < 0",
                 };
-                let value = format!("{of}::read(reader, version)?");
-                nullable.choose(
-                    &format!("if {absent} {{ None }} else {{ Some({value}) }}"),
-                    &wrap(value.clone()),
-                )
+                let read = format!("{of}::read({borrowed}, reader, version)?;");
+                let read_nullable = format!("if {absent} {{ {place} = None; }} else {{ {read} }}");
+                nullable.choose(&read_nullable, &read)
             }
-            _ if is_error_code(field) => "ErrorCode(reader.i16()?)".to_owned(),
-            scalar => format!("reader.{}()?", method(scalar)),
+            _ if is_error_code(field) => assign("ErrorCode(reader.i16()?)"),
+            scalar => assign(&format!("reader.{}()?", method(scalar))),
         }
     }
 
@@ -344,11 +361,11 @@ impl Generator<'_> {
     fn elements(&self, out: &mut String) {
         out.push_str(
             "fn read_elements(
-                reader: &mut Reader, version: i16, count: usize,
-            ) -> Result<Vec<Self>, DecodeError> {
-                let mut elements = Vec::with_capacity(reader.capacity(count, size_of::<Self>()));
-                for _ in 0..count { elements.push(Self::read(reader, version)?); }
-                Ok(elements)
+                elements: &mut Vec<Self>, reader: &mut Reader, version: i16, count: usize,
+            ) -> Result<(), DecodeError> {
+                elements.reserve_exact(reader.capacity(count, size_of::<Self>()));
+                for _ in 0..count { elements.push_mut(Self::default()).read(reader, version)?; }
+                Ok(())
             }
             fn put_elements(elements: &[Self], writer: &mut Writer, version: i16) {
                 for element in elements { element.put(writer, version); }
@@ -359,14 +376,6 @@ impl Generator<'_> {
 
 fn place(field: &Field) -> String {
     format!("self.{}", snake(&field.name))
-}
-
-fn read_elements(of: &Type, flexible: &str, name: &str) -> String {
-    match of {
-        Type::Structure(of) => format!("{of}::read_elements(reader, version, count)?"),
-        Type::String => format!("reader.string_elements(count, {flexible}, \"{name}\")?"),
-        scalar => format!("reader.{}_elements(count)?", method(scalar)),
-    }
 }
 
 fn put_value(field: &Field, flexible: &str, writer: &str, place: &str, borrowed: &str) -> String {
