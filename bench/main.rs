@@ -1,4 +1,4 @@
-//! `cargo run --release -p bench`: load a broker, be the ceiling, or compare.
+//! `cargo xtask bench`: load a broker, be the ceiling, or compare.
 #![allow(clippy::disallowed_methods, reason = "a command writes files and ends with its code")]
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "it talks to a person")]
 
@@ -210,7 +210,7 @@ fn compare(options: &CompareOptions) -> Result<(), String> {
         quick: options.quick,
         folder: options.folder.clone().unwrap_or_else(env::temp_dir),
         pinned: !options.not_pinned,
-        command: format!("cargo run --release -p bench -- {}", typed.join(" ")),
+        command: format!("cargo xtask bench {}", typed.join(" ")),
     };
     let report = compare::run(&options_of_run, &mut |line| eprintln!("{line}"))?;
     if options.write {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use client::Client;
@@ -87,7 +88,7 @@ impl Node {
         let program = match target {
             // The harness neither formats nor launches it: see `spawn`.
             Target::Bare => Program::Corelane(PathBuf::new()),
-            Target::Corelane => Program::Corelane(harness::corelane_binary()?),
+            Target::Corelane => Program::Corelane(corelane_binary()?),
             Target::Kafka => Program::Kafka(kafka::VERSION),
         };
         let inner = harness::Node::create(&place.folder, member, program, Jvm::Standard)?;
@@ -206,4 +207,24 @@ impl Server {
     pub(crate) fn process(&self) -> &Process {
         self.node.process.as_ref().expect("only a running server is measured")
     }
+}
+
+static DIST_BINARY: OnceLock<PathBuf> = OnceLock::new();
+
+/// Builds the binary that packages contain and measures it from now on, unless `CORELANE_BIN` names
+/// another.
+pub(crate) fn use_dist_build() -> Result<(), String> {
+    if std::env::var_os("CORELANE_BIN").is_some() {
+        return Ok(());
+    }
+    let status = harness::cargo().args(["build", "--profile", "dist"]).status();
+    if !status.is_ok_and(|status| status.success()) {
+        return Err("`cargo build --profile dist` failed".to_owned());
+    }
+    DIST_BINARY.get_or_init(|| harness::workspace_root().join("target/dist/corelane"));
+    Ok(())
+}
+
+fn corelane_binary() -> Result<PathBuf, String> {
+    DIST_BINARY.get().cloned().map_or_else(harness::corelane_binary, Ok)
 }

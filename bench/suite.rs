@@ -90,7 +90,7 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
         jobs.retain(|(load, on)| store.get(load.name, on.name).and_then(|it| it.value).is_none());
     }
     if jobs.iter().any(|(_, setup)| setup.target == Target::Corelane) {
-        build()?;
+        crate::servers::use_dist_build()?;
     }
     uring::raise_open_files_limit().map_err(|error| format!("raising a limit: {error}"))?;
     let logs = workspace_root().join("target/bench-logs");
@@ -196,16 +196,6 @@ impl Runner<'_> {
             print: self.print,
         });
         bed.check_alive().and(result)
-    }
-}
-
-/// Builds the release binary, unless `CORELANE_BIN` names one.
-fn build() -> Result<(), String> {
-    let mut cargo = harness::cargo();
-    cargo.args(["build", "--release"]);
-    match env::var_os("CORELANE_BIN").is_some() || cargo.status().is_ok_and(|it| it.success()) {
-        true => Ok(()),
-        false => Err("`cargo build --release` failed".to_owned()),
     }
 }
 

@@ -2,7 +2,7 @@
 FROM rust:1.95.0-bookworm AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --locked --release --bin corelane && strip --strip-debug target/release/corelane
+RUN cargo build --locked --profile dist --bin corelane && strip --strip-debug target/dist/corelane
 
 FROM debian:bookworm-slim
 # The certificates are for OAuth providers, and curl is for health checks.
@@ -12,7 +12,7 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --uid 1000 --user-group --no-create-home --shell /usr/sbin/nologin corelane \
     && install -d -o 1000 -g 0 -m 0770 /var/lib/kafka/data
-COPY --from=build /source/target/release/corelane /usr/local/bin/corelane
+COPY --from=build /source/target/dist/corelane /usr/local/bin/corelane
 # The user id of Kafka's image, so that its volumes need no change of owner.
 USER 1000:1000
 VOLUME /var/lib/kafka/data

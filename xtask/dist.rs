@@ -8,11 +8,12 @@ use std::process::{Command, Stdio};
 use crate::workspace_root;
 
 /// Files and directories of the repository, each with its place in the package.
-const FILES: [(&str, &str); 7] = [
+const FILES: [(&str, &str); 8] = [
     ("deploy/systemd/corelane.service", "usr/lib/systemd/system/corelane.service"),
     ("deploy/systemd/server.properties", "etc/corelane/server.properties"),
     ("LICENSE", "usr/share/doc/corelane/copyright"),
     ("README.md", "usr/share/doc/corelane/README.md"),
+    ("SECURITY.md", "usr/share/doc/corelane/SECURITY.md"),
     ("config", "usr/share/doc/corelane/config"),
     ("deploy", "usr/share/doc/corelane/deploy"),
     ("docs", "usr/share/doc/corelane/docs"),
@@ -79,9 +80,9 @@ pub fn build(options: &Options) -> Result<Packages, String> {
 
 fn release_binary(root: &Path) -> Result<PathBuf, String> {
     let (mut cargo, target) = (crate::cargo(), root.join("target"));
-    cargo.args(["build", "--locked", "--release", "--bin", "corelane", "--target-dir"]);
+    cargo.args(["build", "--locked", "--profile=dist", "--bin", "corelane", "--target-dir"]);
     output(cargo.arg(&target).current_dir(root).stderr(Stdio::inherit()))?;
-    Ok(target.join("release/corelane"))
+    Ok(target.join("dist/corelane"))
 }
 
 /// Lays out the installed files below `tree`.

@@ -37,7 +37,7 @@ enum Command {
     Schemas,
     /// Regenerate the configuration key tables and test cases from Kafka's classes.
     ConfigKeys,
-    /// Run benchmarks in a release build; see `bench --help`.
+    /// Run benchmarks in a fully optimised build; see `bench --help`.
     #[command(disable_help_flag = true)]
     Bench {
         /// Arguments for the benchmark.
@@ -134,7 +134,7 @@ fn run_chart() -> Result<(), String> {
 
 fn run_bench(line: &[String]) -> Result<(), String> {
     let mut command = xtask::cargo();
-    command.args(["run", "--release", "--quiet", "-p", "bench", "--"]).args(line);
+    command.args(["run", "--profile", "dist", "--quiet", "-p", "bench", "--"]).args(line);
     let status = command.status();
     match status.map_err(|error| format!("starting cargo: {error}"))?.success() {
         true => Ok(()),

@@ -10,6 +10,7 @@ use uring::{Completion, Operation, Ring, Wait};
 use crate::affinity::Affinity;
 use crate::clock::Clock;
 use crate::counters::Counters;
+use crate::current_shard::as_shard;
 use crate::files::{self, Files};
 use crate::links::{HandedOver, Links, Moved, Transfer};
 use crate::load::LoadMeter;
@@ -30,6 +31,7 @@ const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One machine and its place on the core.
 struct Seated<M> {
+    shard: ShardId,
     machine: Box<dyn Machine<Message = M>>,
     effects: Effects<M>,
     wake_at: Instant,
@@ -90,10 +92,11 @@ impl<M: Send + 'static> Core<M> {
     ) -> Self {
         let counters = shared.counters(links.thread());
         let bell = Arc::clone(shared.bell(links.thread()));
-        let (shards, machines): (Vec<ShardId>, Vec<_>) = machines.into_iter().unzip();
+        let shards: Vec<ShardId> = machines.iter().map(|(shard, _)| *shard).collect();
         let seats: Vec<Seated<M>> = machines
             .into_iter()
-            .map(|machine| Seated {
+            .map(|(shard, machine)| Seated {
+                shard,
                 machine,
                 effects: Effects::new(),
                 wake_at: Instant::FAR_FUTURE,
@@ -168,7 +171,7 @@ impl<M: Send + 'static> Core<M> {
         self.receive(now);
         let now = self.clock.now();
         for seated in self.seats.iter_mut().filter(|seated| seated.stepped) {
-            seated.machine.end_of_turn(now, &mut seated.effects);
+            as_shard(seated.shard, || seated.machine.end_of_turn(now, &mut seated.effects));
             seated.stepped = false;
         }
         self.sort();
@@ -457,6 +460,6 @@ fn step<M: Send + 'static>(
     if !seated.stopped {
         counters.events.add(1);
         seated.stepped = true;
-        seated.machine.step(now, event, &mut seated.effects);
+        as_shard(seated.shard, || seated.machine.step(now, event, &mut seated.effects));
     }
 }

@@ -13,6 +13,7 @@ mod clock;
 mod connection;
 mod core;
 mod counters;
+mod current_shard;
 mod disk_queues;
 mod files;
 mod handshake;
@@ -34,6 +35,7 @@ mod transport;
 
 pub use affinity::confine;
 pub use counters::{Counters, CountersSnapshot};
+pub use current_shard::current_shard;
 pub use monitor::{Monitor, ShardStatus, ThreadStatus};
 pub use node::{MachineFactory, Node, NodeSpec, ThreadSpec, cores, run};
 pub use settings::Settings;

@@ -11,6 +11,7 @@ use uring::{Backend, Ring, Signals, Waited};
 use crate::affinity::Affinity;
 use crate::core::Core;
 use crate::counters::{CountersSnapshot, summary};
+use crate::current_shard::as_shard;
 use crate::links::{Links, lay};
 use crate::settings::Settings;
 use crate::shared::{RunError, Shared};
@@ -209,7 +210,8 @@ fn thread_main<M: Send + 'static>(
     let ring =
         Ring::with_backend(backend).map_err(|error| RunError::Ring { cause: error.to_string() })?;
     shared.set_ring(links.thread(), ring.handle());
-    let machines = spec.machines.into_iter().map(|(shard, make)| (shard, make())).collect();
+    let machines =
+        spec.machines.into_iter().map(|(shard, make)| (shard, as_shard(shard, make))).collect();
     Core::new(machines, ring, links, settings, Arc::clone(shared)).run(affinity)
 }
 

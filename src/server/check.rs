@@ -28,7 +28,7 @@ pub(crate) fn check_node(
     load: impl FnOnce(Warn<'_>) -> Result<BrokerConfig, String>,
 ) -> Result<(), String> {
     // Loading stores and logins can log warnings.
-    let (log_levels, _lines) = output::start_logging_at(Some(LogLevel::Warn));
+    let (log_levels, _lines) = output::start_logging_at(Some(LogLevel::Warn))?;
     let mut report = Report::default();
     let config = load(&mut |warning| report.warning("configuration", &warning));
     let Some(config) = report.require("configuration", config) else { return report.finish() };

@@ -21,7 +21,7 @@ pub(crate) fn run(options: &ContainerOptions) -> Result<(), String> {
     if options.check {
         return check::check_node(|warn| load(options, &environment, warn));
     }
-    let (log_levels, _lines) = output::start_logging_at(environment.log_level());
+    let (log_levels, _lines) = output::start_logging_at(environment.log_level())?;
     let config = load(options, &environment, &mut start::log_warning)?;
     config::warnings(&config).into_iter().for_each(start::log_warning);
     // Validation comes first, so that a faulty first start leaves the volume empty.

@@ -38,7 +38,7 @@ pub(crate) fn run(options: &DevOptions) -> Result<(), String> {
 }
 
 fn run_single(options: &DevOptions) -> Result<(), String> {
-    let (log_levels, _lines) = output::start_logging();
+    let (log_levels, _lines) = output::start_logging()?;
     let mut admin_ports = AdminPorts::new(options);
     let config = configuration(options, &mut admin_ports)?;
     let console = console::url(&config)?;

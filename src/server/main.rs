@@ -5,7 +5,6 @@
 //! pinned threads of the [`runtime`]. Apart from that it shows people the metadata in their files.
 
 mod admin_listener;
-mod allocator;
 mod check;
 mod cli;
 mod configuration;
@@ -16,10 +15,12 @@ mod format;
 mod io_settings;
 mod layout;
 mod listeners;
+mod log_queue;
 mod loggers;
 mod manuals;
 mod memory;
 mod output;
+mod panic;
 mod providers;
 mod shell;
 mod start;
@@ -30,7 +31,8 @@ use std::process::ExitCode;
 use clap::Parser;
 
 fn main() -> ExitCode {
-    allocator::configure();
+    host::allocator::configure();
+    panic::install_hook();
     let cli = cli::Cli::parse();
     let result = match cli.command {
         cli::Command::Dev(options) => dev::run(&options),

@@ -5,14 +5,14 @@ use std::sync::OnceLock;
 
 use base::{LogLevel, LogLevels};
 use tracing::Subscriber;
-use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
-use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 use uring::Signals;
 
+use crate::log_queue::{FlushGuard, LogQueue};
 use crate::loggers;
 
 /// The variable that chooses the log lines, such as `info` or `broker=debug`.
@@ -21,8 +21,6 @@ const LOG_VARIABLE: &str = "CORELANE_LOG";
 const FORMAT_VARIABLE: &str = "CORELANE_LOG_FORMAT";
 /// The level if [`LOG_VARIABLE`] is unset or invalid.
 const DEFAULT_LEVEL: LogLevel = LogLevel::Info;
-/// Lines that wait to be written; at the limit the next ones are lost.
-const WAITING_LINES_MAX: usize = 1 << 14;
 
 /// The audit log and the crates that write log lines.
 const LOGGERS: [&str; 15] = [
@@ -45,16 +43,17 @@ const LOGGERS: [&str; 15] = [
 
 /// What chooses the lines of this process. There is one log, and so one of it.
 static FILTER: OnceLock<reload::Handle<loggers::Filter, Registry>> = OnceLock::new();
+/// The queue of this process's log, once logging has started.
+static QUEUE: OnceLock<LogQueue> = OnceLock::new();
 
-/// Log lines go to standard error from now on, from these levels on. A thread of its own writes
-/// them, since whoever reads them may stand still, and no core must wait for that; the last ones
-/// are written when the guard is dropped.
-pub(crate) fn start_logging() -> (LogLevels, WorkerGuard) {
+/// Starts logging to standard error through a [`LogQueue`]. Returns the initial levels, and a guard
+/// that flushes the queue.
+pub(crate) fn start_logging() -> Result<(LogLevels, FlushGuard), String> {
     start_logging_at(None)
 }
 
 /// The same, with the level that applies unless [`LOG_VARIABLE`] is set.
-pub(crate) fn start_logging_at(level: Option<LogLevel>) -> (LogLevels, WorkerGuard) {
+pub(crate) fn start_logging_at(level: Option<LogLevel>) -> Result<(LogLevels, FlushGuard), String> {
     let wanted = std::env::var(LOG_VARIABLE).ok().filter(|wanted| !wanted.is_empty());
     let wanted = wanted.or(level.map(|level| level.name().to_owned())).unwrap_or_default();
     let is_json = is_json().unwrap_or_else(|message| {
@@ -68,14 +67,26 @@ pub(crate) fn start_logging_at(level: Option<LogLevel>) -> (LogLevels, WorkerGua
     let (filter, handle) = reload::Layer::new(loggers::filter(&levels));
     // The thread inherits what is blocked. One that left SIGTERM its default would end the process.
     let signals = Signals::block();
-    let builder = NonBlockingBuilder::default().buffered_lines_limit(WAITING_LINES_MAX);
-    let (writer, guard) = builder.finish(std::io::stderr());
+    let queue = LogQueue::start(std::io::stderr());
     drop(signals);
-    let lines = if is_json { json_lines(writer).boxed() } else { text_lines(writer).boxed() };
+    let queue = queue.map_err(|error| format!("cannot start the log thread: {error}"))?;
+    let queue = QUEUE.get_or_init(|| queue);
+    let lines = lines(is_json, BoxMakeWriter::new(|| queue.clone()));
     // A second call would be a bug that shows as doubled lines; the first subscriber stays.
     let _ = tracing_subscriber::registry().with(filter).with(lines).try_init();
     let _ = FILTER.set(handle);
-    (levels, guard)
+    Ok((levels, queue.flush_guard()))
+}
+
+/// Writes the record that `log` emits after all queued lines, whatever the log levels are, and ends
+/// the log. Blocks while standard error does.
+pub(crate) fn log_last(log: impl FnOnce()) {
+    let writer = match QUEUE.get() {
+        Some(queue) => BoxMakeWriter::new(|| queue.last_line()),
+        None => BoxMakeWriter::new(std::io::stderr),
+    };
+    let subscriber = tracing_subscriber::registry().with(lines(is_json() == Ok(true), writer));
+    tracing::subscriber::with_default(subscriber, log);
 }
 
 fn is_json() -> Result<bool, String> {
@@ -88,23 +99,18 @@ fn is_json() -> Result<bool, String> {
     }
 }
 
-fn text_lines<S: Subscriber + for<'a> LookupSpan<'a>>(
-    writer: impl for<'a> MakeWriter<'a> + 'static,
-) -> impl Layer<S> {
-    fmt::layer()
-        .with_writer(writer)
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_target(false)
-        // A line that cannot be written, because the disk is full or the reader of a pipe has gone,
-        // is lost. To complain of it would be to write to standard error again, and to panic.
-        .log_internal_errors(false)
-}
-
-/// An event's fields are nested, because one may be named `level`.
-fn json_lines<S: Subscriber + for<'a> LookupSpan<'a>>(
-    writer: impl for<'a> MakeWriter<'a> + 'static,
-) -> impl Layer<S> {
-    fmt::layer().json().with_writer(writer).log_internal_errors(false)
+/// The layer that formats records. JSON nests an event's fields, because one may be named `level`.
+fn lines<S: Subscriber + for<'a> LookupSpan<'a>>(
+    is_json: bool,
+    writer: BoxMakeWriter,
+) -> Box<dyn Layer<S> + Send + Sync> {
+    // Reporting a failed write would write to standard error again, and panic.
+    let layer = fmt::layer().with_writer(writer).log_internal_errors(false);
+    if is_json {
+        layer.json().boxed()
+    } else {
+        layer.with_ansi(std::io::stderr().is_terminal()).with_target(false).boxed()
+    }
 }
 
 /// Log lines are written from these levels on.
@@ -162,7 +168,8 @@ pub(crate) fn warning(message: &str) {
 /// Why a command failed. It is written whatever the log levels are.
 pub(crate) fn error(message: &str) {
     if is_json() == Ok(true) {
-        let subscriber = tracing_subscriber::registry().with(json_lines(std::io::stderr));
+        let lines = lines(true, BoxMakeWriter::new(std::io::stderr));
+        let subscriber = tracing_subscriber::registry().with(lines);
         tracing::subscriber::with_default(subscriber, || tracing::error!("{message}"));
     } else {
         let _ = writeln!(std::io::stderr(), "corelane: {message}");

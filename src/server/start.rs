@@ -16,7 +16,7 @@ use crate::{admin_listener, configuration, io_settings, memory, output, systemd}
 
 /// `corelane start`.
 pub(crate) fn run(options: &StartOptions) -> Result<(), String> {
-    let (log_levels, _lines) = output::start_logging();
+    let (log_levels, _lines) = output::start_logging()?;
     let config = configuration::load(&options.file, &options.settings, &mut log_warning)?;
     config::warnings(&config).into_iter().for_each(log_warning);
     let directories = directories::open(&config)?;
@@ -59,7 +59,7 @@ pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Pre
         backend: io_settings::backend(&config),
         socket_buffers: io_settings::socket_buffers(&config),
         set_log_levels: output::set_log_levels,
-        release_memory: crate::allocator::release,
+        release_memory: host::allocator::release,
         disks: config.log_dirs.iter().map(PathBuf::from).collect(),
         ..Settings::default()
     };
@@ -105,7 +105,7 @@ impl Prepared {
         plan.report_interval = settings.monitor.is_some().then_some(telemetry::REPORT_INTERVAL);
         let spec = NodeSpec { threads: threads(&plan, &layout)?, settings };
         // The locks of the directories are held until the node has ended.
-        let ended = runtime::run(spec).map_err(|error| error.to_string());
+        let ended = host::run(spec).map_err(|error| error.to_string());
         drop(directories);
         if ended.is_ok() {
             tracing::info!("stopped");

@@ -13,11 +13,11 @@ const REUSED_BLOCK_KIB_MAX: c_long = 12 << 10;
 
 /// Gives each larger block a mapping of its own. Otherwise a large request would leave each buffer
 /// that it outgrows resident for seconds, outside the memory budget.
-pub(crate) fn configure() {
+pub fn configure() {
     mimalloc::option_set(mi_option_arena_max_object_size, REUSED_BLOCK_KIB_MAX);
 }
 
 /// Returns the calling thread's free memory. mimalloc itself does so only while a thread allocates.
-pub(crate) fn release() {
+pub fn release() {
     mimalloc::collect(false);
 }
