@@ -1,13 +1,13 @@
 //! `cargo xtask test`: all checks in one command, cheapest first.
 
-mod binaries;
+mod cargo_tools;
 
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use self::binaries::Binary;
+use self::cargo_tools::{DENY, NEXTEST};
 use crate::{prerequisites, tidy, workspace_root};
 
 /// What `cargo xtask test` takes.
@@ -63,39 +63,37 @@ const STEPS: &[Step] = &[
         about: "install tests/browser/node_modules; lint and type-check the console",
         run: javascript,
     },
+    Step {
+        name: "kafka",
+        about: "fetch Kafka into target/kafka and compile the Java programs",
+        run: |_| harness::prepare_test_caches(),
+    },
+    Step { name: "deny", about: "licences and sources of the dependencies", run: deny },
     CLIPPY,
     Step { name: "unit", about: "unit tests of every crate", run: unit },
     Step { name: "loom", about: "model checking of the mesh", run: loom },
-    Step { name: "build", about: "the release binary", run: build },
+    Step { name: "build", about: "the optimised binary and simulator", run: build },
+    Step { name: "sim", about: "the simulator's workloads", run: sim },
     Step {
         name: "blackbox",
-        about: "real tools and clients against the release binary",
+        about: "real tools and clients against the optimised binary",
         run: blackbox,
     },
 ];
 
-/// The test target of the black-box suite.
-const CASES: &str = "cases";
+// Cargo resolves features per selection of packages, so each profile has one selection. Another
+// would compile the shared dependencies again. Filters choose the tests.
 
-/// Packages whose tests need Java, Python, FUSE or root, or take long.
-const NOT_QUICK: &[&str] =
-    &["shards/runtime", "shards/uring", "sim", "tests/crossproof", "tests/faultfs"];
+/// The build that has every test.
+const DEV_BUILD: &[&str] = &["--workspace", "--bins", "--tests"];
+/// The build of the profile `sim`.
+const SIM_BUILD: &[&str] =
+    &["-p", "corelane", "-p", "sim", "--features", "corelane/gssapi", "--test", "*"];
 
-/// Black-box tests that mostly wait and have no tight timeout, as test name filters.
-const MOSTLY_WAITING: &[&str] = &[
-    "controller::",
-    "dev::",
-    "directories::",
-    "java::",
-    "kcat::",
-    "monitoring::",
-    "python::",
-    "quorum::",
-    "quotas::",
-    "separate_roles::",
-    "smoke::",
-    "strangers::",
-];
+const BLACKBOX_TESTS: &str = "binary_id(blackbox::cases)";
+const SIM_TESTS: &str = "(package(=sim) & kind(test))";
+/// Tests that need Java, Python, FUSE or io_uring.
+const NEEDS_MORE_THAN_RUST: &str = "package(/^(runtime|uring|crossproof|faultfs)$/)";
 
 /// Runs the steps in order and stops at the first that fails.
 ///
@@ -173,48 +171,37 @@ fn javascript(root: &Path) -> Result<(), String> {
     Ok(())
 }
 
+/// Advisories are left out: they need a database that changes without a commit here.
+fn deny(root: &Path) -> Result<(), String> {
+    let mut command = DENY.command(root)?;
+    command.args(["--locked", "check", "licenses", "bans", "sources"]);
+    succeed(&mut command, "cargo deny")
+}
+
 fn unit(root: &Path) -> Result<(), String> {
-    unit_except(root, &[])?;
-    cargo(root, &["test", "--workspace", "--doc", "--quiet"])
+    let filter = format!("all() - {BLACKBOX_TESTS} - {SIM_TESTS}");
+    succeed(nextest(root, &filter)?.args(DEV_BUILD), "cargo nextest")
 }
 
 fn quick_unit(root: &Path) -> Result<(), String> {
-    unit_except(root, NOT_QUICK)
-}
-
-/// Runs every test binary outside the `skipped` packages, and reports all that fail.
-fn unit_except(root: &Path, skipped: &[&str]) -> Result<(), String> {
-    let mut failures = Vec::new();
-    for binary in binaries::build(root)? {
-        let is_skipped = skipped.iter().any(|package| binary.directory == root.join(package));
-        if binary.is_test && binary.name != CASES && !is_skipped {
-            let package = binary.directory.strip_prefix(root).unwrap_or(&binary.directory);
-            let what = format!("{}: {}", package.display(), binary.name);
-            println!("-- {what}");
-            failures.extend(succeed(&mut binary.command(), &what).err());
-        }
-    }
-    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
+    let filter = format!("all() - {BLACKBOX_TESTS} - {SIM_TESTS} - {NEEDS_MORE_THAN_RUST}");
+    succeed(nextest(root, &filter)?.args(DEV_BUILD), "cargo nextest")
 }
 
 fn quick_sim(root: &Path) -> Result<(), String> {
-    let binaries = binaries::build(root)?;
-    let sim = find(&binaries, "sim", false)?;
+    cargo(root, &[&["build"], DEV_BUILD].concat())?;
     for arguments in ["--seeds 0..10", "--cluster --seeds 0..4"] {
-        succeed(sim.command().args(arguments.split(' ')), &format!("sim {arguments}"))?;
+        let mut sim = Command::new(root.join("target/debug/sim"));
+        succeed(sim.args(arguments.split(' ')), &format!("sim {arguments}"))?;
     }
     Ok(())
 }
 
 fn smoke(root: &Path) -> Result<(), String> {
-    let binaries = binaries::build(root)?;
-    let broker = find(&binaries, "corelane", false)?;
-    find(&binaries, CASES, true)?.run(&["smoke::"], Some(&broker.path))
-}
-
-fn find<'a>(binaries: &'a [Binary], name: &str, is_test: bool) -> Result<&'a Binary, String> {
-    let found = binaries.iter().find(|binary| binary.name == name && binary.is_test == is_test);
-    found.ok_or_else(|| format!("cargo did not build `{name}`"))
+    cargo(root, &[&["build"], DEV_BUILD].concat())?;
+    let mut command = nextest(root, &format!("{BLACKBOX_TESTS} & test(/^smoke::/)"))?;
+    command.args(DEV_BUILD).env("CORELANE_BIN", root.join("target/debug/corelane"));
+    succeed(&mut command, "cargo nextest")
 }
 
 /// The mesh under its model checker, which needs a build of its own.
@@ -242,17 +229,28 @@ fn python(root: &Path) -> Result<(), String> {
 }
 
 fn build(root: &Path) -> Result<(), String> {
-    cargo(root, &["build", "--release", "--bin", "corelane", "--features", "gssapi"])
+    cargo(root, &[&["build", "--profile", "sim", "--bins"], SIM_BUILD].concat())
 }
 
-/// Runs the tests that mostly wait with more threads, then all others two at a time.
+fn sim(root: &Path) -> Result<(), String> {
+    let mut command = nextest(root, SIM_TESTS)?;
+    succeed(command.args(["--cargo-profile", "sim"]).args(SIM_BUILD), "cargo nextest")
+}
+
 fn blackbox(root: &Path) -> Result<(), String> {
-    let binaries = binaries::build(root)?;
-    let cases = find(&binaries, CASES, true)?;
-    let waiting = cases.run(&[&["--test-threads=4"], MOSTLY_WAITING].concat(), None);
-    let mut others = vec!["--test-threads=2"];
-    others.extend(MOSTLY_WAITING.iter().flat_map(|filter| ["--skip", filter]));
-    waiting.and(cases.run(&others, None))
+    let mut command = nextest(root, BLACKBOX_TESTS)?;
+    if std::env::var_os("CORELANE_BIN").is_none() {
+        build(root)?;
+        command.env("CORELANE_BIN", root.join("target/sim/corelane"));
+    }
+    succeed(command.args(["--profile", "blackbox"]).args(DEV_BUILD), "cargo nextest")
+}
+
+/// Runs the tests that match `filter`. It fails if there is none.
+fn nextest(root: &Path, filter: &str) -> Result<Command, String> {
+    let mut command = NEXTEST.command(root)?;
+    command.args(["run", "--filterset", filter]);
+    Ok(command)
 }
 
 fn cargo(root: &Path, arguments: &[&str]) -> Result<(), String> {
