@@ -1,17 +1,25 @@
-//! Java's JKS format. The library's `KeyStore::load` is not used: it needs an ASCII password, and
-//! a corrupt chain length makes it abort the process.
+//! Java's JKS format: big-endian entries, a keyed SHA-1 checksum, and Sun's key protection.
 
 use std::collections::BTreeMap;
 
-use jks::common::{PRIVATE_KEY_TAG, TRUSTED_CERT_TAG, VERSION_01, WHITENER_MESSAGE};
-use jks::decoder::Decoder;
-use jks::{KeyStoreError, keyprotector};
+use pkcs8::ObjectIdentifier;
 use pkcs8::der::Decode;
 use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
 use rustls::pki_types::PrivateKeyDer;
 use sha1::{Digest, Sha1};
 
 use super::{Certificates, KeyEntry};
+
+const VERSION_1: u32 = 1;
+/// Each certificate is preceded by the name of its type.
+const VERSION_2: u32 = 2;
+const PRIVATE_KEY_TAG: u32 = 1;
+const TRUSTED_CERT_TAG: u32 = 2;
+/// The format hashes this between the password and the content.
+const CHECKSUM_SALT: &[u8] = b"Mighty Aphrodite";
+const KEY_PROTECTOR: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.42.2.17.1.1");
+const SHA1_BYTES: usize = 20;
+const TRUNCATED: &str = "the store is truncated";
 
 /// The encrypted key, if any, and the certificates of each alias.
 type Entries = BTreeMap<String, (Option<Vec<u8>>, Certificates)>;
@@ -24,15 +32,8 @@ pub(super) fn keys(
     let mut keys = Vec::new();
     for (alias, (key, chain)) in load(bytes, Some(password), "ssl.keystore.password")? {
         let Some(key) = key else { continue };
-        // `decrypt` panics on malformed input.
-        EncryptedPrivateKeyInfo::from_der(&key).map_err(|_| format!("malformed key {alias:?}"))?;
-        match keyprotector::decrypt(&key, &utf16(key_password), <[u8]>::to_vec) {
-            Ok(key) => keys.push(KeyEntry { key: PrivateKeyDer::Pkcs8(key.into()), chain }),
-            Err(KeyStoreError::InvalidDigest) => {
-                return Err(format!("wrong ssl.key.password for {alias:?}"));
-            }
-            Err(error) => return Err(format!("cannot read the key {alias:?}: {error}")),
-        }
+        let key = decrypt(&key, key_password, &alias)?;
+        keys.push(KeyEntry { key: PrivateKeyDer::Pkcs8(key.into()), chain });
     }
     Ok(keys)
 }
@@ -45,9 +46,9 @@ pub(super) fn trusted(bytes: &[u8], password: Option<&str>) -> Result<Certificat
 
 /// Without a password the checksum is not verified, as in Java.
 fn load(bytes: &[u8], password: Option<&str>, password_key: &str) -> Result<Entries, String> {
-    let (content, checksum) = bytes.split_last_chunk::<20>().ok_or("the store is truncated")?;
+    let (content, checksum) = bytes.split_last_chunk::<SHA1_BYTES>().ok_or(TRUNCATED)?;
     if let Some(password) = password {
-        let keyed = Sha1::new().chain_update(utf16(password)).chain_update(WHITENER_MESSAGE);
+        let keyed = Sha1::new().chain_update(utf16(password)).chain_update(CHECKSUM_SALT);
         if keyed.chain_update(content).finalize()[..] != checksum[..] {
             return Err(format!("wrong {password_key}, or the store is corrupt"));
         }
@@ -55,24 +56,79 @@ fn load(bytes: &[u8], password: Option<&str>, password_key: &str) -> Result<Entr
     decode(content).map_err(|error| format!("invalid JKS store: {error}"))
 }
 
-fn decode(mut content: &[u8]) -> jks::Result<Entries> {
-    let (mut decoder, mut entries) = (Decoder::new(&mut content), Entries::new());
-    let (_magic, version) = (decoder.read_u32()?, decoder.read_u32()?);
-    for _ in 0..decoder.read_u32()? {
-        let (tag, alias, _created) =
-            (decoder.read_u32()?, decoder.read_string()?, decoder.read_u64()?);
+fn decode(content: &[u8]) -> Result<Entries, String> {
+    let (mut fields, mut entries) = (Fields(content), Entries::new());
+    let (_magic, version) = (fields.u32()?, fields.u32()?);
+    if ![VERSION_1, VERSION_2].contains(&version) {
+        return Err(format!("unknown version {version}"));
+    }
+    for _ in 0..fields.u32()? {
+        let (tag, alias, _created) = (fields.u32()?, fields.string()?, fields.array::<8>()?);
         let (key, count) = match tag {
-            // A key is framed as certificates were in version 1.
-            PRIVATE_KEY_TAG => {
-                (Some(decoder.read_certificate(VERSION_01)?.content), decoder.read_u32()?)
-            }
+            PRIVATE_KEY_TAG => (Some(fields.bytes()?.to_vec()), fields.u32()?),
             TRUSTED_CERT_TAG => (None, 1),
-            _ => return Err(KeyStoreError::UnknownEntryTag(tag)),
+            _ => return Err(format!("unknown entry tag {tag}")),
         };
-        let chain = (0..count).map(|_| Ok(decoder.read_certificate(version)?.content.into()));
-        entries.insert(alias, (key, chain.collect::<jks::Result<_>>()?));
+        let mut chain = Certificates::new();
+        for _ in 0..count {
+            if version == VERSION_2 {
+                fields.string()?;
+            }
+            chain.push(fields.bytes()?.to_vec().into());
+        }
+        entries.insert(alias, (key, chain));
     }
     Ok(entries)
+}
+
+/// The protected data is a salt, the encrypted key and a checksum. Each block of the key stream is
+/// the hash of the password and the previous block, starting from the salt.
+fn decrypt(protected: &[u8], password: &str, alias: &str) -> Result<Vec<u8>, String> {
+    let malformed = || format!("malformed key {alias:?}");
+    let info = EncryptedPrivateKeyInfo::from_der(protected).map_err(|_| malformed())?;
+    let algorithm = info.encryption_algorithm.oid;
+    if algorithm != KEY_PROTECTOR {
+        return Err(format!("cannot read the key {alias:?}: unsupported algorithm {algorithm}"));
+    }
+    let data = info.encrypted_data.as_bytes();
+    let (salt, rest) = data.split_first_chunk::<SHA1_BYTES>().ok_or_else(malformed)?;
+    let (encrypted, checksum) = rest.split_last_chunk::<SHA1_BYTES>().ok_or_else(malformed)?;
+    let keyed = Sha1::new().chain_update(utf16(password));
+    let hash =
+        |bytes: &[u8]| <[u8; SHA1_BYTES]>::from(keyed.clone().chain_update(bytes).finalize());
+    let stream = std::iter::successors(Some(*salt), |block| Some(hash(block))).skip(1).flatten();
+    let key: Vec<u8> = encrypted.iter().zip(stream).map(|(byte, mask)| byte ^ mask).collect();
+    if hash(&key) != *checksum {
+        return Err(format!("wrong ssl.key.password for {alias:?}"));
+    }
+    Ok(key)
+}
+
+/// The unread part of a store.
+struct Fields<'a>(&'a [u8]);
+
+impl<'a> Fields<'a> {
+    fn take(&mut self, length: usize) -> Result<&'a [u8], &'static str> {
+        self.0.split_off(..length).ok_or(TRUNCATED)
+    }
+
+    fn array<const LENGTH: usize>(&mut self) -> Result<[u8; LENGTH], &'static str> {
+        self.take(LENGTH)?.try_into().map_err(|_| TRUNCATED)
+    }
+
+    fn u32(&mut self) -> Result<u32, &'static str> {
+        self.array().map(u32::from_be_bytes)
+    }
+
+    fn bytes(&mut self) -> Result<&'a [u8], &'static str> {
+        let length = self.u32()?;
+        self.take(length as usize)
+    }
+
+    fn string(&mut self) -> Result<String, &'static str> {
+        let length = u16::from_be_bytes(self.array()?);
+        Ok(String::from_utf8_lossy(self.take(length.into())?).into_owned())
+    }
 }
 
 fn utf16(password: &str) -> Vec<u8> {
@@ -87,7 +143,7 @@ mod tests {
     fn a_truncated_store_or_a_corrupt_chain_length_is_an_error() {
         let store = |chain_length: u32| {
             let words = |words: &[u32]| words.iter().flat_map(|it| it.to_be_bytes()).collect();
-            let head: Vec<u8> = words(&[0xfeed_feed, VERSION_01, 1, PRIVATE_KEY_TAG]);
+            let head: Vec<u8> = words(&[0xfeed_feed, VERSION_1, 1, PRIVATE_KEY_TAG]);
             [head, vec![0; 10], words(&[0, chain_length, 4, 7]), vec![0; 20]].concat()
         };
         let valid = store(1);
@@ -106,12 +162,12 @@ mod tests {
             let algorithm = b"\x30\x0e\x06\x0a\x2b\x06\x01\x04\x01\x2a\x02\x11\x01\x01\x05\x00";
             let length = u8::try_from(encrypted.len()).unwrap();
             let key = [&[0x30, 18 + length], &algorithm[..], &[4, length], &encrypted].concat();
-            let head = [0xfeed_feed, VERSION_01, 1, PRIVATE_KEY_TAG].map(u32::to_be_bytes).concat();
+            let head = [0xfeed_feed, VERSION_1, 1, PRIVATE_KEY_TAG].map(u32::to_be_bytes).concat();
             let mut store = [head, vec![0; 13], vec![20 + length], key, vec![0; 4]].concat();
             for (at, value) in changes {
                 store.get_mut(at).into_iter().for_each(|byte| *byte = value);
             }
-            let keyed = Sha1::new().chain_update(utf16("pw")).chain_update(WHITENER_MESSAGE);
+            let keyed = Sha1::new().chain_update(utf16("pw")).chain_update(CHECKSUM_SALT);
             let checksum = keyed.chain_update(&store).finalize();
             store.extend(checksum);
             assert!(keys(&store, "pw", "pw").unwrap_or_default().is_empty());
