@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::Instant;
+use crate::{Instant, Slab, Token};
 
 /// Names a timer that is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -14,13 +14,15 @@ pub struct TimerId {
 /// What is to happen at which time. Timers of one instant expire in the order they were set.
 #[derive(Clone, Debug)]
 pub struct Timers<T> {
-    queue: BTreeMap<TimerId, T>,
+    /// Holds tokens, so that all users share the code of one tree (decision 0039).
+    queue: BTreeMap<TimerId, Token>,
+    values: Slab<T>,
     next_sequence: u64,
 }
 
 impl<T> Default for Timers<T> {
     fn default() -> Self {
-        Self { queue: BTreeMap::new(), next_sequence: 0 }
+        Self { queue: BTreeMap::new(), values: Slab::new(u32::MAX as usize - 1), next_sequence: 0 }
     }
 }
 
@@ -29,13 +31,14 @@ impl<T> Timers<T> {
     pub fn set(&mut self, at: Instant, what: T) -> TimerId {
         let id = TimerId { at, sequence: self.next_sequence };
         self.next_sequence += 1;
-        self.queue.insert(id, what);
+        let Ok(token) = self.values.insert(what) else { panic!("four billion timers are set") };
+        self.queue.insert(id, token);
         id
     }
 
     /// Takes a timer back; nothing when it has expired already.
     pub fn cancel(&mut self, id: TimerId) -> Option<T> {
-        self.queue.remove(&id)
+        self.values.remove(self.queue.remove(&id)?)
     }
 
     /// When the next one expires: what to ask the driver for.
@@ -46,7 +49,7 @@ impl<T> Timers<T> {
     /// Takes out the next one that has expired by `now`. A caller loops until there is none.
     pub fn expired(&mut self, now: Instant) -> Option<T> {
         let entry = self.queue.first_entry()?;
-        if entry.key().at > now { None } else { Some(entry.remove()) }
+        if entry.key().at > now { None } else { self.values.remove(entry.remove()) }
     }
 
     /// How many are set.

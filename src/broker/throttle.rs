@@ -4,9 +4,9 @@
 //! which shards have a throttled replica to catch up, and those divide the rate evenly. Traffic of
 //! in-sync replicas is neither delayed nor counted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use base::{Instant, NodeId, Offset, ShardId};
+use base::{Instant, Map, NodeId, Offset, ShardId};
 use intercom::{PartitionKey, Placement};
 use metadata::{Image, Partition, Resource, ResourceType};
 
@@ -102,7 +102,7 @@ pub(crate) struct Throttle {
     balance: i128,
     refilled_at: Instant,
     /// The offset and size of the leader's last read for each follower.
-    last_reads: BTreeMap<(PartitionKey, NodeId), (Offset, u32)>,
+    last_reads: Map<(PartitionKey, NodeId), (Offset, u32)>,
 }
 
 impl Throttle {

@@ -1,8 +1,8 @@
 //! Responses that wait for the high watermark or their deadline, whichever comes first.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use base::{Instant, Token};
+use base::{Instant, Map, Token};
 
 use crate::position::Position;
 
@@ -11,14 +11,21 @@ type Key = (Position, u64);
 
 #[derive(Debug)]
 pub(crate) struct DeferredResponses<R> {
-    responses: BTreeMap<Key, (Instant, Token, R)>,
+    order: BTreeSet<Key>,
+    /// By arrival.
+    responses: Map<u64, (Instant, Token, R)>,
     deadlines: BTreeSet<(Instant, Key)>,
     arrivals: u64,
 }
 
 impl<R> DeferredResponses<R> {
     pub(crate) fn new() -> Self {
-        Self { responses: BTreeMap::new(), deadlines: BTreeSet::new(), arrivals: 0 }
+        Self {
+            order: BTreeSet::new(),
+            responses: Map::default(),
+            deadlines: BTreeSet::new(),
+            arrivals: 0,
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -37,19 +44,20 @@ impl<R> DeferredResponses<R> {
         response: R,
     ) {
         self.arrivals += 1;
-        self.responses.insert((position, self.arrivals), (deadline, ticket, response));
+        self.order.insert((position, self.arrivals));
+        self.responses.insert(self.arrivals, (deadline, ticket, response));
         self.deadlines.insert((deadline, (position, self.arrivals)));
     }
 
     /// The oldest response, if it waits for no more than `committed`.
     pub(crate) fn pop_committed(&mut self, committed: Position) -> Option<(Token, R)> {
-        let key = self.responses.keys().next().filter(|(position, _)| *position <= committed)?;
+        let key = self.order.first().filter(|(position, _)| *position <= committed)?;
         self.remove(*key)
     }
 
     /// The oldest response that waits for a write after `position`.
     pub(crate) fn pop_after(&mut self, position: Position) -> Option<(Token, R)> {
-        let (key, _) = self.responses.range((position, u64::MAX)..).next()?;
+        let key = self.order.range((position, u64::MAX)..).next()?;
         self.remove(*key)
     }
 
@@ -60,7 +68,8 @@ impl<R> DeferredResponses<R> {
     }
 
     fn remove(&mut self, key: Key) -> Option<(Token, R)> {
-        let (deadline, ticket, response) = self.responses.remove(&key)?;
+        let (deadline, ticket, response) = self.responses.remove(&key.1)?;
+        self.order.remove(&key);
         self.deadlines.remove(&(deadline, key));
         Some((ticket, response))
     }

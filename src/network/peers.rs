@@ -5,7 +5,7 @@ use std::fmt::{self, Debug};
 use std::sync::Arc;
 
 use api::{Effects, IoErrorKind, IoResult, Part, SocketEffect, SocketId};
-use base::{Duration, HostPort, Instant, Random, Slab, Token};
+use base::{Duration, HostPort, Instant, Map, Random, Slab, Token};
 use bytes::Bytes;
 use protocol::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, DecodeError, ErrorCode, Message, Reader,
@@ -282,7 +282,7 @@ pub struct Peers<P, T> {
     settings: PeerSettings,
     random: Random,
     peers: BTreeMap<P, Peer<T>>,
-    sockets: BTreeMap<SocketId, P>,
+    sockets: Map<SocketId, P>,
     connecting: Slab<P>,
     tls: Option<Arc<str>>,
     sasl: Option<Arc<dyn ClientMechanism>>,
@@ -303,7 +303,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             settings,
             random,
             peers: BTreeMap::new(),
-            sockets: BTreeMap::new(),
+            sockets: Map::default(),
             connecting: Slab::new(PEERS_MAX),
             tls: None,
             sasl: None,

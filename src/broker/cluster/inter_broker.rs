@@ -75,7 +75,7 @@ impl Channel {
 }
 
 /// Identifies a request. Ids are never reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct RequestId(u64);
 
 /// The outcome of a request. Every request has exactly one, by its timeout at the latest.

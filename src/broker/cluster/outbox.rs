@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use base::{Duration, Instant, NodeId, PartitionIndex, ShardId, Token};
+use base::{Duration, Instant, Map, NodeId, PartitionIndex, ShardId, Token};
 use intercom::{PartitionKey, Request};
 use network::{PeerRequest, PeerResponse};
 
@@ -80,9 +80,9 @@ struct LocalBatch<T> {
 pub(crate) struct Outbox<T> {
     /// No queue is empty.
     queues: BTreeMap<Destination, VecDeque<T>>,
-    remote: BTreeMap<RequestId, Vec<T>>,
-    local: BTreeMap<Token, LocalBatch<T>>,
-    local_counts: BTreeMap<ShardId, usize>,
+    remote: Map<RequestId, Vec<T>>,
+    local: Map<Token, LocalBatch<T>>,
+    local_counts: Map<ShardId, usize>,
     next_sequence: u32,
     /// No local batch is overdue before this time.
     check_at: Instant,
@@ -94,9 +94,9 @@ impl<T> Default for Outbox<T> {
     fn default() -> Self {
         Self {
             queues: BTreeMap::new(),
-            remote: BTreeMap::new(),
-            local: BTreeMap::new(),
-            local_counts: BTreeMap::new(),
+            remote: Map::default(),
+            local: Map::default(),
+            local_counts: Map::default(),
             next_sequence: 0,
             check_at: Instant::FAR_FUTURE,
             needs_flush: false,

@@ -1,9 +1,9 @@
 //! Turns metadata images into changes to this shard's replicas (`BrokerMetadataPublisher`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::{NodeId, Offset, PartitionIndex, ShardId, TopicId, TopicPartition};
+use base::{Map, NodeId, Offset, PartitionIndex, ShardId, TopicId, TopicPartition};
 use intercom::{PartitionKey, Published};
 use metadata::{Change, Image, Partition, ResourceType, Topic, TopicChange};
 
@@ -43,13 +43,13 @@ pub(crate) struct MetadataPublisher {
     deferred: BTreeSet<TopicId>,
     /// Replicas that were reassigned away, with the offset of that image. One that is assigned
     /// back is created only when the checkpoints no longer list its old log.
-    removed: BTreeMap<PartitionKey, Offset>,
+    removed: Map<PartitionKey, Offset>,
 }
 
 impl MetadataPublisher {
     pub(crate) fn new(setup: &Setup) -> Self {
         let (node, shard) = (setup.node, setup.shard);
-        Self { node, shard, deferred: BTreeSet::new(), removed: BTreeMap::new() }
+        Self { node, shard, deferred: BTreeSet::new(), removed: Map::default() }
     }
 
     /// Every replica of this shard, at startup.

@@ -14,11 +14,11 @@ mod streams_config;
 mod tests;
 mod transactions;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::FileOutcome;
-use base::{Instant, Now, Random, Token};
+use base::{Instant, Map, Now, Random, Token};
 use group::{GroupCall, GroupCoordinator, GroupRequest, StateRequests, StateResponses};
 use intercom::{CoordinatorRequest, PartitionKey, Progress, Reply};
 use metadata::Image;
@@ -68,7 +68,7 @@ pub(crate) struct Coordinators {
     /// What group coordinators have for the persister, with a tag each.
     state_requests: VecDeque<(u64, Vec<share_state::Request>)>,
     /// The coordinator and the group that wait for each tag.
-    state_waiters: BTreeMap<u64, (PartitionKey, Str)>,
+    state_waiters: Map<u64, (PartitionKey, Str)>,
     last_state_tag: u64,
     /// Set once an image has shown this process's registration.
     has_registered: bool,
@@ -88,7 +88,7 @@ impl Coordinators {
             share_writes: 0,
             marker_commands: VecDeque::new(),
             state_requests: VecDeque::new(),
-            state_waiters: BTreeMap::new(),
+            state_waiters: Map::default(),
             last_state_tag: 0,
             has_registered: false,
         }

@@ -1,6 +1,6 @@
 //! The logs of a shard and their I/O: file effects, timers, and one write per log and turn.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ pub(crate) struct LogSet {
     unflushed: Vec<Token>,
     write_back: WriteBack,
     /// The log directories that are short of space.
-    short: BTreeMap<u16, DiskSpace>,
+    short: Map<u16, DiskSpace>,
     cache_flush: Option<CacheFlush>,
     creations: Creations<LogEffects>,
     timers: Timers<Timer>,
@@ -91,7 +91,7 @@ impl LogSet {
             loading: BTreeSet::new(),
             unflushed: Vec::new(),
             write_back,
-            short: BTreeMap::new(),
+            short: Map::default(),
             cache_flush,
             creations: Creations::default(),
             timers: Timers::default(),

@@ -1,6 +1,6 @@
 //! Fetches that found too little data and wait for more (`DelayedFetch`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use api::SocketId;
 use base::{Instant, Map, ShardId, Slab, TimerId, Timers, Token};
@@ -16,7 +16,7 @@ const FETCHES_MAX: usize = 1 << 20;
 #[derive(Debug)]
 pub(super) struct FetchPurgatory {
     fetches: Slab<DelayedFetch>,
-    by_connection: BTreeMap<(ShardId, SocketId), Token>,
+    by_connection: Map<(ShardId, SocketId), Token>,
     by_log: LogTable<BTreeSet<Token>>,
     deadlines: Timers<Token>,
     /// Fetches to read again at the end of the turn.
@@ -39,7 +39,7 @@ impl Default for FetchPurgatory {
     fn default() -> Self {
         Self {
             fetches: Slab::new(FETCHES_MAX),
-            by_connection: BTreeMap::new(),
+            by_connection: Map::default(),
             by_log: LogTable::default(),
             deadlines: Timers::default(),
             woken: Vec::new(),

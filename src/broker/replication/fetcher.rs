@@ -33,7 +33,7 @@ pub(crate) struct ReplicaFetcher {
     node: NodeId,
     leaders: BTreeMap<NodeId, Leader>,
     leader_of: Map<PartitionKey, NodeId>,
-    lookups: BTreeMap<RequestId, RangeLookup>,
+    lookups: Map<RequestId, RangeLookup>,
     /// The last backoff of partitions about which this broker and the leader disagree.
     metadata_backoffs: Map<PartitionKey, Duration>,
     throttle: Throttle,
@@ -74,7 +74,7 @@ impl ReplicaFetcher {
             node: setup.node,
             leaders: BTreeMap::new(),
             leader_of: Map::default(),
-            lookups: BTreeMap::new(),
+            lookups: Map::default(),
             metadata_backoffs: Map::default(),
             throttle: Throttle::default(),
             backoff: millis(setup.config.simple.replica_fetch_backoff_ms),

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use base::{Duration, Instant, LeaderEpoch, NodeId, Offset, PartitionIndex, millis};
+use base::{Duration, Instant, LeaderEpoch, Map, NodeId, Offset, PartitionIndex, millis};
 use intercom::PartitionKey;
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::{ListOffsetsRequest, ListOffsetsResponse};
@@ -24,7 +24,7 @@ type Polled = BTreeMap<PartitionKey, LeaderEpoch>;
 /// Keeps at most one ListOffsets request per leader in flight.
 #[derive(Debug, Default)]
 pub(crate) struct LogStartPoller {
-    in_flight: BTreeMap<NodeId, Polled>,
+    in_flight: Map<NodeId, Polled>,
     /// `None` while no log directory is full.
     poll_at: Option<Instant>,
     rounds: usize,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{Duration, NodeId, Offset};
+use base::{Duration, NodeId, Offset, Set};
 use intercom::{RemotePartition, Reply};
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::{ErrorCode, ListOffsetsRequest, Str};
@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 struct Lookup {
     requester: Requester,
     partitions: Vec<RemotePartition>,
-    requests: BTreeSet<RequestId>,
+    requests: Set<RequestId>,
     found: BTreeMap<(Str, i32), Result<Offset, ErrorCode>>,
 }
 

@@ -9,7 +9,7 @@
 //! The outcome of a prepared transaction is already durable, so a marker is never dropped for
 //! lack of room or time. The backlog is bounded by one transaction per transactional id.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::{Duration, Instant, Map, Timers, Token, TopicPartition};
@@ -31,7 +31,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// The marker writes of this shard's transaction coordinators.
 #[derive(Debug, Default)]
 pub(crate) struct MarkerChannel {
-    transactions: BTreeMap<u64, Transaction>,
+    transactions: Map<u64, Transaction>,
     next_transaction: u64,
     outbox: Outbox<RoutedMarker>,
     retries: Timers<Marker>,
