@@ -16,7 +16,7 @@ use protocol::{
 use sasl::{ClientLogin, LoginStep};
 
 use crate::error::{Error, ErrorKind, Result, succeeded};
-use crate::frame::{check_correlation, read_header, read_response, response_length};
+use crate::frame::{check_correlation, read_body, read_header, read_response, response_length};
 use crate::transport::{ClientSettings, Stream, host};
 
 /// Earlier versions omit features whose lowest level is 0.
@@ -32,6 +32,7 @@ pub struct Client {
     versions: Vec<(i16, RangeInclusive<i16>)>,
     features: Vec<SupportedFeatureKey>,
     correlation_id: i32,
+    is_strict: bool,
 }
 
 /// A request of type `R` whose response [`Client::receive`] has yet to read.
@@ -78,6 +79,7 @@ impl Client {
             versions: Vec::new(),
             features: Vec::new(),
             correlation_id: 0,
+            is_strict: settings.is_strict,
         })
     }
 
@@ -111,7 +113,13 @@ impl Client {
     /// Waits for the response to the oldest request in flight.
     pub fn receive<R: Request>(&mut self, request: InFlight<R>) -> Result<R::Response> {
         let frame = self.read_response_frame(R::API_KEY, request.correlation_id)?;
-        Ok(read_response::<R>(frame, request.version)?.1)
+        let (_, mut body) = read_header(R::API_KEY, request.version, frame)?;
+        let response = read_body::<R>(&mut body, request.version)?;
+        if self.is_strict && body.remaining() > 0 {
+            let cause = format!("{} trailing bytes", body.remaining());
+            return Err(Error::decode(cause).context(R::API_KEY));
+        }
+        Ok(response)
     }
 
     /// Encodes a request with the next correlation id, for a caller that writes the frame itself.

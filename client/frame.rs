@@ -27,8 +27,11 @@ pub fn check_correlation(frame: &[u8], correlation_id: i32) -> Result<()> {
 /// Decodes a frame without its length prefix into the correlation id and the response.
 pub fn read_response<R: Request>(frame: Bytes, version: i16) -> Result<(i32, R::Response)> {
     let (correlation_id, mut body) = read_header(R::API_KEY, version, frame)?;
-    let response = R::Response::decode(&mut body, version);
-    Ok((correlation_id, response.map_err(|error| Error::decode(error).context(R::API_KEY))?))
+    Ok((correlation_id, read_body::<R>(&mut body, version)?))
+}
+
+pub(crate) fn read_body<R: Request>(body: &mut Reader, version: i16) -> Result<R::Response> {
+    R::Response::decode(body, version).map_err(|error| Error::decode(error).context(R::API_KEY))
 }
 
 /// The correlation id, and a reader at the start of the body.

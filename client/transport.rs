@@ -22,6 +22,7 @@ pub struct ClientSettings {
     sasl: Option<Arc<dyn ClientMechanism>>,
     client_id: Option<String>,
     timeout: Option<Duration>,
+    pub(crate) is_strict: bool,
 }
 
 impl ClientSettings {
@@ -35,12 +36,17 @@ impl ClientSettings {
             _ => return Err(invalid(format!("unknown security.protocol {protocol:?}"))),
         };
         let sasl = login::client(properties).map_err(invalid)?;
-        Ok(Self { tls, sasl, client_id: properties.get("client.id").cloned(), timeout: None })
+        Ok(Self { tls, sasl, client_id: properties.get("client.id").cloned(), ..Self::default() })
     }
 
     /// Sets the request timeout, which must not be zero.
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
+    }
+
+    /// Rejects a response with bytes after its last field, which Kafka's clients ignore.
+    pub fn strict(self) -> Self {
+        Self { is_strict: true, ..self }
     }
 
     /// Sets the client id, unless the properties have one.

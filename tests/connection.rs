@@ -26,7 +26,7 @@ pub fn open(port: u16) -> Result<Client> {
 
 /// The same with another client id.
 pub fn open_as(port: u16, client_id: &str) -> Result<Client> {
-    let settings = ClientSettings::default().with_default_client_id(client_id);
+    let settings = ClientSettings::default().strict().with_default_client_id(client_id);
     Client::open_transport(&format!("127.0.0.1:{port}"), &settings.with_timeout(TIME_MAX))
 }
 

@@ -47,14 +47,18 @@ impl Cluster {
 impl TestClient {
     /// A PLAINTEXT client of these `HOST:PORT` addresses, which it tries in order.
     pub fn new(bootstrap: Vec<String>) -> Self {
-        Self { bootstrap, settings: ClientSettings::default().with_default_client_id(CLIENT_ID) }
+        Self {
+            bootstrap,
+            settings: ClientSettings::default().strict().with_default_client_id(CLIENT_ID),
+        }
     }
 
     /// Applies client properties: `security.protocol`, `ssl.*`, `sasl.*` and `client.id`.
     #[track_caller]
     pub fn with_properties(self, properties: &[(&str, &str)]) -> Self {
         let pairs = properties.iter().map(|&(key, value)| (key.into(), value.into())).collect();
-        let settings = ClientSettings::from_properties(&pairs).expect("valid client properties");
+        let settings =
+            ClientSettings::from_properties(&pairs).expect("valid client properties").strict();
         Self { settings: settings.with_default_client_id(CLIENT_ID), ..self }
     }
 

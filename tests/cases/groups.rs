@@ -90,8 +90,9 @@ fn a_commit_behind_a_pending_request_survives_a_disconnect() {
     let fetch =
         FetchRequest { max_wait_ms: 1_000, min_bytes: 1, ..requests::fetch(name, 0, 0, 1_000) };
     let mut hurried = broker.connection();
-    hurried.send(4, &fetch).expect("sending");
-    hurried.send(2, &requests::offset_commit(name, name, 0, 7)).expect("sending");
+    let (_, fetch) = hurried.encode(4, &fetch).expect("encoding");
+    let (_, commit) = hurried.encode(2, &requests::offset_commit(name, name, 0, 7)).unwrap();
+    hurried.send_bytes(&[fetch, commit].concat()).expect("sending");
     drop(hurried);
     await_that("the commit is stored", || client.committed_offset(name, name, 0) == Some(7));
 }

@@ -32,7 +32,9 @@ fn a_broker_of_another_cluster_stays_outside() {
 
 #[test]
 fn a_number_is_given_to_one_broker() {
-    let mut cluster = Cluster::start(1, 1, &[]);
+    // The duplicate retries for longer than one session, so heartbeats must keep the id taken.
+    let session = [("broker.session.timeout.ms", "3000"), ("broker.heartbeat.interval.ms", "300")];
+    let mut cluster = Cluster::start(1, 1, &session);
     let said = stays_outside(&mut cluster, CLUSTER_ID, 1);
     assert!(said.contains("DUPLICATE_BROKER_REGISTRATION"), "{said}");
     cluster.node(1).client().create_topic("orders", 1, &[]);
