@@ -16,6 +16,14 @@ fn main() -> ExitCode {
     if let Some(role) = std::env::args().nth(1).filter(|argument| argument.starts_with("node-")) {
         return node(&role);
     }
+    // cargo-nextest asks for the list of tests, and of ignored tests, before it runs one.
+    let has_flag = |flag: &str| std::env::args().any(|argument| argument == flag);
+    if has_flag("--list") {
+        if !has_flag("--ignored") {
+            println!("signals: test");
+        }
+        return ExitCode::SUCCESS;
+    }
     for backend in Backend::ALL {
         for signal in ["TERM", "INT", "HUP"] {
             signal_ends_a_node_in_order(backend, signal);
