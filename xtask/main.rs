@@ -90,7 +90,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// The tests of campaigns in their full form, one after the other, against the release build, and
+/// The tests of campaigns in their full form, one after the other, against the `dist` build, and
 /// the fuzz targets and the crashes at every change of a disk.
 fn run_campaign(name: &str) -> Result<(), String> {
     let filter = format!("campaign::{name}");
@@ -99,7 +99,7 @@ fn run_campaign(name: &str) -> Result<(), String> {
     let boundaries = &[&sim[..], &["--", "--boundaries", "--seeds", "0..10"]].concat()[..];
     let cases = ["test", "--quiet", "-p", "blackbox", "--test", "cases", "--"];
     let cases = [&cases[..], &[&filter, "--nocapture", "--include-ignored"]].concat();
-    let tests: [&[&str]; 2] = [&["build", "--release", "--quiet"], &cases];
+    let tests: [&[&str]; 2] = [&["build", "--profile", "dist", "--quiet"], &cases];
     let lines = match name {
         "fuzz" => vec![fuzz],
         "boundaries" => vec![boundaries],
@@ -108,6 +108,9 @@ fn run_campaign(name: &str) -> Result<(), String> {
     };
     for line in lines {
         let mut command = xtask::cargo();
+        if std::env::var_os("CORELANE_BIN").is_none() {
+            command.env("CORELANE_BIN", workspace_root().join("target/dist/corelane"));
+        }
         command.args(line).env("CORELANE_CAMPAIGN", "full").env("RUST_TEST_THREADS", "1");
         let status = command.status();
         if !status.map_err(|error| format!("starting cargo: {error}"))?.success() {
