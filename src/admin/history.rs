@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use base::Duration;
+use base::{CollectMap, Duration};
 use telemetry::{ApiReport, Latency, REPORT_INTERVAL, Stage, TopicCounters};
 
 use crate::Sample;
@@ -126,7 +126,7 @@ impl History {
         let rates = |(name, now)| {
             (name, Rates::between(before.get(name).copied().unwrap_or_default(), now, seconds))
         };
-        Some(latest.sample.node.topics().into_iter().map(rates).collect())
+        Some(latest.sample.node.topics().into_iter().map(rates).collect_map())
     }
 
     /// The latest record, unless it is too old to describe `now`.

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{Duration, NodeId, Offset, PartitionIndex, ShardId, TopicPartition};
+use base::{
+    CollectMap, CompactSort, Duration, NodeId, Offset, PartitionIndex, ShardId, TopicPartition,
+};
 use config::ProcessRoles;
 use ring::digest::{SHA256, digest};
 use telemetry::{GroupReport, NodeReport, OpenTransaction, PartitionReport};
@@ -75,7 +77,7 @@ impl Sample {
     /// The coordinated groups by id. Two shards can briefly report the same one.
     pub(crate) fn groups(&self) -> BTreeMap<&str, &GroupReport> {
         let groups = self.node.data.iter().flat_map(|shard| &shard.groups.listed);
-        groups.map(|group| (&*group.id, group)).collect()
+        groups.map(|group| (&*group.id, group)).collect_map()
     }
 
     /// The positions that this node's share coordinators store, by group.
@@ -91,7 +93,7 @@ impl Sample {
 
     /// The hosted replicas by name.
     pub(crate) fn replicas(&self) -> BTreeMap<&TopicPartition, &PartitionReport> {
-        self.node.partitions().map(|replica| (&replica.name, replica)).collect()
+        self.node.partitions().map(|replica| (&replica.name, replica)).collect_map()
     }
 
     /// The listed open transactions with their ages, oldest first.
@@ -99,7 +101,7 @@ impl Sample {
         let all = self.node.data.iter().flat_map(|shard| &shard.transactions.oldest);
         let age = |started_ms: i64| base::millis(self.wall_ms.saturating_sub(started_ms).max(0));
         let mut open: Vec<_> = all.map(|it| (age(it.started_ms), it)).collect();
-        open.sort_by_key(|(_, transaction)| transaction.started_ms);
+        open.compact_sort_by_key(|(_, transaction)| transaction.started_ms);
         open
     }
 }

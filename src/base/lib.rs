@@ -5,6 +5,7 @@
 //! Kafka protocol, and anything that only one crate needs (an item enters when two crates use it).
 
 mod address;
+mod compact;
 mod double;
 mod ids;
 mod log_levels;
@@ -18,6 +19,7 @@ pub mod varint;
 pub mod wire;
 
 pub use address::HostPort;
+pub use compact::{CollectMap, CompactSort};
 pub use double::java_double;
 pub use ids::{
     LeaderEpoch, NodeId, NotAUuid, Offset, PartitionIndex, ProducerEpoch, ProducerId, ShardId,

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use base::CompactSort;
+
 use crate::key::{self, Default, Key, Table, Type, Update};
 use crate::layers::Layers;
 use crate::properties::Pairs;
@@ -153,7 +155,7 @@ fn describe(
             synonyms,
         });
     }
-    entries.sort_by(|one, other| one.name.cmp(&other.name));
+    entries.compact_sort_by(|one, other| one.name.cmp(&other.name));
     entries
 }
 
@@ -177,7 +179,7 @@ pub fn describe_new_topic(layers: &Layers, overrides: &Pairs) -> Vec<Entry> {
     let is_shown = |key: &&Key| !key.internal || overrides.contains_key(key.name);
     let shown = key::TOPIC.keys().iter().filter(is_shown);
     let mut entries: Vec<Entry> = shown.map(entry).collect();
-    entries.sort_by(|one, other| one.name.cmp(&other.name));
+    entries.compact_sort_by(|one, other| one.name.cmp(&other.name));
     entries
 }
 

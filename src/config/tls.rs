@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::TlsListener;
+use base::CollectMap;
 
 use crate::alter::{self, Altered, Scope};
 use crate::broker::BrokerConfig;
@@ -110,7 +111,7 @@ pub fn has_placeholder(text: &str) -> bool {
 fn settings(config: &BrokerConfig, name: &str, protocol: SecurityProtocol) -> TlsListener {
     let keys = key::BROKER.keys().iter().map(|key| key.name).filter(|key| key.starts_with("ssl."));
     let pair = |key: &str| Some((key.to_owned(), config.listener_setting(name, key)?.to_owned()));
-    let mut properties: BTreeMap<_, _> = keys.filter_map(pair).collect();
+    let mut properties: BTreeMap<_, _> = keys.filter_map(pair).collect_map();
     // KIP-684: only the listener's own setting turns on client certificates with SASL.
     if protocol.uses_sasl()
         && !config.settings().originals().contains_key(&prefixed(name, CLIENT_AUTH))

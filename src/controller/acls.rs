@@ -7,7 +7,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use acl::{CLUSTER_NAME, Resource, code};
-use base::{Random, Uuid};
+use base::{CollectMap, Random, Uuid};
 use metadata::{Acl, Image};
 use protocol::create_acls_request::AclCreation;
 use protocol::create_acls_response::AclCreationResult;
@@ -148,7 +148,7 @@ pub fn delete_acls(
     let filters: Vec<_> = request.filters.iter().map(delete_filter).collect();
     let all: Vec<&Acl> = image.acls().values().map(|acl| &**acl).collect();
     let mut by_name: BTreeMap<&str, Vec<&Acl>> =
-        filters.iter().filter_map(|filter| Some((filter.exact_name()?, Vec::new()))).collect();
+        filters.iter().filter_map(|filter| Some((filter.exact_name()?, Vec::new()))).collect_map();
     for acl in &all {
         by_name.entry(&acl.resource_name).and_modify(|acls| acls.push(acl));
     }

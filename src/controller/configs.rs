@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{LogLevels, NodeId};
+use base::{CollectMap, LogLevels, NodeId};
 use config::{AlterError, Altered, CORDONED_LOG_DIRS, Change, Layers, Operation, Pairs, Scope};
 use metadata::{Image, Resource, ResourceType, VersionedRecord, topic_name_error};
 use protocol::alter_configs_request::AlterableConfig as ReplacedConfig;
@@ -187,7 +187,7 @@ fn values_of(configs: &[ReplacedConfig]) -> Pairs {
     let values = configs
         .iter()
         .filter_map(|config| Some((config.name.to_string(), config.value.as_deref()?.to_owned())));
-    values.collect()
+    values.collect_map()
 }
 
 /// The operation that needs no value.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use base::CollectMap;
 use metadata::{
     Feature, Image, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, Resource, ResourceType,
     VersionRange, VersionedRecord,
@@ -51,7 +52,7 @@ pub fn update_features(
     request: &UpdateFeaturesRequest,
 ) -> Proposal<UpdateFeaturesResponse> {
     let mut proposed: BTreeMap<String, i16> =
-        image.features().iter().map(|(name, level)| (name.to_string(), *level)).collect();
+        image.features().iter().map(|(name, level)| (name.to_string(), *level)).collect_map();
     for update in &request.feature_updates {
         proposed.insert(update.feature.to_string(), update.max_version_level);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{NodeId, PartitionIndex, Random, TopicId, Uuid};
+use base::{CollectMap, NodeId, PartitionIndex, Random, TopicId, Uuid};
 use config::{Layers, Pairs};
 use metadata::{
     Image, METADATA_TOPIC, Partition, Topic, VersionedRecord, nodes_of, topic_name_error,
@@ -137,7 +137,7 @@ fn check_new(params: &Params, image: &Image, topic: &CreatableTopic) -> Result<P
         let value = config.value.as_ref()?;
         Some((config.name.to_string(), value.to_string()))
     });
-    let configs: Pairs = set.collect();
+    let configs: Pairs = set.collect_map();
     if !configs.is_empty() {
         crate::configs::check_sizes(configs.values())?;
         config::check_new_topic(&params.config, &configs).map_err(crate::configs::refused)?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use base::CollectMap;
 use metadata::{Image, TopicChange};
 use protocol::Str;
 
@@ -81,7 +82,7 @@ impl GroupCoordinator {
             TopicChange::Removed(topic) => Some((&*topic.name, topic.id)),
             TopicChange::Added(_) | TopicChange::Changed { .. } => None,
         });
-        let deleted: BTreeMap<&str, _> = deleted.collect();
+        let deleted: BTreeMap<&str, _> = deleted.collect_map();
         if deleted.is_empty() {
             return;
         }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{ProducerId, Uuid};
+use base::{CollectMap, ProducerId, Uuid};
 use coordinator::{Position, Uncommitted};
 use protocol::Str;
 
@@ -78,7 +78,7 @@ impl Offsets {
     pub(crate) fn visible(&self, group: &Str) -> VisibleOffsets<'_> {
         let changed = self.undo.changed_from(first_key(group));
         let changed = changed.take_while(|((id, _), _)| id == group);
-        let changed = changed.map(|((_, partition), value)| (partition, value)).collect();
+        let changed = changed.map(|((_, partition), value)| (partition, value)).collect_map();
         VisibleOffsets { latest: self.of(group), changed }
     }
 

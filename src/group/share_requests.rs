@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{Duration, Offset, PartitionIndex, Token, TopicId};
+use base::{CollectMap, Duration, Offset, PartitionIndex, Token, TopicId};
 use metadata::{Image, TopicChange};
 use protocol::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition as AlteredPartition,
@@ -99,7 +99,7 @@ impl GroupCoordinator {
             outcome.failed.retain(|(topic, _), _| cx.image.topic(*topic).is_some());
         }
         let failed_topics: BTreeMap<TopicId, &Failure> =
-            outcome.failed.iter().map(|((topic, _), failure)| (*topic, failure)).collect();
+            outcome.failed.iter().map(|((topic, _), failure)| (*topic, failure)).collect_map();
         if let Some(Failure { code, message }) = failed_topics.values().next() {
             tracing::warn!(group = ?id, purpose = ?outcome.purpose, ?code, error = ?message,
                 partitions = outcome.failed.len(), "failed to update share partition state");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use base::Token;
+use base::{CollectMap, Token};
 use bytes::Bytes;
 use protocol::{ErrorCode, HeartbeatRequest, Str, SyncGroupRequest};
 
@@ -59,7 +59,7 @@ impl GroupCoordinator {
     fn assign(&mut self, turn: &mut GroupTurn<'_>, id: &Str, request: &SyncGroupRequest) {
         let given = request.assignments.iter();
         let given: BTreeMap<&str, &Bytes> =
-            given.map(|part| (&*part.member_id, &part.assignment)).collect();
+            given.map(|part| (&*part.member_id, &part.assignment)).collect_map();
         let assignment = |member: &str| -> Bytes {
             given.get(member).map(|part| Bytes::copy_from_slice(part)).unwrap_or_default()
         };

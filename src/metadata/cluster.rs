@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{NodeId, Uuid};
+use base::{CollectMap, NodeId, Uuid};
 use protocol::register_broker_record::{BrokerEndpoint, BrokerFeature};
 use protocol::register_controller_record::{ControllerEndpoint, ControllerFeature};
 use protocol::{RegisterBrokerRecord, RegisterControllerRecord};
@@ -163,7 +163,7 @@ impl Broker {
                 .features
                 .iter()
                 .map(|one| (Arc::from(&*one.name), one.into()))
-                .collect(),
+                .collect_map(),
             rack: record.rack.as_deref().map(Arc::from),
             fenced: record.fenced,
             in_controlled_shutdown: record.in_controlled_shutdown,
@@ -229,7 +229,7 @@ impl Controller {
                 .features
                 .iter()
                 .map(|one| (Arc::from(&*one.name), one.into()))
-                .collect(),
+                .collect_map(),
         }
     }
 

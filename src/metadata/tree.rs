@@ -13,7 +13,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use base::{NodeId, PartitionIndex, Uuid};
+use base::{CompactSort, NodeId, PartitionIndex, Uuid};
 
 pub use self::glob::{Found, has_pattern};
 use self::text::Content;
@@ -122,7 +122,7 @@ impl<'a> Directory<'a> {
     pub fn names(&self) -> Vec<String> {
         let fixed = Place::fixed(&self.place).iter().map(|(name, _)| (*name).to_owned());
         let mut names: Vec<String> = fixed.chain(self.names_of_image()).collect();
-        names.sort_by(|one, other| one.encode_utf16().cmp(other.encode_utf16()));
+        names.compact_sort_by(|one, other| one.encode_utf16().cmp(other.encode_utf16()));
         names
     }
 

@@ -103,9 +103,16 @@ impl ControllerRequest {
 }
 
 /// A request of any API.
-trait Body: Debug {
+trait Body {
     fn into_peer_request(self: Box<Self>) -> PeerRequest;
     fn to_frame(&self) -> (ApiKey, RequestFrame);
+}
+
+/// Formatting the fields would compile the `Debug` of every request type.
+impl Debug for dyn Body {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Body")
+    }
 }
 
 impl<R: Request + Debug + 'static> Body for R {

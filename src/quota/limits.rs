@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base::CollectMap;
 use config::{BrokerConfig, Layers, Pairs};
 use metadata::{Configs, Image, Resource, ResourceType};
 
@@ -73,7 +74,7 @@ impl ConnectionConfig {
         let [cluster, own] = self.overrides.each_mut().map(|(resource, configs)| -> Pairs {
             *configs = image.configs(resource).cloned();
             let pairs = configs.iter().flat_map(|configs| configs.iter());
-            pairs.map(|(name, value)| (name.to_string(), value.to_string())).collect()
+            pairs.map(|(name, value)| (name.to_string(), value.to_string())).collect_map()
         });
         self.layers.alter(cluster, own);
         true

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{NodeId, Uuid};
+use base::{CompactSort, NodeId, Uuid};
 use records::files::VotersRecord;
 use records::files::voters_record::{Endpoint, KRaftVersionFeature, Voter as VoterEntry};
 
@@ -50,7 +50,7 @@ pub struct VoterSet(Vec<Voter>);
 impl VoterSet {
     /// A set of voters.
     pub fn new(mut voters: Vec<Voter>) -> Self {
-        voters.sort_by_key(|voter| voter.key);
+        voters.compact_sort_by_key(|voter| voter.key);
         Self(voters)
     }
 

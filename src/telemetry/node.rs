@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{Map, NodeId, Offset, PartitionIndex};
+use base::{CompactSort, Map, NodeId, Offset, PartitionIndex};
 use metadata::Image;
 
 use crate::{
@@ -64,7 +64,7 @@ impl NodeReport {
     /// The slowest recent requests of all listeners, slowest first.
     pub fn slow_requests(&self) -> Vec<&SlowRequest> {
         let mut all: Vec<_> = self.servers().flat_map(|server| &server.slow_requests).collect();
-        all.sort_by_key(|request| Reverse(request.total));
+        all.compact_sort_by_key(|request| Reverse(request.total));
         all
     }
 

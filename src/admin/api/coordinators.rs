@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use base::CompactSort;
 use serde_json::{Value, json};
 use telemetry::CommittedOffset;
 
@@ -26,7 +27,7 @@ pub(super) fn groups(sample: &Sample, filter: &str) -> Value {
         let known = lags.iter().copied().reduce(u64::saturating_add);
         groups.push((group, known, group.offsets.len() - lags.len()));
     }
-    groups.sort_by_key(|(_, known, _)| Reverse(*known));
+    groups.compact_sort_by_key(|(_, known, _)| Reverse(*known));
     let unlisted = sample.node.data.iter().map(|shard| shard.groups.omitted).sum();
     list(groups, unlisted, |(group, known, unknown)| {
         let topics = group.offsets.chunk_by(|one, next| one.topic == next.topic);
@@ -53,7 +54,7 @@ pub(super) fn share_partitions(sample: &Sample, filter: &str) -> Value {
             partitions.push((lag_of(topic, partition, progress), id, topic, partition, progress));
         }
     }
-    partitions.sort_by_key(|(lag, ..)| Reverse(*lag));
+    partitions.compact_sort_by_key(|(lag, ..)| Reverse(*lag));
     let unlisted = sample.node.data.iter().map(|shard| shard.share_offsets.omitted).sum();
     list(partitions, unlisted, |(lag, id, topic, partition, progress)| {
         json!({

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use base::CompactSort;
 use serde_json::{Value, json};
 
 use super::{list, millis};
@@ -31,7 +32,7 @@ pub(super) fn apis(sample: &Sample, history: &History, filter: &str) -> Value {
     let seconds = sample.uptime.saturating_sub(history.window_start()).as_secs_f64();
     let apis = sample.node.apis().into_iter().filter(|api| api.name.contains(filter));
     let mut apis: Vec<_> = apis.map(|api| (history.recent(&api), api)).collect();
-    apis.sort_by_key(|(recent, _)| Reverse(recent.requests));
+    apis.compact_sort_by_key(|(recent, _)| Reverse(recent.requests));
     list(apis, 0, |(recent, api)| {
         let stages = recent.stages.iter().map(|(stage, latency)| {
             json!({

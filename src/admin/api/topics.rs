@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use base::{Map, NodeId, PartitionIndex};
+use base::{CompactSort, Map, NodeId, PartitionIndex};
 use metadata::{Partition, Topic, ids_of};
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ pub(super) fn topics(sample: &Sample, history: &History, filter: &str) -> Value 
         .filter(|topic| topic.name.contains(filter))
         .map(|topic| (&**topic, count(topic, is_offline), count(topic, is_under_replicated)))
         .collect();
-    topics.sort_by_key(|&(topic, offline, under_replicated)| {
+    topics.compact_sort_by_key(|&(topic, offline, under_replicated)| {
         (offline == 0, under_replicated == 0, topic.name.starts_with("__"), &topic.name)
     });
     list(topics, 0, |(topic, offline, under_replicated)| {
@@ -48,7 +48,7 @@ pub(super) fn partitions(sample: &Sample, name: &str) -> Option<Value> {
     let hosted = sample.node.partitions().filter(|replica| replica.name.topic == topic.name);
     let hosted: Map<PartitionIndex, _> = hosted.map(|it| (it.name.partition, it)).collect();
     let mut partitions: Vec<_> = topic.partitions.iter().collect();
-    partitions.sort_by_key(|(_, it)| Reverse((is_offline(it), is_under_replicated(it))));
+    partitions.compact_sort_by_key(|(_, it)| Reverse((is_offline(it), is_under_replicated(it))));
     Some(list(partitions, 0, |(index, partition)| {
         let local = hosted.get(index);
         json!({

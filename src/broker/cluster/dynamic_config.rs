@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use base::CollectMap;
 use config::{BrokerConfig, Layers, Pairs};
 use metadata::{Image, Resource, ResourceType};
 
@@ -76,7 +77,7 @@ impl DynamicConfig {
 
 fn overrides(image: &Image, resource: &Resource) -> Pairs {
     let configs = image.configs(resource).into_iter().flat_map(|configs| configs.iter());
-    configs.map(|(name, value)| (name.to_string(), value.to_string())).collect()
+    configs.map(|(name, value)| (name.to_string(), value.to_string())).collect_map()
 }
 
 #[cfg(test)]

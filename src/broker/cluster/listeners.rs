@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use api::{IoErrorKind, IoResult, SocketEffect};
-use base::{HostPort, Instant, ShardId, Timers, Token};
+use base::{CollectMap, HostPort, Instant, ShardId, Timers, Token};
 use config::{BrokerConfig, Listener};
 use intercom::{ConnectionNotice, Endpoint, Request};
 use metadata::SecurityProtocol;
@@ -51,7 +51,12 @@ impl Listeners {
         let slots = setup.listeners.iter().zip(&mut numbers).map(|(it, number)| {
             (number, Slot::new(Arc::clone(&it.name), it.security_protocol, Some(it.address)))
         });
-        Self { slots: slots.collect(), numbers, retries: Timers::default(), is_registered: false }
+        Self {
+            slots: slots.collect_map(),
+            numbers,
+            retries: Timers::default(),
+            is_registered: false,
+        }
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = (u16, Arc<str>)> {

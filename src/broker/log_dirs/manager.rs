@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::{Effect, FileEffect, FileOutcome};
-use base::{Duration, Instant, Random, ShardId};
+use base::{CollectMap, Duration, Instant, Random, ShardId};
 use commitlog::{CheckpointKind, Directory, DirectoryEvent, DirectoryStep};
 use intercom::{CheckpointReport, DiskSpace, LogDirectory, Message, Reply};
 
@@ -74,7 +74,7 @@ impl LogDirManager {
             watched.map(|(index, it)| (index, Reserve::new(it.path.clone(), reserve_bytes)));
         Self {
             stage: Stage::Listing,
-            reserves: reserves.collect(),
+            reserves: reserves.collect_map(),
             fencing: BTreeSet::new(),
             directories: Vec::new(),
             found: Vec::new(),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use base::{Duration, Instant, LeaderEpoch, NodeId, PartitionIndex};
+use base::{CollectMap, Duration, Instant, LeaderEpoch, NodeId, PartitionIndex};
 use bytes::Bytes;
 use intercom::{PartitionKey, QuorumRequest};
 use protocol::alter_partition_request::{BrokerState, PartitionData, TopicData};
@@ -63,7 +63,7 @@ impl AlterPartitionManager {
         tags: &UnknownTags,
     ) {
         assert!(self.is_idle(), "an AlterPartition request is in flight");
-        self.in_flight = changes.iter().map(|(key, it)| (*key, it.partition_epoch)).collect();
+        self.in_flight = changes.iter().map(|(key, it)| (*key, it.partition_epoch)).collect_map();
         let topics = changes.into_iter().map(|(key, change)| TopicData {
             topic_id: key.topic,
             partitions: vec![PartitionData {

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{Duration, Instant, NodeId, PartitionIndex};
+use base::{CompactSort, Duration, Instant, NodeId, PartitionIndex};
 use intercom::PartitionKey;
 use metadata::Image;
 use protocol::add_partitions_to_txn_request::{
@@ -141,7 +141,7 @@ impl Handovers {
     fn send_probes(&mut self, cx: &mut Context<'_>, client: &mut InterBrokerClient) {
         let is_due = |it: &Handover| matches!(it.probe, Probe::Due(at) if at <= cx.now.mono);
         let mut due: Vec<_> = self.pending.iter_mut().filter(|(_, it)| is_due(it)).collect();
-        due.sort_by_key(|(_, handover)| handover.previous);
+        due.compact_sort_by_key(|(_, handover)| handover.previous);
         let by_broker = due.chunk_by_mut(|(_, a), (_, b)| a.previous == b.previous);
         for batch in by_broker.flat_map(|all| all.chunks_mut(BATCH_ITEMS_MAX)) {
             let transactions = batch.iter().map(|(key, it)| probe(key.partition, it)).collect();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use acl::Grants;
-use base::{Duration, Instant, millis};
+use base::{CompactSort, Duration, Instant, millis};
 use coordinator::KeyValue;
 use metadata::Image;
 use protocol::{EncodeError, GroupRecord, Str};
@@ -81,7 +81,7 @@ impl ConsumerGroups {
         });
         if due_at.max(self.retry_at(cx)) <= Some(cx.now.mono) {
             let mut regexes: Vec<Str> = group.regexes().cloned().collect();
-            regexes.sort_by_key(|regex| group.is_unresolved(regex));
+            regexes.compact_sort_by_key(|regex| group.is_unresolved(regex));
             let resolver = Some(Box::new(Resolver::new(cx.image.clone(), grants.clone(), regexes)));
             *self.cache_mut(cx) = Resolution { resolver, started_at: Some(cx.now.mono) };
             self.schedule(cx);

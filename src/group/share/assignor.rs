@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
+use base::CollectMap;
 use metadata::Image;
 use protocol::Str;
 
@@ -80,7 +81,7 @@ impl Computation {
     pub(super) fn new(group: &ShareGroup, image: &Image) -> Self {
         let classes: Vec<TopicNames> = group.own().subscriptions().cloned().collect();
         let address = |names: &TopicNames| Arc::as_ptr(names).cast::<Str>();
-        let indexes: BTreeMap<_, _> = classes.iter().map(address).zip(0..).collect();
+        let indexes: BTreeMap<_, _> = classes.iter().map(address).zip(0..).collect_map();
         let members = group.members().iter().map(|(id, member)| Subscriber {
             id: id.clone(),
             instance_id: None,
@@ -147,7 +148,7 @@ impl Computation {
         let mut cost = self.classes.len() + partitions.len();
         let pool = *self.pool_index.entry(classes).or_insert_with_key(|classes: &Vec<usize>| {
             let subscribes = |it: &usize| classes.binary_search(&self.members[*it].class).is_ok();
-            let shares = (0..self.members.len()).filter(subscribes).map(|it| (it, 0)).collect();
+            let shares = (0..self.members.len()).filter(subscribes).map(|it| (it, 0)).collect_map();
             self.pools.push(Pool { shares, ..Pool::default() });
             cost += self.members.len();
             self.pools.len() - 1

@@ -1,5 +1,6 @@
 //! StreamsGroupDescribe.
 
+use base::CompactSort;
 use metadata::Image;
 use protocol::streams_group_describe_response::{
     self as wire, Assignment, DescribedGroup, Endpoint, KeyValue, Subtopology, TaskIds,
@@ -93,7 +94,7 @@ fn describe_topology(topology: &Topology, image: &Image, is_validated: bool) -> 
     };
     let topics = |topics: &[TopicInfo]| {
         let mut topics: Vec<_> = topics.iter().map(topic).collect();
-        topics.sort_by(|left, right| left.name.cmp(&right.name));
+        topics.compact_sort_by(|left, right| left.name.cmp(&right.name));
         topics
     };
     let subtopologies = topology.subtopologies.values().map(|it| Subtopology {

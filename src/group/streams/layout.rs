@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use base::{CollectMap, CompactSort};
 use metadata::Image;
 use protocol::Str;
 use protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -129,7 +130,7 @@ impl<'a> Counts<'a> {
             *count = topic.partitions.max(*count);
         }
         let fixed = declared.iter().filter(|(_, count)| **count > 0);
-        let decided = fixed.map(|(name, count)| (*name, *count)).collect();
+        let decided = fixed.map(|(name, count)| (*name, *count)).collect_map();
         Self { image, subtopologies, declared, decided }
     }
 
@@ -225,7 +226,7 @@ impl<'a> Counts<'a> {
     fn task_set(&self, subtopology: &Subtopology) -> TaskSet {
         let names: BTreeSet<&Str> = inputs(subtopology).collect();
         let mut inputs: Vec<_> = names.into_iter().map(|it| (it.clone(), self.count(it))).collect();
-        inputs.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+        inputs.compact_sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         TaskSet {
             subtopology: subtopology.subtopology_id.clone(),
             count: inputs.first().map_or(0, |(_, count)| *count),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use base::CollectMap;
 use protocol::streams_group_heartbeat_request as wire;
 use protocol::{ErrorCode, Str, StreamsGroupHeartbeatRequest as Request};
 
@@ -71,7 +72,7 @@ impl<'a> Heartbeat<'a> {
             details.endpoint = request.user_endpoint.as_ref().map(|it| (own(&it.host), it.port));
         }
         if let Some(tags) = &request.client_tags {
-            details.tags = tags.iter().map(|it| (own(&it.key), own(&it.value))).collect();
+            details.tags = tags.iter().map(|it| (own(&it.key), own(&it.value))).collect_map();
         }
         Details {
             rack_id: request.rack_id.as_ref().map(own).or(details.rack_id),

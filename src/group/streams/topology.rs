@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base::CollectMap;
 use protocol::streams_group_heartbeat_request as request;
 use protocol::streams_group_topology_value::{
     CopartitionGroup, Subtopology, TopicConfig, TopicInfo,
@@ -44,11 +45,11 @@ impl Topology {
 
     pub(super) fn new(epoch: i32, subtopologies: impl Iterator<Item = Subtopology>) -> Self {
         let subtopologies: BTreeMap<Str, Subtopology> =
-            subtopologies.map(|it| (it.subtopology_id.clone(), it)).collect();
+            subtopologies.map(|it| (it.subtopology_id.clone(), it)).collect_map();
         let readers = subtopologies.iter().flat_map(|(id, subtopology)| {
             inputs(subtopology).map(move |topic| (topic.clone(), id.clone()))
         });
-        Self { epoch, readers: readers.collect(), subtopologies }
+        Self { epoch, readers: readers.collect_map(), subtopologies }
     }
 
     pub(super) fn to_record(&self) -> StreamsGroupTopologyValue {

@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write};
 
-use base::{Uuid, java_double};
+use base::{CompactSort, Uuid, java_double};
 use time::OffsetDateTime;
 
 use crate::{
@@ -132,7 +132,7 @@ fn of_controller(controller: &Controller) -> String {
 /// The endpoints, in order of their names.
 fn listeners(endpoints: &[Endpoint]) -> String {
     let mut sorted: Vec<&Endpoint> = endpoints.iter().collect();
-    sorted.sort_by(|one, other| one.name.cmp(&other.name));
+    sorted.compact_sort_by(|one, other| one.name.cmp(&other.name));
     let shown = sorted.into_iter().map(|endpoint| {
         let protocol = usize::try_from(endpoint.security_protocol.0).ok();
         let protocol = protocol.and_then(|number| SECURITY_PROTOCOLS.get(number));

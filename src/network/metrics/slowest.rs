@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use base::{Duration, Instant};
+use base::{CompactSort, Duration, Instant};
 
 const WINDOW: Duration = Duration::from_secs(60);
 const PER_WINDOW_MAX: usize = 25;
@@ -45,7 +45,7 @@ impl<T> Slowest<T> {
     pub(super) fn list(&mut self, now: Instant) -> impl Iterator<Item = (Instant, &T)> {
         self.rotate(now);
         let mut all: Vec<_> = self.current.iter().chain(&self.previous).collect();
-        all.sort_by_key(|entry| Reverse(entry.total));
+        all.compact_sort_by_key(|entry| Reverse(entry.total));
         all.into_iter().map(|entry| (entry.end, &entry.request))
     }
 

@@ -1,7 +1,7 @@
 //! Registers a standby controller (`ControllerRegistrationManager`). The active controller appends
 //! its own registration when it activates.
 
-use base::{Duration, Instant, NodeId, Uuid};
+use base::{CompactSort, Duration, Instant, NodeId, Uuid};
 use config::BrokerConfig;
 use metadata::Image;
 use network::{PeerError, PeerResponse};
@@ -42,7 +42,7 @@ impl ControllerRegistration {
             features: features.collect(),
             ..ControllerRegistrationRequest::default()
         };
-        request.features.sort_by(|a, b| a.name.cmp(&b.name));
+        request.features.compact_sort_by(|a, b| a.name.cmp(&b.name));
         Self {
             is_controller: config.roles.controller,
             request,

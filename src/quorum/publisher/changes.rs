@@ -3,7 +3,7 @@
 //! Changes are found by comparing consecutive published images, so only the net effect of records
 //! that a node commits together is logged. Names and values come from users and are escaped.
 
-use base::PartitionIndex;
+use base::{CompactSort, PartitionIndex};
 use config::key::{self, Type};
 use metadata::{Change, Image, Partition, Resource, ResourceType, Topic, TopicChange, ids_of};
 
@@ -79,7 +79,7 @@ pub(super) fn between<'a>(
         }
     }
     // Deletions go first, because a name can be reused.
-    events.sort_by_key(|event| !matches!(event, Event::TopicDeleted(_)));
+    events.compact_sort_by_key(|event| !matches!(event, Event::TopicDeleted(_)));
     for resource in new.configs_changed_since(old) {
         if resource.resource_type != ResourceType::Topic || new.topic_id(&resource.name).is_some() {
             compare_configs(old, new, &resource, &mut events);

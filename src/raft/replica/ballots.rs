@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use base::NodeId;
+use base::{CollectMap, NodeId};
 
 use crate::voters::VoterSet;
 
@@ -14,7 +14,7 @@ impl Ballots {
     /// An election that `own` takes part in and votes for itself.
     pub(super) fn new(voters: &VoterSet, own: NodeId) -> Self {
         let vote = |id: NodeId| (id, (id == own).then_some(true));
-        Self(voters.ids().into_iter().map(vote).collect())
+        Self(voters.ids().into_iter().map(vote).collect_map())
     }
 
     /// What others say counts once; who does not vote is not counted.

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{Duration, Instant, NodeId, Now, Offset};
+use base::{CollectMap, Duration, Instant, NodeId, Now, Offset};
 
 use super::changes::Change;
 use super::fetching::Parked;
@@ -101,7 +101,7 @@ impl Leader {
         Self {
             own,
             epoch_start,
-            voters: voters.iter().map(progress).collect(),
+            voters: voters.iter().map(progress).collect_map(),
             observers: BTreeMap::new(),
             fetched: BTreeSet::new(),
             check_quorum,

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 
 use ::metadata::{Image, ResourceType};
 use api::TlsListener;
-use base::{Duration, ShardId};
+use base::{CompactSort, Duration, ShardId};
 use config::Operation;
 use controller::ApiError;
 use intercom::Reply;
@@ -187,7 +187,7 @@ impl<R: AlterRequest> PendingAlter<R> {
             return exchange.wait(self);
         }
         let Some((_, part)) = self.parts.last() else {
-            self.results.sort_by_key(|(index, _)| *index);
+            self.results.compact_sort_by_key(|(index, _)| *index);
             let mut response = R::Response::default();
             R::results(&mut response).extend(self.results.into_iter().map(|(_, result)| result));
             return exchange.respond::<R>(&response);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::Space;
-use base::{PartitionIndex, ShardId};
+use base::{CompactSort, PartitionIndex, ShardId};
 use intercom::{LogSize, Reply, Request};
 use network::descriptor;
 use protocol::describe_log_dirs_response::{
@@ -110,7 +110,7 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
         }
     }
     let topics = topics.into_iter().map(|(name, mut partitions)| {
-        partitions.sort_by_key(|partition| partition.partition_index);
+        partitions.compact_sort_by_key(|partition| partition.partition_index);
         DescribeLogDirsTopic { name, partitions, ..Default::default() }
     });
     let version = exchange.cx.view.map(|view| view.image.metadata_version());

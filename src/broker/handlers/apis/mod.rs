@@ -38,6 +38,7 @@ mod transactions;
 mod txn_offset_commit;
 mod write_txn_markers;
 
+use base::CompactSort;
 use network::ApiDescriptor;
 use protocol::{ApiKey, DecodeError, RequestFrame};
 
@@ -121,7 +122,7 @@ pub(super) fn handler(key: ApiKey) -> Handler {
 pub fn descriptors() -> Vec<&'static ApiDescriptor> {
     let forwarded = network::apis::CONTROLLER.iter().copied().filter(|api| api.is_forwarded());
     let mut all: Vec<_> = APIS.iter().map(|api| &api.descriptor).chain(forwarded).collect();
-    all.sort_by_key(|api| api.key);
+    all.compact_sort_by_key(|api| api.key);
     all.dedup_by_key(|api| api.key);
     all
 }

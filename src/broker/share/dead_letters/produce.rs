@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::{Set, Token};
+use base::{CompactSort, Set, Token};
 use bytes::Bytes;
 use intercom::{AppendPartition, AppendRequest, PartitionKey, Request};
 use network::{PeerRequest, PeerResponse};
@@ -53,7 +53,7 @@ impl Item for Append {
     }
 
     fn remote_request(batch: &mut [Self]) -> PeerRequest {
-        batch.sort_by_key(|append| append.key);
+        batch.compact_sort_by_key(|append| append.key);
         let partition = |append: &Self| PartitionProduceData {
             index: append.key.partition.0,
             records: Some(Records::Bytes(append.records.clone())),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::Part;
+use base::CollectMap;
 use intercom::{AcknowledgeFailure, PartitionKey, ShareRecords};
 use protocol::{
     ErrorCode, Records, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest,
@@ -31,7 +32,7 @@ struct Row {
 impl Response {
     /// It has the partitions that the request lists, and others only with records or an error.
     pub(super) fn to_fetch(listed: impl Iterator<Item = PartitionKey>) -> Self {
-        Self { is_fetch: true, rows: listed.map(|key| (key, Row::default())).collect() }
+        Self { is_fetch: true, rows: listed.map(|key| (key, Row::default())).collect_map() }
     }
 
     pub(super) fn to_acknowledge() -> Self {
