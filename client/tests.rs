@@ -12,8 +12,12 @@ use crate::{Client, ClientSettings, ErrorKind, Fetched, succeeded};
 
 /// A client, and the server's end of its connection.
 fn pair() -> (Client, TcpStream) {
+    pair_with(ClientSettings::default())
+}
+
+fn pair_with(settings: ClientSettings) -> (Client, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let settings = ClientSettings::default().with_timeout(Duration::from_secs(60));
+    let settings = settings.with_timeout(Duration::from_secs(60));
     let client = Client::open_transport(&listener.local_addr().unwrap().to_string(), &settings);
     (client.unwrap(), listener.accept().unwrap().0)
 }
@@ -40,6 +44,17 @@ fn failures_have_distinct_kinds() {
     assert_eq!(kind(&[0, 0, 0, 6, 0, 0, 0, 2, 0, 0], true), Err(ErrorKind::Decode));
     assert_eq!(kind(&[0, 0, 0, 5, 0, 0, 0, 1, 0], true), Err(ErrorKind::Decode));
     assert_eq!(kind(b"HTTP/1.1 400", true), Err(ErrorKind::Decode));
+}
+
+#[test]
+fn only_a_strict_client_rejects_trailing_bytes() {
+    let call = |settings| {
+        let (mut client, mut server) = pair_with(settings);
+        server.write_all(&[0, 0, 0, 7, 0, 0, 0, 1, 0, 0, 9]).unwrap();
+        client.call_at(0, &HeartbeatRequest::default()).map(drop).map_err(|it| it.kind())
+    };
+    assert_eq!(call(ClientSettings::default()), Ok(()));
+    assert_eq!(call(ClientSettings::default().strict()), Err(ErrorKind::Decode));
 }
 
 #[test]

@@ -71,12 +71,17 @@ fn no_partition_collides_with_a_file_of_the_log_directory() {
     let mut broker = Broker::start(&[("corelane.log.dir.reserve.bytes", "4194304")]);
     broker.client().create_topic(".reserve", 4, &[]);
     broker.client().produce(".reserve", 0, &["a"]);
+    let data = broker.data();
+    let file_names = || -> Vec<String> {
+        let entries = std::fs::read_dir(&data).unwrap().map(|entry| entry.unwrap());
+        let files = entries.filter(|entry| entry.path().is_file());
+        files.map(|file| file.file_name().into_string().unwrap()).collect()
+    };
+    blackbox::await_that("the reserve files exist", || {
+        file_names().iter().filter(|name| name.starts_with(".reserve")).count() == 4
+    });
     broker.stop();
-    let entries = std::fs::read_dir(broker.data()).unwrap().map(|entry| entry.unwrap());
-    let files = entries.filter(|entry| entry.path().is_file());
-    let names: Vec<String> = files.map(|file| file.file_name().into_string().unwrap()).collect();
-    assert!(names.iter().any(|name| name.starts_with(".reserve")), "{names:?}");
-    for name in names {
+    for name in file_names() {
         let suffix = name.rsplit_once('-').map_or("", |(_, suffix)| suffix);
         assert!(suffix.parse::<u32>().is_err(), "{name} is also a partition's name");
     }
