@@ -1,7 +1,7 @@
 //! Sorting and collecting that compile to little code (decision 0039).
 //!
 //! The standard library compiles a whole stable sort for each closure, including one inside every
-//! `collect` into a `BTreeMap`. These forms are slower to run, so the request path does not use them.
+//! `collect` into a `BTreeMap`. These forms run slower, so the request path avoids them.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
