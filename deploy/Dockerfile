@@ -8,7 +8,7 @@ FROM debian:bookworm-slim
 # The certificates are for OAuth providers, and curl is for health checks.
 # Group 0 owns the volume because OpenShift runs images under an arbitrary user of that group.
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends ca-certificates curl \
+    && apt-get install --yes --no-install-recommends ca-certificates curl libssl3 \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --uid 1000 --user-group --no-create-home --shell /usr/sbin/nologin corelane \
     && install -d -o 1000 -g 0 -m 0770 /var/lib/kafka/data
