@@ -61,6 +61,9 @@ struct Comparison<'a> {
 /// A sentence: a scenario is unknown, or a server does not come up.
 pub fn run(options: &Options, say: &mut (dyn FnMut(&str) + Send)) -> Result<Report, String> {
     let scenarios = chosen(&options.scenarios)?;
+    if options.targets.contains(&Target::Corelane) {
+        crate::servers::corelane_binary()?;
+    }
     uring::raise_open_files_limit().map_err(|error| format!("raising a limit: {error}"))?;
     let place = Place { folder: options.folder.clone(), pinned: false };
     let size = if options.quick { Size::QUICK } else { Size::FULL };

@@ -209,22 +209,8 @@ impl Server {
     }
 }
 
-static DIST_BINARY: OnceLock<PathBuf> = OnceLock::new();
-
-/// Builds the binary that packages contain and measures it from now on, unless `CORELANE_BIN` names
-/// another.
-pub(crate) fn use_dist_build() -> Result<(), String> {
-    if std::env::var_os("CORELANE_BIN").is_some() {
-        return Ok(());
-    }
-    let status = harness::cargo().args(["build", "--profile", "dist"]).status();
-    if !status.is_ok_and(|status| status.success()) {
-        return Err("`cargo build --profile dist` failed".to_owned());
-    }
-    DIST_BINARY.get_or_init(|| harness::workspace_root().join("target/dist/corelane"));
-    Ok(())
-}
-
-fn corelane_binary() -> Result<PathBuf, String> {
-    DIST_BINARY.get().cloned().map_or_else(harness::corelane_binary, Ok)
+/// The binary to measure. The first call may build it, so make that call before any measurement.
+pub(crate) fn corelane_binary() -> Result<PathBuf, String> {
+    static BINARY: OnceLock<Result<PathBuf, String>> = OnceLock::new();
+    BINARY.get_or_init(harness::dist_binary).clone()
 }

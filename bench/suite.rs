@@ -90,7 +90,7 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
         jobs.retain(|(load, on)| store.get(load.name, on.name).and_then(|it| it.value).is_none());
     }
     if jobs.iter().any(|(_, setup)| setup.target == Target::Corelane) {
-        crate::servers::use_dist_build()?;
+        crate::servers::corelane_binary()?;
     }
     uring::raise_open_files_limit().map_err(|error| format!("raising a limit: {error}"))?;
     let logs = workspace_root().join("target/bench-logs");

@@ -31,7 +31,9 @@ pub use process::{Process, signal};
 pub use program::{Jvm, Program};
 pub use properties::Properties;
 pub use retry::retry;
-pub use workspace::{cargo, corelane_binary, in_workspace, workspace_root};
+pub use workspace::{
+    build_dist, cargo, corelane_binary, dist_binary, in_workspace, workspace_root,
+};
 
 /// Fills every cache that the test suite uses: Kafka's jars, the compiled Java programs and the
 /// class data archive. Without this, the first test that needs one builds it while others wait.

@@ -43,3 +43,26 @@ pub fn corelane_binary() -> Result<PathBuf, String> {
     }
     Ok(binary)
 }
+
+/// Builds the binary that packages contain, with the profile `dist`.
+///
+/// # Errors
+/// The build fails.
+pub fn build_dist() -> Result<PathBuf, String> {
+    let target = workspace_root().join("target");
+    let mut build = cargo();
+    build.args(["build", "--locked", "--profile=dist", "--bin=corelane", "--target-dir"]);
+    match build.arg(&target).status() {
+        Ok(status) if status.success() => Ok(target.join("dist/corelane")),
+        Ok(_) => Err("`cargo build --profile dist` failed".to_owned()),
+        Err(error) => Err(format!("starting cargo: {error}")),
+    }
+}
+
+/// The binary of benchmarks and campaigns: `CORELANE_BIN`, or the result of [`build_dist`].
+///
+/// # Errors
+/// The named file does not exist, or the build fails.
+pub fn dist_binary() -> Result<PathBuf, String> {
+    if env::var_os("CORELANE_BIN").is_some() { corelane_binary() } else { build_dist() }
+}

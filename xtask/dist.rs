@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use crate::workspace_root;
 
@@ -63,7 +63,7 @@ pub fn build(options: &Options) -> Result<Packages, String> {
     let root = workspace_root();
     let out = options.out.clone().unwrap_or_else(|| root.join("target/dist"));
     let out = std::path::absolute(&out).map_err(at(&out))?;
-    let binary = options.binary.clone().map_or_else(|| release_binary(&root), Ok)?;
+    let binary = options.binary.clone().map_or_else(harness::build_dist, Ok)?;
     let work = out.join(".corelane-staging");
     if work.exists() {
         fs::remove_dir_all(&work).map_err(at(&work))?;
@@ -76,13 +76,6 @@ pub fn build(options: &Options) -> Result<Packages, String> {
     let deb = deb(&root, &work, &tree, &out, version)?;
     fs::remove_dir_all(&work).map_err(at(&work))?;
     Ok(Packages { tarball, deb })
-}
-
-fn release_binary(root: &Path) -> Result<PathBuf, String> {
-    let (mut cargo, target) = (crate::cargo(), root.join("target"));
-    cargo.args(["build", "--locked", "--profile=dist", "--bin", "corelane", "--target-dir"]);
-    output(cargo.arg(&target).current_dir(root).stderr(Stdio::inherit()))?;
-    Ok(target.join("dist/corelane"))
 }
 
 /// Lays out the installed files below `tree`.

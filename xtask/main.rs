@@ -99,17 +99,16 @@ fn run_campaign(name: &str) -> Result<(), String> {
     let boundaries = &[&sim[..], &["--", "--boundaries", "--seeds", "0..10"]].concat()[..];
     let cases = ["test", "--quiet", "-p", "blackbox", "--test", "cases", "--"];
     let cases = [&cases[..], &[&filter, "--nocapture", "--include-ignored"]].concat();
-    let tests: [&[&str]; 2] = [&["build", "--profile", "dist", "--quiet"], &cases];
     let lines = match name {
         "fuzz" => vec![fuzz],
         "boundaries" => vec![boundaries],
-        "" => vec![tests[0], tests[1], boundaries, fuzz],
-        _ => tests.to_vec(),
+        "" => vec![&cases, boundaries, fuzz],
+        _ => vec![&cases[..]],
     };
     for line in lines {
         let mut command = xtask::cargo();
-        if std::env::var_os("CORELANE_BIN").is_none() {
-            command.env("CORELANE_BIN", workspace_root().join("target/dist/corelane"));
+        if line == cases {
+            command.env("CORELANE_BIN", harness::dist_binary()?);
         }
         command.args(line).env("CORELANE_CAMPAIGN", "full").env("RUST_TEST_THREADS", "1");
         let status = command.status();
