@@ -6,7 +6,7 @@ use protocol::{ApiKey, Message, Reader, Request, ResponseHeader};
 use crate::error::{Error, Result};
 
 /// The largest accepted response.
-const RESPONSE_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// The size of the frame that follows a length prefix.
 pub fn response_length(prefix: [u8; 4]) -> Result<usize> {
