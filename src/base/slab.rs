@@ -84,6 +84,17 @@ impl<T> Slab<T> {
         Ok(Token { index, generation: 0 })
     }
 
+    /// Keeps a value for which the caller has ensured room, as `invariant` states. Unlike `expect`,
+    /// it does not format the value, which can be large or hold credentials.
+    ///
+    /// # Panics
+    /// If the slab is full.
+    #[track_caller]
+    pub fn must_insert(&mut self, value: T, invariant: &str) -> Token {
+        let Ok(token) = self.insert(value) else { panic!("the slab is full: {invariant}") };
+        token
+    }
+
     /// The value that `token` names, if it is still there.
     pub fn get(&self, token: Token) -> Option<&T> {
         let entry = self.entries.get(token.index())?;
@@ -139,6 +150,15 @@ impl<T> Slab<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[should_panic(expected = "the slab is full: one is enough")]
+    fn a_broken_invariant_is_named() {
+        let mut slab = Slab::new(1);
+        let token = slab.must_insert(7, "it is empty");
+        assert_eq!(slab.get(token), Some(&7));
+        slab.must_insert(8, "one is enough");
+    }
 
     #[test]
     fn a_token_never_finds_a_later_value_at_its_index() {

@@ -81,7 +81,7 @@ impl Files {
         name: impl FnOnce(T) -> FileStep,
     ) {
         let named = effect.map(|step| {
-            self.steps.insert(name(step)).expect("file effects are bounded by logs and requests")
+            self.steps.must_insert(name(step), "file effects are bounded by logs and requests")
         });
         effects.file(named);
     }

@@ -200,7 +200,7 @@ impl<S: Default> Server<S> {
         let name = self.settings.listeners.get(usize::from(listener)).cloned().unwrap_or_default();
         let client = Client::new(Principal::anonymous(), name, peer);
         let connection = Connection::new(socket, listener, client, now);
-        let token = self.connections.insert(connection).expect("the driver bounds connections");
+        let token = self.connections.must_insert(connection, "the driver bounds connections");
         assert!(self.by_socket.insert(socket, token).is_none(), "{socket:?} was opened twice");
         let count = self.listener_counts.of(listener);
         count.open += 1;
@@ -290,7 +290,7 @@ impl<S: Default> Server<S> {
         let id = socket.unwrap_or(SocketId(Token::NONE));
         connection.socket = id;
         self.listener_counts.of(connection.listener).open += 1;
-        let token = self.connections.insert(connection).expect("the driver bounds connections");
+        let token = self.connections.must_insert(connection, "the driver bounds connections");
         self.by_socket.insert(id, token);
         self.ready.push_back(token);
         if socket.is_none() {

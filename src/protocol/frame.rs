@@ -144,11 +144,20 @@ pub fn encode_response<R: Request>(
     version: i16,
     response: &R::Response,
 ) -> Result<Encoded, EncodeError> {
-    let header_version = R::API_KEY.response_header_version(version);
+    response_frame(R::API_KEY, correlation_id, version, &|writer| response.encode(writer, version))
+}
+
+fn response_frame(
+    api_key: ApiKey,
+    correlation_id: i32,
+    version: i16,
+    body: &dyn Fn(&mut Writer),
+) -> Result<Encoded, EncodeError> {
+    let header_version = api_key.response_header_version(version);
     let header = ResponseHeader { correlation_id, ..ResponseHeader::default() };
     encode_frame(|writer| {
         header.encode(writer, header_version);
-        response.encode(writer, version);
+        body(writer);
     })
 }
 
@@ -162,16 +171,27 @@ pub fn encode_request<R: Request>(
     version: i16,
     request: &R,
 ) -> Result<Encoded, EncodeError> {
+    let body = |writer: &mut Writer| request.encode(writer, version);
+    request_frame(R::API_KEY, correlation_id, client_id, version, &body)
+}
+
+fn request_frame(
+    api_key: ApiKey,
+    correlation_id: i32,
+    client_id: Option<Str>,
+    version: i16,
+    body: &dyn Fn(&mut Writer),
+) -> Result<Encoded, EncodeError> {
     let header = RequestHeader {
-        request_api_key: R::API_KEY.code(),
+        request_api_key: api_key.code(),
         request_api_version: version,
         correlation_id,
         client_id,
         ..RequestHeader::default()
     };
     encode_frame(|writer| {
-        header.encode(writer, R::API_KEY.request_header_version(version));
-        request.encode(writer, version);
+        header.encode(writer, api_key.request_header_version(version));
+        body(writer);
     })
 }
 

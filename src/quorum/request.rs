@@ -81,7 +81,7 @@ pub(crate) struct ControllerRequest {
 }
 
 impl ControllerRequest {
-    pub(crate) fn new<R: Request + Debug + 'static>(purpose: Purpose, request: R) -> Self {
+    pub(crate) fn new<R: Request + 'static>(purpose: Purpose, request: R) -> Self {
         Self { purpose, body: Box::new(request) }
     }
 
@@ -115,7 +115,7 @@ impl Debug for dyn Body {
     }
 }
 
-impl<R: Request + Debug + 'static> Body for R {
+impl<R: Request + 'static> Body for R {
     fn into_peer_request(self: Box<Self>) -> PeerRequest {
         PeerRequest::new(*self)
     }

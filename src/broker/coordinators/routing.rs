@@ -43,7 +43,7 @@ impl<R> Router<R> {
     }
 
     pub(super) fn ticket(&mut self, request: Token, index: usize) -> Token {
-        self.tickets.insert((request, index)).expect("admission has checked the limit")
+        self.tickets.must_insert((request, index), "admission has checked the limit")
     }
 
     /// Records a response. After the last one, returns all of them in request order.

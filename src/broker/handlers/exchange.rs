@@ -1,5 +1,6 @@
 //! A handler's interface to one request.
 
+use std::any::type_name;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -12,7 +13,7 @@ use config::{BrokerConfig, Layers};
 use intercom::{Fetched, LogDirectory, QuorumReply, QuorumRequest, Reply, Request};
 use network::{ErrorCodes, RequestContext};
 use protocol::create_topics_request::CreatableTopic;
-use protocol::{ErrorCode, RequestFrame};
+use protocol::{EncodeError, Encoded, ErrorCode, RequestFrame};
 use telemetry::TopicCounters;
 
 use super::creation_queue::Requester;
@@ -53,45 +54,46 @@ pub(super) struct Caches {
 
 /// The rest of a handler that waits. Each event consumes it; to wait again, it passes itself to
 /// [`Exchange::wait`]. It implements the events that it has asked for.
-pub(super) trait Continuation: Debug {
+pub(super) trait Continuation {
     /// A shard has replied to [`Exchange::send`].
     fn on_reply(self: Box<Self>, _: &mut Exchange<'_>, _: ShardId, _: Reply) {
-        unreachable!("{self:?} sent no request");
+        unreachable!("{} sent no request", type_name::<Self>());
     }
 
     /// The partitions of a delayed fetch have changed.
     fn on_update(self: Box<Self>, _: &mut Exchange<'_>, _: ShardId, _: Vec<Fetched>) {
-        unreachable!("{self:?} is not a fetch");
+        unreachable!("{} is not a fetch", type_name::<Self>());
     }
 
     /// The time of [`Exchange::set_timer`] or [`Exchange::set_timeout`] has come.
     fn on_timeout(self: Box<Self>, _: &mut Exchange<'_>) {
-        unreachable!("{self:?} set no timer");
+        unreachable!("{} set no timer", type_name::<Self>());
     }
 
     /// The image that [`Exchange::await_metadata`] waits for has arrived.
     fn on_metadata(self: Box<Self>, _: &mut Exchange<'_>) {
-        unreachable!("{self:?} does not wait for metadata");
+        unreachable!("{} does not wait for metadata", type_name::<Self>());
     }
 
     /// The result of [`Exchange::measure_disk_space`].
     fn on_disk_space(self: Box<Self>, _: &mut Exchange<'_>, _directory: u16, _: Option<Space>) {
-        unreachable!("{self:?} measured no directory");
+        unreachable!("{} measured no directory", type_name::<Self>());
     }
 
     /// The result of [`Exchange::validate_tls`].
     fn on_tls_validated(self: Box<Self>, _: &mut Exchange<'_>, _: Result<(), String>) {
-        unreachable!("{self:?} validated no TLS settings");
+        unreachable!("{} validated no TLS settings", type_name::<Self>());
+    }
+}
+
+/// Omits the state, which can hold a request with passwords.
+impl Debug for dyn Continuation {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Continuation")
     }
 }
 
 struct AwaitingQuorum<F>(F);
-
-impl<F> Debug for AwaitingQuorum<F> {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("AwaitingQuorum")
-    }
-}
 
 impl<F: FnOnce(&mut Exchange<'_>, QuorumReply)> Continuation for AwaitingQuorum<F> {
     fn on_reply(self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {
@@ -290,17 +292,25 @@ impl Exchange<'_> {
     pub(super) fn respond_with_gaps<R: ErrorCodes>(
         &mut self,
         response: &R::Response,
-        mut gaps: Vec<Vec<Part>>,
+        gaps: Vec<Vec<Part>>,
     ) {
         let RequestContext { correlation_id, version, .. } = *self.request();
-        let encoded = match protocol::encode_response::<R>(correlation_id, version, response) {
+        let encoded = protocol::encode_response::<R>(correlation_id, version, response);
+        if encoded.is_ok() {
+            self.requests.server_mut().count_errors::<R>(self.id, response);
+        }
+        self.send_response(encoded, gaps);
+    }
+
+    fn send_response(&mut self, encoded: Result<Encoded, EncodeError>, mut gaps: Vec<Vec<Part>>) {
+        let encoded = match encoded {
             Ok(encoded) => encoded,
             Err(error) => {
-                tracing::error!(api = %R::API_KEY, version, %error, "cannot encode the response");
+                let RequestContext { api, version, .. } = *self.request();
+                tracing::error!(api = %api.key, version, %error, "cannot encode the response");
                 return self.close(None);
             }
         };
-        self.requests.server_mut().count_errors::<R>(self.id, response);
         let mut parts = Vec::with_capacity(encoded.parts.len());
         for part in encoded.parts {
             match part {

@@ -1,6 +1,5 @@
 //! Sends the parts of a request to the shards that own them, and gathers the outcomes.
 
-use std::fmt::{self, Debug};
 use std::iter::Map;
 use std::vec::IntoIter;
 
@@ -260,13 +259,6 @@ impl<L, P: Part> Replies<L, P> {
 struct FanOut<L, P: Part, F> {
     replies: Replies<L, P>,
     finish: F,
-}
-
-impl<L, P: Part, F> Debug for FanOut<L, P, F> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (parts, owners) = (self.replies.slots.len(), self.replies.owners_left);
-        write!(formatter, "a request for {parts} partitions that waits for {owners} owners")
-    }
 }
 
 impl<L, P, F> Continuation for FanOut<L, P, F>

@@ -198,7 +198,7 @@ impl LogSet {
     ) -> Token {
         let mut log = open(&mut self.new_effects);
         log.set_space(self.space(log.directory()));
-        let token = self.logs.insert(log).expect("logs are bounded");
+        let token = self.logs.must_insert(log, "logs are bounded");
         submit(cx, token, &mut self.new_effects);
         token
     }
@@ -232,7 +232,7 @@ impl LogSet {
             log.succeed(now, &mut old, effects);
         });
         old.remove_renamed(cx.now);
-        let old = self.logs.insert(old).expect("its slot was just freed");
+        let old = self.logs.must_insert(old, "its slot was just freed");
         self.set_timer(old);
         self.set_timer(source);
     }

@@ -191,7 +191,7 @@ impl Verifier {
 
     fn start(&mut self, now: Instant, writer: Writer, batch: ClientBatch) {
         let pending = Pending { writer, batches: vec![batch], started_at: now, deadline: None };
-        let id = self.pending.insert(pending).expect("there is room");
+        let id = self.pending.must_insert(pending, "there is room");
         let deadline = self.timers.set(now + VERIFICATION_TIMEOUT, Timer::Deadline(id));
         self.pending.get_mut(id).expect("it was just inserted").deadline = Some(deadline);
         self.by_writer.insert(writer, id);

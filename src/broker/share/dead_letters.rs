@@ -152,7 +152,7 @@ impl DeadLetterWriter {
         {
             let deadline = cx.now.mono + TIMEOUT;
             let task = Task { key, deadline, backoff: BACKOFF_MIN, draft: Draft::new() };
-            self.runnable.push_back(self.tasks.insert(task).expect("the slab has room"));
+            self.runnable.push_back(self.tasks.must_insert(task, "the slab has room"));
         }
         let mut budget = TURN_BYTES_MAX;
         while budget > 0

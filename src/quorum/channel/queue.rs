@@ -88,7 +88,7 @@ impl RequestQueue {
     pub(crate) fn forward(&mut self, request: PendingRequest) -> Purpose {
         let traffic = traffic_of(&request);
         self.queue(traffic).in_flight += 1;
-        Purpose::Forwarded(traffic, self.forwarded.insert(Some(request)).expect("pop left room"))
+        Purpose::Forwarded(traffic, self.forwarded.must_insert(Some(request), "pop left room"))
     }
 
     /// Forwarding has ended. Returns the request unless it has expired.

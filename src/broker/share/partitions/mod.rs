@@ -560,7 +560,7 @@ impl SharePartitions {
             in_flight_records: 0,
             expired_locks: 0,
         };
-        let id = self.entries.insert(entry).expect("the table is not full");
+        let id = self.entries.must_insert(entry, "the table is not full");
         self.group(cx, group).partitions.insert(key, id);
         self.by_log.entry(log).or_default().push(id);
         logs.follow(log);

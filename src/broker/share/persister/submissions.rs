@@ -107,7 +107,7 @@ impl Submissions {
             self.operations[pool as usize] += count;
             self.expire_at = self.expire_at.min(deadline);
             let submission = Submission { origin, pool, deadline, responses, missing: count };
-            (self.pending.insert(submission).expect("each one has an operation"), count)
+            (self.pending.must_insert(submission, "each one has an operation"), count)
         };
         (0..count).map(move |index| Slot { submission, index })
     }

@@ -21,7 +21,7 @@ impl Io {
     }
 
     pub(super) fn submit(&mut self, effect: FileEffect<Step>, effects: &mut Effects<Message>) {
-        effects.file(effect.map(|step| self.steps.insert(step).expect("few operations overlap")));
+        effects.file(effect.map(|step| self.steps.must_insert(step, "few operations overlap")));
     }
 
     pub(super) fn submit_all(

@@ -37,7 +37,7 @@ impl RangeReads {
 
     /// Registers a read for [`RangeReads::start`].
     pub(super) fn add(&mut self, fetch: Option<Token>, request: ReadRequest) -> Token {
-        self.reads.insert(RangeRead { fetch, request, parts: None }).expect("few reads overlap")
+        self.reads.must_insert(RangeRead { fetch, request, parts: None }, "few reads overlap")
     }
 
     /// The reads that wait for a file position or for the end of a truncation.
