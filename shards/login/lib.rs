@@ -4,7 +4,7 @@
 //! Depends on: `sasl`, `config`, `tls`. Deliberately absent: connections and Kafka's requests.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this crate does the I/O")]
 
-mod java;
+mod jaas_file;
 #[cfg(feature = "gssapi")]
 mod kerberos;
 mod mechanisms;
@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use config::{BrokerConfig, Pairs, SecurityProtocol};
 use sasl::{ClientMechanism, ListenerSasl, NodeSasl, ScramMechanism};
+use tls::SystemProperties;
 
-use crate::java::{CHECK_REVOCATION, SystemProperties};
 pub use crate::mechanisms::{check_class, check_mechanism};
 use crate::settings::Settings;
 
@@ -28,13 +28,18 @@ const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 ///
 /// With GSSAPI this re-executes the process, so call it before anything that must not repeat.
 pub fn node(config: &BrokerConfig) -> Result<NodeSasl, String> {
-    node_with(config, &SystemProperties::from_environment())
+    match SystemProperties::from_environment() {
+        Ok(java) => node_with(config, &java),
+        // The options cannot affect a node without security, which must keep starting.
+        Err(_) if !config::is_secured(config) => node_with(config, &SystemProperties::default()),
+        Err(error) => Err(error),
+    }
 }
 
 /// The mechanism of Kafka client properties; `None` unless `security.protocol` uses SASL. The
 /// remark on [`node`] applies.
 pub fn client(properties: &Pairs) -> Result<Option<Arc<dyn ClientMechanism>>, String> {
-    let java = SystemProperties::from_environment();
+    let java = SystemProperties::from_environment()?;
     let settings = Settings::new(properties, &java);
     if !settings.get("security.protocol").is_some_and(uses_sasl) {
         return Ok(None);
@@ -44,10 +49,8 @@ pub fn client(properties: &Pairs) -> Result<Option<Arc<dyn ClientMechanism>>, St
 }
 
 fn node_with(config: &BrokerConfig, java: &SystemProperties) -> Result<NodeSasl, String> {
-    let checks_revocation =
-        java.get(CHECK_REVOCATION).is_some_and(|it| it.eq_ignore_ascii_case("true"));
-    if checks_revocation && !config::tls_listeners(config).is_empty() {
-        return Err(format!("-D{CHECK_REVOCATION}: certificate revocation is not supported"));
+    if !config::tls_listeners(config).is_empty() {
+        java.refuse_revocation_checks()?;
     }
     let settings = Settings::new(config.settings().originals(), java);
     let mut sasl = NodeSasl { build_listener: Some(dynamic_listener), ..NodeSasl::default() };
@@ -96,7 +99,7 @@ fn dynamic_listener(name: &str, properties: &Pairs) -> Result<Arc<ListenerSasl>,
     if let Some((key, _)) = jaas.find(|(_, value)| config::has_placeholder(value)) {
         return Err(format!("{key} has a placeholder, which would become a password"));
     }
-    let java = SystemProperties::parse("");
+    let java = SystemProperties::default();
     let settings = Settings::new(properties, &java).for_listener(name);
     let mut mechanisms = settings.list("sasl.enabled.mechanisms");
     match mechanisms.find(|it| *it != "PLAIN" && ScramMechanism::of_name(it).is_none()) {

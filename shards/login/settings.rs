@@ -4,8 +4,9 @@ use std::str::FromStr;
 
 use config::{Pairs, key};
 use sasl::jaas::{self, Module};
+use tls::SystemProperties;
 
-use crate::java::{JAAS_FILE, SystemProperties};
+use crate::jaas_file::{self, JAAS_FILE};
 
 /// The package of Kafka's security classes. Class names in this crate are relative to it.
 const PACKAGE: &str = "org.apache.kafka.common.security.";
@@ -78,6 +79,7 @@ impl<'a> Settings<'a> {
         for module in self.modules()? {
             let all = [PLAIN_MODULE, SCRAM_MODULE, OAUTH_MODULE, KERBEROS_MODULE];
             let class = known_class("JAAS login module", &module.class, &all)?;
+            self.check_allowed(&module.class)?;
             found.extend(classes.iter().position(|it| *it == class).map(|rank| (rank, module)));
         }
         found.sort_by_key(|(rank, _)| *rank);
@@ -88,6 +90,16 @@ impl<'a> Settings<'a> {
         merged.ok_or(format!("the JAAS configuration has no {}", classes.join(" or ")))
     }
 
+    fn check_allowed(&self, module: &str) -> Result<(), String> {
+        const ALLOWED: &str = "org.apache.kafka.allowed.login.modules";
+        const DISALLOWED: &str = "org.apache.kafka.disallowed.login.modules";
+        match [ALLOWED, DISALLOWED].map(|key| self.java.lists(key, module)) {
+            [Some(false), _] => Err(format!("{module} is not in -D{ALLOWED}")),
+            [None, Some(true)] => Err(format!("{module} is in -D{DISALLOWED}")),
+            _ => Ok(()),
+        }
+    }
+
     fn modules(&self) -> Result<Vec<Module>, String> {
         // As in Kafka, a server takes this key only with both prefixes.
         let [key, ..] = self.names("sasl.jaas.config");
@@ -95,8 +107,10 @@ impl<'a> Settings<'a> {
             return Ok(vec![jaas::parse_inline(text).map_err(|error| format!("{key}: {error}"))?]);
         }
         let modules = match self.listener.map(str::to_lowercase) {
-            Some(name) => self.java.jaas_section(&[&format!("{name}.KafkaServer"), "KafkaServer"]),
-            None => self.java.jaas_section(&["KafkaClient"]),
+            Some(name) => {
+                jaas_file::section(self.java, &[&format!("{name}.KafkaServer"), "KafkaServer"])
+            }
+            None => jaas_file::section(self.java, &["KafkaClient"]),
         };
         modules?.ok_or(format!("set {key}, or -D{JAAS_FILE}=FILE in KAFKA_OPTS"))
     }

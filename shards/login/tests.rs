@@ -38,7 +38,8 @@ fn build(settings: &str, java: &str) -> Result<NodeSasl, String> {
     ));
     let config = BrokerConfig::parse(text.as_bytes()).map_err(|error| error.to_string())?;
     assert!(!format!("{:?}", config::Layers::new(config.clone())).contains("s3cret"));
-    node_with(&config, &SystemProperties::parse(java))
+    let variable = |name: &str| (name == "KAFKA_OPTS").then(|| java.to_owned());
+    node_with(&config, &SystemProperties::from_variables(&variable)?)
 }
 
 /// The user, or the reason for the failure.
@@ -114,6 +115,78 @@ fn signatures_and_claims_are_checked() {
 }
 
 #[test]
+fn keys_that_bend_the_standard_are_used_and_unusable_ones_are_reported() {
+    use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, BASE64_URL_SAFE_NO_PAD, Engine as _};
+    use serde_json::{Value, json};
+    let key = serde_json::from_str::<Value>(KEYS).unwrap()["keys"][0].clone();
+    let modulus = BASE64_URL_SAFE_NO_PAD.decode(key["n"].as_str().unwrap()).unwrap();
+    let token = TOKENS.lines().nth(1).unwrap().rsplit(' ').next().unwrap();
+    for (member, value, is_used, warning) in [
+        ("n", json!(BASE64_URL_SAFE.encode(&modulus)), true, None),
+        ("n", json!(BASE64_STANDARD.encode([&[0], &*modulus].concat())), true, None),
+        ("e", json!("AAEAAQ"), true, None),
+        ("alg", json!("RSA"), true, None),
+        ("use", json!("enc"), false, None),
+        ("alg", json!("RSA-OAEP"), false, None),
+        ("key_ops", json!(["encrypt"]), false, None),
+        ("n", json!(BASE64_URL_SAFE.encode(&modulus[..128])), false, Some("2048")),
+        ("e", json!("?"), false, Some("e is not base64")),
+        ("kty", json!("oct"), false, Some("unsupported type")),
+    ] {
+        let mut key = key.clone();
+        key[member] = value;
+        let (_file, path) = file(&json!({ "keys": [key] }).to_string());
+        let url = format!("sasl.oauthbearer.jwks.endpoint.url=file:{path}");
+        let node = build(&format!("{OAUTH}\n{url}"), "").unwrap();
+        assert_eq!(log_in(&node, bearer::present(token, &[])) == "ann", is_used, "{key}");
+        let warnings = node.warnings();
+        assert_eq!(warnings.len(), warning.iter().len(), "{warnings:?}");
+        assert!(warning.is_none_or(|it| warnings[0].contains(it) && warnings[0].contains("\"a\"")));
+    }
+}
+
+#[test]
+fn an_ec_key_may_have_coordinates_of_another_length() {
+    use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine as _};
+    use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ALGORITHM, EcdsaKeyPair};
+    let generate = || rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+    let mut pairs = std::iter::repeat_with(generate);
+    let pair = pairs.find(|it| it.public_key_raw()[1] == 0).unwrap();
+    let (short, long) = (&pair.public_key_raw()[2..33], [&[0], &pair.public_key_raw()[33..]]);
+    let [x, y] = [BASE64.encode(short), BASE64.encode(long.concat())];
+    let key = serde_json::json!({"keys": [{"kty": "EC", "crv": "P-256", "x": x, "y": y}]});
+    let claims = r#"{"sub": "ann", "iss": "idp", "aud": "kafka", "exp": 2000}"#;
+    let signed = [r#"{"alg": "ES256"}"#, claims].map(|it| BASE64.encode(it)).join(".");
+    let random = ring::rand::SystemRandom::new();
+    let signer = EcdsaKeyPair::from_pkcs8(&ALGORITHM, &pair.serialize_der(), &random).unwrap();
+    let signature = BASE64.encode(signer.sign(&random, signed.as_bytes()).unwrap());
+    let (_file, path) = file(&key.to_string());
+    let node = build(&format!("{OAUTH}\nsasl.oauthbearer.jwks.endpoint.url=file:{path}"), "");
+    let client = bearer::present(&format!("{signed}.{signature}"), &[]);
+    assert_eq!(log_in(&node.unwrap(), client), "ann");
+}
+
+#[test]
+fn kafkas_allow_lists_apply_if_they_are_set() {
+    let url = "file:testdata/keys.json";
+    let settings = format!("{OAUTH}\nsasl.oauthbearer.jwks.endpoint.url={url}");
+    let module = expand("~oauthbearer.OAuthBearerLoginModule");
+    for (option, value, is_allowed) in [
+        ("sasl.oauthbearer.allowed.urls", format!("file:other,{url}"), true),
+        ("sasl.oauthbearer.allowed.urls", String::new(), false),
+        ("allowed.login.modules", module.clone(), true),
+        ("allowed.login.modules", "x.Other".to_owned(), false),
+        ("disallowed.login.modules", module, false),
+    ] {
+        let result = build(&settings, &format!("-Dorg.apache.kafka.{option}={value}"));
+        assert_eq!(
+            result.map(drop).map_err(|it| it.contains(option)).err(),
+            (!is_allowed).then_some(true)
+        );
+    }
+}
+
+#[test]
 fn a_new_key_works_at_once_and_a_removed_one_is_dropped() {
     let (_file, path) = file(r#"{"keys": []}"#);
     let key = "sasl.oauthbearer.jwks.endpoint";
@@ -143,18 +216,16 @@ fn a_clients_token_is_replaced_when_its_lifetime_runs_out() {
     eventually(|| (log_in(&node, client.start("")) == "new").then_some(()));
 }
 
-#[test]
-fn keys_are_fetched_over_https_only_from_a_trusted_server() {
-    let [own, other] =
-        [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".into()]).unwrap());
-    let key = own.signing_key.serialize_der().try_into().unwrap();
-    #[allow(deprecated, reason = "ring is the only provider")]
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
-    let config = Arc::new(config.with_single_cert(vec![own.cert.der().clone()], key).unwrap());
+/// Serves `KEYS` over HTTPS on a free port, until the test ends.
+fn serve_keys(certificate: &rcgen::Certificate, key: &rcgen::KeyPair) -> u16 {
+    let pem = certificate.pem();
+    let settings = [("key", key.serialize_pem()), ("certificate.chain", pem)];
+    let settings = settings.map(|(key, value)| (format!("ssl.keystore.{key}"), value));
+    let config = tls::server_config(&settings.into()).unwrap();
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
-        for socket in listener.incoming().take(2) {
+        for socket in listener.incoming() {
             let session = rustls::ServerConnection::new(Arc::clone(&config)).unwrap();
             let mut stream = rustls::StreamOwned::new(session, socket.unwrap());
             if BufReader::new(&mut stream).lines().map_while(Result::ok).any(|it| it.is_empty()) {
@@ -164,15 +235,37 @@ fn keys_are_fetched_over_https_only_from_a_trusted_server() {
             }
         }
     });
-    let [trusted, untrusted] = [own, other].map(|trusted| {
-        let (_file, path) = file(&trusted.cert.pem());
-        let store = format!(" ssl.truststore.type=PEM ssl.truststore.location=\"{path}\";");
-        let url = format!("\nsasl.oauthbearer.jwks.endpoint.url=https://127.0.0.1:{port}/keys");
-        build(&(OAUTH.replace(';', &store) + &url), "")
-    });
+    port
+}
+
+#[test]
+fn keys_are_fetched_over_https_only_from_a_trusted_server() {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let other = rcgen::generate_simple_self_signed(["127.0.0.1".into()]).unwrap().cert;
     let token = TOKENS.lines().nth(1).unwrap().rsplit(' ').next().unwrap();
-    assert_eq!(log_in(&trusted.unwrap(), bearer::present(token, &[])), "ann");
-    assert!(untrusted.unwrap_err().contains("invalid peer certificate"));
+    // The second certificate is marked as a CA, and has its host only in the common name.
+    let mut marked = rcgen::CertificateParams::default();
+    marked.distinguished_name.push(rcgen::DnType::CommonName, "localhost");
+    marked.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let ordinary = rcgen::CertificateParams::new(["127.0.0.1".into()]).unwrap();
+    for (params, host, other_host) in
+        [(ordinary, "127.0.0.1", "localhost"), (marked, "localhost", "127.0.0.1")]
+    {
+        let own = params.self_signed(&key).unwrap();
+        let port = serve_keys(&own, &key);
+        let fetch = |trusted: &rcgen::Certificate, host| {
+            let (_file, path) = file(&trusted.pem());
+            let store = format!(
+                " ssl.truststore.type=PEM ssl.truststore.location=\"{path}\" \
+                 ssl.endpoint.identification.algorithm=\"\";"
+            );
+            let url = format!("\nsasl.oauthbearer.jwks.endpoint.url=https://{host}:{port}/keys");
+            build(&(OAUTH.replace(';', &store) + &url), "")
+        };
+        assert_eq!(log_in(&fetch(&own, host).unwrap(), bearer::present(token, &[])), "ann");
+        assert!(fetch(&other, host).unwrap_err().contains("invalid peer certificate"));
+        assert!(fetch(&own, other_host).unwrap_err().contains("is not valid for the host"));
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The loaded TLS settings of one listener (`SslFactory`).
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use api::TlsListener;
@@ -10,23 +11,29 @@ use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig, Side};
 
-use crate::certificate::{Certificate, distinguished_name};
+use crate::algorithms::{self, Algorithms};
+use crate::certificate::Certificate;
+use crate::java::SystemProperties;
 use crate::mapping::MappingRules;
 use crate::properties::{self, Properties, is};
 use crate::session::Session;
-use crate::stores;
-use crate::trust::Verifier;
+use crate::signature::{Scheme, SigningKey};
+use crate::stores::{self, Identity};
+use crate::trust::Trust;
+use crate::verifier::Verifier;
 
 /// Creates the sessions of a listener. They are never resumed, so each verifies its peer against
 /// the current trust store.
-#[derive(Debug)]
 pub struct Context {
     listener: TlsListener,
-    key: Option<Arc<CertifiedKey>>,
-    verifier: Arc<Verifier>,
+    identity: Option<Identity>,
+    trust: Arc<Trust>,
+    /// Whether `trust` has the operating system's certificates, for want of a trust store.
+    trusts_system: bool,
     rules: Option<Arc<MappingRules>>,
     server: Option<Arc<ServerConfig>>,
-    client: Arc<ClientConfig>,
+    /// An error matters only once the listener is used for outbound connections.
+    client: Result<Arc<ClientConfig>, String>,
 }
 
 /// The configuration for the `ssl.*` properties of a Kafka client.
@@ -34,6 +41,17 @@ pub struct Context {
 /// # Errors
 /// A message that names the setting and the cause.
 pub fn client_config(properties: &BTreeMap<String, String>) -> Result<Arc<ClientConfig>, String> {
+    client_config_with(properties, &SystemProperties::from_environment()?)
+}
+
+/// The same with other JVM options than those of the process.
+///
+/// # Errors
+/// A message that names the setting and the cause.
+pub fn client_config_with(
+    properties: &BTreeMap<String, String>,
+    java: &SystemProperties,
+) -> Result<Arc<ClientConfig>, String> {
     let listener = TlsListener {
         name: Arc::default(),
         inbound: false,
@@ -41,7 +59,7 @@ pub fn client_config(properties: &BTreeMap<String, String>) -> Result<Arc<Client
         identifies_clients: false,
         properties: properties.clone(),
     };
-    Ok(Context::load(&listener)?.client)
+    Context::load(&listener, java)?.client
 }
 
 /// The configuration of a server with these `ssl.*` properties.
@@ -56,7 +74,8 @@ pub fn server_config(properties: &BTreeMap<String, String>) -> Result<Arc<Server
         identifies_clients: false,
         properties: properties.clone(),
     };
-    Ok(Context::load(&listener)?.server.expect("an inbound listener has a server side"))
+    let context = Context::load(&listener, &SystemProperties::from_environment()?)?;
+    Ok(context.server.expect("an inbound listener has a server side"))
 }
 
 impl Context {
@@ -76,38 +95,60 @@ impl Context {
     /// If `host` is neither a DNS name nor an IP address.
     pub fn connect(&self, host: &str) -> Result<Session, String> {
         let name = ServerName::try_from(host).map_err(|error| format!("{host:?}: {error}"))?;
-        let connection = UnbufferedClientConnection::new(Arc::clone(&self.client), name.to_owned());
+        let connection = UnbufferedClientConnection::new(self.client.clone()?, name.to_owned());
         connection.map(Session::client).map_err(|error| error.to_string())
     }
 
-    pub(crate) fn load(listener: &TlsListener) -> Result<Self, String> {
+    /// Whether the listener asks clients for a certificate.
+    pub fn verifies_clients(&self) -> bool {
+        self.server.is_some() && verifies_clients(&self.listener.properties)
+    }
+
+    /// Verifies the chain in a PEM file as if a client had presented it. Returns the user name,
+    /// unless that comes from SASL.
+    ///
+    /// # Errors
+    /// Why the client would be rejected.
+    pub fn check_client(&self, path: &str) -> Result<Option<String>, String> {
+        let chain = stores::pem_file(path)?;
+        let (leaf, issuers) = chain.split_first().expect("a store has a certificate");
+        let issuers: Vec<_> = issuers.iter().map(|it| it.der.clone()).collect();
+        self.trust.verify(leaf, &issuers, Side::Client, UnixTime::now())?;
+        self.rules.as_ref().map(|rules| rules.principal(leaf.subject())).transpose()
+    }
+
+    pub(crate) fn load(listener: &TlsListener, java: &SystemProperties) -> Result<Self, String> {
         let properties = &listener.properties;
         properties::check_supported(properties)?;
         let rules = properties.get("ssl.principal.mapping.rules").map_or("DEFAULT", String::as_str);
         let rules = listener.identifies_clients.then(|| MappingRules::parse(rules)).transpose()?;
-        let key = stores::key_store(properties)?.map(Arc::new);
-        let trusted = if listener.outbound || verifies_clients(properties) {
-            stores::trusted_certificates(properties)?
-        } else {
-            stores::trust_store(properties)?.unwrap_or_default()
+        let identity = stores::key_store(properties)?;
+        let verifies_peers = listener.outbound || verifies_clients(properties);
+        let mut trusted = stores::trust_store(properties)?;
+        if verifies_peers {
+            java.refuse_revocation_checks()?;
+        }
+        if verifies_peers && trusted.is_none() {
+            trusted = stores::java_trust_store(java)?;
+        }
+        let trusts_system = verifies_peers && trusted.is_none();
+        let trusted = trusted.or_else(|| trusts_system.then(stores::system_certificates));
+        let trust = Arc::new(Trust::new(trusted.unwrap_or_default(), java)?);
+        let server = listener.inbound.then(|| server(properties, java, identity.as_ref(), &trust));
+        let server = server.transpose()?.map(Arc::new);
+        let client = match client(properties, java, identity.as_ref(), &trust) {
+            Err(cause) if listener.outbound => return Err(cause),
+            client => client.map(Arc::new),
         };
-        let verifier = Arc::new(Verifier::new(properties, trusted));
-        let server = listener.inbound.then(|| server(properties, key.clone(), &verifier));
-        Ok(Self {
-            listener: listener.clone(),
-            server: server.transpose()?.map(Arc::new),
-            client: Arc::new(client(properties, key.clone(), &verifier)?),
-            rules: rules.map(Arc::new),
-            key,
-            verifier,
-        })
+        let (listener, rules) = (listener.clone(), rules.map(Arc::new));
+        Ok(Self { listener, identity, trust, trusts_system, rules, server, client })
     }
 
     /// Checks that replacing `old` does not lock out clients or other nodes (KIP-226, KIP-978).
     pub(crate) fn check_replaces(&self, old: &Self) -> Result<(), String> {
         let allows = |key| is(&self.listener.properties, key, "true");
         if let (Some(old), Some(new)) = (old.leaf(), self.leaf()) {
-            if distinguished_name(old.subject()) != distinguished_name(new.subject())
+            if old.subject().to_string() != new.subject().to_string()
                 && !allows("ssl.allow.dn.changes")
             {
                 return Err(format!("{new} cannot replace {old} without ssl.allow.dn.changes"));
@@ -116,7 +157,7 @@ impl Context {
             if let Some(lost) = old.alternative_names().iter().find(|name| !kept.contains(name))
                 && !allows("ssl.allow.san.changes")
             {
-                return Err(format!("{new} cannot drop {lost:?} without ssl.allow.san.changes"));
+                return Err(format!("{new} cannot drop {lost} without ssl.allow.san.changes"));
             }
         }
         // The old settings stand for those of the other nodes, unless they already fail.
@@ -127,38 +168,66 @@ impl Context {
         Ok(())
     }
 
-    /// Logs the certificate in use, and settings that are likely mistakes.
+    /// Logs the certificate in use.
     pub(crate) fn log_loaded(&self) {
         let (listener, leaf) = (&*self.listener.name, self.leaf());
-        let subject = leaf.as_ref().map(|leaf| distinguished_name(leaf.subject()));
-        let serial = leaf.as_ref().map(|leaf| leaf.raw_serial_as_string());
-        let expires = leaf.as_ref().map(|leaf| leaf.validity().not_after.to_string());
+        let subject = leaf.map(|leaf| leaf.subject().to_string());
+        let serial = leaf.and_then(|leaf| leaf.serial_number().to_bn().ok()).map(|number| {
+            number.to_vec().iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":")
+        });
+        let expires = leaf.map(|leaf| leaf.not_after().to_string());
         tracing::info!(listener, subject, serial, expires, "loaded TLS settings");
-        let suites = properties::unsupported_suites(&self.listener.properties);
+    }
+
+    /// Each certificate or key that is or will be rejected, and settings that are likely mistakes.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let (mut warnings, now) = (Vec::new(), UnixTime::now());
+        let suites = algorithms::unsupported_suites(&self.listener.properties);
         if !suites.is_empty() {
-            tracing::warn!(listener, ?suites, "these ssl.cipher.suites are not supported");
+            warnings.push(format!("these ssl.cipher.suites are not supported: {suites:?}"));
+        }
+        if !self.trusts_system {
+            warnings.extend(self.trust.unusable(now).iter().map(|it| format!("trust store: {it}")));
+        } else if self.verifies_clients() {
+            let text = "there is no trust store, so any CA of the operating system can issue \
+                        client certificates; set ssl.truststore.location";
+            warnings.push(text.to_owned());
+        }
+        if let Some(Identity { leaf, issuers, rejected, .. }) = &self.identity {
+            warnings.extend(rejected.iter().cloned());
+            let issuers = issuers.iter().map(|der| Certificate::parse(der)?.check_validity(now));
+            let usage = self.listener.inbound.then(|| leaf.check_usage(Side::Server));
+            let causes = issuers.chain(usage).filter_map(Result::err);
+            warnings.extend(causes.map(|it| format!("peers may reject this node: {it}")));
         }
         if self.listener.outbound
             && let Err(cause) = self.check_trusts(self)
         {
-            tracing::warn!(listener, "nodes with this trust store will reject this node: {cause}");
+            warnings.push(format!("nodes with this trust store will reject this node: {cause}"));
         }
+        let name = self.listener.name.escape_debug();
+        warnings.iter().map(|warning| format!("listener {name}: {warning}")).collect()
     }
 
     fn check_trusts(&self, peer: &Self) -> Result<(), String> {
-        let chain = peer.key.as_ref().and_then(|key| key.cert.split_first());
-        let Some((leaf, rest)) = chain else { return Ok(()) };
+        let Some(Identity { leaf, issuers, .. }) = &peer.identity else { return Ok(()) };
         if peer.listener.inbound {
-            self.verifier.verify_chain(leaf, rest, Side::Server, UnixTime::now())?;
+            self.trust.verify(leaf, issuers, Side::Server, UnixTime::now())?;
         }
         if verifies_clients(&self.listener.properties) {
-            self.verifier.verify_chain(leaf, rest, Side::Client, UnixTime::now())?;
+            self.trust.verify(leaf, issuers, Side::Client, UnixTime::now())?;
         }
         Ok(())
     }
 
-    fn leaf(&self) -> Option<Certificate<'_>> {
-        Certificate::parse(self.key.as_ref()?.cert.first()?).ok()
+    fn leaf(&self) -> Option<&Certificate> {
+        self.identity.as_ref().map(|identity| &identity.leaf)
+    }
+}
+
+impl fmt::Debug for Context {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Context").field("listener", &self.listener).finish_non_exhaustive()
     }
 }
 
@@ -168,18 +237,23 @@ fn verifies_clients(properties: &Properties) -> bool {
 
 fn server(
     properties: &Properties,
-    key: Option<Arc<CertifiedKey>>,
-    verifier: &Arc<Verifier>,
+    java: &SystemProperties,
+    identity: Option<&Identity>,
+    trust: &Arc<Trust>,
 ) -> Result<ServerConfig, String> {
-    let key = key.ok_or("no key store: set ssl.keystore.location or ssl.keystore.key")?;
-    let builder = ServerConfig::builder_with_provider(properties::provider(properties))
-        .with_protocol_versions(&properties::versions(properties)?)
+    let identity = identity.ok_or("no key store: set ssl.keystore.location or ssl.keystore.key")?;
+    let Algorithms { provider, versions, schemes } =
+        Algorithms::new(properties, java, Side::Server)?;
+    let resolver = resolver(identity, &schemes)?;
+    let builder = ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&versions)
         .map_err(|error| error.to_string())?;
+    let verifier = Arc::new(Verifier::new(properties, Arc::clone(trust), schemes));
     let builder = match verifies_clients(properties) {
-        true => builder.with_client_cert_verifier(verifier.clone()),
+        true => builder.with_client_cert_verifier(verifier),
         false => builder.with_no_client_auth(),
     };
-    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
+    let mut config = builder.with_cert_resolver(resolver);
     config.ignore_client_order = true;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -188,18 +262,29 @@ fn server(
 
 fn client(
     properties: &Properties,
-    key: Option<Arc<CertifiedKey>>,
-    verifier: &Arc<Verifier>,
+    java: &SystemProperties,
+    identity: Option<&Identity>,
+    trust: &Arc<Trust>,
 ) -> Result<ClientConfig, String> {
-    let builder = ClientConfig::builder_with_provider(properties::provider(properties))
-        .with_protocol_versions(&properties::versions(properties)?)
+    let Algorithms { provider, versions, schemes } =
+        Algorithms::new(properties, java, Side::Client)?;
+    let resolver = identity.map(|identity| resolver(identity, &schemes)).transpose()?;
+    let verifier = Arc::new(Verifier::new(properties, Arc::clone(trust), schemes));
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&versions)
         .map_err(|error| error.to_string())?
         .dangerous()
-        .with_custom_certificate_verifier(verifier.clone());
-    let mut config = match key {
-        Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+        .with_custom_certificate_verifier(verifier);
+    let mut config = match resolver {
+        Some(resolver) => builder.with_client_cert_resolver(resolver),
         None => builder.with_no_client_auth(),
     };
     config.resumption = Resumption::disabled();
     Ok(config)
+}
+
+fn resolver(identity: &Identity, schemes: &[Scheme]) -> Result<Arc<SingleCertAndKey>, String> {
+    let chain = [&identity.leaf.der].into_iter().chain(&identity.issuers).cloned().collect();
+    let key = Arc::new(SigningKey::new(&identity.key, schemes)?);
+    Ok(Arc::new(CertifiedKey::new(chain, key).into()))
 }

@@ -1,24 +1,34 @@
-//! TLS with Kafka's `ssl.*` settings: key and trust stores, certificate verification, principal
-//! mapping, and sessions that hold no buffer while they are idle.
+//! TLS with Kafka's `ssl.*` settings and the JVM's security options: key and trust stores,
+//! certificate verification, principal mapping, and sessions that hold no buffer while they are
+//! idle.
 //!
-//! Depends on: `api` and rustls. Deliberately absent: sockets and threads, which are in `runtime`.
-//! Loading reads files, so it never runs on a core.
+//! Depends on: `api`, rustls for the protocol, and OpenSSL for certificates and keys. Deliberately
+//! absent: sockets and threads, which are in `runtime`. Loading reads files, so it never runs on a
+//! core.
 #![deny(clippy::indexing_slicing)]
 
+mod algorithms;
 mod certificate;
 mod context;
-mod legacy;
+mod disabled;
+mod file;
+mod java;
 mod mapping;
+mod names;
+#[cfg(test)]
+mod option_tests;
 mod properties;
 mod registry;
 mod session;
+mod signature;
 mod stores;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod verifier;
 
-pub use context::{Context, client_config, server_config};
+pub use context::{Context, client_config, client_config_with, server_config};
+pub use java::SystemProperties;
 pub use properties::check_supported;
 pub use registry::Registry;
 pub use session::Session;
-pub use stores::trusted_certificates;

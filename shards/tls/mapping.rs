@@ -2,6 +2,8 @@
 
 use regex::{Captures, Regex};
 
+use crate::names::Name;
+
 /// Maps a distinguished name to a user name by the first rule that matches all of it.
 #[derive(Debug)]
 pub(crate) struct MappingRules(Vec<Rule>);
@@ -34,7 +36,15 @@ impl MappingRules {
         }
     }
 
-    pub(crate) fn apply(&self, name: &str) -> Option<String> {
+    /// The user name of a certificate's subject.
+    pub(crate) fn principal(&self, subject: &Name) -> Result<String, String> {
+        self.apply(&subject.to_string()).ok_or_else(|| {
+            let subject = subject.quoted();
+            format!("no rule of ssl.principal.mapping.rules matches the certificate {subject}")
+        })
+    }
+
+    fn apply(&self, name: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
             Rule::Default => Some(name.to_owned()),
             Rule::Replace { whole, pattern, replacement, case } => {

@@ -7,20 +7,28 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use api::{TlsListener, TlsUpdate, TlsUpdateMode};
 
 use crate::context::Context;
+use crate::java::SystemProperties;
 
 /// The current [`Context`] of each listener name.
 #[derive(Debug, Default)]
 pub struct Registry(Mutex<BTreeMap<Arc<str>, Arc<Context>>>);
 
 impl Registry {
-    /// Loads the listeners that a node starts with.
+    /// Loads the listeners that a node starts with. The caller reports their warnings.
     ///
     /// # Errors
     /// As [`Registry::update`].
     pub fn load(listeners: Vec<TlsListener>) -> Result<Self, String> {
         let registry = Self::default();
-        registry.update(&TlsUpdate { listeners, mode: TlsUpdateMode::Restore })?;
+        for_each(&listeners, |listener| {
+            registry.update_one(listener, TlsUpdateMode::Restore).map(drop)
+        })?;
         Ok(registry)
+    }
+
+    /// The certificates, keys and settings that are loaded but have no effect or will be rejected.
+    pub fn warnings(&self) -> Vec<String> {
+        self.contexts().values().flat_map(|context| context.warnings()).collect()
     }
 
     /// The context for a listener's new connections.
@@ -33,34 +41,54 @@ impl Registry {
     /// # Errors
     /// A message with each listener that failed, and why. Those keep their context.
     pub fn update(&self, update: &TlsUpdate) -> Result<(), String> {
-        let mut errors = Vec::new();
-        for listener in &update.listeners {
-            if let Err(cause) = self.update_one(listener, update.mode) {
-                errors.push(format!("listener {}: {cause}", listener.name.escape_debug()));
+        for_each(&update.listeners, |listener| {
+            let installed = self.update_one(listener, update.mode)?;
+            for warning in installed.iter().flat_map(|context| context.warnings()) {
+                tracing::warn!("{warning}");
             }
-        }
-        if errors.is_empty() { Ok(()) } else { Err(errors.join("; ")) }
+            Ok(())
+        })
     }
 
-    fn update_one(&self, listener: &TlsListener, mode: TlsUpdateMode) -> Result<(), String> {
+    /// Returns the context that it installed, if any.
+    fn update_one(
+        &self,
+        listener: &TlsListener,
+        mode: TlsUpdateMode,
+    ) -> Result<Option<Arc<Context>>, String> {
         if !listener.inbound && !listener.outbound {
             self.contexts().remove(&listener.name);
-            return Ok(());
+            return Ok(None);
         }
-        let new = Arc::new(Context::load(listener)?);
+        let new = Arc::new(Context::load(listener, &SystemProperties::from_environment()?)?);
         if mode != TlsUpdateMode::Restore
             && let Some(old) = self.get(&listener.name)
         {
             new.check_replaces(&old)?;
         }
-        if mode != TlsUpdateMode::Validate {
-            self.contexts().insert(Arc::clone(&listener.name), Arc::clone(&new));
-            new.log_loaded();
+        if mode == TlsUpdateMode::Validate {
+            return Ok(None);
         }
-        Ok(())
+        self.contexts().insert(Arc::clone(&listener.name), Arc::clone(&new));
+        new.log_loaded();
+        Ok(Some(new))
     }
 
     fn contexts(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Arc<Context>>> {
         self.0.lock().expect("no holder panics")
     }
+}
+
+/// Continues after an error, so that the message names every listener that failed.
+fn for_each(
+    listeners: &[TlsListener],
+    action: impl Fn(&TlsListener) -> Result<(), String>,
+) -> Result<(), String> {
+    let mut errors = Vec::new();
+    for listener in listeners {
+        if let Err(cause) = action(listener) {
+            errors.push(format!("listener {}: {cause}", listener.name.escape_debug()));
+        }
+    }
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("; ")) }
 }

@@ -9,7 +9,7 @@ use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{ConnectionState, EncodeError, UnbufferedStatus};
 use rustls::{CertificateError, Error, InvalidMessage};
 
-use crate::certificate::{Certificate, distinguished_name};
+use crate::certificate;
 use crate::mapping::MappingRules;
 
 /// Twice rustls's limit for a handshake message. Only tiny fragments can reach it.
@@ -148,11 +148,7 @@ impl Session {
     pub fn principal(&self) -> Result<Option<Arc<str>>, String> {
         let chain = either!(&self.connection, it => it.peer_certificates());
         let (Some(rules), Some([leaf, ..])) = (&self.rules, chain) else { return Ok(None) };
-        let leaf = Certificate::parse(leaf)?;
-        match rules.apply(&distinguished_name(leaf.subject())) {
-            Some(name) => Ok(Some(name.into())),
-            None => Err(format!("no rule of ssl.principal.mapping.rules matches {leaf}")),
-        }
+        Ok(Some(rules.principal(&certificate::subject(leaf)?)?.into()))
     }
 
     fn step(&mut self, wire: &mut [u8], plain: &mut BytesMut) -> (usize, Result<Progress, Error>) {

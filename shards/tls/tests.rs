@@ -8,41 +8,48 @@ use rcgen::{
     NameConstraints, date_time_ymd,
 };
 use rustls::Side;
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{CertificateDer, UnixTime};
 
+use crate::certificate::Certificate;
 use crate::properties::Properties;
-use crate::trust::Verifier;
-use crate::{Context, Registry, Session};
+use crate::signature::{SCHEMES, SigningKey};
+use crate::trust::Trust;
+use crate::{Context, Registry, Session, SystemProperties};
 
-type Edit = fn(&mut CertificateParams);
+pub(crate) type Edit = fn(&mut CertificateParams);
 const LEAF: Edit = |_| {};
-const CA: Edit = |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+pub(crate) const CA: Edit = |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
 const EXPIRED: Edit = |params| params.not_after = date_time_ymd(2001, 1, 1);
 const CONSTRAINED: Edit = |params| {
     let permitted_subtrees = vec![GeneralSubtree::DnsName("other".into())];
     params.name_constraints =
         Some(NameConstraints { permitted_subtrees, excluded_subtrees: vec![] });
 };
-const REQUIRED: (&str, &str) = ("ssl.client.auth", "required");
+pub(crate) const REQUIRED: (&str, &str) = ("ssl.client.auth", "required");
 
-struct Identity {
+pub(crate) struct Identity {
     issuer: Issuer<'static, KeyPair>,
     certificate: rcgen::Certificate,
 }
 
 /// `names` is a common name, followed by alternative names.
-fn identity(names: &str, signer: Option<&Identity>, edits: &[Edit]) -> Identity {
+pub(crate) fn identity(names: &str, signer: Option<&Identity>, edits: &[Edit]) -> Identity {
     let names: Vec<String> = names.split(' ').map(Into::into).collect();
     let mut params = CertificateParams::new(&names[1..]).unwrap();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, &names[0]);
     edits.iter().for_each(|edit| edit(&mut params));
-    let issuer = Issuer::new(params.clone(), KeyPair::generate().unwrap());
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+    let issuer = Issuer::new(params.clone(), key);
     let certificate = params.signed_by(issuer.key(), signer.map_or(&issuer, |it| &it.issuer));
     Identity { certificate: certificate.unwrap(), issuer }
 }
 
-fn listener(own: Option<&Identity>, trusted: &[&Identity], more: &[(&str, &str)]) -> TlsListener {
+pub(crate) fn listener(
+    own: Option<&Identity>,
+    trusted: &[&Identity],
+    more: &[(&str, &str)],
+) -> TlsListener {
     let trusted = trusted.iter().map(|it| it.certificate.pem()).collect();
     let mut properties = Properties::from([("ssl.truststore.certificates".into(), trusted)]);
     if let Some(Identity { issuer, certificate }) = own {
@@ -55,6 +62,16 @@ fn listener(own: Option<&Identity>, trusted: &[&Identity], more: &[(&str, &str)]
     TlsListener { name: "L".into(), inbound, outbound: true, identifies_clients: true, properties }
 }
 
+fn load(listener: &TlsListener) -> Result<Context, String> {
+    Context::load(listener, &SystemProperties::default())
+}
+
+fn verify(leaf: &[u8], issuers: &[CertificateDer<'_>], root: &Identity) -> Result<(), String> {
+    let root = Certificate::parse(root.certificate.der()).unwrap();
+    let trust = Trust::new(vec![root], &SystemProperties::default()).unwrap();
+    trust.verify(&Certificate::parse(leaf)?, issuers, Side::Client, UnixTime::now()).map(drop)
+}
+
 /// Delivers `wire` in pieces that split every record.
 fn deliver(wire: &[u8], to: &mut Session) -> Result<BytesMut, String> {
     let mut plain = BytesMut::new();
@@ -65,8 +82,12 @@ fn deliver(wire: &[u8], to: &mut Session) -> Result<BytesMut, String> {
 }
 
 /// The client's principal, once a request has arrived.
-fn connect(client: &TlsListener, server: &Context, host: &str) -> Result<String, String> {
-    let (mut client, mut server) = (Context::load(client)?.connect(host)?, server.accept()?);
+pub(crate) fn connect(
+    client: &TlsListener,
+    server: &Context,
+    host: &str,
+) -> Result<String, String> {
+    let (mut client, mut server) = (load(client)?.connect(host)?, server.accept()?);
     client.receive(&mut [], &mut BytesMut::new())?;
     while client.has_output() {
         deliver(&client.take_output(), &mut server)?;
@@ -80,7 +101,7 @@ fn connect(client: &TlsListener, server: &Context, host: &str) -> Result<String,
 }
 
 #[track_caller]
-fn assert_fails<T: std::fmt::Debug>(result: Result<T, String>, cause: &str) {
+pub(crate) fn assert_fails<T: std::fmt::Debug>(result: Result<T, String>, cause: &str) {
     let error = result.expect_err(cause);
     assert!(error.contains(cause) && !error.contains('\n'), "{error}");
 }
@@ -93,7 +114,7 @@ fn client_certificates_follow_ssl_client_auth() {
     for version in ["TLSv1.2", "TLSv1.3"] {
         let login = |mode, rules, own| {
             let more = [("ssl.client.auth", mode), ("ssl.principal.mapping.rules", rules)];
-            let server = Context::load(&listener(Some(&broker), &[&ca], &more)).unwrap();
+            let server = load(&listener(Some(&broker), &[&ca], &more)).unwrap();
             connect(
                 &listener(own, &[&ca], &[("ssl.enabled.protocols", version)]),
                 &server,
@@ -115,10 +136,11 @@ fn a_certificate_without_its_private_key_is_rejected() {
     use rustls::sign::{CertifiedKey, SingleCertAndKey};
     use std::sync::Arc;
     let [broker, other] = ["broker", "other"].map(|name| identity(name, None, &[]));
-    let context = Context::load(&listener(Some(&broker), &[&broker], &[REQUIRED])).unwrap();
+    let context = load(&listener(Some(&broker), &[&broker], &[REQUIRED])).unwrap();
     for version in ["TLSv1.2", "TLSv1.3"] {
         let own = listener(Some(&other), &[&broker], &[("ssl.enabled.protocols", version)]);
         let key = crate::stores::key_store(&own.properties).unwrap().unwrap().key;
+        let key = Arc::new(SigningKey::new(&key, &SCHEMES).unwrap());
         let copied = CertifiedKey::new(vec![broker.certificate.der().clone()], key);
         let mut config = crate::client_config(&own.properties).unwrap();
         Arc::make_mut(&mut config).client_auth_cert_resolver =
@@ -135,10 +157,53 @@ fn a_certificate_without_its_private_key_is_rejected() {
 }
 
 #[test]
+fn each_type_of_key_signs_and_is_verified() {
+    use openssl::ec::{EcGroup, EcKey};
+    use openssl::nid::Nid;
+    use openssl::pkey::PKey;
+    use openssl::x509::X509Builder;
+    let curve = |nid| EcKey::generate(&EcGroup::from_curve_name(nid).unwrap()).unwrap().try_into();
+    let ca = identity("ca", None, &[CA]);
+    let ca_key = PKey::private_key_from_der(&ca.issuer.key().serialize_der()).unwrap();
+    let model = identity("broker", Some(&ca), &[]);
+    let model = Certificate::parse(model.certificate.der()).unwrap();
+    // ring writes version 2 of PKCS #8.
+    let version_2 = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap().serialize_pem();
+    let pem = |key: Result<PKey<_>, _>| key.unwrap().private_key_to_pem_pkcs8().unwrap();
+    let rsa = openssl::rsa::Rsa::generate(2048).unwrap().private_key_to_pem().unwrap();
+    for text in [rsa, pem(curve(Nid::SECP384R1)), pem(curve(Nid::SECP521R1)), version_2.into()] {
+        let text = String::from_utf8(text).unwrap();
+        let key = PKey::private_key_from_pem(text.as_bytes()).and_then(|it| it.public_key_to_der());
+        let public = key.unwrap_or_else(|_| {
+            rcgen::PublicKeyData::subject_public_key_info(&KeyPair::from_pem(&text).unwrap())
+        });
+        let mut builder = X509Builder::new().unwrap();
+        builder.set_subject_name(model.subject_name()).unwrap();
+        builder.set_issuer_name(model.issuer_name()).unwrap();
+        builder.set_not_before(model.not_before()).unwrap();
+        builder.set_not_after(model.not_after()).unwrap();
+        builder.set_pubkey(&PKey::public_key_from_der(&public).unwrap()).unwrap();
+        builder.sign(&ca_key, openssl::hash::MessageDigest::sha256()).unwrap();
+        let chain = String::from_utf8(builder.build().to_pem().unwrap()).unwrap();
+        for version in ["TLSv1.2", "TLSv1.3"] {
+            let more = [
+                ("ssl.keystore.key", &*text),
+                ("ssl.keystore.certificate.chain", &chain),
+                ("ssl.enabled.protocols", version),
+                REQUIRED,
+            ];
+            let both = listener(Some(&ca), &[&ca], &more);
+            assert_eq!(connect(&both, &load(&both).unwrap(), "broker").unwrap(), "CN=broker");
+        }
+    }
+}
+
+#[test]
 fn host_names_are_verified_unless_that_is_turned_off() {
     for (names, host, authority, matches) in [
         ("broker", "BROKER", CA, true),
-        ("broker", "broker", CONSTRAINED, false),
+        ("*.kafka.test", "a.kafka.test", CA, true),
+        ("*.kafka.test", "a.kafka.test", CONSTRAINED, false),
         ("broker 127.0.0.1", "broker", CA, true),
         ("broker other", "broker", CA, false),
         ("127.0.0.1", "127.0.0.1", CA, false),
@@ -150,7 +215,7 @@ fn host_names_are_verified_unless_that_is_turned_off() {
     ] {
         let ca = identity("ca", None, &[CA, authority]);
         let broker = identity(names, Some(&ca), &[]);
-        let server = Context::load(&listener(Some(&broker), &[&ca], &[])).unwrap();
+        let server = load(&listener(Some(&broker), &[&ca], &[])).unwrap();
         let result = connect(&listener(None, &[&ca], &[]), &server, host);
         assert_eq!(result.is_ok(), matches, "{names} as {host}: {result:?}");
         let off = [("ssl.endpoint.identification.algorithm", "")];
@@ -159,7 +224,17 @@ fn host_names_are_verified_unless_that_is_turned_off() {
 }
 
 #[test]
-fn both_path_validators_reject_the_same_chains() {
+fn a_common_name_outside_the_name_constraints_is_rejected_even_without_host_name_verification() {
+    let ca = identity("ca", None, &[CA, CONSTRAINED]);
+    let server = load(&listener(Some(&identity("broker", Some(&ca), &[])), &[&ca], &[])).unwrap();
+    for algorithm in ["https", ""] {
+        let more = [("ssl.endpoint.identification.algorithm", algorithm)];
+        assert_fails(connect(&listener(None, &[&ca], &more), &server, "broker"), "constraints");
+    }
+}
+
+#[test]
+fn a_fault_anywhere_in_a_chain_is_rejected() {
     let not_ca: Edit = |it| it.is_ca = IsCa::ExplicitNoCa;
     let last_ca: Edit = |it| it.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     let no_signing: Edit = |it| it.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -190,13 +265,10 @@ fn both_path_validators_reject_the_same_chains() {
                 chain.push(identity(&format!("n{index} host"), chain.last(), &edits));
             }
             let ders: Vec<_> = chain.iter().map(|it| it.certificate.der().clone()).collect();
-            let verify = |root: &Identity| {
-                let verifier =
-                    Verifier::new(&Properties::new(), vec![root.certificate.der().clone()]);
-                verifier.verify_chain(&ders[3], &ders[..3], Side::Client, UnixTime::now())
-            };
+            let verify = |root| verify(&ders[3], &ders[..3], root);
+            let namesake = identity("n0", None, &[CA]);
             assert_eq!(verify(&chain[0]).is_ok(), case == 0, "case {case}");
-            assert!(verify(&identity("n0", None, &[CA])).is_err(), "a root with the same name");
+            assert!(verify(&namesake).is_err(), "a root with the same name");
         }
     }
 }
@@ -211,7 +283,7 @@ fn the_principal_is_the_subject_as_java_prints_it() {
     let own = identity("broker", None, &[subject]);
     let both = listener(Some(&own), &[&own], &[REQUIRED]);
     assert_eq!(
-        connect(&both, &Context::load(&both).unwrap(), "broker").unwrap(),
+        connect(&both, &load(&both).unwrap(), "broker").unwrap(),
         r#"1.2.840.113549.1.9.1=#1603614062,O=\ Müller\, A\+B\=\"C\"\#1\ ,CN=broker"#
     );
 }
@@ -219,7 +291,7 @@ fn the_principal_is_the_subject_as_java_prints_it() {
 #[test]
 fn settings_that_cannot_be_honoured_are_named() {
     let own = identity("broker", None, &[]);
-    let load = |own, more| Registry::load(vec![listener(Some(own), &[own], &[more])]);
+    let start = |own, more| Registry::load(vec![listener(Some(own), &[own], &[more])]);
     for setting in [
         ("ssl.engine.factory.class", "my.Factory"),
         ("ssl.provider", "BCJSSE"),
@@ -231,12 +303,12 @@ fn settings_that_cannot_be_honoured_are_named() {
         ("ssl.keystore.location", "both"),
         ("ssl.truststore.certificates", "none"),
     ] {
-        assert_fails(load(&own, setting), setting.0);
+        assert_fails(start(&own, setting), setting.0);
     }
     let expired = identity("broker", None, &[EXPIRED]);
-    assert_fails(load(&expired, REQUIRED), "expired on Jan  1 00:00:00 2001");
+    assert_fails(start(&expired, REQUIRED), "expired on Jan  1 00:00:00 2001");
     let other_key = expired.issuer.key().serialize_pem();
-    assert_fails(load(&own, ("ssl.keystore.key", &other_key)), "does not match");
+    assert_fails(start(&own, ("ssl.keystore.key", &other_key)), "does not match");
 }
 
 #[test]
@@ -247,7 +319,7 @@ fn only_enabled_protocols_and_suites_are_negotiated() {
         ("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384", "TLS_AES_128_GCM_SHA256"),
         ("ssl.cipher.suites", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", "TLS_AES_128_GCM_SHA256"),
     ] {
-        let server = Context::load(&listener(Some(&own), &[&own], &[(key, enabled)])).unwrap();
+        let server = load(&listener(Some(&own), &[&own], &[(key, enabled)])).unwrap();
         connect(&listener(None, &[&own], &[]), &server, "broker").unwrap();
         let result = connect(&listener(None, &[&own], &[(key, other)]), &server, "broker");
         assert_fails(result, "incompatible");
@@ -281,13 +353,11 @@ fn an_update_that_would_lock_peers_out_keeps_the_old_settings() {
 
 proptest::proptest! {
     #[test]
-    fn a_damaged_legacy_certificate_is_rejected(place: proptest::sample::Index, flip in 1_u8..) {
+    fn a_damaged_certificate_is_rejected(place: proptest::sample::Index, flip in 1_u8..) {
         let ca = identity("ca", None, &[CA]);
         let mut der = identity("leaf host", Some(&ca), &[CA]).certificate.der().to_vec();
-        let signed = crate::certificate::Certificate::parse(&der).unwrap().tbs_certificate.clone();
-        let place = 4 + place.index(signed.as_ref().len());
-        der[place] ^= flip;
-        let verifier = Verifier::new(&Properties::new(), vec![ca.certificate.der().clone()]);
-        assert_fails(verifier.verify_chain(&der.into(), &[], Side::Client, UnixTime::now()), "");
+        let parts = yasna::parse_der(&der, |it| it.collect_sequence_of(|it| it.read_der()));
+        der[4 + place.index(parts.unwrap()[0].len())] ^= flip;
+        assert_fails(verify(&der, &[], &ca), "");
     }
 }

@@ -1,231 +1,209 @@
-//! Verifies a peer's certificate against a trust store.
+//! Decides whether a certificate chain is trusted. OpenSSL validates the path, and this module
+//! selects its inputs so that the result is Java's.
 
-use std::sync::Arc;
+use openssl::error::ErrorStack;
+use openssl::nid::Nid;
+use openssl::stack::Stack;
+use openssl::x509::store::X509StoreBuilder;
+use openssl::x509::verify::{X509VerifyFlags, X509VerifyParam};
+use openssl::x509::{X509KeyUsage, X509StoreContext, X509VerifyResult};
+use rustls::Side;
+use rustls::pki_types::{CertificateDer, UnixTime};
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
-    Side, SignatureScheme,
-};
-use webpki::{EndEntityCert, KeyUsage, RawPublicKeyEntity, VerifiedPath};
+use crate::certificate::Certificate;
+use crate::disabled::Disabled;
+use crate::java::SystemProperties;
+use crate::names::is_dns_name;
+use crate::signature::KeyType;
 
-use crate::certificate::{Certificate, quoted};
-use crate::legacy;
-use crate::properties::{self, Properties};
-
-/// Java's limit, the leaf included.
-const CHAIN_LENGTH_MAX: usize = 10;
-/// Longer lists of trusted subjects are not sent: Java rejects handshake messages over 32 KiB.
-const HINT_BYTES_MAX: usize = 16 << 10;
+/// Java's default limit, the leaf included.
+pub(crate) const CHAIN_LENGTH_MAX: usize = 10;
+/// OpenSSL's level for 112 bits of security: RSA from 2048 bits, and no SHA-1 or MD5.
+const SECURITY_LEVEL: i32 = 2;
+/// `X509_V_ERR_NO_EXPLICIT_POLICY`.
+const NO_EXPLICIT_POLICY: i32 = 43;
 
 #[derive(Debug)]
-pub(crate) struct Verifier {
-    /// A peer may present any of these itself.
-    trusted: Vec<CertificateDer<'static>>,
-    /// Those that may also issue certificates.
-    authorities: Vec<CertificateDer<'static>>,
-    roots: RootCertStore,
-    hints: Vec<DistinguishedName>,
-    algorithms: WebPkiSupportedAlgorithms,
-    verifies_host_names: bool,
-    requires_certificate: bool,
+pub(crate) struct Trust {
+    /// A peer may present any of these itself. The authorities among them may also issue.
+    pub(crate) certificates: Vec<Certificate>,
+    disabled: Disabled,
+    /// For the chains of clients and of servers.
+    lengths_max: [usize; 2],
 }
 
-impl Verifier {
-    pub(crate) fn new(properties: &Properties, trusted: Vec<CertificateDer<'static>>) -> Self {
-        let (mut authorities, mut hints) = (Vec::new(), Vec::<DistinguishedName>::new());
-        for der in &trusted {
-            let Ok(certificate) = Certificate::parse(der) else { continue };
-            hints.push(certificate.subject().as_raw().to_vec().into());
-            let is_self_issued = certificate.subject() == certificate.issuer();
-            if certificate.is_ca() || (certificate.is_version_1() && is_self_issued) {
-                authorities.push(der.clone());
+impl Trust {
+    pub(crate) fn new(
+        certificates: Vec<Certificate>,
+        java: &SystemProperties,
+    ) -> Result<Self, String> {
+        let length_max = |local: &str| {
+            let own = format!("jdk.tls.{local}.maxInboundCertificateChainLength");
+            let set = java.get(&own).or(java.get("jdk.tls.maxCertificateChainLength"));
+            set.and_then(|it| it.parse().ok()).unwrap_or(CHAIN_LENGTH_MAX)
+        };
+        let lists = ["jdk.tls.disabledAlgorithms", "jdk.certpath.disabledAlgorithms"];
+        let disabled = Disabled::read(java, &lists)?;
+        Ok(Self { certificates, disabled, lengths_max: ["server", "client"].map(length_max) })
+    }
+
+    /// Verifies the chain that `side` presented. Returns its issuers, up to the trusted one.
+    pub(crate) fn verify(
+        &self,
+        leaf: &Certificate,
+        intermediates: &[CertificateDer<'_>],
+        side: Side,
+        now: UnixTime,
+    ) -> Result<Vec<Certificate>, String> {
+        leaf.check_validity(now)?;
+        self.check_key(leaf)?;
+        // As in Java, the extensions of a certificate that is itself trusted do not matter.
+        if self.certificates.iter().any(|trusted| trusted.der == leaf.der) {
+            return Ok(Vec::new());
+        }
+        let [of_client, of_server] = self.lengths_max;
+        let length_max = if side == Side::Client { of_client } else { of_server };
+        if intermediates.len() >= length_max {
+            return Err(format!("{leaf} has a chain longer than {length_max}"));
+        }
+        let issuers = self.find_path(leaf, intermediates, now).map_err(|cause| {
+            format!("{leaf}, issued by {}, is not trusted: {cause}", leaf.issuer().quoted())
+        })?;
+        leaf.check_usage(side)?;
+        Ok(issuers)
+    }
+
+    /// Why each trusted certificate that admits nobody does so.
+    pub(crate) fn unusable(&self, now: UnixTime) -> Vec<String> {
+        let check = |it: &Certificate| {
+            if !it.is_authority() {
+                return it.check_validity(now).and_then(|()| self.check_key(it));
+            }
+            if !it.allows(X509KeyUsage::KEY_CERT_SIGN) {
+                return Err(format!("the key usage of {it} does not allow it to be an issuer"));
+            }
+            let checked = validate(it, &[], it).and_then(|_| self.disabled.check_key(it));
+            checked.map_err(|cause| format!("{it} cannot be an issuer: {cause}"))
+        };
+        self.certificates.iter().filter_map(|it| check(it).err()).collect()
+    }
+
+    fn check_key(&self, leaf: &Certificate) -> Result<(), String> {
+        let key = leaf.public_key().map_err(|_| format!("{leaf} has an unknown type of key"))?;
+        let checked = KeyType::of(&key).and_then(|_| self.disabled.check_key(leaf));
+        checked.map_err(|cause| format!("{leaf}: {cause}"))
+    }
+
+    /// OpenSSL tries only one of several authorities with the same name, so each gets its own turn.
+    fn find_path(
+        &self,
+        leaf: &Certificate,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<Vec<Certificate>, String> {
+        let (mut current, mut expired) = (Vec::new(), None);
+        for certificate in intermediates.iter().filter_map(|der| Certificate::parse(der).ok()) {
+            match certificate.check_validity(now) {
+                Ok(()) => current.push(certificate),
+                Err(cause) => expired = Some(cause),
             }
         }
-        if hints.iter().map(|hint| hint.as_ref().len()).sum::<usize>() > HINT_BYTES_MAX {
-            hints.clear();
+        let is_named = |anchor: &&Certificate| {
+            current.iter().chain([leaf]).any(|it| it.names_as_issuer(anchor))
+        };
+        let mut cause = "no CA in the trust store has issued it".to_owned();
+        for anchor in self.certificates.iter().filter(is_named).filter(|it| it.is_authority()) {
+            let path = validate(leaf, &current, anchor);
+            let path = path.or_else(|cause| validate_namesake(leaf, anchor).ok_or(cause));
+            match path.and_then(|issuers| self.check_path(leaf, &issuers).map(|()| issuers)) {
+                Ok(issuers) => return Ok(issuers),
+                Err(error) => cause = error,
+            }
         }
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(authorities.iter().cloned());
-        Self {
-            trusted,
-            authorities,
-            roots,
-            hints,
-            algorithms: properties::provider(properties).signature_verification_algorithms,
-            verifies_host_names: properties::verifies_host_names(properties),
-            requires_certificate: properties::is(properties, "ssl.client.auth", "required"),
-        }
+        Err(expired.map_or(cause.clone(), |expired| format!("{cause}, and {expired}")))
     }
 
-    /// Verifies the chain that `side` presented. Returns whether name constraints apply to it.
-    pub(crate) fn verify_chain(
-        &self,
-        der: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        side: Side,
-        now: UnixTime,
-    ) -> Result<bool, String> {
-        let leaf = Certificate::parse(der)?;
-        leaf.check_validity(now)?;
-        if self.trusted.contains(der) {
-            return Ok(false);
+    fn check_path(&self, leaf: &Certificate, issuers: &[Certificate]) -> Result<(), String> {
+        // OpenSSL applies the constraints only to a common name that has a dot.
+        if let Some(name) = leaf.common_name_as_host().filter(|name| is_dns_name(name))
+            && let Some(issuer) = issuers.iter().find(|issuer| !issuer.permits(&name))
+        {
+            return Err(format!("its common name violates the name constraints of {issuer}"));
         }
-        if intermediates.len() >= CHAIN_LENGTH_MAX {
-            return Err(format!("{leaf} has a chain longer than {CHAIN_LENGTH_MAX}"));
-        }
-        let verified = if leaf.is_version_1() || leaf.is_ca() {
-            let (intermediates, roots) = (parse_all(intermediates), parse_all(&self.authorities));
-            let verified = legacy::verify(&leaf, &intermediates, &roots, side, now);
-            verified.map(|()| false).map_err(|error| error.to_string())
-        } else {
-            self.verify_path(der, intermediates, side, now).map_err(|error| error.to_string())
-        };
-        verified.map_err(|cause| {
-            format!("{leaf}, issued by {}, is not trusted: {cause:.200}", quoted(leaf.issuer()))
+        [leaf].into_iter().chain(issuers).zip(issuers).try_for_each(|(signed, issuer)| {
+            self.disabled.check_signature(signed).and_then(|()| self.disabled.check_key(issuer))
         })
     }
-
-    fn verify_path(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        side: Side,
-        now: UnixTime,
-    ) -> Result<bool, webpki::Error> {
-        let usage = match side {
-            Side::Server => KeyUsage::server_auth(),
-            Side::Client => KeyUsage::client_auth(),
-        };
-        let (algorithms, roots) = (self.algorithms.all, &self.roots.roots);
-        let leaf = EndEntityCert::try_from(leaf)?;
-        let path = leaf.verify_for_usage(
-            algorithms,
-            roots,
-            intermediates,
-            now,
-            usage,
-            None,
-            Some(&check_key_usage),
-        )?;
-        let is_unconstrained = |der: &CertificateDer<'_>| {
-            Certificate::parse(der).is_ok_and(|issuer| !issuer.constrains_names())
-        };
-        Ok(path.anchor().name_constraints.is_some() || !intermediates.iter().all(is_unconstrained))
-    }
-
-    /// rustls's function parses the certificate, which fails for version 1.
-    fn verify_tls12(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let key = public_key(certificate)?;
-        let key = RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
-        let schemes = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-        let mut algorithms = schemes.flat_map(|(_, algorithms)| *algorithms);
-        if algorithms.any(|it| key.verify_signature(*it, message, signed.signature()).is_ok()) {
-            return Ok(HandshakeSignatureValid::assertion());
-        }
-        Err(CertificateError::BadSignature.into())
-    }
 }
 
-/// The methods that both of rustls's verifier traits have.
-macro_rules! signature_methods {
-    () => {
-        fn verify_tls12_signature(
-            &self,
-            message: &[u8],
-            certificate: &CertificateDer<'_>,
-            signed: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, Error> {
-            self.verify_tls12(message, certificate, signed)
-        }
-
-        fn verify_tls13_signature(
-            &self,
-            message: &[u8],
-            certificate: &CertificateDer<'_>,
-            signed: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, Error> {
-            let key = public_key(certificate)?;
-            verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
-        }
-
-        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.algorithms.supported_schemes()
-        }
+/// Returns the issuers of `leaf`.
+fn validate(
+    leaf: &Certificate,
+    intermediates: &[Certificate],
+    anchor: &Certificate,
+) -> Result<Vec<Certificate>, String> {
+    let run = |flags| {
+        run_openssl(leaf, intermediates, anchor, flags).map_err(|_| "a certificate is malformed")
     };
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        host: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let is_constrained =
-            self.verify_chain(leaf, intermediates, Side::Server, now).map_err(rejected)?;
-        let leaf = Certificate::parse(leaf).map_err(rejected)?;
-        // webpki does not apply name constraints to the common name.
-        if self.verifies_host_names && !leaf.matches_host(host, !is_constrained) {
-            return Err(rejected(format!(
-                "{leaf} is not valid for the host {} (ssl.endpoint.identification.algorithm)",
-                host.to_str()
-            )));
+    let result = match run(X509VerifyFlags::POLICY_CHECK)? {
+        // The binding cannot declare that any policy is acceptable, so this error is unconditional.
+        Err(error) if error.as_raw() == NO_EXPLICIT_POLICY => {
+            let issuers = run(X509VerifyFlags::empty())?.ok();
+            issuers.filter(|issuers| has_common_policy(leaf, issuers)).ok_or(error)
         }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    signature_methods!();
+        result => result,
+    };
+    result.map_err(|error| error.error_string().to_owned())
 }
 
-impl ClientCertVerifier for Verifier {
-    fn client_auth_mandatory(&self) -> bool {
-        self.requires_certificate
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.hints
-    }
-
-    fn verify_client_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        self.verify_chain(leaf, intermediates, Side::Client, now).map_err(rejected)?;
-        Ok(ClientCertVerified::assertion())
-    }
-
-    signature_methods!();
+/// Java does not check the dates of `anchor`, so the caller checks the others.
+fn run_openssl(
+    leaf: &Certificate,
+    intermediates: &[Certificate],
+    anchor: &Certificate,
+    flags: X509VerifyFlags,
+) -> Result<Result<Vec<Certificate>, X509VerifyResult>, ErrorStack> {
+    let mut parameters = X509VerifyParam::new()?;
+    parameters.set_auth_level(SECURITY_LEVEL);
+    parameters
+        .set_flags(flags | X509VerifyFlags::PARTIAL_CHAIN | X509VerifyFlags::NO_CHECK_TIME)?;
+    let (mut store, mut untrusted) = (X509StoreBuilder::new()?, Stack::new()?);
+    store.set_param(&parameters)?;
+    store.add_cert((**anchor).clone())?;
+    intermediates.iter().try_for_each(|it| untrusted.push((**it).clone()))?;
+    X509StoreContext::new()?.init(&store.build(), leaf, &untrusted, |context| {
+        if !context.verify_cert()? {
+            return Ok(Err(context.error()));
+        }
+        let issuers = context.chain().into_iter().flatten().skip(1).map(|link| {
+            let found = [anchor].into_iter().chain(intermediates).find(|it| ***it == *link);
+            found.cloned().ok_or(X509VerifyResult::APPLICATION_VERIFICATION)
+        });
+        Ok(issuers.collect())
+    })
 }
 
-/// webpki ignores the key usage of issuers. Java does not.
-fn check_key_usage(path: &VerifiedPath<'_>) -> Result<(), webpki::Error> {
-    let signs = |der: &[u8]| Certificate::parse(der).is_ok_and(|it| it.may_sign_certificates());
-    let all_sign = path.intermediate_certificates().all(|issuer| signs(&issuer.der()));
-    all_sign.then_some(()).ok_or(webpki::Error::EndEntityUsedAsCa)
+/// Whether every intermediate has one of the leaf's policies. Policy mappings are not followed.
+fn has_common_policy(leaf: &Certificate, issuers: &[Certificate]) -> bool {
+    const ANY_POLICY: &str = "2.5.29.32.0";
+    let Some((_anchor, intermediates)) = issuers.split_last() else { return false };
+    let allows_any = !intermediates.iter().any(Certificate::inhibits_any_policy);
+    let of_intermediates: Vec<_> = intermediates.iter().map(Certificate::policies).collect();
+    leaf.policies().iter().filter(|it| allows_any || *it != ANY_POLICY).any(|policy| {
+        let covers = |own: &String| own == policy || (allows_any && own == ANY_POLICY);
+        of_intermediates.iter().all(|policies| policies.iter().any(covers))
+    })
 }
 
-fn parse_all<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<Certificate<'a>> {
-    certificates.iter().filter_map(|der| Certificate::parse(der).ok()).collect()
-}
-
-fn public_key(certificate: &[u8]) -> Result<SubjectPublicKeyInfoDer<'_>, Error> {
-    Ok(Certificate::parse(certificate).map_err(rejected)?.subject_pki.raw.into())
-}
-
-fn rejected(message: String) -> Error {
-    let error: Box<dyn std::error::Error + Send + Sync> = message.into();
-    CertificateError::Other(OtherError(Arc::from(error))).into()
+/// OpenSSL takes a leaf that has its CA's name and no key identifiers for self-signed. Entering the
+/// same answers at the prompts of `openssl req` and keytool makes one, and Java accepts it.
+fn validate_namesake(leaf: &Certificate, anchor: &Certificate) -> Option<Vec<Certificate>> {
+    let digest = leaf.signature_algorithm().object().nid().signature_algorithms()?.digest;
+    let is_valid = leaf.names_as_issuer(leaf)
+        && [Nid::SHA256, Nid::SHA384, Nid::SHA512].contains(&digest)
+        && anchor.issued(leaf) == X509VerifyResult::OK
+        && !anchor.constrains_names()
+        && [leaf, anchor].iter().all(|it| validate(it, &[], it).is_ok())
+        && leaf.is_signed_by(anchor);
+    is_valid.then(|| vec![anchor.clone()])
 }

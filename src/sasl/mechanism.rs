@@ -17,6 +17,11 @@ pub type Entropy = fn(&mut [u8]);
 pub trait ServerMechanism: Send + Sync {
     /// Starts one authentication.
     fn start(&self) -> Box<dyn ServerExchange>;
+
+    /// Each configured key that cannot be used.
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// One authentication on a server.

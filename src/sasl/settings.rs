@@ -29,6 +29,16 @@ impl NodeSasl {
         self.listeners.get(name)
     }
 
+    /// The warnings of every listener's mechanisms.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (name, listener) in &self.listeners {
+            let own = listener.mechanisms.iter().flat_map(|it| it.server.warnings());
+            warnings.extend(own.map(|it| format!("listener {}: {it}", name.escape_debug())));
+        }
+        warnings
+    }
+
     /// A copy that has the listener. One that was not prepared at startup is built from
     /// `properties`, and is limited to PLAIN and SCRAM with inline JAAS.
     pub fn with_listener(

@@ -1,10 +1,11 @@
 //! `corelane check`: reports whether a node would start, and changes nothing.
 
+mod certificates;
 pub(crate) mod cluster;
 mod storage;
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use base::LogLevel;
 use config::BrokerConfig;
@@ -19,13 +20,21 @@ use crate::{io_settings, output};
 
 const MIB: usize = 1 << 20;
 
-pub(crate) fn run(file: &Path, settings: &[String]) -> Result<(), String> {
-    check_node(|warn| configuration::load(file, settings, warn))
+/// `clients` are files with the certificate chains of clients.
+pub(crate) fn run(file: &Path, settings: &[String], clients: &[PathBuf]) -> Result<(), String> {
+    check(|warn| configuration::load(file, settings, warn), clients)
 }
 
 /// Checks the node of the configuration that `load` returns.
 pub(crate) fn check_node(
     load: impl FnOnce(Warn<'_>) -> Result<BrokerConfig, String>,
+) -> Result<(), String> {
+    check(load, &[])
+}
+
+fn check(
+    load: impl FnOnce(Warn<'_>) -> Result<BrokerConfig, String>,
+    clients: &[PathBuf],
 ) -> Result<(), String> {
     // Loading stores and logins can log warnings.
     let (log_levels, _lines) = output::start_logging_at(Some(LogLevel::Warn))?;
@@ -36,13 +45,20 @@ pub(crate) fn check_node(
         report.warning("configuration", &warning);
     }
     let prepared = start::prepare(config.clone(), log_levels);
-    let prepared = report.require("configuration", prepared);
-    if let Some(prepared) = &prepared {
-        describe(prepared, &mut report);
+    match &prepared {
+        Ok(prepared) => {
+            describe(prepared, &mut report);
+            certificates::warn(&prepared.security_warnings(), &mut report);
+            certificates::check_clients(&config, &prepared.tls, clients, &mut report);
+        }
+        Err(error) => {
+            report.error("configuration", error);
+            certificates::check_stores(&config, error, &mut report);
+        }
     }
     kernel(&config, &mut report);
     let is_running = storage::check(&config, &mut report);
-    if let Some(prepared) = &prepared {
+    if let Ok(prepared) = &prepared {
         listeners(&prepared.plan, is_running, &mut report);
     }
     report.finish()

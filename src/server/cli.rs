@@ -71,7 +71,8 @@ pub(crate) struct StartOptions {
 }
 
 #[derive(Debug, Args)]
-#[command(override_usage = "corelane check <server.properties> [--override <KEY=VALUE>]\n       \
+#[command(override_usage = "corelane check <server.properties> [--override <KEY=VALUE>] \
+    [--client-certificate <FILE>]\n       \
     corelane check --bootstrap-server <HOST:PORT> [--node <ID>] [OPTIONS]")]
 #[command(after_help = "Exit status: 0 if the check passed, 3 if a live cluster may pass later, \
     otherwise 1.")]
@@ -83,6 +84,9 @@ pub(crate) struct CheckOptions {
     /// Override a config from the file (repeatable).
     #[arg(long = "override", value_name = "KEY=VALUE", conflicts_with = "bootstrap_server")]
     pub(crate) settings: Vec<String>,
+    /// Check which listeners admit a client with this PEM certificate chain (repeatable).
+    #[arg(long, value_name = "FILE", conflicts_with = "bootstrap_server")]
+    pub(crate) client_certificate: Vec<PathBuf>,
     #[command(flatten, next_help_heading = "Live cluster")]
     pub(crate) cluster: ClusterCheckOptions,
 }

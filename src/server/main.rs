@@ -38,7 +38,7 @@ fn main() -> ExitCode {
         cli::Command::Dev(options) => dev::run(&options),
         cli::Command::Start(options) => start::run(&options),
         cli::Command::Check(options) => match &options.file {
-            Some(file) => check::run(file, &options.settings),
+            Some(file) => check::run(file, &options.settings, &options.client_certificate),
             None => return check::cluster::run(&options.cluster),
         },
         cli::Command::Container(options) => container::run(&options),

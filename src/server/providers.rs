@@ -7,6 +7,7 @@ use regex::{Captures, Regex};
 
 const PLACEHOLDER: &str = r"\$\{(?<alias>[^:}]*):(?:(?<path>[^:}]*):)?(?<key>[^}]*)\}";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
+const ALLOWED_CLASSES: &str = "org.apache.kafka.automatic.config.providers";
 pub(crate) const DIRECTORY_KEYS: [&str; 3] = ["log.dir", "log.dirs", "metadata.log.dir"];
 
 type Environment = fn(&str) -> Option<String>;
@@ -20,6 +21,14 @@ pub(crate) fn resolve(
     mut warn: impl FnMut(String),
 ) -> Result<Pairs, String> {
     let aliases = pairs.get("config.providers").map_or("", String::as_str);
+    for alias in list(aliases) {
+        if let Some(class) = (Provider { pairs, alias, environment }).setting("class") {
+            let java = tls::SystemProperties::from_variables(&environment)?;
+            if java.lists(ALLOWED_CLASSES, class) == Some(false) {
+                return Err(format!("the config provider {class} is not in -D{ALLOWED_CLASSES}"));
+            }
+        }
+    }
     let placeholder = Regex::new(PLACEHOLDER).expect("the pattern is valid");
     let mut resolved = Pairs::new();
     for (name, original) in pairs {
@@ -161,6 +170,21 @@ mod tests {
                 (Err(error), Err(cause)) => assert!(error.contains(cause), "{error}"),
                 (result, _) => panic!("{value}: {result:?}"),
             }
+        }
+    }
+
+    #[test]
+    fn a_jvm_option_limits_the_providers() {
+        let environment: Environment = |name| {
+            let option = format!("-D{ALLOWED_CLASSES}={PACKAGE}EnvVarConfigProvider");
+            (name == "KAFKA_OPTS").then_some(option)
+        };
+        for (class, is_allowed) in [("EnvVar", true), ("File", false)] {
+            let text = format!(
+                "config.providers=p\nconfig.providers.p.class={PACKAGE}{class}ConfigProvider"
+            );
+            let pairs = config::parse_properties(text.as_bytes()).unwrap();
+            assert_eq!(resolve(&pairs, environment, drop).is_ok(), is_allowed);
         }
     }
 

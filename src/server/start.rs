@@ -43,7 +43,7 @@ pub(crate) struct Prepared {
     pub(crate) plan: NodePlan,
     pub(crate) layout: Layout,
     settings: Settings,
-    tls: tls::Registry,
+    pub(crate) tls: tls::Registry,
 }
 
 /// Runs every validation of a start that needs neither the data directories nor a socket. It
@@ -86,8 +86,16 @@ pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Pre
 }
 
 impl Prepared {
+    /// The certificates, keys and security options that do not prevent startup, but are not used.
+    pub(crate) fn security_warnings(&self) -> Vec<String> {
+        let java = tls::SystemProperties::from_environment().ok();
+        let java = java.filter(|_| config::is_secured(&self.plan.config)).unwrap_or_default();
+        [java.warnings(), self.tls.warnings(), self.plan.sasl.warnings()].concat()
+    }
+
     /// Runs the node until it is asked to stop.
     pub(crate) fn run(self, directories: Directories) -> Result<(), String> {
+        self.security_warnings().into_iter().for_each(log_warning);
         let Prepared { mut plan, layout, mut settings, tls } = self;
         tracing::info!(
             node = %plan.config.node_id,

@@ -5,12 +5,16 @@ use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::ClientConfig;
 use sasl::jaas::Module;
 use ureq::Agent;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{Connector as _, TcpConnector};
 
+use super::https::TlsConnector;
 use crate::settings::Settings;
 
+const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
 const BODY_BYTES_MAX: u64 = 1 << 20;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -27,32 +31,32 @@ pub(super) struct Form {
 }
 
 impl Endpoint {
-    /// The URL in `key`. As in Kafka, its trust store is given by JAAS options.
+    /// The URL in `key`. As in Kafka, its stores are given by JAAS options.
     pub(super) fn new(settings: &Settings<'_>, key: &str, jaas: &Module) -> Result<Self, String> {
         let url = settings.require(key)?;
-        let roots = match url.split_once(':') {
+        if settings.java.lists(ALLOWED_URLS, url) == Some(false) {
+            return Err(format!("{key} is not in -D{ALLOWED_URLS}"));
+        }
+        let tls = match url.split_once(':') {
             Some(("file", path)) => return Ok(Self::File(path.trim_start_matches("//").into())),
-            Some(("http", _)) => Vec::new(),
-            Some(("https", _)) => roots(settings, jaas)?,
+            Some(("http", _)) => None,
+            Some(("https", _)) => Some(tls_config(settings, jaas)?),
             _ => return Err(format!("{key}: expected a file, http or https URL")),
         };
-        #[allow(deprecated, reason = "ring has no post-quantum key exchange")]
-        let tls = TlsConfig::builder()
-            .root_certs(RootCerts::new_with_certs(&roots))
-            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let timeout = |key| match settings.get(key) {
             Some(_) => settings.parse(key).map(Duration::from_millis),
             None => Ok(DEFAULT_TIMEOUT),
         };
         let connect = timeout("sasl.login.connect.timeout.ms")?;
         let config = Agent::config_builder()
-            .tls_config(tls.build())
             .https_only(url.starts_with("https"))
             .proxy(None)
             .max_idle_connections(0)
             .timeout_connect(Some(connect))
             .timeout_global(Some(connect + timeout("sasl.login.read.timeout.ms")?));
-        Ok(Self::Http(config.build().into(), url.to_owned()))
+        let connector = TcpConnector::default().chain(TlsConnector(tls));
+        let agent = Agent::with_parts(config.build(), connector, DefaultResolver::default());
+        Ok(Self::Http(agent, url.to_owned()))
     }
 
     /// Reads the file, or sends a GET request, or a POST request with `form`.
@@ -78,21 +82,13 @@ impl Endpoint {
     }
 }
 
-fn roots(settings: &Settings<'_>, jaas: &Module) -> Result<Vec<Certificate<'static>>, String> {
-    if let Some((key, _)) = jaas.prefixed("ssl.keystore.").next() {
-        return Err(format!(
-            "JAAS option ssl.keystore.{key}: client certificates are not supported"
-        ));
-    }
+/// As in Kafka, no option turns off the check of a provider's host name.
+fn tls_config(settings: &Settings<'_>, jaas: &Module) -> Result<Arc<ClientConfig>, String> {
     let mut options = jaas.options.clone();
-    if jaas.prefixed("ssl.truststore.").next().is_none() {
-        for (key, suffix) in [("location", ""), ("password", "Password"), ("type", "Type")] {
-            let value = settings.java.get(&format!("javax.net.ssl.trustStore{suffix}"));
-            options.extend(value.map(|value| (format!("ssl.truststore.{key}"), value.to_owned())));
-        }
-    }
-    let trusted = tls::trusted_certificates(&options)?;
-    Ok(trusted.iter().map(|der| Certificate::from_der(der).to_owned()).collect())
+    options.retain(|key, _| {
+        ["ssl.truststore.", "ssl.keystore.", "ssl.key."].iter().any(|it| key.starts_with(it))
+    });
+    tls::client_config_with(&options, settings.java)
 }
 
 fn text(source: impl Read) -> Result<String, String> {

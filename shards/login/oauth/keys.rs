@@ -3,9 +3,11 @@
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::signature::{Error, Verifier};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Validation};
+use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind, Validation};
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
+
+use super::jwk;
 
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| Err(ErrorKind::InvalidAlgorithm.into()),
@@ -13,39 +15,47 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Public signature keys, each with its JSON form.
-pub(super) struct KeySet(Vec<(Value, DecodingKey)>);
+/// A provider's public signature keys.
+pub(super) struct KeySet {
+    /// Each with its id.
+    keys: Vec<(Value, DecodingKey)>,
+    /// Why each of the others cannot be used.
+    pub(super) rejected: Vec<String>,
+}
 
 impl KeySet {
-    /// Skips encryption keys, symmetric keys and unknown types.
+    /// Skips encryption keys.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         // Only the first call has an effect.
         PROVIDER.install_default().ok();
         let document: Value = serde_json::from_str(text).map_err(|it| format!("not JSON: {it}"))?;
         let keys = document["keys"].as_array().ok_or("not a JSON Web Key Set")?;
-        let usable = keys.iter().filter_map(|json| {
-            let key = DecodingKey::from_jwk(&serde_json::from_value(json.clone()).ok()?).ok()?;
-            let signs = json.get("use").is_none_or(|usage| usage == "sig");
-            (signs && key.family() != AlgorithmFamily::Hmac).then(|| (json.clone(), key))
-        });
-        Ok(Self(usable.collect()))
+        let mut set = Self { keys: Vec::new(), rejected: Vec::new() };
+        for json in keys.iter().filter(|json| jwk::is_for_signatures(json)) {
+            match jwk::public_key(json) {
+                Ok(key) => set.keys.push((json["kid"].clone(), key)),
+                Err(cause) => {
+                    let id = json["kid"].as_str().unwrap_or_default();
+                    set.rejected.push(format!("tokens of the key {id:?} are rejected: {cause}"));
+                }
+            }
+        }
+        Ok(set)
     }
 
     /// The claims of a correctly signed token; `None` if the set has no key for it.
     pub(super) fn verify(&self, token: &str) -> Result<Option<Value>, &'static str> {
         let header = jsonwebtoken::decode_header(token).map_err(|_| "not a signed JWT")?;
-        let algorithm = serde_json::json!(header.alg);
         // `ClaimRules` checks the claims, against the shard's clock.
         let mut validation = Validation::new(header.alg);
         validation.required_spec_claims.clear();
         (validation.validate_exp, validation.validate_aud) = (false, false);
         let mut result = Ok(None);
-        for (json, key) in &self.0 {
-            if header.kid.as_ref().is_some_and(|id| json["kid"] != *id) {
+        for (key_id, key) in &self.keys {
+            if header.kid.as_ref().is_some_and(|id| key_id != id) {
                 continue;
             }
             if key.family() == header.alg.family()
-                && json.get("alg").is_none_or(|allowed| *allowed == algorithm)
                 && let Ok(verified) = jsonwebtoken::decode(token, key, &validation)
             {
                 return Ok(Some(verified.claims));
@@ -77,9 +87,7 @@ impl Verifier<Vec<u8>> for RingVerifier {
                     Algorithm::PS512 => &signature::RSA_PSS_2048_8192_SHA512,
                     _ => return Err(Error::new()),
                 };
-                // Providers written in Java may prefix the modulus with a sign byte.
-                let n = n.strip_prefix(&[0]).unwrap_or(n);
-                RsaPublicKeyComponents { n, e: &e[..] }.verify(parameters, message, signed)
+                RsaPublicKeyComponents { n, e }.verify(parameters, message, signed)
             }
             DecodingKeyKind::SecretOrDer(point) => {
                 let algorithm: &dyn signature::VerificationAlgorithm = match self.0 {

@@ -2,6 +2,8 @@
 
 mod claims;
 mod endpoint;
+mod https;
+mod jwk;
 mod keys;
 mod refresh;
 mod tokens;

@@ -1,5 +1,6 @@
 //! The server side.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,7 +42,17 @@ pub(crate) fn server(settings: &Settings<'_>) -> Result<Box<dyn ServerMechanism>
                 "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
                 "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
             )?;
-            let load = move || Ok((KeySet::parse(&endpoint.read(None)?)?, interval));
+            let previous = RefCell::new(None);
+            let load = move || {
+                let set = KeySet::parse(&endpoint.read(None)?)?;
+                // Those of the first set are reported at startup.
+                if let Some(known) = previous.replace(Some(set.rejected.clone())) {
+                    for warning in set.rejected.iter().filter(|it| !known.contains(it)) {
+                        tracing::warn!("{JWKS_URL}: {warning}");
+                    }
+                }
+                Ok((set, interval))
+            };
             Validator { rules, keys: Some(Refreshed::start(JWKS_URL, backoff, load)?) }
         }
         _ => {
@@ -72,6 +83,11 @@ struct Exchange {
 impl ServerMechanism for Exchange {
     fn start(&self) -> Box<dyn ServerExchange> {
         Box::new(self.clone())
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let Some(keys) = &self.validator.keys else { return Vec::new() };
+        keys.latest().0.rejected.iter().map(|it| format!("{JWKS_URL}: {it}")).collect()
     }
 }
 

@@ -2,13 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use pkcs8::ObjectIdentifier;
-use pkcs8::der::Decode;
-use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
-use rustls::pki_types::PrivateKeyDer;
-use sha1::{Digest, Sha1};
+use openssl::sha;
 
-use super::{Certificates, KeyEntry};
+use super::pbe::{Encrypted, utf16};
+use super::{Certificates, KeyEntry, private_key};
 
 const VERSION_1: u32 = 1;
 /// Each certificate is preceded by the name of its type.
@@ -17,7 +14,7 @@ const PRIVATE_KEY_TAG: u32 = 1;
 const TRUSTED_CERT_TAG: u32 = 2;
 /// The format hashes this between the password and the content.
 const CHECKSUM_SALT: &[u8] = b"Mighty Aphrodite";
-const KEY_PROTECTOR: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.42.2.17.1.1");
+const KEY_PROTECTOR: &str = "1.3.6.1.4.1.42.2.17.1.1";
 const SHA1_BYTES: usize = 20;
 const TRUNCATED: &str = "the store is truncated";
 
@@ -33,25 +30,26 @@ pub(super) fn keys(
     for (alias, (key, chain)) in load(bytes, Some(password), "ssl.keystore.password")? {
         let Some(key) = key else { continue };
         let key = decrypt(&key, key_password, &alias)?;
-        keys.push(KeyEntry { key: PrivateKeyDer::Pkcs8(key.into()), chain });
+        keys.push(KeyEntry { key: private_key(&key), alias: Some(alias), chain });
     }
     Ok(keys)
 }
 
 /// The trusted entries and, as in Java, the leaf of each key entry.
-pub(super) fn trusted(bytes: &[u8], password: Option<&str>) -> Result<Certificates, String> {
-    let entries = load(bytes, password, "ssl.truststore.password")?;
+pub(super) fn trusted(
+    bytes: &[u8],
+    password: Option<&str>,
+    password_key: &str,
+) -> Result<Certificates, String> {
+    let entries = load(bytes, password, password_key)?;
     Ok(entries.into_values().filter_map(|(_, chain)| chain.into_iter().next()).collect())
 }
 
 /// Without a password the checksum is not verified, as in Java.
 fn load(bytes: &[u8], password: Option<&str>, password_key: &str) -> Result<Entries, String> {
     let (content, checksum) = bytes.split_last_chunk::<SHA1_BYTES>().ok_or(TRUNCATED)?;
-    if let Some(password) = password {
-        let keyed = Sha1::new().chain_update(utf16(password)).chain_update(CHECKSUM_SALT);
-        if keyed.chain_update(content).finalize()[..] != checksum[..] {
-            return Err(format!("wrong {password_key}, or the store is corrupt"));
-        }
+    if password.is_some_and(|it| sha1(&[&utf16(it), CHECKSUM_SALT, content]) != *checksum) {
+        return Err(format!("wrong {password_key}, or the store is corrupt"));
     }
     decode(content).map_err(|error| format!("invalid JKS store: {error}"))
 }
@@ -85,17 +83,14 @@ fn decode(content: &[u8]) -> Result<Entries, String> {
 /// the hash of the password and the previous block, starting from the salt.
 fn decrypt(protected: &[u8], password: &str, alias: &str) -> Result<Vec<u8>, String> {
     let malformed = || format!("malformed key {alias:?}");
-    let info = EncryptedPrivateKeyInfo::from_der(protected).map_err(|_| malformed())?;
-    let algorithm = info.encryption_algorithm.oid;
+    let Encrypted { algorithm, data, .. } =
+        yasna::parse_ber(protected, Encrypted::read_key).map_err(|_| malformed())?;
     if algorithm != KEY_PROTECTOR {
         return Err(format!("cannot read the key {alias:?}: unsupported algorithm {algorithm}"));
     }
-    let data = info.encrypted_data.as_bytes();
     let (salt, rest) = data.split_first_chunk::<SHA1_BYTES>().ok_or_else(malformed)?;
     let (encrypted, checksum) = rest.split_last_chunk::<SHA1_BYTES>().ok_or_else(malformed)?;
-    let keyed = Sha1::new().chain_update(utf16(password));
-    let hash =
-        |bytes: &[u8]| <[u8; SHA1_BYTES]>::from(keyed.clone().chain_update(bytes).finalize());
+    let hash = |bytes: &[u8]| sha1(&[&utf16(password), bytes]);
     let stream = std::iter::successors(Some(*salt), |block| Some(hash(block))).skip(1).flatten();
     let key: Vec<u8> = encrypted.iter().zip(stream).map(|(byte, mask)| byte ^ mask).collect();
     if hash(&key) != *checksum {
@@ -131,8 +126,10 @@ impl<'a> Fields<'a> {
     }
 }
 
-fn utf16(password: &str) -> Vec<u8> {
-    password.encode_utf16().flat_map(u16::to_be_bytes).collect()
+fn sha1(parts: &[&[u8]]) -> [u8; SHA1_BYTES] {
+    let mut hash = sha::Sha1::new();
+    parts.iter().for_each(|part| hash.update(part));
+    hash.finish()
 }
 
 #[cfg(test)]
@@ -147,9 +144,9 @@ mod tests {
             [head, vec![0; 10], words(&[0, chain_length, 4, 7]), vec![0; 20]].concat()
         };
         let valid = store(1);
-        assert_eq!(trusted(&valid, None).unwrap(), [vec![0, 0, 0, 7].into()]);
-        assert!(trusted(&store(u32::MAX), None).is_err());
-        assert!((0..valid.len()).all(|length| trusted(&valid[..length], None).is_err()));
+        assert_eq!(trusted(&valid, None, "").unwrap(), [vec![0, 0, 0, 7].into()]);
+        assert!(trusted(&store(u32::MAX), None, "").is_err());
+        assert!((0..valid.len()).all(|length| trusted(&valid[..length], None, "").is_err()));
     }
 
     proptest::proptest! {
@@ -167,9 +164,7 @@ mod tests {
             for (at, value) in changes {
                 store.get_mut(at).into_iter().for_each(|byte| *byte = value);
             }
-            let keyed = Sha1::new().chain_update(utf16("pw")).chain_update(CHECKSUM_SALT);
-            let checksum = keyed.chain_update(&store).finalize();
-            store.extend(checksum);
+            store.extend(sha1(&[&utf16("pw"), CHECKSUM_SALT, &store]));
             assert!(keys(&store, "pw", "pw").unwrap_or_default().is_empty());
         }
     }

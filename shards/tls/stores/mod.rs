@@ -1,25 +1,33 @@
 //! Key and trust stores (`DefaultSslEngineFactory`). No error message contains a secret.
 
 mod jks;
+mod pbe;
 mod pem;
 mod pkcs12;
 
-use std::collections::BTreeMap;
-
-use rustls::crypto::ring::sign::any_supported_type;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::sign::CertifiedKey;
+use openssl::pkey::{PKey, Private};
+use rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::certificate::Certificate;
+use crate::java::SystemProperties;
 use crate::properties::{Properties, get};
-
-const STORE_BYTES_MAX: u64 = 16 << 20;
+use crate::signature::KeyType;
 
 type Certificates = Vec<CertificateDer<'static>>;
 
+/// The key that a node presents.
+pub(crate) struct Identity {
+    pub(crate) key: PKey<Private>,
+    pub(crate) leaf: Certificate,
+    pub(crate) issuers: Certificates,
+    /// Why each unusable key of the store is so.
+    pub(crate) rejected: Vec<String>,
+}
+
 /// A private key with its certificate chain, leaf first.
 struct KeyEntry {
-    key: PrivateKeyDer<'static>,
+    alias: Option<String>,
+    key: Result<PKey<Private>, String>,
     chain: Certificates,
 }
 
@@ -29,103 +37,152 @@ enum Format {
     Pkcs12,
 }
 
-/// The certificates that `ssl.truststore.*` trusts, or the system's if there is no trust store.
-///
-/// # Errors
-/// A message that names the setting and the cause.
-pub fn trusted_certificates(
-    properties: &BTreeMap<String, String>,
-) -> Result<Vec<CertificateDer<'static>>, String> {
-    Ok(trust_store(properties)?.unwrap_or_else(|| rustls_native_certs::load_native_certs().certs))
-}
+/// The name of a setting, and its value.
+type Setting<'a> = (&'static str, Option<&'a str>);
 
-pub(crate) fn trust_store(properties: &Properties) -> Result<Option<Certificates>, String> {
+/// The certificates of `ssl.truststore.*`, if there is a trust store.
+pub(crate) fn trust_store(properties: &Properties) -> Result<Option<Vec<Certificate>>, String> {
     const INLINE: &str = "ssl.truststore.certificates";
     const LOCATION: &str = "ssl.truststore.location";
-    let password = get(properties, "ssl.truststore.password");
+    let [kind, password] =
+        ["ssl.truststore.type", "ssl.truststore.password"].map(|it| (it, get(properties, it)));
     let (source, loaded) = match (get(properties, INLINE), get(properties, LOCATION)) {
         (Some(_), Some(_)) => return Err(format!("set only one of {INLINE} and {LOCATION}")),
-        (None, None) if password.is_some() => {
+        (None, None) if password.1.is_some() => {
             return Err(format!("ssl.truststore.password is set without {LOCATION}"));
         }
         (None, None) => return Ok(None),
-        (Some(text), None) => (INLINE.to_owned(), pem::certificates(text)),
-        (None, Some(path)) => {
-            let file = read(properties, "ssl.truststore.type", path);
-            let loaded = file.and_then(|(format, bytes)| match format {
-                Format::Pem => pem::certificates(&String::from_utf8_lossy(&bytes)),
-                Format::Jks => jks::trusted(&bytes, password),
-                Format::Pkcs12 => pkcs12::trusted(&bytes, password.unwrap_or_default()),
-            });
-            (format!("{LOCATION} {path:?}"), loaded)
-        }
+        (Some(text), None) => (INLINE.to_owned(), pem::certificates(text).and_then(parse_all)),
+        (None, Some(path)) => (format!("{LOCATION} {path:?}"), read_trusted(path, kind, password)),
     };
-    let checked = loaded.and_then(|certificates| {
-        if certificates.is_empty() {
-            return Err("contains no certificate".to_owned());
-        }
-        certificates.iter().try_for_each(|der| Certificate::parse(der).map(drop))?;
-        Ok(Some(certificates))
-    });
-    checked.map_err(|cause| format!("{source}: {cause}"))
+    loaded.map(Some).map_err(|cause| format!("{source}: {cause}"))
+}
+
+/// The certificates of `-Djavax.net.ssl.trustStore`, if it is set. Java falls back to its bundled
+/// CAs if the file is missing, which would trust more than the operator intended.
+pub(crate) fn java_trust_store(
+    java: &SystemProperties,
+) -> Result<Option<Vec<Certificate>>, String> {
+    let option = |name: &'static str| (name, java.get(name.trim_start_matches("-D")));
+    let (name, provider) = option("-Djavax.net.ssl.trustStoreProvider");
+    if provider.is_some_and(|it| !["SUN", "SunJSSE"].contains(&it)) {
+        return Err(format!("{name}: Java providers cannot be loaded"));
+    }
+    let Some(path) = java.get_even_if_empty("javax.net.ssl.trustStore") else { return Ok(None) };
+    let kind = option("-Djavax.net.ssl.trustStoreType");
+    let loaded = read_trusted(path, kind, option("-Djavax.net.ssl.trustStorePassword"));
+    loaded.map(Some).map_err(|cause| format!("-Djavax.net.ssl.trustStore {path:?}: {cause}"))
+}
+
+pub(crate) fn system_certificates() -> Vec<Certificate> {
+    let found = rustls_native_certs::load_native_certs().certs;
+    found.iter().filter_map(|der| Certificate::parse(der).ok()).collect()
+}
+
+/// The certificates of a PEM file, in their order.
+pub(crate) fn pem_file(path: &str) -> Result<Vec<Certificate>, String> {
+    read_trusted(path, ("", Some("PEM")), ("", None))
 }
 
 /// The first usable key of `ssl.keystore.*`, if there is a key store.
-pub(crate) fn key_store(properties: &Properties) -> Result<Option<CertifiedKey>, String> {
+pub(crate) fn key_store(properties: &Properties) -> Result<Option<Identity>, String> {
     const KEY: &str = "ssl.keystore.key";
     const CHAIN: &str = "ssl.keystore.certificate.chain";
     const LOCATION: &str = "ssl.keystore.location";
+    const TYPE: &str = "ssl.keystore.type";
     let password = get(properties, "ssl.keystore.password").unwrap_or_default();
     let key_password = get(properties, "ssl.key.password");
     let (source, entries) = match [KEY, CHAIN, LOCATION].map(|key| get(properties, key)) {
         [None, None, None] => return Ok(None),
         [Some(key), Some(chain), None] => (KEY.to_owned(), pem::keys(key, chain, key_password)),
         [None, None, Some(path)] => {
-            let file = read(properties, "ssl.keystore.type", path);
+            let file = read(path, (TYPE, get(properties, TYPE)));
             let entries = file.and_then(|(format, bytes)| match format {
                 Format::Pem => {
                     let text = String::from_utf8_lossy(&bytes);
                     pem::keys(&text, &text, key_password)
                 }
                 Format::Jks => jks::keys(&bytes, password, key_password.unwrap_or(password)),
-                Format::Pkcs12 => pkcs12::keys(&bytes, password),
+                Format::Pkcs12 => pkcs12::keys(&bytes, password, key_password.unwrap_or(password)),
             });
             (format!("{LOCATION} {path:?}"), entries)
         }
         _ => return Err(format!("set either {LOCATION}, or both {KEY} and {CHAIN}")),
     };
-    let first_usable = entries.and_then(|entries| {
-        let usable = entries.into_iter().map(certify).reduce(Result::or);
-        usable.unwrap_or_else(|| Err("contains no private key".to_owned()))
-    });
-    first_usable.map(Some).map_err(|cause| format!("{source}: {cause}"))
+    let (mut first, mut rejected) = (None, Vec::new());
+    for entry in entries.map_err(|cause| format!("{source}: {cause}"))? {
+        let alias = entry.alias.as_ref().map(|it| format!(", alias {it:?}")).unwrap_or_default();
+        match certify(entry) {
+            Ok(identity) => first = first.or(Some(identity)),
+            Err(cause) => rejected.push(format!("{source}{alias}: {cause}")),
+        }
+    }
+    match first {
+        Some(identity) => Ok(Some(Identity { rejected, ..identity })),
+        None if rejected.is_empty() => Err(format!("{source}: contains no private key")),
+        None => Err(rejected.join("; ")),
+    }
 }
 
-fn certify(KeyEntry { key, chain }: KeyEntry) -> Result<CertifiedKey, String> {
-    let key = any_supported_type(&key).map_err(
-        |_| "unsupported private key; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519",
-    )?;
-    let leaf = Certificate::parse(chain.first().ok_or("the private key has no certificate")?)?;
-    if key.public_key().as_deref() != Some(leaf.public_key().raw) {
+fn certify(KeyEntry { key, chain, .. }: KeyEntry) -> Result<Identity, String> {
+    let key = key?;
+    KeyType::of(&key)?;
+    let (leaf, issuers) = chain.split_first().ok_or("the private key has no certificate")?;
+    let leaf = Certificate::parse(leaf)?;
+    if !leaf.public_key().is_ok_and(|public| public.public_eq(&key)) {
         return Err(format!("the private key does not match {leaf}"));
     }
     leaf.check_validity(UnixTime::now())?;
-    Ok(CertifiedKey::new(chain, key))
+    Ok(Identity { key, leaf, issuers: issuers.to_vec(), rejected: Vec::new() })
+}
+
+/// Parses PKCS #8, PKCS #1 or SEC 1.
+fn private_key(der: &[u8]) -> Result<PKey<Private>, String> {
+    let key = PKey::private_key_from_der(der).ok();
+    let key = key.or_else(|| PKey::private_key_from_der(&as_version_1(der)?).ok());
+    key.ok_or_else(|| "malformed private key".to_owned())
+}
+
+/// OpenSSL 3.0 does not read version 2 of PKCS #8, which only adds the public key.
+fn as_version_1(pkcs8: &[u8]) -> Option<Vec<u8>> {
+    let fields = yasna::parse_ber(pkcs8, |it| it.collect_sequence_of(|it| it.read_der())).ok()?;
+    let [_version, algorithm, key, ..] = fields.as_slice() else { return None };
+    Some(yasna::construct_der(|writer| {
+        writer.write_sequence(|fields| {
+            fields.next().write_u8(0);
+            fields.next().write_der(algorithm);
+            fields.next().write_der(key);
+        });
+    }))
+}
+
+fn read_trusted(
+    path: &str,
+    kind: Setting<'_>,
+    (password_key, password): Setting<'_>,
+) -> Result<Vec<Certificate>, String> {
+    parse_all(match read(path, kind)? {
+        (Format::Pem, bytes) => pem::certificates(&String::from_utf8_lossy(&bytes))?,
+        (Format::Jks, bytes) => jks::trusted(&bytes, password, password_key)?,
+        (Format::Pkcs12, bytes) => pkcs12::trusted(&bytes, password, password_key)?,
+    })
+}
+
+fn parse_all(certificates: Certificates) -> Result<Vec<Certificate>, String> {
+    if certificates.is_empty() {
+        return Err("contains no certificate".to_owned());
+    }
+    certificates.iter().map(|der| Certificate::parse(der)).collect()
 }
 
 /// Reads a store. As in Java, JKS and PKCS12 are told apart by content: keytool writes PKCS12
 /// by default, even to a file named `.jks`.
-#[allow(clippy::disallowed_methods)] // This never runs on a core.
-fn read(properties: &Properties, type_key: &str, path: &str) -> Result<(Format, Vec<u8>), String> {
-    let kind = get(properties, type_key).unwrap_or("JKS").to_ascii_uppercase();
+fn read(path: &str, (type_key, kind): Setting<'_>) -> Result<(Format, Vec<u8>), String> {
+    let kind = kind.unwrap_or("JKS").to_ascii_uppercase();
     if !["JKS", "PKCS12", "PEM"].contains(&kind.as_str()) {
         return Err(format!("{type_key}={kind:?} is not supported; use JKS, PKCS12 or PEM"));
     }
-    let metadata = std::fs::metadata(path).map_err(|error| error.to_string())?;
-    if !metadata.is_file() || metadata.len() > STORE_BYTES_MAX {
-        return Err(format!("not a regular file of at most {STORE_BYTES_MAX} bytes"));
-    }
-    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    let bytes = crate::file::read(path)?;
     let format = match bytes[..] {
         _ if kind == "PEM" => Format::Pem,
         [0xfe, 0xed, 0xfe, 0xed, ..] => Format::Jks,

@@ -1,5 +1,10 @@
 //! TLS listeners with real stores and real clients.
 
+mod chains;
+mod stores;
+
+use std::process::Command;
+
 use blackbox::{
     Broker, CLUSTER_ID, Certificates, Finished, Running, STORE_PASSWORD, Target, await_that,
     connection, free_port, kcat, target,
@@ -7,7 +12,13 @@ use blackbox::{
 
 /// Starts a broker with a TLS listener `L0`, `L1`, … for each list of listener settings.
 fn start(common: &str, listeners: &[String]) -> (Broker, Vec<u16>) {
-    let mut broker = Broker::prepare(&[]);
+    let (mut broker, ports) = prepare(common, listeners);
+    broker.start_again();
+    (broker, ports)
+}
+
+fn prepare(common: &str, listeners: &[String]) -> (Broker, Vec<u16>) {
+    let broker = Broker::prepare(&[]);
     let ports: Vec<u16> = listeners.iter().map(|_| free_port()).collect();
     broker.change_settings(|before| {
         let mut file = format!("{before}{common}\nssl.client.auth=required\n");
@@ -20,8 +31,23 @@ fn start(common: &str, listeners: &[String]) -> (Broker, Vec<u16>) {
         format!("{file}listener.security.protocol.map={protocols}\n")
     });
     broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
-    broker.start_again();
     (broker, ports)
+}
+
+/// Whether OpenSSL's client completes a handshake. In TLS 1.2 that includes its own login.
+fn handshake(files: &Certificates, port: u16, options: &str) -> bool {
+    let line =
+        format!("s_client -connect 127.0.0.1:{port} -tls1_2 -cipher DEFAULT@SECLEVEL=0 {options}");
+    let mut command = Command::new("openssl");
+    let command = command.args(line.split_whitespace()).current_dir(files.path(""));
+    let ended = Running::start(command).finish();
+    assert!(ended.stdout.contains("CONNECTED"), "{}", ended.stderr);
+    ended.status.success()
+}
+
+fn check(broker: &Broker, options: impl IntoIterator<Item = String>) -> Finished {
+    let mut command = Command::new(blackbox::corelane());
+    Running::start(command.arg("check").arg(broker.settings()).args(options)).finish()
 }
 
 /// Starts kcat's metadata request with the certificate `name`.
@@ -120,7 +146,7 @@ fn failures_name_their_cause() {
         ("listener.name.l0.principal.builder.class=my.Builder", "principal.builder.class"),
     ] {
         broker.change_settings(|_| format!("{valid}{setting}"));
-        let mut command = std::process::Command::new(blackbox::corelane());
+        let mut command = Command::new(blackbox::corelane());
         let ended = Running::start(command.arg("start").arg(broker.settings())).finish();
         assert!(!ended.fails().says(cause).stderr.contains("s3cret"));
     }
