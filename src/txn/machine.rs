@@ -13,12 +13,18 @@ use crate::message::{MarkersWritten, Request, Response, TransactionVersion, Writ
 use crate::record;
 use crate::rules::{self, Decision};
 use crate::state::State;
-use crate::store::Store;
+use crate::store::{FIRST_OPEN, OpenKey, Store};
 use crate::transaction::Transaction;
 use crate::waiting::{Waiter, Waiting};
 
 /// The pause before background work retries a log that was full or rejected a write.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+/// Ids that a scan for timeouts or expiry visits in one turn. All partitions of a shard tend to
+/// scan at the same time.
+pub(crate) const IDS_PER_SLICE: usize = 64;
+/// The pause between two slices of a scan.
+const SLICE_PAUSE: Duration = Duration::from_millis(1);
 
 /// How far below the batch limit an open transaction's record must stay. This covers the batch
 /// framing and the fields that preparing adds, so that an open transaction can always end.
@@ -43,8 +49,10 @@ pub struct TransactionCoordinator {
 
 #[derive(Debug)]
 enum Task {
-    AbortTimedOut,
-    RemoveExpired,
+    /// Scans the open transactions from this one on.
+    AbortTimedOut(OpenKey),
+    /// Scans the ids from this one on.
+    RemoveExpired(Str),
     RetryCompletions,
 }
 
@@ -189,29 +197,35 @@ impl TransactionCoordinator {
         self.completion_retries.insert(id.clone());
     }
 
-    /// Returns the time until the next run.
-    fn abort_timed_out(&mut self, turn: &mut Turn<'_>) -> Duration {
-        for id in self.store.ids_where(|transaction| transaction.is_timed_out(turn.now.wall_ms)) {
-            if turn.is_full() {
-                return RETRY_BACKOFF;
+    /// Runs one slice. Returns the pause and the next task.
+    fn abort_timed_out(&mut self, turn: &mut Turn<'_>, from: &OpenKey) -> (Duration, Task) {
+        let slice: Vec<_> = self.store.open_from(from).take(IDS_PER_SLICE + 1).cloned().collect();
+        for (visited, key) in slice.into_iter().enumerate() {
+            if let Some(pause) = scan_pause(turn, visited) {
+                return (pause, Task::AbortTimedOut(key));
             }
-            // A failure is logged, and the next run retries.
-            let _ = self.fence(turn, &id, "transaction timed out");
+            if self.store.get(&key.1).is_some_and(|open| open.is_timed_out(turn.now.wall_ms)) {
+                // A failure is logged, and the next scan retries.
+                let _ = self.fence(turn, &key.1, "transaction timed out");
+            }
         }
-        self.config.timeout_check_interval
+        (self.config.timeout_check_interval, Task::AbortTimedOut(FIRST_OPEN.clone()))
     }
 
-    /// Returns the time until the next run.
-    fn remove_expired(&mut self, turn: &mut Turn<'_>) -> Duration {
+    /// Runs one slice. Returns the pause and the next task.
+    fn remove_expired(&mut self, turn: &mut Turn<'_>, from: &Str) -> (Duration, Task) {
         let (expiration_ms, now_ms) = (self.config.id_expiration_ms, turn.now.wall_ms);
-        for id in self.store.ids_where(|idle| idle.is_expired(expiration_ms, now_ms)) {
-            if turn.is_full() {
-                return RETRY_BACKOFF;
+        let slice: Vec<_> = self.store.ids_from(from).take(IDS_PER_SLICE + 1).cloned().collect();
+        for (visited, id) in slice.into_iter().enumerate() {
+            if let Some(pause) = scan_pause(turn, visited) {
+                return (pause, Task::RemoveExpired(id));
             }
-            // A failure is logged, and the next run retries.
-            let _ = self.write(turn, &id, None);
+            if self.store.get(&id).is_some_and(|idle| idle.is_expired(expiration_ms, now_ms)) {
+                // A failure is logged, and the next scan retries.
+                let _ = self.write(turn, &id, None);
+            }
         }
-        self.config.expiration_check_interval
+        (self.config.expiration_check_interval, Task::RemoveExpired(Str::default()))
     }
 }
 
@@ -232,10 +246,15 @@ impl StateMachine for TransactionCoordinator {
 
     fn on_loaded(&mut self, turn: &mut Turn<'_>) {
         self.loaded = turn.position();
-        self.tasks.set(turn.now.mono + self.config.timeout_check_interval, Task::AbortTimedOut);
-        self.tasks.set(turn.now.mono + self.config.expiration_check_interval, Task::RemoveExpired);
-        for id in self.store.ids_where(|transaction| transaction.state.is_prepared()) {
-            self.request_markers(turn, &id);
+        let Config { timeout_check_interval, expiration_check_interval, .. } = self.config;
+        let now = turn.now.mono;
+        self.tasks.set(now + timeout_check_interval, Task::AbortTimedOut(FIRST_OPEN.clone()));
+        self.tasks.set(now + expiration_check_interval, Task::RemoveExpired(Str::default()));
+        let open: Vec<Str> = self.store.open_from(&FIRST_OPEN).map(|(_, id)| id.clone()).collect();
+        for id in open {
+            if self.store.get(&id).is_some_and(|transaction| transaction.state.is_prepared()) {
+                self.request_markers(turn, &id);
+            }
         }
     }
 
@@ -308,9 +327,9 @@ impl StateMachine for TransactionCoordinator {
         let now = turn.now.mono;
         reject(turn, self.waiting.expire(now), ErrorCode::CONCURRENT_TRANSACTIONS);
         while let Some(task) = self.tasks.expired(now) {
-            let pause = match task {
-                Task::AbortTimedOut => self.abort_timed_out(turn),
-                Task::RemoveExpired => self.remove_expired(turn),
+            let (pause, next) = match task {
+                Task::AbortTimedOut(from) => self.abort_timed_out(turn, &from),
+                Task::RemoveExpired(from) => self.remove_expired(turn, &from),
                 Task::RetryCompletions => {
                     for id in std::mem::take(&mut self.completion_retries) {
                         self.complete(turn, &id);
@@ -318,7 +337,7 @@ impl StateMachine for TransactionCoordinator {
                     continue;
                 }
             };
-            self.tasks.set(now + pause, task);
+            self.tasks.set(now + pause, next);
         }
     }
 
@@ -332,6 +351,15 @@ impl StateMachine for TransactionCoordinator {
 
     fn fail_response(response: Response, error: CoordinatorError) -> Response {
         response.into_error(error_code(error))
+    }
+}
+
+/// For how long a scan must pause after it has visited so many ids in this turn.
+fn scan_pause(turn: &Turn<'_>, visited: usize) -> Option<Duration> {
+    if turn.is_full() {
+        Some(RETRY_BACKOFF)
+    } else {
+        (visited == IDS_PER_SLICE).then_some(SLICE_PAUSE)
     }
 }
 

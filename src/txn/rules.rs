@@ -168,6 +168,10 @@ fn end_with_epoch_bump(
             (State::CompleteCommit, true) | (State::CompleteAbort, false) => {
                 return Ok(identify(current));
             }
+            // The producer has made no mistake, so it gets the same error as under version 1.
+            (State::CompleteAbort, true) if current.ended_after_timeout() => {
+                return Err(ErrorCode::PRODUCER_FENCED);
+            }
             (State::CompleteCommit, false) | (State::CompleteAbort, true) => {
                 return Err(ErrorCode::INVALID_TXN_STATE);
             }

@@ -14,13 +14,18 @@ use crate::transaction::Transaction;
 /// Open transactions that the report of one shard lists.
 const REPORTED_MAX: usize = 20;
 
+/// When an open transaction began, and its id.
+pub(crate) type OpenKey = (i64, Str);
+/// Precedes every open transaction.
+pub(crate) static FIRST_OPEN: OpenKey = (i64::MIN, static_str(""));
+
 /// Producer requests are decided on the latest state. Admin requests read the committed state.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
     latest: BTreeMap<Str, Transaction>,
     uncommitted: Uncommitted<Str, Transaction>,
     /// The open transactions of `latest`, by [`Transaction::unfinished_since_ms`].
-    open: BTreeSet<(i64, Str)>,
+    open: BTreeSet<OpenKey>,
 }
 
 impl Store {
@@ -32,9 +37,14 @@ impl Store {
         self.latest.is_empty()
     }
 
-    pub(crate) fn ids_where(&self, predicate: impl Fn(&Transaction) -> bool) -> Vec<Str> {
-        let selected = self.latest.iter().filter(|(_, transaction)| predicate(transaction));
-        selected.map(|(id, _)| id.clone()).collect()
+    /// The ids from `from` on, in ascending order.
+    pub(crate) fn ids_from(&self, from: &Str) -> impl Iterator<Item = &Str> {
+        self.latest.range::<Str, _>(from..).map(|(id, _)| id)
+    }
+
+    /// The ongoing and prepared transactions from `from` on, oldest first.
+    pub(crate) fn open_from(&self, from: &OpenKey) -> impl Iterator<Item = &OpenKey> {
+        self.open.range(from..)
     }
 
     /// A copy of `id` that does not keep the request's receive buffer alive.

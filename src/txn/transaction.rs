@@ -144,14 +144,22 @@ impl Transaction {
     }
 
     pub(crate) fn is_timed_out(&self, now_ms: i64) -> bool {
-        self.state == State::Ongoing
-            && self.timeout_ms != NO_TIMEOUT
-            && now_ms.saturating_sub(self.started_ms) > i64::from(self.timeout_ms)
+        self.state == State::Ongoing && self.exceeds_timeout(now_ms)
+    }
+
+    /// For a completed transaction. It uses only stored fields, so it survives a failover.
+    pub(crate) fn ended_after_timeout(&self) -> bool {
+        self.exceeds_timeout(self.updated_ms)
     }
 
     pub(crate) fn is_expired(&self, expiration_ms: i32, now_ms: i64) -> bool {
         self.state.can_become(State::Dead)
             && now_ms.saturating_sub(self.updated_ms) >= i64::from(expiration_ms)
+    }
+
+    fn exceeds_timeout(&self, at_ms: i64) -> bool {
+        self.timeout_ms != NO_TIMEOUT
+            && at_ms.saturating_sub(self.started_ms) > i64::from(self.timeout_ms)
     }
 
     fn open_since_ms(&self) -> Option<i64> {

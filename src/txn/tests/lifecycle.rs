@@ -126,6 +126,28 @@ fn only_idle_ids_expire() {
 }
 
 #[test]
+fn timeouts_and_expiry_handle_a_bounded_number_of_ids_per_turn() {
+    const SLICE: usize = crate::machine::IDS_PER_SLICE;
+    let mut harness = Harness::new(2);
+    for number in 0..2 * SLICE + 1 {
+        let id = format!("id-{number}");
+        harness.call(request_for(&id, "init"));
+        assert_eq!(harness.call(request_for(&id, &format!("add {number}/0 1"))), "NONE");
+    }
+    for delay_ms in [TIMEOUT_MS + 1, Config::default().id_expiration_ms] {
+        let written = [delay_ms, 1, 1, 1].map(|ms| {
+            let before = harness.log.len();
+            harness.advance(ms);
+            harness.commit();
+            harness.log.len() - before
+        });
+        assert_eq!(written, [SLICE, SLICE, 1, 0]);
+        harness.settle();
+    }
+    assert_eq!(harness.report().ids, 0);
+}
+
+#[test]
 fn a_transaction_at_the_size_limit_can_still_end() {
     let mut config = Config::default();
     config.write.batch_bytes_max = 500;

@@ -40,6 +40,22 @@ fn version_2_keeps_late_requests_out_of_the_next_transaction() {
 }
 
 #[test]
+fn a_commit_after_the_timeout_is_fenced_under_version_2() {
+    let script = "init -> 0/0
+        add 0/0 1 -> NONE
+        time out
+        commit 0/0 -> PRODUCER_FENCED
+        fail over
+        commit 0/0 -> PRODUCER_FENCED
+        abort 0/0 -> 0/1
+        add 0/1 1 -> NONE
+        abort 0/1 -> 0/2
+        time out
+        commit 0/1 -> INVALID_TXN_STATE";
+    check(Harness::new(2), script);
+}
+
+#[test]
 fn version_0_keeps_the_epoch() {
     let script = "init -> 0/0
         abort0 0/0 -> INVALID_TXN_STATE

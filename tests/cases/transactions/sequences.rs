@@ -9,6 +9,9 @@ use blackbox::{Running, Target, quick_java, target};
 
 use super::start_at_version;
 
+/// Precedes the one outcome that differs: a commit after the coordinator's timeout is fenced.
+const LATE_COMMIT: &str = "[brief5 add3 timeout0] commit5: 48,48 CompleteAbort/1 +1 |";
+
 /// Version 0 has the same rules, but there Kafka fails on the requests of version 2 clients.
 #[test]
 fn version_1() {
@@ -33,7 +36,12 @@ fn check(level: i16) {
     if target() == Target::Kafka && !table.exists() {
         fs::write(&table, &actual).expect("recording the table");
     }
-    let expected = fs::read_to_string(table).expect("reading the table");
+    let mut expected = fs::read_to_string(table).expect("reading the table");
+    if level == 2 && target() != Target::Kafka {
+        let [kafka, ours] = [48, 90].map(|code| format!("{LATE_COMMIT} {code},{code}"));
+        assert!(expected.contains(&kafka));
+        expected = expected.replace(&kafka, &ours);
+    }
     let differences: String = std::iter::zip(expected.lines(), actual.lines())
         .filter(|(expected, actual)| expected != actual)
         .map(|(expected, actual)| format!("\nKafka:  {expected}\nactual: {actual}"))
