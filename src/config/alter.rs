@@ -1,6 +1,8 @@
 //! What AlterConfigs and IncrementalAlterConfigs may change (`ConfigAdminManager` on the broker,
 //! `ConfigurationControlManager` on the controller).
 
+use base::{Map, Set};
+
 use crate::broker::BrokerConfig;
 use crate::key::{self, Default, Key, Type};
 use crate::layers::{self, Layers};
@@ -177,17 +179,28 @@ pub(crate) fn apply(
         };
         let mut elements: Vec<&str> =
             current.split(',').filter(|element| !element.is_empty()).collect();
-        for element in java_split(value) {
-            let position = elements.iter().position(|one| *one == element);
-            match (change.operation, position) {
-                (Operation::Append, None) => elements.push(element),
-                (Operation::Subtract, Some(position)) => drop(elements.remove(position)),
-                _ => {}
-            }
+        if change.operation == Operation::Append {
+            let mut present: Set<&str> = elements.iter().copied().collect();
+            elements.extend(java_split(value).filter(|element| present.insert(element)));
+        } else {
+            subtract(&mut elements, value);
         }
         new.insert(change.name.to_owned(), elements.join(","));
     }
     Ok(new)
+}
+
+/// Each entry of `list` removes the first remaining element that equals it.
+fn subtract(elements: &mut Vec<&str>, list: &str) {
+    let mut removals: Map<&str, usize> = Map::default();
+    java_split(list).for_each(|entry| *removals.entry(entry).or_default() += 1);
+    elements.retain(|element| match removals.get_mut(element) {
+        Some(left @ 1..) => {
+            *left -= 1;
+            false
+        }
+        _ => true,
+    });
 }
 
 /// `String.split(",")`: empty elements at the end go, unless there is nothing else.

@@ -17,6 +17,13 @@ use crate::value::Value;
 #[error("{0}")]
 pub struct ConfigError(pub String);
 
+impl ConfigError {
+    /// The key whose value is invalid, if the error is about a single one.
+    pub fn invalid_key(&self) -> Option<&str> {
+        crate::value::invalid_key(&self.0)
+    }
+}
+
 /// A number that is given, or left to the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CountOrAuto {

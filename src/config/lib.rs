@@ -54,7 +54,9 @@ pub use tls::{
 };
 pub use topic::{Compression, TimestampType, TopicConfig, TopicValues};
 pub use value::Value;
-pub use warnings::{near_misses, repeated_keys, warnings};
+pub use warnings::{
+    is_ignored_for_groups, is_ignored_for_topics, near_misses, repeated_keys, warnings,
+};
 
 #[cfg(test)]
 mod tests {

@@ -50,7 +50,7 @@ pub fn decode(file: &[u8]) -> Result<String, PropertiesError> {
 /// unit. Half of a surrogate pair, which Java keeps, becomes U+FFFD.
 pub fn entries(text: &str) -> Result<Vec<(String, String)>, PropertiesError> {
     let mut entries = Vec::new();
-    let mut lines = NaturalLines { rest: text.as_bytes() };
+    let mut lines = NaturalLines::new(text);
     while let Some(line) = lines.next_logical() {
         let (key, value) = split(&line);
         entries.push((unescape(key)?, unescape(value)?));
@@ -58,9 +58,20 @@ pub fn entries(text: &str) -> Result<Vec<(String, String)>, PropertiesError> {
     Ok(entries)
 }
 
+/// The number of the line, from 1, on which the last entry of `key` begins.
+pub fn line_of(text: &str, key: &str) -> Option<usize> {
+    let (mut lines, mut found) = (NaturalLines::new(text), None);
+    while let Some(line) = lines.next_logical() {
+        if unescape(split(&line).0).is_ok_and(|name| name == key) {
+            found = Some(lines.logical_start);
+        }
+    }
+    found
+}
+
 /// Resolves the escapes and continuations of a single value. Other line breaks are kept.
 pub fn value(text: &str) -> Result<String, PropertiesError> {
-    let mut lines = NaturalLines { rest: text.as_bytes() };
+    let mut lines = NaturalLines::new(text);
     let mut joined = Vec::new();
     while let Some(line) = lines.next_natural() {
         joined.extend_from_slice(line);
@@ -76,9 +87,17 @@ pub fn value(text: &str) -> Result<String, PropertiesError> {
 /// Hands out logical lines: without comments, blank lines and continuations, escapes still in.
 struct NaturalLines<'a> {
     rest: &'a [u8],
+    /// How many natural lines were read.
+    count: usize,
+    /// The number of the natural line on which the latest logical one begins.
+    logical_start: usize,
 }
 
 impl<'a> NaturalLines<'a> {
+    fn new(text: &'a str) -> Self {
+        Self { rest: text.as_bytes(), count: 0, logical_start: 0 }
+    }
+
     fn next_logical(&mut self) -> Option<Vec<u8>> {
         let mut line = Vec::new();
         let mut is_continued = false;
@@ -92,6 +111,9 @@ impl<'a> NaturalLines<'a> {
             if line.is_empty() && is_skipped {
                 is_continued = false;
                 continue;
+            }
+            if !is_continued {
+                self.logical_start = self.count;
             }
             line.extend_from_slice(natural);
             is_continued = ends_in_odd_backslashes(natural);
@@ -116,7 +138,7 @@ impl<'a> NaturalLines<'a> {
                 (&bytes[..end], &bytes[end + if both { 2 } else { 1 }..])
             }
         };
-        self.rest = rest;
+        (self.rest, self.count) = (rest, self.count + 1);
         let start = line.iter().position(|&byte| !is_blank(byte)).unwrap_or(line.len());
         Some(&line[start..])
     }

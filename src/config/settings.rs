@@ -27,6 +27,10 @@ impl std::fmt::Debug for Settings {
 impl Settings {
     /// Checks the value of every key. The error names the first invalid one.
     pub fn read(pairs: Pairs) -> Result<Settings, String> {
+        // The copy under its other name would be blamed for an invalid id.
+        if let (Some(key), Some(text)) = (key::BROKER.get("node.id"), pairs.get("node.id")) {
+            value::parse(key.name, key.kind, text)?;
+        }
         let originals = with_both_ids(pairs);
         let read =
             |key: &'static Key| value::read(key, originals.get(key.name).map(String::as_str));

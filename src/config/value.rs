@@ -1,5 +1,6 @@
 //! One value: from text to its type, checked by its key's rule, and back to text as Java prints it.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use base::java_double;
@@ -76,6 +77,11 @@ pub(crate) fn invalid(name: &str, value: impl fmt::Display, why: &str) -> String
     format!("invalid {name} '{value}': {why}")
 }
 
+/// The key in a message of [`invalid`].
+pub(crate) fn invalid_key(message: &str) -> Option<&str> {
+    Some(message.strip_prefix("invalid ")?.split_once(" '")?.0)
+}
+
 /// Gives text its type (`ConfigDef.parseType`).
 pub(crate) fn parse(name: &str, kind: Type, text: &str) -> Result<Value, String> {
     let trimmed = java_trim(text);
@@ -143,14 +149,12 @@ pub(crate) fn java_trim(text: &str) -> &str {
     text.trim_matches(|c: char| c <= ' ')
 }
 
-fn without_duplicates(values: Vec<String>) -> Vec<String> {
-    let mut kept: Vec<String> = Vec::with_capacity(values.len());
-    for value in values {
-        if !kept.contains(&value) {
-            kept.push(value);
-        }
+fn without_duplicates(mut values: Vec<String>) -> Vec<String> {
+    if values.len() > 1 {
+        let mut seen = BTreeSet::new();
+        values.retain(|value| seen.insert(value.clone()));
     }
-    kept
+    values
 }
 
 pub(crate) fn check(name: &str, rule: Rule, value: &Value) -> Result<(), String> {
@@ -260,11 +264,12 @@ fn check_list(
 
 fn check_throttled_replicas(name: &str, value: &Value) -> Result<(), String> {
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let is_replica = |one: &String| {
+    let is_replica = |one: &str| {
         one.split_once(':').is_some_and(|(partition, broker)| digits(partition) && digits(broker))
     };
-    let values = list(value);
-    if matches!(values, [star] if star == "*") || values.iter().all(is_replica) {
+    // Scripts leave a trailing comma, and Kafka skips empty entries.
+    let mut entries = list(value).iter().map(String::as_str).filter(|one| !one.is_empty());
+    if entries.clone().eq(["*"]) || entries.all(is_replica) {
         return Ok(());
     }
     Err(invalid(name, value, "expected * or a list of PARTITION:BROKER"))

@@ -20,6 +20,36 @@ const PROVIDER_KEYS: [&str; 3] = ["class", "param.allowed.paths", "param.allowli
 /// A suggestion differs from the key by at most this many edits, and by at most a quarter of it.
 const EDITS_MAX: usize = 3;
 
+/// Topic configs that are stored and have no effect.
+const IGNORED_TOPIC_KEYS: [&str; 8] = [
+    "compression.lz4.level",
+    "local.retention.bytes",
+    "local.retention.ms",
+    "preallocate",
+    "remote.copy.lag.bytes",
+    "remote.copy.lag.ms",
+    "remote.log.copy.disable",
+    "remote.log.delete.on.disable",
+];
+/// Group configs that are stored and have no effect.
+const IGNORED_GROUP_KEYS: [&str; 5] = [
+    "consumer.assignor.offload.enable",
+    "share.assignor.offload.enable",
+    "streams.assignor.name",
+    "streams.assignor.offload.enable",
+    "streams.num.warmup.replicas",
+];
+
+/// Whether a topic config has no effect. Another release may have stored an unknown one.
+pub fn is_ignored_for_topics(name: &str) -> bool {
+    IGNORED_TOPIC_KEYS.contains(&name) || key::TOPIC.get(name).is_none()
+}
+
+/// The same for a group config.
+pub fn is_ignored_for_groups(name: &str) -> bool {
+    IGNORED_GROUP_KEYS.contains(&name) || key::GROUP.get(name).is_none()
+}
+
 /// One message for each problem.
 pub fn warnings(config: &BrokerConfig) -> Vec<String> {
     let (mut unimplemented, mut unknown, mut details) = (Vec::new(), Vec::new(), Vec::new());

@@ -16,19 +16,33 @@ pub(crate) fn load(
     settings: &[String],
     warn: Warn<'_>,
 ) -> Result<BrokerConfig, String> {
-    let mut pairs = read(file, warn)?;
-    pairs.extend(overrides(settings)?);
-    let pairs = resolve(&pairs, warn)?;
-    checked(pairs).map_err(|error| format!("{}: {error}", file.display()))
+    let (text, overrides) = (text_of(file)?, overrides(settings)?);
+    let mut pairs = parse(file, &text, warn)?;
+    pairs.extend(overrides.clone());
+    checked(resolve(&pairs, warn)?).map_err(|error| {
+        let key = error.invalid_key().filter(|key| !overrides.contains_key(*key));
+        match key.and_then(|key| properties::line_of(&text, key)) {
+            Some(line) => format!("{}:{line}: {error}", file.display()),
+            None => format!("{}: {error}", file.display()),
+        }
+    })
 }
 
 /// The settings of a properties file.
-#[allow(clippy::disallowed_methods, reason = "this runs before the machines start")]
 pub(crate) fn read(file: &Path, warn: Warn<'_>) -> Result<Pairs, String> {
+    parse(file, &text_of(file)?, warn)
+}
+
+#[allow(clippy::disallowed_methods, reason = "this runs before the machines start")]
+fn text_of(file: &Path) -> Result<String, String> {
     let shown = file.display();
     let bytes = std::fs::read(file).map_err(|error| format!("cannot read {shown}: {error}"))?;
-    let entries = properties::decode(&bytes).and_then(|text| properties::entries(&text));
-    let entries = entries.map_err(|error| format!("{shown}: {error}"))?;
+    properties::decode(&bytes).map_err(|error| format!("{shown}: {error}"))
+}
+
+fn parse(file: &Path, text: &str, warn: Warn<'_>) -> Result<Pairs, String> {
+    let entries =
+        properties::entries(text).map_err(|error| format!("{}: {error}", file.display()))?;
     config::repeated_keys(&entries).into_iter().for_each(&mut *warn);
     let mut pairs: Pairs = entries.into_iter().collect();
     for (name, list) in pairs.iter_mut().filter(|(name, _)| DIRECTORY_KEYS.contains(&&name[..])) {

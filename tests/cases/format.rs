@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use blackbox::{Broker, CLUSTER_ID};
+use blackbox::{Broker, CLUSTER_ID, free_port};
 
 /// Of another cluster.
 const OTHER_ID: &str = "b3RoZXItY2x1c3Rlci1pZA";
@@ -79,4 +79,46 @@ fn a_cluster_begins_with_users() {
     for user in include_str!("../golden/scram_records.txt").lines() {
         assert!(dumped.stdout.contains(user), "no {user} in {dumped}");
     }
+}
+
+#[test]
+fn no_initial_controllers_keeps_a_static_quorum() {
+    let mut broker = Broker::prepare(&[]);
+    broker.format(&format!("--cluster-id {CLUSTER_ID} --no-initial-controllers")).ok();
+    broker.launch();
+    broker.wait_until_ready();
+    assert_eq!(broker.client().describe_quorum().leader_id, 1);
+}
+
+#[test]
+fn impossible_initial_voters_format_nothing() {
+    let broker = Broker::prepare_member(1, free_port(), &[]);
+    broker.change_settings(|file| {
+        let lines = file.lines().filter(|line| !line.starts_with("controller.quorum."));
+        let kept: String = lines.map(|line| format!("{line}\n")).collect();
+        format!("{kept}controller.quorum.bootstrap.servers=127.0.0.1:{}\n", free_port())
+    });
+    let twice = format!("1@localhost:1:{CLUSTER_ID},1@localhost:2:{OTHER_ID}");
+    for (option, message) in [
+        ("--standalone".to_owned(), "process.roles lacks controller"),
+        (format!("--initial-controllers {twice}"), "lists node 1 twice"),
+    ] {
+        broker.format(&format!("--cluster-id {CLUSTER_ID} {option}")).fails().says(message);
+        assert!(!broker.data().join("meta.properties").exists());
+    }
+}
+
+#[test]
+fn an_invalid_value_is_reported_with_its_key_and_line() {
+    let broker = Broker::prepare(&[]);
+    broker.change_settings(|file| {
+        let others: String = file
+            .lines()
+            .filter(|it| !it.starts_with("node.id"))
+            .map(|it| format!("{it}\n"))
+            .collect();
+        format!("# comment\nnode.id=1\nmy.key=a\\\n  b\n\nnode.id=\"1\"\n{others}")
+    });
+    let failed = broker.format(&format!("--cluster-id {CLUSTER_ID}")).fails();
+    failed.says(&format!("{}:6: invalid node.id '\"1\"'", broker.settings().display()));
 }

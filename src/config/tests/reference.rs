@@ -52,8 +52,8 @@ ones work. |
 | [Unsupported](#unsupported) | Its feature is missing. |
 
 A node logs a warning for irrelevant and unsupported broker configs. Such topic and group \
-configs are
-stored without a warning. Client metrics configs are validated and stored, but have no effect.
+configs, and
+all client metrics configs, are validated and stored. Brokers warn when one is set and at startup.
 [Running a node](running.md#configuration) explains `corelane.*`.
 ";
 
@@ -83,6 +83,17 @@ fn the_startup_warning_covers_exactly_the_keys_that_are_not_read() {
     let mut wrong: Vec<&str> = sorted(&BROKER_TABLES).iter().map(|key| key.name).collect();
     wrong.retain(|name| is_used(name) != read.contains(name));
     assert!(wrong.is_empty(), "`is_used` disagrees with what the code reads: {wrong:?}");
+}
+
+#[test]
+fn the_warning_covers_exactly_the_topic_and_group_keys_that_are_not_read() {
+    let mut read = read_keys();
+    // Its only accepted value is in effect.
+    read.insert("remote.storage.enable");
+    let topics = TOPIC.keys().iter().map(|key| (key.name, crate::is_ignored_for_topics(key.name)));
+    let groups = GROUP.keys().iter().map(|key| (key.name, crate::is_ignored_for_groups(key.name)));
+    let wrong: Vec<_> = topics.chain(groups).filter(|it| it.1 == read.contains(it.0)).collect();
+    assert!(wrong.is_empty(), "the lists disagree with what the code reads: {wrong:?}");
 }
 
 /// A line of `ignored_keys.txt`.

@@ -29,7 +29,8 @@ pub enum Controllers {
     Standalone,
     /// Those of `--initial-controllers`.
     Initial(Vec<InitialController>),
-    /// None: the node joins an existing quorum (`--no-initial-controllers`).
+    /// None of its own (`--no-initial-controllers`): the node joins a dynamic quorum, or the static
+    /// one of `controller.quorum.voters`.
     Unknown,
 }
 
@@ -109,7 +110,7 @@ pub fn directories(config: &BrokerConfig) -> Vec<PathBuf> {
 /// Reads `--initial-controllers`: `1@host:port:directory,2@…` (`DynamicVoters.parse`).
 ///
 /// # Errors
-/// If the list is empty or an entry is malformed.
+/// If the list is empty, an entry is malformed, or a node is listed twice.
 pub fn parse_initial_controllers(text: &str) -> Result<Vec<InitialController>, FormatError> {
     let parse = |one: &str| {
         let (id, rest) = one.split_once('@')?;
@@ -134,6 +135,9 @@ pub fn parse_initial_controllers(text: &str) -> Result<Vec<InitialController>, F
         voters.map(|one| parse(one).ok_or_else(|| reject(one))).collect::<Result<_, _>>()?;
     if voters.is_empty() {
         return Err(FormatError("--initial-controllers is empty.".to_owned()));
+    }
+    if let Some(id) = controller::repeated(voters.iter().map(|voter| voter.id)).first() {
+        return Err(FormatError(format!("--initial-controllers lists node {id} twice.")));
     }
     Ok(voters)
 }
@@ -199,7 +203,11 @@ fn check_controllers(request: &FormatRequest<'_>) -> Result<bool, FormatError> {
     let has_voters = !request.config.quorum_voters.is_empty();
     let reject = |message: &str| Err(FormatError(message.to_owned()));
     match (&request.controllers, has_voters) {
-        (Controllers::Configured, true) => Ok(false),
+        (Controllers::Standalone, _) if !request.config.roles.controller => reject(
+            "--standalone makes this node the only voter, but process.roles lacks controller. \
+             Format a broker without the option.",
+        ),
+        (Controllers::Configured | Controllers::Unknown, true) => Ok(false),
         (Controllers::Configured, false) if request.config.roles.controller => reject(
             "This controller has no initial voters. Pass --standalone for a new one-node quorum, \
              --initial-controllers for a larger one or --no-initial-controllers to join one, or \
