@@ -83,16 +83,18 @@ impl Authorizer {
             return;
         }
         let state = Arc::make_mut(shared);
+        let (mut removed, mut added): (Vec<&Acl>, Vec<&Acl>) = Default::default();
         for change in changes {
             match change {
-                Change::Added(_, new) => state.index.insert(new),
-                Change::Removed(_, old) => state.index.remove(old),
+                Change::Added(_, new) => added.push(new),
+                Change::Removed(_, old) => removed.push(old),
                 Change::Changed { old, new, .. } => {
-                    state.index.remove(old);
-                    state.index.insert(new);
+                    removed.push(old);
+                    added.push(new);
                 }
             }
         }
+        state.index.update(&removed, &added);
         state.acls = acls.clone();
         state.version += 1;
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use base::{Map, Principal, Uuid};
+use base::{Map, Principal, Set, Uuid};
 use metadata::Acl;
 
 use crate::host::Host;
@@ -60,29 +60,43 @@ struct Entry {
 }
 
 impl Index {
-    pub(crate) fn insert(&mut self, acl: &Acl) {
-        let Some(patterns) = self.0.get_mut(acl.resource_type as usize) else { return };
-        if acl.pattern_type == code::PREFIXED {
-            *patterns.prefix_lengths.entry(acl.resource_name.len()).or_default() += 1;
+    /// Removes ACLs that were added before, and adds others. It passes over the entries of a
+    /// pattern a fixed number of times, however many of them change.
+    pub(crate) fn update(&mut self, removed: &[&Acl], added: &[&Acl]) {
+        let removed_ids: Set<Uuid> = removed.iter().map(|acl| acl.id).collect();
+        self.for_each_pattern(removed, |entries| {
+            entries.everyone.retain(|entry| !removed_ids.contains(&entry.id));
+            entries.named.retain(|entry| !removed_ids.contains(&entry.id));
+        });
+        for (acl, change) in removed.iter().map(|it| (it, -1)).chain(added.iter().map(|it| (it, 1)))
+        {
+            let Some(patterns) = self.0.get_mut(acl.resource_type as usize) else { continue };
+            if acl.pattern_type == code::PREFIXED {
+                patterns.count_prefix(acl.resource_name.len(), change);
+            }
+            if change > 0 {
+                let entries = patterns.names_mut(acl).entry(Arc::clone(&acl.resource_name));
+                Arc::make_mut(entries.or_default()).push(acl);
+            }
         }
-        let entries = patterns.names_mut(acl).entry(Arc::clone(&acl.resource_name)).or_default();
-        Arc::make_mut(entries).insert(acl);
+        self.for_each_pattern(added, |entries| entries.named.sort_by(|a, b| a.name.cmp(&b.name)));
     }
 
-    /// Removes an ACL that was inserted.
-    pub(crate) fn remove(&mut self, acl: &Acl) {
-        let Some(patterns) = self.0.get_mut(acl.resource_type as usize) else { return };
-        if acl.pattern_type == code::PREFIXED {
-            let lengths = &mut patterns.prefix_lengths;
-            *lengths.get_mut(&acl.resource_name.len()).expect("it was inserted") -= 1;
-            lengths.retain(|_, count| *count > 0);
-        }
-        let names = patterns.names_mut(acl);
-        let entries = Arc::make_mut(names.get_mut(&*acl.resource_name).expect("it was inserted"));
-        entries.everyone.retain(|entry| entry.id != acl.id);
-        entries.named.retain(|entry| entry.id != acl.id);
-        if entries.everyone.is_empty() && entries.named.is_empty() {
-            names.remove(&*acl.resource_name);
+    /// Changes each distinct pattern of `acls`, and drops it if it is empty then.
+    fn for_each_pattern(&mut self, acls: &[&Acl], mut change: impl FnMut(&mut Entries)) {
+        let mut seen = Set::default();
+        for acl in acls {
+            let is_prefixed = acl.pattern_type == code::PREFIXED;
+            let Some(patterns) = self.0.get_mut(acl.resource_type as usize) else { continue };
+            if seen.insert((acl.resource_type, is_prefixed, &*acl.resource_name)) {
+                let names = patterns.names_mut(acl);
+                let entries =
+                    Arc::make_mut(names.get_mut(&*acl.resource_name).expect("it was added"));
+                change(entries);
+                if entries.everyone.is_empty() && entries.named.is_empty() {
+                    names.remove(&*acl.resource_name);
+                }
+            }
         }
     }
 
@@ -123,6 +137,14 @@ impl Patterns {
         prefixes.chain(self.literal.get(WILDCARD))
     }
 
+    fn count_prefix(&mut self, length: usize, change: isize) {
+        let count = self.prefix_lengths.entry(length).or_default();
+        *count = count.checked_add_signed(change).expect("it was added");
+        if *count == 0 {
+            self.prefix_lengths.remove(&length);
+        }
+    }
+
     fn names_mut(&mut self, acl: &Acl) -> &mut Map<Arc<str>, Arc<Entries>> {
         let is_prefixed = acl.pattern_type == code::PREFIXED;
         Arc::make_mut(if is_prefixed { &mut self.prefixed } else { &mut self.literal })
@@ -130,7 +152,8 @@ impl Patterns {
 }
 
 impl Entries {
-    fn insert(&mut self, acl: &Acl) {
+    /// The caller restores the order.
+    fn push(&mut self, acl: &Acl) {
         let (kind, name) = acl.principal.split_once(':').unwrap_or(("", ""));
         let is_allow = acl.permission_type == code::ALLOW;
         let entry = Entry {
@@ -144,8 +167,7 @@ impl Entries {
         if (kind, name) == (Principal::USER, WILDCARD) {
             self.everyone.push(entry);
         } else {
-            let position = self.position(name);
-            self.named.insert(position, entry);
+            self.named.push(entry);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use metadata::{QuotaEntity, Quotas, SharedMap};
+use metadata::{Change, QuotaEntity, Quotas, SharedMap};
 use protocol::Str;
 
 /// Client ids that agree in this many bytes share a default quota. It bounds a meter's size.
@@ -31,20 +31,31 @@ pub struct Rules {
 }
 
 /// An entity has a name, the default, or nothing for a user or a client id.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 struct Level<T> {
     named: BTreeMap<Arc<str>, T>,
     default: T,
     absent: T,
 }
 
-impl<T: Default> Level<T> {
+impl<T: Default + PartialEq> Level<T> {
     fn entry(&mut self, entity: &QuotaEntity, entity_type: &str) -> &mut T {
         match entity.0.iter().find(|(kind, _)| &**kind == entity_type) {
             Some((_, Some(name))) => self.named.entry(Arc::clone(name)).or_default(),
             Some((_, None)) => &mut self.default,
             None => &mut self.absent,
         }
+    }
+
+    fn remove(&mut self, entity: &QuotaEntity, entity_type: &str) {
+        match entity.0.iter().find(|(kind, _)| &**kind == entity_type) {
+            Some((_, Some(name))) => drop(self.named.remove(name)),
+            _ => *self.entry(entity, entity_type) = T::default(),
+        }
+    }
+
+    fn is_unused(&self) -> bool {
+        *self == Self::default()
     }
 }
 
@@ -54,17 +65,36 @@ impl Rules {
         Self { key, source: QuotaTable::default(), index: None }
     }
 
-    /// Takes the quotas of an image. It is cheap if they have not changed.
+    /// Takes the quotas of an image. It visits only the entities that have changed.
     pub fn update(&mut self, quotas: &QuotaTable) {
-        if quotas.changes_since(&self.source).is_empty() {
-            return;
-        }
-        (self.source, self.index) = (quotas.clone(), None);
-        for (entity, values) in quotas.iter() {
-            if let Some(value) = values.get(self.key) {
-                let user = self.index.get_or_insert_default().entry(entity, "user");
-                *user.entry(entity, "client-id") = Some(*value);
+        let previous = std::mem::replace(&mut self.source, quotas.clone());
+        for change in quotas.changes_since(&previous) {
+            let (entity, values) = match change {
+                Change::Added(key, new) | Change::Changed { key, new, .. } => (key, Some(new)),
+                Change::Removed(key, _) => (key, None),
+            };
+            match values.and_then(|values| values.get(self.key)) {
+                Some(value) => {
+                    let user = self.index.get_or_insert_default().entry(entity, "user");
+                    *user.entry(entity, "client-id") = Some(*value);
+                }
+                None if previous.get(entity).is_some_and(|old| old.contains_key(self.key)) => {
+                    self.remove(entity);
+                }
+                None => {}
             }
+        }
+    }
+
+    fn remove(&mut self, entity: &QuotaEntity) {
+        let Some(index) = &mut self.index else { return };
+        let user = index.entry(entity, "user");
+        user.remove(entity, "client-id");
+        if user.is_unused() {
+            index.remove(entity, "user");
+        }
+        if index.is_unused() {
+            self.index = None;
         }
     }
 
