@@ -10,6 +10,7 @@ mod files;
 #[cfg(test)]
 mod fixture;
 mod handlers;
+mod ignored_configs;
 mod log_dirs;
 mod logs;
 mod mail;

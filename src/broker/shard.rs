@@ -498,6 +498,10 @@ impl Router {
                 let (handlers, node) = self.handlers();
                 handlers.on_updates(cx, node, requester.shard, updates);
             }
+            Request::TakeSession { id, epoch } => {
+                self.handlers.hand_over_session(cx, requester, id, epoch);
+            }
+            Request::EndSession(id) => self.handlers.end_session(cx, id),
             Request::Transaction(parts) => {
                 self.coordinators.handle_transactions(cx, &mut self.replicas, requester, parts);
             }
@@ -720,7 +724,10 @@ impl Router {
     }
 
     fn apply_delta(&mut self, cx: &mut Context<'_>, old: &Image, view: &Published) {
-        self.handlers.on_elections(cx, old, &view.image);
+        self.handlers.on_delta(cx, old, &view.image);
+        if cx.setup.is_primary() {
+            crate::ignored_configs::warn(old, &view.image);
+        }
         let configs = view.image.configs_changed_since(old);
         if configs.iter().any(|resource| resource.resource_type == ResourceType::Broker) {
             self.reload_config(cx, &view.image);
@@ -924,6 +931,9 @@ impl Router {
     fn start_when_loaded(&mut self, cx: &mut Context<'_>) {
         let Some(view) = cx.view.filter(|_| self.log_dirs.is_loaded()) else { return };
         self.lifecycle.on_loaded(cx.setup);
+        if cx.setup.is_primary() {
+            crate::ignored_configs::warn(&Image::default(), &view.image);
+        }
         self.reload_config(cx, &view.image);
         let changes = self.publisher.initial_changes(view, &self.config);
         self.apply_changes(cx, changes);

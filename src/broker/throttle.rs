@@ -90,7 +90,8 @@ fn listed_for(node: NodeId, list: &str) -> impl Fn(i32) -> bool {
     let pairs = list.split(',').filter_map(|pair| pair.trim().split_once(':'));
     let own = pairs.filter(|(_, broker)| broker.parse() == Ok(node.0));
     let indexes: BTreeSet<i32> = own.filter_map(|(index, _)| index.parse().ok()).collect();
-    move |index| list.trim() == "*" || indexes.contains(&index)
+    let is_wildcard = list.split(',').any(|entry| entry.trim() == "*");
+    move |index| is_wildcard || indexes.contains(&index)
 }
 
 /// A token bucket that saves up to one second of its rate. A read may overdraw it, because batches

@@ -1,5 +1,7 @@
 //! Names of topics, and the topics that the broker itself keeps something in.
 
+pub(crate) use metadata::is_internal_topic as is_internal;
+
 /// The name in the folder of the metadata log, which is no partition of the broker's.
 pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";
 /// Committed offsets and groups.
@@ -8,11 +10,6 @@ pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub(crate) const TRANSACTIONS_TOPIC: &str = txn::TRANSACTION_STATE_TOPIC;
 /// Share groups.
 pub(crate) const SHARE_TOPIC: &str = share_state::SHARE_STATE_TOPIC;
-
-/// Whether the topic is the broker's own (`Topic.isInternal`).
-pub(crate) fn is_internal(name: &str) -> bool {
-    [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_TOPIC].contains(&name)
-}
 
 /// Whether a topic may have this name (`Topic.isValid`).
 pub(crate) fn is_valid_name(name: &str) -> bool {
@@ -33,6 +30,7 @@ mod tests {
         for invalid in ["", ".", "..", "a b", "a/b", "ä", too_long.as_str()] {
             assert!(!is_valid_name(invalid), "{invalid}");
         }
+        assert!([OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_TOPIC].into_iter().all(is_internal));
         assert!(is_internal("__consumer_offsets") && !is_internal("orders"));
     }
 }

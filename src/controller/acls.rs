@@ -7,7 +7,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use acl::{CLUSTER_NAME, Resource, code};
-use base::{CollectMap, Random, Uuid};
+use base::{Map, Random, Uuid};
 use metadata::{Acl, Image};
 use protocol::create_acls_request::AclCreation;
 use protocol::create_acls_response::AclCreationResult;
@@ -147,15 +147,16 @@ pub fn delete_acls(
 ) -> Result<Proposal<DeleteAclsResponse>, ApiError> {
     let filters: Vec<_> = request.filters.iter().map(delete_filter).collect();
     let all: Vec<&Acl> = image.acls().values().map(|acl| &**acl).collect();
-    let mut by_name: BTreeMap<&str, Vec<&Acl>> =
-        filters.iter().filter_map(|filter| Some((filter.exact_name()?, Vec::new()))).collect_map();
-    for acl in &all {
-        by_name.entry(&acl.resource_name).and_modify(|acls| acls.push(acl));
-    }
+    let by_name =
+        group_by(&all, filters.iter().filter_map(Filter::exact_name), |it| &it.resource_name);
+    let by_principal =
+        group_by(&all, filters.iter().filter_map(|it| it.principal), |it| &it.principal);
     let (mut deleted, mut comparisons) = (Vec::new(), 0);
     let mut response = DeleteAclsResponse::default();
     for filter in &filters {
-        let candidates = filter.exact_name().map_or(&all, |name| &by_name[name]);
+        let of_name = filter.exact_name().map_or(&all, |name| &by_name[name]);
+        let of_principal = filter.principal.map_or(&all, |principal| &by_principal[principal]);
+        let candidates = std::cmp::min_by_key(of_name, of_principal, |acls| acls.len());
         let matching: Vec<_> = candidates.iter().filter(|acl| filter.matches(acl)).collect();
         deleted.extend(matching.iter().map(|acl| acl.id));
         comparisons += candidates.len();
@@ -172,6 +173,21 @@ pub fn delete_acls(
     let ids = BTreeSet::from_iter(deleted).into_iter();
     let records = ids.map(|id| v0(RemoveAccessControlEntryRecord { id, ..Default::default() }));
     Ok(Proposal::new(records.collect(), response))
+}
+
+/// For each of `wanted`, the ACLs whose `field` equals it.
+fn group_by<'a>(
+    acls: &[&'a Acl],
+    wanted: impl Iterator<Item = &'a str>,
+    field: fn(&Acl) -> &str,
+) -> Map<&'a str, Vec<&'a Acl>> {
+    let mut groups: Map<_, _> = wanted.map(|key| (key, Vec::new())).collect();
+    for acl in acls {
+        if let Some(group) = groups.get_mut(field(acl)) {
+            group.push(*acl);
+        }
+    }
+    groups
 }
 
 fn validate(image: &Image, creation: &AclCreation) -> Result<(), ApiError> {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use base::{LogLevel, LogLevels, NodeId};
+use base::{LogLevel, LogLevels, NodeId, TopicId};
 use config::{Entry, Layers, Source};
 use metadata::{Image, Resource, ResourceType};
 use protocol::describe_configs_request::DescribeConfigsResource;
@@ -33,21 +33,28 @@ pub struct OwnConfig<'a> {
     pub log_levels: &'a LogLevels,
 }
 
-/// Describes what is asked for, as a node sees it: by its own configuration and by the metadata. Of
-/// nodes it knows only itself.
+/// What one request has had described so far.
 ///
 /// Every existing topic is described once, since tools request all topics together. Other resources
 /// and repeats share a limit of 20,000 entries, past which they get INVALID_REQUEST.
+#[derive(Debug, Default)]
+pub struct DescribedSoFar {
+    topics: BTreeSet<TopicId>,
+    entries: usize,
+}
+
+/// Describes a request or its next slice, as a node sees it: by its own configuration and by the
+/// metadata. Of nodes it knows only itself.
 pub fn describe_configs(
     own: &OwnConfig<'_>,
     image: &Image,
     request: &DescribeConfigsRequest,
+    DescribedSoFar { topics, entries }: &mut DescribedSoFar,
 ) -> DescribeConfigsResponse {
-    let (mut topics, mut entries) = (BTreeSet::new(), 0);
     let results = request.resources.iter().map(|resource| {
         let is_exempt = resource.resource_type == ResourceType::Topic.code()
             && image.topic_id(&resource.resource_name).is_some_and(|id| topics.insert(id));
-        if !is_exempt && entries >= ENTRIES_PER_REQUEST_MAX {
+        if !is_exempt && *entries >= ENTRIES_PER_REQUEST_MAX {
             let message = Str::from_static("Too many resources; split the request.");
             return result(request, resource, ErrorCode::INVALID_REQUEST, message, Vec::new());
         }
@@ -57,7 +64,7 @@ pub fn describe_configs(
         };
         if !is_exempt {
             // Counted before the key filter, which saves no computation.
-            entries += configs.iter().map(weight).sum::<usize>().max(1);
+            *entries += configs.iter().map(weight).sum::<usize>().max(1);
         }
         result(request, resource, code, message, configs)
     });
@@ -243,7 +250,7 @@ mod tests {
         let (params, log_levels) = (params(), &LogLevels::default());
         let own = OwnConfig { node: params.node, layers: &params.layers(image), log_levels };
         let request = DescribeConfigsRequest { resources, ..Default::default() };
-        describe_configs(&own, image, &request).results
+        describe_configs(&own, image, &request, &mut DescribedSoFar::default()).results
     }
 
     #[test]

@@ -58,11 +58,9 @@ pub fn update_features(
     }
     let mut records = elr_safety_records(params, image, request);
     // A feature that is named twice gets what is said last.
-    let updates = request.feature_updates.iter().enumerate().filter(|(index, update)| {
-        let mut later = request.feature_updates.iter().skip(index + 1);
-        later.all(|other| other.feature != update.feature)
-    });
-    for (_, update) in updates {
+    let numbered = request.feature_updates.iter().enumerate();
+    let last = numbered.clone().map(|(index, update)| (&*update.feature, index)).collect_map();
+    for (_, update) in numbered.filter(|(index, update)| last[&*update.feature] == *index) {
         match update_one(params, image, &mut quorum, update, &proposed) {
             Ok(record) => records.extend(record),
             Err(error) => return Proposal::nothing(failed(error)),

@@ -52,7 +52,7 @@ pub use configs::{
     replace_broker,
 };
 pub use controllers::{register_controller, unregister_controller};
-pub use describing::{OwnConfig, describe_configs};
+pub use describing::{DescribedSoFar, OwnConfig, describe_configs};
 pub use directories::assign_replicas;
 pub use elections::{balance_leaders, elect_leaders, elect_unclean_leaders};
 pub use features::{QuorumVersion, update_features};

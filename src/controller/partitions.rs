@@ -96,6 +96,7 @@ fn create(
             request.name, request.count
         ));
     }
+    check_not_internal(&request.name)?;
     let additional = usize::try_from(request.count - existing).expect("it is positive");
     let replication_factor = topic.replication_factor();
     if let Some(assignments) = &request.assignments
@@ -139,4 +140,15 @@ fn create(
         records.push(versioned(record, version.partition_record()));
     }
     Ok(())
+}
+
+fn check_not_internal(topic: &str) -> Result<(), ApiError> {
+    if !metadata::is_internal_topic(topic) {
+        return Ok(());
+    }
+    let message = format!(
+        "The partition count of {topic} is fixed. It decides which coordinator has each group or \
+         transaction, so a change would lose their state."
+    );
+    Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::Ipv6Addr;
 
+use base::CollectMap;
 use metadata::{Image, QuotaEntity, Quotas, VersionedRecord};
 use protocol::alter_client_quotas_request::{EntryData as Asked, OpData};
 use protocol::alter_client_quotas_response::{EntityData, EntryData as Answered};
@@ -90,15 +91,12 @@ struct Entity(Vec<(Str, Option<Str>)>);
 
 impl Entity {
     fn of(asked: &Asked) -> Self {
-        let mut parts: Vec<(Str, Option<Str>)> = Vec::new();
-        for part in &asked.entity {
-            parts.retain(|(entity_type, _)| *entity_type != part.entity_type);
-            parts.push((part.entity_type.clone(), part.entity_name.clone()));
-        }
-        parts.sort_by_cached_key(|(entity_type, _)| {
-            (ENTITY_TYPES.iter().position(|known| **known == **entity_type), entity_type.clone())
+        let parts = asked.entity.iter().map(|part| {
+            let rank = ENTITY_TYPES.iter().position(|known| **known == *part.entity_type);
+            ((rank, &part.entity_type), &part.entity_name)
         });
-        Self(parts)
+        let parts = parts.collect_map().into_iter();
+        Self(parts.map(|((_, entity_type), name)| (entity_type.clone(), name.clone())).collect())
     }
 
     fn name_of(&self, entity_type: &str) -> Option<Option<&str>> {

@@ -536,6 +536,24 @@ fn a_broker_judges_its_configuration_by_its_own_file() {
 }
 
 #[test]
+fn the_last_update_of_a_repeated_feature_counts() {
+    let update = |(name, max_version_level, upgrade_type): (&str, i16, i8)| FeatureUpdateKey {
+        feature: name.into(),
+        max_version_level,
+        upgrade_type,
+        ..FeatureUpdateKey::default()
+    };
+    let asked = [("group.version", 9, 1), ("share.version", 1, 2), ("group.version", 0, 2)];
+    let request =
+        UpdateFeaturesRequest { feature_updates: asked.map(update).into(), ..Default::default() };
+    let quorum = QuorumVersion { level: 1, raise: &mut |_, _| Ok(()) };
+    let proposal = update_features(&params(), &one_broker(), quorum, &request);
+    let image = after(&one_broker(), &proposal.records);
+    let levels = ["share.version", "group.version"].map(|name| image.feature_level(name));
+    assert_eq!((proposal.records.len(), levels), (2, [1, 0]));
+}
+
+#[test]
 fn features_move_by_the_rules() {
     let image = one_broker();
     let update = |name: &str, max_version_level, upgrade_type| {

@@ -89,6 +89,8 @@ fn create_each(
     records: &mut Vec<VersionedRecord>,
 ) -> Vec<CreatableTopicResult> {
     let layers = params.layers(image);
+    // The topics of one request tend to have the same configs.
+    let mut last: Option<(Pairs, Vec<CreatableTopicConfigs>)> = None;
     let create = |topic: &&CreatableTopic| {
         let configs = check_new(params, image, topic);
         let created = configs.and_then(|configs| {
@@ -100,7 +102,10 @@ fn create_each(
             Ok((configs, partitions)) => {
                 let id = Uuid::random(random);
                 write_topic(image, id, &topic.name, &configs, &partitions, records);
-                accepted(&layers, id, topic, &configs, &partitions)
+                last.take_if(|(overrides, _)| *overrides != configs);
+                let (_, described) =
+                    last.get_or_insert_with(|| (configs.clone(), describe(&layers, &configs)));
+                accepted(id, topic, described.clone(), &partitions)
             }
             Err(error) => refused(&topic.name, error),
         }
@@ -248,13 +253,7 @@ fn write_topic(
     }
 }
 
-fn accepted(
-    layers: &Layers,
-    id: TopicId,
-    topic: &CreatableTopic,
-    configs: &Pairs,
-    partitions: &[Partition],
-) -> CreatableTopicResult {
+fn describe(layers: &Layers, configs: &Pairs) -> Vec<CreatableTopicConfigs> {
     let described = config::describe_new_topic(layers, configs);
     let configs = described.into_iter().map(|entry| CreatableTopicConfigs {
         name: entry.name.into(),
@@ -264,6 +263,15 @@ fn accepted(
         is_sensitive: entry.is_sensitive,
         ..CreatableTopicConfigs::default()
     });
+    configs.collect()
+}
+
+fn accepted(
+    id: TopicId,
+    topic: &CreatableTopic,
+    configs: Vec<CreatableTopicConfigs>,
+    partitions: &[Partition],
+) -> CreatableTopicResult {
     let replicas = partitions.first().map_or(0, |partition| partition.replicas.len());
     CreatableTopicResult {
         name: topic.name.clone(),
@@ -271,7 +279,7 @@ fn accepted(
         num_partitions: i32::try_from(partitions.len()).expect("it is limited"),
         replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),
         error_message: None,
-        configs: Some(configs.collect()),
+        configs: Some(configs),
         ..CreatableTopicResult::default()
     }
 }

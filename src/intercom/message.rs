@@ -1,5 +1,6 @@
 //! The two kinds of message, and what they can be about.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use api::SocketId;
@@ -87,6 +88,16 @@ pub enum Request {
     Session(SessionFetch),
     /// The sender has closed the fetch session with this id. A notification.
     CloseSession(i32),
+    /// A connection of the sender continues this fetch session, which the receiver may have.
+    TakeSession {
+        /// The session id.
+        id: i32,
+        /// The epoch of the client's request.
+        epoch: i32,
+    },
+    /// A connection of the sender has ended this fetch session, which the receiver may have. A
+    /// notification.
+    EndSession(i32),
     /// From a share session to the share partitions of the receiver.
     SharePartitions(Box<(ShareMember, ShareAction)>),
     /// Runs one operation on each partition.
@@ -148,6 +159,8 @@ pub enum Reply {
     Session(Option<SessionReport>),
     /// A notification, without a request id. It uses the lane of replies to keep its order.
     SessionUpdate(SessionReport),
+    /// To [`Request::TakeSession`]: the session, or the error for the client.
+    TakenSession(Result<Box<dyn Any + Send>, ErrorCode>),
     /// To [`Request::SharePartitions`].
     SharePartitions(ShareReply),
     /// The result of each operation, in request order.

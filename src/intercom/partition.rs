@@ -205,6 +205,9 @@ pub struct Fetched {
     pub bytes_available: u32,
     /// A prefix of this size contains at least the first batch.
     pub first_batch_bytes: u32,
+    /// Whether the first batch exceeds the read's byte limit. Each owner may return one such batch,
+    /// but a response may only begin with one.
+    pub exceeds_limit: bool,
     /// For `read_committed`: the producer and first offset of each aborted transaction in `parts`.
     pub aborted: Vec<(ProducerId, Offset)>,
     /// The last common epoch and its end offset, if the fetcher's log has diverged.
@@ -228,6 +231,7 @@ impl Fetched {
             bytes: 0,
             bytes_available: Self::ENOUGH,
             first_batch_bytes: 0,
+            exceeds_limit: false,
             aborted: Vec::new(),
             diverging: None,
             preferred_replica: None,

@@ -4,7 +4,9 @@ use acl::Caller;
 use base::{ProducerId, Uuid};
 use bytes::Bytes;
 use metadata::Endpoint;
-use protocol::{AlterPartitionRequest, AlterPartitionResponse, ErrorCode, RequestFrame};
+use protocol::{
+    AlterPartitionRequest, AlterPartitionResponse, CreateTopicsRequest, ErrorCode, RequestFrame,
+};
 
 use crate::PartitionKey;
 
@@ -33,8 +35,10 @@ pub enum QuorumRequest {
     AssignDirectories(Vec<(PartitionKey, Uuid)>),
     /// Requests controlled shutdown.
     BrokerStopping,
-    /// A request to forward and its sender. Automatic topic creation uses it too.
+    /// A request to forward and its sender. Automatic topic creation for a client uses it too.
     Api(RequestFrame, Caller),
+    /// Topics that the broker itself needs. The reply is [`QuorumReply::Api`].
+    CreateOwnTopics(CreateTopicsRequest),
     /// A block of producer ids for this shard.
     AllocateProducerIds,
     /// ISR changes, in the latest version. The quorum shard sets the broker id and epoch.

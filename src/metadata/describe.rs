@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use base::Map;
 use protocol::describe_client_quotas_request::ComponentData;
 use protocol::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use protocol::describe_user_scram_credentials_response::{
@@ -14,8 +15,10 @@ use protocol::{
     ListConfigResourcesResponse,
 };
 
-use crate::{Image, QuotaEntity, ResourceType};
+use crate::{Image, QuotaEntity, ResourceType, ScramUser};
 
+/// The codes of SCRAM-SHA-256 and SCRAM-SHA-512.
+const SCRAM_MECHANISMS: [i8; 2] = [1, 2];
 /// `DescribeClientQuotasRequest.MATCH_TYPE_EXACT`, `_DEFAULT` and `_SPECIFIED`.
 const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
@@ -69,26 +72,20 @@ impl Image {
         &self,
         request: &DescribeUserScramCredentialsRequest,
     ) -> DescribeUserScramCredentialsResponse {
-        let mut asked: Vec<(Arc<str>, usize)> = Vec::new();
-        match request.users.as_deref() {
-            Some(users) if !users.is_empty() => {
-                for user in users {
-                    match asked.iter_mut().find(|(name, _)| **name == *user.name) {
-                        Some((_, times)) => *times += 1,
-                        None => asked.push((Arc::from(&*user.name), 1)),
-                    }
-                }
-            }
-            // No user is named: all are meant.
-            _ => {
-                for user in self.credentials().keys() {
-                    if asked.iter().all(|(name, _)| *name != user.name) {
-                        asked.push((Arc::clone(&user.name), 1));
-                    }
-                }
-            }
+        let named = request.users.iter().flatten().map(|user| &*user.name);
+        let mut users: Vec<&str> = named.collect();
+        // No user is named: all are meant.
+        let is_all = users.is_empty();
+        if is_all {
+            users.extend(self.credentials().keys().map(|user| &*user.name));
         }
-        let results = asked.into_iter().map(|(name, times)| self.scram_of(&name, times));
+        let mut mentions: Map<&str, usize> = Map::default();
+        users.retain(|user| {
+            let times = mentions.entry(user).or_default();
+            *times += 1;
+            *times == 1
+        });
+        let results = users.iter().map(|user| self.scram_of(user, !is_all && mentions[user] > 1));
         DescribeUserScramCredentialsResponse {
             error_message: Some("".into()),
             results: results.collect(),
@@ -96,23 +93,27 @@ impl Image {
         }
     }
 
-    fn scram_of(&self, user: &Arc<str>, times: usize) -> DescribeUserScramCredentialsResult {
+    fn scram_of(&self, user: &str, is_repeated: bool) -> DescribeUserScramCredentialsResult {
         let refuse = |code: ErrorCode, message: String| DescribeUserScramCredentialsResult {
-            user: (&**user).into(),
+            user: user.into(),
             error_code: code,
             error_message: Some(message.into()),
             ..DescribeUserScramCredentialsResult::default()
         };
-        if times > 1 {
+        if is_repeated {
             return refuse(
                 ErrorCode::DUPLICATE_RESOURCE,
                 format!("The request lists user '{user}' twice."),
             );
         }
-        let own = self.credentials().iter().filter(|(one, _)| one.name == *user);
+        let name: Arc<str> = user.into();
+        let own = SCRAM_MECHANISMS.into_iter().filter_map(|mechanism| {
+            let key = ScramUser { mechanism, name: Arc::clone(&name) };
+            Some((mechanism, self.credentials().get(&key)?))
+        });
         let infos: Vec<CredentialInfo> = own
-            .map(|(one, credential)| CredentialInfo {
-                mechanism: one.mechanism,
+            .map(|(mechanism, credential)| CredentialInfo {
+                mechanism,
                 iterations: credential.iterations,
                 ..CredentialInfo::default()
             })
@@ -124,7 +125,7 @@ impl Image {
             );
         }
         DescribeUserScramCredentialsResult {
-            user: (&**user).into(),
+            user: user.into(),
             error_message: Some("".into()),
             credential_infos: infos,
             ..DescribeUserScramCredentialsResult::default()

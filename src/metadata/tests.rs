@@ -459,6 +459,19 @@ fn quotas_and_credentials_are_described() {
 }
 
 #[test]
+fn a_user_with_two_mechanisms_is_described_once() {
+    let credential = |(name, mechanism): (&str, i8)| {
+        record(UserScramCredentialRecord { name: name.into(), mechanism, ..Default::default() })
+    };
+    let image = replayed(&[("a", 1), ("b", 2), ("a", 2)].map(credential));
+    let request =
+        protocol::DescribeUserScramCredentialsRequest { users: None, ..Default::default() };
+    let results = image.describe_scram_credentials(&request).results;
+    let found: Vec<_> = results.iter().map(|it| (&*it.user, it.credential_infos.len())).collect();
+    assert_eq!(found, [("a", 2), ("b", 1)]);
+}
+
+#[test]
 fn configured_resources_are_listed() {
     use protocol::{ErrorCode, ListConfigResourcesRequest};
     let image = replayed(&[topic(1, "t"), broker(1, 5)]);

@@ -5,6 +5,12 @@ pub const METADATA_TOPIC: &str = "__cluster_metadata";
 /// The most characters of a name, so that `name-partition` and a suffix fit a file name.
 pub const TOPIC_NAME_LENGTH_MAX: usize = 249;
 
+/// Whether coordinators keep their state in this topic.
+#[inline]
+pub fn is_internal_topic(name: &str) -> bool {
+    matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
+}
+
 /// Why `name` is not a valid topic name, if it is not.
 pub fn topic_name_error(name: &str) -> Option<String> {
     let is_legal =

@@ -1,6 +1,6 @@
 //! `kafka-configs`: settings of topics and brokers, as Kafka prints them.
 
-use blackbox::{Broker, Cluster, Target, target};
+use blackbox::{Broker, Cluster, Target, await_that, target};
 
 use crate::rejection::Rejection;
 
@@ -159,4 +159,20 @@ fn a_broker_is_altered_by_its_own_file() {
          101 --add-config log.retention.ms=12345",
     )
     .ok();
+}
+
+#[test]
+fn a_topic_config_without_effect_is_stored_with_a_warning() {
+    let mut broker = Broker::start(&[]);
+    broker.client().create_topic("t", 1, &[("preallocate", "true"), ("retention.ms", "1000000")]);
+    if target() == Target::Kafka {
+        return;
+    }
+    let warning = "ignoring a topic config that has no effect key=\"preallocate\" first=\"t\"";
+    broker.logs(warning);
+    assert!(!broker.log_text().contains("no effect key=\"retention.ms\""));
+    broker.stop();
+    let before = broker.log_text().matches(warning).count();
+    broker.start_again();
+    await_that("it is repeated", || broker.log_text().matches(warning).count() > before);
 }

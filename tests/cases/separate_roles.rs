@@ -1,6 +1,6 @@
 //! What differs when the broker and the controller are separate processes with their own settings.
 
-use blackbox::{Broker, Cluster, await_that};
+use blackbox::{Broker, Cluster, Target, await_that};
 use client::requests;
 use protocol::{ErrorCode, MetadataRequest};
 
@@ -50,4 +50,21 @@ fn directories_are_cordoned_through_the_broker_only() {
     let direct = cluster.node(1).tool(&format!("{cordon} --bootstrap-controller {{controller}}"));
     direct.fails().says("InvalidConfigurationException");
     cluster.node(1).tool(cordon).ok();
+}
+
+#[test]
+fn a_broker_creates_internal_topics_under_a_kafka_controller_with_acls() {
+    let settings = [
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("super.users", "User:ANONYMOUS"),
+        ("offsets.topic.num.partitions", "1"),
+        ("offsets.topic.replication.factor", "1"),
+    ];
+    let mut cluster = Cluster::prepare(1, 1, &settings);
+    cluster.node(101).set_program(Target::Kafka);
+    cluster.start_all();
+    let client = cluster.client();
+    client.create_topic("t", 1, &[]);
+    client.commit_offset("group", "t", 0, 7);
+    assert_eq!(client.committed_offset("group", "t", 0), Some(7));
 }

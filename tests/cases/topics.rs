@@ -1,6 +1,8 @@
 //! `kafka-topics`: topics are made, shown, grown and removed.
 
-use blackbox::Broker;
+use blackbox::{Broker, Target, target};
+use protocol::create_partitions_request::CreatePartitionsTopic;
+use protocol::{CreatePartitionsRequest, ErrorCode};
 
 use crate::rejection::Rejection;
 
@@ -87,4 +89,21 @@ fn no_partition_collides_with_a_file_of_the_log_directory() {
     }
     broker.start_again();
     assert_eq!(broker.client().read_values(".reserve", 0), ["a"]);
+}
+
+#[test]
+fn an_internal_topic_gets_no_more_partitions() {
+    if target() == Target::Kafka {
+        return;
+    }
+    let client = Broker::shared().client();
+    client.on_coordinator("topics-internal", |_| Ok(()));
+    let before = client.partitions("__consumer_offsets").len();
+    let (name, count) = ("__consumer_offsets".into(), i32::try_from(before + 1).expect("small"));
+    let topics =
+        vec![CreatePartitionsTopic { name, count, assignments: None, ..Default::default() }];
+    let result = &client.call(&CreatePartitionsRequest { topics, ..Default::default() }).results[0];
+    assert_eq!(result.error_code, ErrorCode::INVALID_TOPIC_EXCEPTION);
+    assert!(result.error_message.as_ref().is_some_and(|it| it.contains("would lose their state")));
+    assert_eq!(client.partitions("__consumer_offsets").len(), before);
 }

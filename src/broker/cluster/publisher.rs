@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base::{Map, NodeId, Offset, PartitionIndex, ShardId, TopicId, TopicPartition};
 use intercom::{PartitionKey, Published};
-use metadata::{Change, Image, Partition, ResourceType, Topic, TopicChange};
+use metadata::{Change, Image, Partition, Resource, ResourceType, Topic, TopicChange};
 
 use super::dynamic_config::DynamicConfig;
 use crate::logs::PartitionConfig;
@@ -171,8 +171,11 @@ fn config_changes(
         let topics = changed.iter().filter(|it| it.resource_type == ResourceType::Topic);
         topics.filter_map(|topic| image.topic_by_name(&topic.name)).collect()
     };
+    // Most topics have the same overrides as many others.
+    let mut by_overrides = Map::default();
     let changes = topics.into_iter().flat_map(|topic| {
-        let config = config.topic(image, &topic.name);
+        let shared = by_overrides.entry(image.configs(&Resource::topic(Arc::clone(&topic.name))));
+        let config = Arc::clone(shared.or_insert_with(|| config.topic(image, &topic.name)));
         let hosted = hosted_keys(topic, is_hosted);
         hosted.map(move |key| ReplicaChange::Reconfigure(key, Arc::clone(&config)))
     });

@@ -193,7 +193,7 @@ impl Exchange<'_> {
         self.requests.send(&mut self.cx, self.id, to, body);
     }
 
-    /// Charges the request for partitions that are in its session and not in its frame.
+    /// Charges the request for elements that are not in its frame, such as a session's partitions.
     pub(super) fn count_partitions(&mut self, count: usize) {
         self.requests.count_partitions(self.id, count);
     }
@@ -320,6 +320,16 @@ impl Exchange<'_> {
                 }
             }
         }
+        self.requests.respond(&mut self.cx, self.id, parts);
+    }
+
+    /// Counts the errors in one slice of a response for [`Self::respond_in_parts`].
+    pub(super) fn count_errors<R: ErrorCodes>(&mut self, slice: &R::Response) {
+        self.requests.server_mut().count_errors::<R>(self.id, slice);
+    }
+
+    /// Sends a length-prefixed response whose first part includes the throttle time.
+    pub(super) fn respond_in_parts(&mut self, parts: Vec<Part>) {
         self.requests.respond(&mut self.cx, self.id, parts);
     }
 

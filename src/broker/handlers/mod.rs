@@ -29,7 +29,7 @@ use api::{SocketId, Space};
 use base::{Instant, Random, ShardId, Token};
 use bytes::Bytes;
 use exchange::{Caches, Continuation, Exchange};
-use fetch_sessions::Sessions;
+use fetch_sessions::{SessionError, Sessions};
 use intercom::{ConnectionNotice, PartitionUpdate, Progress, Reply, SessionReport, ShareAction};
 use metadata::Image;
 use network::{Role, ServerSettings};
@@ -39,6 +39,7 @@ use quota::{ClientQuotas, CoreTime, Window};
 use telemetry::ServerReport;
 
 use crate::context::Context;
+use crate::mail::Requester;
 use crate::setup::Setup;
 use crate::topic_traffic::TopicTraffic;
 
@@ -270,8 +271,29 @@ impl Handlers {
         }
     }
 
-    /// Ends the followers' long polls if this broker has become a leader since `old`.
-    pub(crate) fn on_elections(&mut self, cx: &Context<'_>, old: &Image, new: &Image) {
+    /// A client continues a fetch session on another shard.
+    pub(crate) fn hand_over_session(
+        &mut self,
+        cx: &mut Context<'_>,
+        to: Requester,
+        id: i32,
+        epoch: i32,
+    ) {
+        let session = self.caches.sessions.release(id, epoch);
+        self.caches.sessions.close_subscriptions(cx);
+        cx.reply(to, Reply::TakenSession(session.map_err(SessionError::code)));
+    }
+
+    /// A client has ended a fetch session through another shard.
+    pub(crate) fn end_session(&mut self, cx: &mut Context<'_>, id: i32) {
+        self.caches.sessions.close(id);
+        self.caches.sessions.close_subscriptions(cx);
+    }
+
+    /// Tells fetch sessions of the topics that were deleted since `old`, and ends the followers'
+    /// long polls if this broker has become a leader.
+    pub(crate) fn on_delta(&mut self, cx: &Context<'_>, old: &Image, new: &Image) {
+        self.caches.sessions.on_delta(old, new);
         for id in self.caches.replica_polls.on_metadata(cx.now.mono, cx.setup.node, old, new) {
             self.requests.set_timer(id, cx.now.mono);
         }

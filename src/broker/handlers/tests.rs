@@ -6,9 +6,10 @@ use config::{BrokerConfig, Layers};
 use intercom::{ProducerIdBlock, QuorumReply, QuorumRequest, Request};
 use network::PeerResponse;
 use protocol::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use protocol::describe_configs_request::DescribeConfigsResource;
 use protocol::{
-    AddPartitionsToTxnRequest, DescribeLogDirsRequest, EndTxnRequest, ErrorCode,
-    FindCoordinatorRequest, InitProducerIdRequest, ListTransactionsRequest,
+    AddPartitionsToTxnRequest, DescribeConfigsRequest, DescribeLogDirsRequest, EndTxnRequest,
+    ErrorCode, FindCoordinatorRequest, InitProducerIdRequest, ListTransactionsRequest,
 };
 use txn::{Producer, Response};
 
@@ -64,8 +65,13 @@ impl Harness {
     fn response<R: protocol::Request>(&mut self) -> R::Response {
         let [effect] = self.fixture.effects.drain().collect::<Vec<_>>().try_into().expect("one");
         let Effect::Socket(SocketEffect::Send { parts, .. }) = effect else { panic!("{effect:?}") };
-        let [Part::Bytes(frame)] = &parts[..] else { panic!("{parts:?}") };
-        let response = PeerResponse::of_frame(R::API_KEY, self.version, frame);
+        let bytes = parts.iter().flat_map(|part| match part {
+            Part::Bytes(bytes) => bytes.to_vec(),
+            other => panic!("{other:?}"),
+        });
+        let frame: Bytes = bytes.collect();
+        assert_eq!(frame[..4], u32::try_from(frame.len() - 4).expect("is small").to_be_bytes());
+        let response = PeerResponse::of_frame(R::API_KEY, self.version, &frame);
         response.and_then(|it| it.decode::<R>()).expect("decodes")
     }
 
@@ -204,4 +210,31 @@ fn a_long_poll_that_involves_no_shard_is_checked_for_holding_memory() {
     assert!(requests.server_mut().next_request(now, cx.effects).is_none());
     requests.ensure_timer(now, id, now + Duration::from_secs(60));
     assert_eq!(requests.next_timer(now), Some(now + Duration::from_millis(500)));
+}
+
+#[test]
+fn many_configs_are_described_over_several_turns() {
+    for version in [1, 4] {
+        let mut harness = Harness::new();
+        let resource = |name: &str| DescribeConfigsResource {
+            resource_type: metadata::ResourceType::Topic.code(),
+            resource_name: name.into(),
+            ..Default::default()
+        };
+        let mut resources = vec![resource("t"), resource("missing")];
+        let request = |resources| DescribeConfigsRequest { resources, ..Default::default() };
+        harness.send(version, &request(resources.clone()));
+        let small = harness.response::<DescribeConfigsRequest>().results;
+        assert_eq!((small[0].configs.len(), small[1].configs.len()), (37, 0));
+
+        resources = resources.into_iter().cycle().take(200).collect();
+        harness.send(version, &request(resources));
+        for _ in 0..3 {
+            assert!(harness.fixture.effects.is_empty(), "a turn describes 64 resources");
+            harness.fixture.advance(Duration::from_millis(1));
+            harness.turn(Handlers::on_time);
+        }
+        let results = harness.response::<DescribeConfigsRequest>().results;
+        assert!(results.iter().eq(small.iter().cycle().take(200)));
+    }
 }

@@ -98,6 +98,9 @@ impl TopicCreator {
             |name: &String| definitions.remove(name).unwrap_or_else(|| new_topic(config, name));
         let topics = topics.iter().map(define).collect();
         let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
+        if caller == Caller::node() {
+            return cx.request_quorum(QuorumRequest::CreateOwnTopics(request));
+        }
         let frame = RequestFrame::of(0, client_id.map(Str::from), VERSION, &request);
         let frame = frame.expect("the newest version carries everything");
         cx.request_quorum(QuorumRequest::Api(frame, caller));

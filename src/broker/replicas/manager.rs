@@ -122,6 +122,7 @@ impl ReplicaManager {
 
     pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {
         self.fetches.expire(cx.now.mono);
+        self.run_operations(cx);
         self.storage.on_time(cx);
         self.apply_log_updates(cx);
         self.verifier.on_time(cx, &mut self.produces);
@@ -150,6 +151,7 @@ impl ReplicaManager {
     pub(crate) fn has_work(&self) -> bool {
         self.appender.has_work()
             || self.storage.has_work()
+            || self.operations.has_backlog()
             || self.verifier.has_requests()
             || self.fetches.has_woken()
             || self.subscriptions.has_woken()
@@ -277,14 +279,20 @@ impl ReplicaManager {
         if let Some(on) = self.first_loading(operations.iter().map(|(key, _)| *key)) {
             return self.deferred.add(cx, on, Retry::Operations(from, operations));
         }
-        for (key, operation) in &operations {
-            if matches!(operation, Operation::DeleteRecords(_))
-                && let Some(token) = self.logs().find(*key)
+        if self.operations.add(cx, from, operations) {
+            self.run_operations(cx);
+        }
+    }
+
+    fn run_operations(&mut self, cx: &mut Context<'_>) {
+        for part in self.operations.next_slice() {
+            if let (_, key, Operation::DeleteRecords(_)) = part
+                && let Some(token) = self.logs().find(key)
             {
                 self.wake_fetches(token);
             }
+            self.operations.run(cx, self.storage.logs_mut(), &mut self.partitions, part);
         }
-        self.operations.handle(cx, self.storage.logs_mut(), &mut self.partitions, from, operations);
     }
 
     fn first_loading(&self, keys: impl Iterator<Item = PartitionKey>) -> Option<(Token, Blocker)> {

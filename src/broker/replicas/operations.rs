@@ -1,6 +1,10 @@
 //! Partition-level APIs other than Produce and Fetch. A new one is an arm of
 //! [`Operations::execute`].
 
+use std::collections::VecDeque;
+use std::iter::Enumerate;
+use std::vec::IntoIter;
+
 use base::{LeaderEpoch, Map, Offset, Set, Token};
 use commitlog::{FoundTimestamp, ProducerState, Ticket};
 use intercom::{
@@ -24,10 +28,18 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
+/// Operations that run when a request arrives. The rest of all requests share as many per turn.
+pub(super) const OPERATIONS_PER_SLICE: usize = 256;
+
+/// The operations of a request that have not started, with their positions in it.
+type Remaining = Enumerate<IntoIter<(PartitionKey, Operation)>>;
+
 /// Executes operations and tracks those that finish later.
 #[derive(Debug, Default)]
 pub(super) struct Operations {
     purgatory: OperationPurgatory,
+    /// Parked requests that take turns.
+    backlog: VecDeque<(Token, Remaining)>,
     /// Running timestamp searches.
     searches: Map<(Token, Ticket), (Slot, ListOffset)>,
     /// Deletions that wait until the low watermark reaches an offset.
@@ -35,21 +47,51 @@ pub(super) struct Operations {
 }
 
 impl Operations {
-    /// None of the request's logs may be loading.
-    pub(super) fn handle(
+    /// Parks a request. It is the next one to get a slice.
+    pub(super) fn add(
+        &mut self,
+        cx: &mut Context<'_>,
+        requester: Requester,
+        operations: Vec<(PartitionKey, Operation)>,
+    ) -> bool {
+        let Some(request) = self.purgatory.park(cx, requester, operations.len()) else {
+            return false;
+        };
+        self.backlog.push_front((request, operations.into_iter().enumerate()));
+        true
+    }
+
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
+    /// The operations to [`Self::run`] now. The rest of their request goes last.
+    pub(super) fn next_slice(&mut self) -> Vec<(Slot, PartitionKey, Operation)> {
+        let Some((request, mut remaining)) = self.backlog.pop_front() else { return Vec::new() };
+        let slice = remaining.by_ref().take(OPERATIONS_PER_SLICE);
+        let slice = slice.map(|(index, (key, it))| (Slot { request, index }, key, it)).collect();
+        if remaining.len() > 0 {
+            self.backlog.push_back((request, remaining));
+        }
+        slice
+    }
+
+    pub(super) fn run(
         &mut self,
         cx: &mut Context<'_>,
         logs: &mut LogSet,
         partitions: &mut Partitions,
-        requester: Requester,
-        operations: Vec<(PartitionKey, Operation)>,
+        (slot, key, operation): (Slot, PartitionKey, Operation),
     ) {
-        let Some(request) = self.purgatory.park(cx, requester, operations.len()) else { return };
-        for (index, operation) in operations.into_iter().enumerate() {
-            let slot = Slot { request, index };
-            if let Some(result) = self.execute(cx, logs, partitions, slot, operation).transpose() {
-                self.purgatory.complete(cx, slot, result);
-            }
+        // None was loading when the request was added.
+        let result =
+            if logs.is_any_loading() && logs.find(key).is_some_and(|it| logs[it].is_loading()) {
+                Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+            } else {
+                self.execute(cx, logs, partitions, slot, (key, operation))
+            };
+        if let Some(result) = result.transpose() {
+            self.purgatory.complete(cx, slot, result);
         }
     }
 
@@ -73,6 +115,8 @@ impl Operations {
 
     pub(super) fn expire(&mut self, cx: &mut Context<'_>, expired: &Set<Requester>) {
         self.purgatory.expire(cx, expired);
+        self.backlog
+            .retain(|(request, _)| self.purgatory.contains(Slot { request: *request, index: 0 }));
         self.searches.retain(|_, (slot, _)| self.purgatory.contains(*slot));
         self.deletions.retain(|_, waiting| {
             waiting.retain(|(slot, _)| self.purgatory.contains(*slot));

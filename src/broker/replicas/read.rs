@@ -179,6 +179,7 @@ fn read_records(
             fetched.parts = plan.parts;
             fetched.bytes = plan.bytes;
             fetched.first_batch_bytes = plan.first_bytes;
+            fetched.exceeds_limit = plan.bytes > request.bytes_max;
             if read_committed {
                 let aborted = logs[token].aborted_transactions(request.offset, plan.below);
                 fetched.aborted = aborted.map(|it| (it.producer_id, it.first_offset)).collect();

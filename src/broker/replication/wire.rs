@@ -80,6 +80,7 @@ pub(super) fn is_metadata_error(error: ErrorCode) -> bool {
         ErrorCode::NOT_LEADER_OR_FOLLOWER
             | ErrorCode::UNKNOWN_LEADER_EPOCH
             | ErrorCode::FENCED_LEADER_EPOCH
+            | ErrorCode::INCONSISTENT_TOPIC_ID
             | ErrorCode::UNKNOWN_TOPIC_ID
             | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
     )

@@ -14,9 +14,6 @@ use crate::step::Ticket;
 
 /// Places that searches found, and that are remembered, at most.
 const LOCATED_MAX: usize = 128;
-/// By how much a read of at least one batch may go beyond its limit to the next known boundary,
-/// rather than look up where the first batch ends, in bytes.
-const OVERSHOOT_BYTES_MAX: u32 = 128 << 10;
 /// A `read_committed` read covers at most one abort marker per this many bytes. An aborted
 /// transaction takes more than that in the log, unless it was compacted.
 const BYTES_PER_ABORT: usize = 128;
@@ -185,16 +182,7 @@ impl Log {
                 _ => start,
             }
         } else {
-            let next = segment.marks.first_behind(start);
-            match next {
-                Some(mark)
-                    if request.at_least_one
-                        && mark.position - start <= bytes_max.max(OVERSHOOT_BYTES_MAX) =>
-                {
-                    mark.position
-                }
-                _ => return Ok(self.locate(request.offset, out)),
-            }
+            return Ok(self.locate(request.offset, out));
         };
         let segment = &self.segments[place];
         let length = end.min(limit) - start;

@@ -77,3 +77,25 @@ fn a_request_over_a_limit_changes_nothing() {
     assert_eq!(delete(&image, Some("7"), LITERAL, 1_000), Ok(1));
     assert_eq!(delete(&image, None, PREFIXED, 1_000), Err(ErrorCode::INVALID_REQUEST));
 }
+
+#[test]
+fn a_filter_is_compared_only_with_the_acls_of_its_principal() {
+    let (mut image, user) = (Image::default(), |number: usize| format!("User:{number}").into());
+    // Comparing all with all would exceed the limit.
+    let users = 0..COMPARISONS_MAX.isqrt() + 1;
+    let creations =
+        users.clone().map(|it| AclCreation { principal: user(it), ..creation("t", LITERAL) });
+    create(&mut image, creations.collect()).unwrap();
+    let filters = users.clone().map(|number| DeleteAclsFilter {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: Some(user(number)),
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+        ..Default::default()
+    });
+    let request = DeleteAclsRequest { filters: filters.collect(), ..Default::default() };
+    assert_eq!(delete_acls(&image, &request).unwrap().records.len(), users.len());
+}

@@ -2,18 +2,20 @@
 //!
 //! A request is retried after a connection failure or NOT_CONTROLLER until the queue expires it.
 
+use acl::Caller;
 use base::{Instant, NodeId, ProducerId, Token, Uuid};
 use intercom::{PartitionKey, ProducerIdBlock, QuorumReply, QuorumRequest};
 use network::{PeerError, PeerRequest, PeerResponse, ResponseError};
 use protocol::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
 use protocol::{
     AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionResponse,
-    AssignReplicasToDirsRequest, EnvelopeRequest, ErrorCode,
+    AssignReplicasToDirsRequest, CreateTopicsRequest, EnvelopeRequest, ErrorCode, Message as _,
+    RequestFrame,
 };
 
 use super::queue::RequestQueue;
 use super::translation;
-use crate::request::{ControllerRequest, PendingRequest, Requester, Traffic};
+use crate::request::{ControllerRequest, PendingRequest, Requester, Traffic, encode};
 use crate::{envelope, handlers};
 
 /// Marks a request that was just popped from `queue` as in flight, and returns what to send.
@@ -33,6 +35,7 @@ pub(crate) fn start(
             });
             ControllerRequest::remote(purpose, envelope)
         }
+        QuorumRequest::CreateOwnTopics(request) => ControllerRequest::new(purpose, request),
         QuorumRequest::AllocateProducerIds => ControllerRequest::new(
             purpose,
             AllocateProducerIdsRequest { broker_id, broker_epoch, ..Default::default() },
@@ -63,6 +66,15 @@ pub(crate) fn finish(
     response: Result<PeerResponse, PeerError>,
 ) -> Option<(Requester, QuorumReply)> {
     let request = queue.complete(traffic, slot)?;
+    if let (QuorumRequest::CreateOwnTopics(creation), Ok(response)) = (&*request.body, &response)
+        && has_topic_error(response, ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+    {
+        // The broker's principal lacks Create. A Corelane controller also accepts ClusterAction, as
+        // the permission to send an Envelope for the node itself.
+        let body = Box::new(QuorumRequest::Api(creation_frame(creation), Caller::node()));
+        queue.push(PendingRequest { body, ..request });
+        return None;
+    }
     if let (Err(PeerError::Unsupported | PeerError::NotCarried), QuorumRequest::Api(frame, _)) =
         (&response, &*request.body)
     {
@@ -102,8 +114,19 @@ pub(crate) fn timeout_reply(request: &QuorumRequest) -> QuorumReply {
         QuorumRequest::Api(frame, _) => {
             QuorumReply::Api(handlers::error_response(frame, error_code, error_code.message()))
         }
+        QuorumRequest::CreateOwnTopics(_) => QuorumReply::Api(Err(error_code.message().to_owned())),
         other => unreachable!("lifecycle requests are not queued: {other:?}"),
     }
+}
+
+fn creation_frame(request: &CreateTopicsRequest) -> RequestFrame {
+    let frame = RequestFrame::of(0, None, *CreateTopicsRequest::VERSIONS.end(), request);
+    frame.expect("the latest version has every field")
+}
+
+fn has_topic_error(response: &PeerResponse, code: ErrorCode) -> bool {
+    let response = response.decode::<CreateTopicsRequest>();
+    response.is_ok_and(|response| response.topics.iter().any(|topic| topic.error_code == code))
 }
 
 fn assignment((key, directory): &(PartitionKey, Uuid)) -> DirectoryData {
@@ -133,6 +156,12 @@ fn to_reply(
             };
             (code, reply)
         }
+        QuorumRequest::CreateOwnTopics(creation) => {
+            let is_standby = has_topic_error(response, ErrorCode::NOT_CONTROLLER);
+            let response = response.decode::<CreateTopicsRequest>()?;
+            let encoded = encode::<CreateTopicsRequest>(&creation_frame(creation), &response);
+            return Ok((!is_standby).then_some(QuorumReply::Api(encoded)));
+        }
         QuorumRequest::AllocateProducerIds => {
             let response = response.decode::<AllocateProducerIdsRequest>()?;
             let (code, length) = (response.error_code, response.producer_id_len);
@@ -157,7 +186,8 @@ fn to_reply(
 
 #[cfg(test)]
 mod tests {
-    use protocol::{CreateTopicsRequest, EnvelopeResponse, UnregisterControllerRequest};
+    use protocol::create_topics_response::CreatableTopicResult;
+    use protocol::{CreateTopicsResponse, EnvelopeResponse, UnregisterControllerRequest};
 
     use super::*;
     use crate::request::Purpose;
@@ -199,5 +229,28 @@ mod tests {
         let reply = attempt(change, Err(PeerError::Disconnected));
         let Some(QuorumReply::AlterPartition(response)) = reply else { panic!("{reply:?}") };
         assert_eq!(response.error_code, ErrorCode::REQUEST_TIMED_OUT);
+    }
+
+    #[test]
+    fn a_broker_creates_its_own_topics_directly_and_uses_an_envelope_only_if_denied() {
+        let result = |error_code| {
+            let topics = vec![CreatableTopicResult { error_code, ..Default::default() }];
+            peer_response::<CreateTopicsRequest>(&CreateTopicsResponse {
+                topics,
+                ..Default::default()
+            })
+        };
+        let own = || QuorumRequest::CreateOwnTopics(CreateTopicsRequest::default());
+        assert!(matches!(attempt(own(), result(ErrorCode::NONE)), Some(QuorumReply::Api(Ok(_)))));
+        assert!(attempt(own(), result(ErrorCode::NOT_CONTROLLER)).is_none());
+
+        let mut queue = RequestQueue::default();
+        let (purpose, sent) = start(&mut queue, pending(own()), NodeId(1), Some(7)).into_remote();
+        assert_eq!(format!("{sent:?}"), "PeerRequest(CreateTopics)");
+        let Purpose::Forwarded(traffic, slot) = purpose else { panic!("{purpose:?}") };
+        let denied = result(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        assert!(finish(&mut queue, at_ms(0), traffic, slot, denied).is_none());
+        let second = queue.pop(at_ms(0)).expect("it is queued again").body;
+        assert!(matches!(*second, QuorumRequest::Api(_, caller) if caller == Caller::node()));
     }
 }

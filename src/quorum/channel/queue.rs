@@ -159,7 +159,7 @@ fn traffic_of(request: &PendingRequest) -> Traffic {
         QuorumRequest::Api(frame, _) => {
             handlers::descriptor(frame).is_ok_and(|api| api.is_cluster_traffic())
         }
-        QuorumRequest::AllocateProducerIds => false,
+        QuorumRequest::AllocateProducerIds | QuorumRequest::CreateOwnTopics(_) => false,
         _ => true,
     };
     if is_cluster { Traffic::Cluster } else { Traffic::Clients }

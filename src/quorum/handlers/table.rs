@@ -248,7 +248,7 @@ fn describe_configs(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> Response
     let layers = &cx.params.layers(cx.image);
     let own = OwnConfig { node: cx.params.node, layers, log_levels: cx.log_levels };
     read_authorized(cx.access(), cx.image, frame, |request| {
-        controller::describe_configs(&own, cx.image, request)
+        controller::describe_configs(&own, cx.image, request, &mut Default::default())
     })
 }
 

@@ -4,11 +4,14 @@ mod session;
 
 pub(crate) use session::{FetchKey, FetchPosition, Route, Session, TopicKey};
 
+use std::any::Any;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use api::SocketId;
 use base::{Duration, Instant, Map, Random, ShardId, Token};
 use intercom::{Request, SentOffsets};
+use metadata::{Image, TopicChange};
+use protocol::ErrorCode;
 
 use crate::context::Context;
 
@@ -67,6 +70,25 @@ pub(crate) enum SessionError {
     TopicIdMismatch,
 }
 
+impl SessionError {
+    pub(crate) fn code(self) -> ErrorCode {
+        match self {
+            Self::NotFound => ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
+            Self::InvalidEpoch => ErrorCode::INVALID_FETCH_SESSION_EPOCH,
+            Self::TopicIdMismatch => ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR,
+        }
+    }
+}
+
+/// What other shards must be told of a session that has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Closed {
+    /// This owner has a subscription.
+    Subscription(ShardId, i32),
+    /// Any other shard may have the session.
+    Elsewhere(i32),
+}
+
 /// The sessions of one shard.
 #[derive(Debug)]
 pub(crate) struct Sessions {
@@ -74,8 +96,7 @@ pub(crate) struct Sessions {
     /// The limit of all sessions' weights together.
     partitions_max: usize,
     sessions: BTreeMap<i32, Cached>,
-    /// Subscriptions that their owners must be told to close.
-    closed: Vec<(ShardId, i32)>,
+    closed: Vec<Closed>,
     /// The session that each connection of a follower has created last.
     followers: Map<SocketId, i32>,
     random: Random,
@@ -107,7 +128,10 @@ impl Sessions {
         now: Instant,
     ) -> Result<FetchContext, SessionError> {
         if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
-            self.close(id);
+            // After a reconnect, a client ends its old session on any shard.
+            if id != NO_SESSION && !self.close(id) {
+                self.closed.push(Closed::Elsewhere(id));
+            }
             let full = epoch == INITIAL_EPOCH;
             return Ok(if full { FetchContext::Full } else { FetchContext::Sessionless });
         }
@@ -164,9 +188,71 @@ impl Sessions {
     }
 
     /// Tells the owners of closed sessions. Call it after anything that can close or evict one.
+    #[inline]
     pub(crate) fn close_subscriptions(&mut self, cx: &mut Context<'_>) {
-        for (owner, session) in self.closed.drain(..) {
-            cx.request(owner, Token::NONE, Request::CloseSession(session));
+        if !self.closed.is_empty() {
+            self.send_closed(cx);
+        }
+    }
+
+    #[cold]
+    fn send_closed(&mut self, cx: &mut Context<'_>) {
+        for closed in self.closed.drain(..) {
+            match closed {
+                Closed::Subscription(owner, id) => {
+                    cx.request(owner, Token::NONE, Request::CloseSession(id));
+                }
+                Closed::Elsewhere(id) => {
+                    for shard in cx.setup.other_data_shards() {
+                        cx.request(shard, Token::NONE, Request::EndSession(id));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Gives up a session for another shard to [`Self::adopt`], if `epoch` is its next one.
+    pub(crate) fn release(
+        &mut self,
+        id: i32,
+        epoch: i32,
+    ) -> Result<Box<dyn Any + Send>, SessionError> {
+        if self.sessions.get(&id).ok_or(SessionError::NotFound)?.next_epoch != epoch {
+            return Err(SessionError::InvalidEpoch);
+        }
+        let mut cached = self.remove(id).expect("it was found above");
+        cached.session.forget_owners();
+        Ok(Box::new(cached))
+    }
+
+    /// Takes over a session, unless the cache is full.
+    pub(crate) fn adopt(
+        &mut self,
+        id: i32,
+        session: Box<dyn Any + Send>,
+        connection: SocketId,
+        now: Instant,
+    ) {
+        let cached: Cached = *session.downcast().expect("another shard has released it");
+        if !self.sessions.contains_key(&id)
+            && self.make_room(cached.priority, cached.session.weight(), now)
+        {
+            if cached.priority == Priority::Follower {
+                self.bind(id, connection);
+            }
+            self.sessions.insert(id, Cached { last_used: now, ..cached });
+        }
+    }
+
+    /// Lets the sessions remember the names of the topics that were deleted since `old`.
+    pub(crate) fn on_delta(&mut self, old: &Image, new: &Image) {
+        let deleted = new.topics_changed_since(old).into_iter().filter_map(|change| match change {
+            TopicChange::Removed(topic) => Some((topic.id, topic.name.clone())),
+            _ => None,
+        });
+        let deleted: Map<_, _> = deleted.collect();
+        for cached in self.sessions.values_mut().filter(|it| it.by_id && !deleted.is_empty()) {
+            cached.session.name_deleted(&deleted);
         }
     }
 
@@ -220,10 +306,15 @@ impl Sessions {
         true
     }
 
-    fn close(&mut self, id: i32) {
-        if let Some(cached) = self.sessions.remove(&id) {
-            self.closed.extend(cached.session.owners().map(|owner| (owner, id)));
-        }
+    /// Returns whether this shard had the session.
+    pub(crate) fn close(&mut self, id: i32) -> bool {
+        self.remove(id).is_some()
+    }
+
+    fn remove(&mut self, id: i32) -> Option<Cached> {
+        let cached = self.sessions.remove(&id)?;
+        self.closed.extend(cached.session.owners().map(|owner| Closed::Subscription(owner, id)));
+        Some(cached)
     }
 
     fn free_id(&mut self) -> i32 {
@@ -245,7 +336,6 @@ pub(crate) fn following(epoch: i32) -> i32 {
 mod tests {
     use base::Offset;
     use intercom::{Fetched, SessionSlot};
-    use protocol::ErrorCode;
 
     use super::Priority::{Consumer, Follower};
     use super::*;
@@ -328,7 +418,7 @@ mod tests {
         assert_eq!(changes(sessions.get(id).unwrap()), [(1, None), (2, Some(7)), (3, Some(9))]);
         let context = sessions.open(id, 2, false, [], &[key(1), key(2)], Instant::ZERO);
         assert_eq!((context, sessions.len()), (Ok(FetchContext::Sessionless), 0));
-        assert_eq!(sessions.closed, [(ShardId(0), id)]);
+        assert_eq!(sessions.closed, [Closed::Subscription(ShardId(0), id)]);
     }
 
     #[test]
@@ -390,7 +480,7 @@ mod tests {
         changes(sessions.get(consumer).unwrap());
         assert_ne!(create(&mut sessions, Follower, 1), NO_SESSION);
         assert!(sessions.get(consumer).is_none());
-        assert_eq!(sessions.closed, [(ShardId(0), consumer)]);
+        assert_eq!(sessions.closed, [Closed::Subscription(ShardId(0), consumer)]);
         assert_eq!(create(&mut sessions, Follower, 1), NO_SESSION);
         assert_eq!(create(&mut sessions, Consumer, 1), NO_SESSION);
     }

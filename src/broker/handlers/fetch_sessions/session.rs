@@ -96,6 +96,8 @@ struct Entry {
     rank: u64,
     owner: Option<ShardId>,
     is_changed: bool,
+    /// The name that its topic id had, once that topic is deleted.
+    deleted_name: Option<Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -130,8 +132,9 @@ impl Session {
         self.weight += key.weight();
         let (slot, rank) = (SessionSlot(self.counter), self.counter);
         self.slots.insert(key.clone(), slot);
-        self.entries
-            .insert(slot, Entry { key, position, sent, rank, owner: None, is_changed: true });
+        let (owner, deleted_name) = (None, None);
+        let entry = Entry { key, position, sent, rank, owner, is_changed: true, deleted_name };
+        self.entries.insert(slot, entry);
         self.changed.push(slot);
     }
 
@@ -151,6 +154,23 @@ impl Session {
 
     pub(crate) fn key(&self, slot: SessionSlot) -> Option<&FetchKey> {
         self.entries.get(&slot).map(|entry| &entry.key)
+    }
+
+    pub(super) fn name_deleted(&mut self, names: &Map<Uuid, Arc<str>>) {
+        for entry in self.entries.values_mut() {
+            if let TopicKey::Id(id) = &entry.key.topic
+                && let Some(name) = names.get(id)
+            {
+                entry.deleted_name = Some(Arc::clone(name));
+            }
+        }
+    }
+
+    /// The partition by name, if its topic was deleted while it was in the session.
+    pub(crate) fn deleted_key(&self, slot: SessionSlot) -> Option<FetchKey> {
+        let entry = self.entries.get(&slot)?;
+        let topic = TopicKey::Name(entry.deleted_name.clone()?);
+        Some(FetchKey { topic, partition: entry.key.partition })
     }
 
     /// Partitions are served in ascending order of rank.
@@ -188,6 +208,12 @@ impl Session {
                 entry.mark_changed(*slot, &mut self.changed);
             }
         }
+    }
+
+    /// Its subscriptions are closed. The next request routes every partition again.
+    pub(super) fn forget_owners(&mut self) {
+        (self.owners, self.request, self.mode) = (Vec::new(), None, None);
+        self.entries.values_mut().for_each(|entry| entry.owner = None);
     }
 
     pub(crate) fn request(&self) -> Option<Token> {

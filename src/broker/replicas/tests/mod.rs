@@ -10,6 +10,7 @@ use intercom::{ListOffset, PartitionOperation, Reply, Request};
 use protocol::ErrorCode;
 use records::{BatchBuilder, Compression, NewRecord};
 
+use super::operations::OPERATIONS_PER_SLICE;
 use super::{LeaderData, PartitionEvent, ReplicaManager};
 use crate::context::Context;
 use crate::logs::testing::*;
@@ -456,4 +457,24 @@ fn a_log_that_fails_during_a_truncation_defers_no_request() {
     test.replicas.fail_directory(&mut test.shard.cx(), 0);
     let Some((1, Reply::Fetch(fetched))) = test.shard.reply() else { panic!("no reply") };
     assert_eq!(fetched[0].error, ErrorCode::KAFKA_STORAGE_ERROR);
+}
+
+#[test]
+fn a_request_with_many_operations_takes_turns_with_others() {
+    let mut test = Fixture::new(1);
+    test.run();
+    let request = |count| {
+        let part = (key(0), intercom::DescribeProducers.into());
+        Request::Partitions(vec![part; count])
+    };
+    test.request(1, request(2 * OPERATIONS_PER_SLICE + 1));
+    test.request(2, request(OPERATIONS_PER_SLICE));
+    assert_eq!(test.shard.outputs().len(), OPERATIONS_PER_SLICE);
+    for _ in 0..2 {
+        assert!(test.shard.reply().is_none() && test.replicas.has_work());
+        test.replicas.on_time(&mut test.shard.cx());
+    }
+    let outputs = test.shard.outputs();
+    assert_eq!(outputs.iter().flatten().count(), 2 * OPERATIONS_PER_SLICE + 1);
+    assert!(!test.turn());
 }

@@ -249,8 +249,9 @@ impl World {
 
     /// How many messages of this kind shards have sent to another one.
     pub(crate) fn sent(&self, kind: &str) -> usize {
-        let body = format!("body: {kind}(");
-        self.fake.trace().lines().filter(|l| l.contains("> Mesh") && l.contains(&body)).count()
+        let bodies = [format!("body: {kind}("), format!("body: {kind} {{")];
+        let has_body = |line: &str| bodies.iter().any(|body| line.contains(body));
+        self.fake.trace().lines().filter(|l| l.contains("> Mesh") && has_body(l)).count()
     }
 
     /// How many reads of files have ended lately, as the trace has them.

@@ -253,6 +253,10 @@ impl Script {
                 QuorumReply::BrokerStopping
             }
             QuorumRequest::Api(frame, _) => QuorumReply::Api(Ok(self.answer_api(&frame, effects))),
+            QuorumRequest::CreateOwnTopics(request) => {
+                let frame = RequestFrame::of(0, None, 7, &request).expect("the latest version");
+                QuorumReply::Api(Ok(self.answer_api(&frame, effects)))
+            }
             QuorumRequest::AllocateProducerIds => {
                 let first = ProducerId(0);
                 QuorumReply::AllocateProducerIds(Ok(ProducerIdBlock { first, length: 1_000 }))

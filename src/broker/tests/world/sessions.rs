@@ -50,6 +50,13 @@ fn poll(max_wait_ms: i32) -> FetchRequest {
     client::fetch_all("t", &[], max_wait_ms)
 }
 
+/// Leaves a connection open, so that the following ones go to another shard.
+fn occupy_next_shard(world: &mut World) {
+    world.pause();
+    world.connected();
+    world.pause();
+}
+
 fn rows(response: FetchResponse) -> BTreeMap<i32, PartitionData> {
     let rows = response.responses.into_iter().flat_map(|topic| topic.partitions);
     rows.map(|row| (row.partition_index, row)).collect()
@@ -183,4 +190,74 @@ fn a_waiting_request_fails_once_another_has_continued_its_session() {
     assert_eq!(error, ErrorCode::INVALID_FETCH_SESSION_EPOCH);
     produced(&mut world, "t", 0, &["a"]);
     assert_eq!(client::values(&rows(world.end::<FetchRequest>(12, new))[&0]), ["a"]);
+}
+
+#[test]
+fn a_session_continues_on_the_connections_of_other_shards() {
+    let (mut world, mut consumer) = Consumer::start(7);
+    for index in 0..4 {
+        occupy_next_shard(&mut world);
+        let stale = FetchRequest { session_id: consumer.id, session_epoch: 99, ..poll(0) };
+        assert_eq!(world.call(12, &stale).error_code, ErrorCode::INVALID_FETCH_SESSION_EPOCH);
+        assert_eq!(consumer.call(&mut world, poll(0)).responses, []);
+        let waiting = consumer.begin(&mut world, poll(LONG_POLL_MS));
+        produced(&mut world, "t", index, &["b"]);
+        let found = rows(world.end::<FetchRequest>(12, waiting));
+        assert_eq!((found.len(), client::values(&found[&index])), (1, vec!["b".to_owned()]));
+        assert_eq!(consumer.call(&mut world, client::fetch("t", index, 2, 0)).responses, []);
+    }
+    assert!(world.sent("TakeSession") >= 4 * 2 * 3, "the session has not moved four times");
+}
+
+#[test]
+fn a_session_is_ended_from_the_connection_of_another_shard() {
+    let (mut world, mut consumer) = Consumer::start(8);
+    occupy_next_shard(&mut world);
+    world.call(12, &FetchRequest { session_id: consumer.id, ..poll(0) });
+    assert_eq!(world.sent("EndSession"), 3);
+    let begun = consumer.begin(&mut world, poll(0));
+    let error = world.end::<FetchRequest>(12, begun).error_code;
+    assert_eq!(error, ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+}
+
+#[test]
+fn only_the_first_batch_of_a_response_exceeds_the_limit_of_its_partition() {
+    let (mut world, mut consumer) = Consumer::start(9);
+    let all: Vec<_> = (0..PARTITIONS).map(|index| (index, 0)).collect();
+    let mut request = client::fetch_all("t", &all, 0);
+    request.topics[0].partitions.iter_mut().for_each(|it| it.partition_max_bytes = 1);
+    let served = |response| {
+        let rows = rows(response).into_iter().filter(|(_, row)| client::bytes(row) > 0);
+        rows.map(|(index, _)| index).collect::<Vec<_>>()
+    };
+    assert_eq!(served(world.call(12, &request)), [0]);
+    assert_eq!(served(consumer.call(&mut world, request)), [0]);
+    for index in 1..PARTITIONS {
+        assert_eq!(served(consumer.call(&mut world, poll(0))), [index]);
+    }
+}
+
+/// The codes are those of Kafka 4.4.0.
+#[test]
+fn a_session_with_topic_ids_reports_deletion_and_recreation() {
+    let mut world = World::new(10, 2, FaultPlan::calm());
+    world.create_topic("t", 2);
+    let mut request = client::fetch_all("", &[(0, 0), (1, 0)], 0);
+    request.topics[0].topic_id = world.image().topic_id("t").expect("it was created");
+    let session_id =
+        world.call(16, &FetchRequest { session_epoch: 0, ..request.clone() }).session_id;
+    let errors = |world: &mut World, request: &FetchRequest| {
+        world.pause();
+        rows(world.call(16, request)).into_values().map(|it| it.error_code).collect::<Vec<_>>()
+    };
+    let next =
+        |session_epoch| FetchRequest { session_id, session_epoch, topics: vec![], ..poll(0) };
+    let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+    assert_eq!(errors(&mut world, &next(1)), []);
+    world.delete_topic("t");
+    assert_eq!(errors(&mut world, &next(2)), [unknown; 2]);
+    world.create_topic("t", 1);
+    produced(&mut world, "t", 0, &["a"]);
+    assert_eq!(errors(&mut world, &next(3)), [ErrorCode::INCONSISTENT_TOPIC_ID, unknown]);
+    assert_eq!(errors(&mut world, &request), [ErrorCode::UNKNOWN_TOPIC_ID; 2]);
 }

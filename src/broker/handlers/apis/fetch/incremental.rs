@@ -2,10 +2,10 @@
 
 use base::{Duration, ShardId};
 use intercom::{FetchMode, Fetched, Reply, Request, SessionFetch, SessionSlot};
-use protocol::{FetchRequest, FetchResponse};
+use protocol::{ErrorCode, FetchRequest, FetchResponse};
 
 use super::response::{Response, apply_max_bytes};
-use super::{Wait, code_of, locate};
+use super::{Wait, locate};
 use crate::handlers::exchange::{Continuation, Exchange};
 use crate::handlers::fetch_sessions::{Session, SessionError};
 
@@ -158,10 +158,15 @@ impl IncrementalFetch {
             // An owner does not know why a partition has left it.
             let key = current(exchange, self.session).key(*slot).cloned();
             if let Some(Err(code)) = key.map(|key| locate(exchange, &self.mode, &key)) {
-                fetched.error = code;
+                fetched.error =
+                    deletion_error(exchange, self.session, &self.mode, *slot).unwrap_or(code);
             }
         }
-        results.extend(self.rejected);
+        for (slot, mut fetched) in self.rejected {
+            let error = deletion_error(exchange, self.session, &self.mode, slot);
+            fetched.error = error.unwrap_or(fetched.error);
+            results.push((slot, fetched));
+        }
         let session = current(exchange, self.session);
         if results.len() > sorted {
             results.sort_by_cached_key(|(slot, _)| session.rank(*slot));
@@ -176,11 +181,23 @@ impl IncrementalFetch {
     }
 }
 
+/// As in Kafka, a session looks up a deleted topic by the name that its id had.
+#[cold]
+fn deletion_error(
+    exchange: &mut Exchange<'_>,
+    id: i32,
+    mode: &FetchMode,
+    slot: SessionSlot,
+) -> Option<ErrorCode> {
+    let key = current(exchange, id).deleted_key(slot)?;
+    Some(locate(exchange, mode, &key).err().unwrap_or(ErrorCode::INCONSISTENT_TOPIC_ID))
+}
+
 fn current<'a>(exchange: &'a mut Exchange<'_>, id: i32) -> &'a mut Session {
     exchange.caches.sessions.get(id).expect("the session was found earlier in this step")
 }
 
 fn fail(exchange: &mut Exchange<'_>, error: SessionError) {
-    let response = FetchResponse { error_code: code_of(error), ..Default::default() };
+    let response = FetchResponse { error_code: error.code(), ..Default::default() };
     exchange.respond::<FetchRequest>(&response);
 }

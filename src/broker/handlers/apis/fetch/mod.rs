@@ -4,6 +4,7 @@
 mod full;
 mod incremental;
 mod response;
+mod takeover;
 
 use std::sync::Arc;
 
@@ -78,7 +79,8 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     match opened {
         Ok(FetchContext::Incremental { id }) => incremental::start(exchange, id, mode, wait),
         Ok(context) => full::start(exchange, context, positions_of(&request, by_id), mode, wait),
-        Err(error) => exchange.fail(frame, code_of(error), None),
+        Err(SessionError::NotFound) => takeover::start(exchange, frame, id, epoch),
+        Err(error) => exchange.fail(frame, error.code(), None),
     }
     Ok(())
 }
@@ -156,14 +158,6 @@ fn forgotten_of(request: &FetchRequest, by_id: bool) -> Vec<FetchKey> {
         }
     }
     forgotten
-}
-
-fn code_of(error: SessionError) -> ErrorCode {
-    match error {
-        SessionError::NotFound => ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
-        SessionError::InvalidEpoch => ErrorCode::INVALID_FETCH_SESSION_EPOCH,
-        SessionError::TopicIdMismatch => ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR,
-    }
 }
 
 fn error_response(request: FetchRequest, error: &RequestError) -> FetchResponse {

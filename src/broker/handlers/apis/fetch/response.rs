@@ -51,7 +51,7 @@ pub(super) fn apply_max_bytes<'a>(results: impl Iterator<Item = &'a mut Fetched>
     let (mut left, mut is_first) = (bytes_max, true);
     for fetched in results {
         if !is_first {
-            fetched.truncate(left);
+            fetched.truncate(if fetched.exceeds_limit { 0 } else { left });
         }
         is_first &= fetched.bytes == 0;
         left = left.saturating_sub(fetched.bytes);
@@ -111,17 +111,17 @@ fn data_of(
 
 fn push(response: &mut FetchResponse, topic: &TopicKey, data: PartitionData) {
     let (name, topic_id) = match topic {
-        TopicKey::Name(name) => (Str::from(name.as_ref()), base::Uuid::ZERO),
-        TopicKey::Id(id) => (Str::default(), *id),
+        TopicKey::Name(name) => (&**name, base::Uuid::ZERO),
+        TopicKey::Id(id) => ("", *id),
     };
     if let Some(last) = response.responses.last_mut()
-        && last.topic == name
         && last.topic_id == topic_id
+        && (!topic_id.is_zero() || *last.topic == *name)
     {
         return last.partitions.push(data);
     }
     response.responses.push(FetchableTopicResponse {
-        topic: name,
+        topic: if name.is_empty() { Str::default() } else { Str::from(name) },
         topic_id,
         partitions: vec![data],
         ..Default::default()

@@ -1,0 +1,27 @@
+//! Warns of stored topic, group and client metrics configs that have no effect.
+
+use std::collections::BTreeMap;
+
+use metadata::{Image, ResourceType};
+
+/// Logs one line for each such key that was set since `old`, however many resources have it.
+pub(crate) fn warn(old: &Image, image: &Image) {
+    let changed = image.configs_changed_since(old);
+    let mut by_key: BTreeMap<(&str, &str), (&str, usize)> = BTreeMap::new();
+    for resource in &changed {
+        let (kind, is_ignored): (_, fn(&str) -> bool) = match resource.resource_type {
+            ResourceType::Topic => ("topic", config::is_ignored_for_topics),
+            ResourceType::Group => ("group", config::is_ignored_for_groups),
+            ResourceType::ClientMetrics => ("client metrics", |_| true),
+            ResourceType::Broker | ResourceType::BrokerLogger => continue,
+        };
+        for (key, value) in image.configs(resource).into_iter().flat_map(|it| it.iter()) {
+            if is_ignored(key) && old.config(resource, key) != Some(value) {
+                by_key.entry((kind, key)).or_insert((&resource.name, 0)).1 += 1;
+            }
+        }
+    }
+    for ((kind, key), (first, count)) in by_key {
+        tracing::warn!(?key, ?first, count, "ignoring a {kind} config that has no effect");
+    }
+}
