@@ -24,7 +24,7 @@ pub(crate) enum Command {
     /// Checks a node's configuration, kernel, limits and directories, or whether a live cluster
     /// can migrate and a node can be stopped. Changes nothing.
     Check(CheckOptions),
-    /// Starts a node from the KAFKA_* variables and CLUSTER_ID of Kafka's container image, and
+    /// Starts a node from the variables of Apache Kafka's or Bitnami's container image, and
     /// formats it on its first start.
     Container(ContainerOptions),
     /// Formats the data directories of a node, as kafka-storage format does.
@@ -129,11 +129,21 @@ pub(crate) struct ContainerOptions {
     /// that all nodes can share their settings.
     #[arg(long)]
     pub(crate) broker_unless_voter: bool,
+    /// Add a listener to advertised.listeners if this node has the given id (repeatable), so that
+    /// all nodes can share their arguments.
+    #[arg(long, value_name = "ID=NAME://HOST:PORT", value_parser = advertised_listener)]
+    pub(crate) advertise: Vec<(u32, String)>,
     /// Only check the node, as `corelane check` does.
     #[arg(long)]
     pub(crate) check: bool,
     #[command(flatten, next_help_heading = "Formatting")]
     pub(crate) bootstrap: BootstrapOptions,
+}
+
+fn advertised_listener(text: &str) -> Result<(u32, String), &'static str> {
+    let parts = text.split_once('=').filter(|(_, listener)| listener.contains("://"));
+    let parsed = parts.and_then(|(id, listener)| Some((id.parse().ok()?, listener.to_owned())));
+    parsed.ok_or("expected ID=NAME://HOST:PORT")
 }
 
 /// The options of `kafka-storage format`.
@@ -149,7 +159,7 @@ pub(crate) struct FormatOptions {
     pub(crate) bootstrap: BootstrapOptions,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub(crate) struct BootstrapOptions {
     /// Format this node as the only voter of a dynamic quorum.
     #[arg(short, long, conflicts_with_all = ["no_initial_controllers", "initial_controllers"])]

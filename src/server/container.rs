@@ -1,13 +1,16 @@
 //! `corelane container`: configures a node from the environment, formats it once and starts it.
 
+mod bitnami;
+mod defaults;
 mod environment;
 
 use std::path::Path;
 
 use config::{BrokerConfig, Pairs};
 
+use self::bitnami::Bitnami;
 use self::environment::Environment;
-use crate::cli::ContainerOptions;
+use crate::cli::{BootstrapOptions, ContainerOptions};
 use crate::configuration::{self, Warn};
 use crate::{check, directories, format, output, start};
 
@@ -16,22 +19,32 @@ const MOUNTED_FILE: &str = "/mnt/shared/config/server.properties";
 /// The id that Kafka's image uses without `CLUSTER_ID`. Nodes of one cluster must agree on it.
 const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 
+/// How the first start formats the directories.
+struct Formatting {
+    is_enabled: bool,
+    /// The id for new directories, unless `CLUSTER_ID` is set.
+    cluster_id: Option<String>,
+    options: BootstrapOptions,
+}
+
 pub(crate) fn run(options: &ContainerOptions) -> Result<(), String> {
-    let environment = Environment::of_process()?;
+    let mut environment = Environment::of_process()?;
     if options.check {
-        return check::check_node(|warn| load(options, &environment, warn));
+        return check::check_node(|warn| Ok(load(options, &mut environment, warn)?.0));
     }
     let (log_levels, _lines) = output::start_logging_at(environment.log_level())?;
-    let config = load(options, &environment, &mut start::log_warning)?;
+    let (config, formatting) = load(options, &mut environment, &mut start::log_warning)?;
     config::warnings(&config).into_iter().for_each(start::log_warning);
     // Validation comes first, so that a faulty first start leaves the volume empty.
     let prepared = start::prepare(config, log_levels)?;
     let config = &prepared.plan.config;
     let cluster_id = environment.get("CLUSTER_ID");
-    if options.bootstrap.ignore_formatted || directories::are_new(config)? {
-        let stored = stored_cluster_id(config);
-        let cluster_id = cluster_id.or(stored.as_deref()).unwrap_or(DEFAULT_CLUSTER_ID);
-        for line in format::with_options(config, cluster_id, &options.bootstrap)? {
+    if formatting.options.ignore_formatted
+        || (formatting.is_enabled && directories::are_new(config)?)
+    {
+        let fallback = stored_cluster_id(config).or(formatting.cluster_id);
+        let cluster_id = cluster_id.or(fallback.as_deref()).unwrap_or(DEFAULT_CLUSTER_ID);
+        for line in format::with_options(config, cluster_id, &formatting.options)? {
             tracing::info!("{line}");
         }
     }
@@ -53,34 +66,74 @@ fn stored_cluster_id(config: &BrokerConfig) -> Option<String> {
 
 fn load(
     options: &ContainerOptions,
-    environment: &Environment,
+    environment: &mut Environment,
     warn: Warn<'_>,
-) -> Result<BrokerConfig, String> {
+) -> Result<(BrokerConfig, Formatting), String> {
+    let bitnami = Bitnami::take_from(environment)?;
+    let mut variables = environment.settings(&options.secrets, warn)?;
     let mounted = Some(Path::new(MOUNTED_FILE)).filter(|file| file.exists());
-    let mut pairs = match options.config.as_deref().or(mounted) {
+    let given = options.config.as_deref().or(mounted);
+    let bitnami_file = bitnami.as_ref().and_then(Bitnami::file).filter(|_| given.is_none());
+    if let Some(file) = &bitnami_file {
+        bitnami::drop_overridden(&mut variables, file, warn);
+    }
+    let mut pairs = match given.or(bitnami_file.as_deref()) {
         Some(file) => configuration::read(file, warn)?,
         None => Pairs::new(),
     };
-    pairs.extend(environment.settings(&options.secrets, warn)?);
-    environment::add_defaults(&mut pairs, options.bootstrap.standalone, |path| {
-        Path::new(path).is_dir()
-    });
+    pairs.extend(variables);
     let mut pairs = configuration::resolve(&pairs, warn)?;
+    defaults::reject_zookeeper(&pairs)?;
+    // Bitnami's image has no such default, so validation reports the missing roles.
+    if bitnami.is_none() {
+        defaults::add_single_node(&mut pairs, environment, options.bootstrap.standalone)?;
+    }
+    advertise(&mut pairs, &options.advertise)?;
+    defaults::add_listeners(&mut pairs);
+    defaults::add_directory(&mut pairs, |path| Path::new(path).exists());
     if options.broker_unless_voter {
         demote_unless_voter(&mut pairs);
     }
-    configuration::checked(pairs).map_err(|error| error.to_string())
+    let mut formatting =
+        Formatting { is_enabled: true, cluster_id: None, options: options.bootstrap.clone() };
+    if let Some(bitnami) = &bitnami {
+        bitnami.add_formatting(&mut pairs, &mut formatting);
+        if bitnami_file.is_none() {
+            formatting.options.add_scram.extend(bitnami.add_security(&mut pairs, warn)?);
+        }
+    }
+    Ok((configuration::checked(pairs).map_err(|error| error.to_string())?, formatting))
+}
+
+/// The items of a setting that is a list.
+fn list(pairs: &Pairs, key: &str) -> Vec<String> {
+    let items = pairs.get(key).into_iter().flat_map(|value| value.split(',')).map(str::trim);
+    items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
+}
+
+fn node_id(pairs: &Pairs) -> Option<&str> {
+    pairs.get("node.id").or(pairs.get("broker.id")).map(|id| id.trim())
+}
+
+/// Adds the listeners that `--advertise` gives for this node.
+fn advertise(pairs: &mut Pairs, by_node: &[(u32, String)]) -> Result<(), String> {
+    let Some(id) = node_id(pairs).filter(|_| !by_node.is_empty()) else { return Ok(()) };
+    let own = by_node.iter().filter(|(other, _)| id.parse() == Ok(*other));
+    let own: Vec<String> = own.map(|(_, listener)| listener.clone()).collect();
+    if own.is_empty() {
+        return Err(format!("--advertise has no listener for node {id}"));
+    }
+    let all = [list(pairs, "advertised.listeners"), own].concat().join(",");
+    pairs.insert("advertised.listeners".to_owned(), all);
+    Ok(())
 }
 
 /// Makes a node that is missing from the static voters only a broker.
 fn demote_unless_voter(pairs: &mut Pairs) {
-    let list = |key: &str| -> Vec<String> {
-        let items = pairs.get(key).into_iter().flat_map(|value| value.split(','));
-        items.map(|item| item.trim().to_owned()).collect()
-    };
-    let (voters, names) = (list("controller.quorum.voters"), list("controller.listener.names"));
-    let Some(id) = pairs.get("node.id").or(pairs.get("broker.id")) else { return };
-    if voters.is_empty() || voters.iter().any(|it| it.split('@').next() == Some(id.trim())) {
+    let voters = list(pairs, "controller.quorum.voters");
+    let names = list(pairs, "controller.listener.names");
+    let Some(id) = node_id(pairs) else { return };
+    if voters.is_empty() || voters.iter().any(|it| it.split('@').next() == Some(id)) {
         return;
     }
     pairs.insert("process.roles".to_owned(), "broker".to_owned());
@@ -98,6 +151,22 @@ fn demote_unless_voter(pairs: &mut Pairs) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    pub(super) fn pairs(entries: &[(&str, &str)]) -> Pairs {
+        entries.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn a_node_advertises_only_its_own_listener() {
+        let advertised = |id| {
+            let mut pairs = pairs(&[("node.id", id), ("advertised.listeners", "A://a:1")]);
+            advertise(&mut pairs, &[(1, "B://b:1".to_owned()), (10, "B://b:10".to_owned())])?;
+            Ok::<_, String>(pairs["advertised.listeners"].clone())
+        };
+        assert_eq!(advertised("1").unwrap(), "A://a:1,B://b:1");
+        assert_eq!(advertised("10").unwrap(), "A://a:1,B://b:10");
+        assert!(advertised("0").unwrap_err().contains("no listener for node 0"));
+    }
 
     #[test]
     fn only_voters_keep_the_controller_role() {

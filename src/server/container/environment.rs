@@ -1,4 +1,4 @@
-//! Translates the environment variables of Apache Kafka's container image into settings.
+//! Translates the environment variables of container images into settings.
 //!
 //! Messages name variables and never contain their values.
 
@@ -10,7 +10,18 @@ use config::{Pairs, properties};
 
 use crate::configuration::Warn;
 
-const PREFIX: &str = "KAFKA_";
+pub(super) const PREFIX: &str = "KAFKA_";
+/// What follows the prefix in the settings of Bitnami's image.
+const BITNAMI_INFIX: &str = "CFG_";
+/// The variables without the prefix that are read.
+const UNPREFIXED: [&str; 6] = [
+    "CLUSTER_ID",
+    "EXTRA_ARGS",
+    "JAVA_TOOL_OPTIONS",
+    "JAVA_TOOL_OPTIONS_FILE",
+    "JDK_JAVA_OPTIONS",
+    "_JAVA_OPTIONS",
+];
 
 /// Variables that are not settings, but have an effect or need none. Like the following names,
 /// they are listed without the prefix.
@@ -37,34 +48,16 @@ const SECRET_FILES: [(&str, &str); 5] = [
     ("SSL_TRUSTSTORE_CREDENTIALS", "ssl.truststore.password"),
 ];
 
-/// A node whose settings have none of these is not part of a cluster.
-const CLUSTER_KEYS: [&str; 3] =
-    ["process.roles", "controller.quorum.voters", "controller.quorum.bootstrap.servers"];
-const SINGLE_NODE: [(&str, &str); 9] = [
-    ("process.roles", "broker,controller"),
-    ("controller.listener.names", "CONTROLLER"),
-    ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
-    ("advertised.listeners", "PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093"),
-    ("offsets.topic.replication.factor", "1"),
-    ("transaction.state.log.replication.factor", "1"),
-    ("transaction.state.log.min.isr", "1"),
-    ("share.coordinator.state.topic.replication.factor", "1"),
-    ("share.coordinator.state.topic.min.isr", "1"),
-];
-/// Where Kafka's image stores data by default. One exists only if a volume is mounted there.
-const KAFKA_DIRECTORIES: [&str; 2] = ["/tmp/kafka-logs", "/tmp/kraft-combined-logs"];
-/// The volume of both images.
-const VOLUME: &str = "/var/lib/kafka/data";
-
-/// The `KAFKA_*` variables and `CLUSTER_ID`.
-pub(super) struct Environment(BTreeMap<String, String>);
+/// The variables that configure a node.
+#[derive(Default)]
+pub(super) struct Environment(pub(super) BTreeMap<String, String>);
 
 impl Environment {
     pub(super) fn of_process() -> Result<Self, String> {
         let mut variables = BTreeMap::new();
         for (name, value) in std::env::vars_os() {
             let name = name.to_string_lossy().into_owned();
-            if name.starts_with(PREFIX) || name == "CLUSTER_ID" {
+            if name.starts_with(PREFIX) || UNPREFIXED.contains(&name.as_str()) {
                 let value = value.into_string().map_err(|_| format!("{name} is not UTF-8"))?;
                 variables.insert(name, value);
             }
@@ -75,6 +68,12 @@ impl Environment {
     /// A variable that is not blank.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
+    }
+
+    /// The first variable that sets a Java system property whose name starts with `prefix`.
+    pub(super) fn java_property(&self, prefix: &str) -> Option<&str> {
+        let option = format!("-D{prefix}");
+        self.0.iter().find(|(_, value)| value.contains(&option)).map(|(name, _)| name.as_str())
     }
 
     pub(super) fn log_level(&self) -> Option<LogLevel> {
@@ -95,7 +94,11 @@ impl Environment {
                 ignored.push(variable);
             } else if !NOT_SETTINGS.contains(&name) {
                 let value = properties::value(text).map_err(|it| format!("{variable}: {it}"))?;
-                pairs.insert(key(name), value);
+                let key = key(name);
+                if pairs.get(&key).is_some_and(|other| other.trim() != value.trim()) {
+                    return Err(format!("{variable} and another variable disagree about {key}"));
+                }
+                pairs.insert(key, value);
             }
         }
         if !ignored.is_empty() {
@@ -109,8 +112,15 @@ impl Environment {
     }
 }
 
-/// `_` stands for a dot, `__` for an underscore and `___` for a hyphen.
+/// `_` stands for a dot, `__` for an underscore and `___` for a hyphen. Bitnami's image also
+/// keeps the underscore in the name of a security protocol.
 fn key(name: &str) -> String {
+    let name = match name.strip_prefix(BITNAMI_INFIX) {
+        Some(name) => {
+            name.replace("SASL_SSL", "SASL__SSL").replace("SASL_PLAINTEXT", "SASL__PLAINTEXT")
+        }
+        None => name.to_owned(),
+    };
     name.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
 }
 
@@ -121,54 +131,11 @@ fn secret(key: &str, file: &Path) -> std::io::Result<String> {
     Ok(std::fs::read_to_string(file)?.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// Fills in what Kafka's image does not require. `is_dynamic` is for a single node's quorum.
-pub(super) fn add_defaults(pairs: &mut Pairs, is_dynamic: bool, is_directory: fn(&str) -> bool) {
-    if !CLUSTER_KEYS.iter().any(|key| pairs.contains_key(*key)) {
-        let id = pairs.get("node.id").or(pairs.get("broker.id"));
-        let id = id.map_or("1", |id| id.trim()).to_owned();
-        let (key, quorum) = match is_dynamic {
-            true => ("controller.quorum.bootstrap.servers", "localhost:9093".to_owned()),
-            false => ("controller.quorum.voters", format!("{id}@localhost:9093")),
-        };
-        pairs.extend([(key.to_owned(), quorum), ("node.id".to_owned(), id)]);
-        for (key, value) in SINGLE_NODE {
-            pairs.entry(key.to_owned()).or_insert_with(|| value.to_owned());
-        }
-    }
-    let is_blank = |key: &str| pairs.get(key).is_none_or(|value| value.trim().is_empty());
-    match (is_blank("listeners"), is_blank("advertised.listeners")) {
-        (_, true) => drop(pairs.remove("advertised.listeners")),
-        (true, false) => {
-            let listeners = on_every_address(&pairs["advertised.listeners"]);
-            pairs.insert("listeners".to_owned(), listeners);
-        }
-        (false, false) => {}
-    }
-    if !pairs.contains_key("log.dirs") && !pairs.contains_key("log.dir") {
-        let directory = KAFKA_DIRECTORIES.into_iter().find(|path| is_directory(path));
-        pairs.insert("log.dirs".to_owned(), directory.unwrap_or(VOLUME).to_owned());
-    }
-}
-
-/// Replaces the host of each listener. Validation reports an entry that is malformed.
-fn on_every_address(listeners: &str) -> String {
-    let rebind = |entry: &str| match (entry.split_once("://"), entry.rsplit_once(':')) {
-        (Some((name, _)), Some((_, port))) => format!("{name}://0.0.0.0:{port}"),
-        _ => entry.to_owned(),
-    };
-    listeners.split(',').map(rebind).collect::<Vec<_>>().join(",")
-}
-
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "the tests write the secret files")]
 mod tests {
-    use config::BrokerConfig;
-
     use super::*;
-
-    fn pairs(entries: &[(&str, &str)]) -> Pairs {
-        entries.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
-    }
+    use crate::container::tests::pairs;
 
     #[test]
     fn variables_become_settings() {
@@ -199,42 +166,24 @@ mod tests {
     }
 
     #[test]
+    fn both_prefixes_set_a_key_but_must_agree() {
+        let settings = |id| {
+            let environment = Environment(pairs(&[
+                ("KAFKA_CFG_LISTENER_NAME_SASL_SSL_SCRAM-SHA-256_SASL_JAAS_CONFIG", "M"),
+                ("KAFKA_CFG_NODE_ID", "1"),
+                ("KAFKA_NODE_ID", id),
+            ]));
+            environment.settings(Path::new("/none"), &mut |_| {})
+        };
+        let jaas = "listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config";
+        assert_eq!(settings("1"), Ok(pairs(&[(jaas, "M"), ("node.id", "1")])));
+        assert!(settings("2").unwrap_err().contains("disagree about node.id"));
+    }
+
+    #[test]
     fn a_password_in_place_of_a_file_name_is_not_shown() {
         let environment = Environment(pairs(&[("KAFKA_SSL_KEY_CREDENTIALS", "hunter2")]));
         let error = environment.settings(Path::new("/none"), &mut |_| {}).unwrap_err();
         assert!(error.starts_with("KAFKA_SSL_KEY_CREDENTIALS") && !error.contains("hunter2"));
-    }
-
-    #[test]
-    fn a_node_without_a_cluster_runs_alone() {
-        for (set, id) in [(&[][..], 1), (&[("node.id", "7")], 7), (&[("broker.id", "7")], 7)] {
-            let mut pairs = pairs(set);
-            add_defaults(&mut pairs, false, |_| false);
-            let config = BrokerConfig::validated(pairs).unwrap();
-            assert_eq!((config.node_id.0, config.quorum_voters[0].id.0), (id, id));
-            assert_eq!(config.log_dirs, [VOLUME]);
-            assert_eq!(config.simple.offsets_topic_replication_factor, 1);
-            assert!(config::warnings(&config).is_empty());
-        }
-    }
-
-    #[test]
-    fn a_standalone_node_gets_no_static_voters() {
-        let mut pairs = Pairs::new();
-        add_defaults(&mut pairs, true, |_| false);
-        let config = BrokerConfig::validated(pairs).unwrap();
-        assert_eq!((config.quorum_voters.len(), config.quorum_bootstrap_servers.len()), (0, 1));
-    }
-
-    #[test]
-    fn a_member_of_a_cluster_gets_only_listeners_and_a_directory() {
-        let set = [("process.roles", "broker"), ("advertised.listeners", "A://a:1,B://[::1]:2")];
-        let (mut found, mut expected) = (pairs(&set), pairs(&set));
-        add_defaults(&mut found, false, |path| path == "/tmp/kraft-combined-logs");
-        expected.extend(pairs(&[
-            ("listeners", "A://0.0.0.0:1,B://0.0.0.0:2"),
-            ("log.dirs", "/tmp/kraft-combined-logs"),
-        ]));
-        assert_eq!(found, expected);
     }
 }
