@@ -16,9 +16,9 @@ clusterId: ""
 clusterDomain: cluster.local
 
 # Broker configs, such as `log.retention.hours: 72`. They override those of the chart.
-# Values cannot refer to the variables of `env`.
+# Values can refer to `env` as $(NAME). A reference to an undefined variable is an error.
 config: {}
-# Further variables, in a container's format. KAFKA_* ones override `config`: use them for secrets.
+# Further variables, in a container's format. KAFKA_* ones override `config`.
 env: []
 # Further options of `corelane container`. They can refer to `env` as $(NAME).
 extraArgs: []
@@ -26,6 +26,23 @@ extraArgs: []
 secretName: ""
 # text or json.
 logFormat: json
+
+# Access from outside Kubernetes: the listener EXTERNAL, and one Service for each broker.
+external:
+  # The address of each broker, in the order of the pods: {host, port, annotations}. With NodePort,
+  # `port` is the node port, and `host` defaults to the IPv4 address of the pod's machine.
+  brokers: []
+  # Required with `brokers`: SASL_SSL, SSL, SASL_PLAINTEXT or PLAINTEXT.
+  protocol: ""
+  # NodePort, LoadBalancer, or ClusterIP behind a gateway of your own.
+  type: NodePort
+  # Local preserves the clients' addresses, for ACLs and connection limits. With NodePort it needs
+  # the default `host`.
+  trafficPolicy: Cluster
+  # The CIDR ranges that a LoadBalancer admits.
+  sourceRanges: []
+  # For every broker's Service.
+  annotations: {}
 
 storage:
   size: 100Gi

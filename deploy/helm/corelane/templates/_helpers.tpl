@@ -25,7 +25,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- .Values.clusterId | default $derived -}}
 {{- end -}}
 
-{{/* The broker configs as variables, except those that `env` sets. */}}
+{{/* The broker configs as a list of variables, except those that `env` sets. */}}
 {{- define "corelane.settings" -}}
 {{- if lt (int .Values.replicas) (int .Values.controllers) -}}
 {{- fail "replicas must be at least controllers" -}}
@@ -62,6 +62,18 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- range .Values.env -}}
 {{- $taken = append $taken .name -}}
 {{- end -}}
+{{- if include "corelane.hasExternal" . -}}
+{{- if or (has "KAFKA_LISTENERS" $taken) (has "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP" $taken) -}}
+{{- fail "with external.brokers, set listeners and listener.security.protocol.map in config, not in env" -}}
+{{- end -}}
+{{- $protocol := required "external.protocol is required with external.brokers" .Values.external.protocol -}}
+{{- range $key, $entry := dict "listeners" "EXTERNAL://:9094" "listener.security.protocol.map" (printf "EXTERNAL:%s" $protocol) -}}
+{{- if regexMatch "(?i)(^|,)\\s*EXTERNAL\\s*:" (get $settings $key) -}}
+{{- fail (printf "remove EXTERNAL from %s: external.brokers adds it" $key) -}}
+{{- end -}}
+{{- $_ := set $settings $key (printf "%s,%s" (get $settings $key) $entry) -}}
+{{- end -}}
+{{- end -}}
 {{- range $key, $value := $settings }}
 {{- $variable := $key | replace "_" "__" | replace "-" "___" | replace "." "_" | upper | printf "KAFKA_%s" }}
 {{- if not (has $variable $taken) }}
@@ -70,4 +82,19 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
   value: {{ ternary $value (toJson $value) (kindIs "string" $value) | replace "\\" "\\\\" | quote }}
 {{- end }}
 {{- end -}}
+{{- end -}}
+
+{{/* Empty without external access. `helm upgrade --reuse-values` can lack the key `external`. */}}
+{{- define "corelane.hasExternal" -}}
+{{- if (.Values.external).brokers -}}true{{- end -}}
+{{- end -}}
+
+{{/* The container's arguments, as JSON. */}}
+{{- define "corelane.args" -}}
+{{- $args := list "container" "--broker-unless-voter" -}}
+{{- range $id, $broker := (.Values.external).brokers -}}
+{{- $host := $broker.host | default "$(HOST_IP)" -}}
+{{- $args = append $args (printf "--advertise=%d=EXTERNAL://%s:%d" $id $host (int $broker.port)) -}}
+{{- end -}}
+{{- concat $args .Values.extraArgs | toJson -}}
 {{- end -}}

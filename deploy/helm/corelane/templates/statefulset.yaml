@@ -66,28 +66,15 @@ spec:
         - name: corelane
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args: {{ concat (list "container" "--broker-unless-voter") .Values.extraArgs | toJson }}
-          env:
-            - name: POD_NAME
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.name
-            - name: KAFKA_NODE_ID
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
-            - name: CLUSTER_ID
-              value: {{ include "corelane.clusterId" . | quote }}
-            - name: CORELANE_LOG_FORMAT
-              value: {{ .Values.logFormat }}
-            {{- include "corelane.settings" . | trim | nindent 12 }}
-            {{- with .Values.env }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+          args: {{ include "corelane.args" . }}
+          env: {{- include "corelane.env" . | nindent 12 }}
           ports:
             - {name: client, containerPort: 9092}
             - {name: controller, containerPort: 9093}
             - {name: admin, containerPort: 9404}
+            {{- if include "corelane.hasExternal" . }}
+            - {name: external, containerPort: 9094}
+            {{- end }}
           startupProbe:
             httpGet: {path: /healthz, port: admin, scheme: {{ $scheme }}}
             periodSeconds: 2
