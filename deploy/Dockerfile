@@ -1,10 +1,23 @@
 # Build from the repository's root: docker build -f deploy/Dockerfile -t corelane:0.2.0 .
-FROM rust:1.95.0-bookworm AS build
+# To package an existing binary, add --build-arg BINARY=prebuilt, and give a directory that holds
+# only the file `corelane` as the context.
+ARG BUILD_IMAGE=rust:1.95.0-bookworm
+ARG BASE_IMAGE=debian:bookworm-slim
+ARG BINARY=build
+
+FROM ${BUILD_IMAGE} AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --locked --profile dist --bin corelane && strip --strip-debug target/dist/corelane
+RUN cargo build --locked --profile dist --bin corelane \
+    && strip --strip-debug -o /corelane target/dist/corelane \
+    && rm -rf target
 
-FROM debian:bookworm-slim
+FROM scratch AS prebuilt
+COPY . /
+
+FROM ${BINARY} AS binary
+
+FROM ${BASE_IMAGE}
 # The certificates are for OAuth providers, and curl is for health checks.
 # Group 0 owns the volume because OpenShift runs images under an arbitrary user of that group.
 RUN apt-get update \
@@ -12,7 +25,7 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --uid 1000 --user-group --no-create-home --shell /usr/sbin/nologin corelane \
     && install -d -o 1000 -g 0 -m 0770 /var/lib/kafka/data
-COPY --from=build /source/target/dist/corelane /usr/local/bin/corelane
+COPY --from=binary /corelane /usr/local/bin/corelane
 # The user id of Kafka's image, so that its volumes need no change of owner.
 USER 1000:1000
 VOLUME /var/lib/kafka/data

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::process::Command;
 
 use blackbox::{CLUSTER_ID, Certificates, Finished, STORE_PASSWORD, corelane, free_ports};
+use serde_json::Value;
 use tempfile::TempDir;
-use yaml_rust2::{Yaml, YamlLoader};
 
 use super::loopback::{Container, assert_forms_a_cluster};
-use super::{RUNNING, deploy, start_node};
+use super::{RUNNING, compose_services, start_node, text};
 
 fn single_node(data: &Path) -> Command {
     let client = free_ports(2);
@@ -63,6 +63,27 @@ fn only_the_first_start_formats() {
 }
 
 #[test]
+fn a_node_that_expects_peers_or_security_does_not_start_alone() {
+    let data = TempDir::new().unwrap();
+    let client = free_ports(2);
+    let listeners = format!("PLAINTEXT://127.0.0.1:{client},CONTROLLER://127.0.0.1:{}", client + 1);
+    for (name, value, expected) in [
+        ("KAFKA_ZOOKEEPER_CONNECT", "127.0.0.1:1", "does not support ZooKeeper"),
+        ("KAFKA_CFG_ZOOKEEPER_CONNECT", "127.0.0.1:1", "does not support ZooKeeper"),
+        ("KAFKA_DEFAULT_REPLICATION_FACTOR", "3", "suggests a cluster"),
+        ("KAFKA_CFG_SASL_ENABLED_MECHANISMS", "PLAIN", "suggests security"),
+        ("JAVA_TOOL_OPTIONS", "-Djava.security.auth.login.config=jaas", "suggests security"),
+        ("KAFKA_CLIENT_PASSWORDS", "hunter2", "process.roles"),
+    ] {
+        let mut command = Command::new(corelane());
+        command.arg("container").env("KAFKA_LOG_DIRS", data.path());
+        command.envs([("KAFKA_BROKER_ID", "2"), ("KAFKA_LISTENERS", &listeners), (name, value)]);
+        start_node(&command).finish().fails().says(expected);
+        assert_eq!(fs::read_dir(data.path()).unwrap().count(), 0, "{name} formats nothing");
+    }
+}
+
+#[test]
 fn a_secured_node_prints_no_secret() {
     const JAAS: &str = "KAFKA_LISTENER_NAME_MY__APP_PLAIN_SASL_JAAS_CONFIG";
     const MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
@@ -103,21 +124,15 @@ fn a_secured_node_prints_no_secret() {
 
 #[test]
 fn the_compose_file_forms_a_cluster_under_the_seccomp_profile() {
-    let file = fs::read_to_string(deploy("compose.yaml")).unwrap();
-    let compose = YamlLoader::load_from_str(&file).unwrap().remove(0);
-    let text = |value: &Yaml| value.as_str().expect("a string").to_owned();
-    let container = |service: &Yaml| {
-        let own = &service["environment"];
-        let all = [&own["<<"], own].into_iter().flat_map(|it| it.as_hash().expect("a mapping"));
-        let variables = all.filter(|(name, _)| text(name) != "<<");
+    let container = |service: &Value| {
+        let variables = service["environment"].as_object().unwrap().iter();
         Container {
             host: text(&service["hostname"]),
             arguments: vec!["container".to_owned()],
-            variables: variables.map(|(name, value)| (text(name), text(value))).collect(),
+            variables: variables.map(|(name, value)| (name.clone(), text(value))).collect(),
         }
     };
-    let containers: Vec<_> =
-        compose["services"].as_hash().unwrap().values().map(container).collect();
+    let containers: Vec<_> = compose_services().iter().map(container).collect();
     assert_eq!(containers.len(), 3);
     assert_forms_a_cluster(&containers, &["/readyz"]);
 }
