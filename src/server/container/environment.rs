@@ -102,7 +102,7 @@ impl Environment {
             }
         }
         if !ignored.is_empty() {
-            warn(format!("ignoring variables for the JVM and Log4j: {ignored:?}"));
+            warn(format!("ignoring JVM and Log4j variables, except security options: {ignored:?}"));
         }
         if self.get("KAFKA_LOG4J_ROOT_LOGLEVEL").is_some() && self.log_level().is_none() {
             warn("ignoring KAFKA_LOG4J_ROOT_LOGLEVEL: it is not a log level".to_owned());
@@ -161,7 +161,9 @@ mod tests {
             ("ssl.keystore.location", &store),
         ]);
         assert_eq!(settings, Ok(expected));
-        assert_eq!(warnings, [r#"ignoring variables for the JVM and Log4j: ["KAFKA_HEAP_OPTS"]"#]);
+        let ignored = r#"["KAFKA_HEAP_OPTS"]"#;
+        let text = "ignoring JVM and Log4j variables, except security options";
+        assert_eq!(warnings, [format!("{text}: {ignored}")]);
         assert_eq!(environment.log_level(), Some(LogLevel::Warn));
     }
 

@@ -76,7 +76,8 @@ fn a_tls_listener_requires_a_certificate_from_the_mounted_trust_store() {
     let certificates = Certificates::generate();
     certificates.issue("node", "ca");
     certificates.keytool(&format!(
-        "-importcert -noprompt -file ca.crt -keystore ca.jks -storetype JKS -storepass {STORE_PASSWORD}"
+        "-importcert -noprompt -file ca.crt -keystore ca.jks -storetype JKS \
+         -storepass {STORE_PASSWORD}"
     ));
     let pem =
         [("node.crt", "keystore.pem"), ("node.key", "keystore.key"), ("ca.crt", "truststore.pem")];

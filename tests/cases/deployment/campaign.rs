@@ -110,7 +110,7 @@ fn compose_node(service: &Value, has_profile: bool) -> Node {
     }
 }
 
-/// A pod of the StatefulSet as `podman kube play`, which has no StatefulSets, Services or `$(NAME)`.
+/// A pod as `podman kube play`, which has no StatefulSets, Services or `$(NAME)`.
 fn pod_node(podman: &Podman, release: &Release, pod: &Pod) -> Node {
     let (name, resolved) = (&pod.name, &pod.container);
     let claim =
