@@ -1,4 +1,4 @@
-//! Fast fencing on three combined nodes and a broker, with default timeouts: real exits, and
+//! Broker sessions on three combined nodes and a broker, with default timeouts: real exits, and
 //! networks that make a running broker look dead.
 
 use std::cell::RefCell;
@@ -41,20 +41,24 @@ impl Cluster {
     }
 
     fn launch(seed: u64, is_enabled: bool) -> Self {
+        let mut cluster = Self::of(seed, (0..=DUPLICATE).map(|index| node(index, is_enabled)));
+        (0..=BROKER).for_each(|node| cluster.spawn(node));
+        cluster
+    }
+
+    fn of(seed: u64, nodes: impl Iterator<Item = RealNode>) -> Self {
         let mut faults = FaultPlan::calm();
         faults.network.latency = Delay::us(10, 5_000);
         faults.network.linger = Delay::us(0, 50_000);
         let options = Options { seed, ..Options::default() };
         let mut runner = Runner::new(options, faults, RealNode::LANE_SLOTS, ());
-        for index in 0..=DUPLICATE {
-            runner.add_node(node(index, is_enabled));
+        for node in nodes {
+            runner.add_node(node);
         }
         let observed = Rc::<RefCell<Observed>>::default();
         let observer = Rc::clone(&observed);
         runner.env.observe_posts(move |message| observer.borrow_mut().observe(message));
-        let mut cluster = Self { runner, observed };
-        (0..=BROKER).for_each(|node| cluster.spawn(node));
-        cluster
+        Self { runner, observed }
     }
 
     fn spawn(&mut self, node: usize) {
@@ -204,6 +208,77 @@ fn partial_evidence_fences_nobody() {
             cluster.run(4_000);
             assert_eq!((cluster.fencings(), cluster.broker(BROKER).fenced), (0, false), "{name}");
         }
+    }
+}
+
+#[test]
+fn brokers_that_appear_dead_together_keep_their_sessions() {
+    for seed in SEEDS {
+        // The second broker's heartbeat connection may stay open, if no packet meets the firewall.
+        for is_reset in [true, false] {
+            let mut cluster = Cluster::start(seed);
+            let (leader, second) = (cluster.leader(), (cluster.leader() + 1) % 3);
+            // The brokers return one after the other.
+            let (world, outage) = (&mut cluster.runner.env.world, Duration::from_millis(100));
+            world.reject(leader, second, outage);
+            if is_reset {
+                world.reject(second, leader, outage);
+            }
+            cluster.reject_heartbeats(1_000);
+            cluster.reject_probes(1_000);
+            cluster.run(10_000);
+            assert_eq!(cluster.fencings(), 0, "seed {seed}, reset {is_reset}");
+        }
+    }
+}
+
+#[test]
+fn brokers_that_die_together_rejoin_at_once_or_are_fenced_with_their_sessions() {
+    for seed in SEEDS {
+        let mut cluster = Cluster::start(seed);
+        let second = (cluster.leader() + 1) % 3;
+        let epoch = cluster.broker(second).epoch;
+        cluster.kill(BROKER);
+        cluster.kill(second);
+        cluster.run(1_000);
+        cluster.spawn(second);
+        cluster.run(2_000);
+        assert!(cluster.broker(second).epoch > epoch && !cluster.broker(second).fenced);
+        assert!(!cluster.broker(BROKER).fenced, "seed {seed}");
+        cluster.run(8_000);
+        assert!(cluster.broker(BROKER).fenced, "seed {seed}");
+    }
+}
+
+#[test]
+fn sessions_outlast_connections_that_go_silent() {
+    for seed in SEEDS {
+        // An election would replace the heartbeat connection, so there is only one voter.
+        let specs = [NodeSpec::new(false, true), NodeSpec::new(true, false)];
+        let nodes = (0..2).map(|index| RealNode::new(&specs, index, &["/data"], []));
+        let mut cluster = Cluster::of(seed, nodes);
+        (0..2).for_each(|node| cluster.spawn(node));
+        cluster.run(5_000);
+        assert!(!cluster.broker(1).fenced);
+        // Each call picks one open connection at random. New connections work.
+        (0..100).for_each(|_| cluster.runner.env.world.delay_connection(Duration::from_secs(60)));
+        cluster.run(12_000);
+        assert_eq!(cluster.fencings(), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn brokers_wait_for_a_quorum_that_starts_late() {
+    let mut cluster = Cluster::start(0);
+    (0..=BROKER).for_each(|node| cluster.kill(node));
+    let epochs = [0, BROKER].map(|node| cluster.broker(node).epoch);
+    cluster.spawn(0);
+    cluster.spawn(BROKER);
+    cluster.run(65_000);
+    cluster.spawn(1);
+    cluster.run(15_000);
+    for (node, epoch) in [0, BROKER].into_iter().zip(epochs) {
+        assert!(cluster.broker(node).epoch > epoch && !cluster.broker(node).fenced);
     }
 }
 

@@ -244,8 +244,8 @@ impl Router {
                 self.client.on_received(cx, socket, bytes);
             }
             Event::Received { socket, bytes } => self.handlers.received(cx.now.mono, socket, bytes),
-            Event::Closed { socket, .. } if self.client.owns(socket) => {
-                self.client.on_closed(cx, socket);
+            Event::Closed { socket, reason } if self.client.owns(socket) => {
+                self.client.on_closed(cx, socket, &reason);
             }
             Event::Closed { socket, .. } => {
                 self.handlers.closed(cx, socket);

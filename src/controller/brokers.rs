@@ -16,7 +16,7 @@ use protocol::{
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
 
-use crate::leaders::{Move, partition_changes};
+use crate::leaders::{Move, needs, partition_changes};
 use crate::outcome::{v0, versioned};
 use crate::params::Params;
 use crate::sessions::Sessions;
@@ -280,6 +280,9 @@ pub fn fence_stale_broker(
 
 /// Fences a broker whose process appears to have exited. Its session goes on, so that an unrelated
 /// process cannot take its id if it is still running.
+///
+/// The evidence can be wrong, so it never makes a partition unavailable. If one needs the broker,
+/// the broker only leaves the other ISRs, and is fenced when its session expires.
 pub fn fence_exited_broker(
     params: &Params,
     image: &Image,
@@ -287,6 +290,18 @@ pub fn fence_exited_broker(
     (id, epoch): (NodeId, i64),
 ) -> Vec<VersionedRecord> {
     sessions.mark_exited(id, epoch);
+    let is_needed = image.topics().values().any(|topic| {
+        topic.partitions.values().any(|partition| needs(params, image, topic, partition, id))
+    });
+    if is_needed && check_epoch(image, id, epoch).is_ok() {
+        let mut records = Vec::new();
+        partition_changes(params, image, Move::StepsAside(id), &mut records);
+        tracing::warn!(
+            epoch, partitions = records.len(), broker = %id,
+            "broker process exited; it stays unfenced for partitions that cannot spare it"
+        );
+        return records;
+    }
     let Some(records) = fence(params, image, id, epoch) else { return Vec::new() };
     let partitions = records.len() - 1;
     tracing::warn!(epoch, partitions, broker = %id, "fencing broker: process exited");

@@ -18,7 +18,9 @@ const NAMED_MAX: usize = 10;
 pub(crate) enum Move<'a> {
     /// It is fenced or unregistered: it leaves the ISR.
     Leaves(NodeId),
-    /// The same, in order and by its own wish.
+    /// It appears to have exited, but stays unfenced: it leaves the ISRs that can spare it.
+    StepsAside(NodeId),
+    /// It leaves every ISR, in order and by its own wish.
     GoesDown(NodeId),
     /// It comes back with these log directories, without having gone down in order: nobody knows
     /// what it still has.
@@ -41,7 +43,10 @@ pub(crate) fn partition_changes(
     broker_move: Move<'_>,
     records: &mut Vec<VersionedRecord>,
 ) {
-    let concerns = |partition: &Partition| match broker_move {
+    let concerns = |topic: &Topic, partition: &Partition| match broker_move {
+        Move::StepsAside(broker) => {
+            partition.isr.contains(&broker) && !needs(params, image, topic, partition, broker)
+        }
         Move::Leaves(broker) | Move::GoesDown(broker) => partition.isr.contains(&broker),
         Move::Died(broker, directories) => {
             let was_good = partition.isr.contains(&broker) || partition.elr.contains(&broker);
@@ -61,7 +66,7 @@ pub(crate) fn partition_changes(
     let version = image.metadata_version().partition_change_record();
     let (mut leaderless, mut named) = (0, Vec::new());
     for topic in image.topics().values() {
-        for (index, partition) in topic.partitions.iter().filter(|(_, one)| concerns(one)) {
+        for (index, partition) in topic.partitions.iter().filter(|(_, one)| concerns(topic, one)) {
             let change = change(params, image, broker_move, topic, *index, partition);
             let Some(record) = change.record() else { continue };
             if record.leader == NodeId::NONE.0 {
@@ -81,6 +86,19 @@ pub(crate) fn partition_changes(
             _ => tracing::warn!(count = leaderless, %first, "{message}"),
         }
     }
+}
+
+/// Whether a partition would lose its leader or fall below `min.insync.replicas` without `broker`.
+pub(crate) fn needs(
+    params: &Params,
+    image: &Image,
+    topic: &Topic,
+    partition: &Partition,
+    broker: NodeId,
+) -> bool {
+    partition.leader != NodeId::NONE
+        && partition.isr.contains(&broker)
+        && partition.isr.len() <= params.min_isr(image, topic).max(1)
 }
 
 /// Whether a broker comes back with a directory that it did not have. One whose disk only does not
@@ -115,6 +133,7 @@ pub(crate) fn change<'a>(
     let mut change = PartitionChange::new(params, image, topic, index, partition);
     match broker_move {
         Move::Leaves(broker)
+        | Move::StepsAside(broker)
         | Move::GoesDown(broker)
         | Move::Died(broker, _)
         | Move::ComesBack(broker, _)

@@ -1052,6 +1052,36 @@ fn a_replica_resigns_from_the_isr_unless_it_is_the_last() {
     }
 }
 
+#[test]
+fn an_exited_broker_stays_in_the_isrs_that_cannot_spare_it() {
+    let brokers = image_with_brokers(&[(1, None, false), (2, None, false), (3, None, false)]);
+    // The second topic's replicas and minimum ISR, its ISR afterwards, and whether 3 is fenced.
+    let cases: [(&[i32], &str, &[i32], bool); 5] = [
+        (&[3], "1", &[3], false),
+        (&[3, 2], "2", &[3, 2], false),
+        (&[2, 3], "2", &[2, 3], false),
+        (&[3, 2], "1", &[2], true),
+        (&[3, 2, 1], "2", &[2, 1], true),
+    ];
+    for (replicas, min_isr, isr, is_fenced) in cases {
+        let small =
+            with_config(assigned("b", &[(0, replicas)]), "min.insync.replicas", Some(min_isr));
+        let image = with_topics(&brokers, vec![assigned("a", &[(0, &[3, 2, 1])]), small]);
+        let mut sessions = Sessions::new(Duration::from_secs(9));
+        sessions.begin(Instant::ZERO, &image);
+        let records = fence_exited_broker(&params(), &image, &mut sessions, (NodeId(3), 103));
+        let image = after(&image, &records);
+        for (name, isr) in [("a", &[2, 1][..]), ("b", isr)] {
+            let partition =
+                image.topic_by_name(name).unwrap().partition(PartitionIndex(0)).unwrap();
+            assert_eq!(metadata::ids_of(&partition.isr), isr, "{replicas:?}");
+            assert_eq!(partition.leader.0, isr[0], "{replicas:?}");
+        }
+        assert_eq!(image.broker(NodeId(3)).unwrap().fenced, is_fenced, "{replicas:?}");
+        assert!(sessions.has_exited(NodeId(3)), "a restart need not wait for the session");
+    }
+}
+
 /// Example: three brokers, two of which fall silent at once.
 #[test]
 fn silent_brokers_are_fenced_one_by_one_and_leave_the_isr_first() {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use protocol::{ApiKey, ErrorCode, Listener, Request, RequestFrame, Str};
 
 use crate::class::Class;
-use crate::peers::PeerResponse;
+use crate::peer_response::PeerResponse;
 
 /// Reserved for a response that is built later and whose size the request does not bound.
 const LARGE_RESPONSE_BYTES: usize = 256 << 10;

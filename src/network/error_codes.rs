@@ -2,7 +2,7 @@
 
 use protocol::{ApiKey, ErrorCode, Request};
 
-use crate::peers::PeerResponse;
+use crate::peer_response::PeerResponse;
 
 /// An API whose errors can be counted.
 pub trait ErrorCodes: Request {

@@ -24,6 +24,7 @@ mod hosts;
 mod locality;
 mod log_rate;
 mod metrics;
+mod peer_response;
 mod peers;
 mod server;
 mod table;
@@ -41,9 +42,9 @@ pub use frames::{FrameError, Frames};
 pub use gate::ConnectionGate;
 pub use hosts::HOST_LOOKUP;
 pub use log_rate::LogRateLimiter;
+pub use peer_response::{PeerResponse, ResponseError};
 pub use peers::{
-    PEER_REQUESTS_MAX, PeerError, PeerEvent, PeerRequest, PeerResponse, PeerSettings, Peers,
-    RESPONSE_BYTES_MAX, ResponseError,
+    PEER_REQUESTS_MAX, PeerError, PeerEvent, PeerRequest, PeerSettings, Peers, RESPONSE_BYTES_MAX,
 };
 pub use server::{Server, ServerSettings};
 pub use versions::PeerVersions;

@@ -1,20 +1,26 @@
 //! A client for requests to other nodes: one connection per peer, opened on demand.
 
+mod misdirection;
+mod warnings;
+
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt::{self, Debug};
+use std::fmt::{self, Debug, Display};
 use std::sync::Arc;
 
-use api::{Effects, IoErrorKind, IoResult, Part, SocketEffect, SocketId};
+use api::{CloseReason, Effects, IoErrorKind, IoResult, Part, SocketEffect, SocketId};
 use base::{Duration, HostPort, Instant, Map, Random, Slab, Token};
 use bytes::Bytes;
 use protocol::{
-    ApiKey, ApiVersionsRequest, ApiVersionsResponse, DecodeError, ErrorCode, Message, Reader,
-    Request, ResponseHeader, SOFTWARE_NAME, Str, encode_request, static_str,
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, Message, Reader, Request,
+    ResponseHeader, SOFTWARE_NAME, Str, encode_request, static_str,
 };
 use sasl::{ClientLogin, ClientMechanism, LoginStep, POLL_INTERVAL};
 
 use crate::frames::Frames;
+use crate::peer_response::PeerResponse;
 use crate::versions::PeerVersions;
+use misdirection::Misdirection;
+use warnings::Warnings;
 
 /// Incomplete requests per peer. Further ones fail at once.
 pub const PEER_REQUESTS_MAX: usize = 64;
@@ -29,6 +35,8 @@ const HANDSHAKE_VERSION: i16 = 3;
 const JITTER_PERCENT: u64 = 20;
 /// The part of a SASL session after which the next request re-authenticates first.
 const SESSION_USED_PERCENT: u32 = 85;
+
+const CANNOT_CONNECT: &str = "cannot connect to a node";
 
 /// Connection timeouts and backoffs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,63 +88,6 @@ pub enum PeerError {
     /// The negotiated version cannot encode the request.
     #[error("the peer's API version cannot encode the request")]
     NotCarried,
-}
-
-/// A response whose body is not decoded yet.
-#[derive(Clone, Debug)]
-pub struct PeerResponse {
-    /// The API of the request.
-    pub api_key: ApiKey,
-    /// The negotiated version.
-    pub version: i16,
-    /// The versions of the peer that sent it; empty if it did not come from a connection.
-    pub peer_versions: PeerVersions,
-    pub(crate) body: Reader,
-}
-
-/// A malformed response.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the response to {api_key} version {version} cannot be read: {error}")]
-pub struct ResponseError {
-    api_key: ApiKey,
-    version: i16,
-    error: DecodeError,
-}
-
-impl PeerResponse {
-    /// Reads the header of a frame that includes its length prefix.
-    ///
-    /// # Errors
-    /// If it has no header.
-    pub fn of_frame(api_key: ApiKey, version: i16, frame: &Bytes) -> Result<Self, ResponseError> {
-        let mut body = Reader::new(frame.slice(frame.len().min(4)..));
-        match ResponseHeader::decode(&mut body, api_key.response_header_version(version)) {
-            Ok(_) => Ok(Self::new(api_key, version, body)),
-            Err(error) => Err(ResponseError { api_key, version, error }),
-        }
-    }
-
-    /// Wraps a body whose header was already read.
-    pub fn new(api_key: ApiKey, version: i16, body: Reader) -> Self {
-        Self { api_key, version, peer_versions: PeerVersions::default(), body }
-    }
-
-    /// Reads the body.
-    ///
-    /// # Errors
-    /// If the body is malformed.
-    ///
-    /// # Panics
-    /// If `R` is not the API of the request.
-    pub fn decode<R: Request>(&self) -> Result<R::Response, ResponseError> {
-        assert_eq!(self.api_key, R::API_KEY, "decoding the response of another API");
-        let (api_key, version) = (self.api_key, self.version);
-        R::Response::decode(&mut self.body.clone(), version).map_err(|error| ResponseError {
-            api_key,
-            version,
-            error,
-        })
-    }
 }
 
 /// What happened to a peer.
@@ -267,8 +218,7 @@ struct Peer<T> {
     next_correlation: i32,
     /// Consecutive connection failures.
     failures: u32,
-    /// Whether the last handshake failed.
-    is_incompatible: bool,
+    misdirection: Misdirection,
     unsent: VecDeque<Unsent<T>>,
     sent: VecDeque<Sent<T>>,
 }
@@ -276,7 +226,8 @@ struct Peer<T> {
 /// Connections to other nodes. `P` identifies a peer and `T` a request.
 ///
 /// Responses arrive in request order, and a timeout closes the connection. Traffic that must not
-/// wait for other traffic needs its own `P` for the same node.
+/// wait for other traffic needs its own `P` for the same node. Failures are logged here, with a
+/// rate limit, and a connection that appears to lead to the wrong node is replaced.
 pub struct Peers<P, T> {
     client_id: Str,
     settings: PeerSettings,
@@ -287,6 +238,7 @@ pub struct Peers<P, T> {
     tls: Option<Arc<str>>,
     sasl: Option<Arc<dyn ClientMechanism>>,
     events: VecDeque<PeerEvent<P, T>>,
+    warnings: Warnings,
 }
 
 impl<P: Debug, T: Debug> Debug for Peers<P, T> {
@@ -308,6 +260,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             tls: None,
             sasl: None,
             events: VecDeque::new(),
+            warnings: Warnings::default(),
         }
     }
 
@@ -373,7 +326,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             versions: PeerVersions::default(),
             next_correlation: 0,
             failures: 0,
-            is_incompatible: false,
+            misdirection: Misdirection::default(),
             unsent: VecDeque::new(),
             sent: VecDeque::new(),
         };
@@ -448,6 +401,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             let known = self.peers.get_mut(&peer).expect("it was listed");
             match known.link {
                 Link::Connecting { deadline, .. } if deadline <= now => {
+                    self.warn(now, peer, CANNOT_CONNECT, &"the connection attempt timed out");
                     self.fail(now, peer, PeerError::TimedOut, effects);
                     self.events.push_back(PeerEvent::Unreachable(peer));
                     continue;
@@ -455,6 +409,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
                 Link::Handshaking { deadline, .. } | Link::Authenticating { deadline, .. }
                     if deadline <= now =>
                 {
+                    self.warn(now, peer, CANNOT_CONNECT, &"the handshake timed out");
                     self.fail(now, peer, PeerError::TimedOut, effects);
                     continue;
                 }
@@ -467,7 +422,9 @@ impl<P: Copy + Ord, T> Peers<P, T> {
                 }
                 _ => {}
             }
-            if known.sent.iter().any(|sent| sent.deadline <= now) {
+            if let Some(sent) = known.sent.iter().find(|sent| sent.deadline <= now) {
+                let cause = format!("{} timed out", sent.api_key);
+                self.warn(now, peer, "a node does not respond; reconnecting", &cause);
                 self.fail(now, peer, PeerError::TimedOut, effects);
                 continue;
             }
@@ -510,6 +467,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
                     IoErrorKind::Refused => PeerEvent::Refused(peer),
                     _ => PeerEvent::Unreachable(peer),
                 };
+                self.warn(now, peer, CANNOT_CONNECT, &error);
                 self.fail(now, peer, PeerError::Disconnected, effects);
                 self.events.push_back(event);
             }
@@ -553,9 +511,23 @@ impl<P: Copy + Ord, T> Peers<P, T> {
         &mut self,
         now: Instant,
         socket: SocketId,
+        reason: &CloseReason,
         effects: &mut Effects<M>,
     ) -> bool {
         let Some(peer) = self.sockets.get(&socket).copied() else { return false };
+        let is_open = matches!(self.peers[&peer].link, Link::Open { .. });
+        match reason {
+            CloseReason::Failed(error) if !is_open => self.warn(now, peer, CANNOT_CONNECT, error),
+            CloseReason::Failed(error) if self.pending(peer) > 0 => {
+                self.warn(now, peer, "lost the connection to a node", error);
+            }
+            _ if !is_open => {
+                let cause = "it closed the connection during the handshake";
+                self.warn(now, peer, CANNOT_CONNECT, &cause);
+            }
+            // Nodes close idle connections, and all connections when they stop.
+            _ => {}
+        }
         self.fail(now, peer, PeerError::Disconnected, effects);
         true
     }
@@ -611,6 +583,14 @@ impl<P: Copy + Ord, T> Peers<P, T> {
                 }
             }
             Link::Connecting { .. } | Link::Handshaking { .. } | Link::Authenticating { .. } => {}
+            Link::Open { .. } if known.misdirection.is_detected() => {
+                if known.sent.is_empty() {
+                    let unsent = std::mem::take(&mut known.unsent);
+                    self.disconnect(peer, PeerError::Disconnected, effects);
+                    self.peers.get_mut(&peer).expect("the peer is known").unsent = unsent;
+                    self.flush(now, peer, effects);
+                }
+            }
             Link::Open { socket } if known.reauthenticate_at.is_some_and(|at| at <= now) => {
                 if known.sent.is_empty() && !known.unsent.is_empty() {
                     let deadline = now + self.settings.connect_timeout;
@@ -662,6 +642,11 @@ impl<P: Copy + Ord, T> Peers<P, T> {
         let token = known.sent.pop_front().expect("it was looked at").token;
         let response =
             PeerResponse { api_key, version, peer_versions: known.versions.clone(), body };
+        if let Some(error) = known.misdirection.inspect(now, &response) {
+            let message =
+                "a node keeps rejecting requests; reconnecting in case it is the wrong one";
+            self.warn(now, peer, message, &error);
+        }
         self.events.push_back(PeerEvent::Response { peer, token, response });
         Ok(())
     }
@@ -700,7 +685,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
                 known.reauthenticate_at =
                     session_lifetime.map(|lifetime| now + lifetime / 100 * SESSION_USED_PERCENT);
                 (known.link, known.login) = (Link::Open { socket }, None);
-                (known.failures, known.is_incompatible) = (0, false);
+                known.failures = 0;
             }
         }
         Ok(())
@@ -708,14 +693,20 @@ impl<P: Copy + Ord, T> Peers<P, T> {
 
     /// Closes a connection after an invalid response or a failed login.
     fn reject<M>(&mut self, now: Instant, peer: P, reason: &str, effects: &mut Effects<M>) {
-        let known = self.peers.get_mut(&peer).expect("the peer is known");
-        let is_incompatible = !matches!(known.link, Link::Open { .. });
-        // Repeated handshake failures are logged once.
-        if !(is_incompatible && std::mem::replace(&mut known.is_incompatible, true)) {
-            tracing::warn!(peer = %known.address, "closing a connection: {reason}");
+        let Peer { address, link, .. } = &self.peers[&peer];
+        if let Some(suppressed) = self.warnings.allow(now, address, "closing a connection") {
+            tracing::warn!(peer = %address, suppressed, "closing a connection: {reason}");
         }
+        let is_incompatible = !matches!(link, Link::Open { .. });
         let error = if is_incompatible { PeerError::Incompatible } else { PeerError::Disconnected };
         self.fail(now, peer, error, effects);
+    }
+
+    fn warn(&mut self, now: Instant, peer: P, message: &'static str, cause: &dyn Display) {
+        let address = &self.peers[&peer].address;
+        if let Some(suppressed) = self.warnings.allow(now, address, message) {
+            tracing::warn!(peer = %address, cause = cause.to_string(), suppressed, "{message}");
+        }
     }
 
     /// Closes a failed connection and starts the backoff.
@@ -753,7 +744,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
                 effects.socket(SocketEffect::Close { socket, flush: false });
             }
         }
-        known.frames = Frames::default();
+        (known.frames, known.misdirection) = Default::default();
         (known.login, known.reauthenticate_at) = (None, None);
         let sent = std::mem::take(&mut known.sent).into_iter().map(|sent| sent.token);
         let unsent = std::mem::take(&mut known.unsent).into_iter().map(|unsent| unsent.token);

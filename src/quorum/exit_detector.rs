@@ -8,6 +8,9 @@
 //! | its listener refuses a connection | it accepted one in this broker epoch | [`REFUSED_GRACE`] |
 //! | its successor tries to register | a connection to the broker was lost | [`SUCCESSOR_GRACE`] |
 //!
+//! A firewall refuses connections too, usually to several brokers. After a refusal the other
+//! brokers are probed as well. If two appear dead at once, refusals count against neither.
+//!
 //! A heartbeat after evidence shows that the evidence is unreliable, so it is ignored for
 //! [`DISTRUST_PERIOD`]. Standby controllers verify listeners too, to be ready when they take over.
 //! A probe sends no bytes, so it needs no credentials.
@@ -19,7 +22,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::{Effects, IoErrorKind, IoResult, SocketEffect, SocketId};
-use base::{Duration, HostPort, Instant, NodeId, Token};
+use base::{Duration, HostPort, Instant, NodeId, Token, millis};
 use config::BrokerConfig;
 use intercom::Message;
 use metadata::{Broker, Image};
@@ -53,7 +56,9 @@ enum State {
         since: Instant,
         is_disconnected: bool,
     },
-    Exited,
+    Exited {
+        at: Instant,
+    },
 }
 
 /// One broker epoch.
@@ -69,7 +74,12 @@ struct Watch {
     probe: Option<Token>,
     probe_at: Instant,
     backoff: Duration,
+    /// Whether a probe is needed because another broker's listener has refused a connection.
+    is_witness: bool,
+    /// Whether its listener has refused a connection since the last heartbeat.
     was_refused: bool,
+    /// Whether another broker has appeared dead at the same time, since the last heartbeat.
+    is_correlated: bool,
     has_successor: bool,
     distrusted_until: Instant,
 }
@@ -78,6 +88,7 @@ struct Watch {
 pub(crate) struct ExitDetector {
     node: NodeId,
     is_enabled: bool,
+    session_timeout: Duration,
     /// The listener that is tried first.
     listener: String,
     previous_leader: Option<NodeId>,
@@ -90,6 +101,7 @@ impl ExitDetector {
         Self {
             node: config.node_id,
             is_enabled: config.roles.controller && config.simple.corelane_fast_fencing_enable,
+            session_timeout: millis(config.simple.broker_session_timeout_ms),
             listener: config.inter_broker_listener.0.clone(),
             previous_leader: None,
             watches: BTreeMap::new(),
@@ -139,6 +151,7 @@ impl ExitDetector {
         for watch in self.watches.values_mut().filter(|it| it.state == State::Connected(socket)) {
             watch.suspect(now, true);
         }
+        self.correlate(now);
     }
 
     pub(crate) fn is_probe(token: Token) -> bool {
@@ -155,8 +168,16 @@ impl ExitDetector {
         if let Ok(socket) = result {
             effects.socket(SocketEffect::Close { socket, flush: false });
         }
-        if let Some(watch) = self.watches.values_mut().find(|watch| watch.probe == Some(token)) {
-            watch.on_probed(now, result.err().map(|error| error.kind));
+        let Some(watch) = self.watches.values_mut().find(|it| it.probe == Some(token)) else {
+            return;
+        };
+        watch.on_probed(now, result.err().map(|error| error.kind));
+        let (broker, is_evidence) = (watch.broker.id, watch.is_suspect() && watch.was_refused);
+        self.correlate(now);
+        if is_evidence && !self.watches[&broker].is_correlated {
+            self.watches.values_mut().for_each(|watch| watch.call_as_witness(now));
+        } else if self.watches[&broker].was_refused && self.watches[&broker].is_correlated {
+            tracing::warn!(%broker, "skipping fast fencing: several brokers appear to have exited");
         }
     }
 
@@ -175,16 +196,33 @@ impl ExitDetector {
 
     /// The id and epoch of a broker that has exited. Each is returned once.
     pub(crate) fn pop_exited(&mut self, now: Instant) -> Option<(NodeId, i64)> {
-        let mut watches = self.watches.values_mut();
-        let watch = watches.find(|watch| watch.confirmed_at().is_some_and(|at| at <= now))?;
-        watch.state = State::Exited;
+        let awaits_witness = self.awaits_witness();
+        let is_confirmed = |it: &Watch| it.confirmed_at(awaits_witness).is_some_and(|at| at <= now);
+        let watch = self.watches.values_mut().find(|watch| is_confirmed(watch))?;
+        watch.state = State::Exited { at: now };
         Some((watch.broker.id, watch.broker.epoch))
     }
 
     /// `can_fence` says whether the caller would call [`Self::pop_exited`].
     pub(crate) fn next_timer(&self, can_fence: bool) -> Option<Instant> {
-        let timers = |it: &Watch| [it.next_probe(), it.confirmed_at().filter(|_| can_fence)];
-        self.watches.values().flat_map(timers).flatten().min()
+        let awaits_witness = self.awaits_witness();
+        let confirmed_at = |it: &Watch| it.confirmed_at(awaits_witness).filter(|_| can_fence);
+        self.watches.values().flat_map(|it| [it.next_probe(), confirmed_at(it)]).flatten().min()
+    }
+
+    fn awaits_witness(&self) -> bool {
+        self.watches.values().any(|watch| watch.is_witness && !watch.broker.fenced)
+    }
+
+    /// Marks the brokers that appear dead at the same time. The mark outlasts the return of the
+    /// others, because brokers reconnect one by one when a network recovers.
+    fn correlate(&mut self, now: Instant) {
+        let timeout = self.session_timeout;
+        if self.watches.values().filter(|it| it.appears_dead(now, timeout)).count() > 1 {
+            for watch in self.watches.values_mut() {
+                watch.is_correlated |= watch.appears_dead(now, timeout);
+            }
+        }
     }
 }
 
@@ -198,7 +236,9 @@ impl Watch {
             probe: None,
             probe_at: Instant::ZERO,
             backoff: PROBE_BACKOFF_MIN,
+            is_witness: false,
             was_refused: false,
+            is_correlated: false,
             has_successor: false,
             distrusted_until: Instant::ZERO,
         }
@@ -206,17 +246,33 @@ impl Watch {
 
     fn reset(&mut self, state: State) {
         (self.state, self.was_refused, self.has_successor) = (state, false, false);
+        (self.is_witness, self.is_correlated) = (false, false);
     }
 
     fn suspect(&mut self, now: Instant, is_disconnected: bool) {
+        let is_correlated = self.is_correlated;
         self.reset(State::Suspect { since: now, is_disconnected });
+        self.is_correlated = is_correlated;
         if self.is_verified {
-            (self.probe, self.probe_at, self.backoff) = (None, now, PROBE_BACKOFF_MIN);
+            self.probe_again(now);
         }
     }
 
+    fn call_as_witness(&mut self, now: Instant) {
+        if self.is_verified && !self.was_refused && !self.broker.fenced {
+            self.is_witness = true;
+            self.probe_again(now);
+        }
+    }
+
+    fn probe_again(&mut self, now: Instant) {
+        (self.probe, self.probe_at, self.backoff) = (None, now, PROBE_BACKOFF_MIN);
+    }
+
     fn on_heartbeat(&mut self, now: Instant, socket: Option<SocketId>) {
-        if self.was_refused || self.has_successor {
+        // A refusal alone, with the heartbeat connection intact, was never taken for an exit.
+        let was_connected = matches!(self.state, State::Connected(_));
+        if (self.was_refused && !was_connected) || self.has_successor {
             if self.distrusted_until <= now {
                 tracing::warn!(
                     broker = %self.broker.id,
@@ -233,6 +289,7 @@ impl Watch {
     }
 
     fn on_probed(&mut self, now: Instant, error: Option<IoErrorKind>) {
+        let was_witness = std::mem::take(&mut self.is_witness);
         self.probe = None;
         self.probe_at = now + self.backoff;
         self.backoff = PROBE_BACKOFF_MAX.min(self.backoff * 2);
@@ -241,7 +298,7 @@ impl Watch {
             Some(_) if !self.is_verified => {
                 self.endpoint = (self.endpoint + 1) % self.broker.endpoints.len().max(1);
             }
-            Some(IoErrorKind::Refused) => self.was_refused |= self.is_suspect(),
+            Some(IoErrorKind::Refused) => self.was_refused |= self.is_suspect() || was_witness,
             Some(_) => {}
         }
     }
@@ -250,16 +307,31 @@ impl Watch {
         matches!(self.state, State::Suspect { .. })
     }
 
+    /// An exit counts for one session, the time that it would otherwise have gone unnoticed.
+    fn appears_dead(&self, now: Instant, session_timeout: Duration) -> bool {
+        match self.state {
+            State::Exited { at } => now < at + session_timeout,
+            _ if self.broker.fenced => false,
+            State::Suspect { is_disconnected: true, .. } => true,
+            _ => self.was_refused,
+        }
+    }
+
     fn next_probe(&self) -> Option<Instant> {
-        let is_needed = !self.is_verified || (self.is_suspect() && !self.was_refused);
+        let is_needed =
+            !self.is_verified || self.is_witness || (self.is_suspect() && !self.was_refused);
         let is_possible = self.probe.is_none() && self.endpoint < self.broker.endpoints.len();
         (is_needed && is_possible && !self.broker.fenced).then_some(self.probe_at)
     }
 
-    fn confirmed_at(&self) -> Option<Instant> {
+    fn confirmed_at(&self, awaits_witness: bool) -> Option<Instant> {
+        // No network fault produces a successor.
+        let counts_refusal = self.has_successor || !(self.is_correlated || awaits_witness);
         match self.state {
             State::Suspect { since, .. } if since < self.distrusted_until => None,
-            State::Suspect { since, .. } if self.was_refused => Some(since + REFUSED_GRACE),
+            State::Suspect { since, .. } if self.was_refused && counts_refusal => {
+                Some(since + REFUSED_GRACE)
+            }
             State::Suspect { since, is_disconnected: true } if self.has_successor => {
                 Some(since + SUCCESSOR_GRACE)
             }

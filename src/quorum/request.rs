@@ -12,6 +12,12 @@ use protocol::{ApiKey, Request, RequestFrame, encode_response};
 /// How long a request waits for the active controller, retries included.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The timeout of one attempt of an ISR change or a directory assignment. Writes may be waiting for
+/// it, and repeating it is safe.
+const CLUSTER_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of one attempt to register a controller. A broker chooses its own timeouts.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// A length-prefixed response, or the reason to close the connection instead.
 pub(crate) type ResponseFrame = Result<Bytes, String>;
 
@@ -71,23 +77,42 @@ impl Purpose {
             Self::Forwarded(traffic, _) => traffic,
         }
     }
+
+    fn timeout(self) -> Duration {
+        match self.traffic() {
+            Traffic::Lifecycle => REGISTRATION_TIMEOUT,
+            Traffic::Cluster => CLUSTER_REQUEST_TIMEOUT,
+            // Repeating a client's request can change its result.
+            Traffic::Clients | Traffic::Raft => REQUEST_TIMEOUT,
+        }
+    }
 }
 
 /// A request from this node to the active controller, which may be local or remote.
 #[derive(Debug)]
 pub(crate) struct ControllerRequest {
     purpose: Purpose,
+    timeout: Duration,
     body: Box<dyn Body>,
 }
 
 impl ControllerRequest {
     pub(crate) fn new<R: Request + 'static>(purpose: Purpose, request: R) -> Self {
-        Self { purpose, body: Box::new(request) }
+        Self { purpose, timeout: purpose.timeout(), body: Box::new(request) }
     }
 
     /// A request for another node, which may depend on that node's versions.
     pub(crate) fn remote(purpose: Purpose, request: PeerRequest) -> Self {
-        Self { purpose, body: Box::new(Remote(request)) }
+        Self { purpose, timeout: purpose.timeout(), body: Box::new(Remote(request)) }
+    }
+
+    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// How long a remote controller has to respond, before the connection is replaced.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     pub(crate) fn into_remote(self) -> (Purpose, PeerRequest) {

@@ -156,9 +156,9 @@ impl Quorum {
                 }
             }
             Event::Sent { socket, bytes } => self.listeners.sent(now, socket, bytes),
-            Event::Closed { socket, .. } => {
+            Event::Closed { socket, reason } => {
                 self.exits.on_closed(now.mono, socket);
-                self.peers.on_closed(now.mono, socket, effects);
+                self.peers.on_closed(now.mono, socket, &reason, effects);
                 for id in self.listeners.closed(now, socket) {
                     self.queue.cancel(Requester::Client(id));
                     if self.driver.cancel(Requester::Client(id)) {
@@ -535,6 +535,9 @@ impl Quorum {
         // The active controller applies records before they are written.
         let stalls_at = self.stalls_at().filter(|_| self.active.is_none());
         self.broker.set_stalled(stalls_at.is_some_and(|at| at <= now.mono));
+        if !self.is_controller_available() {
+            self.broker.await_quorum();
+        }
         let image = self.publisher.image();
         self.broker.check_deadline(now.mono, self.driver.is_loading(), image.is_some());
         if self.is_controller_available()

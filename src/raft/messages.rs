@@ -19,6 +19,8 @@ pub enum Peer {
     Node(NodeId),
     /// One of `controller.quorum.bootstrap.servers`, by its place in that list.
     Bootstrap(usize),
+    /// A voter at the address that it wants stored; see [`crate::Raft::new_endpoints_of`].
+    NewAddress(NodeId),
 }
 
 /// Names a request: the replica names those that it sends, its caller those that come in.

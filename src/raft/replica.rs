@@ -3,6 +3,7 @@
 //! Every door takes what happened, lets the role do whatever is due ([`Raft::settle`]), and hands
 //! out what may leave. The roles stand in the files below, the ways between them in `transitions`.
 
+mod addresses;
 mod ballots;
 mod candidate;
 mod changes;

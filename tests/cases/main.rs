@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests read files and talk to sockets")]
 
 mod acls;
+mod addresses;
 mod admin;
 mod backup;
 mod bad_input;

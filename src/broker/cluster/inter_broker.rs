@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use api::{IoResult, SocketId};
+use api::{CloseReason, IoResult, SocketId};
 use base::{Duration, HostPort, Instant, NodeId, Random, Token};
 use bytes::Bytes;
 use network::{PeerError, PeerEvent, PeerRequest, PeerResponse, PeerSettings, Peers};
@@ -221,8 +221,8 @@ impl InterBrokerClient {
         self.peers.on_received(cx.now.mono, socket, bytes, cx.effects);
     }
 
-    pub(crate) fn on_closed(&mut self, cx: &mut Context<'_>, socket: SocketId) {
-        self.peers.on_closed(cx.now.mono, socket, cx.effects);
+    pub(crate) fn on_closed(&mut self, cx: &mut Context<'_>, socket: SocketId, why: &CloseReason) {
+        self.peers.on_closed(cx.now.mono, socket, why, cx.effects);
     }
 
     pub(crate) fn next_timer(&self) -> Option<Instant> {

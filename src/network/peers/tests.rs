@@ -6,6 +6,7 @@ use protocol::{VoteRequest, encode_response};
 
 const PEER: u8 = 7;
 const SOCKET: SocketId = SocketId(Token::from_bits(3));
+const CLOSED: CloseReason = CloseReason::PeerClosed;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A client with one peer, which the test plays.
@@ -219,7 +220,7 @@ fn the_reconnect_backoff_doubles() {
     harness.send("first");
     harness.connect();
     harness.handshake(Some((0, 1)));
-    assert!(harness.peers.on_closed(harness.now, SOCKET, &mut harness.effects));
+    assert!(harness.peers.on_closed(harness.now, SOCKET, &CLOSED, &mut harness.effects));
     assert_eq!(harness.events(), ["connected", "first: Disconnected", "lost"]);
     harness.effects.drain();
     harness.send("too soon");
@@ -231,7 +232,7 @@ fn the_reconnect_backoff_doubles() {
     // A peer that accepts and then closes is lost, not refused.
     harness.peers.probe(harness.now, PEER, &mut harness.effects);
     harness.connect();
-    assert!(harness.peers.on_closed(harness.now, SOCKET, &mut harness.effects));
+    assert!(harness.peers.on_closed(harness.now, SOCKET, &CLOSED, &mut harness.effects));
     assert_eq!(harness.events(), ["lost"]);
 }
 
@@ -286,7 +287,51 @@ fn an_address_change_reconnects() {
         _ => None,
     });
     assert_eq!(address, Some(elsewhere));
-    assert!(!harness.peers.on_closed(harness.now, SOCKET, &mut harness.effects));
+    assert!(!harness.peers.on_closed(harness.now, SOCKET, &CLOSED, &mut harness.effects));
+}
+
+/// Sends a request every 500 ms. Returns the index of the response that ends the connection.
+fn replaced_after(codes: &[ErrorCode]) -> Option<usize> {
+    let mut harness = Harness::open();
+    harness.answer_only::<DescribeClusterRequest>(Default::default());
+    codes.iter().position(|&error_code| {
+        harness.now = harness.now + Duration::from_millis(500);
+        harness.send("next");
+        let response = DescribeClusterResponse { error_code, ..Default::default() };
+        harness.answer_only::<DescribeClusterRequest>(response);
+        !harness.peers.owns(SOCKET)
+    })
+}
+
+#[test]
+fn only_lasting_rejections_by_a_wrong_node_replace_the_connection() {
+    let wrong = ErrorCode::NOT_CONTROLLER;
+    assert_eq!(replaced_after(&[wrong; 20]), Some(5), "sampled after 1 s, then 2 s of errors");
+    assert_eq!(replaced_after(&[wrong, wrong, wrong, wrong, ErrorCode::NONE].repeat(4)), None);
+    assert_eq!(replaced_after(&[ErrorCode::CLUSTER_AUTHORIZATION_FAILED; 20]), None);
+}
+
+#[test]
+fn replacing_a_connection_fails_no_request() {
+    let mut harness = Harness::open();
+    ["second", "third", "fourth"].into_iter().for_each(|token| harness.send(token));
+    let error_code = ErrorCode::NOT_CONTROLLER;
+    let rejection = DescribeClusterResponse { error_code, ..Default::default() };
+    for (request, ms) in harness.requests().iter().zip([0, 1_000, 2_000, 2_000]) {
+        harness.now = at(ms);
+        if harness.peers.pending(PEER) == 1 {
+            harness.send("held back");
+            assert!(harness.requests().is_empty());
+        }
+        let (id, version) = (request.correlation_id, request.version);
+        let frame = encode_response::<DescribeClusterRequest>(id, version, &rejection);
+        harness.receive(&frame.unwrap().into_bytes());
+    }
+    assert_eq!(harness.events(), ["first: ", "second: ", "third: ", "fourth: "]);
+    harness.connect();
+    harness.handshake(Some((0, 1)));
+    harness.answer_only::<DescribeClusterRequest>(Default::default());
+    assert_eq!(harness.events(), ["connected", "held back: "]);
 }
 
 impl Harness {

@@ -7,7 +7,7 @@ use telemetry::{AppendTimes, ListenerReport, MemoryReport, ServerReport};
 
 use super::Server;
 use crate::error_codes::{self, ErrorCodes};
-use crate::peers::PeerResponse;
+use crate::peer_response::PeerResponse;
 
 /// Open connections and all that were ever opened, by listener number.
 #[derive(Debug, Default)]

@@ -9,6 +9,10 @@
 //! | Unregistered | nothing | the node stops |
 //! | Stopping | heartbeats that request shutdown | the controller approves, or on timeout |
 //! | Stopped | nothing | |
+//!
+//! A starting broker waits for its quorum without a limit: by default,
+//! `initial.broker.registration.timeout.ms` counts only while a controller rejects it. If that key
+//! is set, it limits the whole wait, as in Kafka.
 
 #[cfg(test)]
 mod tests;
@@ -28,6 +32,11 @@ use crate::params::QuorumParams;
 use crate::request::{ControllerRequest, Purpose, Requester};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// A request may take one heartbeat interval, but at least this long if the session allows it.
+const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// How often the timeout of a fenced broker doubles.
+const TIMEOUT_DOUBLINGS_MAX: u32 = 3;
+const REGISTRATION_TIMEOUT_KEY: &str = "initial.broker.registration.timeout.ms";
 const SHUTDOWN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a controller outlasts its own broker while other brokers are in controlled shutdown.
 const LINGER_MAX: Duration = Duration::from_secs(1);
@@ -68,6 +77,8 @@ pub(crate) struct BrokerLifecycle {
     state: State,
     /// When the current state times out. In `Stopped`, when lingering ends.
     deadline: Option<Instant>,
+    /// Whether the registration timeout also runs without a controller.
+    is_wait_limited: bool,
     registration: BrokerRegistrationRequest,
     /// Why the last registration attempt failed.
     registration_error: Option<String>,
@@ -85,6 +96,8 @@ pub(crate) struct BrokerLifecycle {
     failed_directories: Vec<Uuid>,
     cordoned_directories: Vec<Uuid>,
     is_in_flight: bool,
+    /// The requests that have timed out since the last response.
+    timeouts: u32,
     /// Whether the next heartbeat waits for the regular interval rather than for a retry.
     is_idle: bool,
     next_request_at: Instant,
@@ -107,6 +120,7 @@ impl BrokerLifecycle {
             config: Arc::clone(config),
             state: State::Starting,
             deadline: None,
+            is_wait_limited: config.settings().originals().contains_key(REGISTRATION_TIMEOUT_KEY),
             registration: BrokerRegistrationRequest {
                 broker_id: config.node_id.0,
                 cluster_id: params.cluster_id.as_str().into(),
@@ -126,6 +140,7 @@ impl BrokerLifecycle {
             failed_directories: Vec::new(),
             cordoned_directories: Vec::new(),
             is_in_flight: false,
+            timeouts: 0,
             is_idle: false,
             next_request_at: Instant::ZERO,
             has_left: !config.roles.broker,
@@ -192,7 +207,15 @@ impl BrokerLifecycle {
 
     /// Starts the wait for the first metadata image.
     pub(crate) fn start(&mut self, now: Instant) {
-        self.deadline = self.config.roles.broker.then(|| now + self.registration_timeout());
+        let is_limited = self.config.roles.broker && self.is_wait_limited;
+        self.deadline = is_limited.then(|| now + self.registration_timeout());
+    }
+
+    /// No controller responds, so earlier rejections no longer count against the registration.
+    pub(crate) fn await_quorum(&mut self) {
+        if self.state == State::Registering && !self.is_wait_limited {
+            self.deadline = None;
+        }
     }
 
     /// Starts registering. `from` gets a reply when the broker is unfenced or registration fails.
@@ -299,10 +322,9 @@ impl BrokerLifecycle {
         self.is_in_flight = true;
         self.is_idle = false;
         let Some(broker_epoch) = self.epoch else {
-            return Some(ControllerRequest::new(
-                Purpose::RegisterBroker,
-                self.registration.clone(),
-            ));
+            let request =
+                ControllerRequest::new(Purpose::RegisterBroker, self.registration.clone());
+            return Some(request.with_timeout(self.request_timeout()));
         };
         self.reported_offset = offset;
         self.has_unreported_change = false;
@@ -317,7 +339,10 @@ impl BrokerLifecycle {
             cordoned_log_dirs: can_cordon.then(|| self.cordoned_directories.clone()),
             ..BrokerHeartbeatRequest::default()
         };
-        Some(ControllerRequest::new(Purpose::Heartbeat, heartbeat))
+        Some(
+            ControllerRequest::new(Purpose::Heartbeat, heartbeat)
+                .with_timeout(self.request_timeout()),
+        )
     }
 
     /// Times out the current state if its deadline has passed.
@@ -327,8 +352,7 @@ impl BrokerLifecycle {
         }
         let reason = self.registration_error.as_deref().unwrap_or("no active controller is known");
         let message = format!(
-            "The broker could not be registered within initial.broker.registration.timeout.ms: \
-             {reason}"
+            "The broker could not be registered within {REGISTRATION_TIMEOUT_KEY}: {reason}"
         );
         match self.state {
             // Loading a long log is progress.
@@ -350,26 +374,27 @@ impl BrokerLifecycle {
         now: Instant,
         response: Result<PeerResponse, PeerError>,
     ) {
-        self.is_in_flight = false;
+        self.complete(&response);
         self.next_request_at = now + RETRY_BACKOFF;
         let response = match response.map(|it| it.decode::<BrokerRegistrationRequest>()) {
             Ok(Ok(response)) => response,
-            Ok(Err(error)) => return self.log_retry(error.to_string()),
-            Err(error) => return self.log_retry(error.to_string()),
+            Ok(Err(error)) => return self.on_rejected(now, error.to_string()),
+            Err(error) => return self.on_unavailable(error.to_string()),
         };
         let reason = response.error_code;
         match response.error_code {
             ErrorCode::NONE => self.on_registered(now, response.broker_epoch),
             // The session of this broker's previous process may not have expired yet.
             ErrorCode::DUPLICATE_BROKER_REGISTRATION => {
-                self.log_retry(format!(
+                self.on_rejected(now, format!(
                     "{reason}. Unless this broker has just restarted, stop the other process or \
                      give this one a unique node.id."
                 ));
             }
-            ErrorCode::NOT_CONTROLLER
-            | ErrorCode::REQUEST_TIMED_OUT
-            | ErrorCode::UNKNOWN_SERVER_ERROR => self.log_retry(reason.to_string()),
+            ErrorCode::UNKNOWN_SERVER_ERROR => self.on_rejected(now, reason.to_string()),
+            ErrorCode::NOT_CONTROLLER | ErrorCode::REQUEST_TIMED_OUT => {
+                self.on_unavailable(reason.to_string());
+            }
             _ => self.fail_registration(format!("The broker cannot be registered: {reason}")),
         }
     }
@@ -379,7 +404,7 @@ impl BrokerLifecycle {
         now: Instant,
         response: Result<PeerResponse, PeerError>,
     ) {
-        self.is_in_flight = false;
+        self.complete(&response);
         let is_stopping = self.state == State::Stopping;
         let backoff = if is_stopping { SHUTDOWN_HEARTBEAT_INTERVAL } else { RETRY_BACKOFF };
         self.next_request_at = now + backoff;
@@ -457,7 +482,28 @@ impl BrokerLifecycle {
     fn begin_registering(&mut self, now: Instant) {
         self.state = State::Registering;
         self.epoch = None;
-        self.deadline = Some(now + self.registration_timeout());
+        self.deadline = self.is_wait_limited.then(|| now + self.registration_timeout());
+    }
+
+    fn complete(&mut self, response: &Result<PeerResponse, PeerError>) {
+        self.is_in_flight = false;
+        match response {
+            Ok(_) => self.timeouts = 0,
+            Err(PeerError::TimedOut) => self.timeouts = self.timeouts.saturating_add(1),
+            Err(_) => {}
+        }
+    }
+
+    fn on_rejected(&mut self, now: Instant, reason: String) {
+        if self.state == State::Registering {
+            self.deadline = self.deadline.or(Some(now + self.registration_timeout()));
+        }
+        self.log_retry(reason);
+    }
+
+    fn on_unavailable(&mut self, reason: String) {
+        self.await_quorum();
+        self.log_retry(reason);
     }
 
     fn on_registered(&mut self, now: Instant, epoch: i64) {
@@ -514,6 +560,14 @@ impl BrokerLifecycle {
 
     fn reply(&mut self, reply: QuorumReply) {
         self.events.extend(self.waiter.take().map(|to| LifecycleEvent::Reply(to, reply)));
+    }
+
+    /// Leaves time to replace a silent connection within the session. A fenced broker has no
+    /// session to lose and needs the response, so it adapts to a controller that commits slowly.
+    fn request_timeout(&self) -> Duration {
+        let timeout = self.heartbeat_interval().max(REQUEST_TIMEOUT_MIN);
+        let doublings = if self.is_fenced { self.timeouts.min(TIMEOUT_DOUBLINGS_MAX) } else { 0 };
+        timeout.min(self.session_timeout() / 3) * (1 << doublings)
     }
 
     fn registration_timeout(&self) -> Duration {

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use api::{Effects, IoResult, SocketId};
+use api::{CloseReason, Effects, IoResult, SocketId};
 use base::{Duration, HostPort, Instant, NodeId, Random, Token};
 use bytes::Bytes;
 use config::BrokerConfig;
@@ -14,7 +14,7 @@ use raft::{Known, Peer, Raft, Refusal, Reply, RequestId};
 
 use super::wire;
 use crate::params::controller_listener;
-use crate::request::{ControllerRequest, Purpose, REQUEST_TIMEOUT, Traffic};
+use crate::request::{ControllerRequest, Purpose, Traffic};
 
 /// As in `KafkaRaftManager`.
 const RECONNECT_BACKOFF_MAX: Duration = Duration::from_millis(500);
@@ -41,6 +41,12 @@ pub(crate) enum PeerUpdate {
 struct Connection {
     traffic: Traffic,
     to: Peer,
+}
+
+impl Connection {
+    fn is_address_probe(self) -> bool {
+        matches!(self.to, Peer::NewAddress(_))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +99,7 @@ impl ControllerPeers {
         request: ControllerRequest,
         effects: &mut Effects<Message>,
     ) {
+        let timeout = request.timeout();
         let (purpose, request) = request.into_remote();
         let to = Peer::Node(raft.election().leader);
         let connection = Connection { traffic: purpose.traffic(), to };
@@ -102,7 +109,7 @@ impl ControllerPeers {
             self.peers.probe(now, connection, effects);
         }
         let request = (InFlight::Controller(purpose), request);
-        self.peers.send(now, connection, request, REQUEST_TIMEOUT, effects);
+        self.peers.send(now, connection, request, timeout, effects);
     }
 
     /// Fails the requests to former leaders. One that has silently disappeared would otherwise hold
@@ -120,11 +127,16 @@ impl ControllerPeers {
         loop {
             match self.peers.next_event()? {
                 PeerEvent::Response { peer, token, response } => {
+                    // The next probe must resolve the name again.
+                    if peer.is_address_probe() {
+                        self.peers.forget(peer, effects);
+                    }
                     return Some(self.complete(peer.to, token, Ok(response)));
                 }
                 PeerEvent::Failed { peer, token, error } => {
                     return Some(self.complete(peer.to, token, Err(error)));
                 }
+                PeerEvent::Lost(peer) if peer.is_address_probe() => {}
                 // Reconnecting shows whether the process has exited.
                 PeerEvent::Lost(peer) if peer.traffic == Traffic::Raft => {
                     self.peers.probe(now, peer, effects);
@@ -168,9 +180,10 @@ impl ControllerPeers {
         &mut self,
         now: Instant,
         socket: SocketId,
+        reason: &CloseReason,
         effects: &mut Effects<Message>,
     ) {
-        self.peers.on_closed(now, socket, effects);
+        self.peers.on_closed(now, socket, reason, effects);
     }
 
     pub(crate) fn on_time(&mut self, now: Instant, effects: &mut Effects<Message>) {
@@ -219,12 +232,12 @@ impl ControllerPeers {
 }
 
 fn address_of(raft: &Raft, config: &BrokerConfig, peer: Peer) -> Option<HostPort> {
-    match peer {
-        Peer::Bootstrap(index) => config.quorum_bootstrap_servers.get(index).cloned(),
-        Peer::Node(id) => {
-            let listener = controller_listener(config);
-            let endpoint = raft.endpoints_of(id).iter().find(|it| &*it.listener == listener)?;
-            Some(HostPort::new(endpoint.host.clone(), endpoint.port))
-        }
-    }
+    let endpoints = match peer {
+        Peer::Bootstrap(index) => return config.quorum_bootstrap_servers.get(index).cloned(),
+        Peer::Node(id) => raft.endpoints_of(id),
+        Peer::NewAddress(id) => raft.new_endpoints_of(id),
+    };
+    let listener = controller_listener(config);
+    let endpoint = endpoints.iter().find(|it| &*it.listener == listener)?;
+    Some(HostPort::new(endpoint.host.clone(), endpoint.port))
 }

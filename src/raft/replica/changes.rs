@@ -125,7 +125,8 @@ impl Raft {
         self.update_leader_high_watermark(now);
     }
 
-    /// Answers at once: the change needs no majority other than before.
+    /// Responds at once, even if a new address must be probed first: the voter cannot fetch while
+    /// it waits.
     pub(super) fn on_update_voter(
         &mut self,
         now: Now,
@@ -133,11 +134,14 @@ impl Raft {
         epoch: LeaderEpoch,
         voter: &Voter,
     ) {
-        let body = self.update_voter_record(now, epoch, voter).map(|()| ReplyBody::VotersChanged);
-        self.reply(id, body);
+        let result = self.update_voter_record(now, epoch, &self.at_stored_address(voter));
+        if result.is_ok() {
+            self.probe_address(now, voter);
+        }
+        self.reply(id, result.map(|()| ReplyBody::VotersChanged));
     }
 
-    fn update_voter_record(
+    pub(super) fn update_voter_record(
         &mut self,
         now: Now,
         epoch: LeaderEpoch,
@@ -187,7 +191,7 @@ impl Raft {
             _ => None,
         };
         let known = described.unwrap_or_else(|| self.voters().clone());
-        known.updated(&self.own).unwrap_or(known)
+        known.updated(&self.own_record()).unwrap_or(known)
     }
 
     /// Raises the version of the quorum's protocol, which puts the voters into the log
@@ -229,14 +233,13 @@ impl Raft {
     /// formatting says so far, or what has changed for this leader.
     pub(super) fn voters_to_begin_with(&self) -> Option<(i16, VoterSet)> {
         let version = self.kraft_version();
-        let own = self.voters().get(self.own.key.id);
-        let is_changed =
-            !self.own.endpoints.is_empty() && own.is_some_and(|known| *known != self.own);
+        let (own, stored) = (self.own_record(), self.voters().get(self.own.key.id));
+        let is_changed = !own.endpoints.is_empty() && stored.is_some_and(|stored| *stored != own);
         let is_new = self.voters.voters_offset() == Some(Offset(-1));
         if version == 0 || !(is_new || is_changed) {
             return None;
         }
-        let updated = if is_changed { self.voters().updated(&self.own) } else { None };
+        let updated = if is_changed { self.voters().updated(&own) } else { None };
         Some((version, updated.unwrap_or_else(|| self.voters().clone())))
     }
 

@@ -25,6 +25,8 @@ use crate::voters::VoterSet;
 const SNAPSHOT_PART_BYTES_MAX: i32 = 8 * 1024 * 1024;
 /// The largest snapshot that is fetched, in bytes.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
+/// A voter warns after this many updates that the leader has not stored, and then at this interval.
+const UNSTORED_UPDATES_WARNING: (u32, u32) = (3, 30);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Follower {
@@ -48,6 +50,8 @@ pub(crate) struct Follower {
     is_late: bool,
     /// Whether the leader knows what this voter can do (`kraft.version` 0).
     has_updated: bool,
+    /// The updates that the leader has accepted.
+    updates: u32,
 }
 
 impl Follower {
@@ -69,6 +73,7 @@ impl Follower {
             update_at,
             is_late: false,
             has_updated: false,
+            updates: 0,
         }
     }
 
@@ -183,8 +188,17 @@ impl Raft {
     }
 
     pub(super) fn voter_update_is_known(&mut self) {
-        if let Role::Follower(role) = &mut self.role {
-            role.has_updated = true;
+        let has_moved = self.is_voter() && self.has_moved(&self.own);
+        let Role::Follower(role) = &mut self.role else { return };
+        role.has_updated = true;
+        role.updates = role.updates.wrapping_add(1);
+        let (first, interval) = UNSTORED_UPDATES_WARNING;
+        if has_moved && role.updates % interval == first {
+            tracing::warn!(
+                leader = %role.leader.id,
+                "the leader does not store this voter's new address; check that it can reach \
+                 advertised.listeners"
+            );
         }
     }
 

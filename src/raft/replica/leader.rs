@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::{CollectMap, Duration, Instant, NodeId, Now, Offset};
 
+use super::addresses::AddressProbe;
 use super::changes::Change;
 use super::fetching::Parked;
 use super::{LeaderAt, Raft, Role, Timing, is_due};
@@ -22,6 +23,8 @@ const OBSERVERS_MAX: usize = 10_000;
 pub(crate) struct Leader {
     pub(super) own: LeaderAt,
     pub(super) epoch_start: Offset,
+    /// When it was elected.
+    pub(super) since: Instant,
     pub(super) voters: BTreeMap<NodeId, Progress>,
     pub(super) observers: BTreeMap<ReplicaKey, Progress>,
     /// The voters that have fetched since a majority last had.
@@ -33,6 +36,8 @@ pub(crate) struct Leader {
     pub(super) change: Option<Change>,
     /// What voters have said of themselves while the log has no voters (`kraft.version` 0).
     pub(super) described: Option<VoterSet>,
+    /// The voters whose new address has not been reached yet.
+    pub(super) probes: BTreeMap<NodeId, AddressProbe>,
     pub(super) parked: Vec<Parked>,
 }
 
@@ -101,6 +106,7 @@ impl Leader {
         Self {
             own,
             epoch_start,
+            since: now.mono,
             voters: voters.iter().map(progress).collect_map(),
             observers: BTreeMap::new(),
             fetched: BTreeSet::new(),
@@ -109,14 +115,17 @@ impl Leader {
             begin_interval: timing.fetch_timeout / 2,
             change: None,
             described: None,
+            probes: BTreeMap::new(),
             parked: Vec::new(),
         }
     }
 
-    /// The other voters, the furthest first (`nonLeaderVotersByDescendingFetchOffset`).
+    /// The other voters, the furthest first (`nonLeaderVotersByDescendingFetchOffset`). Those with
+    /// an unverified address come last, because a leader is contacted at the address it advertises.
     pub(super) fn successors(&self, own: ReplicaKey) -> Vec<ReplicaKey> {
         let mut others: Vec<_> = self.voters.values().filter(|one| one.key.id != own.id).collect();
-        others.sort_by_key(|one| (std::cmp::Reverse(one.end_offset), one.key));
+        let is_unverified = |one: &Progress| self.probes.contains_key(&one.key.id);
+        others.sort_by_key(|one| (is_unverified(one), std::cmp::Reverse(one.end_offset), one.key));
         others.into_iter().map(|one| one.key).collect()
     }
 
@@ -191,14 +200,17 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return false };
         if leader.has_other_voters() && is_due(leader.check_quorum_at, now) {
             tracing::warn!("resigning: no fetch from a majority of voters within the timeout");
-            let successors = leader.successors(self.own.key);
-            self.become_resigned(now, successors);
-            return true;
+        } else if self.should_hand_over(now) {
+            tracing::info!("resigning, so that the next leader can verify this voter's address");
+        } else {
+            self.expire_change(now);
+            self.tell_voters_of_epoch(now);
+            self.answer_parked(now);
+            return false;
         }
-        self.expire_change(now);
-        self.tell_voters_of_epoch(now);
-        self.answer_parked(now);
-        false
+        let successors = leader.successors(self.own.key);
+        self.become_resigned(now, successors);
+        true
     }
 
     /// Tells every voter that does not fetch who leads.
@@ -332,6 +344,7 @@ impl Raft {
             }
         }
         leader.fetched.retain(|id| leader.voters.contains_key(id));
+        leader.probes.retain(|id, _| leader.voters.contains_key(id));
     }
 
     /// The voters as this leader knows them, and the observers that it has heard of lately; nothing

@@ -79,9 +79,10 @@ impl Raft {
         if !self.peers.awaits(from, id) {
             return;
         }
-        let is_good = match reply {
-            Some(reply) => self.take_reply(now, from, reply),
-            None => {
+        let is_good = match (from, reply) {
+            (Peer::NewAddress(voter), reply) => self.on_address_probed(now, voter, reply),
+            (_, Some(reply)) => self.take_reply(now, from, reply),
+            (_, None) => {
                 self.joining_voter_is_silent(from);
                 self.leadership_is_unknown_to(from, now);
                 false
@@ -184,7 +185,7 @@ impl Raft {
     fn take_answer(&mut self, now: Now, from: Peer, body: ReplyBody) -> bool {
         let node = match from {
             Peer::Node(id) => id,
-            Peer::Bootstrap(_) => NodeId::NONE,
+            Peer::Bootstrap(_) | Peer::NewAddress(_) => NodeId::NONE,
         };
         match body {
             ReplyBody::Vote { granted } => self.on_vote_response(node, granted),

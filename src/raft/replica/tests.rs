@@ -1027,6 +1027,88 @@ fn the_version_is_raised_once_every_voter_has_said_what_it_can_do() {
     assert_eq!(one.high_watermark(), Some(end + 2));
 }
 
+/// A voter at another port than the stored one.
+fn moved(id: i32) -> Voter {
+    Voter { endpoints: endpoints(id + 10), ..voter(id) }
+}
+
+/// A voter asks to have its new address stored, and the probe ends like this.
+fn probe(one: &mut One, id: i32, result: Option<Result<ReplyBody, Refusal>>) {
+    let (epoch, stored) = (one.raft.election().epoch, one.raft.endpoints_of(NodeId(id)).to_vec());
+    let accepted = one.asked(RequestBody::UpdateVoter { epoch, voter: moved(id) });
+    assert_eq!(accepted, Some(Ok(ReplyBody::VotersChanged)), "the voter must go on fetching");
+    assert_eq!(one.raft.endpoints_of(NodeId(id)), stored);
+    assert_eq!(one.raft.new_endpoints_of(NodeId(id)), moved(id).endpoints);
+    let (request, RequestBody::BeginQuorumEpoch { voter, .. }) = one.last_sent() else { panic!() };
+    assert_eq!(voter, Some(key(id)));
+    let (now, reply) = (one.now(), result.map(|body| Reply { known: Known::default(), body }));
+    one.raft.on_response(now, Peer::NewAddress(NodeId(id)), request, reply, &mut one.out);
+}
+
+#[test]
+fn a_new_address_is_stored_only_after_the_voter_has_responded_there() {
+    let (mut one, end) = established(1);
+    for result in [None, Some(Refusal::InvalidVoterKey), Some(Refusal::InconsistentClusterId)] {
+        probe(&mut one, 2, result.map(Err));
+        assert_eq!(one.raft.end_offset().0, end, "{result:?}");
+        one.wait(20);
+    }
+    probe(&mut one, 2, Some(Ok(ReplyBody::BeginQuorumEpoch)));
+    assert_eq!(one.raft.voters().get(NodeId(2)), Some(&moved(2)));
+}
+
+#[test]
+fn an_upgrade_stores_only_addresses_that_were_reached() {
+    let (mut one, _) = established(0);
+    one.raft.own = moved(1);
+    probe(&mut one, 2, None);
+    probe(&mut one, 3, Some(Ok(ReplyBody::BeginQuorumEpoch)));
+    assert_eq!(one.raft.upgrade_kraft_version(one.now(), 1, false, &mut one.out), Ok(true));
+    assert_eq!(*one.raft.voters(), VoterSet::new(vec![voter(1), voter(2), moved(3)]));
+}
+
+#[test]
+fn a_leader_that_has_moved_hands_over_if_the_others_can_elect_a_successor() {
+    // The voters that fetch, those whose new address is unreachable, and the successors.
+    let cases: [(&[i32], &[i32], &[i32]); 4] = [
+        (&[2, 3], &[], &[2, 3]),
+        (&[2, 3], &[2], &[3, 2]),
+        (&[2, 3], &[2, 3], &[]),
+        (&[2], &[], &[]),
+    ];
+    for (fetching, unreachable, expected) in cases {
+        let mut one =
+            One::of(moved(1), SEED, 1, ElectionState { epoch: EPOCH, ..ElectionState::NONE });
+        one.wait(2_000);
+        (0..2).for_each(|_| one.is_answered(2, Ok(ReplyBody::Vote { granted: true })));
+        one.written();
+        let end = one.raft.end_offset().0;
+        one.synced(end);
+        for second in 0..6 {
+            assert_eq!(one.role(), "leader");
+            fetching.iter().for_each(|id| drop(one.is_fetched(*id, at(6, end))));
+            unreachable.iter().filter(|_| second == 0).for_each(|id| probe(&mut one, *id, None));
+            one.wait(1_000);
+        }
+        assert_eq!(one.raft.voters().get(NodeId(1)), Some(&voter(1)));
+        let successors = match one.last_sent().1 {
+            RequestBody::EndQuorumEpoch { successors, .. } => successors,
+            _ => Vec::new(),
+        };
+        assert_eq!(successors, Vec::from_iter(expected.iter().copied().map(key)));
+    }
+}
+
+#[test]
+fn a_restarted_follower_prefers_the_leaders_advertised_address_to_the_stored_one() {
+    let mut one = One::follower();
+    for endpoints in [moved(3).endpoints, endpoints(3)] {
+        let (leader, voter) = (NodeId(3), Some(key(1)));
+        one.asked(RequestBody::BeginQuorumEpoch { epoch: EPOCH, leader, endpoints, voter });
+        assert_eq!(one.raft.endpoints_of(leader), moved(3).endpoints);
+    }
+}
+
 #[test]
 fn a_leader_without_an_endpoint_is_not_named() {
     for (leader, expected) in [(3, Some(NodeId(3))), (9, None)] {

@@ -14,6 +14,7 @@
 //! | candidate | a majority has voted for it | leader |
 //! | candidate | the election timeout is over | prospective |
 //! | leader | no majority has fetched in time, it is asked to, or it votes no more | resigned |
+//! | leader | its new address needs another leader's probe | resigned |
 //! | resigned | the election timeout is over | unattached, in the next epoch |
 //!
 //! A voter that starts is resigned if it led, follower if it knows the leader, else unattached;
@@ -246,8 +247,8 @@ impl Raft {
         let is_larger = epoch > self.epoch;
         match leader.filter(|leader| leader.id != own) {
             Some(leader) if self.peer_is_known(&leader) => {
-                let knows_more = |known: &LeaderAt| known.endpoints.len() < leader.endpoints.len();
-                let is_news = is_larger || self.leader().is_none_or(knows_more);
+                let is_outdated = |known: &LeaderAt| self.is_outdated(known, &leader);
+                let is_news = is_larger || self.leader().is_none_or(is_outdated);
                 if is_news || matches!(self.role, Role::Unattached(_)) {
                     self.become_follower(now, epoch, leader);
                 }
@@ -260,6 +261,18 @@ impl Raft {
             _ => {}
         }
         true
+    }
+
+    /// Whether `reported` says more about the leader's endpoints. After a restart only the stored
+    /// ones are known, and a leader that has moved does not store its own.
+    fn is_outdated(&self, known: &LeaderAt, reported: &LeaderAt) -> bool {
+        let stored = self.voters().get(known.id).map_or(&[][..], |voter| &voter.endpoints);
+        let is_stored = |at: &LeaderAt| at.endpoints.iter().all(|it| stored.contains(it));
+        match (is_stored(known), is_stored(reported)) {
+            (true, false) if self.kraft_version() > 0 => true,
+            (false, true) if self.kraft_version() > 0 => false,
+            _ => known.endpoints.len() < reported.endpoints.len(),
+        }
     }
 
     /// A leader whose connection broke and cannot be made again has gone. A voter that follows it

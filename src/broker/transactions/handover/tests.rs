@@ -102,7 +102,8 @@ fn a_closed_connection_ends_the_wait() {
     let mut harness = Harness::new(2);
     let started = harness.elect(1);
     let sent = harness.probe();
-    harness.network.client.on_closed(&mut harness.fixture.cx(), sent.socket);
+    let reason = api::CloseReason::PeerClosed;
+    harness.network.client.on_closed(&mut harness.fixture.cx(), sent.socket, &reason);
     assert_eq!(harness.poll(), started);
 }
 

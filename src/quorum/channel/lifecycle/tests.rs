@@ -1,7 +1,7 @@
 use protocol::{BrokerHeartbeatResponse, BrokerRegistrationResponse};
 
 use super::*;
-use crate::testing::{SHARD, at_ms, params, peer_response};
+use crate::testing::{SHARD, at_ms, config_with, params, peer_response};
 
 /// A broker whose first registration attempt has ended with this code.
 fn after_registration(error_code: ErrorCode) -> BrokerLifecycle {
@@ -52,6 +52,51 @@ fn registration_backs_off_and_times_out_with_the_last_error() {
     broker.check_deadline(at_ms(60_000), false, true);
     let Some(QuorumReply::BrokerReady(Err(message))) = reply(&mut broker) else { panic!() };
     assert!(message.contains("DUPLICATE_BROKER_REGISTRATION"), "{message}");
+}
+
+fn with_settings(settings: &[(&str, &str)]) -> BrokerLifecycle {
+    let params = QuorumParams { config: Arc::new(config_with(settings)), ..params() };
+    BrokerLifecycle::new(&params, Uuid([1; 16]))
+}
+
+#[test]
+fn the_wait_for_a_quorum_is_limited_only_by_an_explicit_timeout() {
+    for (settings, deadline) in
+        [(&[][..], None), (&[(REGISTRATION_TIMEOUT_KEY, "60000")], Some(at_ms(60_000)))]
+    {
+        let mut broker = with_settings(settings);
+        broker.start(at_ms(0));
+        assert_eq!(broker.next_timer(false), deadline);
+        broker.register(at_ms(0), SHARD, &[], -1, Vec::new());
+        broker.on_registration_response(at_ms(0), Err(PeerError::Disconnected));
+        assert_eq!(broker.next_timer(false), deadline);
+    }
+    let mut broker = after_registration(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
+    broker.on_registration_response(at_ms(0), Err(PeerError::TimedOut));
+    assert_eq!(broker.next_timer(false), None, "the controller was lost after its rejection");
+}
+
+/// The timeouts of five requests that all time out.
+fn timeouts_ms(broker: &mut BrokerLifecycle) -> [u128; 5] {
+    [(); 5].map(|()| {
+        let timeout = broker.poll(at_ms(5_000), None).expect("a request is due").timeout();
+        broker.on_heartbeat_response(at_ms(0), Err(PeerError::TimedOut));
+        timeout.as_millis()
+    })
+}
+
+#[test]
+fn timeouts_fit_into_the_session_and_grow_only_while_fenced() {
+    assert_eq!(timeouts_ms(&mut serving()), [2_000; 5]);
+    let mut fenced = after_registration(ErrorCode::NONE);
+    assert_eq!(timeouts_ms(&mut fenced), [2_000, 4_000, 8_000, 16_000, 16_000]);
+    for (interval, session, timeout) in [("100", "9000", 1_000), ("300", "1200", 400)] {
+        let broker = with_settings(&[
+            ("broker.heartbeat.interval.ms", interval),
+            ("broker.session.timeout.ms", session),
+        ]);
+        assert_eq!(broker.request_timeout(), Duration::from_millis(timeout));
+    }
 }
 
 #[test]

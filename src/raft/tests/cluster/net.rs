@@ -50,7 +50,9 @@ impl Cluster {
     pub(super) fn send(&mut self, from: NodeAt, peer: Peer, id: RequestId, request: Request) {
         self.checks.request_leaves(self.nodes[from].key, &request);
         let to = match peer {
-            Peer::Node(node) => usize::try_from(node.0 - 1).expect("they are numbered from 1"),
+            Peer::Node(node) | Peer::NewAddress(node) => {
+                usize::try_from(node.0 - 1).expect("they are numbered from 1")
+            }
             Peer::Bootstrap(at) => at,
         };
         let life = self.nodes[from].life;

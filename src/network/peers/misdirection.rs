@@ -1,0 +1,71 @@
+//! Detects a connection that leads to the wrong node.
+//!
+//! A host name can point to another node for a while, for example after a pod's address is reused.
+//! That node responds promptly, so no timeout ends the connection. Only a new connection resolves
+//! the name again.
+
+use base::{Duration, Instant};
+use protocol::ErrorCode;
+
+use super::PeerResponse;
+use crate::error_codes::visit_encoded;
+
+/// How often a response of a healthy connection is inspected, which decodes it a second time.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// The right node rejects requests too, but only until a leader change has reached both sides.
+const REJECTED_DURATION_MIN: Duration = Duration::from_secs(2);
+const REJECTED_RESPONSES_MIN: u32 = 3;
+/// The errors of a node for requests that were meant for another one.
+const WRONG_NODE_ERRORS: [ErrorCode; 9] = [
+    ErrorCode::FENCED_LEADER_EPOCH,
+    ErrorCode::INCONSISTENT_CLUSTER_ID,
+    ErrorCode::INVALID_VOTER_KEY,
+    ErrorCode::NOT_CONTROLLER,
+    ErrorCode::NOT_COORDINATOR,
+    ErrorCode::NOT_LEADER_OR_FOLLOWER,
+    ErrorCode::UNKNOWN_LEADER_EPOCH,
+    ErrorCode::UNKNOWN_TOPIC_ID,
+    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+];
+
+/// The recent responses of one connection.
+#[derive(Debug, Default)]
+pub(super) struct Misdirection {
+    sample_at: Instant,
+    /// The start and length of the current run of rejections.
+    rejections: Option<(Instant, u32)>,
+    is_detected: bool,
+}
+
+impl Misdirection {
+    /// Returns the response's error code once, when the connection should be replaced.
+    pub(super) fn inspect(&mut self, now: Instant, response: &PeerResponse) -> Option<ErrorCode> {
+        if self.is_detected || now < self.sample_at {
+            return None;
+        }
+        let Some(error) = rejection(response) else {
+            (self.sample_at, self.rejections) = (now + SAMPLE_INTERVAL, None);
+            return None;
+        };
+        let (since, count) = self.rejections.get_or_insert((now, 0));
+        *count += 1;
+        self.is_detected =
+            *count >= REJECTED_RESPONSES_MIN && now.since(*since) >= REJECTED_DURATION_MIN;
+        self.is_detected.then_some(error)
+    }
+
+    pub(super) fn is_detected(&self) -> bool {
+        self.is_detected
+    }
+}
+
+/// The error of a response in which nothing has succeeded, if the wrong node would return it.
+fn rejection(response: &PeerResponse) -> Option<ErrorCode> {
+    let (mut error, mut successes) = (None, 0);
+    visit_encoded(response, &mut |code| {
+        successes += usize::from(code == ErrorCode::NONE);
+        error = error.or(WRONG_NODE_ERRORS.contains(&code).then_some(code));
+    });
+    // The top-level code is NONE even if every partition has failed.
+    error.filter(|_| successes <= 1)
+}

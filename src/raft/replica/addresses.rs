@@ -1,0 +1,127 @@
+//! Stores a voter's new address only after another node has reached the voter there.
+//!
+//! Votes are requested at the stored addresses, and only a leader can correct them. A majority of
+//! wrong addresses would therefore end all elections for good.
+//!
+//! The probe is a BeginQuorumEpoch request, because it names the cluster and the voter: any other
+//! node rejects it. A leader cannot verify its own address, so it hands over to another voter.
+
+use base::{NodeId, Now};
+
+use super::{Raft, Role};
+use crate::messages::{Peer, Refusal, Reply, ReplyBody, RequestBody};
+use crate::voters::{Voter, VoterEndpoint};
+
+/// A leader with a new address resigns after this many fetch timeouts. By then it has probed the
+/// new addresses of the others, and knows who can succeed it.
+const HANDOVER_TIMEOUTS: u32 = 3;
+
+/// A voter's update that is not stored yet.
+#[derive(Clone, Debug)]
+pub(crate) struct AddressProbe {
+    pub(super) voter: Voter,
+    has_failed: bool,
+}
+
+impl Raft {
+    /// Whether `voter` has another address than the one that is stored for it.
+    pub(super) fn has_moved(&self, voter: &Voter) -> bool {
+        let stored = self.voters().get(voter.key.id).and_then(|it| self.address_of(it));
+        stored.zip(self.address_of(voter)).is_some_and(|(stored, new)| stored != new)
+    }
+
+    /// `voter`, but with its stored endpoints if it has moved.
+    pub(super) fn at_stored_address(&self, voter: &Voter) -> Voter {
+        let stored = self.voters().get(voter.key.id).filter(|_| self.has_moved(voter));
+        Voter { endpoints: stored.unwrap_or(voter).endpoints.clone(), ..voter.clone() }
+    }
+
+    /// What a leader stores about itself. A sole voter needs nobody's vote, so it can always
+    /// correct its address.
+    pub(super) fn own_record(&self) -> Voter {
+        match self.voters().len() {
+            1 => self.own.clone(),
+            _ => self.at_stored_address(&self.own),
+        }
+    }
+
+    /// Starts a probe if the voter has moved, unless one is in flight. The voter repeats its update
+    /// until the log has it.
+    pub(super) fn probe_address(&mut self, now: Now, voter: &Voter) {
+        let (id, has_moved) = (voter.key.id, self.has_moved(voter));
+        let Role::Leader(leader) = &mut self.role else { return };
+        if !has_moved {
+            leader.probes.remove(&id);
+        } else if self.peers.is_free(Peer::NewAddress(id), now.mono) {
+            let has_failed =
+                leader.probes.get(&id).is_some_and(|it| it.has_failed && it.voter == *voter);
+            leader.probes.insert(id, AddressProbe { voter: voter.clone(), has_failed });
+            let body = RequestBody::BeginQuorumEpoch {
+                epoch: self.epoch,
+                leader: leader.own.id,
+                endpoints: leader.own.endpoints.clone(),
+                voter: Some(voter.key),
+            };
+            self.send(now, Peer::NewAddress(id), body);
+        }
+    }
+
+    /// Takes the result of a probe, and returns whether it has succeeded.
+    pub(super) fn on_address_probed(&mut self, now: Now, id: NodeId, reply: Option<Reply>) -> bool {
+        let Role::Leader(leader) = &mut self.role else { return false };
+        let Some(probe) = leader.probes.get_mut(&id) else { return false };
+        let voter = probe.voter.clone();
+        let cause = match reply.map(|reply| reply.body) {
+            Some(Ok(ReplyBody::BeginQuorumEpoch)) => {
+                leader.probes.remove(&id);
+                // After an error, such as a concurrent change, the voter asks again.
+                let _ = self.update_voter_record(now, self.epoch, &voter);
+                return true;
+            }
+            Some(Err(Refusal::InvalidVoterKey | Refusal::InconsistentClusterId)) => {
+                "it leads to another node"
+            }
+            Some(_) => "the probe was rejected",
+            None => "it is unreachable",
+        };
+        if !std::mem::replace(&mut probe.has_failed, true)
+            && let Some(VoterEndpoint { host, port, .. }) = self.address_of(&voter)
+        {
+            tracing::warn!(
+                voter = %id, ?host, port, cause,
+                "not storing a voter's new address; check its advertised.listeners"
+            );
+        }
+        false
+    }
+
+    /// The endpoints at which a probe looks for a voter.
+    pub fn new_endpoints_of(&self, id: NodeId) -> &[VoterEndpoint] {
+        let Role::Leader(leader) = &self.role else { return &[] };
+        leader.probes.get(&id).map_or(&[], |probe| &probe.voter.endpoints)
+    }
+
+    /// Whether this leader has moved, and the other voters can elect a successor without it.
+    pub(super) fn should_hand_over(&self, now: Now) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let timeout = self.timing.fetch_timeout;
+        if self.kraft_version() == 0
+            || now.mono.since(leader.since) < timeout * HANDOVER_TIMEOUTS
+            || !self.has_moved(&self.own)
+            || leader.change.is_some()
+        {
+            return false;
+        }
+        let is_recent = |at: Now| now.mono.since(at.mono) < timeout;
+        let mut others =
+            leader.voters.values().filter(|it| it.last_caught_up.is_some_and(is_recent));
+        others.clone().count() > leader.voters.len() / 2
+            && others.any(|it| !leader.probes.contains_key(&it.key.id))
+    }
+
+    /// A voter's endpoint for the listener that this quorum uses.
+    fn address_of<'a>(&self, voter: &'a Voter) -> Option<&'a VoterEndpoint> {
+        let listener = &self.own.endpoints.first()?.listener;
+        voter.endpoints.iter().find(|endpoint| endpoint.listener == *listener)
+    }
+}

@@ -1,0 +1,145 @@
+//! Addresses of nodes that are unreachable, have changed, or lead to another node.
+
+use std::io::copy;
+use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::thread;
+
+use blackbox::{Broker, CLUSTER_ID, Target, TestClient, await_that, free_port, target};
+use client::requests;
+
+const DIRECTORIES: [&str; 3] =
+    ["Zmlyc3QtZGlyZWN0b3J5MA", "b3RoZXItZGlyZWN0b3J5MQ", "dGhpcmQtZGlyZWN0b3J5Mg"];
+const WRONG_NODE: &str = "a node keeps rejecting requests";
+
+/// Stands in for a host name: new connections go to the current target, and open ones stay.
+struct Alias {
+    port: u16,
+    target: Arc<AtomicU16>,
+}
+
+impl Alias {
+    fn of(target: u16) -> Self {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, free_port())).expect("a free port");
+        let port = listener.local_addr().expect("it is bound").port();
+        let target = Arc::new(AtomicU16::new(target));
+        let current = Arc::clone(&target);
+        thread::spawn(move || {
+            for near in listener.incoming().flatten() {
+                let address = (Ipv4Addr::LOCALHOST, current.load(Ordering::SeqCst));
+                let Ok(far) = TcpStream::connect(address) else { continue };
+                let (near, far) = (Arc::new(near), Arc::new(far));
+                for (from, to) in [(Arc::clone(&near), Arc::clone(&far)), (far, near)] {
+                    thread::spawn(move || {
+                        (copy(&mut &*from, &mut &*to), to.shutdown(Shutdown::Both))
+                    });
+                }
+            }
+        });
+        Self { port, target }
+    }
+}
+
+/// Formats three voters of a dynamic quorum, which listen on `own` and advertise `advertised`.
+fn prepare_voters(own: [u16; 3], advertised: [u16; 3]) -> Vec<Broker> {
+    let servers = advertised.map(|port| format!("127.0.0.1:{port}")).join(",");
+    let voter = |at: usize| format!("{}@127.0.0.1:{}:{}", at + 1, advertised[at], DIRECTORIES[at]);
+    let voters = [0, 1, 2].map(voter).join(",");
+    let prepare = |at: usize| {
+        let listener = format!("CONTROLLER://127.0.0.1:{}", advertised[at]);
+        let settings = [
+            ("controller.quorum.bootstrap.servers", &*servers),
+            ("controller.quorum.voters", ""),
+            ("advertised.listeners", &listener),
+        ];
+        let node = Broker::prepare_controller(at + 1, own[at], &settings);
+        node.format(&format!("--cluster-id {CLUSTER_ID} --initial-controllers {voters}")).ok();
+        node
+    };
+    (0..3).map(prepare).collect()
+}
+
+fn leader_index(client: &TestClient) -> usize {
+    usize::try_from(client.describe_quorum().leader_id - 1).expect("there is a leader")
+}
+
+/// The port of each voter, as the leader has stored it.
+fn stored_ports(client: &TestClient) -> Vec<u16> {
+    // The first request fails on every node but the leader.
+    let describe = requests::describe_quorum();
+    let response = client.on_any(|it| it.describe_quorum().and_then(|_| it.call(&describe)));
+    response.nodes.iter().map(|node| node.listeners[0].port).collect()
+}
+
+fn restart_advertising(node: &mut Broker, port: u16) {
+    node.stop();
+    node.change_settings(|text| {
+        format!("{text}\nadvertised.listeners=CONTROLLER://127.0.0.1:{port}\n")
+    });
+    node.start_again();
+}
+
+#[test]
+fn a_voters_new_address_is_stored_only_if_it_leads_to_the_voter() {
+    // Kafka stores any address.
+    if target() == Target::Kafka {
+        return;
+    }
+    let mut ports = [free_port(), free_port(), free_port()];
+    let mut nodes = prepare_voters(ports, ports);
+    nodes.iter_mut().for_each(Broker::launch);
+    let client = TestClient::of_controllers(&nodes);
+    let leader = leader_index(&client);
+    let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
+    restart_advertising(&mut nodes[first], free_port());
+    restart_advertising(&mut nodes[second], ports[leader]);
+    for cause in ["it is unreachable", "it leads to another node"] {
+        await_that(cause, || nodes.iter().any(|node| node.log_text().contains(cause)));
+    }
+    assert_eq!(stored_ports(&client), ports);
+
+    restart_advertising(&mut nodes[second], ports[second]);
+    ports[first] = Alias::of(ports[first]).port;
+    restart_advertising(&mut nodes[first], ports[first]);
+    await_that("the new address is stored", || stored_ports(&client) == ports);
+}
+
+#[test]
+fn a_voter_leaves_the_wrong_node_once_the_name_is_corrected() {
+    // Kafka keeps the connection.
+    if target() == Target::Kafka {
+        return;
+    }
+    let ports = [free_port(), free_port(), free_port()];
+    let aliases = ports.map(Alias::of);
+    let mut nodes = prepare_voters(ports, aliases.each_ref().map(|alias| alias.port));
+    nodes[..2].iter_mut().for_each(Broker::launch);
+    let client = TestClient::of_controllers(&nodes[..2]);
+    let leader = leader_index(&client);
+    aliases[leader].target.store(ports[1 - leader], Ordering::SeqCst);
+    nodes[2].launch();
+    nodes[2].logs(WRONG_NODE);
+    aliases[leader].target.store(ports[leader], Ordering::SeqCst);
+    await_that("it replicates", || client.describe_quorum().current_voters[2].log_end_offset > 0);
+}
+
+#[test]
+fn an_unreachable_controller_is_logged_with_its_address_and_the_cause() {
+    if target() == Target::Kafka {
+        return;
+    }
+    let port = free_port();
+    let settings = [("initial.broker.registration.timeout.ms", "1000")];
+    let mut broker = Broker::prepare_member(1, port, &settings);
+    broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
+    broker.launch();
+    broker.ends();
+    let log = broker.log_text();
+    let lines: Vec<&str> =
+        log.lines().filter(|it| it.contains("cannot connect to a node")).collect();
+    let [line] = lines[..] else { panic!("expected one warning for all attempts: {log}") };
+    for part in ["WARN", &format!("127.0.0.1:{port}"), "refused"] {
+        assert!(line.contains(part), "{line}");
+    }
+}
