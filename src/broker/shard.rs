@@ -351,9 +351,7 @@ impl Router {
     fn on_file(&mut self, cx: &mut Context<'_>, token: Token, outcome: FileOutcome) {
         match cx.files.done(token) {
             FileStep::Replica(step) => self.replicas.on_file(cx, step, outcome),
-            FileStep::Load(key, tag) => {
-                self.coordinators.on_file_read(cx, &mut self.replicas, key, tag, outcome)
-            }
+            FileStep::Load(key, tag) => self.coordinators.on_file_read(cx.now, key, tag, outcome),
             FileStep::ShareBatches(id) => {
                 self.shares.on_file(cx, &mut self.replicas.share_logs(), id, outcome);
             }

@@ -5,9 +5,7 @@ use bytes::Bytes;
 use records::{Batch, BatchError, Batches, ControlKey, ControlType};
 
 use crate::state_machine::{Marker, Replayed, StateMachine};
-
-/// The limit on a decompressed batch. Kafka has none, but its batches are far smaller.
-const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
+use crate::writer::DECOMPRESSED_BYTES_MAX;
 
 /// Why a log cannot be loaded.
 #[derive(Debug, thiserror::Error)]

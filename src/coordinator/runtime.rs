@@ -49,6 +49,7 @@ pub struct Coordinator<M: StateMachine> {
     /// Requests that wait for the writer, with their deadlines, oldest first.
     queued: VecDeque<(Instant, Token, M::Request)>,
     flush_at: Option<Instant>,
+    work: usize,
 }
 
 impl<M: StateMachine> Coordinator<M> {
@@ -71,6 +72,7 @@ impl<M: StateMachine> Coordinator<M> {
             outbox: Outbox::new(),
             queued: VecDeque::new(),
             flush_at: None,
+            work: 0,
         }
     }
 
@@ -92,6 +94,16 @@ impl<M: StateMachine> Coordinator<M> {
     /// The leader epoch rose while this broker remained the leader.
     pub fn set_epoch(&mut self, epoch: LeaderEpoch) {
         self.epoch = epoch;
+    }
+
+    /// Applies the partition's limit on a batch to all later writes.
+    pub fn set_batch_bytes_max(&mut self, bytes: usize) {
+        self.writer.set_batch_bytes_max(bytes);
+    }
+
+    /// The work that the state machine has done since the last call. See [`Turn::charge`].
+    pub fn take_work(&mut self) -> usize {
+        std::mem::take(&mut self.work)
     }
 
     /// Replays consecutive batches and returns the next offset to read. Skips batches that were
@@ -264,17 +276,21 @@ impl<M: StateMachine> Coordinator<M> {
                 epoch: self.epoch,
                 metadata: &*self.metadata,
                 deadline: now.mono + self.config.commit_timeout,
+                work: 0,
                 writer: &mut self.writer,
                 outbox: &mut self.outbox,
             };
             callback(&mut self.machine, &mut turn);
+            self.work = self.work.saturating_add(turn.work);
         }
     }
 
     /// Requests also queue behind an unchecked transactional batch. Otherwise rejecting a fenced
     /// producer would roll back the writes of other clients.
     fn admits_writes(&self) -> bool {
-        !self.writer.is_full() && !self.writer.has_unchecked_transaction()
+        !self.writer.is_full()
+            && !self.writer.has_unchecked_transaction()
+            && !self.machine.is_busy()
     }
 
     fn commit(&mut self, now: Now) {

@@ -6,6 +6,9 @@ use crate::outbox::Outbox;
 use crate::position::Position;
 use crate::writer::{BatchTooLarge, KeyValue, TransactionalProducer, Writer};
 
+/// The work of writing or replaying one record. A unit of work is about one map lookup.
+pub const RECORD_WORK: usize = 16;
+
 /// The state of one partition of an internal topic (Kafka's `CoordinatorShard`).
 ///
 /// A state machine applies its own writes at once; the runtime does not replay them. It keeps what
@@ -38,6 +41,12 @@ pub trait StateMachine: Sized {
 
     /// Whether a request may write, and so must queue while too much is uncommitted.
     fn may_write(request: &Self::Request) -> bool;
+
+    /// Whether it is in the middle of a request that takes several turns. Requests that may write
+    /// queue meanwhile.
+    fn is_busy(&self) -> bool {
+        false
+    }
 
     /// Handles a request. Every ticket gets exactly one response. A state machine that keeps a
     /// ticket for a later turn sets its own deadline for it.
@@ -124,6 +133,7 @@ pub struct Turn<'a, M: StateMachine> {
     /// The latest metadata image.
     pub metadata: &'a M::Metadata,
     pub(crate) deadline: Instant,
+    pub(crate) work: usize,
     pub(crate) writer: &'a mut Writer,
     pub(crate) outbox: &'a mut Outbox<M::Response, M::Action>,
 }
@@ -134,6 +144,7 @@ impl<M: StateMachine> Turn<'_, M> {
     /// # Errors
     /// If they exceed the batch size limit. Nothing is written.
     pub fn write(&mut self, records: &[KeyValue]) -> Result<(), BatchTooLarge> {
+        self.charge(records.len() * RECORD_WORK);
         self.writer.write(self.now, None, records)
     }
 
@@ -146,7 +157,29 @@ impl<M: StateMachine> Turn<'_, M> {
         producer: TransactionalProducer,
         records: &[KeyValue],
     ) -> Result<(), BatchTooLarge> {
+        self.charge(records.len() * RECORD_WORK);
         self.writer.write(self.now, Some(producer), records)
+    }
+
+    /// The size of the largest batch that the partition accepts.
+    pub fn batch_bytes_max(&self) -> usize {
+        self.writer.batch_bytes_max()
+    }
+
+    /// No write that is larger before compression can succeed.
+    pub fn plain_bytes_max(&self) -> usize {
+        self.writer.plain_bytes_max()
+    }
+
+    /// Counts work other than writes, which count themselves. The host uses the total to leave
+    /// further requests and timers to a later turn.
+    pub fn charge(&mut self, work: usize) {
+        self.work += work;
+    }
+
+    /// The work of this callback so far.
+    pub fn work(&self) -> usize {
+        self.work
     }
 
     /// The end of everything written so far.

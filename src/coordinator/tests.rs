@@ -418,3 +418,38 @@ fn a_marker_unloads_the_coordinator_only_if_it_conflicts_with_a_pending_write() 
         assert_eq!(succeeded.collect::<Vec<_>>(), [phase == Phase::Active; 2]);
     }
 }
+
+#[test]
+fn a_batch_may_have_exactly_the_size_of_the_limit() {
+    // The second record is in a later millisecond, so its timestamp takes more bytes.
+    let batch_sizes = |limit| {
+        let mut coordinator = active();
+        coordinator.set_batch_bytes_max(limit);
+        add(&mut coordinator, "x".repeat(100).leak(), 1, 1);
+        coordinator.handle(Now { wall_ms: 100_000, ..NOW }, ("a", 1), Token::NONE);
+        let mut batches = outputs(&mut coordinator).0;
+        coordinator.on_appended(NOW, Ok(Offset(0)));
+        batches.extend(outputs(&mut coordinator).0);
+        Vec::from_iter(batches.iter().map(Bytes::len))
+    };
+    assert_eq!(batch_sizes(182), [182]);
+    assert_eq!(batch_sizes(181), [171, 70]);
+    assert_eq!(batch_sizes(171), [171, 70]);
+    assert_eq!(batch_sizes(170), [70]);
+}
+
+#[test]
+fn the_limit_applies_to_the_compressed_batch() {
+    let mut random = base::Random::new(1);
+    let noise: String = (0..400).map(|_| char::from(b'0' + random.next_u64() as u8 % 64)).collect();
+    for (name, fits) in [("x".repeat(1_000), true), (noise, false), ("x".repeat(4_000), false)] {
+        let compression = records::Codec::Zstd.into();
+        let config = WriteConfig { batch_bytes_max: 200, compression, ..WriteConfig::default() };
+        let mut coordinator = Coordinator::new(Sums::default(), config, LeaderEpoch(0), 0.into());
+        coordinator.finish_loading(NOW);
+        add(&mut coordinator, name.leak(), 1, 1);
+        let (batches, errors, _) = outputs(&mut coordinator);
+        assert_eq!((batches.len(), errors.len()), (usize::from(fits), usize::from(!fits)));
+        assert!(batches.iter().all(|batch| batch.len() <= 200));
+    }
+}

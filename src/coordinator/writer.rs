@@ -4,21 +4,23 @@ use std::collections::VecDeque;
 
 use base::{Duration, Now, Offset, ProducerEpoch, ProducerId};
 use bytes::Bytes;
-use records::{BatchBuilder, Compression, HEADER_BYTES, NewRecord};
+use records::{BatchBuilder, Compression, NewRecord};
 
 use crate::position::Position;
 
-/// An upper bound on the encoded size of a record without its key and value.
-const RECORD_FRAMING_BYTES: usize = 32;
-/// An estimate of what a state machine keeps for an uncommitted record besides its key and value.
-const RECORD_OVERHEAD_BYTES: usize = 256;
+/// An estimate of what an uncommitted record occupies besides its key and value.
+const RECORD_OVERHEAD_BYTES: usize = 288;
+/// With a codec, a write may exceed the batch size limit by this factor before compression.
+const COMPRESSION_RATIO_MAX: usize = 16;
+/// The limit on a decompressed batch. Kafka has none, but its batches are far smaller.
+pub(crate) const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
 
 /// Settings and limits for a coordinator's writes.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteConfig {
     /// The codec of the batches (`offsets.topic.compression.codec`).
     pub compression: Compression,
-    /// The largest batch that the partition accepts (`max.message.bytes`).
+    /// The largest batch, until [`crate::Coordinator::set_batch_bytes_max`] replaces it.
     pub batch_bytes_max: usize,
     /// How long a request may wait for the high watermark (`offsets.commit.timeout.ms`).
     pub commit_timeout: Duration,
@@ -136,6 +138,23 @@ impl Writer {
         self.high_watermark
     }
 
+    pub(crate) fn batch_bytes_max(&self) -> usize {
+        self.config.batch_bytes_max
+    }
+
+    pub(crate) fn set_batch_bytes_max(&mut self, bytes: usize) {
+        self.config.batch_bytes_max = bytes;
+    }
+
+    /// No write that is larger before compression can succeed.
+    pub(crate) fn plain_bytes_max(&self) -> usize {
+        let limit = self.config.batch_bytes_max;
+        match self.config.compression {
+            Compression::None => limit,
+            _ => limit.saturating_mul(COMPRESSION_RATIO_MAX).min(DECOMPRESSED_BYTES_MAX),
+        }
+    }
+
     pub(crate) fn is_full(&self) -> bool {
         self.written.0 - self.committed.0 >= self.config.uncommitted_bytes_max
     }
@@ -159,43 +178,52 @@ impl Writer {
         if records.is_empty() {
             return Ok(());
         }
-        let size = |record: &KeyValue| {
-            record.key.len() + record.value.as_ref().map_or(0, Bytes::len) + RECORD_FRAMING_BYTES
-        };
-        let bytes: usize = records.iter().map(size).sum();
-        let room = self.config.batch_bytes_max.saturating_sub(HEADER_BYTES);
-        if bytes > room {
-            return Err(BatchTooLarge);
-        }
-        let open_bytes = self.open.as_ref().map_or(0, |(_, open)| open.plain_bytes());
-        if producer.is_some() || open_bytes + bytes > room {
-            self.seal(None);
-        }
-        let (_, open) = self.open.get_or_insert_with(|| {
-            let mut builder = BatchBuilder::new(Offset(0), self.config.compression);
-            if let Some(producer) = producer {
-                builder = builder.producer(producer.id, producer.epoch, 0).transactional();
-            }
-            (self.written, builder)
-        });
-        for record in records {
-            open.append(&NewRecord {
+        let new_records = || {
+            records.iter().map(|record| NewRecord {
                 timestamp: now.wall_ms,
                 key: Some(&record.key),
                 value: record.value.as_deref(),
                 headers: &[],
-            });
+            })
+        };
+        let (start, limit) = (self.written, self.config.batch_bytes_max);
+        let size = |it: &KeyValue| it.key.len() + it.value.as_ref().map_or(0, Bytes::len);
+        let charge: usize = records.iter().map(|it| size(it) + RECORD_OVERHEAD_BYTES).sum();
+        let end = Position(start.0 + charge as u64);
+        if let Some((_, open)) = &mut self.open
+            && producer.is_none()
+            && open.plain_bytes_with(new_records()) <= limit.min(DECOMPRESSED_BYTES_MAX)
+        {
+            new_records().for_each(|record| open.append(&record));
+            self.written = end;
+            return Ok(());
         }
-        self.written.0 += (bytes + records.len() * RECORD_OVERHEAD_BYTES) as u64;
-        if producer.is_some() {
-            self.seal(producer);
+        let mut builder = BatchBuilder::new(Offset(0), self.config.compression);
+        if let Some(producer) = producer {
+            builder = builder.producer(producer.id, producer.epoch, 0).transactional();
         }
+        let plain_bytes = builder.plain_bytes_with(new_records());
+        if plain_bytes > self.plain_bytes_max() {
+            return Err(BatchTooLarge);
+        }
+        new_records().for_each(|record| builder.append(&record));
+        self.seal();
+        if producer.is_none() && plain_bytes <= limit {
+            self.open = Some((start, builder));
+        } else {
+            let append = Append { batch: builder.build().bytes().clone(), producer };
+            if append.batch.len().min(plain_bytes) > limit {
+                return Err(BatchTooLarge);
+            }
+            self.sealed.push_back(Sealed { start, end, append, followed_by: None });
+        }
+        self.written = end;
         Ok(())
     }
 
     /// Counts records that are already in the log, up to offset `last`, as the newest write.
     pub(crate) fn record_external(&mut self, last: Offset) {
-        self.seal(None);
+        self.seal();
         self.written.0 += 1;
         match self.sealed.back_mut() {
             Some(sealed) => sealed.followed_by = Some((self.written, last)),
@@ -203,9 +231,9 @@ impl Writer {
         }
     }
 
-    fn seal(&mut self, producer: Option<TransactionalProducer>) {
+    fn seal(&mut self) {
         if let Some((start, open)) = self.open.take() {
-            let append = Append { batch: open.build().bytes().clone(), producer };
+            let append = Append { batch: open.build().bytes().clone(), producer: None };
             self.sealed.push_back(Sealed { start, end: self.written, append, followed_by: None });
         }
     }
@@ -213,7 +241,7 @@ impl Writer {
     /// The next batch to append. The open batch keeps filling while others are in flight.
     pub(crate) fn next_append(&mut self) -> Option<&Append> {
         if self.sealed.is_empty() {
-            self.seal(None);
+            self.seal();
         }
         self.sealed.get(self.in_flight).map(|sealed| &sealed.append)
     }

@@ -94,19 +94,26 @@ impl GroupCoordinator {
         DeleteGroupsResponse { results, ..Default::default() }
     }
 
+    pub(crate) fn check_empty(&self, id: &str) -> Result<(), ErrorCode> {
+        let is_empty = self.groups.get(id).map(|group| group.state == GroupState::Empty);
+        let is_empty = is_empty.or_else(|| Some(self.find(id)?.size() == 0));
+        is_empty
+            .ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?
+            .then_some(())
+            .ok_or(ErrorCode::NON_EMPTY_GROUP)
+    }
+
     pub(crate) fn delete_one(
         &mut self,
         turn: &mut GroupTurn<'_>,
         id: &Str,
     ) -> Result<(), ErrorCode> {
-        let is_empty = self.groups.get(id).map(|group| group.state == GroupState::Empty);
-        let is_empty = is_empty.or_else(|| Some(self.find(id)?.size() == 0));
-        if !is_empty.ok_or(ErrorCode::GROUP_ID_NOT_FOUND)? {
-            return Err(ErrorCode::NON_EMPTY_GROUP);
-        }
+        self.check_empty(id)?;
         let id = &own(id);
-        for topic_partition in self.offsets.partitions(id) {
-            self.remove_offset(turn, id, &topic_partition);
+        while let Some(topic_partition) = self.offsets.any_of(id).cloned() {
+            if !self.remove_offset(turn, id, &topic_partition) {
+                return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+            }
         }
         if self.find(id).is_some() {
             let cx = context(turn, id);

@@ -132,6 +132,10 @@ impl GroupCoordinator {
             if options.producer.is_none() {
                 self.renew_session(turn.now.mono, &group_id, &request.member_id);
             }
+            // Later, the sweep's tombstone would remove the new offset with the stale one.
+            for offset in &accepted {
+                self.remove_if_stale(turn, &group_id, &offset.topic_partition);
+            }
             self.write_offsets(turn, options.producer, group_id, accepted, &mut response);
         }
         response
@@ -149,15 +153,15 @@ impl GroupCoordinator {
         let mut set_error = |(topic, partition): (usize, usize), error: ErrorCode| {
             response.topics[topic].partitions[partition].error_code = error;
         };
-        let (mut records, mut key_bytes) = (Vec::with_capacity(accepted.len()), 0);
+        let (mut records, mut bytes) = (Vec::with_capacity(accepted.len()), 0);
         accepted.retain(|offset| {
             // Every key repeats the group id. Encoding stops once the write is bound to fail.
-            if key_bytes > self.config.write.batch_bytes_max {
+            if bytes > turn.plain_bytes_max() {
                 return true;
             }
             match offset_commit(&group_id, &offset.topic_partition, &offset.committed) {
                 Ok(record) => {
-                    key_bytes += record.key.len();
+                    bytes += record.key.len() + record.value.as_ref().map_or(0, |it| it.len());
                     records.push(record);
                     true
                 }
@@ -246,21 +250,16 @@ impl GroupCoordinator {
         let group_id = own(&request.group_id);
         let mut topics = Vec::new();
         for requested in &request.topics {
-            let topic = image.topic_by_name(&requested.name);
-            let is_subscribed = topic.is_some() && self.is_subscribed(&group_id, &requested.name);
+            let check = self.check_deletion(image, &group_id, &requested.name);
             let mut partitions = Vec::new();
             for partition in &requested.partitions {
-                let error = match topic
-                    .and_then(|it| it.partition(PartitionIndex(partition.partition_index)))
-                {
-                    None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-                    Some(_) if is_subscribed => ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC,
-                    Some(_) => ErrorCode::NONE,
-                };
+                let error = check(partition.partition_index);
                 if !error.is_error() {
-                    let topic_partition = (own(&requested.name), partition.partition_index);
-                    let is_removed = self.remove_offset(turn, &group_id, &topic_partition);
-                    self.counters.offset_deletions += u64::from(is_removed);
+                    self.delete_offset(
+                        turn,
+                        &group_id,
+                        &(requested.name.clone(), partition.partition_index),
+                    );
                 }
                 partitions.push(OffsetDeleteResponsePartition {
                     partition_index: partition.partition_index,
@@ -274,12 +273,39 @@ impl GroupCoordinator {
         Ok(OffsetDeleteResponse { topics, ..Default::default() })
     }
 
+    /// Returns what OffsetDelete reports for each partition of a topic.
+    pub(crate) fn check_deletion<'a>(
+        &self,
+        image: &'a Image,
+        group_id: &str,
+        name: &str,
+    ) -> impl Fn(i32) -> ErrorCode + use<'a> {
+        let topic = image.topic_by_name(name);
+        let is_subscribed = topic.is_some() && self.is_subscribed(group_id, name);
+        move |index| match topic.and_then(|it| it.partition(PartitionIndex(index))) {
+            None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            Some(_) if is_subscribed => ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC,
+            Some(_) => ErrorCode::NONE,
+        }
+    }
+
+    /// Removes an offset that OffsetDelete names.
+    pub(crate) fn delete_offset(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        group: &Str,
+        topic_partition: &TopicPartition,
+    ) {
+        let is_removed = self.remove_offset(turn, group, topic_partition);
+        self.counters.offset_deletions += u64::from(is_removed);
+    }
+
     pub(crate) fn is_subscribed(&self, group_id: &str, topic: &str) -> bool {
         self.groups.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
             || self.find(group_id).is_some_and(|group| group.consumes(topic))
     }
 
-    fn may_delete_offsets(&self, group_id: &str) -> Result<(), ErrorCode> {
+    pub(crate) fn may_delete_offsets(&self, group_id: &str) -> Result<(), ErrorCode> {
         if let Some(group) = self.find(group_id) {
             return group.has_offsets().then_some(()).ok_or(ErrorCode::GROUP_ID_NOT_FOUND);
         }
@@ -306,7 +332,8 @@ impl GroupCoordinator {
                 "offset tombstone exceeds the batch size limit");
             return false;
         }
-        self.offsets.remove(Some(turn.position()), key);
+        // The topic's name may be a slice of a request, and the undo log keeps the key.
+        self.offsets.remove(Some(turn.position()), (key.0, (own(&key.1.0), key.1.1)));
         true
     }
 }

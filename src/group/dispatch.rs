@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use protocol::{ErrorCode, Str};
 
+use crate::assignor::SLICE_WORK;
 use crate::consumer::group::Consumer;
 use crate::machine::{GroupCoordinator, GroupTurn, context};
 use crate::membership::any::{AnyGroup, AnyGroups};
@@ -109,7 +110,8 @@ impl GroupCoordinator {
                 && self.expire_members(turn, index)
             {
                 let (now, image) = (turn.now, turn.metadata);
-                self.typed_mut()[index].run_background(turn, now, image);
+                let has_run = self.typed_mut()[index].run_background(turn, now, image);
+                turn.charge(if has_run { SLICE_WORK } else { 0 });
             }
         }
     }
@@ -122,7 +124,7 @@ impl GroupCoordinator {
             let topics = self.find(&id).map(AnyGroup::topics_version);
             let cx = context(turn, &id);
             if self.remove_members(turn, cx, &BTreeSet::from([member]), reason).is_err() {
-                tracing::warn!(group = ?id, "member tombstones exceed message.max.bytes");
+                tracing::warn!(group = ?id, "member tombstones exceed the batch size limit");
             }
             // Hashing the remaining topics has used up the slice.
             if topics != self.find(&id).map(AnyGroup::topics_version) {

@@ -1,14 +1,12 @@
-//! Removal of expired offsets, empty groups and the offsets of deleted topics.
+//! Which offsets and groups have expired.
 
-use std::collections::BTreeMap;
-
-use base::CollectMap;
-use metadata::{Image, TopicChange};
 use protocol::Str;
 
 use crate::group::{Group, GroupState};
 use crate::machine::{GroupCoordinator, GroupTurn};
-use crate::offsets::{OffsetAndMetadata, TopicPartition};
+use crate::offsets::{OffsetAndMetadata, TopicPartition, behind};
+use crate::sweep::select;
+use crate::sweeper::GROUP_WORK;
 
 /// Since when an offset of a group counts as unused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,42 +20,41 @@ enum UnusedSince {
 }
 
 impl GroupCoordinator {
-    /// Removes expired offsets and groups.
-    pub(crate) fn expire(&mut self, turn: &mut GroupTurn<'_>) {
-        let typed = self.typed().into_iter().flat_map(|groups| groups.list());
+    /// The next group whose offsets can expire.
+    pub(crate) fn expirable_after(&self, id: Option<&Str>) -> Option<Str> {
+        let typed = self.typed().into_iter().filter_map(|groups| groups.list(id).next());
         let typed = typed.filter(|(_, group)| group.has_offsets()).map(|(id, _)| id);
-        let ids: Vec<Str> = self.groups.keys().chain(typed).cloned().collect();
-        for id in ids {
-            let (expired, all) = self.expired_of(&id, turn.now.wall_ms);
-            for topic_partition in &expired {
-                let is_removed = self.remove_offset(turn, &id, topic_partition);
-                self.counters.offset_expirations += u64::from(is_removed);
-            }
-            if all && self.delete_one(turn, &id).is_ok() {
-                tracing::info!(group = ?id, "deleted empty group with no offsets");
-            }
-        }
+        let classic = self.groups.range::<Str, _>(behind(id)).next().map(|(id, _)| id);
+        typed.chain(classic).min().cloned()
     }
 
-    /// The expired offsets of a group, and whether they are all that it has.
-    fn expired_of(&self, id: &Str, now_ms: i64) -> (Vec<TopicPartition>, bool) {
-        let Some(offsets) = self.offsets.of(id) else {
-            return (Vec::new(), self.offsets.pending_of(id).next().is_none());
-        };
+    /// Removes a group's expired offsets after a partition, until the slice ends, and then the
+    /// group if it is empty. Returns the last partition visited, unless the group is done.
+    pub(crate) fn expire(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        id: &Str,
+        after: Option<&TopicPartition>,
+    ) -> Option<TopicPartition> {
+        turn.charge(GROUP_WORK);
         // Only a classic group records when it became empty.
         let since = self.groups.get(id).map_or(UnusedSince::Commit, unused_since);
-        let is_expired = |(topic_partition, committed): &(&TopicPartition, &OffsetAndMetadata)| {
-            !self.is_subscribed(id, &topic_partition.0)
-                && self.is_expired(committed, since, now_ms)
-                && !self.offsets.is_unstable(id, topic_partition)
-        };
-        let expired: Vec<TopicPartition> = offsets
-            .iter()
-            .filter(is_expired)
-            .map(|(topic_partition, _)| topic_partition.clone())
-            .collect();
-        let all = expired.len() == offsets.len() && self.offsets.pending_of(id).next().is_none();
-        (expired, all)
+        let now_ms = turn.now.wall_ms;
+        let (expired, last) = select(turn, self.offsets.of_after(id, after), |partition, value| {
+            self.is_expired(value, since, now_ms)
+                && !self.is_subscribed(id, &partition.0)
+                && !self.offsets.is_unstable(id, partition)
+        });
+        for topic_partition in &expired {
+            let is_removed = self.remove_offset(turn, id, topic_partition);
+            self.counters.offset_expirations += u64::from(is_removed);
+        }
+        // The id may have passed to a share group between two slices.
+        let is_unused = self.offsets.any_of(id).is_none() && self.shares.get(id).is_none();
+        if is_unused && self.delete_one(turn, id).is_ok() {
+            tracing::info!(group = ?id, "deleted empty group with no offsets");
+        }
+        last
     }
 
     fn is_expired(&self, committed: &OffsetAndMetadata, since: UnusedSince, now_ms: i64) -> bool {
@@ -69,31 +66,6 @@ impl GroupCoordinator {
         match committed.expire_timestamp_ms {
             Some(at_ms) => now_ms >= at_ms,
             None => now_ms.saturating_sub(since_ms) >= self.config.offsets_retention_ms,
-        }
-    }
-
-    /// Removes the offsets of the topics that were deleted since `previous`.
-    pub(crate) fn remove_deleted_topics(&mut self, turn: &mut GroupTurn<'_>, previous: &Image) {
-        if self.offsets.is_empty() {
-            return;
-        }
-        let changes = turn.metadata.topics_changed_since(previous);
-        let deleted = changes.iter().filter_map(|change| match change {
-            TopicChange::Removed(topic) => Some((&*topic.name, topic.id)),
-            TopicChange::Added(_) | TopicChange::Changed { .. } => None,
-        });
-        let deleted: BTreeMap<&str, _> = deleted.collect_map();
-        if deleted.is_empty() {
-            return;
-        }
-        let stale = self.offsets.iter().filter(|(_, (topic, _), value)| {
-            deleted.get(&**topic).is_some_and(|id| !value.is_of_other_topic(*id))
-        });
-        let stale: Vec<_> = stale
-            .map(|(group, topic_partition, _)| (group.clone(), topic_partition.clone()))
-            .collect();
-        for (group, topic_partition) in stale {
-            self.remove_offset(turn, &group, &topic_partition);
         }
     }
 }

@@ -11,7 +11,8 @@ use protocol::{ErrorCode, Str};
 use crate::commit::VERSION_TOPIC_IDS;
 use crate::machine::GroupCoordinator;
 use crate::message::{no_offset, own};
-use crate::offsets::{OffsetAndMetadata, Offsets, VisibleOffsets};
+use crate::offsets::{OffsetAndMetadata, Offsets, TopicPartition, VisibleOffsets};
+use crate::sweeper::Sweeper;
 
 /// One group's part of a request.
 struct Fetch<'a> {
@@ -19,6 +20,8 @@ struct Fetch<'a> {
     version: i16,
     group: &'a Str,
     committed: VisibleOffsets<'a>,
+    /// Hides the offsets of deleted topics until they are removed.
+    sweeper: &'a Sweeper,
     /// Where open transactions are looked up, if the client requires stable offsets.
     unstable: Option<&'a Offsets>,
 }
@@ -50,7 +53,7 @@ impl GroupCoordinator {
         let group = &request.group_id;
         let committed = self.offsets.visible(group);
         let unstable = require_stable.then_some(&self.offsets);
-        let fetch = Fetch { image, version, group, committed, unstable };
+        let fetch = Fetch { image, version, group, committed, sweeper: &self.sweeper, unstable };
         let topics = match &request.topics {
             Some(topics) => topics.iter().map(|topic| fetch.topic(topic)).collect(),
             None => fetch.all(),
@@ -69,7 +72,13 @@ impl Fetch<'_> {
         let topic_id = if by_id { requested.topic_id } else { Uuid::ZERO };
         let partition = |index: &i32| match &name {
             None => no_offset(*index, ErrorCode::UNKNOWN_TOPIC_ID),
-            Some(name) => self.partition(&(name.clone(), *index), topic_id),
+            Some(name) => {
+                let key = (name.clone(), *index);
+                let committed = self.committed.get(&key).filter(|it| {
+                    !it.is_of_other_topic(topic_id) && !self.sweeper.is_stale(name, it)
+                });
+                self.partition(&key, committed)
+            }
         };
         OffsetFetchResponseTopics {
             name: requested.name.clone(),
@@ -81,14 +90,13 @@ impl Fetch<'_> {
 
     fn partition(
         &self,
-        topic_partition: &(Str, i32),
-        topic_id: Uuid,
+        topic_partition: &TopicPartition,
+        committed: Option<&OffsetAndMetadata>,
     ) -> OffsetFetchResponsePartitions {
         if self.unstable.is_some_and(|offsets| offsets.is_unstable(self.group, topic_partition)) {
             return no_offset(topic_partition.1, ErrorCode::UNSTABLE_OFFSET_COMMIT);
         }
-        let committed = self.committed.get(topic_partition);
-        match committed.filter(|committed| !committed.is_of_other_topic(topic_id)) {
+        match committed {
             Some(committed) => answer(topic_partition.1, committed),
             None => no_offset(topic_partition.1, ErrorCode::NONE),
         }
@@ -96,24 +104,19 @@ impl Fetch<'_> {
 
     /// Every offset of the group. Versions that use topic ids omit deleted topics.
     fn all(&self) -> Vec<OffsetFetchResponseTopics> {
-        let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
-        for topic_partition in self.committed.partitions() {
-            let topic_id = self.image.topic_id(&topic_partition.0).unwrap_or(Uuid::ZERO);
+        let mut offsets = self.committed.all();
+        offsets.retain(|((name, _), committed)| !self.sweeper.is_stale(name, committed));
+        let topics = offsets.chunk_by(|left, right| left.0.0 == right.0.0).filter_map(|offsets| {
+            let name = offsets[0].0.0.clone();
+            let topic_id = self.image.topic_id(&name).unwrap_or(Uuid::ZERO);
             if self.version >= VERSION_TOPIC_IDS && topic_id.is_zero() {
-                continue;
+                return None;
             }
-            let partition = self.partition(topic_partition, Uuid::ZERO);
-            match topics.last_mut() {
-                Some(topic) if topic.name == topic_partition.0 => topic.partitions.push(partition),
-                _ => topics.push(OffsetFetchResponseTopics {
-                    name: topic_partition.0.clone(),
-                    topic_id,
-                    partitions: vec![partition],
-                    ..Default::default()
-                }),
-            }
-        }
-        topics
+            let partitions =
+                offsets.iter().map(|(key, it)| self.partition(key, Some(it))).collect();
+            Some(OffsetFetchResponseTopics { name, topic_id, partitions, ..Default::default() })
+        });
+        topics.collect()
     }
 }
 

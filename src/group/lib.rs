@@ -13,6 +13,7 @@ mod assignor;
 mod commit;
 mod config;
 mod consumer;
+mod deletion;
 mod dispatch;
 mod expiry;
 mod fetch;
@@ -34,6 +35,8 @@ mod share;
 mod share_requests;
 mod streams;
 mod streams_requests;
+mod sweep;
+mod sweeper;
 mod sync;
 mod visible;
 

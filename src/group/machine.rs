@@ -26,6 +26,7 @@ use crate::record::STRING_BYTES_MAX;
 use crate::share::jobs::Jobs;
 use crate::share::manager::ShareGroups;
 use crate::streams::manager::StreamsGroups;
+use crate::sweeper::{GROUP_WORK, Sweeper, has_room};
 use crate::visible::Visible;
 
 pub(crate) type GroupTurn<'a> = Turn<'a, GroupCoordinator>;
@@ -45,6 +46,22 @@ pub(crate) enum Timer {
     Expiry,
 }
 
+/// A DeleteGroups or OffsetDelete request in progress.
+#[derive(Debug)]
+pub(crate) struct Deletion {
+    pub(crate) call: GroupCall,
+    pub(crate) ticket: Token,
+    /// The index of the next group, or of the next topic and its next partition.
+    pub(crate) next: (usize, usize),
+    pub(crate) continue_at: Instant,
+}
+
+impl Deletion {
+    fn fail(self, turn: &mut GroupTurn<'_>, error: CoordinatorError) {
+        turn.respond_now(self.ticket, self.call.failure_response(error));
+    }
+}
+
 /// All groups and offsets of the partition.
 #[derive(Debug)]
 pub struct GroupCoordinator {
@@ -60,6 +77,8 @@ pub struct GroupCoordinator {
     unknown_records: u64,
     pub(crate) offsets: Offsets,
     pub(crate) visible: Visible,
+    pub(crate) sweeper: Sweeper,
+    pub(crate) deletion: Option<Deletion>,
     pub(crate) timers: Timers<Timer>,
     /// Without the rebalances that the other group types count themselves.
     pub(crate) counters: GroupCounters,
@@ -79,6 +98,8 @@ impl GroupCoordinator {
             unknown_records: 0,
             offsets: Offsets::default(),
             visible: Visible::default(),
+            sweeper: Sweeper::default(),
+            deletion: None,
             timers: Timers::default(),
             counters: GroupCounters::default(),
         }
@@ -268,6 +289,70 @@ impl GroupCoordinator {
         if is_valid { Ok(()) } else { Err(ErrorCode::INVALID_GROUP_ID) }
     }
 
+    /// Handles a request whose group id is valid.
+    pub(crate) fn execute(&mut self, turn: &mut GroupTurn<'_>, call: GroupCall, ticket: Token) {
+        let (image, version) = (turn.metadata, call.version);
+        let response = match &call.request {
+            GroupRequest::Join(_) => return self.join(turn, call, ticket),
+            GroupRequest::Sync(request) => return self.sync(turn, request, ticket),
+            // As in Kafka, the session is renewed at once but the response waits for earlier
+            // writes: a coordinator that cannot commit must not tell members that all is well.
+            GroupRequest::Heartbeat(request) => match self.heartbeat(turn, request) {
+                Ok(()) => GroupReply::Heartbeat(heartbeat(ErrorCode::NONE)),
+                Err(error) => return turn.respond_now(ticket, call.refuse(error)),
+            },
+            GroupRequest::Leave(request) => match self.leave(turn, version, request) {
+                Ok(response) => GroupReply::Leave(response),
+                Err(error) => call.refuse(error),
+            },
+            GroupRequest::Commit(request) => {
+                GroupReply::Commit(self.commit(turn, version, request))
+            }
+            GroupRequest::TxnCommit(request, transaction) => {
+                GroupReply::Commit(self.commit_transactional(turn, version, request, transaction))
+            }
+            GroupRequest::Fetch { group, .. } if self.visible.is_in_doubt(&group.group_id) => {
+                call.failure_response(CoordinatorError::Loading)
+            }
+            GroupRequest::Fetch { group, .. } if let Err(error) = self.may_fetch(group) => {
+                call.refuse(error)
+            }
+            GroupRequest::Fetch { group, require_stable } => {
+                GroupReply::Fetch(self.fetch(image, version, group, *require_stable))
+            }
+            GroupRequest::DeleteOffsets(request) => {
+                let response = self.delete_offsets(turn, image, request);
+                GroupReply::DeleteOffsets(response.unwrap_or_else(|error_code| {
+                    OffsetDeleteResponse { error_code, ..Default::default() }
+                }))
+            }
+            GroupRequest::List(request) => GroupReply::List(self.list(request)),
+            GroupRequest::Describe(request) => {
+                GroupReply::Describe(self.describe(version, request))
+            }
+            GroupRequest::Delete(request) => GroupReply::Delete(self.delete(turn, request, ticket)),
+            GroupRequest::Share(request) => {
+                GroupReply::Share(self.handle_share(turn, &call, request, ticket))
+            }
+            GroupRequest::StreamsHeartbeat(request) => self.streams_heartbeat(turn, &call, request),
+            GroupRequest::StreamsDescribe(id) => self.streams_describe(turn, id),
+            GroupRequest::ConsumerHeartbeat(heartbeat) => {
+                let (request, grants) = &**heartbeat;
+                let response = self.consumer_heartbeat(turn, &call, request, grants);
+                GroupReply::ConsumerHeartbeat(response.unwrap_or_else(Into::into))
+            }
+            GroupRequest::ConsumerDescribe(id) => {
+                GroupReply::ConsumerDescribe(Box::new(describe(&self.consumers, image, id)))
+            }
+        };
+        if call.request.is_read() {
+            turn.charge(response.entries());
+            turn.respond_now(ticket, response);
+        } else {
+            self.share_jobs.respond(turn, ticket, response);
+        }
+    }
+
     fn on_timeout(&mut self, turn: &mut GroupTurn<'_>, kind: Timer) {
         match kind {
             Timer::Session { group, member } => self.session_expired(turn, &group, &member),
@@ -284,7 +369,7 @@ impl GroupCoordinator {
                 self.sync_expired(turn, &group, generation);
             }
             Timer::Expiry => {
-                self.expire(turn);
+                self.sweeper.start_expiry(turn.now.mono);
                 self.set_expiry(turn.now.mono);
             }
         }
@@ -364,8 +449,9 @@ impl StateMachine for GroupCoordinator {
     }
 
     fn on_metadata_update(&mut self, turn: &mut GroupTurn<'_>, previous: &Image) {
-        self.remove_deleted_topics(turn, previous);
-        self.forget_deleted_share_topics(turn, previous);
+        if !self.offsets.is_empty() || !self.shares.latest().is_empty() {
+            self.sweeper.on_metadata_update(turn.now.mono, turn.metadata, previous);
+        }
         for groups in self.typed_mut() {
             groups.on_metadata_update(turn.now.mono, turn.metadata, previous);
         }
@@ -373,6 +459,7 @@ impl StateMachine for GroupCoordinator {
 
     fn on_commit(&mut self, _: &mut GroupTurn<'_>, position: Position) {
         self.visible.commit(position);
+        self.sweeper.on_commit(position);
         self.offsets.commit(position);
         self.typed_mut().into_iter().for_each(|it| it.on_commit(position));
     }
@@ -381,6 +468,10 @@ impl StateMachine for GroupCoordinator {
     /// assignment rebalances, which writes a new record.
     fn rollback(&mut self, turn: &mut GroupTurn<'_>, position: Position) {
         self.offsets.rollback(position);
+        self.sweeper.on_rollback(turn.now.mono, position);
+        if let Some(deletion) = self.deletion.take() {
+            deletion.fail(turn, CoordinatorError::TimedOut);
+        }
         self.share_jobs.rollback(turn, position);
         self.typed_mut().into_iter().for_each(|it| it.rollback(turn.now, turn.metadata, position));
         let mut restored = BTreeSet::new();
@@ -410,79 +501,42 @@ impl StateMachine for GroupCoordinator {
         !call.request.is_read() && !matches!(call.request, GroupRequest::Heartbeat(_))
     }
 
+    fn is_busy(&self) -> bool {
+        self.deletion.is_some()
+    }
+
     fn handle(&mut self, turn: &mut GroupTurn<'_>, call: GroupCall, ticket: Token) {
         if let Err(error) = Self::check_group_id(&call) {
             return turn.respond_now(ticket, call.refuse(error));
         }
-        let (image, version) = (turn.metadata, call.version);
-        let response = match &call.request {
-            GroupRequest::Join(_) => return self.join(turn, call, ticket),
-            GroupRequest::Sync(request) => return self.sync(turn, request, ticket),
-            // As in Kafka, the session is renewed at once but the response waits for earlier
-            // writes: a coordinator that cannot commit must not tell members that all is well.
-            GroupRequest::Heartbeat(request) => match self.heartbeat(turn, request) {
-                Ok(()) => GroupReply::Heartbeat(heartbeat(ErrorCode::NONE)),
-                Err(error) => return turn.respond_now(ticket, call.refuse(error)),
-            },
-            GroupRequest::Leave(request) => match self.leave(turn, version, request) {
-                Ok(response) => GroupReply::Leave(response),
-                Err(error) => call.refuse(error),
-            },
-            GroupRequest::Commit(request) => {
-                GroupReply::Commit(self.commit(turn, version, request))
+        match call.request {
+            GroupRequest::Delete(_) | GroupRequest::DeleteOffsets(_) => {
+                self.run_deletion(
+                    turn,
+                    Deletion { call, ticket, next: (0, 0), continue_at: turn.now.mono },
+                );
             }
-            GroupRequest::TxnCommit(request, transaction) => {
-                GroupReply::Commit(self.commit_transactional(turn, version, request, transaction))
-            }
-            GroupRequest::Fetch { group, .. } if self.visible.is_in_doubt(&group.group_id) => {
-                call.failure_response(CoordinatorError::Loading)
-            }
-            GroupRequest::Fetch { group, .. } if let Err(error) = self.may_fetch(group) => {
-                call.refuse(error)
-            }
-            GroupRequest::Fetch { group, require_stable } => {
-                GroupReply::Fetch(self.fetch(image, version, group, *require_stable))
-            }
-            GroupRequest::DeleteOffsets(request) => {
-                let response = self.delete_offsets(turn, image, request);
-                GroupReply::DeleteOffsets(response.unwrap_or_else(|error_code| {
-                    OffsetDeleteResponse { error_code, ..Default::default() }
-                }))
-            }
-            GroupRequest::List(request) => GroupReply::List(self.list(request)),
-            GroupRequest::Describe(request) => {
-                GroupReply::Describe(self.describe(version, request))
-            }
-            GroupRequest::Delete(request) => GroupReply::Delete(self.delete(turn, request, ticket)),
-            GroupRequest::Share(request) => {
-                GroupReply::Share(self.handle_share(turn, &call, request, ticket))
-            }
-            GroupRequest::StreamsHeartbeat(request) => self.streams_heartbeat(turn, &call, request),
-            GroupRequest::StreamsDescribe(id) => self.streams_describe(turn, id),
-            GroupRequest::ConsumerHeartbeat(heartbeat) => {
-                let (request, grants) = &**heartbeat;
-                let response = self.consumer_heartbeat(turn, &call, request, grants);
-                GroupReply::ConsumerHeartbeat(response.unwrap_or_else(Into::into))
-            }
-            GroupRequest::ConsumerDescribe(id) => {
-                GroupReply::ConsumerDescribe(Box::new(describe(&self.consumers, image, id)))
-            }
-        };
-        if call.request.is_read() {
-            turn.respond_now(ticket, response);
-        } else {
-            self.share_jobs.respond(turn, ticket, response);
+            _ => self.execute(turn, call, ticket),
         }
     }
 
     fn next_timer(&self) -> Option<Instant> {
         let typed = self.typed().into_iter().map(|it| it.next_timer());
-        typed.chain([self.timers.next_at(), self.share_jobs.next_timer()]).flatten().min()
+        let sliced = self.deletion.as_ref().map(|it| it.continue_at).or(self.sweeper.next_timer());
+        typed.chain([self.timers.next_at(), self.share_jobs.next_timer(), sliced]).flatten().min()
     }
 
     fn on_timer(&mut self, turn: &mut GroupTurn<'_>) {
-        while let Some(kind) = self.timers.expired(turn.now.mono) {
+        while has_room(turn)
+            && let Some(kind) = self.timers.expired(turn.now.mono)
+        {
+            turn.charge(GROUP_WORK);
             self.on_timeout(turn, kind);
+        }
+        // Expiry must not delete a group that a request is deleting.
+        match self.deletion.take() {
+            Some(deletion) => self.run_deletion(turn, deletion),
+            None => self.sweep(turn),
         }
         self.run_typed_timers(turn);
         self.share_jobs.on_timer(turn);
@@ -490,6 +544,9 @@ impl StateMachine for GroupCoordinator {
 
     fn on_unload(&mut self, turn: &mut GroupTurn<'_>) {
         self.share_jobs.on_unload(turn);
+        if let Some(deletion) = self.deletion.take() {
+            deletion.fail(turn, CoordinatorError::NotCoordinator);
+        }
         while let Some(id) = self.groups.keys().next().cloned() {
             self.evict(turn, &id, ErrorCode::NOT_COORDINATOR);
             tracing::debug!(group = ?id, "unloaded group");

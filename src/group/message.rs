@@ -230,6 +230,30 @@ impl GroupCall {
 }
 
 impl GroupReply {
+    /// The groups, members, topics and offsets in the response to a read: a measure of its work.
+    pub(crate) fn entries(&self) -> usize {
+        match self {
+            Self::Fetch(group) => group.topics.iter().map(|it| 1 + it.partitions.len()).sum(),
+            Self::List(list) => list.groups.len(),
+            Self::Describe(all) => all.groups.iter().map(|it| 4 + it.members.len()).sum(),
+            Self::ConsumerDescribe(group) => {
+                group.members.iter().map(|it| 4 + 4 * it.assignment.topic_partitions.len()).sum()
+            }
+            Self::StreamsDescribe(group) => {
+                let each = group.members.iter();
+                each.map(|it| 4 + 4 * it.assignment.active_tasks.len() + it.task_offsets.len())
+                    .sum()
+            }
+            Self::Share(ShareReply::Describe(group)) => {
+                group.members.iter().map(|it| 4 + 4 * it.assignment.topic_partitions.len()).sum()
+            }
+            Self::Share(ShareReply::Partitions(Ok(topics))) => {
+                topics.iter().map(|it| 1 + it.partitions.len()).sum()
+            }
+            _ => 0,
+        }
+    }
+
     /// Replaces every success in the response with an error.
     pub(crate) fn into_error(self, failure: CoordinatorError) -> GroupReply {
         let error = error_code(failure);

@@ -4,8 +4,9 @@
 //! A method that changes state takes the position of its write, or `None` during a load.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
-use base::{CollectMap, ProducerId, Uuid};
+use base::{CollectMap, CompactSort, ProducerId, Uuid};
 use coordinator::{Position, Uncommitted};
 use protocol::Str;
 
@@ -99,20 +100,34 @@ impl Offsets {
         keys.take_while(move |(id, _)| id == group).map(|(_, partition)| partition)
     }
 
-    /// The partitions for which the group has an offset, pending or not.
-    pub(crate) fn partitions(&self, group: &Str) -> BTreeSet<TopicPartition> {
-        let stable = self.of(group).into_iter().flat_map(BTreeMap::keys);
-        stable.chain(self.pending_of(group)).cloned().collect()
+    /// A partition for which the group has an offset, pending or not.
+    pub(crate) fn any_of(&self, group: &Str) -> Option<&TopicPartition> {
+        self.of(group).and_then(|it| it.keys().next()).or_else(|| self.pending_of(group).next())
     }
 
-    /// Every offset, pending or not.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Str, &TopicPartition, &OffsetAndMetadata)> {
-        let stable = self.by_group.iter().flat_map(|(group, offsets)| {
-            offsets.iter().map(move |(partition, value)| (group, partition, value))
-        });
-        stable.chain(self.pending.iter().flat_map(|((group, partition), pending)| {
-            pending.iter().map(move |pending| (group, partition, &pending.value))
-        }))
+    /// The latest offsets of a group in order, from behind a partition on.
+    pub(crate) fn of_after<'a>(
+        &'a self,
+        group: &str,
+        after: Option<&TopicPartition>,
+    ) -> impl Iterator<Item = (&'a TopicPartition, &'a OffsetAndMetadata)> + use<'a> {
+        self.of(group).map(|it| it.range(behind(after))).into_iter().flatten()
+    }
+
+    /// The next group that has an offset which is not pending.
+    pub(crate) fn group_after(&self, group: Option<&Str>) -> Option<&Str> {
+        self.by_group.range::<Str, _>(behind(group)).next().map(|(id, _)| id)
+    }
+
+    /// The next key that has a pending offset.
+    pub(crate) fn pending_after(&self, key: Option<&OffsetKey>) -> Option<&OffsetKey> {
+        self.pending.range(behind(key)).next().map(|(key, _)| key)
+    }
+
+    /// The offsets of a key, pending or not.
+    pub(crate) fn values(&self, key: &OffsetKey) -> impl Iterator<Item = &OffsetAndMetadata> {
+        let pending = self.pending.get(key).into_iter().flatten().map(|it| &it.value);
+        self.of(&key.0).and_then(|it| it.get(&key.1)).into_iter().chain(pending)
     }
 
     /// Stores an offset. It stays pending if it belongs to a transaction.
@@ -231,12 +246,21 @@ impl<'a> VisibleOffsets<'a> {
         self.changed.get(partition).copied().unwrap_or_else(|| self.latest?.get(partition))
     }
 
-    /// The partitions that have an offset.
-    pub(crate) fn partitions(&self) -> BTreeSet<&'a TopicPartition> {
-        let latest = self.latest.into_iter().flat_map(BTreeMap::keys);
-        let all = latest.chain(self.changed.keys().copied());
-        all.filter(|partition| self.get(partition).is_some()).collect()
+    /// All of them, in order.
+    pub(crate) fn all(&self) -> Vec<(&'a TopicPartition, &'a OffsetAndMetadata)> {
+        let latest = self.latest.into_iter().flatten();
+        let mut all = Vec::from_iter(latest.filter(|(it, _)| !self.changed.contains_key(it)));
+        if !self.changed.is_empty() {
+            all.extend(self.changed.iter().filter_map(|(it, value)| Some((*it, (*value)?))));
+            all.compact_sort_by_key(|(partition, _)| *partition);
+        }
+        all
     }
+}
+
+/// The keys after `key`, or all of them.
+pub(crate) fn behind<K>(key: Option<&K>) -> (Bound<&K>, Bound<&K>) {
+    (key.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)
 }
 
 fn supersede(pending: &mut [Pending]) {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::{CollectMap, Duration, Offset, PartitionIndex, Token, TopicId};
-use metadata::{Image, TopicChange};
+
 use protocol::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition as AlteredPartition,
     AlterShareGroupOffsetsResponseTopic as AlteredTopic,
@@ -139,35 +139,18 @@ impl GroupCoordinator {
         });
     }
 
-    /// Removes the topics that were deleted since `previous` from the groups' records.
-    pub(crate) fn forget_deleted_share_topics(
-        &mut self,
-        turn: &mut GroupTurn<'_>,
-        previous: &Image,
-    ) {
-        if self.shares.latest().is_empty() {
+    /// Removes the topics that were deleted from a group's record.
+    pub(crate) fn forget_deleted_share_topics(&mut self, turn: &mut GroupTurn<'_>, id: &Str) {
+        let cx = context(turn, id);
+        let mut topics = self.shares.group(cx).own().partitions().topics();
+        turn.charge(topics.len());
+        topics.retain(|topic| self.sweeper.is_deleted(*topic));
+        if topics.is_empty() {
             return;
         }
-        let changes = turn.metadata.topics_changed_since(previous).into_iter();
-        let deleted: BTreeSet<TopicId> = changes
-            .filter_map(
-                |it| if let TopicChange::Removed(topic) = it { Some(topic.id) } else { None },
-            )
-            .collect();
-        if deleted.is_empty() {
-            return;
-        }
-        let affected = self.shares.latest().iter().filter_map(|(id, group)| {
-            let topics = &group.own().partitions().topics() & &deleted;
-            (!topics.is_empty()).then(|| (id.clone(), topics))
-        });
-        for (id, topics) in &affected.collect::<Vec<_>>() {
-            let cx = context(turn, id);
-            self.shares
-                .update_partitions(cx, |state| topics.iter().for_each(|it| state.forget(*it)));
-            if self.shares.write(turn, cx, [None, None]).is_err() {
-                tracing::warn!(group = ?id, "share partition list exceeds message.max.bytes");
-            }
+        self.shares.update_partitions(cx, |state| topics.iter().for_each(|it| state.forget(*it)));
+        if self.shares.write(turn, cx, [None, None]).is_err() {
+            tracing::warn!(group = ?id, "share partition list exceeds the batch size limit");
         }
     }
 

@@ -136,6 +136,21 @@ impl BatchBuilder {
         HEADER_BYTES + self.plain_bytes
     }
 
+    /// What [`Self::plain_bytes`] would be after appending `records`, exactly.
+    pub fn plain_bytes_with<'a>(&self, records: impl Iterator<Item = NewRecord<'a>>) -> usize {
+        let has_base = self.header.record_count > 0 || self.header.delete_horizon_ms().is_some();
+        let mut base_timestamp = has_base.then_some(self.header.base_timestamp);
+        let offset_deltas = self.next_offset.0 - self.header.base_offset.0..;
+        let sizes = records.zip(offset_deltas).map(|(record, offset_delta)| {
+            let NewRecord { timestamp, key, value, headers } = record;
+            let timestamp_delta = timestamp.wrapping_sub(*base_timestamp.get_or_insert(timestamp));
+            let fields = fields_bytes(key, value, headers.iter().copied());
+            let body = 1 + varlong_bytes(timestamp_delta) + varlong_bytes(offset_delta) + fields;
+            varint_bytes(size_of_field(body)) + body
+        });
+        self.plain_bytes() + sizes.sum::<usize>()
+    }
+
     /// How many bytes `record` would add at most without compression.
     pub fn record_bytes(&self, record: &NewRecord<'_>) -> usize {
         // Attributes, timestamp, offset, and the record's own size: each at its longest.

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use base::{Instant, Offset};
+use base::{CompactSort, Instant, Offset};
 
 use crate::Member;
 use crate::acknowledgement::{AcknowledgeError, AcknowledgeType, Acknowledgements};
@@ -289,14 +289,18 @@ impl SharePartition {
         ended
     }
 
-    /// The records to write to the dead-letter topic. [`Self::end_dead_letter`] follows for each.
+    /// The records to write to the dead-letter topic. Each ends in [`Self::end_dead_letters`].
     pub fn take_dead_letters(&mut self) -> Vec<DeadLetter> {
         std::mem::take(&mut self.dead_letters)
     }
 
     /// Archives the records, whether or not the dead-letter topic has taken them.
-    pub fn end_dead_letter(&mut self, letter: &DeadLetter) {
-        self.archive(Some(letter.first..letter.last.plus(1)));
+    pub fn end_dead_letters(&mut self, letters: &[DeadLetter]) {
+        if !letters.is_empty() {
+            let mut ranges = Vec::from_iter(letters.iter().map(|it| it.first..it.last.plus(1)));
+            ranges.compact_sort_by_key(|range| range.start);
+            self.archive(ranges);
+        }
     }
 }
 

@@ -49,6 +49,7 @@ impl ShareCoordinator {
             return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into());
         }
         let now_ms = turn.now.wall_ms;
+        let mut fallback = None;
         let (change, response) = match (operation, entry) {
             (Operation::Initialize { state_epoch, start_offset }, _) => {
                 (initialization(entry, state_epoch, start_offset, now_ms), State::default())
@@ -63,21 +64,33 @@ impl ShareCoordinator {
                 let update = Update { leader_epoch, ..empty_update(entry) };
                 let State { state_epoch, start_offset, batches, .. } = entry.current.state.clone();
                 let state = State { state_epoch, start_offset, batches, ..State::default() };
+                fallback = self.is_snapshot_due(entry).then(|| update.clone());
                 (self.update_or_snapshot(entry, update, now_ms), state)
             }
             (Operation::Write(write), Some(entry)) => {
-                (self.update_or_snapshot(entry, update(entry, write), now_ms), State::default())
+                let update = update(entry, write);
+                fallback = self.is_snapshot_due(entry).then(|| update.clone());
+                (self.update_or_snapshot(entry, update, now_ms), State::default())
             }
         };
-        self.store.write(turn, &key, change).map_err(|error| Failure {
+        // A snapshot that exceeds the batch size limit is postponed until the state has shrunk.
+        let written = self
+            .store
+            .write(turn, &key, change)
+            .or_else(|error| self.store.write(turn, &key, Change::Update(fallback.ok_or(error)?)));
+        written.map_err(|error| Failure {
             code: ErrorCode::UNKNOWN_SERVER_ERROR,
             message: error.to_string().into(),
         })?;
         Ok(response)
     }
 
+    fn is_snapshot_due(&self, entry: &Entry) -> bool {
+        entry.updates_since_snapshot >= self.updates_per_snapshot
+    }
+
     fn update_or_snapshot(&self, entry: &Entry, update: Update, now_ms: i64) -> Change {
-        if entry.updates_since_snapshot < self.updates_per_snapshot {
+        if !self.is_snapshot_due(entry) {
             return Change::Update(update);
         }
         next_snapshot(Some(entry), entry.current.updated(update).state, now_ms)
@@ -107,6 +120,7 @@ impl StateMachine for ShareCoordinator {
     }
 
     fn handle(&mut self, turn: &mut Turn<'_>, request: Request, ticket: Token) {
+        turn.charge(self.store.get(&request.key).map_or(0, |it| it.current.state.batches.len()));
         let response = self.execute(turn, request);
         turn.respond(ticket, response);
     }

@@ -95,6 +95,21 @@ impl Write {
         true
     }
 
+    /// Writes of at most `batches_max` batches each, which together have the effect of this one.
+    /// Only the last has the count, which includes the changes of all.
+    pub fn split(&self, batches_max: usize) -> Vec<Self> {
+        let part = |batches: &[StateBatch]| Self {
+            delivery_complete_count: -1,
+            batches: batches.to_vec(),
+            ..*self
+        };
+        let mut parts: Vec<Self> = self.batches.chunks(batches_max).map(part).collect();
+        if let Some(last) = parts.last_mut() {
+            last.delivery_complete_count = self.delivery_complete_count;
+        }
+        parts
+    }
+
     /// A count is relative to its start offset, so the two advance as a pair.
     pub(crate) fn progress(&self) -> (Offset, i32) {
         (self.start_offset, self.delivery_complete_count)

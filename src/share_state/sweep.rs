@@ -83,7 +83,9 @@ impl Sweeper {
             let Some((key, entry)) = store.after(pass.last_key.as_ref()).next() else {
                 return pass.needed_from;
             };
-            weight += 1 + entry.current.state.batches.len();
+            let cost = 1 + entry.current.state.batches.len();
+            weight += cost;
+            turn.charge(cost);
             let key = pass.last_key.insert(key.clone());
             let change = match turn.metadata.topic(key.topic) {
                 None => Some(Change::Tombstone),

@@ -346,3 +346,17 @@ fn positions_are_reported_in_slices_up_to_a_limit() {
         report(ShareOffsets { listed: vec![all.listed[0].clone(); 19_998], omitted: 0 });
     assert_eq!((full.listed.len(), full.omitted), (20_000, 1));
 }
+
+#[test]
+fn a_snapshot_that_exceeds_a_batch_is_postponed() {
+    let mut harness = Harness::new(1);
+    harness.coordinator.set_batch_bytes_max(400);
+    harness.call(0, initialize(1, 0)).unwrap();
+    let batches = Vec::from_iter((0..40).map(|it| batch(2 * it, 2 * it, 2, 1)));
+    for part in batches.chunks(10) {
+        harness.call(0, write((1, 0), 0, -1, part)).unwrap();
+    }
+    assert_eq!(harness.call(0, read(1)).unwrap().batches, batches);
+    harness.fail_over();
+    assert_eq!(harness.call(0, read(2)).unwrap().batches, batches);
+}

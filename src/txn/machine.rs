@@ -142,8 +142,8 @@ impl TransactionCoordinator {
         let state = next.as_ref().map_or(State::Dead, |next| next.state);
         let record = record::encode(id, next.as_ref(), cluster_version(turn));
         let bytes = record.key.len() + record.value.as_ref().map_or(0, |value| value.len());
-        let lacks_headroom = state == State::Ongoing
-            && bytes + PREPARE_HEADROOM_BYTES > self.config.write.batch_bytes_max;
+        let lacks_headroom =
+            state == State::Ongoing && bytes + PREPARE_HEADROOM_BYTES > turn.batch_bytes_max();
         if lacks_headroom || turn.write(&[record]).is_err() {
             warn!(transactional_id = ?id, bytes, "transaction state exceeds the batch size limit");
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);

@@ -16,6 +16,7 @@ mod connect;
 mod consoles;
 mod consumer_groups;
 mod controller;
+mod coordinator_limits;
 mod damage;
 mod deployment;
 mod dev;

@@ -202,3 +202,29 @@ fn java_consumers_on_three_nodes_never_get_a_confirmed_record_again() {
     cluster.node(2).stop();
     consumers.finish().ok().says("every record is done");
 }
+
+/// Acquires one batch of `count` records, and accepts and rejects them in turn.
+fn acknowledge_in_turn(script: &mut Script, count: usize) -> String {
+    let batch = Batch { values: vec![Vec::new(); count], ..Batch::default() }.encode();
+    let batch: String = batch.iter().map(|byte| format!("{byte:02x}")).collect();
+    let fields = json!({"Index": 0, "Records": batch, "TransactionalId": null});
+    Client::connect(script.broker.port()).await_ok("Produce", 9, fields);
+    script.run(&format!("a Fetch => 0-{}:1", count - 1));
+    let types = json!([1, 3].repeat(count / 2));
+    script.call(&format!("a Acknowledge Acks=[[0,{},{types}]]", count - 1))
+}
+
+#[test]
+fn an_acknowledgement_that_exceeds_one_state_record_is_stored() {
+    let mut script = Script::start(&[]);
+    assert_eq!(acknowledge_in_turn(&mut script, 60_000), "");
+    script.produce(0, 1);
+    script.run("a restart\nb Fetch => 60000-60009:1");
+}
+
+#[test]
+fn an_acknowledgement_that_cannot_be_stored_keeps_the_delivery_counts() {
+    let mut script = Script::start(&[("message.max.bytes", "2000")]);
+    assert_eq!(acknowledge_in_turn(&mut script, 150), "UNKNOWN_SERVER_ERROR");
+    script.run("a disconnect\nb Fetch => 0-149:2");
+}

@@ -131,3 +131,13 @@ fn the_first_error_is_the_one_that_counts() {
     let expected = EncodeError::TooLong { field: "a", bytes: STRING_BYTES_MAX + 1 };
     assert_eq!(writer.finish(), Err(expected));
 }
+
+#[test]
+fn a_long_error_message_is_truncated_between_characters() {
+    for field in ["ErrorMessage", "AcknowledgeErrorMessage", "StatusDetail"] {
+        let mut writer = Writer::default();
+        writer.string(&"é".repeat(STRING_BYTES_MAX), true, field);
+        let read = Reader::new(writer.into_bytes().unwrap()).string(true, field).unwrap();
+        assert_eq!(&*read, "é".repeat(STRING_BYTES_MAX / 2));
+    }
+}

@@ -211,10 +211,14 @@ impl Writer {
         }
     }
 
-    /// A string. `flexible` says how its length is written.
-    pub fn string(&mut self, value: &str, flexible: bool, field: &'static str) {
+    /// A string. `flexible` says how its length is written. An error message that is too long is
+    /// truncated, because it may quote a string of the request.
+    pub fn string(&mut self, mut value: &str, flexible: bool, field: &'static str) {
         if value.len() > STRING_BYTES_MAX {
-            return self.fail(EncodeError::TooLong { field, bytes: value.len() });
+            if !field.ends_with("ErrorMessage") && field != "StatusDetail" {
+                return self.fail(EncodeError::TooLong { field, bytes: value.len() });
+            }
+            value = value.split_at(value.floor_char_boundary(STRING_BYTES_MAX)).0;
         }
         if flexible {
             self.unsigned_varint(value.len() as u32 + 1);

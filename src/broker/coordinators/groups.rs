@@ -55,7 +55,7 @@ pub(super) fn config(config: &BrokerConfig) -> GroupConfig {
         streams: streams_config(config),
         write: WriteConfig {
             compression: codec.unwrap_or(Codec::None).into(),
-            batch_bytes_max: usize::try_from(simple.message_max_bytes).unwrap_or(0),
+
             commit_timeout: Duration::from_millis(
                 u64::try_from(simple.offsets_commit_timeout_ms).unwrap_or(0),
             ),

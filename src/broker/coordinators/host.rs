@@ -1,12 +1,16 @@
 //! Runs one coordinator on each partition of an internal topic that this shard leads.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::iter::Zip;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::vec::IntoIter;
 
 use base::{Duration, Instant, LeaderEpoch, Now, Random, TimerId, Timers, Token, TopicPartition};
 use bytes::Bytes;
-use coordinator::{Coordinator, CoordinatorError, Output, Phase, StateMachine, WriteConfig};
+use coordinator::{
+    Coordinator, CoordinatorError, Output, Phase, RECORD_WORK, StateMachine, WriteConfig,
+};
 use intercom::{CoordinatorRequest, PartitionKey};
 use metadata::Image;
 use telemetry::CoordinatorCounts;
@@ -23,6 +27,17 @@ const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const LOAD_BACKOFF: Duration = Duration::from_secs(30);
 /// How long a request waits for its partition's log to open, or for [`Host::release`].
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// After this much work, the remaining parts of a request wait for the next turn, and so do the
+/// timers of further coordinators.
+pub(super) const WORK_PER_TURN: usize = 1_000 * RECORD_WORK;
+/// The work of a part besides what its coordinator counts.
+pub(super) const PART_WORK: usize = 8;
+/// Converts the bytes that a load replays to records.
+const TYPICAL_RECORD_BYTES: usize = 100;
+
+/// The parts of a request that have not been dispatched, with their tickets.
+type Parts<R> = Zip<IntoIter<Token>, IntoIter<CoordinatorRequest<R>>>;
 
 /// A state machine that a [`Host`] can run.
 pub(super) trait Hosted: StateMachine<Metadata = Image> {
@@ -62,6 +77,8 @@ pub(super) struct Host<M: Hosted> {
     held: BTreeSet<PartitionKey>,
     /// Requests for partitions that are held or still opening, with their deadlines, oldest first.
     waiting: VecDeque<(Instant, Token, CoordinatorRequest<M::Request>)>,
+    /// Requests that were too large for one turn. They take turns, and the router bounds them.
+    backlog: VecDeque<Parts<M::Request>>,
     timers: Timers<PartitionKey>,
     /// The partitions whose coordinators had input since the last flush.
     dirty: Vec<PartitionKey>,
@@ -96,6 +113,7 @@ impl<M: Hosted> Host<M> {
             router: Router::new(pending_max),
             held: BTreeSet::new(),
             waiting: VecDeque::new(),
+            backlog: VecDeque::new(),
             timers: Timers::default(),
             dirty: Vec::new(),
             last_tag: 0,
@@ -153,10 +171,8 @@ impl<M: Hosted> Host<M> {
             let responses = parts.iter().map(|part| M::error_response(&part.request, error));
             return self.outputs.push_back(HostOutput::Reply(requester, responses.collect()));
         };
-        for (index, part) in parts.into_iter().enumerate() {
-            let ticket = self.router.ticket(request, index);
-            self.dispatch(now, logs, now.mono + WAIT_TIMEOUT, ticket, part);
-        }
+        let tickets = Vec::from_iter((0..parts.len()).map(|it| self.router.ticket(request, it)));
+        self.dispatch_parts(now, logs, tickets.into_iter().zip(parts));
     }
 
     /// Makes a partition's requests wait. Its coordinator loads and runs meanwhile.
@@ -201,7 +217,7 @@ impl<M: Hosted> Host<M> {
                 instance.coordinator.on_marker(now, marker);
             }
             PartitionEvent::HighWatermark(end) => instance.coordinator.on_high_watermark(now, end),
-            PartitionEvent::Ready => instance.continue_load(now, logs, key),
+            PartitionEvent::Ready => drop(instance.continue_load(now, logs, key)),
         }
     }
 
@@ -214,11 +230,10 @@ impl<M: Hosted> Host<M> {
         }
     }
 
-    /// Completes a [`Logs::read_file`].
+    /// Completes a [`Logs::read_file`]. A timer replays it, because many can complete in one turn.
     pub(super) fn on_file_read(
         &mut self,
         now: Now,
-        logs: &mut impl Logs,
         key: PartitionKey,
         tag: u64,
         result: &Result<Bytes, String>,
@@ -228,7 +243,7 @@ impl<M: Hosted> Host<M> {
         match result {
             Ok(bytes) => {
                 loader.on_file_read(bytes);
-                instance.continue_load(now, logs, key);
+                instance.load_at = Some(now.mono);
             }
             Err(error) => instance.fail_load(now, error),
         }
@@ -246,7 +261,7 @@ impl<M: Hosted> Host<M> {
 
     /// When the host needs its next turn; `now` if it has unflushed work.
     pub(super) fn next_timer(&self, now: Instant) -> Option<Instant> {
-        if !self.dirty.is_empty() || !self.outputs.is_empty() {
+        if !self.dirty.is_empty() || !self.outputs.is_empty() || !self.backlog.is_empty() {
             return Some(now);
         }
         let waiting = self.waiting.front().map(|(deadline, ..)| *deadline);
@@ -254,13 +269,21 @@ impl<M: Hosted> Host<M> {
     }
 
     pub(super) fn on_time(&mut self, now: Now, logs: &mut impl Logs) {
-        while let Some(key) = self.timers.expired(now.mono) {
+        let mut work = 0;
+        while work < WORK_PER_TURN
+            && let Some(key) = self.timers.expired(now.mono)
+        {
             let instance = self.touch(key).expect("an unload cancels the timer");
             instance.timer = None;
+            instance.coordinator.take_work();
             instance.coordinator.on_timer(now);
+            work += instance.coordinator.take_work();
             if instance.load_at.take_if(|at| *at <= now.mono).is_some() {
-                instance.continue_load(now, logs, key);
+                work += instance.continue_load(now, logs, key);
             }
+        }
+        if let Some(parts) = self.backlog.pop_front() {
+            self.dispatch_parts(now, logs, parts);
         }
         while let Some((deadline, ticket, part)) =
             self.waiting.pop_front_if(|(deadline, ..)| *deadline <= now.mono)
@@ -274,7 +297,10 @@ impl<M: Hosted> Host<M> {
         while let Some(key) = self.dirty.pop() {
             let Some(instance) = self.partitions.get_mut(&key) else { continue };
             instance.is_dirty = false;
-            if logs.state(key).is_some_and(|log| !log.is_paused) {
+            let log = logs.state(key);
+            // Every new image makes the coordinators dirty, so a changed limit arrives here.
+            log.inspect(|log| instance.coordinator.set_batch_bytes_max(log.batch_bytes_max));
+            if log.is_some_and(|log| !log.is_paused) {
                 instance.coordinator.flush(now, |append| {
                     logs.append(key, append, instance.tag).map_err(|error| error.0)
                 });
@@ -295,6 +321,19 @@ impl<M: Hosted> Host<M> {
         self.outputs.pop_front()
     }
 
+    fn dispatch_parts(&mut self, now: Now, logs: &impl Logs, mut parts: Parts<M::Request>) {
+        let mut work = 0;
+        while work < WORK_PER_TURN
+            && let Some((ticket, part)) = parts.next()
+        {
+            work += PART_WORK + self.dispatch(now, logs, now.mono + WAIT_TIMEOUT, ticket, part);
+        }
+        if parts.len() > 0 {
+            self.backlog.push_back(parts);
+        }
+    }
+
+    /// Returns the coordinator's work.
     fn dispatch(
         &mut self,
         now: Now,
@@ -302,18 +341,22 @@ impl<M: Hosted> Host<M> {
         deadline: Instant,
         ticket: Token,
         part: CoordinatorRequest<M::Request>,
-    ) {
+    ) -> usize {
         let is_held = self.held.contains(&part.key);
         let error = if !is_held && let Some(instance) = self.touch(part.key) {
-            return instance.coordinator.handle(now, part.request, ticket);
+            instance.coordinator.take_work();
+            instance.coordinator.handle(now, part.request, ticket);
+            return instance.coordinator.take_work();
         } else if !is_held && !logs.is_opening(part.key) {
             CoordinatorError::NotCoordinator
         } else if now.mono < deadline {
-            return self.waiting.push_back((deadline, ticket, part));
+            self.waiting.push_back((deadline, ticket, part));
+            return 0;
         } else {
             CoordinatorError::Loading
         };
         self.respond(ticket, M::error_response(&part.request, error));
+        0
     }
 
     fn load(
@@ -398,12 +441,19 @@ impl<M: Hosted> Host<M> {
 }
 
 impl<M: Hosted> Instance<M> {
-    fn continue_load(&mut self, now: Now, logs: &mut impl Logs, key: PartitionKey) {
-        let (Some(loader), Some(log)) = (&mut self.loader, logs.state(key)) else { return };
+    /// Returns the work done.
+    fn continue_load(&mut self, now: Now, logs: &mut impl Logs, key: PartitionKey) -> usize {
+        let (Some(loader), Some(log)) = (&mut self.loader, logs.state(key)) else { return 0 };
         self.load_at = None;
+        self.coordinator.set_batch_bytes_max(log.batch_bytes_max);
         self.coordinator.on_high_watermark(now, log.high_watermark);
-        let replay = |chunk| self.coordinator.load(chunk).map_err(|error| error.to_string());
+        let mut bytes = 0;
+        let replay = |chunk: Bytes| {
+            bytes += chunk.len();
+            self.coordinator.load(chunk).map_err(|error| error.to_string())
+        };
         match loader.advance(logs, &log, replay) {
+            Ok(Progress::Paused) => self.load_at = Some(now.mono),
             Ok(Progress::Reading) => {}
             Ok(Progress::AwaitingWrites) => self.load_at = Some(now.mono + LOAD_POLL_INTERVAL),
             Ok(Progress::Done) => {
@@ -415,6 +465,7 @@ impl<M: Hosted> Instance<M> {
             }
             Err(error) => self.fail_load(now, &error),
         }
+        bytes / TYPICAL_RECORD_BYTES * RECORD_WORK
     }
 
     fn fail_load(&mut self, now: Now, error: &str) {

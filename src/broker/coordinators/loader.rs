@@ -11,13 +11,15 @@ use super::log::Logs;
 use crate::replicas::{CoordinatorLog, LoadRead};
 
 /// The size of a chunk: what one turn can replay without delaying other work.
-const CHUNK_BYTES: u32 = 1 << 20;
+const CHUNK_BYTES: u32 = 256 << 10;
 
 /// How far [`Loader::advance`] got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Progress {
     /// A file read or an index lookup is in flight.
     Reading,
+    /// A chunk was replayed, and the next one needs another turn.
+    Paused,
     /// Appends from an earlier leader epoch are still being written. They belong to the state.
     AwaitingWrites,
     Done,
@@ -46,8 +48,8 @@ impl Loader {
         self.chunk.extend_from_slice(bytes);
     }
 
-    /// Reads as far as possible without waiting. `replay` gets each chunk and returns the offset
-    /// after it.
+    /// Reads without waiting, until about one chunk is replayed. `replay` gets each chunk and
+    /// returns the offset after it.
     pub(super) fn advance(
         &mut self,
         logs: &mut impl Logs,
@@ -56,6 +58,7 @@ impl Loader {
     ) -> Result<Progress, String> {
         let at_end =
             if log.loadable_end < log.end { Progress::AwaitingWrites } else { Progress::Done };
+        let mut replayed_bytes = 0;
         while !self.is_reading_file {
             match self.parts.pop_front() {
                 Some(Part::Bytes(bytes)) => self.chunk.extend_from_slice(&bytes),
@@ -71,7 +74,9 @@ impl Loader {
                         LoadRead::Failed(error) => return Err(error),
                     }
                 }
+                None if replayed_bytes > CHUNK_BYTES as usize / 2 => return Ok(Progress::Paused),
                 None => {
+                    replayed_bytes += self.chunk.len();
                     let next = replay(std::mem::take(&mut self.chunk).freeze())?;
                     if next <= self.next_offset {
                         return Ok(at_end);

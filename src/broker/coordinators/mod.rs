@@ -269,17 +269,15 @@ impl Coordinators {
 
     pub(crate) fn on_file_read(
         &mut self,
-        cx: &mut Context<'_>,
-        replicas: &mut ReplicaManager,
+        now: Now,
         key: PartitionKey,
         tag: u64,
         outcome: FileOutcome,
     ) {
         let result = outcome.read().map_err(|error| error.to_string());
-        let (now, logs) = (cx.now, &mut ReplicaLogs { cx, replicas });
-        self.groups.on_file_read(now, logs, key, tag, &result);
-        self.transactions.on_file_read(now, logs, key, tag, &result);
-        self.shares.on_file_read(now, logs, key, tag, &result);
+        self.groups.on_file_read(now, key, tag, &result);
+        self.transactions.on_file_read(now, key, tag, &result);
+        self.shares.on_file_read(now, key, tag, &result);
     }
 
     pub(crate) fn update_metadata(&mut self, now: Now, image: &Arc<Image>) {

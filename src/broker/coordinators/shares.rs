@@ -21,7 +21,7 @@ impl Hosted for ShareCoordinator {
 pub(super) fn config(config: &BrokerConfig) -> Config {
     let simple = &config.simple;
     let interval = |ms: i32| Duration::from_millis(ms.max(1).unsigned_abs().into());
-    let batch_bytes_max = simple.message_max_bytes.min(simple.share_state_topic_segment_bytes);
+
     let codec = u8::try_from(simple.share_state_topic_codec).ok().and_then(Codec::from_id);
     Config {
         updates_per_snapshot: simple.share_updates_per_snapshot.unsigned_abs(),
@@ -29,7 +29,7 @@ pub(super) fn config(config: &BrokerConfig) -> Config {
         cold_snapshot_interval: interval(simple.share_cold_snapshot_interval_ms),
         write: WriteConfig {
             compression: codec.unwrap_or(Codec::None).into(),
-            batch_bytes_max: usize::try_from(batch_bytes_max).unwrap_or(0),
+
             commit_timeout: interval(simple.share_write_timeout_ms),
             ..WriteConfig::default()
         },

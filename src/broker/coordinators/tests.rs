@@ -17,6 +17,7 @@ use protocol::ErrorCode;
 use telemetry::CoordinatorCounts;
 
 use super::host::{Host, HostOutput, Hosted};
+use super::host::{PART_WORK, WORK_PER_TURN};
 use super::log::Logs;
 use crate::mail::Requester;
 use crate::replicas::{CoordinatorLog, LoadRead, PartitionEvent};
@@ -28,8 +29,8 @@ const LOADING: Response = Err(CoordinatorError::Loading);
 
 type Response = Result<usize, CoordinatorError>;
 
-/// Each request writes one record and gets the number of records.
-struct Counter(Vec<Position>);
+/// Each request writes one record and gets the number of records. An image sets its timer.
+struct Counter(Vec<Position>, Option<Instant>);
 
 impl StateMachine for Counter {
     type Request = ();
@@ -67,10 +68,18 @@ impl StateMachine for Counter {
     }
 
     fn next_timer(&self) -> Option<Instant> {
-        None
+        self.1
     }
 
-    fn on_timer(&mut self, _: &mut Turn<'_, Self>) {}
+    fn on_metadata_update(&mut self, turn: &mut Turn<'_, Self>, _: &Image) {
+        self.1 = Some(turn.now.mono);
+    }
+
+    fn on_timer(&mut self, turn: &mut Turn<'_, Self>) {
+        self.1 = None;
+        turn.charge(WORK_PER_TURN / 2);
+        turn.act_now(turn.epoch);
+    }
 
     fn on_unload(&mut self, _: &mut Turn<'_, Self>) {}
 
@@ -89,8 +98,7 @@ impl Hosted for Counter {
     type Counters = ();
 
     fn create((): &(), _: Random) -> (Self, WriteConfig) {
-        // One record per batch.
-        (Self(Vec::new()), WriteConfig { batch_bytes_max: 95, ..WriteConfig::default() })
+        (Self(Vec::new(), None), WriteConfig::default())
     }
 }
 
@@ -102,6 +110,7 @@ struct FakeLog {
     is_opening: bool,
     next_read: Option<LoadRead>,
     reads: usize,
+    extra_batch_bytes: usize,
 }
 
 impl Logs for FakeLog {
@@ -113,6 +122,8 @@ impl Logs for FakeLog {
             loadable_end: written,
             end: Offset(written.0 + self.in_flight.len() as i64),
             is_paused: self.is_paused,
+            // One record per batch, unless a test adds room.
+            batch_bytes_max: 70 + self.extra_batch_bytes,
         })
     }
 
@@ -338,4 +349,43 @@ fn an_unload_cancels_actions_and_their_results_do_not_reach_the_successor() {
     fixture.host.on_event(fixture.now, KEY, ());
     fixture.end_turn();
     assert_eq!((fixture.actions.len(), fixture.log.in_flight.len()), (0, 0));
+}
+
+#[test]
+fn a_changed_batch_size_limit_applies_without_a_reload() {
+    let mut fixture = Fixture::leading();
+    fixture.log.extra_batch_bytes = 100;
+    fixture.event(PartitionEvent::HighWatermark(Offset(0)));
+    fixture.request(&[KEY, KEY, KEY]);
+    let sizes = Vec::from_iter(fixture.log.in_flight.iter().map(|(_, batch)| batch.len()));
+    assert_eq!(sizes, [records::HEADER_BYTES + 3 * 7]);
+}
+
+#[test]
+fn a_large_request_takes_several_turns_and_lets_others_pass() {
+    let mut fixture = Fixture { host: Host::new((), Random::new(1), 1 << 16), ..Fixture::new() };
+    fixture.request(&vec![OTHER; 3 * WORK_PER_TURN / PART_WORK]);
+    fixture.request(&[OTHER]);
+    for expected in [&[1][..], &[1, 3 * WORK_PER_TURN / PART_WORK]] {
+        fixture.run_timer();
+        assert_eq!(Vec::from_iter(fixture.replies.iter().map(Vec::len)), expected);
+    }
+    assert_eq!(fixture.host.next_timer(fixture.now.mono), None);
+}
+
+#[test]
+fn the_timers_of_all_coordinators_share_the_work_of_a_turn() {
+    let mut fixture = Fixture::new();
+    for partition in (0..5).map(PartitionIndex) {
+        let name = TopicPartition { topic: Counter::TOPIC.into(), partition };
+        let (key, epoch) = (PartitionKey { partition, ..KEY }, LeaderEpoch(1));
+        let event = PartitionEvent::Elected { name, epoch };
+        fixture.host.on_partition_event(fixture.now, &mut fixture.log, key, &event);
+    }
+    fixture.host.update_metadata(fixture.now, &std::sync::Arc::default());
+    fixture.end_turn();
+    for expected in [2, 4, 5] {
+        fixture.run_timer();
+        assert_eq!(fixture.actions.len(), expected);
+    }
 }

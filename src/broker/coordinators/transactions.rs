@@ -20,15 +20,12 @@ impl Hosted for TransactionCoordinator {
 pub(super) fn config(config: &BrokerConfig) -> Config {
     let simple = &config.simple;
     let interval = |ms: i32| Duration::from_millis(ms.max(1).unsigned_abs().into());
-    let batch_bytes_max = simple.message_max_bytes.min(simple.transaction_state_log_segment_bytes);
+
     Config {
         timeout_ms_max: simple.transaction_max_timeout_ms,
         id_expiration_ms: simple.transactional_id_expiration_ms,
         timeout_check_interval: interval(simple.transaction_abort_timed_out_cleanup_interval_ms),
         expiration_check_interval: interval(simple.transaction_remove_expired_cleanup_interval_ms),
-        write: WriteConfig {
-            batch_bytes_max: usize::try_from(batch_bytes_max).unwrap_or(0),
-            ..Config::default().write
-        },
+        ..Config::default()
     }
 }

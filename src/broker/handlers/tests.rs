@@ -238,3 +238,34 @@ fn many_configs_are_described_over_several_turns() {
         assert!(results.iter().eq(small.iter().cycle().take(200)));
     }
 }
+
+/// A response that cannot be encoded would close the connection.
+#[test]
+fn every_api_can_send_a_long_error_in_every_version() {
+    use protocol::Message;
+    type Encode = fn(i16) -> Result<bytes::Bytes, protocol::EncodeError>;
+    macro_rules! defaults {
+        ($($message:ty),* $(,)?) => {
+            [$((<$message>::NAME, (|it| <$message>::default().to_bytes(it)) as Encode)),*]
+        };
+    }
+    let (defaults, message) = (protocol::every_message!(defaults), "x".repeat(40_000));
+    let mut failures = Vec::new();
+    for api in apis::descriptors().into_iter().chain(network::apis::CONTROLLER.iter().copied()) {
+        let name = format!("{}Request", api.key);
+        let (_, encode) = defaults.iter().find(|it| it.0 == name).expect(&name);
+        for version in (0..100).filter(|it| api.key.supports(*it)) {
+            let header = protocol::RequestHeader {
+                request_api_key: api.key.code(),
+                request_api_version: version,
+                ..Default::default()
+            };
+            let header = header.to_bytes(api.key.request_header_version(version)).unwrap();
+            let frame = [header, encode(version).expect(&name)].concat();
+            let frame = protocol::RequestFrame::decode(frame.into()).unwrap();
+            let code = protocol::ErrorCode::INVALID_REQUEST;
+            failures.extend(api.error_response(&frame, code, Some(&message)).err());
+        }
+    }
+    assert_eq!(failures, [""; 0]);
+}

@@ -46,6 +46,8 @@ pub(crate) struct CoordinatorLog {
     pub(crate) end: Offset,
     /// Whether appends must wait for [`PartitionEvent::Ready`].
     pub(crate) is_paused: bool,
+    /// The lower of `max.message.bytes` and `segment.bytes`.
+    pub(crate) batch_bytes_max: usize,
 }
 
 /// The result of a read for loading.

@@ -795,12 +795,14 @@ impl ReplicaManager {
     pub(crate) fn coordinator_log(&self, key: PartitionKey) -> Option<CoordinatorLog> {
         let token = self.logs().find(key).filter(|token| self.feed.is_elected(*token))?;
         let log = &self.logs()[token];
+        let config = log.config();
         Some(CoordinatorLog {
             start: log.log_start_offset(),
             high_watermark: log.high_watermark(),
             loadable_end: self.partitions[token].loadable_end(log),
             end: log.end_offset(),
             is_paused: log.is_paused(),
+            batch_bytes_max: config.batch_bytes_max.min(config.log.segment_bytes as usize),
         })
     }
 

@@ -33,7 +33,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The least time between two attempts to create the topic.
 const CREATION_INTERVAL: Duration = Duration::from_secs(1);
-/// A write of this many batches absorbs no more, so that its record stays small.
+/// A write of this many batches absorbs no more, and a larger one is split, so that its record
+/// stays small.
 const MERGED_BATCHES_MAX: usize = 4_096;
 
 /// The shard's client of the share coordinators.
@@ -60,7 +61,7 @@ pub(crate) fn state_partition(cx: &Context<'_>, key: &ShareKey) -> Option<Partit
 impl Persister {
     /// Starts one operation. Its response comes from [`Self::next_result`].
     pub(crate) fn submit(&mut self, now: Instant, tag: u64, request: Request) {
-        self.enqueue(now, Origin::Single(tag), vec![request]);
+        self.enqueue(now, Origin::Single(tag), split(request));
     }
 
     pub(crate) fn next_result(&mut self) -> Option<(u64, Response)> {
@@ -227,6 +228,17 @@ impl Persister {
     fn retry(&mut self, now: Instant, call: Call) {
         let backoff = (call.backoff * 2).min(BACKOFF_MAX);
         self.retries.set(now + call.backoff, Call { backoff, ..call });
+    }
+}
+
+/// The requests that together have the effect of `request`.
+fn split(request: Request) -> Vec<Request> {
+    match &request.operation {
+        Operation::Write(write) if write.batches.len() > MERGED_BATCHES_MAX => {
+            let parts = write.split(MERGED_BATCHES_MAX).into_iter().map(Operation::Write);
+            parts.map(|operation| Request { key: request.key.clone(), operation }).collect()
+        }
+        _ => vec![request],
     }
 }
 

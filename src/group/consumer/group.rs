@@ -120,8 +120,9 @@ impl ConsumerGroup {
             let lists = |names: &[Str]| names.binary_search_by(|it| (**it).cmp(name)).is_ok();
             lists(names) || self.resolved(regex).is_some_and(|it| lists(&it.topics))
         };
-        // A current target needs no filter. Otherwise consecutive partitions share one lookup.
-        let is_current = self.epoch() == self.target_epoch();
+        // A current target needs no filter, but what a member has from an older one does.
+        // Consecutive partitions share one lookup.
+        let is_current = self.epoch() == self.target_epoch() && !has_resubscribed;
         let last = Cell::new((base::Uuid::ZERO, false));
         let is_subscribed = |(topic, _): &Partition| {
             if !is_current && last.get().0 != *topic {

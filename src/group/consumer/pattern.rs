@@ -10,6 +10,8 @@ const STATES_MAX: usize = 4_096;
 /// Stops the compilation of nested repetitions early.
 const AUTOMATON_BYTES_MAX: usize = 256 << 10;
 const NESTING_MAX: u32 = 100;
+/// Topic names are ASCII, so DEL, which none contains, stands for every other character.
+const NOT_ASCII: char = '\x7f';
 const STEPS_PER_WORK_UNIT: usize = 32;
 /// The Unicode classes that contain characters of topic names, with those characters.
 const UNICODE_CLASSES: [(&[&str], &str); 10] = [
@@ -23,6 +25,11 @@ const UNICODE_CLASSES: [(&[&str], &str); 10] = [
     (&["Pd"], r"\-"),
     (&["Po"], "."),
     (&["Common"], r"0-9._\-"),
+];
+
+const POSIX_CLASSES: [&str; 14] = [
+    "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct",
+    "space", "upper", "word", "xdigit",
 ];
 
 /// A compiled expression that matches whole names.
@@ -68,58 +75,82 @@ impl Pattern {
     }
 }
 
-/// Rewrites what `regex_syntax` would read differently from RE2. Topic names are ASCII, so DEL,
-/// which none contains, stands for every other character.
+/// Rewrites what `regex_syntax` would read differently from RE2.
 fn translate(mut rest: &str) -> Result<String, String> {
     let mut output = String::new();
-    // Where the items of the open character class start in the output.
-    let mut class = None;
+
     // The number of repetition operators in a row. Only `?` may follow one.
     let mut operators = 0;
     while let Some(next) = take(&mut rest) {
         let counted = if next == '{' { repetition_length(rest) } else { None };
-        let is_operator = class.is_none() && ("*+?".contains(next) || counted.is_some());
+        let is_operator = "*+?".contains(next) || counted.is_some();
         operators = if is_operator { operators + 1 } else { 0 };
         if operators > 1 + usize::from(next == '?') {
             return Err("a repetition operator follows another".into());
         }
-        let mut verbatim = 0;
-        match (next, class) {
-            ('\\', _) => {
-                translate_escape(&mut rest, &mut output)?;
-                continue;
+        match next {
+            '\\' => translate_escape(&mut rest, &mut output)?,
+            '[' => translate_class(&mut rest, &mut output)?,
+            '{' if let Some(length) = counted => {
+                output.extend(["{", &rest[..length]]);
+                rest = &rest[length..];
             }
-            ('[', None) => {
-                verbatim = usize::from(rest.starts_with('^'));
-                class = Some(output.len() + 1 + verbatim);
-            }
-            ('[', Some(_)) if rest.starts_with(':') => {
-                verbatim = rest.find(":]").map_or(0, |end| end + 2)
-            }
-            (']', Some(start)) if output.len() > start => class = None,
-            ('{', None) if is_operator => verbatim = counted.unwrap_or(0),
-            // After a class such as `\w`, a dash is a literal.
-            ('-', Some(_)) if [r"\w", r"\d", r"\s"].iter().any(|it| output.ends_with(it)) => {
-                output.push('\\')
-            }
-            ('[' | '&' | '~', Some(_)) | ('{', None) => output.push('\\'),
-            _ => {}
+            '{' => output.push_str(r"\{"),
+            other => output.push(other.min(NOT_ASCII)),
         }
-        output.push(next);
-        output.push_str(&rest[..verbatim]);
-        rest = &rest[verbatim..];
     }
     Ok(output)
 }
 
+/// Translates what follows `[`. RE2 has no set operations, and a dash that cannot form a range is a
+/// literal, so every character is written as an escape.
+fn translate_class(rest: &mut &str, output: &mut String) -> Result<(), String> {
+    output.push_str(if skip(rest, "^") { "[^" } else { "[" });
+    let start = output.len();
+    while output.len() == start || !skip(rest, "]") {
+        if rest.starts_with("[:")
+            && let Some((opened, after)) = rest.split_once(":]")
+        {
+            let name = opened.get(2..).unwrap_or_default();
+            if !POSIX_CLASSES.contains(&name.strip_prefix('^').unwrap_or(name)) {
+                return Err("a named character class is unknown".into());
+            }
+            output.extend(["[:", name, ":]"]);
+            *rest = after;
+        } else if rest.strip_prefix('\\').is_some_and(|it| it.starts_with(is_class_letter)) {
+            *rest = &rest[1..];
+            translate_escape(rest, output)?;
+        } else {
+            let low = class_character(rest)?;
+            let is_range = !rest.starts_with("-]") && skip(rest, "-");
+            let high = if is_range { class_character(rest)? } else { low };
+            if high < low {
+                return Err("a range in a character class ends before its start".into());
+            }
+            output.extend([&literal(low), "-", &literal(high)]);
+        }
+    }
+    output.push(']');
+    Ok(())
+}
+
+fn class_character(rest: &mut &str) -> Result<u32, String> {
+    match take(rest).ok_or("a character class is not closed")? {
+        '\\' => escaped_character(rest),
+        other => Ok(other.into()),
+    }
+}
+
+/// Translates what follows a backslash.
 fn translate_escape(rest: &mut &str, output: &mut String) -> Result<(), String> {
-    match take(rest).ok_or("it ends in a backslash")? {
-        'Q' => {
+    let escape = *rest;
+    match take(rest) {
+        Some('Q') => {
             let (quoted, after) = rest.split_once(r"\E").unwrap_or((rest, ""));
-            regex_syntax::escape_into(quoted, output);
+            output.extend(quoted.chars().map(|it| literal(it.into())));
             *rest = after;
         }
-        letter @ ('p' | 'P') => {
+        Some(letter @ ('p' | 'P')) => {
             let (name, after) = braced(rest).or(rest.split_at_checked(1)).unwrap_or_default();
             let negation = if name.starts_with('^') == (letter == 'p') { "^" } else { "" };
             let name = name.strip_prefix('^').unwrap_or(name);
@@ -128,25 +159,60 @@ fn translate_escape(rest: &mut &str, output: &mut String) -> Result<(), String> 
             output.extend(["[", negation, items, "]"]);
             *rest = after;
         }
-        'x' if rest.starts_with('{') => {
-            let (digits, after) = braced(rest).unwrap_or_default();
-            let code = u32::from_str_radix(digits, 16).map_err(|_| "invalid hexadecimal escape")?;
-            output.push_str(&format!(r"\x{:02x}", code.min(0x7f)));
-            *rest = after;
+        Some(letter) if is_class_letter(letter) || "AzbB".contains(letter) => {
+            output.extend(['\\', letter])
         }
-        '1'..='9' if !rest.starts_with(|it: char| it.is_digit(8)) => {
-            return Err("backreferences are not supported".into());
+        _ => {
+            *rest = escape;
+            output.push_str(&literal(escaped_character(rest)?));
         }
-        literal @ ('<' | '>') => output.push(literal),
-        other => output.extend(['\\', other]),
     }
     Ok(())
+}
+
+/// Reads an escape that stands for one character, after its backslash.
+fn escaped_character(rest: &mut &str) -> Result<u32, String> {
+    let escape = *rest;
+    let (digits, after, radix) = match take(rest).ok_or("it ends in a backslash")? {
+        '1'..='7' if !rest.starts_with(|it: char| it.is_digit(8)) => {
+            return Err("backreferences are not supported".into());
+        }
+        '0'..='7' => {
+            let length = escape.chars().take(3).take_while(|it| it.is_digit(8)).count();
+            (&escape[..length], &escape[length..], 8)
+        }
+        'x' => {
+            let (digits, after) = braced(rest).or(rest.split_at_checked(2)).unwrap_or_default();
+            (digits, after, 16)
+        }
+        letter if letter.is_ascii_alphanumeric() => {
+            let code = "a tnvfr".find(letter).ok_or("an escape sequence is unknown")?;
+            // These are the control characters from BEL on.
+            return Ok(7 + code as u32);
+        }
+        other => return Ok(other.into()),
+    };
+    *rest = after;
+    let code = u32::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'));
+    code.filter(|it| *it <= char::MAX.into()).ok_or_else(|| "invalid hexadecimal escape".into())
+}
+
+fn is_class_letter(letter: char) -> bool {
+    "dDsSwWpP".contains(letter)
+}
+
+fn literal(code: u32) -> String {
+    format!(r"\x{:02x}", code.min(NOT_ASCII.into()))
+}
+
+fn skip(rest: &mut &str, prefix: &str) -> bool {
+    rest.strip_prefix(prefix).map(|after| *rest = after).is_some()
 }
 
 fn take(rest: &mut &str) -> Option<char> {
     let next = rest.chars().next()?;
     *rest = &rest[next.len_utf8()..];
-    Some(next.min('\x7f'))
+    Some(next)
 }
 
 fn braced(text: &str) -> Option<(&str, &str)> {
@@ -177,6 +243,14 @@ mod tests {
             ("[a&&b][[:digit:]][^]x][[y]", "a1zy", "a1xy"),
             ("a|b{|c{,2}|[é-ü]", "a", "cc"),
             (r"\x{61}\142\x63|\<d", "abc", "d"),
+            ("[a-z--]+", "a-", "."),
+            ("[+--]", "-", "."),
+            ("[]-_]", "_", "-"),
+            (r"[\W-a]+", "-a.", "b"),
+            ("[--0][a-][^-a]", ".-b", ".--"),
+            ("[[:digit:]-a][a-c-e]", "--", "1d"),
+            (r"[\pN-a][\55-\x{2e}]\_", "-._", "A._"),
+            ("[a~~b][a&&-.]", "b-", "c-"),
             ("(a*)*b", "aab", &"a".repeat(249)),
         ];
         for (regex, matching, other) in cases {
@@ -190,7 +264,18 @@ mod tests {
         let deep = "(".repeat(2_000) + &")".repeat(2_000);
         let oversized = [&*"a|".repeat(2_049), &deep, "((a{999}){999}){999}", "(.{1000}){5}"];
         let invalid = ["[", "a)(b", "*", "a**", "a*+", r"(a)\1", "(?=a)", "a\\", r"\pé", r"\x{"];
-        for regex in oversized.into_iter().chain(invalid) {
+        let classes = [
+            "[a--]",
+            r"[a-\d]",
+            "[[:name:]]",
+            "[a[:]",
+            r"[\b]",
+            r"[\Qa\E]",
+            "[ü-é]",
+            "[]",
+            r"\u0061",
+        ];
+        for regex in oversized.into_iter().chain(invalid).chain(classes) {
             assert!(Pattern::compile(regex).is_err(), "{regex}");
         }
     }

@@ -37,7 +37,7 @@ pub(crate) trait AnyGroup {
 pub(crate) trait AnyGroups {
     fn get(&self, id: &str) -> Option<&dyn AnyGroup>;
     fn get_committed(&self, id: &str) -> Option<&dyn AnyGroup>;
-    fn list(&self) -> Listing<'_>;
+    fn list(&self, after: Option<&Str>) -> Listing<'_>;
     fn list_committed(&self, after: Option<&Str>) -> Listing<'_>;
     fn replay(&mut self, record: &GroupRecord) -> Option<Str>;
     fn on_loaded(&mut self, now: Now, image: &Image);
@@ -47,7 +47,7 @@ pub(crate) trait AnyGroups {
     fn next_timer(&self) -> Option<Instant>;
     fn begin_slice(&mut self, now: Instant) -> bool;
     fn pop_expired(&mut self, now: Instant) -> Option<((Str, Str), &'static str)>;
-    fn run_background(&mut self, log: &mut dyn Log, now: Now, image: &Image);
+    fn run_background(&mut self, log: &mut dyn Log, now: Now, image: &Image) -> bool;
     fn write(
         &mut self,
         log: &mut dyn Log,
@@ -113,8 +113,8 @@ impl<K: Managed> AnyGroups for Groups<K> {
         Some(self.committed().get(id)?)
     }
 
-    fn list(&self) -> Listing<'_> {
-        listing(self.latest(), None)
+    fn list(&self, after: Option<&Str>) -> Listing<'_> {
+        listing(self.latest(), after)
     }
 
     fn list_committed(&self, after: Option<&Str>) -> Listing<'_> {
@@ -153,8 +153,8 @@ impl<K: Managed> AnyGroups for Groups<K> {
         Self::pop_expired(self, now)
     }
 
-    fn run_background(&mut self, log: &mut dyn Log, now: Now, image: &Image) {
-        Self::run_background(self, log, now, image);
+    fn run_background(&mut self, log: &mut dyn Log, now: Now, image: &Image) -> bool {
+        Self::run_background(self, log, now, image)
     }
 
     fn write(

@@ -1,5 +1,7 @@
 //! A member's current assignment and its reconciliation with the target assignment (KIP-848).
 
+use std::cmp::Ordering;
+
 /// The epoch with which a member joins.
 pub(crate) const JOIN_EPOCH: i32 = 0;
 /// The epoch with which a member leaves.
@@ -63,6 +65,26 @@ impl<P: Clone + Ord> Assignment<P> {
         self.assigned.iter().chain(&self.revoking).map(|(partition, _)| partition.clone())
     }
 
+    /// Calls `change` with each entry that `next` adds to a list or removes from it.
+    pub(crate) fn changes_to(&self, next: &Self, mut change: impl FnMut(&P, bool)) {
+        for (old, new) in [(&self.assigned, &next.assigned), (&self.revoking, &next.revoking)] {
+            let (mut old, mut new) = (old.iter().peekable(), new.iter().peekable());
+            loop {
+                let order = match (old.peek(), new.peek()) {
+                    (None, None) => break,
+                    (Some(old), Some(new)) => old.0.cmp(&new.0),
+                    (Some(_), None) => Ordering::Less,
+                    (None, Some(_)) => Ordering::Greater,
+                };
+                match (old.next_if(|_| order.is_le()), new.next_if(|_| order.is_ge())) {
+                    (Some((removed, _)), None) => change(removed, false),
+                    (None, Some((added, _))) => change(added, true),
+                    _ => {}
+                }
+            }
+        }
+    }
+
     /// The epoch since which the member has owned `partition`.
     pub(crate) fn owned_since(&self, partition: &P) -> Option<i32> {
         find(&self.assigned, partition).or_else(|| find(&self.revoking, partition))
@@ -98,10 +120,12 @@ impl<P: Clone + Ord> Assignment<P> {
         if !input.has_resubscribed && (is_blocked || self.is_reconciled(input.target_epoch)) {
             return None;
         }
+        let mut target = input.target;
         // During a revocation, only an unsubscription takes further partitions away.
         let (assigned, mut revoking): (Vec<_>, Vec<_>) =
             self.assigned.iter().cloned().partition(|(it, _)| {
-                (is_blocked || input.target.binary_search(it).is_ok()) && (input.is_subscribed)(it)
+                (is_blocked || seek(&mut target, |own| own, it).is_some())
+                    && (input.is_subscribed)(it)
             });
         if is_blocked {
             revoking.extend_from_slice(&self.revoking);
@@ -118,9 +142,10 @@ impl<P: Clone + Ord> Assignment<P> {
     /// Moves to the target epoch with every partition of the target that no other member owns.
     fn advance(&self, input: &Reconciliation<'_, P>) -> Self {
         let (mut state, mut assigned) = (MemberState::Stable, Vec::new());
+        let mut current = &self.assigned[..];
         for partition in input.target.iter().filter(|it| (input.is_subscribed)(it)) {
-            if let Some(since) = find(&self.assigned, partition) {
-                assigned.push((partition.clone(), since));
+            if let Some(kept) = seek(&mut current, |(it, _)| it, partition) {
+                assigned.push(kept.clone());
             } else if (input.has_owner)(partition) && find(&self.revoking, partition).is_none() {
                 state = MemberState::Unreleased;
             } else {
@@ -129,6 +154,22 @@ impl<P: Clone + Ord> Assignment<P> {
         }
         Self { state, epoch: input.target_epoch, assigned, revoking: Vec::new(), ..*self }
     }
+}
+
+/// Finds `wanted` in a sorted list and drops the entries up to it, so that looking up ascending
+/// values takes one pass.
+fn seek<'a, T, P: Ord>(rest: &mut &'a [T], key: fn(&T) -> &P, wanted: &P) -> Option<&'a T> {
+    while let [first, later @ ..] = *rest {
+        match key(first).cmp(wanted) {
+            Ordering::Less => *rest = later,
+            Ordering::Equal => {
+                *rest = later;
+                return Some(first);
+            }
+            Ordering::Greater => break,
+        }
+    }
+    None
 }
 
 fn find<P: Ord>(sorted: &[(P, i32)], partition: &P) -> Option<i32> {

@@ -15,7 +15,7 @@ impl From<ErrorCode> for HeartbeatError {
             ErrorCode::FENCED_INSTANCE_ID => "the instance id belongs to another member",
             ErrorCode::UNRELEASED_INSTANCE_ID => "an active member has this instance id",
             ErrorCode::GROUP_MAX_SIZE_REACHED => "the group has reached its maximum size",
-            ErrorCode::UNKNOWN_SERVER_ERROR => "the group's records exceed message.max.bytes",
+            ErrorCode::UNKNOWN_SERVER_ERROR => "the group's records exceed the batch size limit",
             _ => "the heartbeat failed",
         };
         Self(code, message.into())

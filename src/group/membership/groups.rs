@@ -481,16 +481,18 @@ impl<K: Managed> Groups<K> {
         })
     }
 
-    /// Runs one slice of the next group's background work and writes its result.
-    pub(super) fn run_background(&mut self, log: &mut dyn Log, now: Now, image: &Image) {
-        let Some(id) = &self.runnable.pop_front() else { return };
+    /// Runs one slice of the next group's background work and writes its result. Returns false
+    /// if there is none.
+    pub(super) fn run_background(&mut self, log: &mut dyn Log, now: Now, image: &Image) -> bool {
+        let Some(id) = &self.runnable.pop_front() else { return false };
         let cx = Context { now, image, id };
         self.run_slice(cx);
         if self.write(log, cx, [None, None]).is_err() {
-            tracing::warn!(group = ?id, "assignment or topic list exceeds message.max.bytes");
+            tracing::warn!(group = ?id, "assignment or topic list exceeds the batch size limit");
             self.background.entry(id.clone()).or_default().retry_at =
                 Some(cx.now.mono + FAILURE_BACKOFF);
         }
+        true
     }
 
     fn run_slice(&mut self, cx: Context<'_>) {

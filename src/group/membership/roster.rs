@@ -110,15 +110,15 @@ impl<D, P: Clone + Ord + Hash> Roster<D, P> {
 
     pub(crate) fn set_assignment(&mut self, id: &str, assignment: Arc<Assignment<P>>) {
         let Some(member) = self.members.get_mut(id) else { return };
-        for partition in assignment.owned() {
-            *self.owners.entry(partition).or_default() += 1;
-        }
-        for partition in std::mem::replace(&mut member.assignment, assignment).owned() {
-            match self.owners.get_mut(&partition) {
-                Some(count @ 2..) => *count -= 1,
-                _ => drop(self.owners.remove(&partition)),
+        self.owners.reserve(assignment.assigned.len().saturating_sub(self.owners.len()));
+        member.assignment.changes_to(&assignment, |partition, is_added| {
+            if is_added {
+                *self.owners.entry(partition.clone()).or_default() += 1;
+            } else if let Some((partition, count @ 2..)) = self.owners.remove_entry(partition) {
+                self.owners.insert(partition, count - 1);
             }
-        }
+        });
+        member.assignment = assignment;
         if self.owners.is_empty() {
             self.owners.shrink_to_fit();
         }

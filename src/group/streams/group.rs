@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base::Map;
 use metadata::Topic;
 use protocol::Str;
 use twox_hash::XxHash3_64;
@@ -10,7 +11,7 @@ use twox_hash::XxHash3_64;
 use super::task::{Role, Task};
 use super::topology::Topology;
 use crate::membership::assignment::Assignment;
-use crate::membership::counts::{Counts, Topics};
+use crate::membership::counts::Topics;
 use crate::membership::group::{self, Group, GroupType};
 
 /// The state of a group whose topics are missing or have the wrong partition counts.
@@ -62,8 +63,8 @@ pub(crate) struct Streams {
     topology: Option<Arc<Topology>>,
     topics: Topics,
     members: usize,
-    /// The partition, subtopology and process of every task that a member owns, in any role.
-    holders: Counts<(i32, Str, Str)>,
+    /// By process and subtopology, and then by partition: in how many roles members own the task.
+    holders: Map<(Str, Str), Map<i32, u32>>,
     /// The sum of a hash of each endpoint with its tasks.
     endpoints_hash: u64,
 }
@@ -75,7 +76,8 @@ impl Streams {
 
     /// In how many roles the members of a process own a task.
     pub(super) fn holders(&self, task: &Task, process_id: &Str) -> usize {
-        self.holders.of(&(task.partition, task.subtopology.clone(), process_id.clone()))
+        let counts = self.holders.get(&(process_id.clone(), task.subtopology.clone()));
+        counts.and_then(|it| it.get(&task.partition)).map_or(0, |count| *count as usize)
     }
 
     /// Zero if no member has an endpoint.
@@ -116,8 +118,21 @@ impl GroupType for Streams {
     }
 
     fn index_assignment(&mut self, details: &Details, tasks: &Assignment<Task>, is_added: bool) {
-        for Task { subtopology, partition, .. } in tasks.owned() {
-            self.holders.update(&(partition, subtopology, details.process_id.clone()), is_added);
+        let lists = [&tasks.assigned, &tasks.revoking].into_iter();
+        for run in lists.flat_map(|it| it.chunk_by(|a, b| a.0.subtopology == b.0.subtopology)) {
+            let key = (details.process_id.clone(), run[0].0.subtopology.clone());
+            let counts = self.holders.entry(key.clone()).or_default();
+            counts.reserve(run.len().saturating_sub(counts.len()));
+            for (task, _) in run {
+                if is_added {
+                    *counts.entry(task.partition).or_default() += 1;
+                } else if let Some(count @ 2..) = counts.remove(&task.partition) {
+                    counts.insert(task.partition, count - 1);
+                }
+            }
+            if counts.is_empty() {
+                self.holders.remove(&key);
+            }
         }
         if let Some((host, port)) = &details.endpoint {
             let seed = XxHash3_64::oneshot_with_seed((*port).into(), host.as_bytes());

@@ -116,11 +116,16 @@ fn admit(
         Some((hash, layout)) if groups.current_hash(cx) == Some(*hash) => Arc::clone(layout),
         _ => Arc::new(Layout::new(&topology, cx.image).map_err(invalid_topology)?),
     };
-    let is_known = |task: &&Task| {
-        layout.task_set(&task.subtopology).is_some_and(|it| (0..it.count).contains(&task.partition))
-            || group.members().get(id).is_some_and(|it| it.assignment.owned_since(task).is_some())
+    let is_owned = |task: &Task| {
+        group.members().get(id).is_some_and(|it| it.assignment.owned_since(task).is_some())
     };
-    if layout.is_ready() && !reported.iter().flatten().all(|task| is_known(&task)) {
+    let are_known = |run: &[Task]| {
+        let count = layout.task_set(&run[0].subtopology).map_or(0, |it| it.count);
+        run.iter().all(|task| (0..count).contains(&task.partition) || is_owned(task))
+    };
+    let reported = reported.as_deref().unwrap_or_default();
+    if layout.is_ready() && !reported.chunk_by(|a, b| a.subtopology == b.subtopology).all(are_known)
+    {
         return Err(invalid("the member reports a task that the topology does not have"));
     }
     Ok(Admission { replaces, topology, layout })

@@ -20,7 +20,8 @@ pub(super) fn reconcile(
     }
     let is_targeted = |task: &Task, role| target.binary_search(&task.in_role(role)).is_ok();
     // A replica stays until it is promoted.
-    let replicas = current.partitions().filter(|it| it.role != Role::Active);
+    let replicas = &current.assigned[current.assigned.partition_point(is_active)..];
+    let replicas = replicas.iter().map(|(task, _)| task.clone());
     let mut extended: Vec<Task> = replicas.filter(|it| is_targeted(it, Role::Active)).collect();
     extended.extend_from_slice(target);
     extended.sort();
@@ -66,8 +67,9 @@ pub(super) fn without_conflicts(group: &StreamsGroup, id: &str) -> Option<Assign
 /// Whether another member of the same process owns the task, in any role.
 fn is_held_nearby(group: &StreamsGroup, id: &str, task: &Task) -> bool {
     let member = &group.members()[id];
+    let holders = group.own().holders(task, &member.details.process_id);
     let own = ROLES.iter().filter_map(|role| member.assignment.owned_since(&task.in_role(*role)));
-    group.own().holders(task, &member.details.process_id) > own.count()
+    holders > 0 && holders > own.count()
 }
 
 fn is_active((task, _): &(Task, i32)) -> bool {

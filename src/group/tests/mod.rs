@@ -6,6 +6,7 @@ mod repetitions;
 mod report;
 mod rollback;
 mod share;
+mod slices;
 mod streams;
 mod transactions;
 mod uncommitted;

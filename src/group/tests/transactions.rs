@@ -25,7 +25,7 @@ fn send_offset(world: &mut World, producer: i64, offset: i64) -> u64 {
     world.send(5, in_transaction(producer, commit_request("g", "", -1, &[(TOPIC, 0, offset)])))
 }
 
-fn end(world: &mut World, producer: i64, is_commit: bool) {
+pub(super) fn end(world: &mut World, producer: i64, is_commit: bool) {
     let kind = if is_commit { ControlType::Commit } else { ControlType::Abort };
     world.log.extend(marker(world.end, producer, kind));
     let marker = Marker { offset: Offset(world.end), producer_id: ProducerId(producer), is_commit };

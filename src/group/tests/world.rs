@@ -145,6 +145,7 @@ impl World {
         self.image.replay(&record.into()).unwrap();
         self.coordinator.update_metadata(self.now(), Arc::new(self.image.clone()));
         self.pump();
+        self.pass(0);
     }
 
     fn append(&mut self, batch: &Bytes) {

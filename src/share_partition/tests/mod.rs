@@ -174,7 +174,7 @@ fn a_dead_letter_is_archived_in_two_writes_and_survives_a_failover() {
     bench.partition = SharePartition::restore(Offset(0), stored, &bench.limits);
     assert_eq!(bench.partition.take_dead_letters(), [letter]);
     assert!(!bench.partition.is_settled());
-    bench.partition.end_dead_letter(&letter);
+    bench.partition.end_dead_letters(&[letter]);
     assert_eq!(bench.write(), [(0, 1, StoredState::Archived, 1)]);
     assert_eq!(bench.partition.start_offset(), Offset(2));
 }

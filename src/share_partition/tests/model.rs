@@ -259,9 +259,12 @@ impl World {
     }
 
     fn end_dead_letter(&mut self) {
-        let Some(letter) = self.letters.pop() else { return };
-        self.partition.end_dead_letter(&letter);
-        for offset in (letter.first.0 as usize).max(self.start)..=letter.last.0 as usize {
+        let letters = Vec::from_iter(std::iter::from_fn(|| self.letters.pop()).take(2));
+        self.partition.end_dead_letters(&letters);
+        let start = self.start;
+        for offset in
+            letters.iter().flat_map(|it| (it.first.0 as usize).max(start)..=it.last.0 as usize)
+        {
             assert_eq!(
                 (self.records[offset].state, self.records[offset].write),
                 (Archiving, Write::Done)

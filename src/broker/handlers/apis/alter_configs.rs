@@ -34,7 +34,7 @@ trait AlterRequest: network::ErrorCodes<Response: Default> + Debug + 'static {
     type Result: Debug;
 
     /// Rejects invalid resources and separates loggers from those to forward.
-    fn split(self, exchange: &Exchange<'_>) -> PendingAlter<Self>;
+    fn split(self, exchange: &Exchange<'_>, frame: &RequestFrame) -> PendingAlter<Self>;
 
     /// The result that rejects the only resource of this request.
     fn rejection(self, error: ApiError) -> Self::Result;
@@ -48,7 +48,7 @@ macro_rules! alters {
         impl AlterRequest for $request {
             type Result = $module::AlterConfigsResourceResponse;
 
-            fn split(self, exchange: &Exchange<'_>) -> PendingAlter<Self> {
+            fn split(self, exchange: &Exchange<'_>, frame: &RequestFrame) -> PendingAlter<Self> {
                 let (mut results, mut unvalidated) = (Vec::new(), Vec::new());
                 let named = self.resources.iter();
                 let named = named.map(|one| (one.resource_type, one.resource_name.clone()));
@@ -86,7 +86,7 @@ macro_rules! alters {
                 }
                 let mut parts = vec![others, loggers];
                 parts.retain(|(indexes, _)| !indexes.is_empty());
-                PendingAlter { results, unvalidated, parts }
+                PendingAlter { frame: frame.clone(), results, unvalidated, parts }
             }
 
             fn rejection(mut self, error: ApiError) -> Self::Result {
@@ -159,7 +159,7 @@ fn handle<R: AlterRequest>(
     exchange: &mut Exchange<'_>,
     frame: &RequestFrame,
 ) -> Result<(), DecodeError> {
-    let pending = frame.body::<R>()?.split(exchange);
+    let pending = frame.body::<R>()?.split(exchange, frame);
     if pending.results.is_empty() && pending.unvalidated.is_empty() && pending.parts.len() <= 1 {
         return forwarded::handle(exchange, frame);
     }
@@ -170,6 +170,7 @@ fn handle<R: AlterRequest>(
 /// A request that was split into parts.
 #[derive(Debug)]
 struct PendingAlter<R: AlterRequest> {
+    frame: RequestFrame,
     /// Results so far, with their indexes in the request.
     results: Vec<(usize, R::Result)>,
     /// Resources that are forwarded only if the stores of these listeners are valid.
@@ -214,7 +215,8 @@ impl<R: AlterRequest> Continuation for PendingAlter<R> {
     }
 
     fn on_timeout(self: Box<Self>, exchange: &mut Exchange<'_>) {
-        exchange.close(Some("timed out reading TLS stores"));
+        let message = "Timed out while reading the TLS stores or applying the change.";
+        exchange.fail(&self.frame, ErrorCode::REQUEST_TIMED_OUT, Some(message));
     }
 
     fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {

@@ -2,7 +2,7 @@
 //! unless the request does, the share coordinators return their start offsets, and the partitions'
 //! leaders return the end offsets for the lag.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use acl::{Operation, Resource};
 use base::{LeaderEpoch, Offset, PartitionIndex};
@@ -50,7 +50,7 @@ type Progress = (Row, i64);
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: Request = frame.body()?;
-    let (mut seen, mut groups, mut parts) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let (mut seen, mut groups, mut parts) = (base::Set::default(), Vec::new(), Vec::new());
     for requested in request.groups {
         let mut group = Group { group_id: requested.group_id, ..Default::default() };
         let id = &group.group_id;

@@ -20,6 +20,9 @@ use crate::handlers::exchange::Exchange;
 use crate::handlers::fan_out::{Route, fan_out};
 use crate::topics::OFFSETS_TOPIC;
 
+/// A coordinator handles a part in one step.
+const GROUPS_PER_PART_MAX: usize = 256;
+
 type GroupRoute = Route<CoordinatorRequest<GroupCall>>;
 
 /// Unwraps replies of one variant.
@@ -268,7 +271,7 @@ fn route_authorized(
     parts
 }
 
-/// One part for each coordinator of `groups`.
+/// The parts for the coordinators of `groups`.
 fn route_groups(
     exchange: &Exchange<'_>,
     frame: &RequestFrame,
@@ -277,11 +280,12 @@ fn route_groups(
 ) -> Vec<GroupRoute> {
     // Without the topic every group is refused: one partition is as good as another.
     let partitions = exchange.cx.partition_count(OFFSETS_TOPIC).max(1);
-    let by_coordinator = group::by_partition(groups, partitions).into_iter();
-    let parts = by_coordinator.map(|(partition, groups)| {
-        route(exchange, frame, PartitionIndex(partition), request(groups))
-    });
-    parts.collect()
+    let mut parts = Vec::new();
+    for (partition, groups) in group::by_partition(groups, partitions) {
+        let requests = groups.chunks(GROUPS_PER_PART_MAX).map(|it| request(it.to_vec()));
+        parts.extend(requests.map(|it| route(exchange, frame, PartitionIndex(partition), it)));
+    }
+    parts
 }
 
 pub(super) fn route_group(

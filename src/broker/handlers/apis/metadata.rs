@@ -21,6 +21,8 @@ use crate::topics;
 const UNAVAILABLE_REPLICAS_FIRST_VERSION: i16 = 1;
 /// The first version whose clients know LISTENER_NOT_FOUND.
 const LISTENER_NOT_FOUND_FIRST_VERSION: i16 = 6;
+/// Versions 10 and 11 have the field, but their responses cannot omit a topic's name.
+const TOPIC_IDS_FIRST_VERSION: i16 = 12;
 
 pub(super) const API: Api = Api {
     descriptor: descriptor!(
@@ -32,6 +34,11 @@ pub(super) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request = decoded(frame)?;
+    let lacks_name = |it: &MetadataRequestTopic| it.name.is_none() || !it.topic_id.is_zero();
+    if frame.version < TOPIC_IDS_FIRST_VERSION && request.topics.iter().flatten().any(lacks_name) {
+        exchange.fail(frame, ErrorCode::INVALID_REQUEST, None);
+        return Ok(());
+    }
     let mut response = response(exchange, &request);
     if request.allow_auto_topic_creation && exchange.config().simple.auto_create_topics_enable {
         deny_creations(exchange.access(), &mut response);

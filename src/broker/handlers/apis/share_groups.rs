@@ -90,7 +90,7 @@ fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), De
 
 fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: ShareGroupDescribeRequest = frame.body()?;
-    let (mut seen, mut groups, mut parts) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let (mut seen, mut groups, mut parts) = (base::Set::default(), Vec::new(), Vec::new());
     // A repeated id gets one result, so that a small request cannot cause a huge response.
     for id in request.group_ids.iter().filter(|id| seen.insert(*id)) {
         match check_group(exchange, Operation::Describe, id) {

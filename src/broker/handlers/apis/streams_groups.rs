@@ -1,8 +1,6 @@
 //! StreamsGroupHeartbeat and StreamsGroupDescribe (KIP-1071).
 #![allow(clippy::result_large_err, reason = "an error is the whole response, moved once")]
 
-use std::collections::BTreeSet;
-
 use acl::{Access, Operation, Resource};
 use base::millis;
 use group::{GroupReply, GroupRequest, StreamsHeartbeatReply, StreamsStatus, abbreviate};
@@ -131,7 +129,7 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
         exchange.fail(frame, ErrorCode::UNSUPPORTED_VERSION, None);
         return Ok(());
     }
-    let (mut seen, mut groups, mut parts) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let (mut seen, mut groups, mut parts) = (base::Set::default(), Vec::new(), Vec::new());
     // A repeated id gets one result, so that a small request cannot cause a huge response.
     for id in request.group_ids.iter().filter(|id| seen.insert(*id)) {
         match exchange.access().check(Operation::Describe, Resource::Group, id) {

@@ -58,6 +58,8 @@ pub(super) struct Leader {
     /// The latest `MaxRecords`, which is how far the reader reads ahead.
     records_wanted: u32,
     unconfirmed: VecDeque<(WriteId, Slot)>,
+    /// They are archived together, because each pass visits the whole window.
+    written_letters: Vec<DeadLetter>,
 }
 
 /// The life cycle.
@@ -80,6 +82,7 @@ impl Leader {
             reader: Reader::default(),
             records_wanted: 1,
             unconfirmed: VecDeque::new(),
+            written_letters: Vec::new(),
         }
     }
 
@@ -129,6 +132,7 @@ impl Leader {
         }
         self.follow_log_start(logs);
         let Stage::Active(window) = &mut self.stage else { return 0 };
+        window.end_dead_letters(&std::mem::take(&mut self.written_letters));
         self.reader.index.forget_below(window.start_offset());
         window.expire_locks(cx.now.mono, &self.settings.limits)
     }
@@ -210,8 +214,7 @@ impl Leader {
         mut confirm: impl FnMut(Slot, Option<ErrorCode>),
     ) {
         let error = response.as_ref().err().map(|failure| client_error(failure.code));
-        // Any other error means that the stored state is no longer the one that was read.
-        let is_lost = error.is_some_and(|it| it != ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        let is_lost = response.as_ref().is_err_and(|failure| !keeps_state(failure.code));
         self.backoff_until = error.map(|_| now + RETRY_BACKOFF);
         if let Stage::Active(window) = &mut self.stage {
             let write = window.end_write(error.is_none());
@@ -219,6 +222,9 @@ impl Leader {
             while let Some((_, slot)) = self.unconfirmed.pop_front_if(|it| is_lost || it.0 <= write)
             {
                 confirm(slot, error);
+                // The next write lacks the acknowledgement that was too large. During a backoff,
+                // the end of the last session would evict the partition before that write.
+                self.backoff_until.take_if(|_| error == Some(ErrorCode::UNKNOWN_SERVER_ERROR));
             }
             if let Some(error) = error.filter(|_| is_lost) {
                 self.fail(now, error);
@@ -244,10 +250,9 @@ impl Leader {
         if let Stage::Active(it) = &mut self.stage { it.take_dead_letters() } else { Vec::new() }
     }
 
-    pub(super) fn end_dead_letter(&mut self, letter: &DeadLetter) {
-        if let Stage::Active(window) = &mut self.stage {
-            window.end_dead_letter(letter);
-        }
+    /// Takes effect at the next [`Self::advance`].
+    pub(super) fn end_dead_letter(&mut self, letter: DeadLetter) {
+        self.written_letters.push(letter);
     }
 }
 
@@ -353,6 +358,18 @@ impl Leader {
         let (next, new) = (window.next_available(limits)?, window.end_offset());
         Some(Wanted { next, new, records: self.records_wanted.min(limits.record_locks) })
     }
+}
+
+/// Whether the stored state is still the one that was read. Reading it again would forget the
+/// delivery counts of the locked records, so a write that always fails would repeat them forever.
+fn keeps_state(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::COORDINATOR_NOT_AVAILABLE
+            | ErrorCode::UNKNOWN_SERVER_ERROR
+            | ErrorCode::MESSAGE_TOO_LARGE
+            | ErrorCode::RECORD_LIST_TOO_LARGE
+    )
 }
 
 /// What a consumer is told about an error of the share coordinator.

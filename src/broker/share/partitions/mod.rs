@@ -26,7 +26,7 @@ use reader::Reads;
 use share_partition::{Acknowledgements, Budget, DeadLetter, Member};
 use share_state::{Response, ShareKey};
 use telemetry::{DataReport, LedSharePartition, SharePartitionsReport};
-use watches::{Watch, Watches};
+use watches::Watches;
 
 use super::dead_letters::{DeadLetterWriter, DeadLetters};
 use super::persister::Persister;
@@ -202,7 +202,10 @@ impl SharePartitions {
                 }
                 Err(error) => results.push((key, Err(error))),
             }
-            for (id, key) in ready.extract_if(.., |_| bytes >= enough) {
+            if bytes < enough {
+                continue;
+            }
+            for (id, key) in ready.drain(..) {
                 self.mark_changed(id);
                 let entry = self.entries.get_mut(id).expect("it was prepared");
                 entry.offered_until = None;
@@ -250,7 +253,7 @@ impl SharePartitions {
         for id in &partitions {
             self.mark_changed(*id);
         }
-        self.watches.add(Watch { requester, partitions, bytes_min: demand.bytes_min.max(1) });
+        self.watches.add(requester, partitions, demand.bytes_min.max(1));
     }
 
     fn end_watch(&mut self, cx: &mut Context<'_>, requester: Requester) -> bool {
@@ -285,7 +288,7 @@ impl SharePartitions {
     pub(crate) fn on_dead_letters_written(&mut self, tag: u64) {
         let (id, letter) = self.letters.remove(&tag).expect("the writer returns each tag once");
         if self.entries.get(id).is_some() {
-            self.mark_changed(id).leader.end_dead_letter(&letter);
+            self.mark_changed(id).leader.end_dead_letter(letter);
         }
     }
 
@@ -458,19 +461,8 @@ impl SharePartitions {
 
     /// Wakes the fetch that has waited longest. The next is woken if that one leaves records.
     fn offer(&mut self, cx: &mut Context<'_>, logs: &ShareLogs<'_>, id: Token) {
-        let ready = |id: &Token, enough| {
-            let leader = self.entries.get(*id).map(|entry| &entry.leader);
-            let led = leader.filter(|it| logs.leader(it.key()).is_ok_and(|log| log.0 == it.log()));
-            u64::from(led.map_or(enough, |leader| leader.ready_bytes(logs, enough)))
-        };
-        if ready(&id, 1) == 0 {
-            return;
-        }
-        let is_satisfied = |watch: &&Watch| {
-            let sizes = watch.partitions.iter().map(|id| ready(id, watch.bytes_min));
-            watch.bytes_min == 1 || sizes.sum::<u64>() >= watch.bytes_min.into()
-        };
-        let Some(requester) = self.watches.of(id).find(is_satisfied).map(|it| it.requester) else {
+        let leader = &self.entries.get(id).expect("it was checked").leader;
+        let Some(requester) = self.watches.recount(id, |it| leader.ready_bytes(logs, it)) else {
             return;
         };
         self.end_watch(cx, requester);
@@ -585,7 +577,7 @@ impl SharePartitions {
             self.by_log.remove(&leader.log());
             logs.unfollow(leader.log());
         }
-        for requester in Vec::from_iter(self.watches.of(id).map(|watch| watch.requester)) {
+        for requester in Vec::from_iter(self.watches.of(id)) {
             self.end_watch(cx, requester);
         }
         self.watches.forget(id);

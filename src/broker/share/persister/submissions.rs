@@ -18,6 +18,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Where the responses of a submission go.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin {
+    /// One operation, perhaps in several parts. It fails if any of them does.
     Single(u64),
     List(u64),
     Handler(Requester),
@@ -37,7 +38,9 @@ impl Pool {
 
     fn of(origin: Origin, requests: &[Request]) -> Self {
         match (origin, requests) {
-            (Origin::Single(_), [Request { operation: Operation::Write(_), .. }]) => Self::Writes,
+            (Origin::Single(_), [Request { operation: Operation::Write(_), .. }, ..]) => {
+                Self::Writes
+            }
             (Origin::Single(_), _) => Self::Reads,
             (Origin::List(_), _) => Self::Groups,
             (Origin::Handler(_), _) => Self::Handlers,
@@ -173,7 +176,9 @@ impl Submissions {
 
     fn deliver(&mut self, origin: Origin, responses: Vec<Response>) {
         match origin {
-            Origin::Single(tag) => self.singles.extend(responses.into_iter().map(|it| (tag, it))),
+            Origin::Single(tag) => {
+                self.singles.extend(responses.into_iter().reduce(Result::and).map(|it| (tag, it)));
+            }
             Origin::List(tag) => self.lists.push_back((tag, responses)),
             Origin::Handler(requester) => self.replies.push_back((requester, responses)),
         }

@@ -205,3 +205,23 @@ fn floods_of_summaries_and_reads_neither_refuse_nor_hold_up_a_write() {
     assert_eq!(harness.results(), [(1, UNAVAILABLE)]);
     assert_eq!(harness.persister.queues[&read("g", 0).key].len(), 2);
 }
+
+#[test]
+fn a_large_write_is_sent_in_parts_and_fails_if_one_does() {
+    let offsets = Vec::from_iter((0..=2 * MERGED_BATCHES_MAX as i64).map(|it| 2 * it));
+    for code in [ErrorCode::NONE, ErrorCode::UNKNOWN_SERVER_ERROR] {
+        let mut harness = Harness::new(Some(2));
+        harness.submit(1, write(1, 0, &offsets));
+        let (mut sent, mut parts) = (harness.turn(), Vec::new());
+        while let Some(request) = sent.pop() {
+            assert_eq!(harness.results(), []);
+            let part = &request.body::<WriteShareGroupStateRequest>().topics[0].partitions[0];
+            parts.push((part.state_batches.len(), part.delivery_complete_count));
+            let fails = code.is_error() && parts.len() == 2;
+            let response = if fails { Err(code.into()) } else { Ok(State::default()) };
+            sent = harness.respond::<WriteShareGroupStateRequest>(&request, response);
+        }
+        assert_eq!(parts, [(MERGED_BATCHES_MAX, -1), (MERGED_BATCHES_MAX, -1), (1, 1)]);
+        assert_eq!(harness.results(), [(1, code)]);
+    }
+}

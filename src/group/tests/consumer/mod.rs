@@ -430,3 +430,19 @@ fn only_a_written_epoch_counts_as_a_rebalance() {
     beat(&mut world, "a", -1, &[]);
     assert_eq!(report::counters(&world).consumer_rebalances, 2);
 }
+
+#[test]
+fn a_member_that_unsubscribes_during_a_revocation_loses_the_topic_at_once() {
+    for interval_ms in [0, 10_000] {
+        let mut world =
+            configured(|it| it.consumer.membership.assignment_interval.default_ms = interval_ms);
+        beat(&mut world, "a", 0, &[]);
+        world.pass(10_000);
+        beat(&mut world, "b", 0, &[]);
+        assert_eq!(beat(&mut world, "a", 2, &[0, 1]), (2, vec![0]));
+        let subscribed_topic_names = Some(vec!["other".into()]);
+        let response =
+            send(&mut world, Request { subscribed_topic_names, ..request("a", 2, &[0, 1]) });
+        assert_eq!((response.member_epoch, assigned(&response)), (2, Some(vec![])));
+    }
+}
