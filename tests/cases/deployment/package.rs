@@ -107,7 +107,7 @@ fn the_deployment_files_name_the_current_versions() {
     for (file, expected) in [
         ("compose.yaml", format!("image: corelane:{version}\n")),
         ("helm/corelane/Chart.yaml", format!("appVersion: \"{version}\"\n")),
-        ("Dockerfile", format!("FROM rust:{}.", env!("CARGO_PKG_RUST_VERSION"))),
+        ("Dockerfile", format!("BUILD_IMAGE=rust:{}.", env!("CARGO_PKG_RUST_VERSION"))),
     ] {
         assert!(fs::read_to_string(deploy(file)).unwrap().contains(&expected), "{file}");
     }
