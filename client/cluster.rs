@@ -1,9 +1,9 @@
 //! Metadata through whichever broker responds, and connections to leaders and coordinators.
 
-use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use base::SortedMap;
 use protocol::create_topics_request::CreatableTopic;
 use protocol::metadata_response::MetadataResponsePartition;
 use protocol::{ErrorCode, MetadataResponse};
@@ -30,7 +30,7 @@ pub struct Layout {
     /// The topic. It has no partitions if it does not exist.
     pub topic: Topic,
     /// `HOST:PORT` by broker id.
-    pub brokers: BTreeMap<i32, String>,
+    pub brokers: SortedMap<i32, String>,
     /// The replica count of the first partition.
     pub replication_factor: usize,
     /// By partition index.
@@ -130,7 +130,7 @@ impl Cluster {
     }
 
     fn end_offsets(&self, layout: &Layout) -> Result<Vec<i64>> {
-        let mut offsets = BTreeMap::new();
+        let mut offsets = SortedMap::new();
         for (broker, address) in layout.leading_brokers() {
             let mut client = connect_broker(broker, address, &self.settings)?;
             let led: Vec<i32> = layout.led_by(broker).collect();
@@ -191,7 +191,7 @@ impl Layout {
             topic: Topic { name: name.to_owned(), id: topic.topic_id, partitions },
             brokers: brokers.collect(),
             replication_factor: topic.partitions.first().map_or(0, |it| it.replica_nodes.len()),
-            partitions: BTreeMap::from_iter(by_index).into_values().collect(),
+            partitions: SortedMap::from_iter(by_index).into_values().collect(),
             controller: response.controller_id,
         })
     }

@@ -1,8 +1,8 @@
 //! One consumer's positions, requests and responses, without I/O.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use base::SortedMap;
 use bytes::Bytes;
 use client::Topic;
 use protocol::fetch_request::{FetchPartition, FetchTopic};
@@ -16,11 +16,11 @@ const RESPONSE_BYTES_MAX: i32 = 32 << 20;
 
 pub(crate) struct Consumer {
     /// The next offset of each assigned partition.
-    positions: BTreeMap<i32, i64>,
+    positions: SortedMap<i32, i64>,
 }
 
 impl Consumer {
-    pub(crate) fn new(positions: BTreeMap<i32, i64>) -> Self {
+    pub(crate) fn new(positions: SortedMap<i32, i64>) -> Self {
         Self { positions }
     }
 

@@ -1,13 +1,13 @@
 //! A worker's connections and metadata. Whatever blocks runs on background threads, so that an
 //! unreachable broker does not delay the records of the others.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
+use base::SortedMap;
 use client::{Client, ClientSettings, Cluster, Layout, connect_broker};
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, EventData, EventFlags};
@@ -40,11 +40,11 @@ pub(crate) struct Pool {
     settings: ClientSettings,
     clients: usize,
     epoll: OwnedFd,
-    links: BTreeMap<Key, Link>,
+    links: SortedMap<Key, Link>,
     /// The earliest next attempt; `Duration::MAX` while one is under way.
-    reconnect_at: BTreeMap<Key, Duration>,
+    reconnect_at: SortedMap<Key, Duration>,
     /// One thread per broker. Each client has at most one entry in its queue.
-    connectors: BTreeMap<i32, SyncSender<(Key, String)>>,
+    connectors: SortedMap<i32, SyncSender<(Key, String)>>,
     refresh: SyncSender<()>,
     updates: (SyncSender<Update>, Receiver<Update>),
 }
@@ -66,9 +66,9 @@ impl Pool {
             settings: cluster.settings().clone().with_default_client_id(CLIENT_ID),
             clients,
             epoll: epoll::create(epoll::CreateFlags::CLOEXEC)?,
-            links: BTreeMap::new(),
-            reconnect_at: BTreeMap::new(),
-            connectors: BTreeMap::new(),
+            links: SortedMap::new(),
+            reconnect_at: SortedMap::new(),
+            connectors: SortedMap::new(),
             refresh,
             updates,
         })

@@ -3,8 +3,10 @@
 //! A queued record is only its scheduled time. When the queues are full, the backlog is only a
 //! position in the schedule, so a stall costs no memory and no record loses its time.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
+
+use base::{CompactSort, SortedMap};
 
 use crate::schedule::Schedule;
 use crate::workload::{Partitioner, Rate, Workload};
@@ -46,7 +48,7 @@ pub(crate) struct Producer {
     buffered: usize,
     buffered_max: usize,
     /// Only partitions that have records.
-    queues: BTreeMap<i32, Queue>,
+    queues: SortedMap<i32, Queue>,
 }
 
 impl Producer {
@@ -74,7 +76,7 @@ impl Producer {
             generated: 0,
             buffered: 0,
             buffered_max,
-            queues: BTreeMap::new(),
+            queues: SortedMap::new(),
         }
     }
 
@@ -94,7 +96,7 @@ impl Producer {
     pub(crate) fn take(&mut self, now: Duration, leads: impl Fn(i32) -> bool) -> Vec<Batch> {
         let ready = self.queues.iter().filter(|(id, it)| self.ready_at(it) <= now && leads(**id));
         let mut ready: Vec<_> = ready.map(|(id, queue)| (queue.scheduled[0], *id)).collect();
-        ready.sort_unstable();
+        ready.compact_sort();
         let (mut batches, mut records) = (Vec::new(), 0);
         for (_, partition) in ready {
             let queue = &mut self.queues.get_mut(&partition).expect("it is ready").scheduled;

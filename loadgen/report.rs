@@ -1,7 +1,6 @@
 //! The HTML report of one run or two: one file, without scripts or external resources.
 
-use std::collections::BTreeMap;
-
+use base::{CompactSort, SortedMap};
 use serde_json::{Value, json};
 
 use crate::chart::{Axis, chart, percent};
@@ -14,7 +13,7 @@ const NINES_MAX: f64 = 6.0;
 pub(crate) fn html(runs: &[Run]) -> String {
     let mut rates: Vec<_> =
         runs.iter().flat_map(|run| &run.steps).map(|it| it.target_rate).collect();
-    rates.sort_by_key(|rate| rate.0.unwrap_or(u64::MAX));
+    rates.compact_sort_by_key(|rate| rate.0.unwrap_or(u64::MAX));
     rates.dedup();
     let mut body =
         format!("<section><h2>Summary</h2>{}{}</section>\n", summary(runs, &rates), notes(runs));
@@ -128,7 +127,7 @@ fn curve(Distribution { histogram, .. }: &Distribution) -> Vec<(f64, f64)> {
 
 /// Highlights the settings in which the runs differ.
 fn settings(runs: &[Run]) -> String {
-    let mut rows = BTreeMap::<_, Vec<String>>::new();
+    let mut rows = SortedMap::<_, Vec<String>>::new();
     for part in runs.iter().flat_map(|run| [json!(run.target), json!(run.workload)]) {
         let Value::Object(fields) = part else { continue };
         for (name, value) in fields {

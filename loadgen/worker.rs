@@ -1,11 +1,11 @@
 //! The event loop of one thread, with its share of the producers and consumers.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32};
 use std::time::{Duration, Instant};
 
+use base::{SortedMap, SortedSet};
 use bytes::Bytes;
 use client::frame::read_response;
 use client::{Cluster, Error, Layout, Topic};
@@ -51,8 +51,8 @@ pub(crate) struct Worker<'a> {
     producers: Vec<Producer>,
     consumers: Vec<Consumer>,
     /// Consumer connections that got an error and wait for new metadata.
-    paused: BTreeSet<Key>,
-    timers: BTreeSet<(Duration, usize)>,
+    paused: SortedSet<Key>,
+    timers: SortedSet<(Duration, usize)>,
     tally: Tally,
 }
 
@@ -96,8 +96,8 @@ impl<'a> Worker<'a> {
             payload: Payload::new(shared.id, workload.record_size as usize),
             producers,
             consumers,
-            paused: BTreeSet::new(),
-            timers: BTreeSet::new(),
+            paused: SortedSet::new(),
+            timers: SortedSet::new(),
             tally: Tally::default(),
         })
     }
@@ -251,7 +251,7 @@ impl<'a> Worker<'a> {
         let (now, start) = (self.started.elapsed(), self.shared.workload.start());
         let (_, response) = read_response::<ProduceRequest>(frame, sent.version)?;
         let results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        let results: BTreeMap<_, _> = results.map(|result| (result.index, result)).collect();
+        let results: SortedMap<_, _> = results.map(|result| (result.index, result)).collect();
         for batch in sent.batches {
             let result = results.get(&batch.partition).ok_or("a response omits a partition")?;
             if result.error_code != ErrorCode::NONE {

@@ -1,6 +1,5 @@
 //! A running cluster that several measurements share, and its one loaded topic.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
@@ -8,6 +7,7 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use base::SortedMap;
 use client::requests::new_topic;
 use client::{Client, Topic, succeeded};
 use client::{ClientSettings, Cluster};
@@ -45,7 +45,7 @@ pub(super) struct Testbed {
     pub(super) setup: Setup,
     pub(super) nodes: Vec<Node>,
     pub(super) cluster: Cluster,
-    pub(super) client_properties: BTreeMap<String, String>,
+    pub(super) client_properties: SortedMap<String, String>,
     topic: Option<Topic>,
     topics_created: usize,
     _secrets: TempDir,
@@ -57,7 +57,7 @@ impl Testbed {
         let secrets = TempDir::with_prefix_in("bench-", folder)
             .map_err(|error| format!("creating a directory: {error}"))?;
         let secured = setup.secure.map(|secure| secure(secrets.path())).transpose()?;
-        let mut client_properties = BTreeMap::new();
+        let mut client_properties = SortedMap::new();
         if let Some(secured) = &secured {
             client_properties.insert("security.protocol".to_owned(), secured.protocol.to_owned());
             client_properties.extend(secured.client.iter().cloned());

@@ -1,8 +1,9 @@
 //! The TLS settings that machines pass to the driver.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+
+use base::SortedMap;
 
 /// The TLS settings of one listener name.
 #[derive(Clone, PartialEq, Eq)]
@@ -16,7 +17,7 @@ pub struct TlsListener {
     /// Whether a client's certificate determines its principal. With SASL it does not.
     pub identifies_clients: bool,
     /// The `ssl.*` settings that are set, without a listener prefix. They include secrets.
-    pub properties: BTreeMap<String, String>,
+    pub properties: SortedMap<String, String>,
 }
 
 impl fmt::Debug for TlsListener {

@@ -1,16 +1,16 @@
 //! TLS settings that follow their files.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use base::SortedMap;
 use rustls::ServerConfig;
 
 /// Rereads the stores for a new connection once they are older than an interval, so that a
 /// rotated certificate needs no restart.
 pub struct ReloadingTls {
-    properties: BTreeMap<String, String>,
+    properties: SortedMap<String, String>,
     interval: Duration,
     loaded: Mutex<(Instant, Arc<ServerConfig>)>,
 }
@@ -20,7 +20,7 @@ impl ReloadingTls {
     ///
     /// # Errors
     /// A message that names the setting and the cause.
-    pub fn load(properties: BTreeMap<String, String>, interval: Duration) -> Result<Self, String> {
+    pub fn load(properties: SortedMap<String, String>, interval: Duration) -> Result<Self, String> {
         let loaded = Mutex::new((Instant::now(), tls::server_config(&properties)?));
         Ok(Self { properties, interval, loaded })
     }

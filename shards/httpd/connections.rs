@@ -1,9 +1,10 @@
 //! The connection limit.
 
-use std::collections::BTreeMap;
 use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Instant;
+
+use base::SortedMap;
 
 /// The open connections. At the limit a new one replaces the one that has gone longest without a
 /// request, so idle or stalled clients cannot lock out the probes.
@@ -17,7 +18,7 @@ pub(crate) struct Connections {
 #[derive(Default)]
 struct Open {
     next_id: u64,
-    by_id: BTreeMap<u64, Connection>,
+    by_id: SortedMap<u64, Connection>,
 }
 
 struct Connection {

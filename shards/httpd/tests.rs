@@ -1,10 +1,10 @@
-use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Barrier, mpsc};
 use std::thread;
 use std::time::Duration;
 
+use base::SortedMap;
 use bytes::Bytes;
 use http::Response;
 use proptest::prelude::*;
@@ -180,7 +180,7 @@ fn a_rotated_certificate_is_served_and_a_damaged_one_is_not() {
         std::fs::write(&store, issued.signing_key.serialize_pem() + &issued.cert.pem()).unwrap();
         issued.cert.pem()
     };
-    let properties = |pairs: [(&str, &str); 2]| -> BTreeMap<String, String> {
+    let properties = |pairs: [(&str, &str); 2]| -> SortedMap<String, String> {
         pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
     };
     let first = rotate();

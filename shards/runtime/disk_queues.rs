@@ -5,9 +5,10 @@
 //! quorum's syncs therefore never queue behind the data shard on its core either. On epoll,
 //! each of these queues has its own threads.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
+use base::SortedMap;
 use uring::DiskQueue;
 
 use crate::purpose::Seat;
@@ -21,12 +22,12 @@ const READS_MAX: usize = 16;
 pub(crate) struct DiskQueues<T> {
     disks: Vec<PathBuf>,
     /// The number of operations in flight, and those that wait.
-    queues: BTreeMap<DiskQueue, (usize, VecDeque<T>)>,
+    queues: SortedMap<DiskQueue, (usize, VecDeque<T>)>,
 }
 
 impl<T> DiskQueues<T> {
     pub(crate) fn new(disks: Vec<PathBuf>) -> Self {
-        Self { disks, queues: BTreeMap::new() }
+        Self { disks, queues: SortedMap::new() }
     }
 
     /// Goes by the path, because asking a stalled file system for its device could block.

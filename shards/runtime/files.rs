@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 use api::{DirectoryEntry, Event, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind};
 use api::{IoResult, Token, WeakFileRef};
-use base::{Duration, Instant, Map, Slab};
+use base::{CompactSort, Duration, Instant, Map, Slab};
 use bytes::BytesMut;
 use uring::{Completion, DiskQueue, OpenCount, OpenFile, Operation, Ring, io_error};
 
@@ -812,7 +812,7 @@ impl Files {
                 Some((handle.used_at(), file))
             })
             .collect();
-        open.sort_by_key(|(used_at, _)| *used_at);
+        open.compact_sort_by_key(|(used_at, _)| *used_at);
         let close = open.len().div_ceil(4);
         for (_, file) in open.drain(..close) {
             file.close();

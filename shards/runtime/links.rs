@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use api::{Event, Lane, ShardId};
+use base::CompactSort;
 use mesh::{Full, LaneReceiver, LaneSender, Senders, SlotReceiver, SlotSender, lane, slot};
 use uring::Socket;
 
@@ -191,7 +192,7 @@ fn places(shards: &[Vec<ShardId>]) -> Arc<[Place]> {
             places.push((*shard, Place { thread, seat }));
         }
     }
-    places.sort_by_key(|(shard, _)| *shard);
+    places.compact_sort_by_key(|(shard, _)| *shard);
     let dense = places.iter().enumerate().all(|(index, (shard, _))| usize::from(shard.0) == index);
     assert!(dense, "the shards of a node are numbered from 0 without a gap: {places:?}");
     places.into_iter().map(|(_, place)| place).collect()
@@ -295,7 +296,7 @@ impl<M> Links<M> {
         if self.has_backlog || self.has_near_post {
             self.flush(shards, near);
         }
-        self.touched.sort_unstable();
+        self.touched.compact_sort();
         self.touched.dedup();
         for thread in self.touched.drain(..) {
             self.senders[thread].mark(self.thread);

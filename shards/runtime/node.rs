@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use api::{Machine, ShardId};
+use base::CompactSort;
 use uring::{Backend, Ring, Signals, Waited};
 
 use crate::affinity::Affinity;
@@ -126,7 +127,7 @@ impl<M> fmt::Debug for ThreadSpec<M> {
 pub fn cores() -> Vec<usize> {
     let mut cores: Vec<usize> =
         core_affinity::get_core_ids().unwrap_or_default().iter().map(|core| core.id).collect();
-    cores.sort_unstable();
+    cores.compact_sort();
     cores
 }
 

@@ -1,13 +1,13 @@
 //! A core's side of the TLS workers: submits work, collects results and keeps the deadlines.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use api::{Instant, SocketId, TlsUpdate, Token};
-use base::Duration;
+use base::{Duration, SortedMap};
 use tls::Registry;
 use uring::{Bell, Socket};
 
@@ -35,7 +35,7 @@ pub(crate) struct TlsOffload {
     timeout: Duration,
     deadlines: VecDeque<(Instant, Seat, SocketId)>,
     /// The start of each listener's log interval, and its failures since.
-    failures: BTreeMap<Arc<str>, (Instant, u32)>,
+    failures: SortedMap<Arc<str>, (Instant, u32)>,
 }
 
 impl TlsOffload {
@@ -49,7 +49,7 @@ impl TlsOffload {
             outstanding: 0,
             timeout: settings.handshake_timeout,
             deadlines: VecDeque::new(),
-            failures: BTreeMap::new(),
+            failures: SortedMap::new(),
         }
     }
 

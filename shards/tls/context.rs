@@ -1,10 +1,10 @@
 //! The loaded TLS settings of one listener (`SslFactory`).
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use api::TlsListener;
+use base::SortedMap;
 use rustls::client::{Resumption, UnbufferedClientConnection};
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection};
@@ -40,7 +40,7 @@ pub struct Context {
 ///
 /// # Errors
 /// A message that names the setting and the cause.
-pub fn client_config(properties: &BTreeMap<String, String>) -> Result<Arc<ClientConfig>, String> {
+pub fn client_config(properties: &SortedMap<String, String>) -> Result<Arc<ClientConfig>, String> {
     client_config_with(properties, &SystemProperties::from_environment()?)
 }
 
@@ -49,7 +49,7 @@ pub fn client_config(properties: &BTreeMap<String, String>) -> Result<Arc<Client
 /// # Errors
 /// A message that names the setting and the cause.
 pub fn client_config_with(
-    properties: &BTreeMap<String, String>,
+    properties: &SortedMap<String, String>,
     java: &SystemProperties,
 ) -> Result<Arc<ClientConfig>, String> {
     let listener = TlsListener {
@@ -66,7 +66,7 @@ pub fn client_config_with(
 ///
 /// # Errors
 /// A message that names the setting and the cause.
-pub fn server_config(properties: &BTreeMap<String, String>) -> Result<Arc<ServerConfig>, String> {
+pub fn server_config(properties: &SortedMap<String, String>) -> Result<Arc<ServerConfig>, String> {
     let listener = TlsListener {
         name: Arc::default(),
         inbound: true,

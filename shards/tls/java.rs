@@ -2,8 +2,9 @@
 //! values other than paths, because some are passwords.
 #![allow(clippy::disallowed_methods, reason = "this never runs on a core")]
 
-use std::collections::BTreeMap;
 use std::fmt;
+
+use base::SortedMap;
 
 /// In the order in which they reach the JVM: a later one wins.
 const VARIABLES: [&str; 11] = [
@@ -59,7 +60,7 @@ const KNOWN: [&str; 15] = [
 
 /// The `-D` options of a node or a tool.
 #[derive(Default)]
-pub struct SystemProperties(BTreeMap<String, String>);
+pub struct SystemProperties(SortedMap<String, String>);
 
 impl SystemProperties {
     /// Reads every variable that reaches Kafka's JVM, and the files of options that they name.
@@ -128,8 +129,8 @@ impl SystemProperties {
     }
 
     /// The entries of the file that `-Djava.security.properties` names.
-    pub(crate) fn security_properties(&self) -> Result<BTreeMap<String, String>, String> {
-        let mut entries = BTreeMap::new();
+    pub(crate) fn security_properties(&self) -> Result<SortedMap<String, String>, String> {
+        let mut entries = SortedMap::new();
         let Some(path) = self.path(SECURITY_FILE) else { return Ok(entries) };
         let text = read(path).map_err(|cause| format!("-D{SECURITY_FILE}: {cause}"))?;
         let mut lines = text.lines().map(str::trim);

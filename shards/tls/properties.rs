@@ -1,9 +1,9 @@
 //! The `ssl.*` properties that do not name a store.
 
-use std::collections::BTreeMap;
+use base::SortedMap;
 
 /// Properties without a listener prefix.
-pub(crate) type Properties = BTreeMap<String, String>;
+pub(crate) type Properties = SortedMap<String, String>;
 
 /// Settings that select a Java implementation, with the values that match what is done here.
 const IMPLEMENTATIONS: &[(&str, &[&str])] = &[

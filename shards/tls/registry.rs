@@ -1,17 +1,17 @@
 //! The TLS settings in effect on a node.
 #![allow(clippy::disallowed_types)] // No core takes this lock.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use api::{TlsListener, TlsUpdate, TlsUpdateMode};
+use base::SortedMap;
 
 use crate::context::Context;
 use crate::java::SystemProperties;
 
 /// The current [`Context`] of each listener name.
 #[derive(Debug, Default)]
-pub struct Registry(Mutex<BTreeMap<Arc<str>, Arc<Context>>>);
+pub struct Registry(Mutex<SortedMap<Arc<str>, Arc<Context>>>);
 
 impl Registry {
     /// Loads the listeners that a node starts with. The caller reports their warnings.
@@ -74,7 +74,7 @@ impl Registry {
         Ok(Some(new))
     }
 
-    fn contexts(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Arc<Context>>> {
+    fn contexts(&self) -> MutexGuard<'_, SortedMap<Arc<str>, Arc<Context>>> {
         self.0.lock().expect("no holder panics")
     }
 }

@@ -1,10 +1,9 @@
 //! The settings and ACLs of a node, and the decision that follows from them.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use base::{Principal, Uuid};
+use base::{Principal, SortedMap, Uuid};
 use metadata::{Acl, Change, SharedMap};
 
 use crate::caller::NODE_TYPE;
@@ -52,7 +51,7 @@ impl Authorizer {
     ///
     /// # Errors
     /// A message that names the setting which cannot be honoured.
-    pub fn new(properties: &BTreeMap<String, String>) -> Result<Self, String> {
+    pub fn new(properties: &SortedMap<String, String>) -> Result<Self, String> {
         let get = |key: &str| properties.get(key).map_or("", |value| value.trim());
         match get("authorizer.class.name") {
             "" => return Ok(Self(None)),

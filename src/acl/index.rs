@@ -4,11 +4,10 @@
 //! search for the user in each pattern found. It does not allocate. A clone shares its maps with
 //! the original until they change.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use base::{Map, Principal, Set, Uuid};
+use base::{CompactSort, Map, Principal, Set, SortedMap, Uuid};
 use metadata::Acl;
 
 use crate::host::Host;
@@ -35,7 +34,7 @@ struct Patterns {
     literal: ByName,
     prefixed: ByName,
     /// The number of prefixed ACLs by the length of their prefix.
-    prefix_lengths: BTreeMap<usize, usize>,
+    prefix_lengths: SortedMap<usize, usize>,
 }
 
 type ByName = Arc<Map<Arc<str>, Arc<Entries>>>;
@@ -79,7 +78,9 @@ impl Index {
                 Arc::make_mut(entries.or_default()).push(acl);
             }
         }
-        self.for_each_pattern(added, |entries| entries.named.sort_by(|a, b| a.name.cmp(&b.name)));
+        self.for_each_pattern(added, |entries| {
+            entries.named.compact_sort_by(|a, b| a.name.cmp(&b.name))
+        });
     }
 
     /// Changes each distinct pattern of `acls`, and drops it if it is empty then.

@@ -1,9 +1,9 @@
 //! Rates and recent latencies, derived from cumulative samples.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::{CollectMap, Duration};
+use base::{Duration, SortedMap};
 use telemetry::{ApiReport, Latency, REPORT_INTERVAL, Stage, TopicCounters};
 
 use crate::Sample;
@@ -120,13 +120,13 @@ impl History {
     }
 
     /// The traffic of each topic in the last interval.
-    pub(crate) fn topic_rates(&self, now: &Sample) -> Option<BTreeMap<&str, Rates>> {
+    pub(crate) fn topic_rates(&self, now: &Sample) -> Option<SortedMap<&str, Rates>> {
         let (previous, latest) = (self.previous.as_ref()?, self.current(now)?);
         let (before, seconds) = (previous.sample.node.topics(), latest.seconds_since(previous));
         let rates = |(name, now)| {
             (name, Rates::between(before.get(name).copied().unwrap_or_default(), now, seconds))
         };
-        Some(latest.sample.node.topics().into_iter().map(rates).collect_map())
+        Some(latest.sample.node.topics().into_iter().map(rates).collect::<SortedMap<_, _>>())
     }
 
     /// The latest record, unless it is too old to describe `now`.

@@ -1,10 +1,9 @@
 //! The state of a node at one moment.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::{
-    CollectMap, CompactSort, Duration, NodeId, Offset, PartitionIndex, ShardId, TopicPartition,
+    CompactSort, Duration, NodeId, Offset, PartitionIndex, ShardId, SortedMap, TopicPartition,
 };
 use config::ProcessRoles;
 use ring::digest::{SHA256, digest};
@@ -14,7 +13,7 @@ use telemetry::{GroupReport, NodeReport, OpenTransaction, PartitionReport};
 const ID_BYTES_MAX: usize = 200;
 
 /// A share group's positions by topic and partition.
-pub(crate) type SharePositions<'a> = BTreeMap<(&'a str, PartitionIndex), Offset>;
+pub(crate) type SharePositions<'a> = SortedMap<(&'a str, PartitionIndex), Offset>;
 
 /// What does not change while a node runs.
 #[derive(Clone, Debug)]
@@ -75,14 +74,14 @@ impl Sample {
     }
 
     /// The coordinated groups by id. Two shards can briefly report the same one.
-    pub(crate) fn groups(&self) -> BTreeMap<&str, &GroupReport> {
+    pub(crate) fn groups(&self) -> SortedMap<&str, &GroupReport> {
         let groups = self.node.data.iter().flat_map(|shard| &shard.groups.listed);
-        groups.map(|group| (&*group.id, group)).collect_map()
+        groups.map(|group| (&*group.id, group)).collect::<SortedMap<_, _>>()
     }
 
     /// The positions that this node's share coordinators store, by group.
-    pub(crate) fn share_positions(&self) -> BTreeMap<&str, SharePositions<'_>> {
-        let mut groups = BTreeMap::<&str, SharePositions<'_>>::new();
+    pub(crate) fn share_positions(&self) -> SortedMap<&str, SharePositions<'_>> {
+        let mut groups = SortedMap::<&str, SharePositions<'_>>::new();
         for it in self.node.data.iter().flat_map(|shard| &shard.share_offsets.listed) {
             if let Some(topic) = self.node.image().and_then(|image| image.topic_name(it.topic)) {
                 groups.entry(&it.group).or_default().insert((topic, it.partition), it.progress);
@@ -92,8 +91,8 @@ impl Sample {
     }
 
     /// The hosted replicas by name.
-    pub(crate) fn replicas(&self) -> BTreeMap<&TopicPartition, &PartitionReport> {
-        self.node.partitions().map(|replica| (&replica.name, replica)).collect_map()
+    pub(crate) fn replicas(&self) -> SortedMap<&TopicPartition, &PartitionReport> {
+        self.node.partitions().map(|replica| (&replica.name, replica)).collect::<SortedMap<_, _>>()
     }
 
     /// The listed open transactions with their ages, oldest first.

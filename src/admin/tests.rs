@@ -1,7 +1,8 @@
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::{Duration, LeaderEpoch, NodeId, Offset, PartitionIndex, ShardId, TopicPartition, Uuid};
+use base::{
+    Duration, LeaderEpoch, NodeId, Offset, PartitionIndex, ShardId, SortedSet, TopicPartition, Uuid,
+};
 use config::{BrokerConfig, ProcessRoles};
 use http::Request;
 use metadata::Image;
@@ -477,7 +478,7 @@ fn group_counts_and_counters_are_summed_over_the_shards() {
 fn shortened_ids_stay_distinct() {
     let long = "é".repeat(16_000);
     let ids = [format!("a{long}1"), format!("a{long}2"), "\n".to_owned(), "\0".to_owned()];
-    let all: BTreeSet<String> = ids.iter().map(|id| shown(id)).collect();
+    let all: SortedSet<String> = ids.iter().map(|id| shown(id)).collect();
     assert_eq!(all.len(), ids.len());
     assert!(all.iter().all(|it| it.len() < 256 && !it.contains(char::is_control)));
 }

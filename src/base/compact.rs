@@ -1,27 +1,25 @@
-//! Sorting and collecting that compile to little code (decision 0039).
+//! Sorting that compiles to little code (decision 0039).
 //!
-//! The standard library compiles a whole stable sort for each closure, including one inside every
-//! `collect` into a `BTreeMap`. These forms run slower, so the request path avoids them.
+//! The standard library compiles a whole sort for each item type and closure. These sorts share one,
+//! at the price of three allocations for a long slice that is out of order.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 
-/// Collects pairs by inserting them one at a time.
-pub trait CollectMap<K: Ord, V>: Iterator<Item = (K, V)> + Sized {
-    /// As `collect`: the last value of a key is kept.
-    fn collect_map(self) -> BTreeMap<K, V> {
-        let mut map = BTreeMap::new();
-        map.extend(self);
-        map
-    }
-}
-
-impl<K: Ord, V, I: Iterator<Item = (K, V)>> CollectMap<K, V> for I {}
+/// The longest slice that is sorted in place, by insertion.
+const INSERTION_SORT_LEN_MAX: usize = 24;
 
 /// Stable sorts that share one implementation.
 pub trait CompactSort<T> {
     /// As `sort_by`.
     fn compact_sort_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
+
+    /// As `sort`.
+    fn compact_sort(&mut self)
+    where
+        T: Ord,
+    {
+        self.compact_sort_by(T::cmp);
+    }
 
     /// As `sort_by_key`.
     fn compact_sort_by_key<K: Ord>(&mut self, mut key: impl FnMut(&T) -> K) {
@@ -31,11 +29,27 @@ pub trait CompactSort<T> {
 
 impl<T> CompactSort<T> for [T] {
     fn compact_sort_by(&mut self, mut compare: impl FnMut(&T, &T) -> Ordering) {
-        let swaps =
-            sorting_swaps(self.len(), &mut |left, right| compare(&self[left], &self[right]));
-        for (left, right) in swaps {
-            self.swap(left, right);
+        sort(self, &mut compare);
+    }
+}
+
+#[inline(never)]
+fn sort<T>(items: &mut [T], compare: &mut dyn FnMut(&T, &T) -> Ordering) {
+    for mut position in 1..items.len() {
+        while position > 0 && compare(&items[position - 1], &items[position]).is_gt() {
+            if items.len() > INSERTION_SORT_LEN_MAX {
+                return sort_by_position(items, compare);
+            }
+            items.swap(position - 1, position);
+            position -= 1;
         }
+    }
+}
+
+fn sort_by_position<T>(items: &mut [T], compare: &mut dyn FnMut(&T, &T) -> Ordering) {
+    let swaps = sorting_swaps(items.len(), &mut |left, right| compare(&items[left], &items[right]));
+    for (left, right) in swaps {
+        items.swap(left, right);
     }
 }
 
@@ -47,7 +61,7 @@ fn sorting_swaps(
 ) -> Vec<(usize, usize)> {
     let mut sources: Vec<usize> = (0..len).collect();
     sources.sort_by(|left, right| compare(*left, *right));
-    let mut swaps = Vec::new();
+    let mut swaps = Vec::with_capacity(len);
     for start in 0..len {
         // Walks one cycle of the permutation. A finished position becomes its own source.
         let mut position = start;
@@ -72,7 +86,6 @@ mod tests {
         fn results_equal_those_of_the_standard_library(
             pairs in proptest::collection::vec((0u8..8, 0u16..), 0..80),
         ) {
-            assert_eq!(pairs.iter().copied().collect_map(), pairs.iter().copied().collect());
             let (mut actual, mut expected) = (pairs.clone(), pairs);
             actual.compact_sort_by_key(|(key, _)| *key);
             expected.sort_by_key(|(key, _)| *key);

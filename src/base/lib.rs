@@ -13,13 +13,14 @@ mod map;
 mod principal;
 mod random;
 mod slab;
+pub mod sorted;
 mod time;
 mod timers;
 pub mod varint;
 pub mod wire;
 
 pub use address::HostPort;
-pub use compact::{CollectMap, CompactSort};
+pub use compact::CompactSort;
 pub use double::java_double;
 pub use ids::{
     LeaderEpoch, NodeId, NotAUuid, Offset, PartitionIndex, ProducerEpoch, ProducerId, ShardId,
@@ -30,5 +31,6 @@ pub use map::{Map, Set};
 pub use principal::{AUDIT_LOGGER, Principal};
 pub use random::Random;
 pub use slab::{Slab, Token};
+pub use sorted::{SortedMap, SortedSet};
 pub use time::{Duration, Instant, Now, millis};
 pub use timers::{TimerId, Timers};

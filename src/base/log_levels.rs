@@ -1,6 +1,6 @@
 //! From which level on the parts of a node write log lines.
 
-use std::collections::BTreeMap;
+use crate::SortedMap;
 
 /// A level, by the names of Kafka's loggers. A line is written where its own level is this one or
 /// a graver one.
@@ -49,7 +49,7 @@ impl LogLevel {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLevels {
     root: LogLevel,
-    loggers: BTreeMap<String, Option<LogLevel>>,
+    loggers: SortedMap<String, Option<LogLevel>>,
 }
 
 impl LogLevels {
@@ -58,7 +58,7 @@ impl LogLevels {
 
     /// The root with this level, and no other logger.
     pub fn new(root: LogLevel) -> Self {
-        Self { root, loggers: BTreeMap::new() }
+        Self { root, loggers: SortedMap::new() }
     }
 
     /// Gives a logger a level, or takes it away. One that was unknown is known from then on.

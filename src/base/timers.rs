@@ -1,8 +1,6 @@
 //! Timers of a machine, which knows one wake-up of its driver and many times of its own.
 
-use std::collections::BTreeMap;
-
-use crate::{Instant, Slab, Token};
+use crate::{Instant, Slab, SortedMap, Token};
 
 /// Names a timer that is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -15,14 +13,14 @@ pub struct TimerId {
 #[derive(Clone, Debug)]
 pub struct Timers<T> {
     /// Holds tokens, so that all users share the code of one tree (decision 0039).
-    queue: BTreeMap<TimerId, Token>,
+    queue: SortedMap<TimerId, Token>,
     values: Slab<T>,
     next_sequence: u64,
 }
 
 impl<T> Default for Timers<T> {
     fn default() -> Self {
-        Self { queue: BTreeMap::new(), values: Slab::new(u32::MAX as usize - 1), next_sequence: 0 }
+        Self { queue: SortedMap::new(), values: Slab::new(u32::MAX as usize - 1), next_sequence: 0 }
     }
 }
 

@@ -3,11 +3,10 @@
 //! The components own the state and make the decisions. This file fixes the order in which they
 //! run within a step and at the end of a turn.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::{Effect, Effects, Event, FileOutcome, Machine, SocketId};
-use base::{Duration, Instant, Now, Offset, Random, ShardId, Token, Uuid};
+use base::{Duration, Instant, Now, Offset, Random, ShardId, SortedSet, Token, Uuid};
 use intercom::{
     CheckpointReport, ConnectionNotice, LogDirectory, Message, Published, QuorumReply, Reply,
     Request, WantedDirectory,
@@ -571,7 +570,7 @@ impl Router {
     }
 
     fn on_alter_partition(&mut self, cx: &mut Context<'_>, response: &AlterPartitionResponse) {
-        let mut stuck = BTreeSet::new();
+        let mut stuck = SortedSet::new();
         for (key, outcome) in self.alter_partition.on_response(cx.now.mono, response) {
             match outcome {
                 IsrOutcome::Accepted(epochs, isr) => {

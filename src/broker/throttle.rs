@@ -4,9 +4,7 @@
 //! which shards have a throttled replica to catch up, and those divide the rate evenly. Traffic of
 //! in-sync replicas is neither delayed nor counted.
 
-use std::collections::BTreeSet;
-
-use base::{Instant, Map, NodeId, Offset, ShardId};
+use base::{Instant, Map, NodeId, Offset, ShardId, SortedSet};
 use intercom::{PartitionKey, Placement};
 use metadata::{Image, Partition, Resource, ResourceType};
 
@@ -47,7 +45,7 @@ impl Side {
 pub(crate) struct Quota {
     bytes_per_second: u64,
     /// The shard's throttled partitions that have a replica to catch up.
-    partitions: BTreeSet<PartitionKey>,
+    partitions: SortedSet<PartitionKey>,
 }
 
 impl Quota {
@@ -67,7 +65,7 @@ impl Quota {
             return Self::default();
         };
         let is_alive = |peer| image.broker(peer).is_some_and(|broker| !broker.fenced);
-        let (mut partitions, mut shards) = (BTreeSet::new(), BTreeSet::from([shard]));
+        let (mut partitions, mut shards) = (SortedSet::new(), SortedSet::from([shard]));
         for topic in image.topics().values() {
             let list = image.config(&Resource::topic(&*topic.name), replicas_key);
             let Some(is_listed) = list.map(|list| listed_for(node, list)) else { continue };
@@ -89,7 +87,7 @@ impl Quota {
 fn listed_for(node: NodeId, list: &str) -> impl Fn(i32) -> bool {
     let pairs = list.split(',').filter_map(|pair| pair.trim().split_once(':'));
     let own = pairs.filter(|(_, broker)| broker.parse() == Ok(node.0));
-    let indexes: BTreeSet<i32> = own.filter_map(|(index, _)| index.parse().ok()).collect();
+    let indexes: SortedSet<i32> = own.filter_map(|(index, _)| index.parse().ok()).collect();
     let is_wildcard = list.split(',').any(|entry| entry.trim() == "*");
     move |index| is_wildcard || indexes.contains(&index)
 }
@@ -185,7 +183,7 @@ mod tests {
     }
 
     fn quota(bytes_per_second: u64) -> Quota {
-        Quota { bytes_per_second, partitions: BTreeSet::from([KEY]) }
+        Quota { bytes_per_second, partitions: SortedSet::from([KEY]) }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! What AlterConfigs and IncrementalAlterConfigs may change (`ConfigAdminManager` on the broker,
 //! `ConfigurationControlManager` on the controller).
 
-use base::{Map, Set};
+use base::{SortedMap, SortedSet};
 
 use crate::broker::BrokerConfig;
 use crate::key::{self, Default, Key, Type};
@@ -180,7 +180,7 @@ pub(crate) fn apply(
         let mut elements: Vec<&str> =
             current.split(',').filter(|element| !element.is_empty()).collect();
         if change.operation == Operation::Append {
-            let mut present: Set<&str> = elements.iter().copied().collect();
+            let mut present: SortedSet<&str> = elements.iter().copied().collect();
             elements.extend(java_split(value).filter(|element| present.insert(element)));
         } else {
             subtract(&mut elements, value);
@@ -192,7 +192,7 @@ pub(crate) fn apply(
 
 /// Each entry of `list` removes the first remaining element that equals it.
 fn subtract(elements: &mut Vec<&str>, list: &str) {
-    let mut removals: Map<&str, usize> = Map::default();
+    let mut removals: SortedMap<&str, usize> = SortedMap::default();
     java_split(list).for_each(|entry| *removals.entry(entry).or_default() += 1);
     elements.retain(|element| match removals.get_mut(element) {
         Some(left @ 1..) => {

@@ -1,7 +1,7 @@
 //! The rules that span several keys of a node, in the order in which Kafka checks them
 //! (`KafkaConfig.validateValues`, `GroupCoordinatorConfig`, `ShareGroupConfig`).
 
-use base::{HostPort, NodeId};
+use base::{CompactSort, HostPort, NodeId};
 
 use crate::group_checks;
 use crate::listener::{self, Listener, ProtocolMap, SecurityProtocol};
@@ -275,7 +275,7 @@ fn check_early_start(settings: &Settings, listeners: &Listeners) -> Result<(), S
 
 fn voter_ids(voters: &[Voter]) -> String {
     let mut ids: Vec<i32> = voters.iter().map(|voter| voter.id.0).collect();
-    ids.sort_unstable();
+    ids.compact_sort();
     let ids: Vec<String> = ids.iter().map(i32::to_string).collect();
     ids.join(", ")
 }

@@ -1,8 +1,6 @@
 //! What DescribeConfigs tells of a topic and of a broker (`ConfigHelper`).
 
-use std::collections::BTreeSet;
-
-use base::CompactSort;
+use base::{CompactSort, SortedSet};
 
 use crate::key::{self, Default, Key, Table, Type, Update};
 use crate::layers::Layers;
@@ -214,7 +212,7 @@ pub fn describe_broker(layers: &Layers) -> Vec<Entry> {
     let settings = layers.current().settings();
     let known = key::BROKER.keys().iter().filter(|key| !key.internal).map(|key| key.name);
     let set = settings.originals().keys().map(String::as_str);
-    let names: BTreeSet<&str> = known.chain(set).collect();
+    let names: SortedSet<&str> = known.chain(set).collect();
     let entry = |name: &str| {
         let value = match settings.get(name) {
             Some(value) => value.to_text(),

@@ -1,7 +1,7 @@
 //! A broker's configuration in layers: what was altered for this broker, what was altered for all
 //! brokers, what stands in the file, what Kafka's defaults are (`DynamicBrokerConfig`).
 
-use std::collections::BTreeSet;
+use base::SortedSet;
 
 use crate::broker::{BrokerConfig, ignores_updates};
 use crate::checks;
@@ -122,7 +122,7 @@ impl Layers {
     }
 
     /// The keys that were altered and change nothing, for a warning.
-    pub fn altered_in_vain(&self) -> BTreeSet<&str> {
+    pub fn altered_in_vain(&self) -> SortedSet<&str> {
         let altered = self.cluster.keys().chain(self.broker.keys()).map(String::as_str);
         let is_ignored = |name: &&str| {
             let base = settings::mechanism_base(name).or(settings::listener_base(name));
@@ -229,6 +229,6 @@ pub(crate) fn check_value(name: &str, text: &str) -> Result<(), String> {
 }
 
 fn all_differ<'a>(mut elements: impl Iterator<Item = &'a str>) -> bool {
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     elements.all(|element| seen.insert(element))
 }

@@ -1,10 +1,10 @@
 //! The `.properties` format, as `java.util.Properties.load(InputStream)` reads it.
 
-use std::collections::BTreeMap;
+use base::SortedMap;
 
 /// Keys and values, sorted by key. A file's keys are bounded by its size, and it is the
 /// administrator's own.
-pub type Pairs = BTreeMap<String, String>;
+pub type Pairs = SortedMap<String, String>;
 
 /// A file that is not in the format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -300,7 +300,8 @@ mod tests {
 
         #[test]
         fn plain_pairs_come_back(
-            pairs in prop::collection::btree_map("[a-z.]{1,9}", "[a-z0-9]{0,9}", 0..9),
+            pairs in prop::collection::vec(("[a-z.]{1,9}", "[a-z0-9]{0,9}"), 0..9)
+                .prop_map(SortedMap::from_iter),
         ) {
             let lines = pairs.iter().map(|(key, value)| format!("{key}={value}\n"));
             let file: String = lines.collect();

@@ -1,7 +1,7 @@
 //! What the configuration of a group or of a subscription of client metrics may be (`GroupConfig`,
 //! `ClientMetricsConfigs`).
 
-use std::collections::BTreeSet;
+use base::SortedSet;
 
 use crate::alter::{AlterError, Altered, Change, apply, difference};
 use crate::broker::BrokerConfig;
@@ -72,7 +72,7 @@ fn check_group(config: &BrokerConfig, new: &Pairs) -> Result<(), AlterError> {
         return Err(invalid(format!("'{name}' is not a group config")));
     }
     if let Some(tags) = new.get("streams.rack.aware.assignment.tags") {
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         let mut tags = tags.trim().split(',').map(str::trim);
         if !tags.all(|tag| seen.insert(tag)) {
             return Err(invalid("streams.rack.aware.assignment.tags has duplicate entries"));

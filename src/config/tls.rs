@@ -1,10 +1,9 @@
 //! The TLS settings of each listener, and the security plugins that cannot be loaded.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::TlsListener;
-use base::CollectMap;
+use base::SortedMap;
 
 use crate::alter::{self, Altered, Scope};
 use crate::broker::BrokerConfig;
@@ -25,7 +24,7 @@ pub fn tls_listeners(config: &BrokerConfig) -> Vec<TlsListener> {
     let outbound = inter_broker.into_iter().chain([&config.controller_listener]);
     let outbound = outbound.map(|(name, protocol)| (name, *protocol, false));
     let inbound = config.listeners.iter().map(|it| (&it.name, it.protocol, true));
-    let mut listeners = BTreeMap::new();
+    let mut listeners = SortedMap::new();
     for (name, protocol, is_inbound) in inbound.chain(outbound).filter(|it| it.1.uses_tls()) {
         let listener = listeners.entry(name).or_insert_with(|| settings(config, name, protocol));
         listener.inbound |= is_inbound;
@@ -36,7 +35,7 @@ pub fn tls_listeners(config: &BrokerConfig) -> Vec<TlsListener> {
 
 /// The `ssl.*` properties of the admin listener. As with SASL, only its own prefix turns on client
 /// certificates, which probes do not have.
-pub fn admin_tls_properties(config: &BrokerConfig) -> BTreeMap<String, String> {
+pub fn admin_tls_properties(config: &BrokerConfig) -> SortedMap<String, String> {
     settings(config, "corelane_admin", SecurityProtocol::SaslSsl).properties
 }
 
@@ -111,7 +110,7 @@ pub fn has_placeholder(text: &str) -> bool {
 fn settings(config: &BrokerConfig, name: &str, protocol: SecurityProtocol) -> TlsListener {
     let keys = key::BROKER.keys().iter().map(|key| key.name).filter(|key| key.starts_with("ssl."));
     let pair = |key: &str| Some((key.to_owned(), config.listener_setting(name, key)?.to_owned()));
-    let mut properties: BTreeMap<_, _> = keys.filter_map(pair).collect_map();
+    let mut properties: SortedMap<_, _> = keys.filter_map(pair).collect::<SortedMap<_, _>>();
     // KIP-684: only the listener's own setting turns on client certificates with SASL.
     if protocol.uses_sasl()
         && !config.settings().originals().contains_key(&prefixed(name, CLIENT_AUTH))

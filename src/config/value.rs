@@ -1,9 +1,8 @@
 //! One value: from text to its type, checked by its key's rule, and back to text as Java prints it.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
-use base::java_double;
+use base::{SortedSet, java_double};
 
 use crate::key::{Bound, Default, Key, Rule, Type};
 use crate::offset_reset::OffsetReset;
@@ -151,7 +150,7 @@ pub(crate) fn java_trim(text: &str) -> &str {
 
 fn without_duplicates(mut values: Vec<String>) -> Vec<String> {
     if values.len() > 1 {
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         values.retain(|value| seen.insert(value.clone()));
     }
     values

@@ -2,7 +2,7 @@
 //!
 //! No warning contains a value that could be a secret.
 
-use std::collections::{BTreeMap, BTreeSet};
+use base::{SortedMap, SortedSet};
 
 use crate::broker::{BrokerConfig, is_used};
 use crate::checks::LISTENER_LIMITS;
@@ -89,7 +89,7 @@ pub fn near_misses(pairs: &Pairs) -> Vec<String> {
 
 /// One message for each key that a file sets to different values.
 pub fn repeated_keys(entries: &[(String, String)]) -> Vec<String> {
-    let (mut last, mut repeated) = (BTreeMap::new(), BTreeSet::new());
+    let (mut last, mut repeated) = (SortedMap::new(), SortedSet::new());
     for (name, value) in entries {
         let is_known = type_of(name).is_some() || AUTHORIZER_KEYS.contains(&name.as_str());
         if last.insert(name, value).is_some_and(|earlier| earlier != value) && is_known {

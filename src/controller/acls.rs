@@ -4,10 +4,8 @@ mod filter;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use acl::{CLUSTER_NAME, Resource, code};
-use base::{Map, Random, Uuid};
+use base::{Random, SortedMap, SortedSet, Uuid};
 use metadata::{Acl, Image};
 use protocol::create_acls_request::AclCreation;
 use protocol::create_acls_response::AclCreationResult;
@@ -72,7 +70,7 @@ impl AclRequest for DeleteAclsRequest {
 /// The matching ACLs, grouped by resource pattern.
 pub fn describe_acls(image: &Image, request: &DescribeAclsRequest) -> DescribeAclsResponse {
     let filter = describe_filter(request);
-    let mut by_pattern: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let mut by_pattern: SortedMap<_, Vec<_>> = SortedMap::new();
     for acl in image.acls().values().filter(|acl| filter.matches(acl)) {
         let pattern = (acl.resource_type, &*acl.resource_name, acl.pattern_type);
         by_pattern.entry(pattern).or_default().push(AclDescription {
@@ -105,7 +103,7 @@ pub fn create_acls(
     random: &mut Random,
     request: &CreateAclsRequest,
 ) -> Result<Proposal<CreateAclsResponse>, ApiError> {
-    let mut new = BTreeSet::new();
+    let mut new = SortedSet::new();
     let results = request.creations.iter().map(|creation| {
         let result = validate(image, creation);
         new.extend(result.is_ok().then(|| binding(creation)));
@@ -170,7 +168,7 @@ pub fn delete_acls(
             ..Default::default()
         });
     }
-    let ids = BTreeSet::from_iter(deleted).into_iter();
+    let ids = SortedSet::from_iter(deleted).into_iter();
     let records = ids.map(|id| v0(RemoveAccessControlEntryRecord { id, ..Default::default() }));
     Ok(Proposal::new(records.collect(), response))
 }
@@ -180,8 +178,8 @@ fn group_by<'a>(
     acls: &[&'a Acl],
     wanted: impl Iterator<Item = &'a str>,
     field: fn(&Acl) -> &str,
-) -> Map<&'a str, Vec<&'a Acl>> {
-    let mut groups: Map<_, _> = wanted.map(|key| (key, Vec::new())).collect();
+) -> SortedMap<&'a str, Vec<&'a Acl>> {
+    let mut groups: SortedMap<_, _> = wanted.map(|key| (key, Vec::new())).collect();
     for acl in acls {
         if let Some(group) = groups.get_mut(field(acl)) {
             group.push(*acl);

@@ -3,9 +3,7 @@
 //!
 //! With [`RESIGNATION_TAG`], any in-sync replica may instead remove itself (decision 0008).
 
-use std::collections::BTreeSet;
-
-use base::{NodeId, PartitionIndex};
+use base::{NodeId, PartitionIndex, SortedSet};
 use metadata::{
     Image, LEADER_UNCHANGED, LeaderRecovery, Partition, Topic, VersionedRecord, ids_of,
 };
@@ -186,7 +184,7 @@ fn check(
     if asked.partition_epoch < partition.partition_epoch {
         return Err(ErrorCode::INVALID_UPDATE_VERSION);
     }
-    let distinct: BTreeSet<NodeId> = wanted.iter().map(|(replica, _)| *replica).collect();
+    let distinct: SortedSet<NodeId> = wanted.iter().map(|(replica, _)| *replica).collect();
     let is_recovering = recovery == LeaderRecovery::Recovering;
     if distinct.len() != wanted.len()
         || distinct.iter().any(|replica| !partition.has_replica(*replica))

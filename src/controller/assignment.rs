@@ -1,6 +1,6 @@
 //! Assignments of replicas: those that a client gives, and those that are made here.
 
-use base::{LeaderEpoch, NodeId, Random, Uuid};
+use base::{CompactSort, LeaderEpoch, NodeId, Random, Uuid};
 use metadata::{
     Broker, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, Image, LeaderRecovery, Partition,
 };
@@ -26,7 +26,7 @@ pub(crate) fn check_manual(
         return refuse("a partition has no replicas.".to_owned());
     }
     let mut sorted = replicas.to_vec();
-    sorted.sort_unstable();
+    sorted.compact_sort();
     let mut previous = None;
     for id in sorted {
         let Some(broker) = image.broker(id) else {

@@ -1,9 +1,8 @@
 //! Brokers: how they register, come and go (`ClusterControlManager`, `BrokerHeartbeatManager`).
 
-use std::collections::BTreeSet;
 use std::fmt;
 
-use base::{Instant, NodeId, Uuid};
+use base::{Instant, NodeId, SortedSet, Uuid};
 use metadata::{
     Broker, DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, Image, METADATA_VERSION,
     VersionedRecord,
@@ -111,7 +110,7 @@ fn check_registration(
     if request.log_dirs.iter().any(|directory| reserved.contains(directory)) {
         return refuse("A log directory has a reserved id.".to_owned());
     }
-    let distinct: BTreeSet<_> = request.log_dirs.iter().collect();
+    let distinct: SortedSet<_> = request.log_dirs.iter().collect();
     if distinct.len() != request.log_dirs.len() {
         return refuse("Two log directories have the same id.".to_owned());
     }

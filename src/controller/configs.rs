@@ -1,9 +1,8 @@
 //! IncrementalAlterConfigs and AlterConfigs (`ConfigAdminManager`, `ConfigurationControlManager`).
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{CollectMap, LogLevels, NodeId};
+use base::{LogLevels, NodeId, SortedMap, SortedSet};
 use config::{AlterError, Altered, CORDONED_LOG_DIRS, Change, Layers, Operation, Pairs, Scope};
 use metadata::{Image, Resource, ResourceType, VersionedRecord, topic_name_error};
 use protocol::alter_configs_request::AlterableConfig as ReplacedConfig;
@@ -187,7 +186,7 @@ fn values_of(configs: &[ReplacedConfig]) -> Pairs {
     let values = configs
         .iter()
         .filter_map(|config| Some((config.name.to_string(), config.value.as_deref()?.to_owned())));
-    values.collect_map()
+    values.collect::<SortedMap<_, _>>()
 }
 
 /// The operation that needs no value.
@@ -219,7 +218,7 @@ fn decide<'a, C: Copy>(
     resources: impl Iterator<Item = (i8, &'a Str, C)> + Clone,
     mut change: impl FnMut(i8, &str, C) -> Result<Vec<VersionedRecord>, Refusal>,
 ) -> (Vec<VersionedRecord>, Results) {
-    let mut times_named: BTreeMap<(i8, &str), usize> = BTreeMap::new();
+    let mut times_named: SortedMap<(i8, &str), usize> = SortedMap::new();
     for (code, name, _) in resources.clone() {
         *times_named.entry((code, &**name)).or_default() += 1;
     }
@@ -270,7 +269,7 @@ pub fn check_config_keys<'a>(
     keys: impl Iterator<Item = (&'a str, bool)> + Clone,
 ) -> Result<(), ApiError> {
     let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     if !keys.clone().all(|(name, _)| seen.insert(name)) {
         return refuse("The request lists a config twice.".to_owned());
     }
@@ -456,7 +455,7 @@ fn check_cordon_route(
     route: Route,
     altered: &Altered,
 ) -> Result<(), ApiError> {
-    fn directories(list: Option<&str>) -> BTreeSet<&str> {
+    fn directories(list: Option<&str>) -> SortedSet<&str> {
         list.unwrap_or("").split(',').map(str::trim).filter(|path| !path.is_empty()).collect()
     }
     let old = image.config(resource, CORDONED_LOG_DIRS).map(|value| &**value);

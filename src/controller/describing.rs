@@ -1,9 +1,7 @@
 //! DescribeConfigs, which brokers and controllers answer alike: every key of a topic or node, with
 //! where its value comes from (`ConfigHelper`).
 
-use std::collections::BTreeSet;
-
-use base::{LogLevel, LogLevels, NodeId, TopicId};
+use base::{LogLevel, LogLevels, NodeId, SortedSet, TopicId};
 use config::{Entry, Layers, Source};
 use metadata::{Image, Resource, ResourceType};
 use protocol::describe_configs_request::DescribeConfigsResource;
@@ -39,7 +37,7 @@ pub struct OwnConfig<'a> {
 /// and repeats share a limit of 20,000 entries, past which they get INVALID_REQUEST.
 #[derive(Debug, Default)]
 pub struct DescribedSoFar {
-    topics: BTreeSet<TopicId>,
+    topics: SortedSet<TopicId>,
     entries: usize,
 }
 
@@ -192,7 +190,7 @@ fn result(
     // No keys at all stand for every key.
     let wanted = resource.configuration_keys.as_ref().filter(|wanted| !wanted.is_empty());
     if let Some(wanted) = wanted {
-        let mut unwanted: BTreeSet<Str> = configs.iter().map(|one| one.name.clone()).collect();
+        let mut unwanted: SortedSet<Str> = configs.iter().map(|one| one.name.clone()).collect();
         for name in wanted {
             unwanted.remove(name);
         }

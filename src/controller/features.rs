@@ -1,9 +1,8 @@
 //! UpdateFeatures (`FeatureControlManager`).
 
-use std::collections::BTreeMap;
 use std::fmt;
 
-use base::CollectMap;
+use base::SortedMap;
 use metadata::{
     Feature, Image, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, Resource, ResourceType,
     VersionRange, VersionedRecord,
@@ -51,15 +50,21 @@ pub fn update_features(
     mut quorum: QuorumVersion<'_>,
     request: &UpdateFeaturesRequest,
 ) -> Proposal<UpdateFeaturesResponse> {
-    let mut proposed: BTreeMap<String, i16> =
-        image.features().iter().map(|(name, level)| (name.to_string(), *level)).collect_map();
+    let mut proposed: SortedMap<String, i16> = image
+        .features()
+        .iter()
+        .map(|(name, level)| (name.to_string(), *level))
+        .collect::<SortedMap<_, _>>();
     for update in &request.feature_updates {
         proposed.insert(update.feature.to_string(), update.max_version_level);
     }
     let mut records = elr_safety_records(params, image, request);
     // A feature that is named twice gets what is said last.
     let numbered = request.feature_updates.iter().enumerate();
-    let last = numbered.clone().map(|(index, update)| (&*update.feature, index)).collect_map();
+    let last = numbered
+        .clone()
+        .map(|(index, update)| (&*update.feature, index))
+        .collect::<SortedMap<_, _>>();
     for (_, update) in numbered.filter(|(index, update)| last[&*update.feature] == *index) {
         match update_one(params, image, &mut quorum, update, &proposed) {
             Ok(record) => records.extend(record),
@@ -104,7 +109,7 @@ fn update_one(
     image: &Image,
     quorum: &mut QuorumVersion<'_>,
     update: &FeatureUpdateKey,
-    proposed: &BTreeMap<String, i16>,
+    proposed: &SortedMap<String, i16>,
 ) -> Result<Option<VersionedRecord>, ApiError> {
     let (name, level) = (&*update.feature, update.max_version_level);
     let refuse = |message: String| {

@@ -1,9 +1,7 @@
 //! How many partitions a client may have made and deleted in a second (KIP-599): the quota
 //! `controller_mutation_rate`, as `ControllerMutationQuotaManager` enforces it.
 
-use std::collections::BTreeMap;
-
-use base::{Duration, Instant};
+use base::{Duration, Instant, SortedMap};
 use config::SimpleSettings;
 use metadata::Image;
 use protocol::{ApiKey, ErrorCode, RequestFrame, Str};
@@ -27,7 +25,7 @@ pub struct MutationQuotas {
     /// How many seconds' worth a full bucket holds.
     window_seconds: f64,
     rules: Rules,
-    buckets: BTreeMap<Entity, Bucket>,
+    buckets: SortedMap<Entity, Bucket>,
 }
 
 /// It fills up by the quota, and a request may take more than there is (`TokenBucket`).
@@ -63,7 +61,7 @@ impl MutationQuotas {
     pub fn new(config: &SimpleSettings) -> Self {
         let windows = f64::from(config.controller_quota_window_num);
         let window_seconds = windows * f64::from(config.controller_quota_window_size_seconds);
-        Self { window_seconds, rules: Rules::new(MUTATION_RATE), buckets: BTreeMap::new() }
+        Self { window_seconds, rules: Rules::new(MUTATION_RATE), buckets: SortedMap::new() }
     }
 
     /// What a request of this user may do.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{CollectMap, NodeId};
+use base::{NodeId, SortedMap};
 use config::{BrokerConfig, Layers, Pairs};
 use metadata::{Image, Resource, ResourceType};
 
@@ -70,5 +70,5 @@ impl Params {
 /// What is set for a resource, as crate `config` takes it.
 pub(crate) fn pairs_of(image: &Image, resource: &Resource) -> Pairs {
     let set = image.configs(resource).into_iter().flat_map(|configs| configs.iter());
-    set.map(|(key, value)| (key.to_string(), value.to_string())).collect_map()
+    set.map(|(key, value)| (key.to_string(), value.to_string())).collect::<SortedMap<_, _>>()
 }

@@ -1,7 +1,7 @@
 //! How the replicas, the leader and the in-sync replicas of a partition change
 //! (`PartitionChangeBuilder`).
 
-use base::{NodeId, PartitionIndex, Uuid};
+use base::{CompactSort, NodeId, PartitionIndex, Uuid};
 use metadata::{
     DIRECTORY_UNASSIGNED, Image, LEADER_UNCHANGED, LeaderRecovery, Partition, Topic,
     VersionedRecord, ids_of,
@@ -51,7 +51,7 @@ impl Assignment {
         let without = |nodes: &[NodeId], others: &[NodeId]| {
             let mut left: Vec<NodeId> =
                 nodes.iter().copied().filter(|node| !others.contains(node)).collect();
-            left.sort_unstable();
+            left.compact_sort();
             left
         };
         let removing = without(&self.replicas, target);
@@ -250,7 +250,7 @@ impl<'a> PartitionChange<'a> {
         }
         let mut eligible: Vec<NodeId> =
             partition.elr.iter().chain(&partition.isr).copied().collect();
-        eligible.sort_unstable();
+        eligible.compact_sort();
         eligible.dedup();
         let is_lost = |replica: NodeId| self.has_died && self.leaving == Some(replica);
         eligible.retain(|replica| {

@@ -4,9 +4,7 @@
 //! replicas as possible, and over the brokers of a rack in turn. Brokers that are fenced come last,
 //! and never first, since the first replica is to lead.
 
-use std::collections::BTreeMap;
-
-use base::{NodeId, Random};
+use base::{NodeId, Random, SortedMap};
 use metadata::{Broker, Image};
 
 /// A list of brokers from which each round takes in turn, beginning one further on.
@@ -71,7 +69,7 @@ pub(crate) struct Placer<'a> {
 
 impl<'a> Placer<'a> {
     pub(crate) fn new(image: &Image, random: &'a mut Random) -> Self {
-        let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
+        let mut racks: SortedMap<Option<&str>, Rack> = SortedMap::new();
         let usable = image.brokers().values().filter(|broker| can_take_partitions(broker));
         for broker in usable.clone() {
             let rack = racks.entry(broker.rack.as_deref()).or_default();
@@ -178,8 +176,8 @@ fn shuffle<T>(items: &mut [T], random: &mut Random) {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
 
+    use base::SortedSet;
     use proptest::prelude::*;
 
     use super::*;
@@ -207,12 +205,12 @@ mod tests {
                     && usize::try_from(replication_factor).expect("small") <= brokers.len();
                 prop_assert_eq!(placed.is_ok(), possible);
                 let Ok(placed) = placed else { return Ok(()) };
-                let distinct: BTreeSet<_> = placed.iter().collect();
+                let distinct: SortedSet<_> = placed.iter().collect();
                 prop_assert_eq!(distinct.len(), placed.len());
                 prop_assert!(!image.broker(placed[0]).expect("is registered").fenced);
                 // One rack has two only where every other rack with a broker left has one.
-                let racks_all: BTreeSet<_> = brokers.iter().map(|(_, rack, _)| rack).collect();
-                let racks_used: BTreeSet<_> = placed
+                let racks_all: SortedSet<_> = brokers.iter().map(|(_, rack, _)| rack).collect();
+                let racks_used: SortedSet<_> = placed
                     .iter()
                     .map(|id| image.broker(*id).expect("is registered").rack.clone())
                     .collect();

@@ -1,10 +1,9 @@
 //! AlterClientQuotas (`ClientQuotaControlManager`, KIP-546).
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::net::Ipv6Addr;
 
-use base::CollectMap;
+use base::{CompactSort, SortedMap};
 use metadata::{Image, QuotaEntity, Quotas, VersionedRecord};
 use protocol::alter_client_quotas_request::{EntryData as Asked, OpData};
 use protocol::alter_client_quotas_response::{EntityData, EntryData as Answered};
@@ -53,7 +52,7 @@ pub fn alter_client_quotas(
 ) -> Proposal<AlterClientQuotasResponse> {
     let mut records = Vec::new();
     let mut results: Vec<(Entity, Result<(), ApiError>)> = Vec::new();
-    let mut places: BTreeMap<Entity, usize> = BTreeMap::new();
+    let mut places: SortedMap<Entity, usize> = SortedMap::new();
     for asked in &request.entries {
         let entity = Entity::of(asked);
         let named_before = places.get(&entity).copied();
@@ -95,7 +94,7 @@ impl Entity {
             let rank = ENTITY_TYPES.iter().position(|known| **known == *part.entity_type);
             ((rank, &part.entity_type), &part.entity_name)
         });
-        let parts = parts.collect_map().into_iter();
+        let parts = parts.collect::<SortedMap<_, _>>().into_iter();
         Self(parts.map(|((_, entity_type), name)| (entity_type.clone(), name.clone())).collect())
     }
 
@@ -134,7 +133,7 @@ impl Entity {
         let mut parts: Vec<_> = parts
             .map(|(entity_type, name)| ((&**entity_type).into(), name.as_deref().map(Into::into)))
             .collect();
-        parts.sort_unstable();
+        parts.compact_sort();
         QuotaEntity(parts)
     }
 
@@ -221,7 +220,7 @@ fn check(limits: &[(&str, Limit)], key: &str, value: f64) -> Result<(), ApiError
 
 fn names_key_twice(operations: &[OpData]) -> bool {
     let mut keys: Vec<&str> = operations.iter().map(|operation| &*operation.key).collect();
-    keys.sort_unstable();
+    keys.compact_sort();
     !keys.is_sorted_by(|left, right| left < right)
 }
 

@@ -4,9 +4,7 @@
 //! record. Whoever becomes active gives every broker a whole session, since it cannot know when
 //! they were heard of.
 
-use std::collections::BTreeMap;
-
-use base::{Duration, Instant, NodeId};
+use base::{Duration, Instant, NodeId, SortedMap};
 use metadata::Image;
 
 /// What the controller remembers of a broker.
@@ -27,14 +25,14 @@ struct Session {
 #[derive(Clone, Debug)]
 pub struct Sessions {
     timeout: Duration,
-    by_broker: BTreeMap<NodeId, Session>,
+    by_broker: SortedMap<NodeId, Session>,
 }
 
 impl Sessions {
     /// Nobody yet. A session ends when nothing was heard for `timeout`
     /// (`broker.session.timeout.ms`).
     pub fn new(timeout: Duration) -> Self {
-        Self { timeout, by_broker: BTreeMap::new() }
+        Self { timeout, by_broker: SortedMap::new() }
     }
 
     /// The controller becomes active: whoever is not fenced has been heard of just now.

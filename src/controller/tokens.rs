@@ -1,10 +1,9 @@
 //! Delegation tokens (KIP-48, KIP-373).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use acl::{Access, Operation, Resource};
-use base::{Principal, Uuid};
+use base::{Principal, SortedSet, Uuid};
 use config::BrokerConfig;
 use metadata::{DelegationToken, Image};
 use protocol::describe_delegation_token_response::{
@@ -130,7 +129,7 @@ impl Tokens<'_> {
                 return DescribeDelegationTokenResponse { error_code, ..Default::default() };
             }
         };
-        let wanted: Option<BTreeSet<String>> = request.owners.as_ref().map(|owners| {
+        let wanted: Option<SortedSet<String>> = request.owners.as_ref().map(|owners| {
             owners.iter().map(|it| format!("{}:{}", it.principal_type, it.principal_name)).collect()
         });
         let access = self.access.quiet();

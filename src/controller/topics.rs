@@ -1,8 +1,6 @@
 //! CreateTopics and DeleteTopics (`ReplicationControlManager`, `ControllerApis`).
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::{CollectMap, NodeId, PartitionIndex, Random, TopicId, Uuid};
+use base::{NodeId, PartitionIndex, Random, SortedMap, SortedSet, TopicId, Uuid};
 use config::{Layers, Pairs};
 use metadata::{
     Image, METADATA_TOPIC, Partition, Topic, VersionedRecord, nodes_of, topic_name_error,
@@ -142,7 +140,7 @@ fn check_new(params: &Params, image: &Image, topic: &CreatableTopic) -> Result<P
         let value = config.value.as_ref()?;
         Some((config.name.to_string(), value.to_string()))
     });
-    let configs: Pairs = set.collect_map();
+    let configs: Pairs = set.collect::<SortedMap<_, _>>();
     if !configs.is_empty() {
         crate::configs::check_sizes(configs.values())?;
         config::check_new_topic(&params.config, &configs).map_err(crate::configs::refused)?;
@@ -197,7 +195,7 @@ fn assigned_partitions(image: &Image, topic: &CreatableTopic) -> Result<Vec<Part
     }
     let refuse =
         |message: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
-    let mut partitions: BTreeMap<i32, Partition> = BTreeMap::new();
+    let mut partitions: SortedMap<i32, Partition> = SortedMap::new();
     let mut replication_factor = None;
     for assignment in &topic.assignments {
         let index = assignment.partition_index;
@@ -319,7 +317,7 @@ pub fn delete_topics(
         });
     }
     let mut records = Vec::new();
-    let mut doomed: BTreeMap<TopicId, &Topic> = BTreeMap::new();
+    let mut doomed: SortedMap<TopicId, &Topic> = SortedMap::new();
     for id in asked.ids {
         match image.topic(id) {
             Some(topic) => drop(doomed.insert(id, topic)),
@@ -361,9 +359,9 @@ pub fn delete_topics(
 
 /// The topics that a DeleteTopics names, each once.
 struct Asked {
-    names: BTreeSet<Str>,
-    ids: BTreeSet<TopicId>,
-    repeated_ids: BTreeSet<TopicId>,
+    names: SortedSet<Str>,
+    ids: SortedSet<TopicId>,
+    repeated_ids: SortedSet<TopicId>,
     refused: Vec<DeletableTopicResult>,
 }
 
@@ -373,8 +371,8 @@ impl Asked {
             deleted(name, id, Err(ApiError::new(ErrorCode::INVALID_REQUEST, message)))
         };
         let mut refused = Vec::new();
-        let (mut names, mut repeated_names) = (BTreeSet::new(), BTreeSet::new());
-        let (mut ids, mut repeated_ids) = (BTreeSet::new(), BTreeSet::new());
+        let (mut names, mut repeated_names) = (SortedSet::new(), SortedSet::new());
+        let (mut ids, mut repeated_ids) = (SortedSet::new(), SortedSet::new());
         let mut add_name = |name: &Str| {
             if !names.insert(name.clone()) {
                 repeated_names.insert(name.clone());
@@ -423,7 +421,7 @@ fn deleted(name: Option<&Str>, id: TopicId, result: Result<(), ApiError>) -> Del
 }
 
 /// The names that occur more than once.
-pub fn repeated<T: Ord + Clone>(names: impl Iterator<Item = T>) -> BTreeSet<T> {
-    let mut seen = BTreeSet::new();
+pub fn repeated<T: Ord + Clone>(names: impl Iterator<Item = T>) -> SortedSet<T> {
+    let mut seen = SortedSet::new();
     names.filter(|name| !seen.insert(name.clone())).collect()
 }

@@ -1,8 +1,6 @@
 //! Responses that wait for the high watermark or their deadline, whichever comes first.
 
-use std::collections::BTreeSet;
-
-use base::{Instant, Map, Token};
+use base::{Instant, Map, SortedSet, Token};
 
 use crate::position::Position;
 
@@ -11,19 +9,19 @@ type Key = (Position, u64);
 
 #[derive(Debug)]
 pub(crate) struct DeferredResponses<R> {
-    order: BTreeSet<Key>,
+    order: SortedSet<Key>,
     /// By arrival.
     responses: Map<u64, (Instant, Token, R)>,
-    deadlines: BTreeSet<(Instant, Key)>,
+    deadlines: SortedSet<(Instant, Key)>,
     arrivals: u64,
 }
 
 impl<R> DeferredResponses<R> {
     pub(crate) fn new() -> Self {
         Self {
-            order: BTreeSet::new(),
+            order: SortedSet::new(),
             responses: Map::default(),
-            deadlines: BTreeSet::new(),
+            deadlines: SortedSet::new(),
             arrivals: 0,
         }
     }

@@ -1,9 +1,8 @@
 //! Runs a state machine in which each request adds to a named sum and returns the result.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{Instant, LeaderEpoch, Now, Offset, ProducerEpoch, ProducerId, Token};
+use base::{Instant, LeaderEpoch, Now, Offset, ProducerEpoch, ProducerId, SortedMap, Token};
 use bytes::Bytes;
 use records::{BatchBuilder, Batches, Compression, ControlKey, ControlType, NewRecord};
 
@@ -16,7 +15,7 @@ const PRODUCER: TransactionalProducer =
 
 #[derive(Debug, Default)]
 struct Sums {
-    sums: BTreeMap<Vec<u8>, u8>,
+    sums: SortedMap<Vec<u8>, u8>,
     uncommitted: Uncommitted<Vec<u8>, u8>,
     ended: Vec<(i64, bool)>,
     updates: Vec<(u8, u8)>,
@@ -245,7 +244,7 @@ fn a_load_skips_partial_and_repeated_batches_and_fails_on_corruption() {
     let torn = Bytes::copy_from_slice(&log[..log.len() - 1]);
     assert_eq!(loading.load(torn).unwrap(), Offset(1));
     assert_eq!(loading.load(log.into()).unwrap(), Offset(2), "the first is skipped");
-    assert_eq!(loading.machine().sums, BTreeMap::from([(b"a".to_vec(), 2), (b"b".to_vec(), 7)]));
+    assert_eq!(loading.machine().sums, SortedMap::from([(b"a".to_vec(), 2), (b"b".to_vec(), 7)]));
     assert_eq!(loading.phase(), Phase::Loading);
 
     let mut damaged = second.bytes().to_vec();

@@ -1,7 +1,9 @@
 //! The committed values of entries that uncommitted records have changed.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use base::sorted::Entry;
+use std::collections::VecDeque;
+
+use base::SortedMap;
 
 use crate::position::Position;
 
@@ -13,13 +15,13 @@ use crate::position::Position;
 #[derive(Debug)]
 pub struct Uncommitted<K, V> {
     /// The value before each uncommitted change of a key, oldest first. `None` is no entry.
-    previous: BTreeMap<K, VecDeque<Option<V>>>,
+    previous: SortedMap<K, VecDeque<Option<V>>>,
     changes: VecDeque<(Position, K)>,
 }
 
 impl<K, V> Default for Uncommitted<K, V> {
     fn default() -> Self {
-        Self { previous: BTreeMap::new(), changes: VecDeque::new() }
+        Self { previous: SortedMap::new(), changes: VecDeque::new() }
     }
 }
 

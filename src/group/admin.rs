@@ -1,8 +1,6 @@
 //! ListGroups, DescribeGroups and DeleteGroups for one coordinator's groups.
 
-use std::collections::BTreeSet;
-
-use base::Token;
+use base::{SortedSet, Token};
 use protocol::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use protocol::list_groups_response::ListedGroup;
 use protocol::{
@@ -82,7 +80,7 @@ impl GroupCoordinator {
         request: &DeleteGroupsRequest,
         ticket: Token,
     ) -> DeleteGroupsResponse {
-        let names: BTreeSet<&Str> = request.groups_names.iter().collect();
+        let names: SortedSet<&Str> = request.groups_names.iter().collect();
         let mut results = Vec::new();
         for id in names {
             let outcome = match self.shares.get(id) {
@@ -129,7 +127,7 @@ impl GroupCoordinator {
 pub fn reduce_list_filters(request: &ListGroupsRequest) -> ListGroupsRequest {
     let typed = TYPES.iter().flat_map(|(_, states)| states.iter().copied());
     let states = GroupState::ALL.map(GroupState::name).into_iter().chain(typed);
-    let states = BTreeSet::from_iter(states).into_iter().filter(|state| has_state(request, state));
+    let states = SortedSet::from_iter(states).into_iter().filter(|state| has_state(request, state));
     let types =
         TYPES.iter().map(|(name, _)| *name).chain([CLASSIC]).filter(|kind| has_type(request, kind));
     // No listed group is dead. That entry keeps a filter from being empty, which matches all.

@@ -2,8 +2,7 @@
 //!
 //! An id belongs to at most one group. It changes its type only to or from a classic group.
 
-use std::collections::BTreeSet;
-
+use base::SortedSet;
 use protocol::{ErrorCode, Str};
 
 use crate::assignor::SLICE_WORK;
@@ -91,7 +90,7 @@ impl GroupCoordinator {
         &mut self,
         turn: &mut GroupTurn<'_>,
         cx: Context<'_>,
-        members: &BTreeSet<Str>,
+        members: &SortedSet<Str>,
         reason: &str,
     ) -> Result<(), ErrorCode> {
         for member in members {
@@ -123,7 +122,7 @@ impl GroupCoordinator {
             let Some(((id, member), reason)) = expired else { break };
             let topics = self.find(&id).map(AnyGroup::topics_version);
             let cx = context(turn, &id);
-            if self.remove_members(turn, cx, &BTreeSet::from([member]), reason).is_err() {
+            if self.remove_members(turn, cx, &SortedSet::from([member]), reason).is_err() {
                 tracing::warn!(group = ?id, "member tombstones exceed the batch size limit");
             }
             // Hashing the remaining topics has used up the slice.

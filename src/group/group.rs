@@ -1,8 +1,6 @@
 //! A classic group and its members (Kafka's `ClassicGroup`).
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::{TimerId, Token};
+use base::{SortedMap, SortedSet, TimerId, Token};
 use bytes::Bytes;
 use coordinator::Position;
 use protocol::join_group_response::JoinGroupResponseMember;
@@ -88,12 +86,12 @@ pub(crate) struct Group {
     pub(crate) leader: Option<Str>,
     /// Where the latest assignment was written.
     pub(crate) assigned_at: Position,
-    members: BTreeMap<Str, Member>,
-    static_members: BTreeMap<Str, Str>,
+    members: SortedMap<Str, Member>,
+    static_members: SortedMap<Str, Str>,
     /// Member ids that were issued but have not joined yet.
-    pub(crate) pending: BTreeMap<Str, TimerId>,
+    pub(crate) pending: SortedMap<Str, TimerId>,
     /// Members that have not sent SyncGroup in this generation.
-    pub(crate) pending_sync: BTreeSet<Str>,
+    pub(crate) pending_sync: SortedSet<Str>,
     /// Whether the rebalance in preparation is the first since the group was empty.
     pub(crate) is_initial: bool,
     /// Whether a member joined during the current initial delay.
@@ -101,9 +99,9 @@ pub(crate) struct Group {
     pub(crate) join_timer: Option<TimerId>,
     pub(crate) sync_timer: Option<TimerId>,
     /// The subscribed topics, if the subscriptions can be parsed.
-    pub(crate) subscribed: Option<BTreeSet<Str>>,
+    pub(crate) subscribed: Option<SortedSet<Str>>,
     /// How many members support each protocol.
-    support: BTreeMap<Str, usize>,
+    support: SortedMap<Str, usize>,
     joined: usize,
 }
 
@@ -117,21 +115,21 @@ impl Group {
             protocol_name: None,
             leader: None,
             assigned_at: Position::default(),
-            members: BTreeMap::new(),
-            static_members: BTreeMap::new(),
-            pending: BTreeMap::new(),
-            pending_sync: BTreeSet::new(),
+            members: SortedMap::new(),
+            static_members: SortedMap::new(),
+            pending: SortedMap::new(),
+            pending_sync: SortedSet::new(),
             is_initial: false,
             new_member_added: false,
             join_timer: None,
             sync_timer: None,
             subscribed: None,
-            support: BTreeMap::new(),
+            support: SortedMap::new(),
             joined: 0,
         }
     }
 
-    pub(crate) fn members(&self) -> &BTreeMap<Str, Member> {
+    pub(crate) fn members(&self) -> &SortedMap<Str, Member> {
         &self.members
     }
 
@@ -255,7 +253,7 @@ impl Group {
     /// The protocol with the most votes among those that all members support.
     pub(crate) fn select_protocol(&self) -> Option<Str> {
         let everyone = self.members.len();
-        let mut votes: BTreeMap<&Str, usize> = BTreeMap::new();
+        let mut votes: SortedMap<&Str, usize> = SortedMap::new();
         for member in self.members.values() {
             let mut names = member.protocols.iter().map(|(name, _)| name);
             if let Some(name) = names.find(|name| self.support.get(*name) == Some(&everyone)) {
@@ -333,15 +331,15 @@ impl Group {
     }
 
     /// The topics in the members' subscriptions, which every version writes first.
-    pub(crate) fn read_subscriptions(&self) -> Option<BTreeSet<Str>> {
+    pub(crate) fn read_subscriptions(&self) -> Option<SortedSet<Str>> {
         if !self.uses_consumer_protocol() {
             return None;
         }
         if self.members.is_empty() {
-            return Some(BTreeSet::new());
+            return Some(SortedSet::new());
         }
         let protocol = self.protocol_name.as_ref()?;
-        let mut topics = BTreeSet::new();
+        let mut topics = SortedSet::new();
         for member in self.members.values() {
             let mut reader = Reader::new(member.metadata(protocol));
             reader.i16().ok()?;

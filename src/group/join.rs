@@ -1,8 +1,6 @@
 //! JoinGroup.
 
-use std::collections::BTreeSet;
-
-use base::Token;
+use base::{SortedSet, Token};
 use bytes::Bytes;
 use protocol::{ErrorCode, JoinGroupRequest, JoinGroupResponse, Str};
 
@@ -319,7 +317,7 @@ fn check(
 
 fn read(call: &GroupCall, request: &JoinGroupRequest, ticket: Token) -> Join {
     let mut protocols: Vec<(Str, Bytes)> = Vec::new();
-    let mut names = BTreeSet::new();
+    let mut names = SortedSet::new();
     for protocol in &request.protocols {
         if names.insert(&protocol.name) {
             let metadata = Bytes::copy_from_slice(&protocol.metadata);

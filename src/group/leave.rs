@@ -1,7 +1,6 @@
 //! LeaveGroup.
 
-use std::collections::BTreeSet;
-
+use base::SortedSet;
 use protocol::leave_group_request::MemberIdentity;
 use protocol::leave_group_response::MemberResponse;
 use protocol::{ErrorCode, LeaveGroupRequest, LeaveGroupResponse, Str};
@@ -28,7 +27,7 @@ impl GroupCoordinator {
         let single =
             [MemberIdentity { member_id: request.member_id.clone(), ..Default::default() }];
         let leaving = if version < LEAVE_VERSION_MEMBERS { &single[..] } else { &request.members };
-        let (mut members, mut removed) = (Vec::new(), BTreeSet::new());
+        let (mut members, mut removed) = (Vec::new(), SortedSet::new());
         for member in leaving {
             let outcome = match self.consumers.get(&id) {
                 Some(group) => classic::leaving(group, member).map(|id| removed.extend([id])),

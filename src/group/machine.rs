@@ -1,8 +1,6 @@
 //! The state machine for one partition of `__consumer_offsets`: replay and request dispatch.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::{Instant, Random, TimerId, Timers, Token, millis};
+use base::{Instant, Random, SortedMap, SortedSet, TimerId, Timers, Token, millis};
 use bytes::Bytes;
 use coordinator::{CoordinatorError, Marker, Position, Replayed, StateMachine, Turn};
 use metadata::Image;
@@ -68,7 +66,7 @@ pub struct GroupCoordinator {
     pub(crate) config: GroupConfig,
     pub(crate) random: Random,
     /// The classic groups. An id belongs to at most one group of any type.
-    pub(crate) groups: BTreeMap<Str, Group>,
+    pub(crate) groups: SortedMap<Str, Group>,
     pub(crate) consumers: ConsumerGroups,
     pub(crate) shares: ShareGroups,
     pub(crate) share_jobs: Jobs,
@@ -94,7 +92,7 @@ impl GroupCoordinator {
             streams: StreamsGroups::new(config.streams.clone()),
             config,
             random,
-            groups: BTreeMap::new(),
+            groups: SortedMap::new(),
             unknown_records: 0,
             offsets: Offsets::default(),
             visible: Visible::default(),
@@ -474,7 +472,7 @@ impl StateMachine for GroupCoordinator {
         }
         self.share_jobs.rollback(turn, position);
         self.typed_mut().into_iter().for_each(|it| it.rollback(turn.now, turn.metadata, position));
-        let mut restored = BTreeSet::new();
+        let mut restored = SortedSet::new();
         while let Some((id, previous)) = self.visible.undo_after(position) {
             self.evict(turn, &id, ErrorCode::NOT_COORDINATOR);
             self.groups.extend(previous.map(|group| (id.clone(), group)));

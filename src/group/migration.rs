@@ -8,10 +8,8 @@
 //!
 //! A conversion is one atomic write. The offsets stay as they are.
 
-use std::collections::BTreeSet;
-
 use acl::Grants;
-use base::Uuid;
+use base::{SortedSet, Uuid};
 use coordinator::KeyValue;
 use protocol::{
     ConsumerGroupHeartbeatRequest as Request, ConsumerGroupHeartbeatResponse as Response,
@@ -97,7 +95,7 @@ impl GroupCoordinator {
         &mut self,
         turn: &mut GroupTurn<'_>,
         cx: Context<'_>,
-        members: &BTreeSet<Str>,
+        members: &SortedSet<Str>,
     ) -> bool {
         if self.consumers.get(cx.id).is_none() {
             return false;
@@ -128,7 +126,7 @@ impl GroupCoordinator {
         if member_epoch == STATIC_LEAVE_EPOCH {
             self.consumers.reserve(turn, cx, &id)?;
         } else {
-            self.remove_members(turn, cx, &BTreeSet::from([id.clone()]), "member left")?;
+            self.remove_members(turn, cx, &SortedSet::from([id.clone()]), "member left")?;
         }
         Ok(Response { member_id: Some(id), member_epoch, ..Default::default() })
     }

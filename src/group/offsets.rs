@@ -3,10 +3,9 @@
 //!
 //! A method that changes state takes the position of its write, or `None` during a load.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use base::{CollectMap, CompactSort, ProducerId, Uuid};
+use base::{CompactSort, ProducerId, SortedMap, SortedSet, Uuid};
 use coordinator::{Position, Uncommitted};
 use protocol::Str;
 
@@ -15,7 +14,7 @@ pub(crate) type TopicPartition = (Str, i32);
 /// A group id and a partition.
 pub(crate) type OffsetKey = (Str, TopicPartition);
 /// The offsets of one group.
-pub(crate) type GroupOffsets = BTreeMap<TopicPartition, OffsetAndMetadata>;
+pub(crate) type GroupOffsets = SortedMap<TopicPartition, OffsetAndMetadata>;
 
 /// The value of an offset commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,12 +50,12 @@ struct Pending {
 /// The latest offsets, with undo logs for the changes above the high watermark.
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
-    by_group: BTreeMap<Str, GroupOffsets>,
+    by_group: SortedMap<Str, GroupOffsets>,
     count: u64,
     undo: Uncommitted<OffsetKey, OffsetAndMetadata>,
     /// In log order, with one entry per producer.
-    pending: BTreeMap<OffsetKey, Vec<Pending>>,
-    pending_by_producer: BTreeSet<(ProducerId, OffsetKey)>,
+    pending: SortedMap<OffsetKey, Vec<Pending>>,
+    pending_by_producer: SortedSet<(ProducerId, OffsetKey)>,
     pending_undo: Uncommitted<OffsetKey, Vec<Pending>>,
 }
 
@@ -79,7 +78,8 @@ impl Offsets {
     pub(crate) fn visible(&self, group: &Str) -> VisibleOffsets<'_> {
         let changed = self.undo.changed_from(first_key(group));
         let changed = changed.take_while(|((id, _), _)| id == group);
-        let changed = changed.map(|((_, partition), value)| (partition, value)).collect_map();
+        let changed =
+            changed.map(|((_, partition), value)| (partition, value)).collect::<SortedMap<_, _>>();
         VisibleOffsets { latest: self.of(group), changed }
     }
 
@@ -238,7 +238,7 @@ impl Offsets {
 /// The offsets of one group at the high watermark.
 pub(crate) struct VisibleOffsets<'a> {
     latest: Option<&'a GroupOffsets>,
-    changed: BTreeMap<&'a TopicPartition, Option<&'a OffsetAndMetadata>>,
+    changed: SortedMap<&'a TopicPartition, Option<&'a OffsetAndMetadata>>,
 }
 
 impl<'a> VisibleOffsets<'a> {

@@ -1,5 +1,6 @@
 //! Sorted lists of topic names and partitions, and their form in messages.
 
+use base::CompactSort;
 use protocol::Str;
 
 use crate::assignor::{Partition, TopicNames};
@@ -12,7 +13,7 @@ pub(crate) fn topic_names(names: &[Str]) -> TopicNames {
 /// The distinct items in order.
 pub(crate) fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
     let mut items: Vec<T> = items.collect();
-    items.sort_unstable();
+    items.compact_sort();
     items.dedup();
     items
 }

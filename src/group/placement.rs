@@ -2,8 +2,7 @@
 //!
 //! Splitting drops repetitions, so that a short request cannot multiply a large group's state.
 
-use std::collections::BTreeMap;
-
+use base::SortedMap;
 use protocol::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use protocol::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponseTopic,
@@ -31,9 +30,9 @@ pub(crate) fn java_hash(text: &str) -> i32 {
 }
 
 /// The distinct groups by the partition of `__consumer_offsets`, which has `partitions`.
-pub fn by_partition(groups: &[Str], partitions: i32) -> BTreeMap<i32, Vec<Str>> {
-    let mut by_partition: BTreeMap<i32, Vec<Str>> = BTreeMap::new();
-    let mut seen = base::Set::default();
+pub fn by_partition(groups: &[Str], partitions: i32) -> SortedMap<i32, Vec<Str>> {
+    let mut by_partition: SortedMap<i32, Vec<Str>> = SortedMap::new();
+    let mut seen = base::SortedSet::default();
     for group in groups.iter().filter(|group| seen.insert(*group)) {
         let partition = coordinator_partition(group, partitions);
         by_partition.entry(partition).or_default().push(group.clone());
@@ -64,7 +63,7 @@ pub fn split_offset_fetch(
 /// Leaves a group at most one entry for all its offsets, and one that names each partition once.
 fn without_repetitions(groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchRequestGroup> {
     let mut merged: Vec<OffsetFetchRequestGroup> = Vec::new();
-    let mut indexes = base::Map::default();
+    let mut indexes = base::SortedMap::default();
     for group in groups {
         let key = (group.group_id.clone(), group.topics.is_some());
         let index = *indexes.entry(key).or_insert(merged.len());
@@ -75,7 +74,7 @@ fn without_repetitions(groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchR
         }
     }
     for topics in merged.iter_mut().filter_map(|group| group.topics.as_mut()) {
-        let mut seen: BTreeMap<_, base::Set<i32>> = BTreeMap::new();
+        let mut seen: SortedMap<_, base::SortedSet<i32>> = SortedMap::new();
         topics.retain_mut(|topic| {
             let seen = seen.entry((topic.name.clone(), topic.topic_id)).or_default();
             let is_first = seen.is_empty();

@@ -1,8 +1,6 @@
 //! The requests for share groups, and their continuation once the share coordinator has responded.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::{CollectMap, Duration, Offset, PartitionIndex, Token, TopicId};
+use base::{Duration, Offset, PartitionIndex, SortedMap, SortedSet, Token, TopicId};
 
 use protocol::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition as AlteredPartition,
@@ -98,8 +96,11 @@ impl GroupCoordinator {
         if !matches!(outcome.purpose, Purpose::AlterOffsets(_)) {
             outcome.failed.retain(|(topic, _), _| cx.image.topic(*topic).is_some());
         }
-        let failed_topics: BTreeMap<TopicId, &Failure> =
-            outcome.failed.iter().map(|((topic, _), failure)| (*topic, failure)).collect_map();
+        let failed_topics: SortedMap<TopicId, &Failure> = outcome
+            .failed
+            .iter()
+            .map(|((topic, _), failure)| (*topic, failure))
+            .collect::<SortedMap<_, _>>();
         if let Some(Failure { code, message }) = failed_topics.values().next() {
             tracing::warn!(group = ?id, purpose = ?outcome.purpose, ?code, error = ?message,
                 partitions = outcome.failed.len(), "failed to update share partition state");
@@ -167,7 +168,7 @@ impl GroupCoordinator {
         self.check_type::<Share>(id, member_epoch)?;
         if member_epoch == LEAVE_EPOCH {
             self.shares.group(cx).roster().identify(&member, None)?;
-            self.remove_members(turn, cx, &BTreeSet::from([member.clone()]), "member left")?;
+            self.remove_members(turn, cx, &SortedSet::from([member.clone()]), "member left")?;
             let member_id = Some(member);
             return Ok(ShareGroupHeartbeatResponse {
                 member_id,
@@ -194,7 +195,7 @@ impl GroupCoordinator {
         let cx = context(turn, id);
         self.check_type::<Share>(id, JOIN_EPOCH).map_err(|error| error.0)?;
         self.check_idle(id)?;
-        let (mut responses, mut starts) = (Vec::new(), BTreeMap::new());
+        let (mut responses, mut starts) = (Vec::new(), SortedMap::new());
         for requested in &request.topics {
             let topic = cx.image.topic_by_name(&requested.topic_name);
             let partitions = requested.partitions.iter().map(|it| {
@@ -232,7 +233,7 @@ impl GroupCoordinator {
         let cx = context(turn, id);
         let state = self.shares.get(id).ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?.own().partitions();
         self.check_idle(id)?;
-        let mut topics = BTreeSet::new();
+        let mut topics = SortedSet::new();
         let responses = request.topics.iter().map(|requested| {
             let deleted = DeleteShareGroupOffsetsResponseTopic {
                 topic_name: requested.topic_name.clone(),
@@ -271,7 +272,7 @@ impl GroupCoordinator {
         &mut self,
         cx: Context<'_>,
         Outcome { purpose, succeeded, .. }: &Outcome,
-        failed_topics: &BTreeMap<TopicId, &Failure>,
+        failed_topics: &SortedMap<TopicId, &Failure>,
     ) {
         let complete = succeeded.iter().filter(|it| !failed_topics.contains_key(&it.0));
         self.shares.update_partitions(cx, |state| match purpose {

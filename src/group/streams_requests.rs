@@ -1,7 +1,6 @@
 //! The coordinator's requests for streams groups. A join may replace an empty classic group.
 
-use std::collections::BTreeSet;
-
+use base::SortedSet;
 use protocol::{Str, StreamsGroupHeartbeatRequest as Request};
 
 use crate::machine::{GroupCoordinator, GroupTurn, context};
@@ -51,7 +50,7 @@ impl GroupCoordinator {
         if request.member_epoch == STATIC_LEAVE_EPOCH {
             self.streams.reserve(turn, cx, member)?;
         } else {
-            self.remove_members(turn, cx, &BTreeSet::from([member.clone()]), "member left")?;
+            self.remove_members(turn, cx, &SortedSet::from([member.clone()]), "member left")?;
         }
         Ok(reply)
     }

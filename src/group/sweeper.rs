@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{Duration, Instant, Set, TopicId};
+use base::{Duration, Instant, SortedSet, TopicId};
 use coordinator::{Position, StateMachine, Turn};
 use metadata::{Image, TopicChange};
 use protocol::Str;
@@ -31,9 +31,9 @@ pub(crate) enum Stage {
 
 #[derive(Debug, Default)]
 pub(crate) struct DeletedTopics {
-    pub(crate) ids: Set<TopicId>,
+    pub(crate) ids: SortedSet<TopicId>,
     /// For the offsets that were stored without a topic id.
-    names: Set<Arc<str>>,
+    names: SortedSet<Arc<str>>,
 }
 
 /// The passes in progress.

@@ -1,8 +1,6 @@
 //! SyncGroup and Heartbeat.
 
-use std::collections::BTreeMap;
-
-use base::{CollectMap, Token};
+use base::{SortedMap, Token};
 use bytes::Bytes;
 use protocol::{ErrorCode, HeartbeatRequest, Str, SyncGroupRequest};
 
@@ -58,8 +56,8 @@ impl GroupCoordinator {
     /// Stores the leader's assignment.
     fn assign(&mut self, turn: &mut GroupTurn<'_>, id: &Str, request: &SyncGroupRequest) {
         let given = request.assignments.iter();
-        let given: BTreeMap<&str, &Bytes> =
-            given.map(|part| (&*part.member_id, &part.assignment)).collect_map();
+        let given: SortedMap<&str, &Bytes> =
+            given.map(|part| (&*part.member_id, &part.assignment)).collect::<SortedMap<_, _>>();
         let assignment = |member: &str| -> Bytes {
             given.get(member).map(|part| Bytes::copy_from_slice(part)).unwrap_or_default()
         };

@@ -3,8 +3,7 @@
 //! Assignments and the existence of a group are read as committed. Membership and the
 //! progress of a rebalance have no records of their own and are read as they are now.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use base::{SortedMap, SortedSet};
 use coordinator::{Position, Uncommitted};
 use protocol::Str;
 
@@ -17,7 +16,7 @@ pub(crate) struct Visible {
     groups: Uncommitted<Str, Group>,
     /// Groups with offsets loaded from above the high watermark. The previous leader may have
     /// acknowledged them, so neither they nor the values before them can be served yet.
-    in_doubt: BTreeSet<Str>,
+    in_doubt: SortedSet<Str>,
     /// The end of the loaded log.
     loaded: Position,
 }
@@ -58,7 +57,7 @@ impl Visible {
 
     pub(crate) fn group<'a>(
         &'a self,
-        latest: &'a BTreeMap<Str, Group>,
+        latest: &'a SortedMap<Str, Group>,
         id: &Str,
     ) -> Option<&'a Group> {
         self.groups.committed(id, latest.get(id))
@@ -66,7 +65,7 @@ impl Visible {
 
     pub(crate) fn groups<'a>(
         &'a self,
-        latest: &'a BTreeMap<Str, Group>,
+        latest: &'a SortedMap<Str, Group>,
     ) -> impl Iterator<Item = (&'a Str, &'a Group)> {
         let present = latest.iter().map(|(id, group)| (id, self.groups.committed(id, Some(group))));
         let changed = self.groups.changed_from(Str::new());

@@ -1,9 +1,8 @@
 //! Which shard of this node owns a partition, and which log directory a new replica goes to.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{NodeId, PartitionIndex, ShardId, TopicId, Uuid};
+use base::{NodeId, PartitionIndex, ShardId, SortedMap, TopicId, Uuid};
 use metadata::{DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, Image, Partition, SharedMap, Topic};
 
 use crate::shard_loads::{Load, ShardLoads};
@@ -27,7 +26,7 @@ pub struct Placement {
     topics: SharedMap<TopicId, Arc<[Slot]>>,
     loads: ShardLoads,
     /// The directories chosen for replicas that have none in the metadata yet.
-    directories: Arc<BTreeMap<PartitionKey, Uuid>>,
+    directories: Arc<SortedMap<PartitionKey, Uuid>>,
 }
 
 /// One partition. A replica that is reassigned away keeps its owner, which may still be deleting
@@ -41,8 +40,8 @@ struct Slot {
 /// Replicas per log directory, in total and by shard.
 #[derive(Default)]
 struct DirectoryLoad {
-    of_node: BTreeMap<Uuid, usize>,
-    of_shard: BTreeMap<(Uuid, Option<ShardId>), usize>,
+    of_node: SortedMap<Uuid, usize>,
+    of_shard: SortedMap<(Uuid, Option<ShardId>), usize>,
 }
 
 impl DirectoryLoad {
@@ -140,7 +139,7 @@ impl Placement {
     /// Takes time proportional to the number of partitions in the cluster.
     pub fn choose_directories(&mut self, image: &Image, node: NodeId, usable: &[Uuid]) {
         let mut load = DirectoryLoad::default();
-        let (mut chosen, mut new) = (BTreeMap::new(), Vec::new());
+        let (mut chosen, mut new) = (SortedMap::new(), Vec::new());
         for topic in image.topics().values() {
             for (index, partition) in topic.partitions.iter() {
                 let Some(assigned) = partition.directory_of(node) else { continue };

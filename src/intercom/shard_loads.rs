@@ -3,9 +3,7 @@
 //! A replicated partition has a preferred shard that depends only on the metadata, so nodes with
 //! equally many shards agree, and a replica fetch touches one shard on each side.
 
-use std::collections::BTreeMap;
-
-use base::{NodeId, ShardId};
+use base::{NodeId, ShardId, SortedMap};
 use metadata::Topic;
 
 /// A number of replicas, and how many of them are preferred leaders.
@@ -33,7 +31,7 @@ impl ShardLoads {
     /// partitions go round the shards from their own starting point. Going by the partition index
     /// would put all of a broker's leaders on a few shards.
     pub(crate) fn preferences(&self, topic: &Topic) -> Vec<Option<usize>> {
-        let mut leaders: BTreeMap<Option<&NodeId>, usize> =
+        let mut leaders: SortedMap<Option<&NodeId>, usize> =
             topic.partitions.values().map(|partition| (partition.replicas.first(), 0)).collect();
         let [.., high, low] = topic.id.0;
         let start = usize::from(u16::from_be_bytes([high, low]));

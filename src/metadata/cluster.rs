@@ -1,9 +1,8 @@
 //! Brokers and controllers as the image holds them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{CollectMap, NodeId, Uuid};
+use base::{CompactSort, NodeId, SortedMap, Uuid};
 use protocol::register_broker_record::{BrokerEndpoint, BrokerFeature};
 use protocol::register_controller_record::{ControllerEndpoint, ControllerFeature};
 use protocol::{RegisterBrokerRecord, RegisterControllerRecord};
@@ -52,7 +51,7 @@ pub struct VersionRange {
 }
 
 /// The features of a node by name.
-pub type FeatureRanges = BTreeMap<Arc<str>, VersionRange>;
+pub type FeatureRanges = SortedMap<Arc<str>, VersionRange>;
 
 /// A registered broker (`BrokerRegistration`).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -153,7 +152,7 @@ impl Broker {
     /// The broker that a record registers.
     pub fn of_record(record: &RegisterBrokerRecord) -> Self {
         let mut directories = record.log_dirs.clone();
-        directories.sort_unstable();
+        directories.compact_sort();
         Self {
             id: NodeId(record.broker_id),
             epoch: record.broker_epoch,
@@ -163,7 +162,7 @@ impl Broker {
                 .features
                 .iter()
                 .map(|one| (Arc::from(&*one.name), one.into()))
-                .collect_map(),
+                .collect::<SortedMap<_, _>>(),
             rack: record.rack.as_deref().map(Arc::from),
             fenced: record.fenced,
             in_controlled_shutdown: record.in_controlled_shutdown,
@@ -229,7 +228,7 @@ impl Controller {
                 .features
                 .iter()
                 .map(|one| (Arc::from(&*one.name), one.into()))
-                .collect_map(),
+                .collect::<SortedMap<_, _>>(),
         }
     }
 

@@ -1,7 +1,8 @@
 //! Dynamic configuration as the image holds it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use base::SortedMap;
 
 /// What a configuration belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,4 +71,4 @@ impl Resource {
 }
 
 /// The values that are set for one resource, by their keys.
-pub type Configs = BTreeMap<Arc<str>, Arc<str>>;
+pub type Configs = SortedMap<Arc<str>, Arc<str>>;

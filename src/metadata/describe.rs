@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::Map;
+use base::SortedMap;
 use protocol::describe_client_quotas_request::ComponentData;
 use protocol::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use protocol::describe_user_scram_credentials_response::{
@@ -79,7 +79,7 @@ impl Image {
         if is_all {
             users.extend(self.credentials().keys().map(|user| &*user.name));
         }
-        let mut mentions: Map<&str, usize> = Map::default();
+        let mut mentions: SortedMap<&str, usize> = SortedMap::default();
         users.retain(|user| {
             let times = mentions.entry(user).or_default();
             *times += 1;

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use base::CompactSort;
+
 use crate::VersionRange;
 
 /// The name of the feature that decides which records are written.
@@ -247,7 +249,7 @@ pub fn supported_features() -> Vec<(&'static str, VersionRange)> {
         .map(|feature| (feature.name, feature.range()))
         .collect();
     all.push((METADATA_VERSION, MetadataVersion::range()));
-    all.sort_unstable_by_key(|(name, _)| *name);
+    all.compact_sort_by_key(|(name, _)| *name);
     all
 }
 

@@ -1,9 +1,8 @@
 //! The cluster at one offset of the metadata log.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{NodeId, Offset, PartitionIndex, ProducerId, TopicId, Uuid};
+use base::{NodeId, Offset, PartitionIndex, ProducerId, SortedMap, SortedSet, TopicId, Uuid};
 
 use crate::features::METADATA_VERSION;
 use crate::security::{Acl, DelegationToken, QuotaEntity, Quotas, ScramCredential, ScramUser};
@@ -35,7 +34,7 @@ impl Default for Provenance {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Image {
     pub(crate) provenance: Provenance,
-    pub(crate) features: Arc<BTreeMap<Arc<str>, i16>>,
+    pub(crate) features: Arc<SortedMap<Arc<str>, i16>>,
     /// The state of a migration from ZooKeeper (KIP-866); 0 if there never was one.
     pub(crate) zk_migration_state: i8,
     pub(crate) brokers: SharedMap<NodeId, Arc<Broker>>,
@@ -43,7 +42,7 @@ pub struct Image {
     pub(crate) topics: SharedMap<TopicId, Arc<Topic>>,
     pub(crate) topic_ids: SharedMap<Arc<str>, TopicId>,
     /// The names with a `.` or `_`, by what they become when each `.` is written as `_`.
-    pub(crate) unified_names: SharedMap<Arc<str>, Arc<BTreeSet<Arc<str>>>>,
+    pub(crate) unified_names: SharedMap<Arc<str>, Arc<SortedSet<Arc<str>>>>,
     pub(crate) configs: SharedMap<Resource, Arc<Configs>>,
     pub(crate) next_producer_id: ProducerId,
     pub(crate) quotas: SharedMap<QuotaEntity, Arc<Quotas>>,
@@ -180,7 +179,7 @@ impl Image {
     }
 
     /// The finalised features by name, `metadata.version` among them.
-    pub fn features(&self) -> &BTreeMap<Arc<str>, i16> {
+    pub fn features(&self) -> &SortedMap<Arc<str>, i16> {
         &self.features
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{NodeId, PartitionIndex, ProducerId, TopicId};
+use base::{CompactSort, NodeId, PartitionIndex, ProducerId, TopicId};
 use protocol::{
     AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord,
     ConfigRecord, DelegationTokenRecord, FeatureLevelRecord, PartitionChangeRecord,
@@ -199,7 +199,7 @@ impl Image {
             }
             if !record.log_dirs.is_empty() {
                 broker.directories.clone_from(&record.log_dirs);
-                broker.directories.sort_unstable();
+                broker.directories.compact_sort();
             }
             if let Some(cordoned) = &record.cordoned_log_dirs {
                 broker.cordoned_directories = Some(cordoned.clone());
@@ -366,7 +366,7 @@ impl Image {
             .iter()
             .map(|part| (Arc::from(&*part.entity_type), part.entity_name.as_deref().map(Arc::from)))
             .collect();
-        parts.sort_unstable();
+        parts.compact_sort();
         let entity = QuotaEntity(parts);
         let mut quotas = self.quotas.get(&entity).cloned().unwrap_or_default();
         let changed = Arc::make_mut(&mut quotas);

@@ -2,10 +2,9 @@
 //!
 //! They are kept and survive; enforcing them is the business of the brokers.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::Uuid;
+use base::{SortedMap, Uuid};
 use bytes::Bytes;
 
 /// One access rule, in the numbers of the protocol (`StandardAcl`).
@@ -76,4 +75,4 @@ pub struct DelegationToken {
 pub struct QuotaEntity(pub Vec<(Arc<str>, Option<Arc<str>>)>);
 
 /// The limits of one entity by their names.
-pub type Quotas = BTreeMap<Arc<str>, f64>;
+pub type Quotas = SortedMap<Arc<str>, f64>;

@@ -9,9 +9,7 @@
 //!
 //! Cluster traffic is counted apart and never competes with clients.
 
-use std::collections::BTreeMap;
-
-use base::Token;
+use base::{SortedMap, Token};
 
 use crate::class::Class;
 
@@ -81,7 +79,7 @@ struct Ledger {
     /// The part of `used` that is reserved for requests that have not started.
     reserved: usize,
     work: usize,
-    queue: BTreeMap<Ticket, (Token, Need)>,
+    queue: SortedMap<Ticket, (Token, Need)>,
 }
 
 /// The memory of one server.

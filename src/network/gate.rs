@@ -6,11 +6,11 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 
 use api::{Effects, IoResult, SocketEffect, SocketId};
-use base::{Duration, Instant, Timers};
+use base::{Duration, Instant, SortedMap, Timers};
 use quota::{AddressQuotas, ConnectionLimits, Limit, Meter, Rejection, Window};
 
 use crate::hosts::Hosts;
@@ -69,7 +69,7 @@ struct Listener {
 pub struct ConnectionGate {
     limits: ConnectionLimits,
     total: Usage,
-    listeners: BTreeMap<u16, Listener>,
+    listeners: SortedMap<u16, Listener>,
     addresses: AddressQuotas,
     hosts: Hosts,
     delayed_closes: Timers<SocketId>,

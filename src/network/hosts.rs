@@ -1,11 +1,10 @@
 //! Resolves the host names in per-address limits.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use api::{Effects, IoResult, SocketEffect};
-use base::{Duration, HostPort, Instant, Token};
+use base::{Duration, HostPort, Instant, SortedMap, Token};
 
 /// The token of the one lookup in flight. Listener numbers are below it.
 pub const HOST_LOOKUP: Token = Token::from_bits(1 << 16);
@@ -24,7 +23,7 @@ enum Host {
 /// Host names and their addresses. As in Kafka, a name that resolved is not looked up again.
 #[derive(Debug, Default)]
 pub(crate) struct Hosts {
-    names: BTreeMap<Arc<str>, Host>,
+    names: SortedMap<Arc<str>, Host>,
     in_flight: Option<Arc<str>>,
     wait_until: Option<Instant>,
     next_lookup: Option<Instant>,

@@ -3,12 +3,12 @@
 mod misdirection;
 mod warnings;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt::{self, Debug, Display};
 use std::sync::Arc;
 
 use api::{CloseReason, Effects, IoErrorKind, IoResult, Part, SocketEffect, SocketId};
-use base::{Duration, HostPort, Instant, Map, Random, Slab, Token};
+use base::{Duration, HostPort, Instant, Map, Random, Slab, SortedMap, Token};
 use bytes::Bytes;
 use protocol::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, Message, Reader, Request,
@@ -232,7 +232,7 @@ pub struct Peers<P, T> {
     client_id: Str,
     settings: PeerSettings,
     random: Random,
-    peers: BTreeMap<P, Peer<T>>,
+    peers: SortedMap<P, Peer<T>>,
     sockets: Map<SocketId, P>,
     connecting: Slab<P>,
     tls: Option<Arc<str>>,
@@ -254,7 +254,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             client_id,
             settings,
             random,
-            peers: BTreeMap::new(),
+            peers: SortedMap::new(),
             sockets: Map::default(),
             connecting: Slab::new(PEERS_MAX),
             tls: None,

@@ -13,7 +13,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use api::{Effects, Part, SocketEffect, SocketId};
-use base::{Duration, Instant, Map, Now, Principal, ShardId, Slab, TimerId, Timers, Token};
+use base::{
+    CompactSort, Duration, Instant, Map, Now, Principal, ShardId, Slab, TimerId, Timers, Token,
+};
 use bytes::Bytes;
 use metadata::Image;
 use protocol::{ApiKey, RequestFrame};
@@ -580,7 +582,7 @@ impl<S: Default> Server<S> {
         let all = all.filter(|(_, it)| it.stage() == Stage::Open && Some(it.listener) != protected);
         let mut victims: Vec<_> =
             all.map(|(token, it)| (it.last_active(), token, it.socket)).collect();
-        victims.sort_unstable();
+        victims.compact_sort();
         victims.truncate(count as usize);
         for &(_, token, socket) in &victims {
             self.close_for(now, token, "the node is over max.connections", effects);

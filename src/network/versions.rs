@@ -1,15 +1,15 @@
 //! The API versions of a peer.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use base::SortedMap;
 use protocol::ApiKey;
 use protocol::api_versions_response::ApiVersion;
 
 /// The versions that a peer listed in the handshake of one connection. Clones share the list.
 #[derive(Clone, Debug, Default)]
-pub struct PeerVersions(Option<Arc<BTreeMap<i16, RangeInclusive<i16>>>>);
+pub struct PeerVersions(Option<Arc<SortedMap<i16, RangeInclusive<i16>>>>);
 
 impl PeerVersions {
     /// Takes the list of an ApiVersions response.

@@ -18,11 +18,10 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::{Effects, IoErrorKind, IoResult, SocketEffect, SocketId};
-use base::{Duration, HostPort, Instant, NodeId, Token, millis};
+use base::{Duration, HostPort, Instant, NodeId, SortedMap, Token, millis};
 use config::BrokerConfig;
 use intercom::Message;
 use metadata::{Broker, Image};
@@ -92,7 +91,7 @@ pub(crate) struct ExitDetector {
     /// The listener that is tried first.
     listener: String,
     previous_leader: Option<NodeId>,
-    watches: BTreeMap<NodeId, Watch>,
+    watches: SortedMap<NodeId, Watch>,
     next_token: u64,
 }
 
@@ -104,7 +103,7 @@ impl ExitDetector {
             session_timeout: millis(config.simple.broker_session_timeout_ms),
             listener: config.inter_broker_listener.0.clone(),
             previous_leader: None,
-            watches: BTreeMap::new(),
+            watches: SortedMap::new(),
             next_token: FIRST_PROBE_TOKEN,
         }
     }

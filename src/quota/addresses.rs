@@ -1,9 +1,8 @@
 //! Connection counts and rates of client addresses.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use base::{Duration, Instant};
+use base::{Duration, Instant, SortedMap};
 
 use crate::limits::{AddressLimit, ConnectionLimits};
 use crate::meter::{Meters, Window};
@@ -20,12 +19,12 @@ pub enum Rejection {
 #[derive(Debug, Default)]
 struct Resolved {
     default: Option<u32>,
-    overrides: BTreeMap<IpAddr, u32>,
+    overrides: SortedMap<IpAddr, u32>,
 }
 
 impl Resolved {
     fn new(limit: &AddressLimit, addresses_of: impl Fn(&str) -> Vec<IpAddr>) -> Self {
-        let mut overrides = BTreeMap::new();
+        let mut overrides = SortedMap::new();
         for (host, value) in &limit.overrides {
             overrides.extend(addresses_of(host).iter().map(|it| (it.to_canonical(), *value)));
         }
@@ -44,7 +43,7 @@ pub struct AddressQuotas {
     count_limits: Resolved,
     rate_limits: Resolved,
     /// Kept without a limit too, because one can be set at any time.
-    counts: BTreeMap<IpAddr, u32>,
+    counts: SortedMap<IpAddr, u32>,
     meters: Meters<IpAddr>,
 }
 

@@ -6,9 +6,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
-
-use base::{Duration, Instant};
+use base::{Duration, Instant, SortedMap};
 use protocol::Str;
 
 use crate::core_time::{CoreTime, Sample};
@@ -36,7 +34,7 @@ pub enum Kind {
 /// What one shard has counted since its last report.
 #[derive(Debug)]
 pub struct UsageReport {
-    usage: BTreeMap<(Kind, Entity), Usage>,
+    usage: SortedMap<(Kind, Entity), Usage>,
     time: Sample,
 }
 
@@ -54,7 +52,7 @@ pub struct ClientQuotas {
     rules: [Rules; 3],
     meters: Meters<(Kind, Entity)>,
     time: CoreTime,
-    unreported: BTreeMap<(Kind, Entity), Usage>,
+    unreported: SortedMap<(Kind, Entity), Usage>,
     report_at: Option<Instant>,
 }
 
@@ -67,7 +65,7 @@ impl ClientQuotas {
                 .map(Rules::new),
             meters: Meters::default(),
             time: CoreTime::default(),
-            unreported: BTreeMap::new(),
+            unreported: SortedMap::new(),
             report_at: None,
         }
     }

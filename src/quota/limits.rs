@@ -1,9 +1,8 @@
 //! The configured connection limits of a node (KIP-402, KIP-612).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::CollectMap;
+use base::SortedMap;
 use config::{BrokerConfig, Layers, Pairs};
 use metadata::{Configs, Image, Resource, ResourceType};
 
@@ -25,7 +24,7 @@ pub struct AddressLimit {
     /// For addresses without an override.
     pub default: Option<u32>,
     /// By address or host name.
-    pub overrides: BTreeMap<Arc<str>, u32>,
+    pub overrides: SortedMap<Arc<str>, u32>,
 }
 
 /// The limits on the broker listeners or on the controller listeners.
@@ -36,7 +35,7 @@ pub struct ConnectionLimits {
     /// For all listeners together.
     pub total: Limit,
     /// The open listeners by number, with their names.
-    pub listeners: BTreeMap<u16, (Arc<str>, Limit)>,
+    pub listeners: SortedMap<u16, (Arc<str>, Limit)>,
     /// The listener that `total` does not block: the inter-broker one, if there are others.
     pub protected: Option<u16>,
     /// `max.connections.per.ip` and its overrides.
@@ -74,7 +73,9 @@ impl ConnectionConfig {
         let [cluster, own] = self.overrides.each_mut().map(|(resource, configs)| -> Pairs {
             *configs = image.configs(resource).cloned();
             let pairs = configs.iter().flat_map(|configs| configs.iter());
-            pairs.map(|(name, value)| (name.to_string(), value.to_string())).collect_map()
+            pairs
+                .map(|(name, value)| (name.to_string(), value.to_string()))
+                .collect::<SortedMap<_, _>>()
         });
         self.layers.alter(cluster, own);
         true
@@ -92,7 +93,7 @@ impl ConnectionConfig {
             let [count, rate] = config.listener_connection_limits(&name).map(limited);
             (number, (name, Limit { count, rate }))
         });
-        let listeners: BTreeMap<_, _> = listeners.collect();
+        let listeners: SortedMap<_, _> = listeners.collect();
         let inter_broker = listeners.iter().find(|(_, it)| *it.0 == config.inter_broker_listener.0);
         let overrides = config.connection_limits.iter();
         let overrides = overrides

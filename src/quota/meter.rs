@@ -1,8 +1,6 @@
 //! Measures usage against a rate.
 
-use std::collections::BTreeMap;
-
-use base::{Duration, Instant};
+use base::{Duration, Instant, SortedMap};
 use config::SimpleSettings;
 
 /// Meters in one table. At the limit, the half with the least usage is forgotten.
@@ -82,11 +80,11 @@ impl Meter {
 
 /// A bounded table of meters whose keys clients choose.
 #[derive(Debug)]
-pub(crate) struct Meters<K>(BTreeMap<K, Meter>);
+pub(crate) struct Meters<K>(SortedMap<K, Meter>);
 
 impl<K> Default for Meters<K> {
     fn default() -> Self {
-        Self(BTreeMap::new())
+        Self(SortedMap::new())
     }
 }
 

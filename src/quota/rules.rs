@@ -1,8 +1,8 @@
 //! Which quota applies to a user with a client id (KIP-55).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base::SortedMap;
 use metadata::{Change, QuotaEntity, Quotas, SharedMap};
 use protocol::Str;
 
@@ -33,7 +33,7 @@ pub struct Rules {
 /// An entity has a name, the default, or nothing for a user or a client id.
 #[derive(Debug, Default, PartialEq)]
 struct Level<T> {
-    named: BTreeMap<Arc<str>, T>,
+    named: SortedMap<Arc<str>, T>,
     default: T,
     absent: T,
 }

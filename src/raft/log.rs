@@ -1,9 +1,7 @@
 //! What raft knows of its log without reading it: where it begins and ends, which epoch wrote what,
 //! what is durable, and which snapshots there are.
 
-use std::collections::BTreeMap;
-
-use base::{LeaderEpoch, Offset};
+use base::{LeaderEpoch, Offset, SortedMap};
 use records::BatchHeader;
 
 use crate::control::ControlError;
@@ -74,7 +72,7 @@ pub(crate) struct LogView {
     /// Truncations that were asked for and are not done.
     truncations: u32,
     /// The snapshots behind the first offset, with their sizes in bytes.
-    snapshots: BTreeMap<SnapshotId, u64>,
+    snapshots: SortedMap<SnapshotId, u64>,
 }
 
 impl LogView {

@@ -1,9 +1,7 @@
 //! The requests that are under way: one to each peer, given up after a time, with a pause after one
 //! that failed (`RequestManager`).
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::{Duration, Instant};
+use base::{Duration, Instant, SortedMap, SortedSet};
 
 use crate::messages::{Peer, Refusal, RequestId};
 
@@ -19,11 +17,11 @@ const REFUSED_BACKOFF: Duration = Duration::from_secs(1);
 /// The peers that are not simply free.
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
-    states: BTreeMap<Peer, State>,
+    states: SortedMap<Peer, State>,
     /// Who refuses to answer, and why: it is said once.
-    refusing: BTreeMap<Peer, Refusal>,
+    refusing: SortedMap<Peer, Refusal>,
     /// Who has not answered the last request in time.
-    silent: BTreeSet<Peer>,
+    silent: SortedSet<Peer>,
     next_id: u64,
     request_timeout: Duration,
     retry_backoff: Duration,
@@ -32,9 +30,9 @@ pub(crate) struct Peers {
 impl Peers {
     pub(crate) fn new(request_timeout: Duration, retry_backoff: Duration) -> Self {
         Self {
-            states: BTreeMap::new(),
-            refusing: BTreeMap::new(),
-            silent: BTreeSet::new(),
+            states: SortedMap::new(),
+            refusing: SortedMap::new(),
+            silent: SortedSet::new(),
             next_id: 0,
             request_timeout,
             retry_backoff,

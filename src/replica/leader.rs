@@ -11,9 +11,7 @@
 //! both. So it does while the answer is lost; the change is proposed again, and never taken back
 //! unless the controller says that it was not made.
 
-use std::collections::BTreeMap;
-
-use base::{Duration, Instant, LeaderEpoch, NodeId, Offset};
+use base::{Duration, Instant, LeaderEpoch, NodeId, Offset, SortedMap};
 use metadata::{Image, Partition};
 
 /// The broker epoch of a follower too old to say it, which counts as any.
@@ -130,7 +128,7 @@ pub struct Leader {
     epoch_start: Offset,
     isr: Vec<NodeId>,
     pending: Option<Pending>,
-    followers: BTreeMap<NodeId, Follower>,
+    followers: SortedMap<NodeId, Follower>,
     /// `replica.lag.time.max.ms`.
     lag_max: Duration,
 }
@@ -151,7 +149,7 @@ impl Leader {
             epoch_start,
             isr: Vec::new(),
             pending: None,
-            followers: BTreeMap::new(),
+            followers: SortedMap::new(),
             lag_max,
         };
         leader.take(now, partition);

@@ -1,7 +1,8 @@
 //! JAAS login configuration. Errors give a line number and never quote the text.
 
-use std::collections::BTreeMap;
 use std::fmt;
+
+use base::SortedMap;
 
 /// One login module entry.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -9,7 +10,7 @@ pub struct Module {
     /// Its Java class.
     pub class: String,
     /// Its options, which include passwords.
-    pub options: BTreeMap<String, String>,
+    pub options: SortedMap<String, String>,
 }
 
 impl Module {
@@ -43,9 +44,9 @@ pub fn parse_inline(text: &str) -> Result<Module, String> {
 }
 
 /// Parses a file of sections: `NAME { MODULE ... };`.
-pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<Module>>, String> {
+pub fn parse_file(text: &str) -> Result<SortedMap<String, Vec<Module>>, String> {
     let mut parser = Parser { text, rest: text };
-    let mut sections = BTreeMap::new();
+    let mut sections = SortedMap::new();
     while !parser.is_at_end() {
         let name = parser.value("a section name")?;
         if sections.contains_key(&name) {
@@ -75,7 +76,7 @@ impl Parser<'_> {
         if !matches!(&*flag, "required" | "requisite" | "sufficient" | "optional") {
             return Err(self.expected(FLAG));
         }
-        let mut options = BTreeMap::new();
+        let mut options = SortedMap::new();
         while !self.take(';') {
             let key = self.value("an option or ';'")?;
             self.require('=')?;

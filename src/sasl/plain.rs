@@ -1,8 +1,8 @@
 //! PLAIN (RFC 4616).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base::SortedMap;
 use ring::digest::{Digest, SHA256, digest};
 use subtle::ConstantTimeEq as _;
 
@@ -28,7 +28,7 @@ fn hash(password: &str) -> Digest {
 }
 
 #[derive(Clone)]
-struct Server(Arc<BTreeMap<String, Digest>>);
+struct Server(Arc<SortedMap<String, Digest>>);
 
 impl ServerMechanism for Server {
     fn start(&self) -> Box<dyn ServerExchange> {

@@ -1,20 +1,19 @@
 //! The SASL setup of a node.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::Duration;
+use base::{Duration, SortedMap};
 
 use crate::mechanism::{ClientMechanism, ServerMechanism};
 
 /// Builds the named listener from a broker's properties, without I/O.
-pub type BuildListener = fn(&str, &BTreeMap<String, String>) -> Result<Arc<ListenerSasl>, String>;
+pub type BuildListener = fn(&str, &SortedMap<String, String>) -> Result<Arc<ListenerSasl>, String>;
 
 /// Inbound and outbound authentication. The default has neither.
 #[derive(Clone, Debug, Default)]
 pub struct NodeSasl {
     /// The SASL listeners by name.
-    pub listeners: BTreeMap<String, Arc<ListenerSasl>>,
+    pub listeners: SortedMap<String, Arc<ListenerSasl>>,
     /// For connections to brokers.
     pub inter_broker: Option<Arc<dyn ClientMechanism>>,
     /// For connections to controllers.
@@ -44,7 +43,7 @@ impl NodeSasl {
     pub fn with_listener(
         &self,
         name: &str,
-        properties: &BTreeMap<String, String>,
+        properties: &SortedMap<String, String>,
     ) -> Result<Self, String> {
         let mut extended = self.clone();
         if self.listener(name).is_none() {

@@ -1,9 +1,9 @@
 //! The secrets of delegation tokens (KIP-48), which are derived and never stored.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use base::SortedMap;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use metadata::{ScramCredential, ScramUser};
@@ -38,7 +38,7 @@ impl TokenKey {
 /// The SCRAM credentials of tokens, cached because deriving one takes milliseconds. An entry does
 /// not imply that its token is still valid.
 #[derive(Default)]
-pub struct TokenCredentials(BTreeMap<ScramUser, Arc<ScramCredential>>);
+pub struct TokenCredentials(SortedMap<ScramUser, Arc<ScramCredential>>);
 
 impl TokenCredentials {
     pub(crate) fn get(

@@ -1,7 +1,6 @@
 //! Which machine runs on which core.
 
-use std::collections::BTreeSet;
-
+use base::SortedSet;
 use config::{CountOrAuto, SimpleSettings};
 
 /// From this many cores on the quorum shard has one of its own, unless the settings say otherwise.
@@ -29,7 +28,7 @@ impl Layout {
     /// Confines the process to `corelane.cpu.list`, and logs the effect of a CPU quota.
     pub(crate) fn apply(&self) -> Result<(), String> {
         if let Some(quota) = self.quota {
-            let cores = self.data.iter().chain([&self.quorum]).collect::<BTreeSet<_>>().len();
+            let cores = self.data.iter().chain([&self.quorum]).collect::<SortedSet<_>>().len();
             if cores > quota {
                 tracing::warn!(cores, quota, "the configured cores exceed the cgroup's CPU quota");
             } else {
@@ -115,7 +114,7 @@ fn data_cores(cores: &[usize], settings: &SimpleSettings) -> Result<Vec<usize>, 
 
 /// Reads a list such as `0-3,8` into ascending CPU numbers, all of which must be permitted.
 fn parse_cpu_list(list: &str, permitted: &[usize]) -> Result<Vec<usize>, String> {
-    let mut cpus = BTreeSet::new();
+    let mut cpus = SortedSet::new();
     for item in list.split(',') {
         let (first, last) = item.split_once('-').unwrap_or((item, item));
         let range = match (first.trim().parse::<usize>(), last.trim().parse()) {

@@ -29,7 +29,7 @@ impl SharePartition {
     /// Continues from the share coordinator's state. Offsets that it omits were never released.
     pub fn restore(start: Offset, mut batches: Vec<StateBatch>, limits: &Limits) -> Self {
         let (mut spans, mut dead_letters) = (Spans::new(start), Vec::new());
-        batches.sort_by_key(|batch| batch.first);
+        batches.compact_sort_by_key(|batch| batch.first);
         for StateBatch { first, last, state, delivery_count: count } in batches {
             let first = first.max(spans.end());
             if last < first || last == Offset(i64::MAX) {

@@ -2,7 +2,7 @@
 
 use std::collections::BinaryHeap;
 
-use base::Offset;
+use base::{CompactSort, Offset};
 
 /// Consecutive offsets with the same state and delivery count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(crate) fn combine(mut batches: Vec<StateBatch>, start: Offset) -> Vec<StateB
     if batches.len() <= 1 {
         return batches;
     }
-    batches.sort_by_key(|batch| batch.first_offset);
+    batches.compact_sort_by_key(|batch| batch.first_offset);
     let mut combined: Vec<StateBatch> = Vec::with_capacity(batches.len());
     let mut later = batches.into_iter().peekable();
     // The ranges that start at or before `next`. One that has ended is removed when it is on top.

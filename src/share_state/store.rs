@@ -1,9 +1,9 @@
 //! The share partitions of one coordinator, with what is needed to undo uncommitted changes.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Bound;
 
-use base::Offset;
+use base::{Offset, SortedMap};
 use coordinator::{BatchTooLarge, Position, StateMachine, Turn};
 
 use crate::entry::{Change, Entry};
@@ -13,7 +13,7 @@ use crate::record;
 /// Holds the latest state. Every response waits for the commit, so nothing reads an older one.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
-    entries: BTreeMap<ShareKey, Entry>,
+    entries: SortedMap<ShareKey, Entry>,
     /// The entry that each uncommitted record replaced, oldest first.
     undo: VecDeque<(Position, ShareKey, Option<Entry>)>,
 }

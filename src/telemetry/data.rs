@@ -1,11 +1,10 @@
 //! The report of a data shard.
 
-use std::collections::BTreeMap;
 use std::ops::AddAssign;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use base::{Offset, PartitionIndex, ProducerId, ShardId, TopicId, TopicPartition};
+use base::{Offset, PartitionIndex, ProducerId, ShardId, SortedMap, TopicId, TopicPartition};
 use protocol::Str;
 
 use crate::ServerReport;
@@ -258,7 +257,7 @@ pub struct Groups {
     /// Groups beyond the limit.
     pub omitted: u64,
     /// The number of groups by type and state, listed or not.
-    pub counts: BTreeMap<(&'static str, &'static str), u64>,
+    pub counts: SortedMap<(&'static str, &'static str), u64>,
     /// The number of committed offsets, listed or not.
     pub offsets: u64,
     /// The number of committed offsets in `listed`.

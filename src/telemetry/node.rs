@@ -2,10 +2,9 @@
 
 use std::any::Any;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{CompactSort, Map, NodeId, Offset, PartitionIndex};
+use base::{CompactSort, Map, NodeId, Offset, PartitionIndex, SortedMap};
 use metadata::Image;
 
 use crate::{
@@ -54,7 +53,7 @@ impl NodeReport {
 
     /// The requests of all listeners, ordered by the API's name.
     pub fn apis(&self) -> Vec<ApiReport> {
-        let mut apis = BTreeMap::new();
+        let mut apis = SortedMap::new();
         for api in self.servers().flat_map(|server| &server.apis) {
             apis.entry(api.name).and_modify(|sum| merge(sum, api)).or_insert_with(|| api.clone());
         }
@@ -69,8 +68,8 @@ impl NodeReport {
     }
 
     /// The traffic of each listed topic.
-    pub fn topics(&self) -> BTreeMap<&str, TopicCounters> {
-        let mut topics = BTreeMap::<&str, TopicCounters>::new();
+    pub fn topics(&self) -> SortedMap<&str, TopicCounters> {
+        let mut topics = SortedMap::<&str, TopicCounters>::new();
         for topic in self.data.iter().flat_map(|shard| &shard.topics) {
             *topics.entry(&topic.name).or_default() += topic.counters;
         }

@@ -1,9 +1,8 @@
 //! The filters of ListTransactions.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::ProducerId;
+use base::{ProducerId, SortedSet};
 use protocol::{ErrorCode, ListTransactionsRequest, Str};
 use regex::bytes::{Regex, RegexBuilder};
 
@@ -19,7 +18,7 @@ const COMPILED_PATTERN_BYTES_MAX: usize = 128 << 10;
 pub struct ListFilter {
     /// One bit per selected state.
     states: u8,
-    producer_ids: Arc<BTreeSet<i64>>,
+    producer_ids: Arc<SortedSet<i64>>,
     /// Negative for no filter.
     longer_than_ms: i64,
     pattern: Option<Regex>,
@@ -63,7 +62,7 @@ impl ListFilter {
 /// The distinct state filters of a request that name no state.
 pub fn unknown_states(request: &ListTransactionsRequest) -> Vec<Str> {
     let unknown = request.state_filters.iter().filter(|name| State::from_name(name).is_none());
-    unknown.cloned().collect::<BTreeSet<_>>().into_iter().collect()
+    unknown.cloned().collect::<SortedSet<_>>().into_iter().collect()
 }
 
 fn bit(state: State) -> u8 {

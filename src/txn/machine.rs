@@ -1,8 +1,6 @@
 //! Carries out the decisions of `rules`: records, markers, responses and timers.
 
-use std::collections::BTreeSet;
-
-use base::{Duration, Instant, Timers, Token};
+use base::{Duration, Instant, SortedSet, Timers, Token};
 use coordinator::{CoordinatorError, Position, Replayed, StateMachine};
 use metadata::Image;
 use protocol::{ErrorCode, Str};
@@ -40,7 +38,7 @@ pub struct TransactionCoordinator {
     waiting: Waiting,
     tasks: Timers<Task>,
     /// Ids whose markers are written, but whose completion record the log rejected.
-    completion_retries: BTreeSet<Str>,
+    completion_retries: SortedSet<Str>,
     /// Whether the loaded log extends above the high watermark.
     has_uncommitted_tail: bool,
     /// Where the loaded log ends.
@@ -64,7 +62,7 @@ impl TransactionCoordinator {
             store: Store::default(),
             waiting: Waiting::default(),
             tasks: Timers::default(),
-            completion_retries: BTreeSet::new(),
+            completion_retries: SortedSet::new(),
             has_uncommitted_tail: false,
             loaded: Position::default(),
         }

@@ -1,7 +1,6 @@
 //! The transactional ids of one partition: their latest state and their committed state.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use base::{SortedMap, SortedSet};
 use coordinator::{Position, Uncommitted};
 use protocol::describe_transactions_response::{self as describe, TopicData};
 use protocol::{ErrorCode, Str, list_transactions_response as list, static_str};
@@ -22,10 +21,10 @@ pub(crate) static FIRST_OPEN: OpenKey = (i64::MIN, static_str(""));
 /// Producer requests are decided on the latest state. Admin requests read the committed state.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
-    latest: BTreeMap<Str, Transaction>,
+    latest: SortedMap<Str, Transaction>,
     uncommitted: Uncommitted<Str, Transaction>,
     /// The open transactions of `latest`, by [`Transaction::unfinished_since_ms`].
-    open: BTreeSet<OpenKey>,
+    open: SortedSet<OpenKey>,
 }
 
 impl Store {
@@ -80,8 +79,8 @@ impl Store {
     }
 
     /// Undoes the writes after `position`, and returns the ids that they changed.
-    pub(crate) fn rollback(&mut self, position: Position) -> BTreeSet<Str> {
-        let mut ids = BTreeSet::new();
+    pub(crate) fn rollback(&mut self, position: Position) -> SortedSet<Str> {
+        let mut ids = SortedSet::new();
         while let Some((id, previous)) = self.uncommitted.undo_after(position) {
             self.replace(id.clone(), previous);
             ids.insert(id);

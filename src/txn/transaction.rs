@@ -1,6 +1,6 @@
 //! What the coordinator keeps per transactional id, and how each transition changes it.
 
-use base::{ProducerEpoch, ProducerId, TopicPartition};
+use base::{CompactSort, ProducerEpoch, ProducerId, TopicPartition};
 use protocol::Str;
 
 use crate::message::{Producer, TransactionVersion};
@@ -182,7 +182,7 @@ impl Transaction {
 
 /// Sorts partitions and removes duplicates.
 pub(crate) fn sorted(mut partitions: Vec<TopicPartition>) -> Box<[TopicPartition]> {
-    partitions.sort();
+    partitions.compact_sort();
     partitions.dedup();
     partitions.into()
 }

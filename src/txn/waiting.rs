@@ -4,9 +4,7 @@
 //! deadline counts from the decision, not from the request: while a partition is offline, retries
 //! fail at once and do not delay other producers in the same batched request.
 
-use std::collections::BTreeMap;
-
-use base::{Duration, Instant, TimerId, Timers, Token};
+use base::{Duration, Instant, SortedMap, TimerId, Timers, Token};
 use protocol::Str;
 
 use crate::message::Request;
@@ -20,7 +18,7 @@ pub(crate) type Waiter = (Token, Request);
 
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
-    queues: BTreeMap<Str, Queue>,
+    queues: SortedMap<Str, Queue>,
     deadlines: Timers<Str>,
     count: usize,
 }

@@ -356,7 +356,7 @@ fn a_cold_file_is_read_by_the_ring_and_later_effects_do_not_overtake() {
         disk.batch(named.map(|(effect, n)| effect.map(|_| Token::from_bits(n))).collect());
         // A write can be done before the end of a read that has read beyond it already.
         let outcomes = (0..5).map(|_| next(&disk.outcomes));
-        let outcomes: std::collections::BTreeMap<_, _> = outcomes.collect();
+        let outcomes: base::SortedMap<_, _> = outcomes.collect();
         let mut outcomes = outcomes.into_values();
         let first = outcomes.next().expect("five").read().expect("reads");
         assert!(first == expected, "round {round}: the first read saw a later change");

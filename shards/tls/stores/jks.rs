@@ -1,7 +1,6 @@
 //! Java's JKS format: big-endian entries, a keyed SHA-1 checksum, and Sun's key protection.
 
-use std::collections::BTreeMap;
-
+use base::SortedMap;
 use openssl::sha;
 
 use super::pbe::{Encrypted, utf16};
@@ -19,7 +18,7 @@ const SHA1_BYTES: usize = 20;
 const TRUNCATED: &str = "the store is truncated";
 
 /// The encrypted key, if any, and the certificates of each alias.
-type Entries = BTreeMap<String, (Option<Vec<u8>>, Certificates)>;
+type Entries = SortedMap<String, (Option<Vec<u8>>, Certificates)>;
 
 pub(super) fn keys(
     bytes: &[u8],

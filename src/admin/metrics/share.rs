@@ -1,8 +1,6 @@
 //! The metrics of share sessions and share partitions, and the lag of share groups.
 
-use std::collections::BTreeMap;
-
-use base::{Offset, PartitionIndex};
+use base::{Offset, PartitionIndex, SortedMap};
 use telemetry::{LedSharePartition, SharePartitionsReport};
 
 use super::exposition::{Definition, Exposition, Labels, labels};
@@ -63,7 +61,7 @@ fn led(out: &mut Exposition, sample: &Sample) -> u64 {
     let by_name = shards().flat_map(|shard| &shard.led_share_partitions).filter_map(|it| {
         Some(((&*it.group, sample.node.image()?.topic_name(it.topic)?, it.partition), it))
     });
-    let by_name = BTreeMap::from_iter(by_name);
+    let by_name = SortedMap::from_iter(by_name);
     for (name, help, value) in LED {
         let each = by_name.iter().take(SHARE_PARTITIONS_MAX).map(|((id, topic, partition), it)| {
             (series_labels(&shown(id), topic, *partition), value(it) as f64)

@@ -1,8 +1,6 @@
 //! Reports the log directory of each replica to the controller (KIP-858, `AssignmentsManager`).
 
-use std::collections::BTreeMap;
-
-use base::Uuid;
+use base::{SortedMap, Uuid};
 use intercom::{PartitionKey, QuorumRequest};
 
 use crate::context::Context;
@@ -13,7 +11,7 @@ const BATCH_SIZE_MAX: usize = 2_000;
 /// Directory assignments that the controller has not acknowledged. One request is in flight.
 #[derive(Debug, Default)]
 pub(crate) struct DirectoryAssignments {
-    pending: BTreeMap<PartitionKey, Uuid>,
+    pending: SortedMap<PartitionKey, Uuid>,
     in_flight: Vec<(PartitionKey, Uuid)>,
     /// The controller rejected the last request.
     awaits_metadata: bool,

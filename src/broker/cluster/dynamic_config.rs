@@ -1,9 +1,8 @@
 //! The broker's configuration with the dynamic overrides in the metadata (`DynamicBrokerConfig`).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::CollectMap;
+use base::{SortedMap, SortedSet};
 use config::{BrokerConfig, Layers, Pairs};
 use metadata::{Image, Resource, ResourceType};
 
@@ -18,13 +17,13 @@ pub(crate) struct DynamicConfig {
     layers: Layers,
     move_rate: Option<u64>,
     /// Why overrides are ignored. Each reason is logged once.
-    warnings: BTreeSet<String>,
+    warnings: SortedSet<String>,
 }
 
 impl DynamicConfig {
     pub(crate) fn new(setup: &Setup) -> Self {
         let layers = Layers::new(BrokerConfig::clone(&setup.config));
-        Self { layers, move_rate: None, warnings: BTreeSet::new() }
+        Self { layers, move_rate: None, warnings: SortedSet::new() }
     }
 
     pub(crate) fn layers(&self) -> &Layers {
@@ -54,7 +53,7 @@ impl DynamicConfig {
             true => format!("{name} has no effect on an open listener"),
             false => format!("{name} has no effect"),
         });
-        let warnings: BTreeSet<String> = invalid.into_iter().chain(unsupported).collect();
+        let warnings: SortedSet<String> = invalid.into_iter().chain(unsupported).collect();
         if setup.is_primary() {
             for reason in warnings.difference(&self.warnings) {
                 tracing::warn!(?reason, "ignoring dynamic broker config");
@@ -77,7 +76,7 @@ impl DynamicConfig {
 
 fn overrides(image: &Image, resource: &Resource) -> Pairs {
     let configs = image.configs(resource).into_iter().flat_map(|configs| configs.iter());
-    configs.map(|(name, value)| (name.to_string(), value.to_string())).collect_map()
+    configs.map(|(name, value)| (name.to_string(), value.to_string())).collect::<SortedMap<_, _>>()
 }
 
 #[cfg(test)]

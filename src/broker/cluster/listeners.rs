@@ -1,11 +1,10 @@
 //! The broker's listening sockets: those of the file, and those added at run time (KIP-226).
 
-use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use api::{IoErrorKind, IoResult, SocketEffect};
-use base::{CollectMap, HostPort, Instant, ShardId, Timers, Token};
+use base::{HostPort, Instant, ShardId, SortedMap, Timers, Token};
 use config::{BrokerConfig, Listener};
 use intercom::{ConnectionNotice, Endpoint, Request};
 use metadata::SecurityProtocol;
@@ -38,7 +37,7 @@ impl Slot {
 /// [`Setup::listeners`]. Numbers are not reused, so late events of a removed listener are harmless.
 #[derive(Debug)]
 pub(super) struct Listeners {
-    slots: BTreeMap<u16, Slot>,
+    slots: SortedMap<u16, Slot>,
     numbers: std::ops::Range<u16>,
     /// Listeners whose address was in use.
     retries: Timers<u16>,
@@ -52,7 +51,7 @@ impl Listeners {
             (number, Slot::new(Arc::clone(&it.name), it.security_protocol, Some(it.address)))
         });
         Self {
-            slots: slots.collect_map(),
+            slots: slots.collect::<SortedMap<_, _>>(),
             numbers,
             retries: Timers::default(),
             is_registered: false,

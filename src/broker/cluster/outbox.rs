@@ -3,9 +3,9 @@
 //! Nothing lingers: an item is sent at the end of its turn if the destination has capacity. Batches
 //! grow while it has none.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use base::{Duration, Instant, Map, NodeId, PartitionIndex, ShardId, Token};
+use base::{Duration, Instant, Map, NodeId, PartitionIndex, ShardId, SortedMap, Token};
 use intercom::{PartitionKey, Request};
 use network::{PeerRequest, PeerResponse};
 
@@ -79,7 +79,7 @@ struct LocalBatch<T> {
 #[derive(Debug)]
 pub(crate) struct Outbox<T> {
     /// No queue is empty.
-    queues: BTreeMap<Destination, VecDeque<T>>,
+    queues: SortedMap<Destination, VecDeque<T>>,
     remote: Map<RequestId, Vec<T>>,
     local: Map<Token, LocalBatch<T>>,
     local_counts: Map<ShardId, usize>,
@@ -93,7 +93,7 @@ pub(crate) struct Outbox<T> {
 impl<T> Default for Outbox<T> {
     fn default() -> Self {
         Self {
-            queues: BTreeMap::new(),
+            queues: SortedMap::new(),
             remote: Map::default(),
             local: Map::default(),
             local_counts: Map::default(),

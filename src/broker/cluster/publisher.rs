@@ -1,9 +1,8 @@
 //! Turns metadata images into changes to this shard's replicas (`BrokerMetadataPublisher`).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::{Map, NodeId, Offset, PartitionIndex, ShardId, TopicId, TopicPartition};
+use base::{Map, NodeId, Offset, PartitionIndex, ShardId, SortedSet, TopicId, TopicPartition};
 use intercom::{PartitionKey, Published};
 use metadata::{Change, Image, Partition, Resource, ResourceType, Topic, TopicChange};
 
@@ -40,7 +39,7 @@ pub(crate) struct MetadataPublisher {
     node: NodeId,
     shard: ShardId,
     /// Topics that may have a replica to add.
-    deferred: BTreeSet<TopicId>,
+    deferred: SortedSet<TopicId>,
     /// Replicas that were reassigned away, with the offset of that image. One that is assigned
     /// back is created only when the checkpoints no longer list its old log.
     removed: Map<PartitionKey, Offset>,
@@ -49,7 +48,7 @@ pub(crate) struct MetadataPublisher {
 impl MetadataPublisher {
     pub(crate) fn new(setup: &Setup) -> Self {
         let (node, shard) = (setup.node, setup.shard);
-        Self { node, shard, deferred: BTreeSet::new(), removed: Map::default() }
+        Self { node, shard, deferred: SortedSet::new(), removed: Map::default() }
     }
 
     /// Every replica of this shard, at startup.

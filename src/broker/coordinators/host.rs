@@ -1,12 +1,15 @@
 //! Runs one coordinator on each partition of an internal topic that this shard leads.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::iter::Zip;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::vec::IntoIter;
 
-use base::{Duration, Instant, LeaderEpoch, Now, Random, TimerId, Timers, Token, TopicPartition};
+use base::{
+    Duration, Instant, LeaderEpoch, Now, Random, SortedMap, SortedSet, TimerId, Timers, Token,
+    TopicPartition,
+};
 use bytes::Bytes;
 use coordinator::{
     Coordinator, CoordinatorError, Output, Phase, RECORD_WORK, StateMachine, WriteConfig,
@@ -72,9 +75,9 @@ pub(super) struct Host<M: Hosted> {
     config: M::Config,
     random: Random,
     image: Arc<Image>,
-    partitions: BTreeMap<PartitionKey, Instance<M>>,
+    partitions: SortedMap<PartitionKey, Instance<M>>,
     router: Router<M::Response>,
-    held: BTreeSet<PartitionKey>,
+    held: SortedSet<PartitionKey>,
     /// Requests for partitions that are held or still opening, with their deadlines, oldest first.
     waiting: VecDeque<(Instant, Token, CoordinatorRequest<M::Request>)>,
     /// Requests that were too large for one turn. They take turns, and the router bounds them.
@@ -109,9 +112,9 @@ impl<M: Hosted> Host<M> {
             config,
             random,
             image: Arc::default(),
-            partitions: BTreeMap::new(),
+            partitions: SortedMap::new(),
             router: Router::new(pending_max),
-            held: BTreeSet::new(),
+            held: SortedSet::new(),
             waiting: VecDeque::new(),
             backlog: VecDeque::new(),
             timers: Timers::default(),

@@ -1,8 +1,6 @@
 //! Why recent automatic topic creations failed, for the status of streams groups.
 
-use std::collections::BTreeMap;
-
-use base::{Duration, Instant};
+use base::{Duration, Instant, SortedMap};
 
 /// The most topics with an error. Beyond it, one is forgotten and thus retried sooner.
 const TOPICS_MAX: usize = 1_000;
@@ -13,7 +11,7 @@ const RETENTION: Duration = Duration::from_secs(60);
 
 /// The time and message of the last failure of each topic.
 #[derive(Debug, Default)]
-pub(super) struct CreationErrors(BTreeMap<String, (Instant, String)>);
+pub(super) struct CreationErrors(SortedMap<String, (Instant, String)>);
 
 impl CreationErrors {
     /// Records the result of a creation; `None` is a success.

@@ -3,10 +3,10 @@
 //! One CreateTopics request is in flight at a time, and a topic is queued at most once. A topic
 //! that is dropped because of a limit is queued again when its client retries.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use acl::Caller;
-use base::{Duration, Instant};
+use base::{Duration, Instant, SortedMap, SortedSet};
 use protocol::create_topics_request::CreatableTopic;
 
 use crate::topics;
@@ -32,7 +32,7 @@ pub(crate) struct Batch {
     pub(crate) requester: Requester,
     pub(crate) topics: Vec<String>,
     /// The topics that are not created with the broker's defaults.
-    pub(crate) definitions: BTreeMap<String, CreatableTopic>,
+    pub(crate) definitions: SortedMap<String, CreatableTopic>,
     deadline: Instant,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct CreationQueue {
     queue: VecDeque<Batch>,
     in_flight: Vec<String>,
     /// The topics of `queue` and `in_flight`.
-    pending: BTreeSet<String>,
+    pending: SortedSet<String>,
     /// The topics of the last request that were not created.
     failed: Vec<String>,
 }
@@ -63,7 +63,7 @@ impl CreationQueue {
             _ => self.queue.push_back(Batch {
                 requester: requester.clone(),
                 topics: vec![topic.to_owned()],
-                definitions: BTreeMap::new(),
+                definitions: SortedMap::new(),
                 deadline: now + QUEUE_TIMEOUT,
             }),
         }

@@ -2,12 +2,11 @@
 
 use std::any::type_name;
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use acl::{Access, AuditLog, Caller, Operation, Resource};
 use api::{FileEffect, Part, SocketEffect, SocketId, Space, TlsListener, TlsUpdate, TlsUpdateMode};
-use base::{Duration, Instant, ShardId, Token, TopicId};
+use base::{Duration, Instant, ShardId, SortedSet, Token, TopicId};
 use bytes::Bytes;
 use config::{BrokerConfig, Layers};
 use intercom::{Fetched, LogDirectory, QuorumReply, QuorumRequest, Reply, Request};
@@ -348,7 +347,7 @@ impl Exchange<'_> {
         counters: TopicCounters,
     ) {
         if self.cx.setup.report_interval.is_some() {
-            BTreeSet::from_iter(topics)
+            SortedSet::from_iter(topics)
                 .into_iter()
                 .for_each(|id| self.count_traffic("", id, counters));
         }

@@ -1,9 +1,7 @@
 //! Leader hints (KIP-951): an error about leadership names the current leader and its endpoint,
 //! which saves the client a Metadata request.
 
-use std::collections::BTreeSet;
-
-use base::{NodeId, PartitionIndex, TopicId};
+use base::{NodeId, PartitionIndex, SortedSet, TopicId};
 use metadata::Image;
 use protocol::{
     ErrorCode, FetchResponse, ProduceResponse, ShareAcknowledgeResponse, ShareFetchResponse, Str,
@@ -92,14 +90,14 @@ pub(super) fn add_to_share_acknowledge(
 struct Hints<'a> {
     image: &'a Image,
     listener: &'a str,
-    leaders: BTreeSet<NodeId>,
+    leaders: SortedSet<NodeId>,
 }
 
 impl<'a> Hints<'a> {
     /// `None` if the request's version cannot carry hints.
     fn new(exchange: &'a Exchange<'_>, first_version: i16) -> Option<Self> {
         let view = exchange.cx.view.filter(|_| exchange.request().version >= first_version)?;
-        Some(Self { image: &view.image, listener: exchange.listener(), leaders: BTreeSet::new() })
+        Some(Self { image: &view.image, listener: exchange.listener(), leaders: SortedSet::new() })
     }
 
     /// The leader's id and epoch, or −1 for each.

@@ -3,10 +3,8 @@
 //! A session ends with the connection that opened it, and a connection that fetches stays on its
 //! shard. Every data shard is told of each session, so it can count them and release their locks.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use api::SocketId;
-use base::{Map, ShardId, Token};
+use base::{Map, ShardId, SortedMap, SortedSet, Token};
 use intercom::{PartitionKey, Request, ShareAction, ShareMember};
 use protocol::ErrorCode;
 
@@ -21,8 +19,8 @@ const PARTITIONS_MAX: usize = 1 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct ShareSessions {
-    sessions: BTreeMap<ShareMember, Session>,
-    by_connection: Map<SocketId, BTreeSet<ShareMember>>,
+    sessions: SortedMap<ShareMember, Session>,
+    by_connection: Map<SocketId, SortedSet<ShareMember>>,
     partition_count: usize,
     /// The sessions of all shards, as far as they have been announced.
     node_count: usize,
@@ -32,7 +30,7 @@ pub(super) struct ShareSessions {
 struct Session {
     connection: SocketId,
     next_epoch: i32,
-    partitions: BTreeSet<PartitionKey>,
+    partitions: SortedSet<PartitionKey>,
     fetches: usize,
 }
 
@@ -65,7 +63,7 @@ impl ShareSessions {
         announce(cx, member, || ShareAction::OpenSession);
         self.close(cx, member);
         let session =
-            Session { connection, next_epoch: 1, partitions: BTreeSet::new(), fetches: 0 };
+            Session { connection, next_epoch: 1, partitions: SortedSet::new(), fetches: 0 };
         self.sessions.insert(member.clone(), session);
         self.by_connection.entry(connection).or_default().insert(member.clone());
         Ok(())

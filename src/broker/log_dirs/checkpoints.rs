@@ -4,9 +4,7 @@
 //! round share the next one; otherwise a slow disk would never become idle. A round that does not
 //! fit on a disk completes no request, because the old files would be wrong after a truncation.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::{Duration, Instant, Offset, ShardId, TopicPartition};
+use base::{Duration, Instant, Offset, ShardId, SortedMap, SortedSet, TopicPartition};
 use commitlog::CheckpointKind;
 use intercom::{CheckpointReport, LogPosition};
 
@@ -27,7 +25,7 @@ struct Request {
 pub(super) struct CheckpointRounds {
     shards: usize,
     /// None for a shard that stopped before it opened its logs.
-    positions: BTreeMap<ShardId, Option<Vec<LogPosition>>>,
+    positions: SortedMap<ShardId, Option<Vec<LogPosition>>>,
     /// The requests that the current round completes.
     current: Vec<Request>,
     next: Vec<Request>,
@@ -37,7 +35,7 @@ pub(super) struct CheckpointRounds {
     is_round_due: bool,
     closed_shards: usize,
     /// Directories with a log that was not closed cleanly.
-    unclean: BTreeSet<u16>,
+    unclean: SortedSet<u16>,
 }
 
 impl CheckpointRounds {

@@ -3,11 +3,10 @@
 //! The node keeps running while one directory is online, unless the one with the metadata log has
 //! failed (`ReplicaManager.handleLogDirFailure`).
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::{Effect, FileEffect, FileOutcome};
-use base::{CollectMap, Duration, Instant, Random, ShardId};
+use base::{Duration, Instant, Random, ShardId, SortedMap, SortedSet};
 use commitlog::{CheckpointKind, Directory, DirectoryEvent, DirectoryStep};
 use intercom::{CheckpointReport, DiskSpace, LogDirectory, Message, Reply};
 
@@ -53,13 +52,13 @@ pub(crate) struct LogDirManager {
     directories: Vec<Directory>,
     found: Vec<LogDirectory>,
     /// The directories whose listing or copy marks are being read.
-    reading: BTreeSet<u16>,
+    reading: SortedSet<u16>,
     rounds: CheckpointRounds,
     /// Of the online directories. They are watched from the start of the process, because the
     /// metadata log may need their space to open.
-    reserves: BTreeMap<u16, Reserve>,
+    reserves: SortedMap<u16, Reserve>,
     /// Full directories whose partitions can be handed over only by fencing the broker.
-    fencing: BTreeSet<u16>,
+    fencing: SortedSet<u16>,
     /// Recorded in the clean shutdown marker.
     broker_epoch: i64,
     random: Random,
@@ -74,11 +73,11 @@ impl LogDirManager {
             watched.map(|(index, it)| (index, Reserve::new(it.path.clone(), reserve_bytes)));
         Self {
             stage: Stage::Listing,
-            reserves: reserves.collect_map(),
-            fencing: BTreeSet::new(),
+            reserves: reserves.collect::<SortedMap<_, _>>(),
+            fencing: SortedSet::new(),
             directories: Vec::new(),
             found: Vec::new(),
-            reading: BTreeSet::new(),
+            reading: SortedSet::new(),
             rounds: CheckpointRounds::new(setup.data_shards),
             broker_epoch: -1,
             random,

@@ -190,7 +190,8 @@ impl Reserve {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+
+    use base::SortedMap;
 
     use super::*;
 
@@ -201,14 +202,14 @@ mod tests {
         reserve: Reserve,
         now: Instant,
         free: u64,
-        files: BTreeMap<PathBuf, u64>,
+        files: SortedMap<PathBuf, u64>,
     }
 
     impl Disk {
         fn new(configured_bytes: Option<u64>) -> Self {
             let reserve = Reserve::new("/a".into(), configured_bytes);
             let mut disk =
-                Self { reserve, now: Instant::ZERO, free: 100 * MB, files: BTreeMap::new() };
+                Self { reserve, now: Instant::ZERO, free: 100 * MB, files: SortedMap::new() };
             assert_eq!(disk.run(100), DiskSpace::Low);
             disk
         }

@@ -1,9 +1,8 @@
 //! One shard's view of the log directories, and the choice of a directory for each log.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{Offset, TopicPartition, Uuid};
+use base::{Offset, SortedMap, SortedSet, TopicPartition, Uuid};
 use commitlog::Checkpoints;
 use config::BrokerConfig;
 use intercom::{FoundLog, LogDirectory};
@@ -30,9 +29,9 @@ pub(crate) struct LogDirs {
     /// Empty until loaded. Lists the logs on disk only until they are opened.
     found: Arc<[LogDirectory]>,
     has_opened_logs: bool,
-    cordoned: BTreeSet<u16>,
+    cordoned: SortedSet<u16>,
     /// Targets of AlterReplicaLogDirs for logs that do not exist (`LogManager.preferredLogDirs`).
-    preferred: BTreeMap<TopicPartition, u16>,
+    preferred: SortedMap<TopicPartition, u16>,
 }
 
 impl LogDirs {
@@ -41,8 +40,8 @@ impl LogDirs {
             configured: Arc::clone(&setup.log_directories),
             found: Arc::default(),
             has_opened_logs: false,
-            cordoned: BTreeSet::new(),
-            preferred: BTreeMap::new(),
+            cordoned: SortedSet::new(),
+            preferred: SortedMap::new(),
         }
     }
 

@@ -19,9 +19,7 @@
 //! A log is *provisional* if it has the copy mark of a move, or no topic id because its disk
 //! failed while it was being created.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::{Map, NodeId, Random, TopicId, TopicPartition, Uuid};
+use base::{Map, NodeId, Random, SortedMap, SortedSet, TopicId, TopicPartition, Uuid};
 use commitlog::{Renaming, deleted_folder, stray_folder};
 use intercom::{FoundLog, LogDirectory};
 use metadata::{DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, Image, Partition};
@@ -109,9 +107,9 @@ impl<'a> Replicas<'a> {
     }
 
     /// The replicas without a log, each with its assigned directory.
-    fn missing(self, found: &[LogDirectory]) -> BTreeMap<TopicPartition, Option<Uuid>> {
+    fn missing(self, found: &[LogDirectory]) -> SortedMap<TopicPartition, Option<Uuid>> {
         let is_found = |log: &TopicPartition| found.iter().any(|it| it.logs.contains_key(log));
-        let mut missing = BTreeMap::new();
+        let mut missing = SortedMap::new();
         for topic in self.image.topics().values() {
             for (index, partition) in topic.partitions.iter() {
                 let log = TopicPartition { topic: topic.name.clone(), partition: *index };
@@ -136,7 +134,7 @@ impl Planner<'_> {
         let strays = logs.iter().filter(|(log, found)| {
             &*log.topic != METADATA_TOPIC && self.replicas.get(log, found.topic_id).is_none()
         });
-        let strays: BTreeSet<TopicPartition> = strays.map(|(log, _)| log.clone()).collect();
+        let strays: SortedSet<TopicPartition> = strays.map(|(log, _)| log.clone()).collect();
         for stray in &strays {
             logs.remove(stray);
             self.mark_stray(index, &stray.to_string(), stray, "renaming stray log");
@@ -146,7 +144,7 @@ impl Planner<'_> {
     fn resolve_duplicates(&mut self, found: &mut [LogDirectory]) -> Result<(), String> {
         let logs = found.iter().flat_map(|directory| directory.logs.keys());
         let duplicates = logs.filter(|log| self.replicas.directories_with(found, log).len() > 1);
-        let duplicates: BTreeSet<TopicPartition> = duplicates.cloned().collect();
+        let duplicates: SortedSet<TopicPartition> = duplicates.cloned().collect();
         for log in &duplicates {
             let all = self.replicas.directories_with(found, log);
             let (provisional, definite): (Vec<usize>, Vec<usize>) =
@@ -163,7 +161,7 @@ impl Planner<'_> {
     }
 
     fn resolve_futures(&mut self, found: &mut [LogDirectory]) {
-        let mut moving = BTreeSet::new();
+        let mut moving = SortedSet::new();
         for index in 0..found.len() {
             for future in std::mem::take(&mut found[index].futures) {
                 let (partition, name) = (&future.partition, &future.name);
@@ -222,13 +220,13 @@ impl Planner<'_> {
 fn warn_of_lost_logs(
     directories: &[LogDirectorySetup],
     found: &[LogDirectory],
-    missing: &BTreeMap<TopicPartition, Option<Uuid>>,
+    missing: &SortedMap<TopicPartition, Option<Uuid>>,
 ) {
     let is_removed = |id: &Uuid| {
         ![DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED].contains(id)
             && directories.iter().all(|directory| directory.id != *id)
     };
-    let mut in_removed: BTreeMap<Uuid, Vec<&TopicPartition>> = BTreeMap::new();
+    let mut in_removed: SortedMap<Uuid, Vec<&TopicPartition>> = SortedMap::new();
     for (log, assigned) in missing {
         let mut all = directories.iter().zip(found);
         let checkpointed = all.find_map(|(setup, found)| Some((setup, found.missing.get(log)?)));
@@ -254,7 +252,7 @@ fn warn_of_lost_logs(
 /// An offline directory may hold the current log, with more records than its copy. The assignment
 /// in the metadata does not settle this: a log takes appends before its directory is recorded.
 fn warn_of_unused_copies(directories: &[LogDirectorySetup], found: &[LogDirectory]) {
-    let mut paths = BTreeSet::new();
+    let mut paths = SortedSet::new();
     for (setup, directory) in directories.iter().zip(found) {
         let is_online = directory.offline.is_none();
         let provisional = directory.logs.iter().filter(|(_, log)| log.is_provisional && is_online);

@@ -1,9 +1,9 @@
 //! Paces the creation of logs. Directories and files are created on the shard's thread, so
 //! thousands at once would stall its requests, and their syncs would queue ahead of all others.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use base::Token;
+use base::{SortedMap, Token};
 
 /// Logs that a shard creates at a time in one log directory.
 const CREATIONS_MAX: usize = 16;
@@ -11,7 +11,7 @@ const CREATIONS_MAX: usize = 16;
 /// Holds the first file effects `T` of new logs. The number of logs bounds it.
 #[derive(Debug, Default)]
 pub(super) struct Creations<T> {
-    by_directory: BTreeMap<u16, Queue<T>>,
+    by_directory: SortedMap<u16, Queue<T>>,
 }
 
 #[derive(Debug, Default)]

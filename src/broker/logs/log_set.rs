@@ -1,12 +1,12 @@
 //! The logs of a shard and their I/O: file effects, timers, and one write per log and turn.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::{Index, IndexMut};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::FileEffect;
-use base::{Instant, Map, Now, Slab, Timers, Token, TopicPartition};
+use base::{Instant, Map, Now, Slab, SortedSet, Timers, Token, TopicPartition};
 use commitlog::{Log, LogEffects, LogEvent, LogParams, LogState};
 use intercom::{DiskSpace, PartitionKey};
 
@@ -51,7 +51,7 @@ pub(crate) struct LogSet {
     /// Excludes future replicas and deleted logs.
     current: Map<PartitionKey, Token>,
     /// Current logs that are opening, truncating or paused.
-    loading: BTreeSet<Token>,
+    loading: SortedSet<Token>,
     /// Logs to flush at the end of the turn.
     unflushed: Vec<Token>,
     write_back: WriteBack,
@@ -88,7 +88,7 @@ impl LogSet {
         Self {
             logs: Slab::new(PARTITIONS_MAX + EXTRA_LOGS_MAX),
             current: Map::default(),
-            loading: BTreeSet::new(),
+            loading: SortedSet::new(),
             unflushed: Vec::new(),
             write_back,
             short: Map::default(),

@@ -1,11 +1,11 @@
 //! The life cycle of a shard's logs (`LogManager`). An I/O error in one log takes its whole log
 //! directory offline (`LogDirFailureChannel`).
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::{FileOutcome, IoError, IoErrorKind};
-use base::{Instant, Map, Offset, Random, Token, Uuid};
+use base::{Instant, Map, Offset, Random, SortedSet, Token, Uuid};
 use commitlog::{Case, Cases, FoundTimestamp, LogEvent, LogState, Ticket};
 use intercom::{DiskSpace, LogPosition, LogSize, PartitionKey};
 use network::LogRateLimiter;
@@ -93,14 +93,14 @@ pub(crate) struct LogManager {
     truncations: Truncations,
     /// Logs with timestamp searches that have a batch to decompress, as a queue and as a set.
     searches: SliceQueue<SEARCHES_MAX>,
-    searching: BTreeSet<Token>,
+    searching: SortedSet<Token>,
     /// Deleted logs that are not renamed yet, with the metadata offset of the deletion.
     deleting: Map<Token, Offset>,
     /// Logs that the shutdown waits for.
-    closing: BTreeSet<Token>,
-    offline_directories: BTreeSet<u16>,
+    closing: SortedSet<Token>,
+    offline_directories: SortedSet<u16>,
     /// Log directories that need recovery at the next start.
-    unclean_directories: BTreeSet<u16>,
+    unclean_directories: SortedSet<u16>,
     /// Recovered logs that are not reported yet.
     recovered: u32,
     disk_full_warnings: LogRateLimiter,
@@ -121,11 +121,11 @@ impl LogManager {
             futures: FutureReplicas::new(random.fork("moves")),
             truncations: Truncations::default(),
             searches: SliceQueue::default(),
-            searching: BTreeSet::new(),
+            searching: SortedSet::new(),
             deleting: Map::default(),
-            closing: BTreeSet::new(),
-            offline_directories: BTreeSet::new(),
-            unclean_directories: BTreeSet::new(),
+            closing: SortedSet::new(),
+            offline_directories: SortedSet::new(),
+            unclean_directories: SortedSet::new(),
             recovered: 0,
             disk_full_warnings: LogRateLimiter::default(),
             updates: VecDeque::new(),

@@ -1,12 +1,11 @@
 //! Fixtures for the unit tests of logs and replicas. File I/O completes when the test says so.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::{Effect, Effects, FileEffect, FileOutcome, IoError, IoErrorKind};
 use base::{
-    Instant, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, Random, ShardId, Token,
+    Instant, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, Random, ShardId, SortedMap, Token,
     TopicPartition, Uuid,
 };
 use bytes::Bytes;
@@ -41,7 +40,7 @@ pub(crate) struct TestShard {
     setup: Setup,
     effects: Effects<Message>,
     files: Files,
-    disk: BTreeMap<PathBuf, Vec<u8>>,
+    disk: SortedMap<PathBuf, Vec<u8>>,
 }
 
 impl TestShard {
@@ -74,7 +73,7 @@ impl TestShard {
             setup,
             effects: Effects::new(),
             files: Files::default(),
-            disk: BTreeMap::new(),
+            disk: SortedMap::new(),
         }
     }
 

@@ -1,9 +1,9 @@
 //! Disk backpressure. Dirty bytes are capped per log directory: write-back starts at half the cap,
 //! and appends wait at the cap.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
-use base::Token;
+use base::{SortedMap, SortedSet, Token};
 
 use super::table::LogTable;
 
@@ -15,7 +15,7 @@ const WRITE_BACKS_MAX: usize = 4;
 /// The dirty-byte accounting of one shard.
 #[derive(Debug)]
 pub(crate) struct WriteBack {
-    disks: BTreeMap<u16, Disk>,
+    disks: SortedMap<u16, Disk>,
     accounts: LogTable<Account>,
     dirty_bytes_max: u64,
     /// Whether any directory blocks producers. It keeps lookups off the fast path.
@@ -29,7 +29,7 @@ struct Disk {
     traffic_bytes: u64,
     /// Dirty logs, oldest first.
     dirty: VecDeque<Token>,
-    in_flight: BTreeSet<Token>,
+    in_flight: SortedSet<Token>,
     /// Logs whose queued appends wait for this disk, in arrival order.
     blocked: VecDeque<Token>,
 }
@@ -45,7 +45,7 @@ impl WriteBack {
     pub(super) fn new(data_shards: u16, node_dirty_bytes_max: u64) -> Self {
         let share = node_dirty_bytes_max / u64::from(data_shards);
         Self {
-            disks: BTreeMap::new(),
+            disks: SortedMap::new(),
             accounts: LogTable::default(),
             dirty_bytes_max: share.max(DIRTY_BYTES_PER_SHARD_MIN),
             has_backlog: false,

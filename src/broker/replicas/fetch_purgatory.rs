@@ -1,9 +1,7 @@
 //! Fetches that found too little data and wait for more (`DelayedFetch`).
 
-use std::collections::BTreeSet;
-
 use api::SocketId;
-use base::{Instant, Map, ShardId, Slab, TimerId, Timers, Token};
+use base::{Instant, Map, ShardId, Slab, SortedSet, TimerId, Timers, Token};
 use intercom::{FetchParams, PartitionUpdate, Request, Watch};
 
 use super::read::FetchData;
@@ -17,7 +15,7 @@ const FETCHES_MAX: usize = 1 << 20;
 pub(super) struct FetchPurgatory {
     fetches: Slab<DelayedFetch>,
     by_connection: Map<(ShardId, SocketId), Token>,
-    by_log: LogTable<BTreeSet<Token>>,
+    by_log: LogTable<SortedSet<Token>>,
     deadlines: Timers<Token>,
     /// Fetches to read again at the end of the turn.
     woken: Vec<Token>,
@@ -195,6 +193,6 @@ mod tests {
         purgatory.expire(Instant::from_nanos(20));
         assert_eq!((purgatory.fetches.len(), purgatory.next_deadline()), (0, None));
         assert!(purgatory.by_connection.is_empty());
-        assert_eq!(purgatory.by_log.get(LOG), Some(&BTreeSet::new()));
+        assert_eq!(purgatory.by_log.get(LOG), Some(&SortedSet::new()));
     }
 }

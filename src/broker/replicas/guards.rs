@@ -2,10 +2,9 @@
 //! the partition, or no marker would ever end it. The marker can overtake the coordinator's
 //! confirmation, so a writer takes a guard before it verifies, and a marker revokes the guard.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use base::{Duration, Instant, ProducerEpoch, ProducerId, Token};
+use base::{Duration, Instant, ProducerEpoch, ProducerId, SortedMap, Token};
 use intercom::WriteMarker;
 use protocol::ErrorCode;
 use records::BatchHeader;
@@ -53,7 +52,7 @@ impl Writer {
 /// The guards of a shard's partitions.
 #[derive(Debug)]
 pub(super) struct Guards {
-    entries: BTreeMap<Writer, Entry>,
+    entries: SortedMap<Writer, Entry>,
     limit: usize,
     issued: u64,
     next_expiry: Instant,
@@ -72,7 +71,7 @@ struct Entry {
 
 impl Default for Guards {
     fn default() -> Self {
-        let (entries, next_expiry) = (BTreeMap::new(), Instant::ZERO);
+        let (entries, next_expiry) = (SortedMap::new(), Instant::ZERO);
         Self { entries, limit: GUARDS_MAX, issued: 0, next_expiry, is_enabled: true }
     }
 }

@@ -1,9 +1,7 @@
 //! The leader's side of replication: follower progress and the ISR changes that follow from it
 //! (`Partition.updateFollowerFetchState`).
 
-use std::collections::BTreeMap;
-
-use base::Instant;
+use base::{Instant, SortedMap};
 use intercom::{FetchPartition, Follower, PartitionKey};
 use replica::{Change, Fetched, Leader};
 
@@ -14,7 +12,7 @@ use crate::logs::ManagedLog;
 
 /// The latest ISR change of each partition that has not been sent to the controller yet.
 #[derive(Debug, Default)]
-pub(super) struct IsrChanges(BTreeMap<PartitionKey, Change>);
+pub(super) struct IsrChanges(SortedMap<PartitionKey, Change>);
 
 impl IsrChanges {
     /// Records a follower's fetch offset, and expands the ISR if it has caught up. Returns false if
@@ -57,7 +55,7 @@ impl IsrChanges {
         self.0.is_empty()
     }
 
-    pub(super) fn take(&mut self) -> BTreeMap<PartitionKey, Change> {
+    pub(super) fn take(&mut self) -> SortedMap<PartitionKey, Change> {
         std::mem::take(&mut self.0)
     }
 

@@ -2,13 +2,12 @@
 
 mod following;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::FileOutcome;
 use base::{
-    Instant, LeaderEpoch, NodeId, Now, Offset, ProducerEpoch, ProducerId, Random, Token, TopicId,
-    Uuid,
+    Instant, LeaderEpoch, NodeId, Now, Offset, ProducerEpoch, ProducerId, Random, SortedMap, Token,
+    TopicId, Uuid,
 };
 use bytes::Bytes;
 use commitlog::{Checkpoints, Read, ReadRequest};
@@ -718,7 +717,7 @@ impl ReplicaManager {
         !self.isr_changes.is_empty()
     }
 
-    pub(crate) fn take_isr_changes(&mut self) -> BTreeMap<PartitionKey, Change> {
+    pub(crate) fn take_isr_changes(&mut self) -> SortedMap<PartitionKey, Change> {
         self.isr_changes.take()
     }
 

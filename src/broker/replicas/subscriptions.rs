@@ -4,9 +4,7 @@
 //! visit only the others, the *active* ones. A new position activates a partition, and so does
 //! [`Subscriptions::wake_log`], which must follow every change that a read can see.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::{Instant, Map, Set, ShardId, Token};
+use base::{Instant, Map, Set, ShardId, SortedMap, SortedSet, Token};
 use intercom::{
     FetchMode, FetchPartition, Fetched, Follower, Reply, SessionFetch, SessionPartition,
     SessionReport, SessionSlot,
@@ -26,7 +24,7 @@ pub(super) struct SubscriptionId {
 }
 
 /// The partitions of subscriptions that wait for the next change of each log.
-type Watchers = LogTable<BTreeSet<(SubscriptionId, SessionSlot)>>;
+type Watchers = LogTable<SortedSet<(SubscriptionId, SessionSlot)>>;
 
 /// The session caches of the home shards limit their number and size.
 #[derive(Debug, Default)]
@@ -36,7 +34,7 @@ pub(super) struct Subscriptions {
     /// Subscriptions to read at the end of the turn.
     woken: Vec<SubscriptionId>,
     /// Subscriptions whose read waits for a log.
-    blocked: BTreeMap<SubscriptionId, (Token, Blocker)>,
+    blocked: SortedMap<SubscriptionId, (Token, Blocker)>,
 }
 
 #[derive(Debug)]
@@ -193,7 +191,7 @@ impl Subscriptions {
         log: Token,
         is_gone: impl Fn(Blocker) -> bool,
     ) -> Vec<SubscriptionId> {
-        let ready = self.blocked.extract_if(.., |_, on| on.0 == log && is_gone(on.1));
+        let ready = self.blocked.remove_if(|_, on| on.0 == log && is_gone(on.1));
         ready.map(|(id, _)| id).collect()
     }
 

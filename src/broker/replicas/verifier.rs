@@ -1,10 +1,9 @@
 //! Holds the first batches of a transaction until its coordinator has verified the partition or,
 //! under transaction version 2, added it (KIP-890). Other producers do not wait.
 
-use std::collections::BTreeMap;
-
 use base::{
-    Duration, Instant, ProducerEpoch, ProducerId, Slab, TimerId, Timers, Token, TopicPartition,
+    Duration, Instant, ProducerEpoch, ProducerId, Slab, SortedMap, TimerId, Timers, Token,
+    TopicPartition,
 };
 use intercom::{Appended, Transaction};
 use protocol::{ErrorCode, Str};
@@ -39,7 +38,7 @@ pub(crate) struct Verification {
 #[derive(Debug)]
 pub(super) struct Verifier {
     pending: Slab<Pending>,
-    by_writer: BTreeMap<Writer, Token>,
+    by_writer: SortedMap<Writer, Token>,
     timers: Timers<Timer>,
     /// Verifications to send.
     outbox: Vec<Token>,
@@ -64,7 +63,7 @@ impl Default for Verifier {
     fn default() -> Self {
         Self {
             pending: Slab::new(VERIFICATIONS_MAX),
-            by_writer: BTreeMap::new(),
+            by_writer: SortedMap::new(),
             timers: Timers::default(),
             outbox: Vec::new(),
         }

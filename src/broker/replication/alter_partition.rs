@@ -1,9 +1,7 @@
 //! Sends the ISR changes of this shard's leaders, and the resignations of its replicas, to the
 //! controller.
 
-use std::collections::BTreeMap;
-
-use base::{CollectMap, Duration, Instant, LeaderEpoch, NodeId, PartitionIndex};
+use base::{Duration, Instant, LeaderEpoch, NodeId, PartitionIndex, SortedMap};
 use bytes::Bytes;
 use intercom::{PartitionKey, QuorumRequest};
 use protocol::alter_partition_request::{BrokerState, PartitionData, TopicData};
@@ -32,7 +30,7 @@ pub(crate) enum IsrOutcome {
 #[derive(Debug, Default)]
 pub(crate) struct AlterPartitionManager {
     /// The partition epoch of each change in the request.
-    in_flight: BTreeMap<PartitionKey, i32>,
+    in_flight: SortedMap<PartitionKey, i32>,
     /// Whether the request has resignations. The metadata shows their outcome.
     is_resigning: bool,
     retries: Vec<PartitionKey>,
@@ -46,12 +44,16 @@ impl AlterPartitionManager {
     }
 
     /// Sends the changes in one request.
-    pub(crate) fn send(&mut self, cx: &mut Context<'_>, changes: BTreeMap<PartitionKey, Change>) {
+    pub(crate) fn send(&mut self, cx: &mut Context<'_>, changes: SortedMap<PartitionKey, Change>) {
         self.send_tagged(cx, changes, &UnknownTags::default());
     }
 
     /// Sends changes by which this broker leaves ISRs, as the leader or as a follower.
-    pub(crate) fn resign(&mut self, cx: &mut Context<'_>, changes: BTreeMap<PartitionKey, Change>) {
+    pub(crate) fn resign(
+        &mut self,
+        cx: &mut Context<'_>,
+        changes: SortedMap<PartitionKey, Change>,
+    ) {
         self.send_tagged(cx, changes, &UnknownTags(vec![(RESIGNATION_TAG, Bytes::new())]));
         self.is_resigning = true;
     }
@@ -59,11 +61,12 @@ impl AlterPartitionManager {
     fn send_tagged(
         &mut self,
         cx: &mut Context<'_>,
-        changes: BTreeMap<PartitionKey, Change>,
+        changes: SortedMap<PartitionKey, Change>,
         tags: &UnknownTags,
     ) {
         assert!(self.is_idle(), "an AlterPartition request is in flight");
-        self.in_flight = changes.iter().map(|(key, it)| (*key, it.partition_epoch)).collect_map();
+        self.in_flight =
+            changes.iter().map(|(key, it)| (*key, it.partition_epoch)).collect::<SortedMap<_, _>>();
         let topics = changes.into_iter().map(|(key, change)| TopicData {
             topic_id: key.topic,
             partitions: vec![PartitionData {

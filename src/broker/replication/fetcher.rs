@@ -4,9 +4,7 @@
 //! acknowledges everything below it, so the next Fetch waits until the previous records are as
 //! durable as their topics require.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::{Duration, Instant, Map, NodeId, Offset, PartitionIndex, millis};
+use base::{Duration, Instant, Map, NodeId, Offset, PartitionIndex, SortedMap, SortedSet, millis};
 use config::SimpleSettings;
 use intercom::PartitionKey;
 use network::{PeerError, PeerResponse};
@@ -31,7 +29,7 @@ const METADATA_BACKOFF_MIN: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub(crate) struct ReplicaFetcher {
     node: NodeId,
-    leaders: BTreeMap<NodeId, Leader>,
+    leaders: SortedMap<NodeId, Leader>,
     leader_of: Map<PartitionKey, NodeId>,
     lookups: Map<RequestId, RangeLookup>,
     /// The last backoff of partitions about which this broker and the leader disagree.
@@ -48,9 +46,9 @@ struct Leader {
     /// Each partition, with the end of its backoff.
     partitions: Map<PartitionKey, Instant>,
     /// The backoffs whose end no request has seen yet.
-    delayed: BTreeSet<(Instant, PartitionKey)>,
+    delayed: SortedSet<(Instant, PartitionKey)>,
     /// Partitions whose position may differ from that in the session.
-    stale: BTreeSet<PartitionKey>,
+    stale: SortedSet<PartitionKey>,
     in_flight: Option<RequestId>,
     session: FetchSession,
     /// Partitions of the last response that are not durable yet.
@@ -72,7 +70,7 @@ impl ReplicaFetcher {
     pub(crate) fn new(setup: &Setup) -> Self {
         Self {
             node: setup.node,
-            leaders: BTreeMap::new(),
+            leaders: SortedMap::new(),
             leader_of: Map::default(),
             lookups: Map::default(),
             metadata_backoffs: Map::default(),
@@ -125,7 +123,7 @@ impl ReplicaFetcher {
 
     /// Disconnects from brokers that no longer lead any followed partition.
     pub(crate) fn close_idle(&mut self, cx: &mut Context<'_>, client: &mut InterBrokerClient) {
-        for (broker, _) in self.leaders.extract_if(.., |_, it| it.partitions.is_empty()) {
+        for (broker, _) in self.leaders.remove_if(|_, it| it.partitions.is_empty()) {
             client.disconnect(cx, Channel::Fetcher, broker);
         }
     }

@@ -3,9 +3,9 @@
 //!
 //! A Fetch would not do: at the log end it would bring the replica back into the ISR.
 
-use std::collections::BTreeMap;
-
-use base::{Duration, Instant, LeaderEpoch, Map, NodeId, Offset, PartitionIndex, millis};
+use base::{
+    Duration, Instant, LeaderEpoch, Map, NodeId, Offset, PartitionIndex, SortedMap, millis,
+};
 use intercom::PartitionKey;
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::{ListOffsetsRequest, ListOffsetsResponse};
@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Partitions in one request. Successive requests take turns.
 const PARTITIONS_MAX: usize = 10_000;
 
-type Polled = BTreeMap<PartitionKey, LeaderEpoch>;
+type Polled = SortedMap<PartitionKey, LeaderEpoch>;
 
 /// Keeps at most one ListOffsets request per leader in flight.
 #[derive(Debug, Default)]
@@ -51,7 +51,7 @@ impl LogStartPoller {
         };
         self.poll_at = Some(cx.now.mono + POLL_INTERVAL);
         self.rounds += 1;
-        let mut by_leader: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
+        let mut by_leader: SortedMap<NodeId, Vec<_>> = SortedMap::new();
         for key in replicas.suspended_followers() {
             if let Some(state) = image.partition(key.topic, key.partition)
                 && state.leader != NodeId::NONE

@@ -12,9 +12,7 @@
 //! ISR by then has space. Coordinators keep their minimum ISR while the reserve lasts, because
 //! consumers need them.
 
-use std::collections::BTreeMap;
-
-use base::{Duration, Instant, NodeId, Offset};
+use base::{Duration, Instant, NodeId, Offset, SortedMap};
 use intercom::{DiskSpace, PartitionKey};
 use replica::Change;
 
@@ -37,7 +35,7 @@ pub(crate) struct Resignations {
     /// `None` while no log directory is full.
     scan_at: Option<Instant>,
     /// The replicas that have yet to leave: their partition epochs, and when each was first seen.
-    leaving: BTreeMap<PartitionKey, (i32, Instant)>,
+    leaving: SortedMap<PartitionKey, (i32, Instant)>,
     /// The metadata offset on which the last request was based, and when it was made.
     requested: Option<(Offset, Instant)>,
 }
@@ -61,8 +59,8 @@ impl Resignations {
         &mut self,
         cx: &Context<'_>,
         logs: &LogSet,
-    ) -> BTreeMap<PartitionKey, Change> {
-        let (now, node, mut changes) = (cx.now.mono, cx.setup.node, BTreeMap::new());
+    ) -> SortedMap<PartitionKey, Change> {
+        let (now, node, mut changes) = (cx.now.mono, cx.setup.node, SortedMap::new());
         if self.scan_at.is_none_or(|at| now < at) {
             return changes;
         }

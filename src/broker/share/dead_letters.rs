@@ -15,7 +15,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use base::{Duration, Instant, Map, Offset, Slab, Timers, Token};
+use base::{Duration, Instant, Offset, Slab, SortedMap, Timers, Token};
 use bytes::Bytes;
 use config::BrokerConfig;
 use intercom::Reply;
@@ -66,7 +66,7 @@ pub(crate) struct DeadLetters {
 #[derive(Debug)]
 pub(crate) struct DeadLetterWriter {
     /// What is in no batch yet. A key is present while it is `waiting` or has a task.
-    queues: Map<ShareKey, VecDeque<Range>>,
+    queues: SortedMap<ShareKey, VecDeque<Range>>,
     waiting: Admission,
     tasks: Slab<Task>,
     /// The tasks that can continue.
@@ -90,7 +90,7 @@ struct Task {
 impl Default for DeadLetterWriter {
     fn default() -> Self {
         Self {
-            queues: Map::default(),
+            queues: SortedMap::default(),
             waiting: Admission::default(),
             tasks: Slab::new(TASKS_MAX),
             runnable: VecDeque::new(),

@@ -1,8 +1,6 @@
 //! Asks other brokers for the high watermarks from which the lag of share partitions is computed.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::{Duration, NodeId, Offset, Set};
+use base::{Duration, NodeId, Offset, Set, SortedMap, SortedSet};
 use intercom::{RemotePartition, Reply};
 use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::{ErrorCode, ListOffsetsRequest, Str};
@@ -21,7 +19,7 @@ struct Lookup {
     requester: Requester,
     partitions: Vec<RemotePartition>,
     requests: Set<RequestId>,
-    found: BTreeMap<(Str, i32), Result<Offset, ErrorCode>>,
+    found: SortedMap<(Str, i32), Result<Offset, ErrorCode>>,
 }
 
 /// The lookups in progress. Each belongs to a pending request of this shard, which bounds them.
@@ -39,7 +37,7 @@ impl EndOffsets {
         requester: Requester,
         partitions: Vec<RemotePartition>,
     ) {
-        let mut by_broker: BTreeMap<NodeId, BTreeMap<Str, BTreeSet<i32>>> = BTreeMap::new();
+        let mut by_broker: SortedMap<NodeId, SortedMap<Str, SortedSet<i32>>> = SortedMap::new();
         for RemotePartition { broker, topic, index } in &partitions {
             by_broker.entry(*broker).or_default().entry(topic.clone()).or_default().insert(*index);
         }
@@ -47,7 +45,7 @@ impl EndOffsets {
             client.send(cx, Channel::EndOffsets, broker, request(topics), TIMEOUT)
         });
         let requests = requests.collect();
-        self.lookups.push(Lookup { requester, partitions, requests, found: BTreeMap::new() });
+        self.lookups.push(Lookup { requester, partitions, requests, found: SortedMap::new() });
     }
 
     pub(crate) fn process_responses(
@@ -83,7 +81,7 @@ impl EndOffsets {
     }
 }
 
-fn request(topics: BTreeMap<Str, BTreeSet<i32>>) -> ListOffsetsRequest {
+fn request(topics: SortedMap<Str, SortedSet<i32>>) -> ListOffsetsRequest {
     let partition = |partition_index| ListOffsetsPartition {
         partition_index,
         timestamp: LATEST,

@@ -17,7 +17,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use base::{Duration, Instant, Map, PartitionIndex, Timers, Token};
+use base::{Duration, Instant, PartitionIndex, SortedMap, Timers, Token};
 use intercom::Reply;
 use protocol::ErrorCode;
 use share_state::{Operation, Request, Response, SHARE_STATE_TOPIC, ShareKey};
@@ -42,7 +42,7 @@ const MERGED_BATCHES_MAX: usize = 4_096;
 pub(crate) struct Persister {
     submissions: Submissions,
     /// The calls that have not started. A key is present while it is `ready` or has a started call.
-    queues: Map<ShareKey, VecDeque<Call>>,
+    queues: SortedMap<ShareKey, VecDeque<Call>>,
     /// The keys whose next call can start.
     ready: Vec<ShareKey>,
     outbox: Outbox<Attempt>,

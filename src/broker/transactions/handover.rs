@@ -5,9 +5,7 @@
 //! leader change then finds no open transaction, and fails the producer with a fatal error. So the
 //! new coordinator holds its requests until the previous one responds with NOT_COORDINATOR.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::{CompactSort, Duration, Instant, NodeId, PartitionIndex};
+use base::{CompactSort, Duration, Instant, NodeId, PartitionIndex, SortedMap, SortedSet};
 use intercom::PartitionKey;
 use metadata::Image;
 use protocol::add_partitions_to_txn_request::{
@@ -30,7 +28,7 @@ const STILL_COORDINATOR: [ErrorCode; 2] =
 /// The partitions of `__transaction_state` that this shard is taking over from a running broker.
 #[derive(Debug, Default)]
 pub(crate) struct Handovers {
-    pending: BTreeMap<PartitionKey, Handover>,
+    pending: SortedMap<PartitionKey, Handover>,
 }
 
 #[derive(Debug)]
@@ -119,15 +117,15 @@ impl Handovers {
 
     /// A broker that cannot be reached does not delay its successor.
     fn take_completed(&mut self, now: Instant, client: &mut InterBrokerClient) -> Completed {
-        let needless = self.pending.extract_if(.., |_, it| it.probe == Probe::Needless);
+        let needless = self.pending.remove_if(|_, it| it.probe == Probe::Needless);
         let mut in_time: Vec<_> = needless.collect();
         // Deadlines come first: a probe that times out in the same turn is not a response.
-        let timed_out = self.pending.extract_if(.., |_, it| it.deadline <= now).collect();
+        let timed_out = self.pending.remove_if(|_, it| it.deadline <= now).collect();
         while let Some(completion) = client.poll(Channel::Handover) {
             let response = completion.result.ok();
             let response = response.and_then(|it| it.decode::<AddPartitionsToTxnRequest>().ok());
-            let active: BTreeSet<&Str> = response.iter().flat_map(still_coordinated).collect();
-            in_time.extend(self.pending.extract_if(.., |_, handover| {
+            let active: SortedSet<&Str> = response.iter().flat_map(still_coordinated).collect();
+            in_time.extend(self.pending.remove_if(|_, handover| {
                 let is_answered = handover.probe == Probe::InFlight(completion.id);
                 if is_answered {
                     handover.probe = Probe::Due(now + PROBE_BACKOFF);

@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::{Duration, Instant, Map, Timers, Token, TopicPartition};
+use base::{CompactSort, Duration, Instant, Map, Timers, Token, TopicPartition};
 use intercom::{PartitionKey, Reply, Request, WriteMarker};
 use network::{PeerRequest, PeerResponse};
 use protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -234,7 +234,7 @@ impl Item for RoutedMarker {
     }
 
     fn remote_request(batch: &mut [Self]) -> PeerRequest {
-        batch.sort_unstable_by_key(|it| (it.marker.transaction, it.marker.index));
+        batch.compact_sort_by_key(|it| (it.marker.transaction, it.marker.index));
         let transactions = batch.chunk_by(|a, b| a.marker.transaction == b.marker.transaction);
         let markers = transactions.map(|markers| {
             let topics = markers.chunk_by(|a, b| a.key.topic == b.key.topic);

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use base::{Duration, Instant, Map, PartitionIndex, Token, TopicPartition};
+use base::{CompactSort, Duration, Instant, PartitionIndex, SortedMap, Token, TopicPartition};
 use intercom::{CoordinatorRequest, PartitionKey, Reply, Request};
 use network::{PeerRequest, PeerResponse};
 use protocol::add_partitions_to_txn_request::{
@@ -110,7 +110,7 @@ impl VerificationChannel {
     /// Coordinators may have moved: routes the unsent verifications again.
     pub(crate) fn on_metadata(&mut self, cx: &Context<'_>) {
         let mut queued = self.outbox.take_queued(|_| true);
-        queued.sort_by_key(|pending| pending.send_by);
+        queued.compact_sort_by_key(|pending| pending.send_by);
         for Pending { origin, request, send_by, .. } in queued {
             self.route(cx, origin, request, send_by);
         }
@@ -155,7 +155,7 @@ impl Item for Pending {
 
     /// Results are keyed by transactional id, so a batch has one producer and mode for each id.
     fn take_batch(queue: &mut VecDeque<Self>, _: Destination) -> Vec<Self> {
-        let (mut sessions, mut weight) = (Map::default(), 0);
+        let (mut sessions, mut weight) = (SortedMap::default(), 0);
         let fits = |Pending { request, .. }: &&Self| {
             let session = (request.producer_id, request.producer_epoch, request.verify_only);
             weight += 1 + request.transactional_id.len() / ID_BYTES_PER_ITEM;
@@ -208,7 +208,7 @@ fn coordinator_of(cx: &Context<'_>, transactional_id: &str) -> Route {
 
 /// Sorts a batch and makes one request per transaction, which costs the coordinator one record.
 fn merge(batch: &mut [Pending]) -> impl Iterator<Item = (PartitionKey, AddPartitions)> {
-    batch.sort_by(|Pending { request: a, .. }, Pending { request: b, .. }| {
+    batch.compact_sort_by(|Pending { request: a, .. }, Pending { request: b, .. }| {
         (&*a.transactional_id, &a.partition).cmp(&(&*b.transactional_id, &b.partition))
     });
     by_transaction(batch).map(|all| {
@@ -233,8 +233,8 @@ fn by_partition(transaction: &[Pending]) -> impl Iterator<Item = &[Pending]> {
 }
 
 /// The results by transactional id, topic and partition.
-fn error_codes(response: &AddPartitionsToTxnResponse) -> Map<(&str, &str, i32), ErrorCode> {
-    let mut codes = Map::default();
+fn error_codes(response: &AddPartitionsToTxnResponse) -> SortedMap<(&str, &str, i32), ErrorCode> {
+    let mut codes = SortedMap::default();
     for transaction in &response.results_by_transaction {
         for topic in &transaction.topic_results {
             for result in &topic.results_by_partition {

@@ -5,10 +5,10 @@
 //! only Kafka's built-in values.
 #![allow(clippy::disallowed_methods, reason = "the test reads the source tree")]
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use base::SortedSet;
 use regex::Regex;
 
 use crate::broker::{ignores_updates, is_used};
@@ -121,8 +121,8 @@ impl Reason {
 }
 
 /// The keys whose values take effect: the honoured and the restricted ones.
-fn read_keys() -> BTreeSet<&'static str> {
-    let mut words = BTreeSet::new();
+fn read_keys() -> SortedSet<&'static str> {
+    let mut words = SortedSet::new();
     collect_words(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut words);
     collect_words(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shards/login"), &mut words);
     collect_words(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shards/tls"), &mut words);
@@ -159,7 +159,7 @@ fn read_keys() -> BTreeSet<&'static str> {
 
 /// Collects `.field` accesses and `"key"` literals from production code. `corelane dev` is skipped
 /// because it only sets configs, and the cluster check because it only reports them.
-fn collect_words(directory: &Path, words: &mut BTreeSet<String>) {
+fn collect_words(directory: &Path, words: &mut SortedSet<String>) {
     let word = Regex::new(r#"//.*|"[a-z0-9.]+"|\.[a-z0-9_]+"#).expect("a valid pattern");
     let mut paths = vec![directory.to_owned()];
     while let Some(path) = paths.pop() {
@@ -179,9 +179,9 @@ fn collect_words(directory: &Path, words: &mut BTreeSet<String>) {
     }
 }
 
-fn page(read: &BTreeSet<&'static str>) -> String {
+fn page(read: &SortedSet<&'static str>) -> String {
     let mut honoured = read.clone();
-    let mut ignored = &all_names() - read;
+    let mut ignored: SortedSet<_> = all_names().difference(read).copied().collect();
     let (mut restricted, mut irrelevant, mut unsupported) = <(String, String, String)>::default();
     for reason in Reason::all() {
         let (names, table) = match reason.status {
@@ -208,7 +208,7 @@ fn page(read: &BTreeSet<&'static str>) -> String {
     )
 }
 
-fn honoured_tables(honoured: &BTreeSet<&'static str>) -> String {
+fn honoured_tables(honoured: &SortedSet<&'static str>) -> String {
     let mut text = "### Broker configs\n\n\
          *Dynamic* is the widest scope at which `kafka-configs.sh` can change the value.\n\n\
          | Config | Type | Default | Dynamic |\n|---|---|---|---|\n"
@@ -246,7 +246,7 @@ fn code_list<'a>(names: impl Iterator<Item = &'a str>) -> String {
     names.map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
 }
 
-fn all_names() -> BTreeSet<&'static str> {
+fn all_names() -> SortedSet<&'static str> {
     let keys = sorted(&BROKER_TABLES).into_iter().chain(TOPIC.keys()).chain(GROUP.keys());
     keys.map(|key| key.name).collect()
 }

@@ -8,10 +8,9 @@ mod pool;
 mod tests;
 mod uniform;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::TopicId;
+use base::{CompactSort, SortedMap, TopicId};
 use metadata::Image;
 use protocol::Str;
 
@@ -92,7 +91,7 @@ pub(crate) struct Computation {
     topics: Vec<Topic>,
     topic_index: base::Map<TopicId, usize>,
     pools: Vec<Pool>,
-    pool_index: BTreeMap<Vec<usize>, usize>,
+    pool_index: SortedMap<Vec<usize>, usize>,
     balancer: Balancer,
     results: Vec<Vec<Partition>>,
     changed: Vec<(Str, Arc<[Partition]>)>,
@@ -107,7 +106,7 @@ impl Computation {
         mut members: Vec<Subscriber>,
     ) -> Self {
         // Static members come first, so that their ranges survive a change of member id.
-        members.sort_by(|left, right| {
+        members.compact_sort_by(|left, right| {
             let (left, right) = (&left.instance_id, &right.instance_id);
             (left.is_none(), left).cmp(&(right.is_none(), right))
         });
@@ -119,7 +118,7 @@ impl Computation {
             topics: Vec::new(),
             topic_index: base::Map::default(),
             pools: Vec::new(),
-            pool_index: BTreeMap::new(),
+            pool_index: SortedMap::new(),
             balancer: Balancer::new(members.len()),
             results: vec![Vec::new(); members.len()],
             changed: Vec::new(),
@@ -162,7 +161,7 @@ impl Computation {
             }
             Stage::Distribute { .. } => {
                 // The partitions with the fewest candidates are placed first.
-                self.pools.sort_by_key(|pool| pool.subscribers.len());
+                self.pools.compact_sort_by_key(|pool| pool.subscribers.len());
                 (if is_sticky { Stage::Balance } else { Stage::Collect }, self.pools.len())
             }
             Stage::Balance => match self.balancer.step(&mut self.pools) {
@@ -223,7 +222,7 @@ impl Computation {
     fn keep_target(&mut self, member: usize) -> usize {
         let mut target = self.members[member].target.as_deref().unwrap_or_default().to_vec();
         // A member gives up its last partitions first. This order spreads them over its topics.
-        target.sort_by_key(|(_, index)| *index);
+        target.compact_sort_by_key(|(_, index)| *index);
         for &(id, index) in &target {
             let Some(topic) = self.topic_index.get(&id) else { continue };
             let topic = &mut self.topics[*topic];
@@ -253,7 +252,7 @@ impl Computation {
     fn compare(&mut self, member: usize) -> usize {
         let mut target = std::mem::take(&mut self.results[member]);
         let (member, cost) = (&self.members[member], target.len());
-        target.sort_unstable();
+        target.compact_sort();
         if member.target.as_deref() != Some(&target) {
             self.changed.push((member.id.clone(), target.into()));
         }

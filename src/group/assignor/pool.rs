@@ -1,8 +1,8 @@
 //! The partitions of the topics that have the same subscribers.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use base::TopicId;
+use base::{SortedMap, TopicId};
 
 /// A topic id and a partition index.
 pub(crate) type Partition = (TopicId, i32);
@@ -12,7 +12,7 @@ pub(crate) type Partition = (TopicId, i32);
 pub(super) struct Pool {
     /// Sorted.
     pub(super) subscribers: Vec<usize>,
-    pub(super) held: BTreeMap<usize, Vec<Partition>>,
+    pub(super) held: SortedMap<usize, Vec<Partition>>,
     pub(super) free: VecDeque<Partition>,
 }
 

@@ -1,8 +1,6 @@
 //! Tests of the assignors.
 
-use std::collections::BTreeSet;
-
-use base::{Random, Uuid};
+use base::{Random, SortedSet, Uuid};
 use protocol::{PartitionRecord, TopicRecord};
 
 use super::*;
@@ -27,7 +25,7 @@ fn image(sizes: &[i32]) -> Image {
 
 /// A member is the letters of its topics, and `!` if it is static. Also counts the slices.
 fn assign(assignor: Assignor, image: &Image, members: &[&str], old: &Targets) -> (Targets, usize) {
-    let classes = Vec::from_iter(BTreeSet::from_iter(members));
+    let classes = Vec::from_iter(SortedSet::from_iter(members));
     let subscribers = members.iter().enumerate().map(|(index, topics)| Subscriber {
         id: format!("{index:04}").into(),
         instance_id: topics.contains('!').then(|| "instance".into()),

@@ -1,9 +1,8 @@
 //! Conversions between classic and consumer groups, and of the payloads of classic consumers.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::PartitionIndex;
+use base::{PartitionIndex, SortedSet};
 use bytes::Bytes;
 use metadata::Image;
 use protocol::consumer_protocol_assignment::TopicPartition;
@@ -29,7 +28,7 @@ pub(crate) fn upgrade(group: &Group, image: &Image) -> Result<(Vec<Change>, bool
     }
     // Before its first rebalance ends the generation is zero, which as an epoch means a join.
     let epoch = group.generation.max(1);
-    let (mut members, mut topics, mut taken) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let (mut members, mut topics, mut taken) = (Vec::new(), SortedSet::new(), SortedSet::new());
     for (id, member) in group.members() {
         let (details, reported) =
             read_member(member, image).ok_or("a subscription is malformed")?;

@@ -1,9 +1,9 @@
 //! The replicated state of one consumer group.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base::SortedMap;
 use bytes::Bytes;
 use metadata::{Image, Topic};
 use protocol::Str;
@@ -64,7 +64,7 @@ pub(crate) enum ConsumerChange {
 /// The resolved regular expressions of a consumer group, and the indexes of its members.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Consumer {
-    resolved: BTreeMap<Str, Resolved>,
+    resolved: SortedMap<Str, Resolved>,
     subscriptions: Counts<Arc<Subscription>>,
     regexes: Counts<Str>,
     topics: Topics,
@@ -142,7 +142,7 @@ impl ConsumerGroup {
 
     /// Takes the snapshot from which the target assignment of the current epoch is computed.
     pub(crate) fn begin_assignment(&self, image: &Image, available: &[Assignor]) -> Computation {
-        let (mut classes, mut indexes) = (Vec::new(), BTreeMap::new());
+        let (mut classes, mut indexes) = (Vec::new(), SortedMap::new());
         for subscription in self.own().subscriptions.keys() {
             let matched = self.resolved(&subscription.regex).map(|it| Arc::clone(&it.topics));
             indexes.insert(Arc::as_ptr(subscription), classes.len());

@@ -1,9 +1,8 @@
 //! Groups without their type, for the operations that treat all types alike.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use base::{Instant, Now};
+use base::{Instant, Now, SortedMap, SortedSet};
 use coordinator::{KeyValue, Position};
 use metadata::{Image, Topic};
 use protocol::{ErrorCode, GroupRecord, Str};
@@ -58,7 +57,7 @@ pub(crate) trait AnyGroups {
         &mut self,
         log: &mut dyn Log,
         cx: Context<'_>,
-        members: &BTreeSet<Str>,
+        members: &SortedSet<Str>,
     ) -> Result<(), ErrorCode>;
     fn delete(
         &mut self,
@@ -170,7 +169,7 @@ impl<K: Managed> AnyGroups for Groups<K> {
         &mut self,
         log: &mut dyn Log,
         cx: Context<'_>,
-        members: &BTreeSet<Str>,
+        members: &SortedSet<Str>,
     ) -> Result<(), ErrorCode> {
         Self::remove_members(self, log, cx, members)
     }
@@ -186,7 +185,7 @@ impl<K: Managed> AnyGroups for Groups<K> {
 }
 
 fn listing<'a, K: GroupType>(
-    groups: &'a BTreeMap<Str, Group<K>>,
+    groups: &'a SortedMap<Str, Group<K>>,
     after: Option<&Str>,
 ) -> Listing<'a> {
     let from = after.map_or(Bound::Unbounded, Bound::Excluded);

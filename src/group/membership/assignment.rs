@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 
+use base::CompactSort;
+
 /// The epoch with which a member joins.
 pub(crate) const JOIN_EPOCH: i32 = 0;
 /// The epoch with which a member leaves.
@@ -129,7 +131,7 @@ impl<P: Clone + Ord> Assignment<P> {
             });
         if is_blocked {
             revoking.extend_from_slice(&self.revoking);
-            revoking.sort_unstable();
+            revoking.compact_sort();
         }
         let next = if still_owns(&revoking) {
             Self { state: MemberState::Unrevoked, assigned, revoking, ..*self }

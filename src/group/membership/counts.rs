@@ -1,17 +1,17 @@
 //! Multisets, for the indexes of a group.
 
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
 
+use base::SortedMap;
 use protocol::Str;
 
 /// A multiset.
 #[derive(Clone, Debug)]
-pub(crate) struct Counts<K>(BTreeMap<K, usize>);
+pub(crate) struct Counts<K>(SortedMap<K, usize>);
 
 impl<K> Default for Counts<K> {
     fn default() -> Self {
-        Self(BTreeMap::new())
+        Self(SortedMap::new())
     }
 }
 

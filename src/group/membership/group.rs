@@ -1,10 +1,10 @@
 //! The replicated state of one group with server-side assignment.
 
-use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::sync::Arc;
 
+use base::SortedMap;
 use metadata::Topic;
 use protocol::{ErrorCode, Str};
 
@@ -141,7 +141,7 @@ impl<K: GroupType> Group<K> {
         &self.roster
     }
 
-    pub(crate) fn members(&self) -> &BTreeMap<Str, Member<K>> {
+    pub(crate) fn members(&self) -> &SortedMap<Str, Member<K>> {
         self.roster.members()
     }
 

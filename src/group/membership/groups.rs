@@ -1,10 +1,10 @@
 //! The groups of one type in one coordinator, with their sessions and background work.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use base::{Duration, Instant, Now, millis};
+use base::{Duration, Instant, Now, SortedMap, SortedSet, millis};
 use coordinator::{KeyValue, Position, StateMachine, Turn};
 use metadata::{Image, TopicChange};
 use protocol::{EncodeError, ErrorCode, GroupRecord, Str};
@@ -117,7 +117,7 @@ pub(crate) struct Groups<K: Managed> {
     config: K::Config,
     store: Store<Group<K>>,
     sessions: Sessions,
-    background: BTreeMap<Str, Background<K>>,
+    background: SortedMap<Str, Background<K>>,
     /// The groups that wait for a slice, each at most once.
     runnable: VecDeque<Str>,
     paused_until: Option<Instant>,
@@ -133,7 +133,7 @@ impl<K: Managed> Groups<K> {
             config,
             store: Store::default(),
             sessions: Sessions::default(),
-            background: BTreeMap::new(),
+            background: SortedMap::new(),
             runnable: VecDeque::new(),
             paused_until: None,
             visibility_changed_at: None,
@@ -147,11 +147,11 @@ impl<K: Managed> Groups<K> {
     }
 
     /// The groups with every change, committed or not.
-    pub(crate) fn latest(&self) -> &BTreeMap<Str, Group<K>> {
+    pub(crate) fn latest(&self) -> &SortedMap<Str, Group<K>> {
         self.store.latest()
     }
 
-    pub(crate) fn committed(&self) -> &BTreeMap<Str, Group<K>> {
+    pub(crate) fn committed(&self) -> &SortedMap<Str, Group<K>> {
         self.store.committed()
     }
 
@@ -335,7 +335,7 @@ impl<K: Managed> Groups<K> {
         &mut self,
         log: &mut dyn Log,
         cx: Context<'_>,
-        members: &BTreeSet<Str>,
+        members: &SortedSet<Str>,
     ) -> Result<(), ErrorCode> {
         members.iter().for_each(|member| self.remove_member(cx, member));
         self.update_epoch(cx, true);

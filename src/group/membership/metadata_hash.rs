@@ -3,6 +3,7 @@
 //! The value is stored, so it equals Kafka's: XXH3 over little-endian numbers, with each string
 //! as UTF-16 followed by its length.
 
+use base::CompactSort;
 use metadata::{Image, Topic};
 use protocol::Str;
 use twox_hash::XxHash3_64;
@@ -29,7 +30,7 @@ fn put_topic(buffer: &mut Vec<u8>, image: &Image, topic: &Topic) {
     for (index, partition) in topic.partitions.values().enumerate() {
         put_number(buffer, index);
         racks.extend(partition.replicas.iter().filter_map(|it| image.broker(*it)?.rack.as_deref()));
-        racks.sort_unstable();
+        racks.compact_sort();
         for rack in racks.drain(..) {
             put_number(buffer, rack.encode_utf16().count());
             put_string(buffer, rack);

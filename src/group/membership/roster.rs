@@ -1,9 +1,9 @@
 //! The members of a group, with their current and target assignments.
 
-use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::sync::Arc;
 
+use base::SortedMap;
 use protocol::{ErrorCode, Str};
 
 use super::assignment::Assignment;
@@ -26,9 +26,9 @@ impl<D, P> Clone for Member<D, P> {
 /// Accepts changes in any order, because compaction keeps only the last record of each key.
 #[derive(Clone, Debug)]
 pub(crate) struct Roster<D, P> {
-    members: BTreeMap<Str, Member<D, P>>,
-    static_members: BTreeMap<Str, Str>,
-    targets: BTreeMap<Str, Arc<[P]>>,
+    members: SortedMap<Str, Member<D, P>>,
+    static_members: SortedMap<Str, Str>,
+    targets: SortedMap<Str, Arc<[P]>>,
     /// The number of owners. It exceeds one in share groups and part-way through a compacted log.
     owners: base::Map<P, u32>,
 }
@@ -41,7 +41,7 @@ impl<D, P> Default for Roster<D, P> {
 }
 
 impl<D, P: Clone + Ord + Hash> Roster<D, P> {
-    pub(crate) fn members(&self) -> &BTreeMap<Str, Member<D, P>> {
+    pub(crate) fn members(&self) -> &SortedMap<Str, Member<D, P>> {
         &self.members
     }
 
@@ -69,7 +69,7 @@ impl<D, P: Clone + Ord + Hash> Roster<D, P> {
             || instance_id.is_some_and(|it| self.static_members.contains_key(it))
     }
 
-    pub(crate) fn targets(&self) -> &BTreeMap<Str, Arc<[P]>> {
+    pub(crate) fn targets(&self) -> &SortedMap<Str, Arc<[P]>> {
         &self.targets
     }
 

@@ -1,8 +1,6 @@
 //! The session and rebalance deadlines of members. They are not stored, and restart at a load.
 
-use std::collections::BTreeMap;
-
-use base::{Instant, TimerId, Timers};
+use base::{Instant, SortedMap, TimerId, Timers};
 use protocol::Str;
 
 /// A group id and a member id.
@@ -34,7 +32,7 @@ impl Deadlines {
 
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
-    members: BTreeMap<Key, Deadlines>,
+    members: SortedMap<Key, Deadlines>,
     timers: Timers<Key>,
 }
 

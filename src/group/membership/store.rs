@@ -1,8 +1,9 @@
 //! Groups whose whole state is in records, both at the end of the log and at the high watermark.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt::Debug;
 
+use base::{SortedMap, SortedSet};
 use coordinator::Position;
 use protocol::Str;
 
@@ -22,8 +23,8 @@ pub(crate) trait Replicated: Clone + Default {
 /// [`Self::mark_written`] or [`Self::discard`].
 #[derive(Debug)]
 pub(crate) struct Store<G: Replicated> {
-    latest: BTreeMap<Str, G>,
-    committed: BTreeMap<Str, G>,
+    latest: SortedMap<Str, G>,
+    committed: SortedMap<Str, G>,
     /// Bounded by the runtime's limit on uncommitted bytes.
     uncommitted: VecDeque<(Position, Str, Vec<G::Change>)>,
     staged: Vec<G::Change>,
@@ -37,11 +38,11 @@ impl<G: Replicated> Default for Store<G> {
 }
 
 impl<G: Replicated> Store<G> {
-    pub(crate) fn latest(&self) -> &BTreeMap<Str, G> {
+    pub(crate) fn latest(&self) -> &SortedMap<Str, G> {
         &self.latest
     }
 
-    pub(crate) fn committed(&self) -> &BTreeMap<Str, G> {
+    pub(crate) fn committed(&self) -> &SortedMap<Str, G> {
         &self.committed
     }
 
@@ -68,7 +69,7 @@ impl<G: Replicated> Store<G> {
 
     pub(crate) fn discard(&mut self, id: &Str) {
         self.staged = Vec::new();
-        self.rebuild(&BTreeSet::from([id.clone()]));
+        self.rebuild(&SortedSet::from([id.clone()]));
     }
 
     pub(crate) fn commit(&mut self, position: Position) {
@@ -78,14 +79,14 @@ impl<G: Replicated> Store<G> {
     }
 
     /// Undoes the writes after `position`. Returns the groups that they had changed.
-    pub(crate) fn rollback(&mut self, position: Position) -> BTreeSet<Str> {
+    pub(crate) fn rollback(&mut self, position: Position) -> SortedSet<Str> {
         let kept = self.uncommitted.partition_point(|it| it.0 <= position);
         let ids = self.uncommitted.drain(kept..).map(|(_, id, _)| id).collect();
         self.rebuild(&ids);
         ids
     }
 
-    fn rebuild(&mut self, ids: &BTreeSet<Str>) {
+    fn rebuild(&mut self, ids: &SortedSet<Str>) {
         for id in ids {
             self.latest.remove(id);
             self.latest.extend(self.committed.get(id).map(|group| (id.clone(), group.clone())));
@@ -96,7 +97,7 @@ impl<G: Replicated> Store<G> {
     }
 }
 
-fn apply<G: Replicated>(groups: &mut BTreeMap<Str, G>, id: &Str, change: &G::Change) {
+fn apply<G: Replicated>(groups: &mut SortedMap<Str, G>, id: &Str, change: &G::Change) {
     let group = match groups.get_mut(id) {
         Some(group) => group,
         None if G::is_tombstone(change) => return,

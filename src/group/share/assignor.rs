@@ -5,10 +5,10 @@
 //! by at most one, and within these limits a member keeps what it has.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::BinaryHeap;
 use std::sync::Arc;
 
-use base::CollectMap;
+use base::{CompactSort, SortedMap, SortedSet};
 use metadata::Image;
 use protocol::Str;
 
@@ -23,7 +23,7 @@ pub(super) const NAME: &str = "simple";
 #[derive(Debug, Default)]
 struct Pool {
     /// The subscribers, with the number of the pool's partitions that each has.
-    shares: BTreeMap<usize, usize>,
+    shares: SortedMap<usize, usize>,
     partitions: Vec<Partition>,
     /// How many subscribers have more than the smallest share.
     larger_shares: usize,
@@ -68,12 +68,12 @@ pub(crate) struct Computation {
     members: Vec<Subscriber>,
     stage: Stage,
     pools: Vec<Pool>,
-    pool_index: BTreeMap<Vec<usize>, usize>,
+    pool_index: SortedMap<Vec<usize>, usize>,
     /// Each partition's pool and the number of members that have it.
     holders: base::Map<Partition, (usize, usize)>,
     /// The subscribers of the pool that is being filled: share, total load and member.
     takers: BinaryHeap<Reverse<(usize, usize, usize)>>,
-    results: Vec<BTreeSet<Partition>>,
+    results: Vec<SortedSet<Partition>>,
     changed: Targets<Partition>,
 }
 
@@ -81,7 +81,8 @@ impl Computation {
     pub(super) fn new(group: &ShareGroup, image: &Image) -> Self {
         let classes: Vec<TopicNames> = group.own().subscriptions().cloned().collect();
         let address = |names: &TopicNames| Arc::as_ptr(names).cast::<Str>();
-        let indexes: BTreeMap<_, _> = classes.iter().map(address).zip(0..).collect_map();
+        let indexes: SortedMap<_, _> =
+            classes.iter().map(address).zip(0..).collect::<SortedMap<_, _>>();
         let members = group.members().iter().map(|(id, member)| Subscriber {
             id: id.clone(),
             instance_id: None,
@@ -96,10 +97,10 @@ impl Computation {
             classes,
             stage: Stage::FormPools { topic: 0 },
             pools: Vec::new(),
-            pool_index: BTreeMap::new(),
+            pool_index: SortedMap::new(),
             holders: base::Map::default(),
             takers: BinaryHeap::new(),
-            results: vec![BTreeSet::new(); group.members().len()],
+            results: vec![SortedSet::new(); group.members().len()],
             changed: Vec::new(),
         }
     }
@@ -148,7 +149,10 @@ impl Computation {
         let mut cost = self.classes.len() + partitions.len();
         let pool = *self.pool_index.entry(classes).or_insert_with_key(|classes: &Vec<usize>| {
             let subscribes = |it: &usize| classes.binary_search(&self.members[*it].class).is_ok();
-            let shares = (0..self.members.len()).filter(subscribes).map(|it| (it, 0)).collect_map();
+            let shares = (0..self.members.len())
+                .filter(subscribes)
+                .map(|it| (it, 0))
+                .collect::<SortedMap<_, _>>();
             self.pools.push(Pool { shares, ..Pool::default() });
             cost += self.members.len();
             self.pools.len() - 1
@@ -161,7 +165,7 @@ impl Computation {
     fn keep_target(&mut self, member: usize) -> usize {
         let mut target = self.members[member].target.as_deref().unwrap_or_default().to_vec();
         // A member gives up its last partitions first. This order spreads them over its topics.
-        target.sort_by_key(|(_, index)| *index);
+        target.compact_sort_by_key(|(_, index)| *index);
         for partition in &target {
             let Some((pool, holders)) = self.holders.get_mut(partition) else { continue };
             let pool = &mut self.pools[*pool];

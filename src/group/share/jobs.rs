@@ -3,9 +3,7 @@
 //! A group has at most one job, so its initializations and deletions cannot overtake each other.
 //! Nothing here is stored: after a failover the records say what a retry has to repeat.
 
-use std::collections::BTreeMap;
-
-use base::{Duration, Instant, PartitionIndex, Token};
+use base::{Duration, Instant, PartitionIndex, SortedMap, Token};
 use coordinator::{CoordinatorError, Position, StateMachine, Turn};
 use protocol::Str;
 use share_state::{Failure, Request, ShareKey};
@@ -68,7 +66,7 @@ impl Job {
 pub(crate) struct Outcome {
     pub(crate) purpose: Purpose,
     pub(crate) succeeded: Vec<Partition>,
-    pub(crate) failed: BTreeMap<Partition, Failure>,
+    pub(crate) failed: SortedMap<Partition, Failure>,
 }
 
 /// A response that is complete except for the results of jobs.
@@ -83,9 +81,9 @@ struct Held {
 
 #[derive(Debug, Default)]
 pub(crate) struct Jobs {
-    running: BTreeMap<Str, Job>,
+    running: SortedMap<Str, Job>,
     /// Bounded by the host's limit on pending requests.
-    held: BTreeMap<Token, Held>,
+    held: SortedMap<Token, Held>,
     /// How many jobs the request that is being handled has started.
     started: usize,
 }
@@ -149,7 +147,7 @@ impl Jobs {
             return None;
         }
         let Job { purpose, operations, failures, .. } = self.running.remove(&group)?;
-        let mut outcome = Outcome { purpose, succeeded: Vec::new(), failed: BTreeMap::new() };
+        let mut outcome = Outcome { purpose, succeeded: Vec::new(), failed: SortedMap::new() };
         for ((partition, _), failure) in operations.into_iter().zip(failures) {
             match failure {
                 Some(failure) => outcome.failed.extend([(partition, failure)]),
@@ -212,7 +210,7 @@ impl Jobs {
         error: CoordinatorError,
         matches: impl Fn(&Held) -> bool,
     ) {
-        for (ticket, held) in self.held.extract_if(.., |_, held| matches(held)) {
+        for (ticket, held) in self.held.remove_if(|_, held| matches(held)) {
             turn.respond_now(ticket, held.reply.into_error(error));
         }
     }

@@ -109,7 +109,7 @@ impl ShareGroups {
         {
             return false;
         }
-        let assigned: base::Set<&Partition> =
+        let assigned: base::SortedSet<&Partition> =
             group.roster().targets().values().flat_map(|it| it.iter()).collect();
         let topics = group.own().topics().names().filter_map(|name| cx.image.topic_by_name(name));
         let has_unassigned = topics

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{CollectMap, TopicId};
+use base::{SortedMap, TopicId};
 use coordinator::KeyValue;
 use protocol::share_group_current_member_assignment_value::TopicPartitions;
 use protocol::share_group_state_partition_metadata_value::{TopicInfo, TopicPartitionsInfo};
@@ -180,7 +180,7 @@ fn read_state(value: &StateValue) -> Arc<StatePartitions> {
     };
     let deleting = value.deleting_topics.iter().map(|it| (it.topic_id, own(&it.topic_name)));
     Arc::new(StatePartitions {
-        initializing: value.initializing_topics.iter().map(topic).collect_map(),
+        initializing: value.initializing_topics.iter().map(topic).collect::<SortedMap<_, _>>(),
         initialized: value.initialized_topics.iter().map(topic).collect(),
         deleting: deleting.collect(),
     })

@@ -1,16 +1,14 @@
 //! Which partitions of a share group have state in the share coordinator.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::TopicId;
+use base::{SortedMap, SortedSet, TopicId};
 use metadata::{Image, Topic};
 use protocol::Str;
 
 use crate::assignor::Partition;
 
 /// A topic's name and some of its partitions.
-pub(crate) type TopicPartitions = (Str, BTreeSet<i32>);
-pub(crate) type ByTopic = BTreeMap<TopicId, TopicPartitions>;
+pub(crate) type TopicPartitions = (Str, SortedSet<i32>);
+pub(crate) type ByTopic = SortedMap<TopicId, TopicPartitions>;
 
 /// The value of ShareGroupStatePartitionMetadata. It is committed before a request to the share
 /// coordinator is sent, so no state exists that the group does not know of.
@@ -19,7 +17,7 @@ pub(crate) struct StatePartitions {
     /// While its offset is altered, a partition is both here and in `initialized`.
     pub(crate) initializing: ByTopic,
     pub(crate) initialized: ByTopic,
-    pub(crate) deleting: BTreeMap<TopicId, Str>,
+    pub(crate) deleting: SortedMap<TopicId, Str>,
 }
 
 impl StatePartitions {
@@ -54,7 +52,7 @@ impl StatePartitions {
             || self.deleting.contains_key(&id)
     }
 
-    pub(crate) fn topics(&self) -> BTreeSet<TopicId> {
+    pub(crate) fn topics(&self) -> SortedSet<TopicId> {
         let ids = self.initializing.keys().chain(self.initialized.keys());
         ids.chain(self.deleting.keys()).copied().collect()
     }
@@ -63,7 +61,7 @@ impl StatePartitions {
     pub(crate) fn begin_initializing(&mut self, image: &Image, (id, index): Partition) -> bool {
         self.deleting.remove(&id);
         let name = || image.topic_name(id).map(|name| Str::from(&**name)).unwrap_or_default();
-        !self.initializing.entry(id).or_insert_with(|| (name(), BTreeSet::new())).1.insert(index)
+        !self.initializing.entry(id).or_insert_with(|| (name(), SortedSet::new())).1.insert(index)
     }
 
     /// Ignores a partition whose topic was deleted in the meantime.
@@ -72,7 +70,7 @@ impl StatePartitions {
         if indexes.remove(&index) {
             self.initialized
                 .entry(id)
-                .or_insert_with(|| (name.clone(), BTreeSet::new()))
+                .or_insert_with(|| (name.clone(), SortedSet::new()))
                 .1
                 .insert(index);
         }

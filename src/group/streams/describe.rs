@@ -78,7 +78,7 @@ fn member(
 fn describe_topology(topology: &Topology, image: &Image, is_validated: bool) -> wire::Topology {
     let names = |names: &[Str]| {
         let mut names = names.to_vec();
-        names.sort_unstable();
+        names.compact_sort();
         names
     };
     let topic = |topic: &TopicInfo| {

@@ -1,9 +1,8 @@
 //! The replicated state of one streams group.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::Map;
+use base::SortedMap;
 use metadata::Topic;
 use protocol::Str;
 use twox_hash::XxHash3_64;
@@ -34,7 +33,7 @@ pub(crate) struct Details {
     pub(super) process_id: Str,
     /// The host and port for interactive queries.
     pub(super) endpoint: Option<(Str, u16)>,
-    pub(super) tags: BTreeMap<Str, Str>,
+    pub(super) tags: SortedMap<Str, Str>,
 }
 
 /// What is stored with the group epoch.
@@ -64,7 +63,7 @@ pub(crate) struct Streams {
     topics: Topics,
     members: usize,
     /// By process and subtopology, and then by partition: in how many roles members own the task.
-    holders: Map<(Str, Str), Map<i32, u32>>,
+    holders: SortedMap<(Str, Str), SortedMap<i32, u32>>,
     /// The sum of a hash of each endpoint with its tasks.
     endpoints_hash: u64,
 }
@@ -122,7 +121,6 @@ impl GroupType for Streams {
         for run in lists.flat_map(|it| it.chunk_by(|a, b| a.0.subtopology == b.0.subtopology)) {
             let key = (details.process_id.clone(), run[0].0.subtopology.clone());
             let counts = self.holders.entry(key.clone()).or_default();
-            counts.reserve(run.len().saturating_sub(counts.len()));
             for (task, _) in run {
                 if is_added {
                     *counts.entry(task.partition).or_default() += 1;

@@ -3,10 +3,9 @@
 //!
 //! The counts equal Kafka's, because either broker has to accept the topics that the other created.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{CollectMap, CompactSort};
+use base::{CompactSort, SortedMap, SortedSet};
 use metadata::Image;
 use protocol::Str;
 use protocol::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -54,8 +53,8 @@ struct Counts<'a> {
     /// In the order in which Kafka visits them.
     subtopologies: Vec<&'a Subtopology>,
     /// Repartition topics with the count that the application demands, or zero.
-    declared: BTreeMap<&'a Str, i32>,
-    decided: BTreeMap<&'a Str, i32>,
+    declared: SortedMap<&'a Str, i32>,
+    decided: SortedMap<&'a Str, i32>,
 }
 
 impl Layout {
@@ -79,7 +78,8 @@ impl Layout {
 
     fn compute(topology: &Topology, image: &Image) -> Result<Self, Obstacle> {
         let sources = topology.subtopologies.values().flat_map(|it| &it.source_topics);
-        let missing: BTreeSet<_> = sources.filter(|it| image.topic_by_name(it).is_none()).collect();
+        let missing: SortedSet<_> =
+            sources.filter(|it| image.topic_by_name(it).is_none()).collect();
         if !missing.is_empty() {
             let detail = format!("source topics do not exist: {}", abbreviate(missing));
             return Err(Obstacle::Topics(StreamsStatus::MissingSourceTopics, detail));
@@ -124,13 +124,13 @@ impl<'a> Counts<'a> {
             let hash = java_hash(&it.subtopology_id).cast_unsigned();
             (hash ^ hash >> 16) as usize % buckets
         });
-        let mut declared = BTreeMap::new();
+        let mut declared = SortedMap::new();
         for topic in subtopologies.iter().flat_map(|it| &it.repartition_source_topics) {
             let count = declared.entry(&topic.name).or_insert(0);
             *count = topic.partitions.max(*count);
         }
         let fixed = declared.iter().filter(|(_, count)| **count > 0);
-        let decided = fixed.map(|(name, count)| (*name, *count)).collect_map();
+        let decided = fixed.map(|(name, count)| (*name, *count)).collect::<SortedMap<_, _>>();
         Self { image, subtopologies, declared, decided }
     }
 
@@ -142,14 +142,14 @@ impl<'a> Counts<'a> {
     /// Gives each repartition topic the count of the largest known input of its first writer.
     /// Subtopologies are visited in rounds, each in the first round in which it knows an input.
     fn propagate(&mut self) -> Result<(), Obstacle> {
-        let mut readers: BTreeMap<&Str, Vec<usize>> = BTreeMap::new();
+        let mut readers: SortedMap<&Str, Vec<usize>> = SortedMap::new();
         for (index, subtopology) in self.subtopologies.iter().enumerate() {
             for topic in &subtopology.repartition_source_topics {
                 readers.entry(&topic.name).or_default().push(index);
             }
         }
         let mut is_visited = vec![false; self.subtopologies.len()];
-        let mut visits: BTreeSet<_> = (0..is_visited.len()).map(|index| (0_u32, index)).collect();
+        let mut visits: SortedSet<_> = (0..is_visited.len()).map(|index| (0_u32, index)).collect();
         while let Some((round, index)) = visits.pop_first() {
             if is_visited[index] {
                 continue;
@@ -179,11 +179,11 @@ impl<'a> Counts<'a> {
     fn copartition(&mut self) -> Result<(), Obstacle> {
         // Kafka aligns a group of only repartition topics with all declared counts in the topology.
         let fixed = self.declared.iter().filter(|(_, count)| **count > 0).map(|(name, _)| *name);
-        let fixed: BTreeSet<&Str> = fixed.collect();
+        let fixed: SortedSet<&Str> = fixed.collect();
         let mut fixed_count = None;
         for subtopology in self.subtopologies.clone() {
             for group in &subtopology.copartition_groups {
-                let (internal, external): (BTreeSet<_>, BTreeSet<_>) =
+                let (internal, external): (SortedSet<_>, SortedSet<_>) =
                     copartitioned(subtopology, group)
                         .partition(|it| self.declared.contains_key(it));
                 let count = match fixed_count {
@@ -205,7 +205,7 @@ impl<'a> Counts<'a> {
         Ok(())
     }
 
-    fn common_count(&self, topics: &BTreeSet<&Str>) -> Result<i32, Obstacle> {
+    fn common_count(&self, topics: &SortedSet<&Str>) -> Result<i32, Obstacle> {
         let first = topics.first().map_or(0, |it| self.count(it));
         match topics.iter().find(|it| self.count(it) != first) {
             Some(other) => {
@@ -224,7 +224,7 @@ impl<'a> Counts<'a> {
     }
 
     fn task_set(&self, subtopology: &Subtopology) -> TaskSet {
-        let names: BTreeSet<&Str> = inputs(subtopology).collect();
+        let names: SortedSet<&Str> = inputs(subtopology).collect();
         let mut inputs: Vec<_> = names.into_iter().map(|it| (it.clone(), self.count(it))).collect();
         inputs.compact_sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         TaskSet {
@@ -245,7 +245,7 @@ impl<'a> Counts<'a> {
     }
 
     fn missing_topics(&self) -> Result<Vec<CreatableTopic>, Obstacle> {
-        let mut missing = BTreeMap::new();
+        let mut missing = SortedMap::new();
         for subtopology in &self.subtopologies {
             let changelogs = &subtopology.state_changelog_topics;
             for topic in subtopology.repartition_source_topics.iter().chain(changelogs) {

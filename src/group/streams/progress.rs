@@ -1,8 +1,8 @@
 //! The task offsets that members report. They have no record, and are only a hint to the assignor.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base::SortedMap;
 use protocol::Str;
 
 use super::task::TaskOffset;
@@ -29,7 +29,7 @@ impl Progress {
 /// The reports of one group's members.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
-    members: BTreeMap<Str, Progress>,
+    members: SortedMap<Str, Progress>,
     bytes: usize,
 }
 
@@ -63,9 +63,9 @@ impl Reports {
 
     /// Forgets the reports of former members once they could be the majority, so that the cost
     /// per member is constant.
-    pub(super) fn prune<M>(&mut self, members: &BTreeMap<Str, M>) {
+    pub(super) fn prune<M>(&mut self, members: &SortedMap<Str, M>) {
         if self.members.len() > 2 * members.len() {
-            let former = self.members.extract_if(.., |id, _| !members.contains_key(id));
+            let former = self.members.remove_if(|id, _| !members.contains_key(id));
             self.bytes -= former.map(|(_, progress)| progress.bytes()).sum::<usize>();
         }
     }
@@ -85,7 +85,7 @@ mod tests {
             reports.update(member, Some(&half), None);
         }
         assert_eq!(kept(&reports), [1, 0]);
-        reports.prune::<()>(&BTreeMap::new());
+        reports.prune::<()>(&SortedMap::new());
         reports.update(&b, Some(&half), None);
         assert_eq!(kept(&reports), [0, 1]);
     }

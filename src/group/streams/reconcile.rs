@@ -3,6 +3,8 @@
 //! A task is active on one member of the group, and a process has it in one role. A member changes
 //! a task's role in a single step, so that the client keeps the task's state.
 
+use base::CompactSort;
+
 use super::group::StreamsGroup;
 use super::task::{ROLES, Role, Task};
 use crate::membership::assignment::{Assignment, MemberState, Reconciliation};
@@ -24,7 +26,7 @@ pub(super) fn reconcile(
     let replicas = replicas.iter().map(|(task, _)| task.clone());
     let mut extended: Vec<Task> = replicas.filter(|it| is_targeted(it, Role::Active)).collect();
     extended.extend_from_slice(target);
-    extended.sort();
+    extended.compact_sort();
     let has_owner = |task: &Task| {
         task.role == Role::Active && group.roster().has_owner(task)
             || is_held_nearby(group, id, task)
@@ -42,7 +44,7 @@ pub(super) fn reconcile(
     let demoted = revoked.filter(|it| is_targeted(it, Role::Standby));
     let demoted: Vec<_> = demoted.map(|it| (it.in_role(Role::Standby), 0)).collect();
     next.assigned.extend(demoted);
-    next.assigned.sort();
+    next.assigned.compact_sort();
     let replicas = next.assigned.split_off(next.assigned.partition_point(is_active));
     let is_promoted = |task: &Task| {
         let active = task.in_role(Role::Active);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::CollectMap;
+use base::SortedMap;
 use coordinator::KeyValue;
 use protocol::streams_group_current_member_assignment_value::TaskIds as OwnedTasks;
 use protocol::streams_group_member_metadata_value::{Endpoint, KeyValue as Tag};
@@ -151,7 +151,11 @@ fn read_member(value: &MemberValue) -> (Option<Str>, Arc<Details>) {
         topology_epoch: value.topology_epoch,
         process_id,
         endpoint: value.user_endpoint.as_ref().map(|it| (it.host.clone(), it.port)),
-        tags: value.client_tags.iter().map(|it| (it.key.clone(), it.value.clone())).collect_map(),
+        tags: value
+            .client_tags
+            .iter()
+            .map(|it| (it.key.clone(), it.value.clone()))
+            .collect::<SortedMap<_, _>>(),
     };
     (instance_id, Arc::new(details))
 }

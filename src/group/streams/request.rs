@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::CollectMap;
+use base::{CompactSort, SortedMap};
 use protocol::streams_group_heartbeat_request as wire;
 use protocol::{ErrorCode, Str, StreamsGroupHeartbeatRequest as Request};
 
@@ -72,7 +72,8 @@ impl<'a> Heartbeat<'a> {
             details.endpoint = request.user_endpoint.as_ref().map(|it| (own(&it.host), it.port));
         }
         if let Some(tags) = &request.client_tags {
-            details.tags = tags.iter().map(|it| (own(&it.key), own(&it.value))).collect_map();
+            details.tags =
+                tags.iter().map(|it| (own(&it.key), own(&it.value))).collect::<SortedMap<_, _>>();
         }
         Details {
             rack_id: request.rack_id.as_ref().map(own).or(details.rack_id),
@@ -131,7 +132,7 @@ fn read_offsets(reported: &[wire::TaskOffset]) -> Result<Arc<[TaskOffset]>, Hear
         return Err(invalid(format!("the task offsets exceed {OFFSETS_BYTES_MAX} bytes")));
     }
     let mut reported: Vec<_> = reported.iter().collect();
-    reported.sort_unstable_by_key(|it| (&it.subtopology_id, it.partition));
+    reported.compact_sort_by_key(|it| (&it.subtopology_id, it.partition));
     let mut offsets: Vec<TaskOffset> = Vec::with_capacity(reported.len());
     for entry in reported {
         let subtopology = match offsets.last().filter(|it| it.subtopology == entry.subtopology_id) {

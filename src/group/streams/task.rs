@@ -1,5 +1,6 @@
 //! The unit of assignment in a streams group.
 
+use base::CompactSort;
 use protocol::Str;
 
 /// What a member does with a task.
@@ -56,7 +57,7 @@ pub(crate) fn from_roles<T>(lists: [&[T]; 3], entry: impl Fn(&T) -> (&Str, &[i32
             tasks.extend(partitions.iter().map(|it| Task::new(role, subtopology, *it)));
         }
     }
-    tasks.sort_unstable();
+    tasks.compact_sort();
     tasks.dedup();
     tasks
 }

@@ -1,8 +1,6 @@
 //! The topology that the members of a streams group declare.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::CollectMap;
+use base::{SortedMap, SortedSet};
 use protocol::streams_group_heartbeat_request as request;
 use protocol::streams_group_topology_value::{
     CopartitionGroup, Subtopology, TopicConfig, TopicInfo,
@@ -20,9 +18,9 @@ const ID_BYTES_MAX: usize = 255;
 #[derive(Debug, PartialEq)]
 pub(crate) struct Topology {
     pub(super) epoch: i32,
-    pub(super) subtopologies: BTreeMap<Str, Subtopology>,
+    pub(super) subtopologies: SortedMap<Str, Subtopology>,
     /// The subtopology that reads each source topic and repartition topic.
-    readers: BTreeMap<Str, Str>,
+    readers: SortedMap<Str, Str>,
 }
 
 impl Topology {
@@ -44,12 +42,12 @@ impl Topology {
     }
 
     pub(super) fn new(epoch: i32, subtopologies: impl Iterator<Item = Subtopology>) -> Self {
-        let subtopologies: BTreeMap<Str, Subtopology> =
-            subtopologies.map(|it| (it.subtopology_id.clone(), it)).collect_map();
+        let subtopologies: SortedMap<Str, Subtopology> =
+            subtopologies.map(|it| (it.subtopology_id.clone(), it)).collect::<SortedMap<_, _>>();
         let readers = subtopologies.iter().flat_map(|(id, subtopology)| {
             inputs(subtopology).map(move |topic| (topic.clone(), id.clone()))
         });
-        Self { epoch, readers: readers.collect_map(), subtopologies }
+        Self { epoch, readers: readers.collect::<SortedMap<_, _>>(), subtopologies }
     }
 
     pub(super) fn to_record(&self) -> StreamsGroupTopologyValue {
@@ -65,7 +63,7 @@ impl Topology {
     /// The topics that must exist before tasks are assigned, in order.
     pub(super) fn required_topics(&self) -> Vec<Str> {
         let changelogs = self.subtopologies.values().flat_map(|it| &it.state_changelog_topics);
-        let names: BTreeSet<&Str> =
+        let names: SortedSet<&Str> =
             self.readers.keys().chain(changelogs.map(|it| &it.name)).collect();
         names.into_iter().cloned().collect()
     }
@@ -107,7 +105,7 @@ fn validate(subtopology: &request::Subtopology) -> Result<(), String> {
             && are_below(&group.repartition_source_topics, repartitioned.len())
     });
     let repeats_config = internal_topics(subtopology).any(|topic| {
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         !topic.topic_configs.iter().all(|it| seen.insert(&it.key))
     });
     let rules = [

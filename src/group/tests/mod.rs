@@ -12,9 +12,7 @@ mod transactions;
 mod uncommitted;
 mod world;
 
-use std::collections::BTreeMap;
-
-use base::{Offset, ProducerEpoch, ProducerId, Uuid};
+use base::{Offset, ProducerEpoch, ProducerId, SortedMap, Uuid};
 use bytes::Bytes;
 use coordinator::{KeyValue, Phase, WriteConfig};
 use proptest::prelude::*;
@@ -711,9 +709,9 @@ fn a_log_of_kafka_is_loaded() {
     let kg2 = &groups.groups["kg2"];
     assert_eq!((kg2.state, kg2.generation), (GroupState::Empty, 2));
     assert_eq!(kg2.protocol_type.as_deref(), Some("consumer"));
-    let offsets: BTreeMap<i32, i64> =
+    let offsets: SortedMap<i32, i64> =
         groups.offsets.of("kg2").unwrap().iter().map(|(at, own)| (at.1, own.offset)).collect();
-    assert_eq!(offsets, BTreeMap::from([(0, 2), (1, 3)]));
+    assert_eq!(offsets, SortedMap::from([(0, 2), (1, 3)]));
     assert!(groups.offsets.of("simple").unwrap().values().all(|own| !own.topic_id.is_zero()));
 }
 
@@ -855,7 +853,7 @@ fn groups_have_kafkas_partitions() {
         assert_eq!(coordinator_partition(group, 50), partition, "{group}");
     }
     let groups = ["g".into(), "".into(), "g".into()];
-    let expected = BTreeMap::from([(0, vec!["".into()]), (3, vec!["g".into()])]);
+    let expected = SortedMap::from([(0, vec!["".into()]), (3, vec!["g".into()])]);
     assert_eq!(by_partition(&groups, 50), expected);
 }
 

@@ -1,7 +1,6 @@
 //! Invariants under random joins, syncs, heartbeats, leaves, timeouts and restarts.
 
-use std::collections::BTreeMap;
-
+use base::SortedMap;
 use proptest::prelude::*;
 use protocol::leave_group_request::MemberIdentity;
 use protocol::{ErrorCode, HeartbeatRequest, LeaveGroupRequest, Str};
@@ -54,7 +53,7 @@ struct Simulation {
     world: World,
     clients: Vec<Client>,
     /// The leader and the protocol of each generation.
-    generations: BTreeMap<i32, (Str, Option<Str>)>,
+    generations: SortedMap<i32, (Str, Option<Str>)>,
     newest: i32,
 }
 
@@ -233,7 +232,7 @@ proptest! {
         let world = World::new(config);
         let clients = (0..CLIENTS).map(|_| Client::default()).collect();
         let mut simulation =
-            Simulation { world, clients, generations: BTreeMap::new(), newest: -1 };
+            Simulation { world, clients, generations: SortedMap::new(), newest: -1 };
         for step in &steps {
             simulation.run(step);
             simulation.check();

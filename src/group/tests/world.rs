@@ -1,9 +1,9 @@
 //! Test harness: a coordinator with an in-memory log and a fake clock.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::{Instant, LeaderEpoch, Now, Offset, Random, Token, Uuid};
+use base::{Instant, LeaderEpoch, Now, Offset, Random, SortedMap, Token, Uuid};
 use bytes::Bytes;
 use coordinator::{Coordinator, Output};
 use metadata::Image;
@@ -29,7 +29,7 @@ pub(crate) struct World {
     pub(crate) now_ms: i64,
     pub(crate) log: Vec<u8>,
     pub(crate) end: i64,
-    pub(crate) responses: BTreeMap<u64, GroupReply>,
+    pub(crate) responses: SortedMap<u64, GroupReply>,
     /// What the share coordinator has not answered.
     pub(crate) actions: VecDeque<StateRequests>,
     /// Whether the high watermark stays where it is.
@@ -66,7 +66,7 @@ impl World {
             now_ms: 1_000_000,
             log: Vec::new(),
             end: 0,
-            responses: BTreeMap::new(),
+            responses: SortedMap::new(),
             actions: VecDeque::new(),
             holds_back: false,
             append_error: None,

@@ -1,6 +1,6 @@
 //! Paths with patterns in them (`GlobVisitor`, `GlobComponent`).
 
-use std::collections::BTreeSet;
+use base::SortedSet;
 
 use super::{Directory, Node};
 
@@ -132,19 +132,19 @@ impl Pattern {
 
     fn matches(&self, name: &str) -> bool {
         let name: Vec<char> = name.chars().collect();
-        ends(&self.0, &name, BTreeSet::from([0])).contains(&name.len())
+        ends(&self.0, &name, SortedSet::from([0])).contains(&name.len())
     }
 }
 
 /// Where in `name` the pieces can end if they begin at one of `begins`. All ways are followed at
 /// once, so that no pattern takes long.
-fn ends(pieces: &[Piece], name: &[char], begins: BTreeSet<usize>) -> BTreeSet<usize> {
+fn ends(pieces: &[Piece], name: &[char], begins: SortedSet<usize>) -> SortedSet<usize> {
     pieces.iter().fold(begins, |at, piece| match piece {
         Piece::Literal(char) => {
             at.into_iter().filter(|at| name.get(*at) == Some(char)).map(|at| at + 1).collect()
         }
         Piece::One => at.into_iter().filter(|at| *at < name.len()).map(|at| at + 1).collect(),
-        Piece::Any => at.first().map_or_else(BTreeSet::new, |at| (*at..=name.len()).collect()),
+        Piece::Any => at.first().map_or_else(SortedSet::new, |at| (*at..=name.len()).collect()),
         Piece::Either(texts) => {
             texts.iter().flat_map(|text| ends(text, name, at.clone())).collect()
         }

@@ -1,7 +1,8 @@
 //! Names that are made of several things: configured resources and entities of quotas.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use base::SortedMap;
 
 use crate::{QuotaEntity, Resource, ResourceType};
 
@@ -47,7 +48,7 @@ pub(super) fn of_entity(entity: &QuotaEntity) -> String {
 }
 
 pub(super) fn entity_of(name: &str) -> Option<QuotaEntity> {
-    let mut parts = BTreeMap::new();
+    let mut parts = SortedMap::new();
     let mut rest = name;
     loop {
         let (entity_type, value) = ENTITY_PARTS.iter().find_map(|(entity_type, shown)| {

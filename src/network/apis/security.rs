@@ -1,7 +1,6 @@
 //! ACLs, SCRAM credentials and delegation tokens.
 
-use std::collections::BTreeSet;
-
+use base::SortedSet;
 use protocol::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use protocol::*;
 
@@ -59,7 +58,7 @@ fn alter_user_scram_credentials_error(
     error: &RequestError,
 ) -> AlterUserScramCredentialsResponse {
     let deleted = request.deletions.iter().map(|one| one.name.clone());
-    let users: BTreeSet<Str> =
+    let users: SortedSet<Str> =
         deleted.chain(request.upsertions.iter().map(|one| one.name.clone())).collect();
     let results = users.into_iter().map(|user| AlterUserScramCredentialsResult {
         user,

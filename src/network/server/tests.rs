@@ -1,10 +1,8 @@
 mod moving;
 mod reporting;
 
-use std::collections::BTreeMap;
-
 use api::Effect;
-use base::Random;
+use base::{Random, SortedMap};
 use protocol::{
     AddPartitionsToTxnRequest, ApiVersionsRequest, CreateTopicsRequest, CreateTopicsResponse,
     EndTxnRequest, FetchRequest, HeartbeatRequest, LeaveGroupRequest, MetadataRequest,
@@ -63,7 +61,7 @@ struct Client {
 struct Harness {
     server: Server<()>,
     now: Instant,
-    clients: BTreeMap<SocketId, Client>,
+    clients: SortedMap<SocketId, Client>,
     pending: VecDeque<(Token, ApiKey)>,
     /// If set, every request is answered at once with so many bytes.
     response_bytes: Option<usize>,
@@ -86,7 +84,7 @@ impl Harness {
         Self {
             server,
             now: Instant::ZERO,
-            clients: BTreeMap::new(),
+            clients: SortedMap::new(),
             pending: VecDeque::new(),
             response_bytes: None,
             started: 0,
@@ -450,7 +448,7 @@ fn any_budget_serves_any_traffic_and_gets_all_memory_back() {
         let mut random = Random::new(seed);
         let mut below = |bound: usize| random.next_u64() as usize % bound;
         let mut harness = Harness::new(1 << below(24));
-        let mut expected = BTreeMap::new();
+        let mut expected = SortedMap::new();
         for _ in 0..12 {
             let count = 1 + below(6);
             let requests = (0..count).map(|_| match below(3) {

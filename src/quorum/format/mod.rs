@@ -8,7 +8,7 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
-use base::{LeaderEpoch, NodeId, Random, Uuid};
+use base::{CompactSort, LeaderEpoch, NodeId, Random, Uuid};
 use bytes::Bytes;
 use commitlog::MetaProperties;
 use config::BrokerConfig;
@@ -257,7 +257,7 @@ fn feature_levels(
         let Some(feature) = Feature::named(name) else {
             let mut known: Vec<&str> = FEATURES.iter().map(|feature| feature.name).collect();
             known.push(KRAFT_VERSION.name);
-            known.sort_unstable();
+            known.compact_sort();
             return reject(format!("--feature: {name:?} is not one of {}.", known.join(", ")));
         };
         if !(0..=feature.latest()).contains(level) {

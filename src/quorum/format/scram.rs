@@ -1,8 +1,6 @@
 //! Parses `--add-scram`, with the syntax of Kafka's `ScramParser`.
 
-use std::collections::BTreeMap;
-
-use base::Random;
+use base::{Random, SortedMap};
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
@@ -92,10 +90,10 @@ fn invalid(message: &str) -> FormatError {
 }
 
 /// Splits a list into keys and optionally quoted values. Trailing commas are ignored.
-fn settings(list: &str) -> Result<BTreeMap<&str, &str>, FormatError> {
+fn settings(list: &str) -> Result<SortedMap<&str, &str>, FormatError> {
     let settings = list.trim_end_matches(',');
     if settings.is_empty() && !list.is_empty() {
-        return Ok(BTreeMap::new());
+        return Ok(SortedMap::new());
     }
     let pair = |setting| {
         let pair = str::split_once(setting, '=');

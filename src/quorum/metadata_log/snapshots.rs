@@ -4,11 +4,10 @@
 //! old snapshots and the log below the oldest remaining one. A failed snapshot loses nothing,
 //! because the log still has its records, and is retried.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::{Effects, FileEffect, FileRef, IoError, IoResult};
-use base::{Duration, Instant, LeaderEpoch, Now, millis};
+use base::{Duration, Instant, LeaderEpoch, Now, SortedMap, millis};
 use bytes::Bytes;
 use config::SimpleSettings;
 use intercom::Message;
@@ -42,7 +41,7 @@ struct Retained {
 #[derive(Debug)]
 pub(crate) struct Snapshots {
     policy: Policy,
-    retained: BTreeMap<SnapshotId, Retained>,
+    retained: SortedMap<SnapshotId, Retained>,
     /// [`Store::appended_bytes`] at the start of the latest snapshot.
     appended_at_last: u64,
     /// When the interval makes the next snapshot due.
@@ -63,7 +62,7 @@ impl Snapshots {
                 retention_bytes: u64::try_from(settings.metadata_max_retention_bytes).ok(),
                 retention_ms: Some(settings.metadata_max_retention_ms).filter(|ms| *ms >= 0),
             },
-            retained: BTreeMap::new(),
+            retained: SortedMap::new(),
             appended_at_last: 0,
             due_at: Instant::FAR_FUTURE,
             retry_at: Instant::ZERO,

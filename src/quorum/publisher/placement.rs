@@ -4,10 +4,9 @@
 //! placed until the old directories are renamed, because another shard may own those, and file
 //! operations of different shards are unordered.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::{NodeId, Offset, ShardId, TopicId, Uuid};
+use base::{NodeId, Offset, ShardId, SortedMap, SortedSet, TopicId, Uuid};
 use intercom::Placement;
 use metadata::{Image, Topic, TopicChange};
 
@@ -18,9 +17,9 @@ pub(super) struct ShardPlacer {
     /// Per data shard, the metadata offset up to which deleted topics have been renamed.
     settled: Vec<Offset>,
     /// Deleted topics whose directories may still exist, with the offset of the deletion.
-    deleting: BTreeMap<Arc<str>, Offset>,
+    deleting: SortedMap<Arc<str>, Offset>,
     /// Topics whose name is still in `deleting`.
-    waiting: BTreeSet<TopicId>,
+    waiting: SortedSet<TopicId>,
 }
 
 impl ShardPlacer {
@@ -30,8 +29,8 @@ impl ShardPlacer {
             node,
             placement: Placement::new(data_shards),
             settled: vec![Offset(-1); usize::from(data_shards)],
-            deleting: BTreeMap::new(),
-            waiting: BTreeSet::new(),
+            deleting: SortedMap::new(),
+            waiting: SortedSet::new(),
         }
     }
 

@@ -1,20 +1,18 @@
 //! When votes are enough.
 
-use std::collections::BTreeMap;
-
-use base::{CollectMap, NodeId};
+use base::{NodeId, SortedMap};
 
 use crate::voters::VoterSet;
 
 /// What the voters have said in one election (`EpochElection`).
 #[derive(Clone, Debug)]
-pub(crate) struct Ballots(BTreeMap<NodeId, Option<bool>>);
+pub(crate) struct Ballots(SortedMap<NodeId, Option<bool>>);
 
 impl Ballots {
     /// An election that `own` takes part in and votes for itself.
     pub(super) fn new(voters: &VoterSet, own: NodeId) -> Self {
         let vote = |id: NodeId| (id, (id == own).then_some(true));
-        Self(voters.ids().into_iter().map(vote).collect_map())
+        Self(voters.ids().into_iter().map(vote).collect::<SortedMap<_, _>>())
     }
 
     /// What others say counts once; who does not vote is not counted.

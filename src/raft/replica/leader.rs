@@ -1,9 +1,7 @@
 //! The voter that leads its epoch (`LeaderState`): what it knows of every replica, how far a
 //! majority has the log, and whether there still is a majority.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::{CollectMap, Duration, Instant, NodeId, Now, Offset};
+use base::{CompactSort, Duration, Instant, NodeId, Now, Offset, SortedMap, SortedSet};
 
 use super::addresses::AddressProbe;
 use super::changes::Change;
@@ -25,10 +23,10 @@ pub(crate) struct Leader {
     pub(super) epoch_start: Offset,
     /// When it was elected.
     pub(super) since: Instant,
-    pub(super) voters: BTreeMap<NodeId, Progress>,
-    pub(super) observers: BTreeMap<ReplicaKey, Progress>,
+    pub(super) voters: SortedMap<NodeId, Progress>,
+    pub(super) observers: SortedMap<ReplicaKey, Progress>,
     /// The voters that have fetched since a majority last had.
-    fetched: BTreeSet<NodeId>,
+    fetched: SortedSet<NodeId>,
     check_quorum: Duration,
     pub(super) check_quorum_at: Instant,
     begin_interval: Duration,
@@ -37,7 +35,7 @@ pub(crate) struct Leader {
     /// What voters have said of themselves while the log has no voters (`kraft.version` 0).
     pub(super) described: Option<VoterSet>,
     /// The voters whose new address has not been reached yet.
-    pub(super) probes: BTreeMap<NodeId, AddressProbe>,
+    pub(super) probes: SortedMap<NodeId, AddressProbe>,
     pub(super) parked: Vec<Parked>,
 }
 
@@ -107,15 +105,15 @@ impl Leader {
             own,
             epoch_start,
             since: now.mono,
-            voters: voters.iter().map(progress).collect_map(),
-            observers: BTreeMap::new(),
-            fetched: BTreeSet::new(),
+            voters: voters.iter().map(progress).collect::<SortedMap<_, _>>(),
+            observers: SortedMap::new(),
+            fetched: SortedSet::new(),
             check_quorum,
             check_quorum_at: now.mono + check_quorum,
             begin_interval: timing.fetch_timeout / 2,
             change: None,
             described: None,
-            probes: BTreeMap::new(),
+            probes: SortedMap::new(),
             parked: Vec::new(),
         }
     }
@@ -125,7 +123,9 @@ impl Leader {
     pub(super) fn successors(&self, own: ReplicaKey) -> Vec<ReplicaKey> {
         let mut others: Vec<_> = self.voters.values().filter(|one| one.key.id != own.id).collect();
         let is_unverified = |one: &Progress| self.probes.contains_key(&one.key.id);
-        others.sort_by_key(|one| (is_unverified(one), std::cmp::Reverse(one.end_offset), one.key));
+        others.compact_sort_by_key(|one| {
+            (is_unverified(one), std::cmp::Reverse(one.end_offset), one.key)
+        });
         others.into_iter().map(|one| one.key).collect()
     }
 
@@ -190,7 +190,7 @@ impl Leader {
             false => one.end_offset,
         };
         let mut ends: Vec<Option<Offset>> = self.voters.values().map(end).collect();
-        ends.sort_by_key(|end| std::cmp::Reverse(*end));
+        ends.compact_sort_by_key(|end| std::cmp::Reverse(*end));
         ends.get(ends.len() / 2).copied().flatten()
     }
 }

@@ -7,9 +7,7 @@ mod disk;
 mod net;
 mod runs;
 
-use std::collections::BTreeMap;
-
-use base::{Duration, Instant, LeaderEpoch, NodeId, Now, Random, Uuid};
+use base::{Duration, Instant, LeaderEpoch, NodeId, Now, Random, SortedMap, Uuid};
 use bytes::Bytes;
 
 use self::checks::Checks;
@@ -105,13 +103,13 @@ struct Node {
     fetched: Option<(SnapshotId, u64)>,
     tick_at: u64,
     /// Where requests came from that it has not answered.
-    inbound: BTreeMap<RequestId, (NodeAt, u32, Peer, RequestId)>,
+    inbound: SortedMap<RequestId, (NodeAt, u32, Peer, RequestId)>,
 }
 
 struct Cluster {
     random: Random,
     now: u64,
-    events: BTreeMap<(u64, u64), Event>,
+    events: SortedMap<(u64, u64), Event>,
     sequence: u64,
     nodes: Vec<Node>,
     checks: Checks,
@@ -127,10 +125,10 @@ struct Cluster {
     /// Added to every write of `quorum-state`.
     write_delay_ms: u64,
     /// All snapshots that were ever taken: equal ids have equal contents.
-    snapshots: BTreeMap<SnapshotId, Snap>,
+    snapshots: SortedMap<SnapshotId, Snap>,
     next_value: u64,
     /// The epochs of the votes that were asked for and are not answered.
-    votes_asked: BTreeMap<RequestId, LeaderEpoch>,
+    votes_asked: SortedMap<RequestId, LeaderEpoch>,
     /// A hash of everything that happened, where it is wanted.
     trace: Option<u64>,
 }
@@ -180,13 +178,13 @@ impl Cluster {
             pace: 80 + Random::new(seed ^ at as u64).below(40),
             fetched: None,
             tick_at: 0,
-            inbound: BTreeMap::new(),
+            inbound: SortedMap::new(),
         };
         let nodes: Vec<Node> = (0..count).map(node).collect();
         let mut cluster = Self {
             random: root.fork("events"),
             now: 0,
-            events: BTreeMap::new(),
+            events: SortedMap::new(),
             sequence: 0,
             checks: Checks::default(),
             planted,
@@ -197,9 +195,9 @@ impl Cluster {
             hunts,
             timing: if hunts { short_times() } else { Timing::default() },
             write_delay_ms: 0,
-            snapshots: BTreeMap::new(),
+            snapshots: SortedMap::new(),
             next_value: 0,
-            votes_asked: BTreeMap::new(),
+            votes_asked: SortedMap::new(),
             trace: None,
             nodes,
         };

@@ -2,9 +2,7 @@
 //! the end of their log; messages are late or lost, and metadata old. One seed is one run. Nothing
 //! that was acknowledged may be missing in the log of a later leader.
 
-use std::collections::BTreeMap;
-
-use base::{Duration, Instant, LeaderEpoch, NodeId, Offset, Random};
+use base::{Duration, Instant, LeaderEpoch, NodeId, Offset, Random, SortedMap};
 use metadata::Partition;
 
 use crate::{Change, EpochEnd, Fetched, Leader, Refusal, cut_by_epochs};
@@ -67,7 +65,7 @@ struct Metadata {
     /// `min.insync.replicas`, which is raised and lowered.
     isr_min: usize,
     /// The epoch of each broker, and whether it is fenced.
-    brokers: BTreeMap<NodeId, (i64, bool)>,
+    brokers: SortedMap<NodeId, (i64, bool)>,
 }
 
 impl Metadata {
@@ -160,7 +158,7 @@ struct Cluster {
     nodes: Vec<Node>,
     /// To a node, or to the controller.
     messages: Vec<(Option<NodeId>, Message)>,
-    acknowledged: BTreeMap<usize, Entry>,
+    acknowledged: SortedMap<usize, Entry>,
     next_value: u64,
     /// ISR changes are delayed until then, so that they can outlive the follower that they add.
     controller_frozen_until: Instant,
@@ -183,7 +181,7 @@ impl Cluster {
         let nodes = NODES.iter().map(node).collect();
         seen.elect();
         let (random, now) = (Random::new(seed), Instant::ZERO);
-        let (messages, acknowledged, next_value) = (Vec::new(), BTreeMap::new(), 0);
+        let (messages, acknowledged, next_value) = (Vec::new(), SortedMap::new(), 0);
         let metadata = seen;
         Self {
             random,

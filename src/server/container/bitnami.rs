@@ -128,7 +128,7 @@ impl Bitnami {
 
 /// Bitnami's image ignores the variables if a file is mounted, so they must not weaken it now.
 pub(super) fn drop_overridden(variables: &mut Pairs, file: &Path, warn: Warn<'_>) {
-    let ignored = variables.extract_if(.., |key, _| !key.starts_with("corelane."));
+    let ignored = variables.remove_if(|key, _| !key.starts_with("corelane."));
     let keys: Vec<String> = ignored.map(|(key, _)| key).collect();
     if !keys.is_empty() {
         warn(format!("ignoring variables because {} is mounted keys={keys:?}", file.display()));

@@ -2,10 +2,9 @@
 //!
 //! Messages name variables and never contain their values.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
-use base::LogLevel;
+use base::{LogLevel, SortedMap};
 use config::{Pairs, properties};
 
 use crate::configuration::Warn;
@@ -50,11 +49,11 @@ const SECRET_FILES: [(&str, &str); 5] = [
 
 /// The variables that configure a node.
 #[derive(Default)]
-pub(super) struct Environment(pub(super) BTreeMap<String, String>);
+pub(super) struct Environment(pub(super) SortedMap<String, String>);
 
 impl Environment {
     pub(super) fn of_process() -> Result<Self, String> {
-        let mut variables = BTreeMap::new();
+        let mut variables = SortedMap::new();
         for (name, value) in std::env::vars_os() {
             let name = name.to_string_lossy().into_owned();
             if name.starts_with(PREFIX) || UNPREFIXED.contains(&name.as_str()) {

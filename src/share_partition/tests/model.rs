@@ -1,8 +1,6 @@
 //! Random histories on a share partition and on a model that keeps each offset apart.
 
-use std::collections::BTreeSet;
-
-use base::{Instant, Offset, Random};
+use base::{Instant, Offset, Random, SortedSet};
 
 use super::{LIMITS, at};
 use crate::StoredState::{Acknowledged, Archived, Archiving, Available};
@@ -55,8 +53,8 @@ struct World {
     /// The share coordinator. As in Kafka, the higher count wins, and then the higher state.
     stored: (usize, Vec<(i16, i8)>),
     /// Accepted or rejected, with a confirmation.
-    confirmed: BTreeSet<usize>,
-    delivered: BTreeSet<usize>,
+    confirmed: SortedSet<usize>,
+    delivered: SortedSet<usize>,
     log_start: usize,
 }
 
@@ -93,8 +91,8 @@ impl World {
             in_flight: None,
             letters: Vec::new(),
             stored: (0, vec![(0, 0); END]),
-            confirmed: BTreeSet::new(),
-            delivered: BTreeSet::new(),
+            confirmed: SortedSet::new(),
+            delivered: SortedSet::new(),
             log_start: 0,
         }
     }

@@ -1,10 +1,10 @@
 //! A coordinator with an in-memory log, whose appends, commits and markers a test controls.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use base::{
-    Instant, LeaderEpoch, Now, Offset, PartitionIndex, ProducerId, Token, TopicPartition, Uuid,
+    Instant, LeaderEpoch, Now, Offset, PartitionIndex, ProducerId, SortedMap, Token,
+    TopicPartition, Uuid,
 };
 use bytes::Bytes;
 use coordinator::{Coordinator, KeyValue, Output};
@@ -39,7 +39,7 @@ pub(super) struct Harness {
     pub(super) sent: u64,
     pub(super) log: Vec<KeyValue>,
     pub(super) high_watermark: usize,
-    pub(super) responses: BTreeMap<u64, Response>,
+    pub(super) responses: SortedMap<u64, Response>,
     pub(super) markers: Vec<WriteMarkers>,
 }
 
@@ -60,7 +60,7 @@ impl Harness {
             sent: 0,
             log: Vec::new(),
             high_watermark: 0,
-            responses: BTreeMap::new(),
+            responses: SortedMap::new(),
             markers: Vec::new(),
         };
         harness.coordinator.finish_loading(harness.now());

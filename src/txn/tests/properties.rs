@@ -1,8 +1,6 @@
 //! Random requests, duplicates, rejected appends and failovers, checked against the committed log.
 
-use std::collections::BTreeMap;
-
-use base::Random;
+use base::{Random, SortedMap};
 use protocol::ErrorCode;
 
 use super::harness::{Harness, TIMEOUT_MS, request};
@@ -31,7 +29,7 @@ struct Run {
     random: Random,
     harness: Harness,
     sent: Vec<Request>,
-    pending: BTreeMap<u64, Request>,
+    pending: SortedMap<u64, Request>,
     /// The committed records.
     history: Vec<Transaction>,
     /// Whether the markers of the last committed record were written.
@@ -44,7 +42,7 @@ impl Run {
         let (level, epoch) = if random.chance(50) { (0, 0) } else { (2, i16::MAX - 4) };
         let harness = Harness::at_epoch(level, epoch);
         let history = vec![harness.record(0).1.unwrap()];
-        let (sent, pending) = (vec![request("init")], BTreeMap::new());
+        let (sent, pending) = (vec![request("init")], SortedMap::new());
         Self { random, harness, sent, pending, history, has_markers: false }
     }
 

@@ -1,16 +1,16 @@
 //! Mutual TLS with one self-signed certificate on both sides.
 
-use std::collections::BTreeMap;
 use std::net::TcpStream;
 use std::sync::LazyLock;
 
 use api::TlsListener;
+use base::SortedMap;
 use runtime::{Settings, TlsWorkers};
 use rustls::{ClientConnection, StreamOwned};
 
 pub const LISTENER: &str = "SSL";
 
-static PROPERTIES: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
+static PROPERTIES: LazyLock<SortedMap<String, String>> = LazyLock::new(|| {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
     let pairs = [
         ("ssl.keystore.key", made.signing_key.serialize_pem()),

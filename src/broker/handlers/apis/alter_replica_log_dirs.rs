@@ -1,9 +1,8 @@
 //! AlterReplicaLogDirs: each partition's owner moves it into another log directory.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::{PartitionIndex, ShardId, TopicPartition, Uuid};
+use base::{PartitionIndex, ShardId, SortedMap, TopicPartition, Uuid};
 use commitlog::future_folder;
 use intercom::{Reply, Request, WantedDirectory};
 use network::{RequestError, descriptor};
@@ -42,7 +41,7 @@ pub(super) const API: Api = Api {
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: AlterReplicaLogDirsRequest = frame.body()?;
     // As in Kafka, a replica that is named twice goes where it is named last.
-    let mut targets: BTreeMap<Str, BTreeMap<i32, Target>> = BTreeMap::new();
+    let mut targets: SortedMap<Str, SortedMap<i32, Target>> = SortedMap::new();
     for directory in request.dirs {
         let target = target_of(exchange, &directory.path);
         for topic in directory.topics {
@@ -99,7 +98,7 @@ impl AlterReplicaLogDirs {
     fn plan(
         &mut self,
         exchange: &Exchange<'_>,
-        targets: BTreeMap<Str, BTreeMap<i32, Target>>,
+        targets: SortedMap<Str, SortedMap<i32, Target>>,
     ) -> Vec<WantedDirectory> {
         let mut moves = Vec::new();
         let mut unowned = 0;

@@ -1,9 +1,8 @@
 //! ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848).
 #![allow(clippy::result_large_err, reason = "an error is the whole response, moved once")]
 
-use std::collections::BTreeSet;
-
 use acl::{Access, Operation, Resource};
+use base::SortedSet;
 use group::{GroupReply, GroupRequest};
 use network::{RequestError, descriptor};
 use protocol::consumer_group_describe_response::DescribedGroup;
@@ -66,7 +65,7 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
         exchange.fail(frame, ErrorCode::UNSUPPORTED_VERSION, None);
         return Ok(());
     }
-    let (mut seen, mut groups, mut parts) = (base::Set::default(), Vec::new(), Vec::new());
+    let (mut seen, mut groups, mut parts) = (base::SortedSet::default(), Vec::new(), Vec::new());
     // A repeated id gets one result, so that a small request cannot cause a huge response.
     for id in request.group_ids.iter().filter(|id| seen.insert(*id)) {
         match exchange.access().check(Operation::Describe, Resource::Group, id) {
@@ -103,7 +102,7 @@ fn authorize(
     if access.is_enforced() {
         let assignments =
             group.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
-        let topics: BTreeSet<&Str> =
+        let topics: SortedSet<&Str> =
             assignments.flat_map(|it| &it.topic_partitions).map(|it| &it.topic_name).collect();
         if !topics.into_iter().all(|name| access.allows(Operation::Describe, Resource::Topic, name))
         {

@@ -1,9 +1,7 @@
 //! DescribeLogDirs: the sizes of the logs, by directory.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use api::Space;
-use base::{CompactSort, PartitionIndex, ShardId};
+use base::{CompactSort, PartitionIndex, ShardId, SortedMap, SortedSet};
 use intercom::{LogSize, Reply, Request};
 use network::descriptor;
 use protocol::describe_log_dirs_response::{
@@ -19,9 +17,9 @@ use crate::handlers::exchange::{Continuation, Exchange};
 #[derive(Debug)]
 struct DescribeLogDirs {
     /// The requested partitions by topic; `None` for all.
-    requested: Option<BTreeMap<Str, BTreeSet<i32>>>,
+    requested: Option<SortedMap<Str, SortedSet<i32>>>,
     sizes: Vec<LogSize>,
-    spaces: BTreeMap<u16, Space>,
+    spaces: SortedMap<u16, Space>,
     outstanding: usize,
 }
 
@@ -43,7 +41,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let directories = exchange.cx.setup.log_directories.len();
     let outstanding = usize::from(shards) + directories;
     let waiting =
-        DescribeLogDirs { requested, sizes: Vec::new(), spaces: BTreeMap::new(), outstanding };
+        DescribeLogDirs { requested, sizes: Vec::new(), spaces: SortedMap::new(), outstanding };
     exchange.wait(Box::new(waiting));
     for to in (0..shards).map(ShardId) {
         exchange.send(to, Request::LogSizes);
@@ -92,7 +90,7 @@ fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> Des
         return DescribeLogDirsResult { error_code, log_dir, ..Default::default() };
     }
     let here = state.sizes.iter().filter(|size| usize::from(size.directory) == index);
-    let mut topics: BTreeMap<Str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
+    let mut topics: SortedMap<Str, Vec<DescribeLogDirsPartition>> = SortedMap::new();
     for size in here {
         let Some(name) = exchange.cx.topic_name(size.key.topic).map(Str::from) else { continue };
         let PartitionIndex(partition_index) = size.key.partition;

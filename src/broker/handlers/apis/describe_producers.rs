@@ -1,10 +1,8 @@
 //! DescribeProducers: the producer state of partitions (KIP-664).
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use acl::Operation::Read;
 use acl::Resource::Topic;
-use base::PartitionIndex;
+use base::{PartitionIndex, SortedMap, SortedSet};
 use intercom::{ActiveProducer, DescribeProducers};
 use network::{RequestError, descriptor};
 use protocol::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
@@ -27,7 +25,7 @@ pub(super) const API: Api = Api {
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DescribeProducersRequest = frame.body()?;
     // A partition is described once: each repeat would list all of its producers again.
-    let mut seen: BTreeMap<Str, BTreeSet<i32>> = BTreeMap::new();
+    let mut seen: SortedMap<Str, SortedSet<i32>> = SortedMap::new();
     let topics = request.topics.into_iter().map(|mut topic| {
         let seen = seen.entry(topic.name.clone()).or_default();
         topic.partition_indexes.retain(|index| seen.insert(*index));

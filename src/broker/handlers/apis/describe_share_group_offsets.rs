@@ -2,10 +2,8 @@
 //! unless the request does, the share coordinators return their start offsets, and the partitions'
 //! leaders return the end offsets for the lag.
 
-use std::collections::BTreeMap;
-
 use acl::{Operation, Resource};
-use base::{LeaderEpoch, Offset, PartitionIndex};
+use base::{LeaderEpoch, Offset, PartitionIndex, SortedMap};
 use group::{GroupReply, GroupRequest, ShareReply, ShareRequest};
 use intercom::{ListOffset, RemotePartition};
 use network::{RequestError, descriptor};
@@ -50,7 +48,7 @@ type Progress = (Row, i64);
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: Request = frame.body()?;
-    let (mut seen, mut groups, mut parts) = (base::Set::default(), Vec::new(), Vec::new());
+    let (mut seen, mut groups, mut parts) = (base::SortedSet::default(), Vec::new(), Vec::new());
     for requested in request.groups {
         let mut group = Group { group_id: requested.group_id, ..Default::default() };
         let id = &group.group_id;
@@ -103,8 +101,8 @@ fn topic(exchange: &Exchange<'_>, requested: DescribeShareGroupOffsetsRequestTop
 }
 
 /// The existing partitions in the response, each with the rows that name it.
-fn share_partitions(exchange: &Exchange<'_>, groups: &[Group]) -> BTreeMap<ShareKey, Vec<Row>> {
-    let mut rows: BTreeMap<ShareKey, Vec<Row>> = BTreeMap::new();
+fn share_partitions(exchange: &Exchange<'_>, groups: &[Group]) -> SortedMap<ShareKey, Vec<Row>> {
+    let mut rows: SortedMap<ShareKey, Vec<Row>> = SortedMap::new();
     for (g, group) in groups.iter().enumerate().filter(|(_, it)| !it.group_id.is_empty()) {
         let id = Str::from(&*group.group_id);
         for (t, topic) in group.topics.iter().enumerate() {
@@ -125,7 +123,7 @@ fn share_partitions(exchange: &Exchange<'_>, groups: &[Group]) -> BTreeMap<Share
 fn read_start_offsets(
     exchange: &mut Exchange<'_>,
     mut groups: Vec<Group>,
-    mut unread: BTreeMap<ShareKey, Vec<Row>>,
+    mut unread: SortedMap<ShareKey, Vec<Row>>,
     mut progress: Vec<Progress>,
 ) {
     if unread.is_empty() {

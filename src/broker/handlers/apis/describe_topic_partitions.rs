@@ -3,7 +3,7 @@
 use ::metadata::{Image, Partition, Topic};
 use acl::Operation::Describe;
 use acl::{Access, Resource};
-use base::PartitionIndex;
+use base::{CompactSort, PartitionIndex};
 use network::{RequestError, descriptor};
 use protocol::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -94,7 +94,7 @@ fn names(image: &Image, request: &DescribeTopicPartitionsRequest) -> Vec<Str> {
         return image.topic_ids().keys().map(|name| Str::from(&**name)).collect();
     }
     let mut names: Vec<Str> = request.topics.iter().map(|topic| topic.name.clone()).collect();
-    names.sort();
+    names.compact_sort();
     names.dedup();
     names
 }

@@ -1,11 +1,9 @@
 //! Metadata: brokers and topics from the image; missing topics are created in the background.
 
-use std::collections::BTreeSet;
-
 use ::metadata::{Image, Partition, Topic};
 use acl::Operation::Describe;
 use acl::{Access, Resource};
-use base::{NodeId, PartitionIndex, TopicId};
+use base::{NodeId, PartitionIndex, SortedSet, TopicId};
 use network::{RequestError, descriptor};
 use protocol::metadata_request::MetadataRequestTopic;
 use protocol::metadata_response::{
@@ -125,7 +123,7 @@ fn response(exchange: &Exchange<'_>, request: &MetadataRequest) -> MetadataRespo
         Some(topics) => requested_topics(image, exchange.access(), topics),
     };
     let version = exchange.request().version;
-    let reachable: BTreeSet<i32> = response.brokers.iter().map(|broker| broker.node_id).collect();
+    let reachable: SortedSet<i32> = response.brokers.iter().map(|broker| broker.node_id).collect();
     for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         mark_unreachable(partition, &reachable, version);
     }
@@ -138,7 +136,7 @@ fn requested_topics(
     access: Access<'_>,
     requested: &[MetadataRequestTopic],
 ) -> Vec<MetadataResponseTopic> {
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     let entries = requested.iter().filter_map(|requested| {
         // An id takes precedence over the name: Java's client sends an empty name with it.
         let name = requested.name.as_ref().filter(|_| requested.topic_id.is_zero());
@@ -171,7 +169,7 @@ fn requested_topics(
 /// Accounts for brokers that the response does not list: they are fenced or lack the listener.
 fn mark_unreachable(
     partition: &mut MetadataResponsePartition,
-    reachable: &BTreeSet<i32>,
+    reachable: &SortedSet<i32>,
     version: i16,
 ) {
     let is_reachable = |node: &i32| reachable.contains(node);

@@ -2,9 +2,8 @@
 //! (KIP-932).
 #![allow(clippy::result_large_err, reason = "an error is the whole response, moved once")]
 
-use std::collections::BTreeSet;
-
 use acl::{Access, Operation, Resource};
+use base::SortedSet;
 use group::{GroupReply, GroupRequest, ShareReply, ShareRequest};
 use network::{RequestError, descriptor};
 use protocol::alter_share_group_offsets_response::{
@@ -90,7 +89,7 @@ fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), De
 
 fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: ShareGroupDescribeRequest = frame.body()?;
-    let (mut seen, mut groups, mut parts) = (base::Set::default(), Vec::new(), Vec::new());
+    let (mut seen, mut groups, mut parts) = (base::SortedSet::default(), Vec::new(), Vec::new());
     // A repeated id gets one result, so that a small request cannot cause a huge response.
     for id in request.group_ids.iter().filter(|id| seen.insert(*id)) {
         match check_group(exchange, Operation::Describe, id) {
@@ -203,7 +202,7 @@ fn authorize(
     with_operations: bool,
 ) -> DescribedGroup {
     let assigned = group.members.iter().flat_map(|it| &it.assignment.topic_partitions);
-    let topics: BTreeSet<&Str> = assigned.map(|it| &it.topic_name).collect();
+    let topics: SortedSet<&Str> = assigned.map(|it| &it.topic_name).collect();
     if !topics.into_iter().all(|name| access.allows(Operation::Describe, Resource::Topic, name)) {
         let error_message =
             Some(static_str("describing the group needs Describe on all its topics"));

@@ -129,7 +129,7 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
         exchange.fail(frame, ErrorCode::UNSUPPORTED_VERSION, None);
         return Ok(());
     }
-    let (mut seen, mut groups, mut parts) = (base::Set::default(), Vec::new(), Vec::new());
+    let (mut seen, mut groups, mut parts) = (base::SortedSet::default(), Vec::new(), Vec::new());
     // A repeated id gets one result, so that a small request cannot cause a huge response.
     for id in request.group_ids.iter().filter(|id| seen.insert(*id)) {
         match exchange.access().check(Operation::Describe, Resource::Group, id) {

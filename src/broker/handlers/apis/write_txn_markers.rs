@@ -1,8 +1,6 @@
 //! WriteTxnMarkers: each partition's owner appends a commit or abort marker and replicates it.
 
-use std::collections::BTreeMap;
-
-use base::{PartitionIndex, ProducerEpoch, ProducerId};
+use base::{PartitionIndex, ProducerEpoch, ProducerId, SortedMap};
 use intercom::WriteMarker;
 use network::{RequestError, descriptor};
 use protocol::write_txn_markers_response::{
@@ -67,7 +65,7 @@ fn row(partition_index: i32, result: Result<(), ErrorCode>) -> WritableTxnMarker
 fn response(
     topics: impl IntoIterator<Item = Topic<WritableTxnMarkerPartitionResult>>,
 ) -> WriteTxnMarkersResponse {
-    let mut by_producer: BTreeMap<i64, Vec<_>> = BTreeMap::new();
+    let mut by_producer: SortedMap<i64, Vec<_>> = SortedMap::new();
     for ((marker, name), partitions) in topics {
         let topic = WritableTxnMarkerTopicResult { name, partitions, ..Default::default() };
         by_producer.entry(marker.producer_id.0).or_default().push(topic);

@@ -5,10 +5,10 @@ mod session;
 pub(crate) use session::{FetchKey, FetchPosition, Route, Session, TopicKey};
 
 use std::any::Any;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BinaryHeap;
 
 use api::SocketId;
-use base::{Duration, Instant, Map, Random, ShardId, Token};
+use base::{Duration, Instant, Map, Random, ShardId, SortedMap, Token};
 use intercom::{Request, SentOffsets};
 use metadata::{Image, TopicChange};
 use protocol::ErrorCode;
@@ -95,7 +95,7 @@ pub(crate) struct Sessions {
     limit: usize,
     /// The limit of all sessions' weights together.
     partitions_max: usize,
-    sessions: BTreeMap<i32, Cached>,
+    sessions: SortedMap<i32, Cached>,
     closed: Vec<Closed>,
     /// The session that each connection of a follower has created last.
     followers: Map<SocketId, i32>,
@@ -110,7 +110,7 @@ impl Sessions {
         Self {
             limit,
             partitions_max,
-            sessions: BTreeMap::new(),
+            sessions: SortedMap::new(),
             closed: Vec::new(),
             followers: Map::default(),
             random,

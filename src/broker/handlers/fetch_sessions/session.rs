@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use acl::Caller;
-use base::{Duration, Instant, LeaderEpoch, Map, Offset, ShardId, Token, Uuid};
+use base::{Duration, Instant, LeaderEpoch, Map, Offset, ShardId, SortedMap, Token, Uuid};
 use intercom::{
     FetchMode, FetchPartition, Fetched, PartitionKey, SentOffsets, SessionPartition, SessionSlot,
 };
@@ -71,7 +71,7 @@ pub(crate) type Changes = Vec<(SessionSlot, Option<SessionPartition>)>;
 #[derive(Debug, Default)]
 pub(crate) struct Session {
     entries: Map<SessionSlot, Entry>,
-    slots: Map<FetchKey, SessionSlot>,
+    slots: SortedMap<FetchKey, SessionSlot>,
     /// The source of slots and ranks.
     counter: u64,
     /// The sum of its partitions' weights.
@@ -144,8 +144,7 @@ impl Session {
         if let Some(shard) = self.entries.remove(&slot).and_then(|entry| entry.owner) {
             owner(&mut self.owners, shard).changes.push((slot, None));
         }
-        if self.slots.len() < self.slots.capacity() / 4 {
-            self.slots.shrink_to_fit();
+        if self.entries.len() < self.entries.capacity() / 4 {
             self.entries.shrink_to_fit();
             self.changed.retain(|slot| self.entries.contains_key(slot));
             self.changed.shrink_to_fit();

@@ -1,10 +1,8 @@
 //! Copies batches to future replicas. Each target directory has one chunk in flight: it is read,
 //! checked, appended and written before the next one is read.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use api::{FileEffect, IoErrorKind, IoResult};
-use base::{Duration, Instant, Map, Now, Timers, Token};
+use base::{Duration, Instant, Map, Now, SortedMap, SortedSet, Timers, Token};
 use bytes::Bytes;
 use commitlog::{CopyPlace, CopyRead, Log};
 
@@ -42,7 +40,7 @@ pub(super) struct Copier {
     cursors: Map<Token, Cursor>,
     schedule: Schedule,
     /// By target directory.
-    in_flight: BTreeMap<u16, Chunk>,
+    in_flight: SortedMap<u16, Chunk>,
     bytes_per_second: Option<u64>,
     throttled_until: Instant,
     timers: Timers<Token>,
@@ -146,7 +144,7 @@ impl Copier {
         &mut self,
         cx: &mut Context<'_>,
         logs: &LogSet,
-        woken: &mut BTreeSet<Token>,
+        woken: &mut SortedSet<Token>,
     ) {
         for source in self.schedule.take(MOVES_PER_TURN) {
             let cursor = self.cursors.get_mut(&source).expect("a scheduled move is copying");

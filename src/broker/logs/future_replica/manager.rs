@@ -1,10 +1,10 @@
 //! The state machine of moves: every transition between [`Stage`]s.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::{FileEffect, FileOutcome, FileRef, IoErrorKind, IoResult};
-use base::{Duration, Instant, Map, Random, Timers, Token, Uuid};
+use base::{Duration, Instant, Map, Random, SortedSet, Timers, Token, Uuid};
 use commitlog::{
     COPY_MARK, Checkpoints, Log, LogEvent, LogParams, LogState, deleted_folder, future_folder,
 };
@@ -52,9 +52,9 @@ pub(crate) struct FutureReplicas {
     /// The source of each future.
     sources: Map<Token, Token>,
     /// Moves that may be able to advance.
-    woken: BTreeSet<Token>,
+    woken: SortedSet<Token>,
     /// Logs that acknowledge nothing until the metadata names their directory again.
-    reverting: BTreeSet<Token>,
+    reverting: SortedSet<Token>,
     copier: Copier,
     timers: Timers<Token>,
     events: VecDeque<(Token, MoveEvent)>,
@@ -132,8 +132,8 @@ impl FutureReplicas {
         Self {
             moves: Map::default(),
             sources: Map::default(),
-            woken: BTreeSet::new(),
-            reverting: BTreeSet::new(),
+            woken: SortedSet::new(),
+            reverting: SortedSet::new(),
             copier: Copier::default(),
             timers: Timers::default(),
             events: VecDeque::new(),

@@ -1,14 +1,12 @@
 //! Round-robin order of the moves that have data to copy.
 
-use std::collections::BTreeMap;
-
-use base::{Map, Token};
+use base::{Map, SortedMap, Token};
 
 /// A queue without duplicates. Urgent moves, which delay appends, come first.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     /// Keyed by whether the move can wait, then by arrival.
-    order: BTreeMap<(bool, u64), Token>,
+    order: SortedMap<(bool, u64), Token>,
     positions: Map<Token, (bool, u64)>,
     next: u64,
 }

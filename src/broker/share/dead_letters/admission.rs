@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use base::Map;
+use base::SortedMap;
 use protocol::Str;
 use share_state::ShareKey;
 
@@ -13,7 +13,7 @@ pub(super) const TASKS_PER_GROUP_MAX: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct Admission {
     ready: VecDeque<ShareKey>,
-    groups: Map<Str, Group>,
+    groups: SortedMap<Str, Group>,
 }
 
 #[derive(Debug, Default)]

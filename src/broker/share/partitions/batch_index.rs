@@ -3,10 +3,8 @@
 //! Records are acquired by offset but sent as whole batches, so the owner needs the batch headers.
 //! It reads them once, ahead of the consumers, and responses then use file slices as Fetch does.
 
-use std::collections::BTreeMap;
-
 use api::{FileSlice, Part};
-use base::{Offset, ProducerId};
+use base::{Offset, ProducerId, SortedMap};
 use commitlog::Log;
 use protocol::ErrorCode;
 use records::{BatchHeader, MAGIC};
@@ -15,7 +13,7 @@ use share_partition::LogBatch;
 /// Batches by their last offset.
 #[derive(Debug, Default)]
 pub(super) struct BatchIndex {
-    batches: BTreeMap<Offset, Indexed>,
+    batches: SortedMap<Offset, Indexed>,
 }
 
 #[derive(Debug)]

@@ -11,11 +11,11 @@ mod reader;
 mod tests;
 mod watches;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::FileOutcome;
-use base::{Duration, Instant, Map, Slab, TimerId, Timers, Token};
+use base::{Duration, Instant, Map, Slab, SortedMap, TimerId, Timers, Token};
 use confirmations::{Confirmations, Slot};
 use intercom::{
     AcknowledgeFailure, PartitionKey, Reply, ShareAction, ShareDemand, ShareMember, ShareReply,
@@ -50,7 +50,7 @@ const IDLE_RETENTION: Duration = Duration::from_secs(300);
 #[derive(Debug)]
 pub(crate) struct SharePartitions {
     entries: Slab<Entry>,
-    groups: BTreeMap<Arc<str>, Group>,
+    groups: SortedMap<Arc<str>, Group>,
     by_log: Map<Token, Vec<Token>>,
     changed: VecDeque<Token>,
     timers: Timers<Token>,
@@ -68,7 +68,7 @@ pub(crate) struct SharePartitions {
 struct Group {
     settings: GroupSettings,
     /// The sessions of each member, on all shards. A new one can overlap with the previous one.
-    sessions: BTreeMap<Member, u32>,
+    sessions: SortedMap<Member, u32>,
     partitions: Map<PartitionKey, Token>,
 }
 
@@ -91,7 +91,7 @@ impl Default for SharePartitions {
     fn default() -> Self {
         Self {
             entries: Slab::new(PARTITIONS_MAX),
-            groups: BTreeMap::new(),
+            groups: SortedMap::new(),
             by_log: Map::default(),
             changed: VecDeque::new(),
             timers: Timers::default(),
@@ -488,7 +488,7 @@ impl SharePartitions {
     fn group(&mut self, cx: &Context<'_>, name: &Arc<str>) -> &mut Group {
         self.groups.entry(Arc::clone(name)).or_insert_with(|| Group {
             settings: GroupSettings::read(&cx.setup.config.simple, cx.image, name),
-            sessions: BTreeMap::new(),
+            sessions: SortedMap::new(),
             partitions: Map::default(),
         })
     }

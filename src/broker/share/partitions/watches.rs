@@ -1,8 +1,6 @@
 //! ShareFetch requests that wait for records, in the order of their arrival.
 
-use std::collections::BTreeMap;
-
-use base::{Map, Token};
+use base::{Map, SortedMap, Token};
 
 use crate::mail::Requester;
 
@@ -21,7 +19,7 @@ pub(super) struct Watches {
     watches: Map<u64, Watch>,
     by_requester: Map<Requester, u64>,
     /// The arrivals of a partition's watches, with the bytes that it contributes to each.
-    by_partition: Map<Token, BTreeMap<u64, u32>>,
+    by_partition: Map<Token, SortedMap<u64, u32>>,
     arrivals: u64,
 }
 
@@ -43,7 +41,7 @@ impl Watches {
 
     /// The requests that watch a share partition, the oldest first.
     pub(super) fn of(&self, partition: Token) -> impl Iterator<Item = Requester> {
-        let arrivals = self.by_partition.get(&partition).into_iter().flat_map(BTreeMap::keys);
+        let arrivals = self.by_partition.get(&partition).into_iter().flat_map(SortedMap::keys);
         arrivals.map(|it| self.watches[it].requester)
     }
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::mem::discriminant;
 
-use base::{Duration, Map, PartitionIndex, TopicId};
+use base::{CompactSort, Duration, Map, PartitionIndex, TopicId};
 use intercom::{CoordinatorRequest, PartitionKey};
 use network::{PeerRequest, PeerResponse};
 use protocol::{
@@ -88,7 +88,7 @@ impl Item for Attempt {
     }
 
     fn remote_request(batch: &mut [Self]) -> PeerRequest {
-        batch.sort_by_key(|it| it.call.request.key.topic);
+        batch.compact_sort_by_key(|it| it.call.request.key.topic);
         let requests: Vec<&Request> = batch.iter().map(|it| &it.call.request).collect();
         with_api!(batch, Api => PeerRequest::new(Api::from_operations(&requests)))
     }

@@ -1,10 +1,9 @@
 //! A world with one node and a client that asks one thing at a time, or several.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use base::{Duration, Instant, NodeId, Random, ShardId, Uuid};
+use base::{Duration, Instant, NodeId, Random, ShardId, SortedMap, Uuid};
 use broker::{LogDirectorySetup, Setup, Shard};
 use bytes::{Buf, Bytes, BytesMut};
 use config::BrokerConfig;
@@ -284,7 +283,7 @@ impl World {
     }
 
     /// All files with what is in them.
-    pub(crate) fn contents(&mut self) -> BTreeMap<PathBuf, Vec<u8>> {
+    pub(crate) fn contents(&mut self) -> SortedMap<PathBuf, Vec<u8>> {
         let files = self.files();
         let disk = self.fake.disk(self.node);
         let content = |file: &PathBuf| disk.peek(file).expect("it was listed").to_vec();

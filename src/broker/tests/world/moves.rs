@@ -1,10 +1,9 @@
 //! Replicas that move between log directories: what their clients see, and what is left whenever
 //! the node ends meanwhile.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
-use base::{Duration, NodeId, Uuid};
+use base::{Duration, NodeId, SortedSet, Uuid};
 use bytes::Bytes;
 use commitlog::COPY_MARK;
 use fakeworld::{ClientSocket, Crash, Delay, FaultPlan, Trouble};
@@ -467,7 +466,7 @@ fn any_directory_may_fail_at_any_time_of_a_move_and_another_may_be_asked_for_the
         &[SECOND_DIRECTORY, THIRD_DIRECTORY],
         &[THIRD_DIRECTORY, SECOND_DIRECTORY],
     ];
-    let mut outcomes = BTreeSet::new();
+    let mut outcomes = SortedSet::new();
     for (fails, moments) in fails.iter().flat_map(|it| (0..240).step_by(4).map(move |at| (it, at)))
     {
         let mut world = World::with_settings(

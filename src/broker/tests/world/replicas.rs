@@ -10,13 +10,14 @@ mod safety;
 mod throttles;
 mod unclean;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use api::{Effect, Effects, Event, Machine};
-use base::{Duration, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, Random, ShardId, Uuid};
+use base::{
+    Duration, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, Random, ShardId, SortedMap, Uuid,
+};
 use broker::{LogDirectorySetup, Setup, Shard};
 use bytes::BytesMut;
 use config::BrokerConfig;
@@ -492,7 +493,7 @@ fn setup(node: usize, id: NodeId, settings: &str) -> Setup {
 fn what_was_acknowledged_outlives_its_leaders() {
     for seed in 0..15 {
         let mut world = Brokers::new(seed, FaultPlan::rough(&mut Random::new(seed)));
-        let mut acknowledged = BTreeMap::new();
+        let mut acknowledged = SortedMap::new();
         let mut down = None;
         for round in 0..ROUNDS {
             let value = round.to_string();

@@ -1,8 +1,6 @@
 //! Incremental fetch sessions across shards.
 
-use std::collections::BTreeMap;
-
-use base::Random;
+use base::{Random, SortedMap};
 use protocol::FetchResponse;
 use protocol::fetch_request::ForgottenTopic;
 use protocol::fetch_response::PartitionData;
@@ -57,7 +55,7 @@ fn occupy_next_shard(world: &mut World) {
     world.pause();
 }
 
-fn rows(response: FetchResponse) -> BTreeMap<i32, PartitionData> {
+fn rows(response: FetchResponse) -> SortedMap<i32, PartitionData> {
     let rows = response.responses.into_iter().flat_map(|topic| topic.partitions);
     rows.map(|row| (row.partition_index, row)).collect()
 }
@@ -67,8 +65,8 @@ fn an_incremental_response_is_a_full_one_without_the_unchanged_partitions() {
     for seed in 0..4 {
         let ((mut world, mut consumer), mut random) = (Consumer::start(seed), Random::new(seed));
         let mut ends = [1; PARTITIONS as usize];
-        let mut offsets: BTreeMap<i32, i64> = (0..PARTITIONS).map(|index| (index, 1)).collect();
-        let mut known: BTreeMap<_, _> = (0..PARTITIONS).map(|index| (index, (1, 0))).collect();
+        let mut offsets: SortedMap<i32, i64> = (0..PARTITIONS).map(|index| (index, 1)).collect();
+        let mut known: SortedMap<_, _> = (0..PARTITIONS).map(|index| (index, (1, 0))).collect();
         for step in 0..100 {
             let index = random.below(PARTITIONS as u64) as i32;
             let (end, mut request) = (&mut ends[index as usize], poll(0));

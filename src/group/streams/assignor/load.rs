@@ -1,6 +1,6 @@
 //! How many tasks each member and each process has, and may have.
 
-use std::collections::BTreeSet;
+use base::SortedSet;
 
 /// The resolution of a process's tasks per member.
 const LOAD_SCALE: u64 = 1 << 20;
@@ -8,7 +8,7 @@ const LOAD_SCALE: u64 = 1 << 20;
 #[derive(Debug, Default)]
 struct Process {
     /// The task count and index of each member.
-    members: BTreeSet<(usize, usize)>,
+    members: SortedSet<(usize, usize)>,
     tasks: usize,
     /// How many more of its members may go beyond the base quota.
     extras_left: usize,
@@ -27,7 +27,7 @@ pub(super) struct Loads {
     /// The task count and process of each member.
     members: Vec<(usize, usize)>,
     processes: Vec<Process>,
-    by_load: BTreeSet<(u64, usize)>,
+    by_load: SortedSet<(u64, usize)>,
     base: usize,
     extras_left: usize,
 }

@@ -10,9 +10,9 @@ mod load;
 mod tests;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base::{CompactSort, SortedMap};
 use protocol::Str;
 
 use self::load::Loads;
@@ -98,7 +98,7 @@ pub(crate) struct Computation {
     /// The slots by partition. A member that keeps only its first tasks thus keeps some of every
     /// subtopology.
     interleaved: Vec<usize>,
-    processes: BTreeMap<Str, usize>,
+    processes: SortedMap<Str, usize>,
     loads: Loads,
     results: Vec<Vec<Task>>,
     changed: Vec<(Str, Arc<[Task]>)>,
@@ -233,7 +233,7 @@ impl Computation {
 
     fn keep_active(&mut self, slot: usize) -> usize {
         let claims = &mut self.slots[slot].claims;
-        claims.sort_unstable();
+        claims.compact_sort();
         let cost = claims.len();
         match claims.first() {
             Some(&(Claim::Active, member)) if self.loads.has_room(member) => {

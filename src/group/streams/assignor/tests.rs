@@ -1,5 +1,4 @@
-use std::collections::BTreeSet;
-
+use base::SortedSet;
 use proptest::prelude::*;
 
 use super::*;
@@ -29,14 +28,14 @@ fn assign(counts: &[i32], members: &mut [Candidate], standbys: usize) -> usize {
     let mut computation = Computation::new(sets(counts), members.to_vec(), standbys);
     for slices in 1.. {
         let Some(changed) = computation.run_slice() else { continue };
-        let mut changed = BTreeMap::from_iter(changed);
+        let mut changed = SortedMap::from_iter(changed);
         members.iter_mut().for_each(|it| it.target = changed.remove(&it.id).or(it.target.take()));
         return slices;
     }
     unreachable!()
 }
 
-fn tasks(member: &Candidate, role: Role) -> BTreeSet<(Str, i32)> {
+fn tasks(member: &Candidate, role: Role) -> SortedSet<(Str, i32)> {
     let tasks = member.target.iter().flat_map(|it| it.iter()).filter(|it| it.role == role);
     tasks.map(|it| (it.subtopology.clone(), it.partition)).collect()
 }
@@ -47,8 +46,8 @@ fn active_counts(members: &[Candidate]) -> Vec<usize> {
 
 #[track_caller]
 fn check(counts: &[i32], members: &[Candidate], standbys: usize) {
-    let processes = BTreeSet::from_iter(members.iter().map(|it| &it.process_id)).len();
-    let (mut copies, mut by_process) = (BTreeMap::new(), BTreeSet::new());
+    let processes = SortedSet::from_iter(members.iter().map(|it| &it.process_id)).len();
+    let (mut copies, mut by_process) = (SortedMap::new(), SortedSet::new());
     for member in members {
         let target = member.target.as_ref().expect("every member has a target");
         assert!(target.is_sorted());
@@ -57,7 +56,7 @@ fn check(counts: &[i32], members: &[Candidate], standbys: usize) {
             assert!(by_process.insert((&member.process_id, &task.subtopology, task.partition)));
         }
     }
-    let mut expected = BTreeMap::new();
+    let mut expected = SortedMap::new();
     for set in sets(counts).iter() {
         let standbys = if set.is_stateful { standbys.min(processes - 1) } else { 0 };
         for (role, copies) in [(Role::Active, 1), (Role::Standby, standbys)] {

@@ -414,7 +414,7 @@ fn unlisted_groups_of_all_types_are_counted_once_in_slices() {
     for (room, slices) in [(0, 15), (3, 17), (40, 40)] {
         let (groups, taken) = report::report(&world, 1, report::with_room(room));
         let expected = [(("classic", "Empty"), 20), (("consumer", "Stable"), 20)];
-        assert_eq!(groups.counts, BTreeMap::from(expected));
+        assert_eq!(groups.counts, SortedMap::from(expected));
         assert_eq!((groups.omitted, groups.offsets, taken), (40 - room as u64, 20, slices));
     }
 }

@@ -9,7 +9,7 @@ const KAFKAS_TOPIC_ID: u128 = 0x7115_8f7d_30ba_464d_8984_f98d_8192_32d3;
 
 #[test]
 fn every_record_is_written_as_kafka_wrote_it() {
-    let mut kinds = std::collections::BTreeSet::new();
+    let mut kinds = base::SortedSet::new();
     for (kind, _, record) in records_in(LOG) {
         let Some((id, change)) = decode(&record) else { continue };
         let KeyValue { key, value } = encode(id, &change).unwrap();

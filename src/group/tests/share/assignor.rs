@@ -1,11 +1,11 @@
 //! The `simple` assignor, through the groups that use it.
 
-use std::collections::BTreeSet;
+use base::SortedSet;
 
 use super::*;
 use crate::assignor::Partition;
 
-type Targets = BTreeMap<Str, BTreeSet<Partition>>;
+type Targets = SortedMap<Str, SortedSet<Partition>>;
 
 /// Lets the group initialize and assign everything, driven by the heartbeats of one member.
 fn settle(world: &mut World, member: &str, topics: &[&str]) -> Targets {
@@ -29,13 +29,13 @@ fn settle(world: &mut World, member: &str, topics: &[&str]) -> Targets {
 /// Checks that all members and partitions are used evenly.
 #[track_caller]
 fn check_balance(targets: &Targets, partitions: usize) {
-    let mut holders: BTreeMap<Partition, usize> = BTreeMap::new();
+    let mut holders: SortedMap<Partition, usize> = SortedMap::new();
     targets.values().flatten().for_each(|it| *holders.entry(*it).or_default() += 1);
     assert_eq!(
         Vec::from_iter(holders.into_values()),
         vec![targets.len().div_ceil(partitions); partitions]
     );
-    let sizes = BTreeSet::from_iter(targets.values().map(BTreeSet::len));
+    let sizes = SortedSet::from_iter(targets.values().map(SortedSet::len));
     assert!(
         sizes.first() > Some(&0) && sizes.last().unwrap() - sizes.first().unwrap() <= 1,
         "{sizes:?}"

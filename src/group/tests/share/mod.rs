@@ -309,7 +309,7 @@ fn a_group_is_deleted_after_its_state_unless_a_member_has_joined() {
     let ticket = world.send(2, delete_groups(&["g"]));
     persist(&mut world, &[]);
     assert_eq!(codes(&mut world, ticket), [NONE]);
-    let last: BTreeMap<_, _> =
+    let last: SortedMap<_, _> =
         stored::pairs(&world.log).into_iter().map(|it| (it.key, it.value)).collect();
     assert!(last.values().all(Option::is_none), "every key ends with a tombstone");
 }

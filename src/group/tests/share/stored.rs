@@ -20,7 +20,7 @@ fn load(world: &mut World, records: &[KeyValue]) {
 /// Kafka's lists come from hash tables, so only those with one entry have a fixed order.
 #[test]
 fn every_kind_of_record_is_written_as_kafka_wrote_it() {
-    let mut kinds = std::collections::BTreeSet::new();
+    let mut kinds = base::SortedSet::new();
     for (kind, _, mut record) in records_in(LOG) {
         let Some((id, change)) = decode(&record) else { continue };
         let KeyValue { key, value } = encode(id, &change).unwrap();
@@ -70,7 +70,7 @@ fn a_compacted_log_gives_the_same_group_in_any_order() {
     beat(&mut world, "b", -1);
     beat(&mut world, "a", 0);
     let expected = (described(&mut world), topics(&world));
-    let last: BTreeMap<_, _> =
+    let last: SortedMap<_, _> =
         pairs(&world.log).into_iter().map(|it| (it.key.clone(), it)).collect();
     let mut records = Vec::from_iter(last.into_values());
     for round in 0..2 * records.len() {

@@ -1,9 +1,7 @@
 //! Stream threads under lost responses, failed writes and failovers. No task is ever active twice
 //! or twice in one process, and the group converges once the faults end.
 
-use std::collections::BTreeSet;
-
-use base::Random;
+use base::{Random, SortedSet};
 
 use super::*;
 
@@ -69,7 +67,7 @@ impl Thread {
 
 #[track_caller]
 fn check_exclusive(threads: &[Thread], seed: u64) {
-    let (mut active, mut by_process) = (BTreeSet::new(), BTreeSet::new());
+    let (mut active, mut by_process) = (SortedSet::new(), SortedSet::new());
     for (thread, task) in
         threads.iter().flat_map(|it| it.running.iter().map(move |task| (it, task)))
     {

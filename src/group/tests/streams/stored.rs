@@ -8,7 +8,7 @@ const LOG: &[u8] = include_bytes!("../../testdata/kafka-streams-groups.log");
 
 #[test]
 fn every_record_is_written_as_kafka_wrote_it() {
-    let mut kinds = std::collections::BTreeSet::new();
+    let mut kinds = base::SortedSet::new();
     for (kind, _, mut record) in records_in(LOG) {
         let Some((id, change)) = decode(&record) else { continue };
         let KeyValue { key, value } = encode(id, &change).unwrap();

@@ -1,8 +1,6 @@
 //! What must hold whatever happens.
 
-use std::collections::BTreeMap;
-
-use base::{LeaderEpoch, Offset};
+use base::{LeaderEpoch, Offset, SortedMap};
 
 use super::disk::Disk;
 use crate::*;
@@ -18,11 +16,11 @@ struct Committed {
 #[derive(Default)]
 pub(super) struct Checks {
     pub(super) found: Option<String>,
-    leaders: BTreeMap<LeaderEpoch, ReplicaKey>,
+    leaders: SortedMap<LeaderEpoch, ReplicaKey>,
     /// By their first offsets, with the epoch in which each was committed.
-    committed: BTreeMap<Offset, (Committed, LeaderEpoch)>,
-    high_watermarks: BTreeMap<ReplicaKey, Offset>,
-    votes: BTreeMap<(ReplicaKey, LeaderEpoch), ReplicaKey>,
+    committed: SortedMap<Offset, (Committed, LeaderEpoch)>,
+    high_watermarks: SortedMap<ReplicaKey, Offset>,
+    votes: SortedMap<(ReplicaKey, LeaderEpoch), ReplicaKey>,
     /// What was committed when all was well again.
     pub(super) healed_at: Option<Offset>,
 }

@@ -1,9 +1,7 @@
 //! The network: messages take their time, get lost, come twice, and one way may be cut while the
 //! other is not.
 
-use std::collections::BTreeSet;
-
-use base::Offset;
+use base::{Offset, SortedSet};
 use bytes::{Bytes, BytesMut};
 
 use super::{Cluster, Event, MS, Node, NodeAt};
@@ -16,7 +14,7 @@ const SNAPSHOT_PART_BYTES: u64 = 7;
 const FETCHED_BATCHES_MAX: usize = 2;
 
 pub(super) struct Net {
-    cuts: BTreeSet<(NodeAt, NodeAt)>,
+    cuts: SortedSet<(NodeAt, NodeAt)>,
     /// Whether messages get lost and come twice.
     is_bad: bool,
     next_id: u64,
@@ -24,7 +22,7 @@ pub(super) struct Net {
 
 impl Net {
     pub(super) fn new(is_bad: bool) -> Self {
-        Self { cuts: BTreeSet::new(), is_bad, next_id: 0 }
+        Self { cuts: SortedSet::new(), is_bad, next_id: 0 }
     }
 
     pub(super) fn heal(&mut self) {

@@ -1,9 +1,9 @@
 //! Asks a cluster for its [`Facts`]. Every request only describes.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use base::{SortedMap, SortedSet};
 use client::{Client, ClientSettings, ErrorKind, join_address, requests};
 use config::Source;
 use metadata::METADATA_VERSION;
@@ -35,7 +35,7 @@ const CONNECTIONS_MAX: usize = 64;
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-type Addresses = BTreeMap<i32, String>;
+type Addresses = SortedMap<i32, String>;
 
 #[derive(Clone, Debug)]
 pub(super) struct Collector {
@@ -65,7 +65,7 @@ impl Collector {
         // The ISRs are read last, so that they are as recent as possible.
         let (topics, hidden_topics) = bootstrap.topics(&nodes)?;
         let ids =
-            |it: &MetadataResponse| BTreeSet::from_iter(it.brokers.iter().map(|it| it.node_id));
+            |it: &MetadataResponse| SortedSet::from_iter(it.brokers.iter().map(|it| it.node_id));
         if ids(&bootstrap.brokers()?) != ids(&cluster) {
             return Err(Gap::transient("a broker joined or left during the check".to_owned()));
         }
@@ -100,12 +100,12 @@ impl Collector {
         &self,
         cluster: &MetadataResponse,
         quorum: Option<&(Quorum, Addresses)>,
-    ) -> BTreeMap<i32, Node> {
+    ) -> SortedMap<i32, Node> {
         let brokers = cluster.brokers.iter();
         let brokers: Addresses =
             brokers.map(|it| (it.node_id, join_address(&it.host, it.port))).collect();
         let voters = quorum.iter().flat_map(|(quorum, _)| &quorum.voters).map(|it| it.id);
-        let ids: BTreeSet<i32> = brokers.keys().copied().chain(voters).collect();
+        let ids: SortedSet<i32> = brokers.keys().copied().chain(voters).collect();
         let node = |id: i32| match (brokers.get(&id), &self.controllers) {
             (Some(address), _) => Node::Broker(describe(id, address, &self.brokers)),
             (None, None) => Node::Voter,
@@ -114,7 +114,7 @@ impl Collector {
                 None => Err(Gap::permanent("the quorum does not tell its address".to_owned())),
             }),
         };
-        let (node, mut nodes) = (&node, BTreeMap::new());
+        let (node, mut nodes) = (&node, SortedMap::new());
         for ids in Vec::from_iter(ids).chunks(CONNECTIONS_MAX) {
             thread::scope(|scope| {
                 let threads: Vec<_> =
@@ -208,22 +208,22 @@ impl Connection {
     /// The topics, and the names of those that Metadata omits for lack of permission.
     fn topics(
         &mut self,
-        nodes: &BTreeMap<i32, Node>,
-    ) -> Known<(BTreeMap<String, Topic>, BTreeSet<String>)> {
+        nodes: &SortedMap<i32, Node>,
+    ) -> Known<(SortedMap<String, Topic>, SortedSet<String>)> {
         let name = |topic: &MetadataResponseTopic| topic.name.as_deref().unwrap_or("").to_owned();
-        let listed: BTreeSet<String> = self.metadata(None)?.topics.iter().map(name).collect();
+        let listed: SortedSet<String> = self.metadata(None)?.topics.iter().map(name).collect();
         let stored = nodes.values().filter_map(|it| it.process()?.log_dirs.as_ref().ok());
-        let stored: BTreeSet<&String> = stored.flat_map(|it| &it.topics).collect();
+        let stored: SortedSet<&String> = stored.flat_map(|it| &it.topics).collect();
         let unlisted: Vec<&str> =
             stored.into_iter().filter(|it| !listed.contains(*it)).map(String::as_str).collect();
-        let mut hidden = BTreeSet::new();
+        let mut hidden = SortedSet::new();
         for names in unlisted.chunks(TOPICS_PER_REQUEST) {
             // The others are being deleted.
             let mut topics = self.metadata(Some(names))?.topics;
             topics.retain(|it| it.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED);
             hidden.extend(topics.iter().map(name));
         }
-        let mut configs = BTreeMap::new();
+        let mut configs = SortedMap::new();
         for names in Vec::from_iter(listed).chunks(TOPICS_PER_REQUEST) {
             match self.configs(TOPIC_RESOURCE, names) {
                 Ok(results) => configs.extend(
@@ -285,7 +285,7 @@ impl Connection {
         })
     }
 
-    fn reassignments(&mut self) -> Known<BTreeSet<String>> {
+    fn reassignments(&mut self) -> Known<SortedSet<String>> {
         let response = self.call(&ListPartitionReassignmentsRequest::default())?;
         succeeded(ApiKey::ListPartitionReassignments, response.error_code)?;
         let partitions = response.topics.iter().flat_map(|topic| {

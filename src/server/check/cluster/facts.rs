@@ -1,7 +1,6 @@
 //! What a cluster said about itself, and what it did not.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use base::{SortedMap, SortedSet};
 use config::Pairs;
 
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
@@ -20,16 +19,16 @@ pub(super) struct Gap {
 pub(super) struct Facts {
     pub(super) cluster_id: String,
     /// The finalized feature levels.
-    pub(super) features: BTreeMap<String, i16>,
+    pub(super) features: SortedMap<String, i16>,
     /// Every broker and voter, running or not.
-    pub(super) nodes: BTreeMap<i32, Node>,
+    pub(super) nodes: SortedMap<i32, Node>,
     /// The topics that the client may describe, by name.
-    pub(super) topics: BTreeMap<String, Topic>,
+    pub(super) topics: SortedMap<String, Topic>,
     /// Topics that occur in a log directory, but that the client may not describe.
-    pub(super) hidden_topics: BTreeSet<String>,
+    pub(super) hidden_topics: SortedSet<String>,
     pub(super) quorum: Known<Quorum>,
     /// The partitions that are being reassigned, as `TOPIC-INDEX`.
-    pub(super) reassignments: Known<BTreeSet<String>>,
+    pub(super) reassignments: Known<SortedSet<String>>,
 }
 
 #[derive(Clone, Debug)]
@@ -68,13 +67,13 @@ pub(super) enum Software {
 pub(super) struct Configs {
     pub(super) visible: Pairs,
     /// The keys whose values are sensitive.
-    pub(super) hidden: BTreeSet<String>,
+    pub(super) hidden: SortedSet<String>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogDirs {
     pub(super) offline: Vec<String>,
-    pub(super) topics: BTreeSet<String>,
+    pub(super) topics: SortedSet<String>,
 }
 
 #[derive(Clone, Debug)]

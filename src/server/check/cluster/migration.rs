@@ -1,7 +1,6 @@
 //! Decides whether a cluster's nodes can be replaced with Corelane, one at a time.
 
-use std::collections::BTreeMap;
-
+use base::SortedMap;
 use metadata::{METADATA_VERSION, MetadataVersion, supported_features};
 
 use super::facts::{Facts, Gap, Node, Process, Software, TopicConfigs};
@@ -64,7 +63,7 @@ pub(super) fn report_topic_gaps<'a>(
     findings: &mut Findings,
 ) {
     let denied = "Metadata was denied. Grant Describe and DescribeConfigs on all topics";
-    let mut causes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let mut causes: SortedMap<_, Vec<_>> = SortedMap::new();
     let gaps = gaps.map(|(name, gap)| (name, (gap.cause.as_str(), gap.is_transient)));
     for (name, cause) in hidden.map(|name| (name, (denied, false))).chain(gaps) {
         causes.entry(cause).or_default().push(name);

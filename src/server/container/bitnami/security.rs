@@ -3,8 +3,7 @@
 //! An explicit setting always takes precedence. Unlike older versions of that image, there is no
 //! default password.
 
-use std::collections::BTreeMap;
-
+use base::SortedMap;
 use config::{Pairs, SecurityProtocol};
 
 use super::{Bitnami, read};
@@ -17,7 +16,7 @@ const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginMod
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 
 /// Passwords by user name.
-type Users = BTreeMap<String, String>;
+type Users = SortedMap<String, String>;
 
 /// The login with which nodes connect to a listener.
 struct NodeLogin {
@@ -192,7 +191,7 @@ impl Bitnami {
 
 /// The listeners on which the node accepts or opens connections, in lower case. Validation reports
 /// one without a protocol.
-fn listeners(pairs: &Pairs) -> BTreeMap<String, SecurityProtocol> {
+fn listeners(pairs: &Pairs) -> SortedMap<String, SecurityProtocol> {
     let map = list(pairs, "listener.security.protocol.map");
     let with_protocol = |entry: &String| {
         let name = entry.split(':').next()?;

@@ -1,8 +1,6 @@
 //! A Fetch that lists all its partitions. It may create a session.
 
-use std::collections::BTreeMap;
-
-use base::ShardId;
+use base::{ShardId, SortedMap};
 use intercom::{FetchMode, FetchParams, FetchPartition, Fetched, Reply, Request, Watch};
 
 use super::response::{Response, apply_max_bytes};
@@ -96,7 +94,7 @@ impl FullFetch {
         exchange: &mut Exchange<'_>,
         is_selected: impl Fn(ShardId) -> bool,
     ) {
-        let mut by_owner: BTreeMap<ShardId, Vec<FetchPartition>> = BTreeMap::new();
+        let mut by_owner: SortedMap<ShardId, Vec<FetchPartition>> = SortedMap::new();
         let mut is_shared = false;
         for entry in &mut self.entries {
             match entry.route {

@@ -4,9 +4,7 @@
 //! after the other, each with what the previous ones have left of the request's limits. If none
 //! has records, all of them watch their partitions.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::{Instant, ShardId};
+use base::{Instant, ShardId, SortedMap, SortedSet};
 use intercom::{
     AcknowledgeFailure, PartitionKey, Reply, Request, ShareAction, ShareDemand, ShareMember,
     ShareRecords, ShareReply,
@@ -38,7 +36,7 @@ pub(super) struct Delivery {
     response: Response,
     closes_session: bool,
     /// Emptied when the request starts.
-    acknowledgements: BTreeMap<ShardId, Vec<(PartitionKey, Acknowledgements)>>,
+    acknowledgements: SortedMap<ShardId, Vec<(PartitionKey, Acknowledgements)>>,
     /// Owners whose reply to the acknowledgements is outstanding.
     unconfirmed: usize,
     owners: Vec<Owner>,
@@ -55,7 +53,7 @@ impl Delivery {
             member,
             response,
             closes_session,
-            acknowledgements: BTreeMap::new(),
+            acknowledgements: SortedMap::new(),
             unconfirmed: 0,
             owners: Vec::new(),
             budget: None,
@@ -153,7 +151,7 @@ impl Delivery {
         results: Vec<(PartitionKey, Result<ShareRecords, ErrorCode>)>,
     ) {
         // A partition has one result, even if its owner is asked again.
-        let done = BTreeSet::from_iter(results.iter().map(|(key, _)| *key));
+        let done = SortedSet::from_iter(results.iter().map(|(key, _)| *key));
         self.owner(from).partitions.retain(|key| !done.contains(key));
         for (key, result) in results {
             // Other errors wait with the request, or consumers would retry them without a pause.

@@ -3,11 +3,10 @@
 mod delivery;
 mod response;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use acl::Operation;
-use base::{Instant, PartitionIndex, ShardId, TopicId};
+use base::{Instant, PartitionIndex, ShardId, SortedMap, TopicId};
 use delivery::{Delivery, Wait};
 use intercom::{AcknowledgeFailure, PartitionKey, ShareMember};
 use network::{RequestError, descriptor};
@@ -58,7 +57,7 @@ impl From<ErrorCode> for Failure {
 }
 
 /// The acknowledgements of a request, by partition.
-type Acknowledged = BTreeMap<PartitionKey, Result<Acknowledgements, AcknowledgeError>>;
+type Acknowledged = SortedMap<PartitionKey, Result<Acknowledgements, AcknowledgeError>>;
 
 /// Collects the acknowledgement batches of either request.
 macro_rules! acknowledgements_of {

@@ -1,9 +1,7 @@
 //! Builds the response to ShareFetch or ShareAcknowledge.
 
-use std::collections::BTreeMap;
-
 use api::Part;
-use base::CollectMap;
+use base::SortedMap;
 use intercom::{AcknowledgeFailure, PartitionKey, ShareRecords};
 use protocol::{
     ErrorCode, Records, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest,
@@ -20,7 +18,7 @@ use crate::share::GroupSettings;
 #[derive(Debug)]
 pub(super) struct Response {
     is_fetch: bool,
-    rows: BTreeMap<PartitionKey, Row>,
+    rows: SortedMap<PartitionKey, Row>,
 }
 
 #[derive(Debug, Default)]
@@ -32,11 +30,14 @@ struct Row {
 impl Response {
     /// It has the partitions that the request lists, and others only with records or an error.
     pub(super) fn to_fetch(listed: impl Iterator<Item = PartitionKey>) -> Self {
-        Self { is_fetch: true, rows: listed.map(|key| (key, Row::default())).collect_map() }
+        Self {
+            is_fetch: true,
+            rows: listed.map(|key| (key, Row::default())).collect::<SortedMap<_, _>>(),
+        }
     }
 
     pub(super) fn to_acknowledge() -> Self {
-        Self { is_fetch: false, rows: BTreeMap::new() }
+        Self { is_fetch: false, rows: SortedMap::new() }
     }
 
     pub(super) fn add_fetched(&mut self, key: PartitionKey, it: Result<ShareRecords, ErrorCode>) {
