@@ -386,9 +386,12 @@ impl Log {
         if self.retry_at.is_some_and(|at| at <= now.mono) {
             self.retry_at = None;
             if let Some(opening) = &mut self.opening {
-                let before = out.len();
-                opening.begin_again(out);
-                self.opening_effects = out.len() - before;
+                // The timer may belong to a write that failed before the truncation began.
+                if opening.waits_for_space() && self.opening_effects == 0 {
+                    let before = out.len();
+                    opening.begin_again(out);
+                    self.opening_effects = out.len() - before;
+                }
                 return;
             }
             self.rename_again(out);
@@ -425,7 +428,7 @@ impl Log {
                     return;
                 }
                 if self.removing.is_some() {
-                    self.opening = None;
+                    (self.opening, self.cutting) = (None, None);
                     self.state = LogState::Removing;
                 } else {
                     self.retry_at = Some(now.mono + RETRY_AFTER);
@@ -460,7 +463,7 @@ impl Log {
                 }
             }
             Ok(Progress::Unreadable(sentence)) => {
-                self.opening = None;
+                (self.opening, self.cutting) = (None, None);
                 self.state = LogState::Failed;
                 events.push(LogEvent::Unreadable { sentence });
             }
@@ -493,7 +496,7 @@ impl Log {
     /// The directory has failed: the log takes nothing from now on, and says no more.
     pub fn give_up(&mut self) {
         self.state = LogState::Failed;
-        self.opening = None;
+        (self.opening, self.cutting) = (None, None);
         self.forget_searches();
         self.forget_places();
         self.tail.clear();

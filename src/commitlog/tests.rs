@@ -3,6 +3,7 @@
 //! `index.interval.bytes=2048`, 60 records in each codec, closed in order).
 
 pub(crate) mod harness;
+mod lifecycle;
 mod old_messages;
 mod rolls;
 mod truncation;

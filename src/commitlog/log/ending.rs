@@ -278,12 +278,15 @@ impl Log {
         self.removing =
             Some(Removing { path, stage: RemovingStage::Waiting, due: None, is_retry: false });
         self.retry_nothing();
+        self.stop_renaming();
         self.dropping.take_if(|it| matches!(it, Dropping::Refused(..)));
         self.tail.clear();
         self.stop_cleaning(out);
         let waits = self.waits_for_space() && self.opening_effects == 0;
-        if self.opening.is_none() || waits {
-            self.opening = None;
+        if waits {
+            (self.opening, self.cutting) = (None, None);
+        }
+        if self.opening.is_none() {
             self.state = LogState::Removing;
             self.remove_on(out);
         }

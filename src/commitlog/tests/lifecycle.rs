@@ -1,0 +1,56 @@
+//! Truncation, renaming and deletion when they overlap on a full disk.
+
+use super::*;
+
+fn log_with_records() -> Bench {
+    let mut bench = Bench::create(LogConfig::default());
+    for _ in 0..4 {
+        bench.append(1, 10, 1_000).expect("there is room");
+    }
+    bench.run();
+    bench
+}
+
+#[test]
+fn deletion_ends_a_truncation_that_waits_for_disk_space() {
+    for deletes_first in [false, true] {
+        let mut bench = log_with_records();
+        bench.disk.failing = Some(("truncate", IoErrorKind::NoSpace));
+        bench.log.begin_anew(bench.now, Offset(9), &mut bench.out, &mut bench.events);
+        if !deletes_first {
+            bench.run();
+            assert!(bench.log.waits_for_space());
+        }
+        bench.log.remove(Uuid([1; 16]), &mut bench.out);
+        bench.run();
+        assert_eq!(bench.events.last(), Some(&LogEvent::Renamed));
+    }
+}
+
+#[test]
+fn deletion_ends_a_rename_that_waits_for_disk_space() {
+    let mut bench = log_with_records();
+    bench.disk.failing = Some(("rename", IoErrorKind::NoSpace));
+    bench.log.rename("t-1", &mut bench.out);
+    bench.run();
+    bench.disk.failing = None;
+    bench.log.remove(Uuid([1; 16]), &mut bench.out);
+    bench.run();
+    assert_eq!(bench.events.last(), Some(&LogEvent::Renamed));
+}
+
+#[test]
+fn an_earlier_retry_timer_does_not_restart_the_reload_after_a_truncation() {
+    for effects_before_timer in 0..12 {
+        let mut bench = log_with_records();
+        bench.disk.failing = Some(("write", IoErrorKind::NoSpace));
+        bench.log.assign_leader_epoch(bench.now, LeaderEpoch(4), &mut bench.out);
+        bench.run();
+        bench.disk.failing = None;
+        bench.log.truncate_to(bench.now, Offset(2), &mut bench.out, &mut bench.events);
+        (0..effects_before_timer).for_each(|_| bench.run_some(1));
+        bench.run_timer();
+        assert!(bench.events.contains(&LogEvent::Truncated { end_offset: Offset(2) }));
+        assert_eq!(bench.consume(Offset(0), Offset(2), 1_000).len(), 2);
+    }
+}
