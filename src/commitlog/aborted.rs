@@ -1,10 +1,8 @@
-//! Transactions that were aborted, as a reader of committed records needs them, and the bytes of
-//! the `.txnindex` files (`TransactionIndex`, `AbortedTxn`, KIP-98).
+//! The aborted transactions of a log, and the format of `.txnindex` files (`TransactionIndex`,
+//! `AbortedTxn`, KIP-98). An entry belongs to the segment that holds its marker.
 //!
-//! All of a log are in memory, 32 bytes each: there are none where nobody aborts. A million of them
-//! take 32 MB, up to twice that while they grow, and took at least a batch and a marker of the log
-//! each, which are 146 MB: a log that is cut forgets them with its segments. A file belongs to the
-//! segment that holds the markers.
+//! All entries are in memory until their segment is deleted. A million take 32 MB, or twice that
+//! while the vector grows, and correspond to at least 146 MB of batches and markers.
 
 use base::{Offset, ProducerId};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -17,31 +15,30 @@ const VERSION: i16 = 0;
 /// One transaction that was aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
-    /// Whose.
+    /// The producer.
     pub producer_id: ProducerId,
     /// The offset of its first record.
     pub first_offset: Offset,
     /// The offset of its marker.
     pub last_offset: Offset,
-    /// What the last stable offset became with the marker: transactions that begin at or above it
-    /// have their entries behind this one.
+    /// The last stable offset after the marker. Transactions that start at or above it have later
+    /// entries.
     pub last_stable_offset: Offset,
 }
 
-const _: () = assert!(size_of::<AbortedTransaction>() == 32, "memory is counted by it");
+const _: () =
+    assert!(size_of::<AbortedTransaction>() == 32, "the module comment relies on this size");
 
-/// Why bytes are no index of aborted transactions.
+/// Why a `.txnindex` is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadIndex {
-    /// It ends within an entry.
     #[error("the last entry is truncated")]
     Torn,
-    /// An entry of another version.
     #[error("unsupported version {0}")]
     Version(i16),
-    /// A marker that does not belong to the segment, or stands out of order.
+    /// A marker that is below the segment or out of order.
     #[error("the marker at {0} is out of order")]
-    OutOfPlace(Offset),
+    OutOfOrder(Offset),
 }
 
 /// The aborted transactions of one log, in the order of their markers.
@@ -51,22 +48,22 @@ pub(crate) struct Aborted {
 }
 
 impl Aborted {
-    /// Adds one; one with the same marker is replaced.
+    /// Adds an entry, or replaces the one with the same marker.
     pub(crate) fn insert(&mut self, entry: AbortedTransaction) {
-        let place = self.entries.partition_point(|other| other.last_offset < entry.last_offset);
-        match self.entries.get_mut(place) {
+        let position = self.entries.partition_point(|other| other.last_offset < entry.last_offset);
+        match self.entries.get_mut(position) {
             Some(other) if other.last_offset == entry.last_offset => *other = entry,
-            _ => self.entries.insert(place, entry),
+            _ => self.entries.insert(position, entry),
         }
     }
 
-    /// Those whose markers lie between two offsets, the second one excluded.
+    /// The entries whose markers are in `from..to`.
     pub(crate) fn between(&self, from: Offset, to: Offset) -> &[AbortedTransaction] {
-        let place = |at| self.entries.partition_point(|entry| entry.last_offset < at);
-        self.entries.get(place(from)..place(to)).unwrap_or_default()
+        let position = |at| self.entries.partition_point(|entry| entry.last_offset < at);
+        self.entries.get(position(from)..position(to)).unwrap_or_default()
     }
 
-    /// Those that have records between two offsets, the second one excluded.
+    /// The entries that have records in `from..to`.
     pub(crate) fn overlapping(
         &self,
         from: Offset,
@@ -76,39 +73,36 @@ impl Aborted {
         entries.filter(move |entry| entry.first_offset < to).copied()
     }
 
-    /// Those whose markers lie at `from` or above, up to one behind which none begins at `offset`
-    /// or below.
+    /// The entries with markers from `from` on, up to the last that can start at or below `offset`.
     pub(crate) fn decided(&self, from: Offset, offset: Offset) -> &[AbortedTransaction] {
         self.covering(from, offset.plus(1))
     }
 
     fn covering(&self, from: Offset, to: Offset) -> &[AbortedTransaction] {
         let entries = self.between(from, Offset(i64::MAX));
-        // All that lies below the last stable offset was decided before, and has its entry.
+        // Every transaction below an entry's last stable offset has an earlier entry.
         let covers = entries.iter().position(|entry| entry.last_stable_offset >= to);
-        &entries[..covers.map_or(entries.len(), |place| place + 1)]
+        &entries[..covers.map_or(entries.len(), |position| position + 1)]
     }
 
-    /// Puts these in the place of those whose markers lie between two offsets, the second one
-    /// excluded.
+    /// Replaces the entries whose markers are in `from..to`.
     pub(crate) fn replace(&mut self, from: Offset, to: Offset, entries: &[AbortedTransaction]) {
-        let place = |at| self.entries.partition_point(|entry| entry.last_offset < at);
-        self.entries.splice(place(from)..place(to), entries.iter().copied());
+        let position = |at| self.entries.partition_point(|entry| entry.last_offset < at);
+        self.entries.splice(position(from)..position(to), entries.iter().copied());
     }
 
-    /// Forgets those whose markers lie at `end` or above.
+    /// Removes the entries whose markers are at or above `end`.
     pub(crate) fn truncate_from_end(&mut self, end: Offset) {
         while self.entries.pop_if(|entry| entry.last_offset >= end).is_some() {}
     }
 
-    /// Forgets those whose markers lie below `start`.
+    /// Removes the entries whose markers are below `start`.
     pub(crate) fn truncate_from_start(&mut self, start: Offset) {
         let below = self.entries.partition_point(|entry| entry.last_offset < start);
         self.entries.drain(..below);
     }
 }
 
-/// The bytes of a file.
 pub(crate) fn format(entries: &[AbortedTransaction]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(entries.len() * ENTRY_BYTES);
     for entry in entries {
@@ -139,7 +133,7 @@ pub(crate) fn parse(bytes: &[u8], base: Offset) -> Result<Vec<AbortedTransaction
         let number = |index: usize| i64::from_be_bytes(numbers[index]);
         let last_offset = Offset(number(2));
         if last_offset < above || last_offset.0 == i64::MAX {
-            return Err(BadIndex::OutOfPlace(last_offset));
+            return Err(BadIndex::OutOfOrder(last_offset));
         }
         above = last_offset.plus(1);
         parsed.push(AbortedTransaction {
@@ -166,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_get_what_overlaps_with_their_range() {
+    fn overlapping_returns_the_transactions_in_a_range() {
         let mut aborted = Aborted::default();
         // The second one was open when the first one ended, and so on.
         for it in [entry(10, 20, 15), entry(15, 30, 25), entry(25, 40, 41), entry(50, 60, 61)] {
@@ -187,15 +181,15 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_as_they_were_written_and_damage_is_noticed() {
+    fn files_round_trip_and_corruption_is_detected() {
         let entries = [entry(10, 20, 15), entry(15, 30, 31)];
         let bytes = format(&entries);
         assert_eq!(bytes.len(), 2 * ENTRY_BYTES);
         assert_eq!(parse(&bytes, Offset(20)).as_deref(), Ok(&entries[..]));
-        assert_eq!(parse(&bytes, Offset(21)), Err(BadIndex::OutOfPlace(Offset(20))));
+        assert_eq!(parse(&bytes, Offset(21)), Err(BadIndex::OutOfOrder(Offset(20))));
         assert_eq!(parse(&bytes[..67], Offset(0)), Err(BadIndex::Torn));
         let twice = [&bytes[..], &bytes[..]].concat();
-        assert_eq!(parse(&twice, Offset(0)), Err(BadIndex::OutOfPlace(Offset(20))));
+        assert_eq!(parse(&twice, Offset(0)), Err(BadIndex::OutOfOrder(Offset(20))));
         let mut newer = bytes.to_vec();
         newer[1] = 1;
         assert_eq!(parse(&newer, Offset(0)), Err(BadIndex::Version(1)));

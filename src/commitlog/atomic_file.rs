@@ -1,4 +1,4 @@
-//! Replaces a small file so that a crash leaves the old one or the new one, whole.
+//! Replaces a small file so that a crash leaves either the old or the new content.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -8,15 +8,14 @@ use bytes::Bytes;
 
 use crate::names;
 
-/// Truncate, write and sync of the file beside it, which are asked for together.
+/// The truncation, write and sync of the temporary file, which are issued together.
 const PREPARING_EFFECTS: u8 = 3;
 
-/// The stages of one replacement: the new content is written beside the file and synced, then
-/// renamed over it, then the folder is synced.
+/// Writes and syncs a temporary file, renames it over the target, and syncs the directory.
 #[derive(Debug)]
 pub struct AtomicFile {
     path: PathBuf,
-    beside: FileRef,
+    temporary: FileRef,
     stage: Stage,
     error: Option<IoError>,
 }
@@ -25,7 +24,7 @@ pub struct AtomicFile {
 enum Stage {
     Preparing { outstanding: u8 },
     Renaming,
-    SyncingFolder,
+    SyncingDirectory,
 }
 
 impl AtomicFile {
@@ -38,28 +37,28 @@ impl AtomicFile {
     ) -> Self {
         let mut name = OsString::from(&path);
         name.push(names::TEMPORARY);
-        let beside = FileRef::new(name);
-        // What a crash left there could be longer than what is written now.
-        out.push(FileEffect::Truncate { token, file: beside.clone(), length: 0 });
+        let temporary = FileRef::new(name);
+        // A crash may have left a longer temporary file.
+        out.push(FileEffect::Truncate { token, file: temporary.clone(), length: 0 });
         out.push(FileEffect::Write {
             token,
-            file: beside.clone(),
+            file: temporary.clone(),
             position: 0,
             parts: vec![content.into()],
         });
-        out.push(FileEffect::Sync { token, file: beside.clone() });
+        out.push(FileEffect::Sync { token, file: temporary.clone() });
         Self {
             path,
-            beside,
+            temporary,
             stage: Stage::Preparing { outstanding: PREPARING_EFFECTS },
             error: None,
         }
     }
 
-    /// Takes the outcome of one of its effects: whether the new file is in place and durable.
+    /// Takes the outcome of one of its effects. Returns whether the new file is durable.
     ///
     /// # Errors
-    /// That of the effect; the replacement is over then, and the old file may still be there.
+    /// An effect has failed. The replacement has ended, and the old file may remain.
     pub fn on_done<T: Copy>(
         &mut self,
         result: IoResult<()>,
@@ -70,7 +69,7 @@ impl AtomicFile {
             self.error.get_or_insert(error);
         }
         match self.stage {
-            // An error is told when nothing of the replacement is under way any more.
+            // An error is reported only when no effect is in flight.
             Stage::Preparing { outstanding } if outstanding > 1 => {
                 self.stage = Stage::Preparing { outstanding: outstanding - 1 };
                 return Ok(false);
@@ -85,17 +84,17 @@ impl AtomicFile {
                 self.stage = Stage::Renaming;
                 out.push(FileEffect::Rename {
                     token,
-                    from: self.beside.path().to_path_buf(),
+                    from: self.temporary.path().to_path_buf(),
                     to: self.path.clone(),
-                    files: vec![self.beside.clone()],
+                    files: vec![self.temporary.clone()],
                 });
             }
             Stage::Renaming => {
-                self.stage = Stage::SyncingFolder;
+                self.stage = Stage::SyncingDirectory;
                 let directory = self.path.parent().map(Path::to_path_buf).unwrap_or_default();
                 out.push(FileEffect::SyncDirectory { token, directory });
             }
-            Stage::SyncingFolder => return Ok(true),
+            Stage::SyncingDirectory => return Ok(true),
         }
         Ok(false)
     }

@@ -1,8 +1,7 @@
-//! What a log that is compacted keeps: for each key the record with the largest offset that no
-//! transaction took back (`Cleaner`).
+//! Log compaction: keeps the latest committed record of each key (`Cleaner`).
 //!
-//! Here are the decisions and what they work with; how a log goes through its files with them is in
-//! `log/cleaning.rs`.
+//! `selection` decides whether a log is due. `round` takes the segments through their stages,
+//! `scan` processes the batches that it reads, and the other modules decide about single records.
 
 mod budget;
 mod filter;
@@ -10,14 +9,222 @@ mod key;
 mod offset_map;
 mod ordered;
 mod output;
+mod round;
+mod scan;
+mod selection;
 #[cfg(test)]
 mod tests;
 mod transactions;
+
+use api::{FileEffect, FileOutcome, IoError, IoResult};
+use base::{Instant, Now, Offset};
+use bytes::Bytes;
+use records::{BatchHeader, HEADER_BYTES};
+
+use crate::aborted::Aborted;
+use crate::config::LogConfig;
+use crate::deleter::SegmentDeleter;
+use crate::producers::Producers;
+use crate::sealer::Sealer;
+use crate::searcher::Searcher;
+use crate::segments::{Segments, total_bytes};
+use crate::step::{LogEffects, LogEvent, LogStep, Step, ignore_missing};
+use crate::tail::Tail;
 
 pub(crate) use budget::Budget;
 pub(crate) use filter::{Filter, Filtered, Filtering, LastRecord};
 pub(crate) use key::{KeyHash, KeyHasher};
 pub(crate) use offset_map::OffsetMap;
-pub(crate) use ordered::{Damage, KeyedRecord, Ordered, OrderedKeys, check_place};
+pub(crate) use ordered::{Corruption, KeyedRecord, Ordered, OrderedKeys, check_offsets};
 pub(crate) use output::CleanedSegment;
 pub(crate) use transactions::{Fate, OpenTransactions};
+
+use round::Round;
+
+/// The resources of a cleaning round.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct CleaningLimits {
+    /// `log.cleaner.dedupe.buffer.size`: the size of the offset map.
+    pub map_bytes: usize,
+    /// `log.cleaner.io.buffer.load.factor`: how full the offset map may get.
+    pub map_load_factor: f64,
+    /// `log.cleaner.io.max.bytes.per.second`, for reads and writes together.
+    pub bytes_per_second: f64,
+    /// Random, so that no client can choose colliding keys.
+    pub hash_seed: u64,
+}
+
+/// The dirty part of a log that is due for cleaning.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Cleanable {
+    /// The dirty fraction of the cleanable bytes, from 0 to 1.
+    pub dirty_ratio: f64,
+    /// The dirty bytes.
+    pub dirty_bytes: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Cleaner {
+    /// The cleaner checkpoint; `None` if the log was never cleaned.
+    first_dirty: Option<Offset>,
+    /// A corrupt segment. While it exists, neither it nor a later segment is cleaned.
+    uncleanable: Option<Offset>,
+    /// The segment whose first timestamp is being read.
+    reading_timestamp: Option<Offset>,
+    round: Option<Box<Round>>,
+}
+
+/// The components that cleaning reads, or updates when it replaces segments.
+pub(crate) struct CleanerContext<'a> {
+    pub(crate) config: &'a LogConfig,
+    pub(crate) producers: &'a Producers,
+    pub(crate) sealer: &'a Sealer,
+    pub(crate) segments: &'a mut Segments,
+    pub(crate) aborted: &'a mut Aborted,
+    pub(crate) deleter: &'a mut SegmentDeleter,
+    pub(crate) searcher: &'a mut Searcher,
+    pub(crate) tail: &'a mut Tail,
+    pub(crate) is_log_deleted: bool,
+}
+
+pub(crate) enum CleanerError {
+    /// A rename has failed. The round repeats it after a backoff, if the log survives.
+    Retriable(IoError),
+    Fatal(IoError),
+}
+
+impl Cleaner {
+    pub(crate) fn first_dirty(&self) -> Option<Offset> {
+        self.first_dirty
+    }
+
+    pub(crate) fn set_first_dirty(&mut self, first_dirty: Option<Offset>) {
+        self.first_dirty = first_dirty;
+    }
+
+    /// The log ends at `end`, so whatever follows will be dirty.
+    pub(crate) fn truncate_to(&mut self, end: Offset) {
+        self.first_dirty = self.first_dirty.map(|from| from.min(end));
+        self.uncleanable = self.uncleanable.filter(|base| *base < end);
+    }
+
+    pub(crate) fn is_cleaning(&self) -> bool {
+        self.round.is_some()
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.round.is_none() && self.reading_timestamp.is_none()
+    }
+
+    /// Whether segments are being replaced, so that none may be deleted.
+    pub(crate) fn is_swapping(&self) -> bool {
+        self.round.as_ref().is_some_and(|round| round.is_swapping())
+    }
+
+    pub(crate) fn resume_at(&self) -> Option<Instant> {
+        self.round.as_ref()?.resume_at()
+    }
+
+    /// See [`crate::Log::cleanable`].
+    pub(crate) fn cleanable(
+        &mut self,
+        now: Now,
+        cx: &mut CleanerContext<'_>,
+        up_to: Offset,
+        out: &mut LogEffects,
+    ) -> Option<Cleanable> {
+        let dirty_from = selection::dirty_from(cx.segments, self.first_dirty);
+        let end = selection::cleanable_end(now, cx, dirty_from..up_to, self.uncleanable, out)?;
+        let (clean, dirty) =
+            cx.segments[..end].split_at(cx.segments.index_containing(dirty_from).min(end));
+        let dirty_bytes = total_bytes(dirty);
+        if dirty_bytes == 0 || cx.segments[end].base <= dirty_from {
+            return None;
+        }
+        if cx.config.max_compaction_lag_ms < i64::MAX
+            && self.reading_timestamp.is_none()
+            && let Some(it) = dirty.iter().find(|it| it.first_timestamp.is_none() && it.bytes > 0)
+        {
+            self.reading_timestamp = Some(it.base);
+            let (token, length) = (LogStep(Step::FirstTimestamp), HEADER_BYTES as u32);
+            out.push(FileEffect::Read { token, file: it.log.clone(), position: 0, length });
+        }
+        let dirty_ratio = dirty_bytes as f64 / (total_bytes(clean) + dirty_bytes) as f64;
+        let is_due = selection::is_overdue(now, cx.config, dirty)
+            || dirty_ratio > cx.config.min_cleanable_dirty_ratio;
+        is_due.then_some(Cleanable { dirty_ratio, dirty_bytes })
+    }
+
+    pub(crate) fn on_first_timestamp(
+        &mut self,
+        segments: &mut Segments,
+        result: IoResult<Bytes>,
+    ) -> IoResult<()> {
+        let Some(base) = self.reading_timestamp.take() else { return Ok(()) };
+        let header = result.as_ref().ok().and_then(|bytes| BatchHeader::stored(bytes));
+        ignore_missing(result.map(drop))?;
+        if let Some(at) = segments.index_of(base) {
+            segments.at_mut(at).first_timestamp = Some(header.map_or(-1, |it| it.max_timestamp));
+        }
+        Ok(())
+    }
+
+    /// See [`crate::Log::clean`].
+    pub(crate) fn start(
+        &mut self,
+        now: Now,
+        cx: &mut CleanerContext<'_>,
+        (up_to, high_watermark): (Offset, Offset),
+        limits: CleaningLimits,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        let first_dirty = selection::dirty_from(cx.segments, self.first_dirty);
+        let end = selection::cleanable_end(now, cx, first_dirty..up_to, self.uncleanable, out);
+        let Some(end) = end else { return events.push(LogEvent::Cleaned { moved: false }) };
+        let dirty = first_dirty..cx.segments[end].base;
+        self.round = Some(Box::new(Round::new(now, cx.segments, dirty, high_watermark, limits)));
+        self.advance(now, cx, out, events);
+    }
+
+    /// Takes an outcome of the round. [`Self::advance`] follows, unless the log fails.
+    pub(crate) fn on_file(
+        &mut self,
+        now: Now,
+        segments: &Segments,
+        outcome: FileOutcome,
+    ) -> Result<(), CleanerError> {
+        self.round.as_mut().map_or(Ok(()), |round| round.on_file(now, segments, outcome))
+    }
+
+    /// Takes the next step of the round, unless effects are in flight.
+    pub(crate) fn advance(
+        &mut self,
+        now: Now,
+        cx: &mut CleanerContext<'_>,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        let Some(round) = &mut self.round else { return };
+        let is_finished = round.advance(now, cx, out);
+        self.uncleanable = round.take_uncleanable().or(self.uncleanable);
+        if is_finished {
+            let first_dirty = round.report(cx.segments);
+            (self.first_dirty, self.round) = (first_dirty.or(self.first_dirty), None);
+            events.push(LogEvent::Cleaned { moved: first_dirty.is_some() });
+        } else if cx.is_log_deleted && round.is_swapping() && round.resume_at().is_some() {
+            // The deletion must not wait for disk space.
+            self.stop(cx, out);
+        }
+    }
+
+    /// Stops the round at the next safe point. If that is now, no event follows.
+    pub(crate) fn stop(&mut self, cx: &mut CleanerContext<'_>, out: &mut LogEffects) {
+        self.round.take_if(|round| round.stop(cx, out));
+    }
+
+    /// Forgets the effects in flight, after the log has failed.
+    pub(crate) fn abandon(&mut self) {
+        (self.round, self.reading_timestamp) = (None, None);
+    }
+}

@@ -1,44 +1,41 @@
-//! What is configured for one log.
+//! The settings of one log.
 
 use std::path::PathBuf;
 
 use base::{Duration, Offset, TopicId, TopicPartition};
 
-/// The settings of a topic that its logs obey, under Kafka's names; where a setting stands for
-/// both a topic and the broker, the one that holds.
+/// The effective topic configs of a log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
-    /// `segment.bytes`: the size of a segment's records, at most.
+    /// `segment.bytes`: the size limit of a segment.
     pub segment_bytes: u32,
-    /// `segment.ms`: how far timestamps within a segment may lie apart, in milliseconds.
+    /// `segment.ms`: the largest timestamp span of a segment.
     pub segment_ms: i64,
-    /// `segment.jitter.ms`, drawn for this log: how much earlier it rolls, in milliseconds.
+    /// This log's random share of `segment.jitter.ms`, by which it rolls earlier.
     pub segment_jitter_ms: i64,
-    /// `segment.index.bytes`: the size of each index of a segment, at most.
+    /// `segment.index.bytes`: the size limit of each index file.
     pub segment_index_bytes: u32,
-    /// `index.interval.bytes`: how much is written between two entries of an index.
+    /// `index.interval.bytes`: the log bytes between two index entries.
     pub index_interval_bytes: u32,
-    /// `file.delete.delay.ms`: how long a file that is not needed stays.
+    /// `file.delete.delay.ms`: the delay before a deleted file is unlinked.
     pub file_delete_delay: Duration,
-    /// `retention.ms`: the age at which a segment goes, in milliseconds; none for never.
+    /// `retention.ms`; `None` is unlimited.
     pub retention_ms: Option<i64>,
-    /// `retention.bytes`: the size from which the oldest segments go; none for never.
+    /// `retention.bytes`; `None` is unlimited.
     pub retention_bytes: Option<u64>,
     /// Whether `cleanup.policy` holds `delete`.
     pub delete_by_retention: bool,
     /// Whether `cleanup.policy` holds `compact`.
     pub compact: bool,
-    /// `delete.retention.ms`: how long a tombstone stays once what it deletes is gone, in
-    /// milliseconds.
+    /// `delete.retention.ms`: how long a tombstone stays after it was first cleaned.
     pub delete_retention_ms: i64,
-    /// `min.cleanable.dirty.ratio`: the log is cleaned once this part of it was not.
+    /// `min.cleanable.dirty.ratio`: the dirty fraction above which the log is cleaned.
     pub min_cleanable_dirty_ratio: f64,
-    /// `min.compaction.lag.ms`: the age below which a record is not touched, in milliseconds.
+    /// `min.compaction.lag.ms`: younger records are not cleaned.
     pub min_compaction_lag_ms: i64,
-    /// `max.compaction.lag.ms`: the age above which a record makes the log due, in milliseconds.
+    /// `max.compaction.lag.ms`: an older dirty record makes the log due for cleaning.
     pub max_compaction_lag_ms: i64,
-    /// `producer.id.expiration.ms`: how long a producer is remembered that writes nothing, in
-    /// milliseconds.
+    /// `producer.id.expiration.ms`: how long the state of an idle producer is kept.
     pub producer_id_expiration_ms: i64,
 }
 
@@ -65,33 +62,32 @@ impl Default for LogConfig {
     }
 }
 
-/// What the checkpoints of a log directory say of one log.
+/// One log's entries in the checkpoints of its log directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checkpoints {
-    /// Whether the broker stopped in order.
+    /// Whether the broker shut down cleanly.
     pub clean_shutdown: bool,
-    /// Everything below it was durable, 0 where that is not known.
+    /// The recovery point; 0 without an entry.
     pub recovery_point: Offset,
-    /// The first offset that may be read, 0 where there is no entry.
+    /// The log start offset; 0 without an entry.
     pub log_start_offset: Offset,
-    /// Everything below it was compacted; none where there is no entry.
+    /// The first dirty offset, if there is an entry.
     pub first_dirty: Option<Offset>,
-    /// The log is not opened, and its files stay as they are, unless it can be read up to here. 0
-    /// where it ends before the first damage, wherever that is.
+    /// Unless the log is readable up to here, it fails to open and its files stay unchanged. With
+    /// 0, it is truncated at the first corruption.
     pub required_end: Offset,
 }
 
-/// What a log is made with.
+/// The identity, location and settings of a log.
 #[derive(Clone, Debug)]
 pub struct LogParams {
-    /// Its folder.
+    /// Its directory.
     pub directory: PathBuf,
     /// The partition.
     pub partition: TopicPartition,
     /// The id of its topic.
     pub topic_id: TopicId,
-    /// Whether a folder that belongs to another topic is renamed; else it is left as it is, and
-    /// cannot be read.
+    /// Whether a directory of another topic is renamed as a stray. Otherwise the log fails to open.
     pub sets_strays_aside: bool,
     /// Its settings.
     pub config: LogConfig,

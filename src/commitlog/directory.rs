@@ -1,5 +1,5 @@
-//! The files that a log directory has for all its logs: the checkpoints and the mark of a clean
-//! shutdown; and the folders that get other names, or go, before any log is opened.
+//! The shared files of a log directory: the checkpoints and the clean shutdown marker. It also
+//! renames and removes log directories before any log opens.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,8 +8,8 @@ use api::{FileEffect, FileOutcome, FileRef, IoError, IoErrorKind};
 use base::{Offset, TopicId, TopicPartition};
 
 use crate::atomic_file::AtomicFile;
+use crate::checkpoint_format;
 use crate::names::{self, FolderName, parse_folder};
-use crate::text;
 
 /// The largest checkpoint that is read, in bytes.
 const TEXT_BYTES_MAX: u32 = 64 << 20;
@@ -18,14 +18,13 @@ const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 /// One of the checkpoints of a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CheckpointKind {
-    /// `recovery-point-offset-checkpoint`: below it nothing has to be checked after a crash.
+    /// `recovery-point-offset-checkpoint`: recovery checks nothing below it.
     RecoveryPoint,
     /// `log-start-offset-checkpoint`: only logs that do not begin at 0.
     LogStartOffset,
     /// `replication-offset-checkpoint`: the high watermarks.
     Replication,
-    /// `cleaner-offset-checkpoint`: below it everything was compacted; only logs of which something
-    /// was.
+    /// `cleaner-offset-checkpoint`: the first dirty offset of each log that was ever cleaned.
     Cleaner,
 }
 
@@ -47,7 +46,7 @@ impl CheckpointKind {
     }
 }
 
-/// What goes on with a directory when an effect is done; opaque, to be handed back.
+/// Routes the outcome of an effect. The owner keeps it while the effect is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirectoryStep(Step);
 
@@ -58,72 +57,72 @@ enum Step {
     CleanShutdown,
     SyncDeleted,
     RemoveDeleted,
-    Settle,
-    /// Whether the log with this index has the mark of a copy.
-    CopyMark(usize),
+    Prepare,
+    /// The read of the future replica marker of the log with this index.
+    FutureMarker(usize),
 }
 
-/// What a directory says to its owner.
+/// An event that a directory reports to its owner.
 #[derive(Debug)]
 pub enum DirectoryEvent {
-    /// It is read, and as it was.
+    /// The directory was read, and is unchanged.
     Opened(FoundDirectory),
-    /// Which of the logs that were asked for have the mark of a copy.
+    /// The requested logs that have the future replica marker.
     CopiesFound(Vec<TopicPartition>),
-    /// A checkpoint with at least what was last given is durable.
+    /// A checkpoint is durable.
     CheckpointWritten(CheckpointKind),
-    /// A checkpoint did not fit, and the previous one stays.
+    /// The disk is full, and the previous checkpoint stays.
     CheckpointRefused,
-    /// Everything is durable, and the mark of a clean shutdown is set; or the disk is too full for
-    /// it, and the next start recovers what it finds.
+    /// The clean shutdown marker is durable. If the disk was too full for it, the next start
+    /// recovers the logs.
     Closed,
-    /// It can no longer be trusted.
+    /// An I/O error has failed the directory.
     Failed {
-        /// What happened.
+        /// The error.
         cause: IoError,
     },
 }
 
-/// What a directory holds.
+/// The contents of a log directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FoundDirectory {
-    /// Whether the broker stopped in order.
+    /// Whether the broker shut down cleanly.
     pub clean_shutdown: bool,
-    /// The epoch that the broker had then, if it is known.
+    /// The broker epoch at that shutdown, if known.
     pub broker_epoch: Option<i64>,
-    /// Below them nothing has to be checked.
+    /// The recovery points.
     pub recovery_points: BTreeMap<TopicPartition, Offset>,
-    /// The starts of logs whose first segments begin earlier.
+    /// The log start offsets that are above their first segment's base offset.
     pub log_start_offsets: BTreeMap<TopicPartition, Offset>,
     /// The high watermarks.
     pub high_watermarks: BTreeMap<TopicPartition, Offset>,
-    /// Below them everything was compacted.
+    /// The first dirty offsets.
     pub first_dirty: BTreeMap<TopicPartition, Offset>,
     /// The logs, each with the topic that its `partition.metadata` names, if it can be read.
     pub logs: Vec<(TopicPartition, Option<TopicId>)>,
-    /// Copies of logs that are being moved here.
+    /// The future replicas.
     pub futures: Vec<FoundFuture>,
 }
 
-/// A copy that is to take the place of a log in another directory.
+/// A future replica, which is to replace a log in another log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundFuture {
-    /// Whose log it copies.
+    /// The partition.
     pub partition: TopicPartition,
-    /// The name of its folder.
+    /// The name of its directory.
     pub folder: String,
     /// The topic that its `partition.metadata` names, if it can be read.
     pub topic_id: Option<TopicId>,
 }
 
-/// A folder that gets another name before any log is opened.
+/// A rename that precedes the opening of logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Renaming {
-    /// The name that it has.
+    /// The current name.
     pub from: String,
-    /// Its new name. Under one of a deleted log it goes at once.
+    /// The new name. With the name of a deleted log, the directory is removed at once.
     pub to: String,
-    /// What it is, for the broker's log.
+    /// The log message.
     pub what: &'static str,
 }
 
@@ -133,43 +132,41 @@ pub struct Directory {
     path: PathBuf,
     reading: Option<Reading>,
     found: FoundDirectory,
-    /// Folders of deleted logs, which an earlier process did not come to remove.
+    /// Directories of deleted logs that an earlier process has left.
     deleted: Vec<PathBuf>,
-    /// Those that go as soon as their names are durable.
-    going: Vec<PathBuf>,
-    settling: SettlingStage,
-    marks: Marks,
+    /// Directories to remove once their names are durable.
+    pending_removal: Vec<PathBuf>,
+    preparation: Preparation,
+    future_search: FutureSearch,
     writing: BTreeMap<CheckpointKind, AtomicFile>,
-    /// What came while a checkpoint was being written: the newest is written next.
+    /// The newest entries that arrived during a write of the checkpoint.
     next: BTreeMap<CheckpointKind, Vec<(TopicPartition, Offset)>>,
     closing: Option<Closing>,
     has_failed: bool,
 }
 
-/// Whether the directory becomes what logs can be opened in.
+/// The progress of [`Directory::prepare`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SettlingStage {
-    /// It is that, or nobody has asked yet.
+enum Preparation {
     Idle,
-    /// So many folders still have their old names; the mark of a clean shutdown counts as one.
+    /// The renames in flight, plus the removal of the clean shutdown marker.
     Renaming(usize),
-    /// All have their new names, which are not durable yet.
     Syncing,
 }
 
-/// The search for copies that have the names of logs.
+/// The search for future replicas that already have the name of their log.
 #[derive(Debug, Default)]
-struct Marks {
+struct FutureSearch {
     logs: Vec<TopicPartition>,
     found: Vec<TopicPartition>,
-    /// How many logs are still to be looked at.
+    /// The reads in flight.
     left: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reading {
-    Folder,
-    /// The topic of the log with this index; the copies come behind the logs.
+    Listing,
+    /// The topic id of the log with this index. Future replicas follow the logs.
     TopicId(usize),
     CleanShutdown,
     Checkpoint(CheckpointKind),
@@ -178,7 +175,7 @@ enum Reading {
 #[derive(Debug)]
 struct Closing {
     broker_epoch: i64,
-    mark: Option<AtomicFile>,
+    marker: Option<AtomicFile>,
     is_over: bool,
 }
 
@@ -191,12 +188,12 @@ impl Directory {
         out.push(FileEffect::List { token: DirectoryStep(Step::Open), directory });
         Self {
             path,
-            reading: Some(Reading::Folder),
+            reading: Some(Reading::Listing),
             found: FoundDirectory::default(),
             deleted: Vec::new(),
-            going: Vec::new(),
-            settling: SettlingStage::Idle,
-            marks: Marks::default(),
+            pending_removal: Vec::new(),
+            preparation: Preparation::Idle,
+            future_search: FutureSearch::default(),
             writing: BTreeMap::new(),
             next: BTreeMap::new(),
             closing: None,
@@ -204,7 +201,7 @@ impl Directory {
         }
     }
 
-    /// A directory that could not be read: it takes nothing, and says nothing.
+    /// A failed directory, which issues no effects and reports no events.
     pub fn offline(path: PathBuf) -> Self {
         Self { reading: None, has_failed: true, ..Self::open(path, &mut Vec::new()) }
     }
@@ -221,13 +218,13 @@ impl Directory {
             return;
         }
         let result = match step.0 {
-            Step::Open => self.read_on(outcome, out, events),
+            Step::Open => self.on_read(outcome, out, events),
             Step::Checkpoint(kind) => self.on_checkpoint(kind, outcome, out, events),
-            Step::CleanShutdown => self.on_mark(outcome, out, events),
-            Step::SyncDeleted => outcome.done().map(|()| self.remove_going(out)),
+            Step::CleanShutdown => self.on_marker(outcome, out, events),
+            Step::SyncDeleted => outcome.done().map(|()| self.remove_pending(out)),
             Step::RemoveDeleted => outcome.done(),
-            Step::Settle => self.on_settled(outcome, out),
-            Step::CopyMark(index) => self.on_copy_mark(index, outcome, events),
+            Step::Prepare => self.on_prepared(outcome, out),
+            Step::FutureMarker(index) => self.on_future_marker(index, outcome, events),
         };
         if let Err(cause) = result {
             self.has_failed = true;
@@ -235,8 +232,8 @@ impl Directory {
         }
     }
 
-    /// Writes a checkpoint: all its entries, also those of other shards. While one is being
-    /// written, only the newest that comes is kept.
+    /// Writes a checkpoint with the entries of all shards. During a write, only the newest request
+    /// is kept.
     pub fn write_checkpoint(
         &mut self,
         kind: CheckpointKind,
@@ -252,67 +249,66 @@ impl Directory {
         }
         let path = self.path.join(kind.file_name());
         let token = DirectoryStep(Step::Checkpoint(kind));
-        let file = AtomicFile::replace(path, text::format_offsets(&entries), token, out);
+        let file =
+            AtomicFile::replace(path, checkpoint_format::format_offsets(&entries), token, out);
         self.writing.insert(kind, file);
     }
 
-    /// Sets the mark of a clean shutdown, after the checkpoints that are being written. All logs
-    /// must be closed.
+    /// Writes the clean shutdown marker after the checkpoints in flight. All logs must be closed.
     pub fn close(&mut self, broker_epoch: i64, out: &mut Out) {
-        self.closing = Some(Closing { broker_epoch, mark: None, is_over: false });
-        self.mark_when_idle(out);
+        self.closing = Some(Closing { broker_epoch, marker: None, is_over: false });
+        self.write_marker_when_idle(out);
     }
 
-    /// Looks for copies among logs: [`DirectoryEvent::CopiesFound`] says which are.
+    /// Checks the logs for the future replica marker. [`DirectoryEvent::CopiesFound`] follows.
     pub fn find_copies(&mut self, logs: Vec<TopicPartition>, out: &mut Out) {
         let left = logs.len();
         for (index, log) in logs.iter().enumerate() {
             let file = FileRef::new(self.path.join(log.to_string()).join(names::COPY_MARK));
-            let token = DirectoryStep(Step::CopyMark(index));
+            let token = DirectoryStep(Step::FutureMarker(index));
             out.push(FileEffect::Read { token, file, position: 0, length: TEXT_BYTES_MAX });
         }
-        self.marks = Marks { logs, found: Vec::new(), left };
+        self.future_search = FutureSearch { logs, found: Vec::new(), left };
     }
 
-    /// Takes the mark of a clean shutdown away, and gives folders other names: logs can be opened
-    /// in the directory once it is idle. All that is durable then.
-    pub fn settle(&mut self, folders: Vec<Renaming>, out: &mut Out) {
+    /// Removes the clean shutdown marker and applies the renames, durably. Logs can be opened once
+    /// the directory is idle.
+    pub fn settle(&mut self, renames: Vec<Renaming>, out: &mut Out) {
         if self.has_failed {
             return;
         }
-        self.settling = SettlingStage::Renaming(folders.len() + 1);
-        let (token, path) = (DirectoryStep(Step::Settle), self.path.join(CLEAN_SHUTDOWN));
+        self.preparation = Preparation::Renaming(renames.len() + 1);
+        let (token, path) = (DirectoryStep(Step::Prepare), self.path.join(CLEAN_SHUTDOWN));
         out.push(FileEffect::Remove { token, path, files: Vec::new() });
-        for Renaming { from, to, what } in folders {
+        for Renaming { from, to, what } in renames {
             let (from, path) = (self.path.join(from), self.path.join(&to));
             tracing::warn!(from = %from.display(), to = %path.display(), "{what}");
             if parse_folder(&to) == FolderName::Deleted {
-                self.going.push(path.clone());
+                self.pending_removal.push(path.clone());
             }
             out.push(FileEffect::Rename { token, from, to: path, files: Vec::new() });
         }
     }
 
-    /// Removes what an earlier process left of deleted logs. Nothing may be renamed meanwhile.
+    /// Removes the deleted logs that an earlier process has left. No rename may run meanwhile.
     pub fn remove_deleted(&mut self, out: &mut Out) {
-        self.going.append(&mut self.deleted);
-        // Their names must not come to be those of logs again when what is in them is gone in part:
-        // after a kill they need not be durable.
-        if !self.has_failed && !self.going.is_empty() {
+        self.pending_removal.append(&mut self.deleted);
+        // After a kill their renames may not be durable, and a partly removed log must not get its
+        // name back.
+        if !self.has_failed && !self.pending_removal.is_empty() {
             let token = DirectoryStep(Step::SyncDeleted);
             out.push(FileEffect::SyncDirectory { token, directory: self.path.clone() });
         }
     }
 
-    /// Whether nothing is being written or renamed, or waits to be; nothing ever is after a
-    /// failure.
+    /// Whether no write or rename is in flight or pending. A failed directory is idle.
     pub fn is_idle(&self) -> bool {
         let closes = self.closing.as_ref().is_some_and(|closing| !closing.is_over);
-        let settled = self.writing.is_empty() && self.settling == SettlingStage::Idle;
+        let settled = self.writing.is_empty() && self.preparation == Preparation::Idle;
         self.has_failed || (settled && !closes)
     }
 
-    fn read_on(
+    fn on_read(
         &mut self,
         outcome: FileOutcome,
         out: &mut Out,
@@ -320,13 +316,14 @@ impl Directory {
     ) -> Result<(), IoError> {
         let reading = self.reading.expect("the directory is being read");
         let next = match reading {
-            Reading::Folder => {
+            Reading::Listing => {
                 self.take_listing(outcome)?;
                 self.topic_id_from(0)
             }
             Reading::TopicId(index) => {
                 let text = found_text(outcome)?;
-                let topic_id = text.and_then(|text| text::parse_partition_metadata(&text).ok());
+                let topic_id =
+                    text.and_then(|text| checkpoint_format::parse_partition_metadata(&text).ok());
                 match index.checked_sub(self.found.logs.len()) {
                     None => self.found.logs[index].1 = topic_id,
                     Some(index) => self.found.futures[index].topic_id = topic_id,
@@ -336,7 +333,8 @@ impl Directory {
             Reading::CleanShutdown => {
                 let text = found_text(outcome)?;
                 self.found.clean_shutdown = text.is_some();
-                self.found.broker_epoch = text.as_deref().and_then(text::parse_clean_shutdown);
+                self.found.broker_epoch =
+                    text.as_deref().and_then(checkpoint_format::parse_clean_shutdown);
                 Reading::Checkpoint(CheckpointKind::RecoveryPoint)
             }
             Reading::Checkpoint(kind) => {
@@ -364,7 +362,7 @@ impl Directory {
             length: TEXT_BYTES_MAX,
         };
         out.push(match reading {
-            Reading::Folder => FileEffect::List { token, directory: self.path.clone() },
+            Reading::Listing => FileEffect::List { token, directory: self.path.clone() },
             Reading::TopicId(index) => {
                 let folder = match index.checked_sub(self.found.logs.len()) {
                     None => self.found.logs[index].0.to_string(),
@@ -396,61 +394,60 @@ impl Directory {
         Ok(())
     }
 
-    /// What is read of the logs from this one on.
+    /// The read of the topic id at `index`, or the read that follows the last one.
     fn topic_id_from(&self, index: usize) -> Reading {
         let count = self.found.logs.len() + self.found.futures.len();
         if index < count { Reading::TopicId(index) } else { Reading::CleanShutdown }
     }
 
-    /// Nobody reads them any more. Given their time anew, they would stay where the node never runs
-    /// for so long.
-    fn remove_going(&mut self, out: &mut Out) {
-        for path in self.going.drain(..) {
+    /// There is no delay: they have no readers, and a node that restarts often would never remove
+    /// them.
+    fn remove_pending(&mut self, out: &mut Out) {
+        for path in self.pending_removal.drain(..) {
             tracing::info!(path = %path.display(), "removing the remains of a deleted log");
             let token = DirectoryStep(Step::RemoveDeleted);
             out.push(FileEffect::Remove { token, path, files: Vec::new() });
         }
     }
 
-    fn on_settled(&mut self, outcome: FileOutcome, out: &mut Out) -> Result<(), IoError> {
+    fn on_prepared(&mut self, outcome: FileOutcome, out: &mut Out) -> Result<(), IoError> {
         outcome.done()?;
-        self.settling = match self.settling {
-            // Once anything is appended, no crash may bring the mark back.
-            SettlingStage::Renaming(1) => {
-                let token = DirectoryStep(Step::Settle);
+        self.preparation = match self.preparation {
+            // After the first append, no crash may restore the marker.
+            Preparation::Renaming(1) => {
+                let token = DirectoryStep(Step::Prepare);
                 out.push(FileEffect::SyncDirectory { token, directory: self.path.clone() });
-                SettlingStage::Syncing
+                Preparation::Syncing
             }
-            SettlingStage::Renaming(left) => SettlingStage::Renaming(left - 1),
-            SettlingStage::Syncing | SettlingStage::Idle => {
-                self.remove_going(out);
-                SettlingStage::Idle
+            Preparation::Renaming(left) => Preparation::Renaming(left - 1),
+            Preparation::Syncing | Preparation::Idle => {
+                self.remove_pending(out);
+                Preparation::Idle
             }
         };
         Ok(())
     }
 
-    fn on_copy_mark(
+    fn on_future_marker(
         &mut self,
         index: usize,
         outcome: FileOutcome,
         events: &mut Vec<DirectoryEvent>,
     ) -> Result<(), IoError> {
-        let marks = &mut self.marks;
+        let search = &mut self.future_search;
         if found_text(outcome)?.is_some() {
-            marks.found.push(marks.logs[index].clone());
+            search.found.push(search.logs[index].clone());
         }
-        marks.left -= 1;
-        if marks.left == 0 {
-            events.push(DirectoryEvent::CopiesFound(std::mem::take(&mut marks.found)));
+        search.left -= 1;
+        if search.left == 0 {
+            events.push(DirectoryEvent::CopiesFound(std::mem::take(&mut search.found)));
         }
         Ok(())
     }
 
     fn take_checkpoint(&mut self, kind: CheckpointKind, text: &str) {
-        let entries = text::parse_offsets(text).unwrap_or_else(|bad| {
-            // As Kafka does: without recovery points all is checked, without starts the first
-            // segments tell.
+        let entries = checkpoint_format::parse_offsets(text).unwrap_or_else(|bad| {
+            // As in Kafka, the logs are then fully recovered, or start at their first segments.
             let file = self.path.join(kind.file_name());
             tracing::warn!(file = %file.display(), error = %bad, "ignoring unreadable checkpoint");
             Vec::new()
@@ -485,30 +482,30 @@ impl Directory {
         if let Some(entries) = self.next.remove(&kind) {
             self.write_checkpoint(kind, entries, out);
         }
-        self.mark_when_idle(out);
+        self.write_marker_when_idle(out);
         Ok(())
     }
 
-    fn mark_when_idle(&mut self, out: &mut Out) {
+    fn write_marker_when_idle(&mut self, out: &mut Out) {
         let Some(closing) = &mut self.closing else { return };
-        if !self.writing.is_empty() || closing.mark.is_some() {
+        if !self.writing.is_empty() || closing.marker.is_some() {
             return;
         }
         let path = self.path.join(CLEAN_SHUTDOWN);
-        let content = text::format_clean_shutdown(closing.broker_epoch);
+        let content = checkpoint_format::format_clean_shutdown(closing.broker_epoch);
         let token = DirectoryStep(Step::CleanShutdown);
-        closing.mark = Some(AtomicFile::replace(path, content, token, out));
+        closing.marker = Some(AtomicFile::replace(path, content, token, out));
     }
 
-    fn on_mark(
+    fn on_marker(
         &mut self,
         outcome: FileOutcome,
         out: &mut Out,
         events: &mut Vec<DirectoryEvent>,
     ) -> Result<(), IoError> {
         let closing = self.closing.as_mut().expect("the directory is being closed");
-        let mark = closing.mark.as_mut().expect("the mark is being written");
-        match mark.on_done(outcome.done(), DirectoryStep(Step::CleanShutdown), out) {
+        let marker = closing.marker.as_mut().expect("the marker is being written");
+        match marker.on_done(outcome.done(), DirectoryStep(Step::CleanShutdown), out) {
             Ok(false) => return Ok(()),
             Ok(true) => {}
             Err(cause) if cause.kind == IoErrorKind::NoSpace => {
@@ -522,7 +519,7 @@ impl Directory {
     }
 }
 
-/// The text that was read; `None` where there is no file.
+/// The text that was read, or `None` for a missing file.
 fn found_text(outcome: FileOutcome) -> Result<Option<String>, IoError> {
     match outcome.read() {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
@@ -580,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_what_kafka_left_and_takes_the_mark_away() {
+    fn reads_kafkas_files_and_removes_the_clean_shutdown_marker() {
         let mut disk = Disk::default();
         for (name, content) in [
             (".kafka_cleanshutdown", "{\"version\":0,\"brokerEpoch\":11}"),
@@ -602,18 +599,18 @@ mod tests {
         let id = "9jcF9wv3TpWUT8nwaSgqyg".parse().expect("an id");
         let logs = [("bare", None), ("small", Some(id)), ("torn", None)];
         assert_eq!(found.logs, logs.map(|(topic, id)| (partition(topic), id)));
-        let mark = Path::new("data/.kafka_cleanshutdown");
-        assert!(bench.disk.files.contains_key(mark), "reading changes nothing");
+        let marker = Path::new("data/.kafka_cleanshutdown");
+        assert!(bench.disk.files.contains_key(marker), "reading changes nothing");
         bench.directory.settle(Vec::new(), &mut bench.out);
         assert!(!bench.directory.is_idle());
         bench.run();
-        assert!(bench.directory.is_idle() && !bench.disk.files.contains_key(mark));
+        assert!(bench.directory.is_idle() && !bench.disk.files.contains_key(marker));
         let (_, found) = Bench::open(bench.disk);
         assert_eq!((found.clean_shutdown, found.broker_epoch), (false, None));
     }
 
     #[test]
-    fn what_is_left_of_deleted_logs_goes_and_strays_are_renamed_and_kept() {
+    fn deleted_logs_are_removed_and_strays_are_renamed() {
         let mut disk = Disk::default();
         for name in [
             "gone-0.0123456789abcdef0123456789abcdef-delete/00000000000000000000.log",
@@ -643,11 +640,15 @@ mod tests {
         let gone = Renaming {
             to: names::deleted_folder(&partition("e"), unique),
             from: "e-0.0123456789abcdef0123456789abcdef-future".to_owned(),
-            what: "a copy that nobody wants",
+            what: "an unwanted future replica",
         };
         assert!(bench.directory.is_idle());
         let is_deleted = |path: &&PathBuf| path.display().to_string().contains("-delete");
-        assert_eq!(bench.disk.files.keys().filter(is_deleted).count(), 2, "nobody has said so");
+        assert_eq!(
+            bench.disk.files.keys().filter(is_deleted).count(),
+            2,
+            "removal was not requested"
+        );
         bench.directory.remove_deleted(&mut bench.out);
         bench.run();
         bench.directory.settle(vec![stray("a"), stray("b"), gone], &mut bench.out);
@@ -663,7 +664,7 @@ mod tests {
         ];
         let expected = expected.map(|name| Path::new("data").join(name));
         assert_eq!(bench.disk.files.keys().cloned().collect::<Vec<_>>(), expected);
-        // Where the disk refuses, nothing waits for it.
+        // A failed directory counts as idle.
         bench.disk.failing = Some(("rename", IoErrorKind::Other));
         bench.directory.settle(vec![stray("c")], &mut bench.out);
         bench.run();
@@ -672,7 +673,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_that_have_the_names_of_logs_are_found() {
+    fn renamed_future_replicas_are_found() {
         let mut disk = Disk::default();
         for name in ["a-0/00000000000000000000.log", &format!("b-0/{}", names::COPY_MARK)] {
             disk.files.insert(Path::new("data").join(name), Vec::new());
@@ -688,7 +689,7 @@ mod tests {
     }
 
     #[test]
-    fn of_checkpoints_in_a_row_the_newest_is_written_and_the_mark_comes_last() {
+    fn checkpoints_coalesce_and_precede_the_clean_shutdown_marker() {
         let (mut bench, _) = Bench::open(Disk::default());
         let kind = CheckpointKind::RecoveryPoint;
         for offset in 1..=3 {
@@ -699,9 +700,9 @@ mod tests {
         bench.run();
         assert_eq!(bench.content("recovery-point-offset-checkpoint"), "0\n1\nt 0 3\n");
         assert_eq!(bench.content(".kafka_cleanshutdown"), "{\"version\":0,\"brokerEpoch\":7}");
-        let told: Vec<String> = bench.events.iter().map(|event| format!("{event:?}")).collect();
+        let reported: Vec<String> = bench.events.iter().map(|event| format!("{event:?}")).collect();
         let written = "CheckpointWritten(RecoveryPoint)";
-        assert_eq!(told, [written, written, "Closed"]);
+        assert_eq!(reported, [written, written, "Closed"]);
         assert!(bench.disk.files.keys().all(|path| path.extension().is_none_or(|it| it != "tmp")));
     }
 

@@ -1,16 +1,15 @@
-//! Which leader epoch each part of a log was written in (`LeaderEpochFileCache`, KIP-101,
-//! KIP-279): the epochs with the offset at which each began.
+//! The start offset of each leader epoch of a log (`LeaderEpochFileCache`, KIP-101, KIP-279).
 
 use base::{LeaderEpoch, Offset};
 
-/// The epochs of a log, both epochs and offsets rising.
+/// Sorted by both epoch and offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Epochs {
     entries: Vec<(LeaderEpoch, Offset)>,
 }
 
 impl Epochs {
-    /// Takes over what a checkpoint held. Entries that contradict later ones are dropped.
+    /// Loads the entries of a checkpoint, and drops those that later ones contradict.
     pub(crate) fn from_entries(entries: Vec<(LeaderEpoch, Offset)>) -> Self {
         let mut epochs = Self::default();
         for (epoch, start) in entries {
@@ -19,17 +18,15 @@ impl Epochs {
         epochs
     }
 
-    /// The entries, oldest first.
     pub(crate) fn entries(&self) -> &[(LeaderEpoch, Offset)] {
         &self.entries
     }
 
-    /// The latest epoch.
     pub(crate) fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|(epoch, _)| *epoch)
     }
 
-    /// Says that `epoch` began at `start`: whether anything changed. What contradicts it goes.
+    /// Starts `epoch` at `start`, and drops conflicting entries. Returns whether anything changed.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if let Some(&(latest, latest_start)) = self.entries.last()
             && latest == epoch
@@ -44,30 +41,30 @@ impl Epochs {
 
     /// Adds the epoch of a batch that [`Self::truncate_from_start`] has dropped. The epochs are
     /// written at once but the log start offset is not, so a crash can bring such batches back.
-    /// Without their epochs a follower could not tell that they diverge from the leader's.
+    /// Without their epochs a follower could not detect that they diverge from the leader's.
     /// Returns whether anything changed.
     pub(crate) fn restore(&mut self, epoch: LeaderEpoch, offset: Offset) -> bool {
         if epoch <= self.epoch_at(offset).unwrap_or(LeaderEpoch::NONE) {
             return false;
         }
-        let place = self.entries.partition_point(|(_, start)| *start <= offset);
-        match self.entries.get_mut(place) {
+        let index = self.entries.partition_point(|(_, start)| *start <= offset);
+        match self.entries.get_mut(index) {
             Some((next, start)) if *next == epoch => *start = offset,
-            Some((next, _)) if *next > epoch => self.entries.insert(place, (epoch, offset)),
+            Some((next, _)) if *next > epoch => self.entries.insert(index, (epoch, offset)),
             _ => return false,
         }
         true
     }
 
-    /// Drops the epochs that began at `end` or later: whether anything changed.
+    /// Drops the epochs that start at or after `end`. Returns whether anything changed.
     pub(crate) fn truncate_from_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|(_, start)| *start < end);
         self.entries.len() != before
     }
 
-    /// Drops the epochs that ended before `start`; the one that reaches into it begins there
-    /// from now on. Returns whether anything changed.
+    /// Drops the epochs that end before `start`, and moves the start of the next one to it. Returns
+    /// whether anything changed.
     pub(crate) fn truncate_from_start(&mut self, start: Offset) -> bool {
         let covered = self.entries.iter().take_while(|(_, at)| *at <= start).count();
         if covered == 0 || (covered == 1 && self.entries[0].1 == start) {
@@ -78,14 +75,14 @@ impl Epochs {
         true
     }
 
-    /// The epoch in which the record at `offset` was written, as far as it is known.
+    /// The epoch of the record at `offset`, if known.
     pub(crate) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let reached = self.entries.partition_point(|(_, start)| *start <= offset);
         Some(self.entries.get(reached.checked_sub(1)?)?.0)
     }
 
-    /// Where `epoch` ended, with the largest epoch up to it that the log knows; `None` for an
-    /// epoch that is unknown. The latest one ends at `log_end` (`endOffsetFor`).
+    /// The largest known epoch up to `epoch` and its end offset; the latest one ends at `log_end`
+    /// (`endOffsetFor`).
     pub(crate) fn end_offset_for(
         &self,
         epoch: LeaderEpoch,
@@ -99,8 +96,7 @@ impl Epochs {
         }
         let above = self.entries.partition_point(|(other, _)| *other <= epoch);
         let (_, end) = self.entries.get(above)?;
-        // An epoch before the first known one ends where that one begins: what lay between is
-        // gone from the log.
+        // An epoch before the first known one ends where that starts: its records are deleted.
         let floor = above.checked_sub(1).map_or(epoch, |index| self.entries[index].0);
         Some((floor, *end))
     }
@@ -127,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_epoch_drops_what_contradicts_it() {
+    fn a_new_epoch_drops_conflicting_entries() {
         let table: &[(Entries, (i32, i64), Entries)] = &[
             (&[], (0, 0), &[(0, 0)]),
             (&[(0, 0)], (0, 5), &[(0, 0)]),

@@ -1,5 +1,4 @@
-//! The two sparse indexes of a segment, as entries and as the bytes of their files
-//! (`OffsetIndex`, `TimeIndex`).
+//! The two sparse indexes of a segment, and their file formats (`OffsetIndex`, `TimeIndex`).
 
 use base::Offset;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -27,7 +26,7 @@ impl OffsetEntry {
     }
 }
 
-/// Up to and with the batch that ends with this offset, no timestamp of the segment is larger.
+/// The largest timestamp up to and including the batch that ends with this offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeEntry {
     pub(crate) timestamp: i64,
@@ -44,7 +43,7 @@ impl TimeEntry {
     }
 }
 
-/// The indexes of the segment that is written, or rebuilt, in memory.
+/// The indexes of a segment that is active or being rebuilt.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SegmentIndex {
     offsets: Vec<OffsetEntry>,
@@ -52,7 +51,7 @@ pub(crate) struct SegmentIndex {
     state: IndexState,
 }
 
-/// Where the indexes stand: enough to take back what was added since.
+/// A savepoint of the indexes, for a rollback.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct IndexState {
     offset_entries: usize,
@@ -62,8 +61,8 @@ pub(crate) struct IndexState {
 }
 
 impl SegmentIndex {
-    /// Takes over what the files of a cleanly closed segment hold: whole entries that rise, up to
-    /// the first that does not (Kafka leaves zeros behind them in its metadata log).
+    /// Loads the index files of a cleanly closed segment, up to the first entry that does not
+    /// increase. Kafka pads the indexes of its metadata log with zeros.
     pub(crate) fn load(offsets: &[u8], times: &[u8]) -> Self {
         let mut index = Self::default();
         for bytes in offsets.as_chunks::<OFFSET_ENTRY_BYTES>().0 {
@@ -117,12 +116,12 @@ impl SegmentIndex {
         }
     }
 
-    /// Says that `bytes` lie between the last entry and the end, when entries were loaded.
+    /// Sets the log bytes after the last loaded entry.
     pub(crate) fn set_bytes_since_entry(&mut self, bytes: u64) {
         self.state.bytes_since_entry = bytes;
     }
 
-    /// Adds the entry of the largest timestamp, which a segment ends with.
+    /// Adds the entry of the largest timestamp, with which every sealed time index ends.
     pub(crate) fn add_largest_time(&mut self) {
         let last = self.times.last().map_or(NO_TIMESTAMP, |entry| entry.timestamp);
         if let Some(largest) = self.state.largest
@@ -141,12 +140,11 @@ impl SegmentIndex {
             || self.times.len() + 1 >= bytes_max / TIME_ENTRY_BYTES
     }
 
-    /// Where it stands now.
     pub(crate) fn state(&self) -> IndexState {
         self.state
     }
 
-    /// Takes back what was added since `state`.
+    /// Removes the entries added since `state`.
     pub(crate) fn restore(&mut self, state: IndexState) {
         self.offsets.truncate(state.offset_entries);
         self.times.truncate(state.time_entries);
@@ -158,14 +156,24 @@ impl SegmentIndex {
         self.state.largest
     }
 
-    /// The entries from offsets to positions.
     pub(crate) fn offsets(&self) -> &[OffsetEntry] {
         &self.offsets
     }
 
-    /// The entries from timestamps to offsets.
     pub(crate) fn times(&self) -> &[TimeEntry] {
         &self.times
+    }
+
+    /// The position in the last entry up to `relative_offset`, or 0.
+    pub(crate) fn floor(&self, relative_offset: u32) -> u32 {
+        let above = self.offsets.partition_point(|it| it.relative_offset <= relative_offset);
+        self.offsets[..above].last().map_or(0, |entry| entry.position)
+    }
+
+    /// The relative offset in the last entry up to `timestamp`, or 0.
+    pub(crate) fn time_floor(&self, timestamp: i64) -> u32 {
+        let above = self.times.partition_point(|entry| entry.timestamp <= timestamp);
+        self.times[..above].last().map_or(0, |entry| entry.relative_offset)
     }
 
     /// The content of the `.index` file.
@@ -194,12 +202,17 @@ impl SegmentIndex {
     }
 }
 
-/// Whether `offset` can stand in the indexes of a segment that begins at `base`.
+/// Whether the indexes of the segment at `base` can represent `offset`.
 pub(crate) fn fits(base: Offset, offset: Offset) -> bool {
     (0..=i64::from(i32::MAX)).contains(&offset.0.wrapping_sub(base.0))
 }
 
-/// `offset` relative to `base`, which it was checked to fit.
+/// `offset` relative to `base`. [`fits`] must hold.
 pub(crate) fn relative(base: Offset, offset: Offset) -> u32 {
     u32::try_from(offset.0 - base.0).expect("offsets of a segment fit its indexes")
+}
+
+/// `offset` relative to `base`, clamped to the range of an index entry.
+pub(crate) fn clamped(base: Offset, offset: Offset) -> u32 {
+    (offset.0 - base.0).clamp(0, i64::from(i32::MAX)) as u32
 }

@@ -1,49 +1,60 @@
-//! One partition's log on disk, in Kafka's files, as a state machine; and the files that a log
-//! directory has for all its logs.
+//! One partition's log in Kafka's file format, as a state machine, and the checkpoint files of a
+//! log directory.
 //!
-//! A [`Log`] gathers what is appended in a turn into one write, tells what is written and what is
-//! durable, plans reads as slices of files, finds records by timestamp, knows the leader epochs,
-//! remembers producers, deletes, cuts and compacts segments, and recovers what a crash left. A
-//! [`Directory`] reads and writes the checkpoints. `docs/contributing/data_format.md` has every
-//! file.
+//! A [`Log`] appends, syncs, reads, searches, compacts, truncates and recovers. A [`Directory`]
+//! reads and writes the checkpoints. `docs/contributing/data_format.md` specifies the files.
 //!
-//! Depends on: `base`, `records`, and `api` for the effects on files. Deliberately absent: I/O
-//! (effects are appended to a list and their outcomes handed back), the wire, the high watermark
-//! and everything else that needs other replicas.
+//! Depends on: `base`, `records`, and `api` for file effects. Deliberately absent: I/O (the owner
+//! performs the effects and returns their outcomes), the wire protocol, the high watermark and
+//! everything else that involves other replicas.
 
 mod aborted;
+mod aborted_writer;
+mod appender;
 mod atomic_file;
-mod case;
+mod batch_positions;
+mod checkpoint_format;
 mod cleaner;
 mod config;
+mod deleter;
 mod directory;
+mod epoch_cache;
 mod epochs;
 mod index;
+mod lifecycle;
 mod log;
-mod marks;
 mod names;
-mod opening;
 mod producers;
+mod reader;
+mod recovery;
+mod recovery_case;
+mod retention;
 mod scan;
+mod sealer;
+mod searcher;
 mod segment;
+mod segments;
 mod step;
+mod syncer;
 mod tail;
 #[cfg(test)]
 mod tests;
-mod text;
+mod write_back;
 
 pub use aborted::AbortedTransaction;
+pub use appender::{AppendBatch, UNWRITTEN_BYTES_MAX};
 pub use atomic_file::AtomicFile;
-pub use case::{Case, Cases};
+pub use checkpoint_format::{
+    BadFile, MetaProperties, format_clean_shutdown, format_offsets, parse_clean_shutdown,
+    parse_offsets,
+};
+pub use cleaner::{Cleanable, CleaningLimits};
 pub use config::{Checkpoints, LogConfig, LogParams};
 pub use directory::{
     CheckpointKind, Directory, DirectoryEvent, DirectoryStep, FoundDirectory, FoundFuture, Renaming,
 };
-pub use log::{
-    AppendBatch, AppendError, AppendInfo, Cleanable, CleaningLimits, CopyPlace, CopyRead,
-    Durability, Log, LogEffects, LogState, OffsetOutOfRange, Read, ReadError, ReadPlan,
-    ReadRequest, UNWRITTEN_BYTES_MAX,
-};
+pub use lifecycle::LogState;
+pub use log::{AppendError, AppendInfo, CopyPlace, CopyRead, Durability, Log, OffsetOutOfRange};
 pub use names::{
     COPY_MARK, FolderName, deleted_folder, future_folder, parse_folder, parse_segment_file,
     stray_folder,
@@ -51,8 +62,7 @@ pub use names::{
 pub use producers::{
     BadSnapshot, EarlierBatch, ProducerError, ProducerState, format_snapshot, parse_snapshot,
 };
-pub use step::{FoundTimestamp, LogEvent, LogStep, Ticket};
-pub use text::{
-    BadFile, MetaProperties, format_clean_shutdown, format_offsets, parse_clean_shutdown,
-    parse_offsets,
-};
+pub use reader::{Read, ReadPlan, ReadRequest};
+pub use recovery_case::{Case, Cases};
+pub use searcher::ReadError;
+pub use step::{FoundTimestamp, LogEffects, LogEvent, LogStep, Ticket};

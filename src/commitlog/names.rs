@@ -1,85 +1,78 @@
-//! How the files and folders of a log are called (`LogFileUtils`, `UnifiedLog`, `LocalLog`).
+//! The names of a log's files and directories (`LogFileUtils`, `UnifiedLog`, `LocalLog`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::{Offset, PartitionIndex, TopicPartition, Uuid};
 
-/// The records of a segment.
 pub(crate) const LOG: &str = ".log";
-/// The sparse index from offsets to positions.
 pub(crate) const INDEX: &str = ".index";
-/// The sparse index from timestamps to offsets.
 pub(crate) const TIME_INDEX: &str = ".timeindex";
-/// The aborted transactions of a segment.
 pub(crate) const TRANSACTION_INDEX: &str = ".txnindex";
-/// What the log knew of producers at an offset.
 pub(crate) const SNAPSHOT: &str = ".snapshot";
-/// Appended to the name of a file that is about to be removed.
+/// The suffix of a file that waits to be unlinked.
 pub(crate) const DELETED: &str = ".deleted";
-/// Ends the name of a file that belongs to no log any more and is kept, as that of such a folder.
+/// The suffix of a file or directory that belongs to no log, and is kept for the operator.
 pub(crate) const STRAY: &str = "-stray";
-/// Appended to what a cleaner has not finished.
+/// The suffix of the cleaner's unfinished output.
 pub(crate) const CLEANED: &str = ".cleaned";
-/// Appended to what a cleaner has finished, and is putting in place.
+/// The suffix of the cleaner's finished output, until it replaces the old segments.
 pub(crate) const SWAP: &str = ".swap";
-/// Appended to a file that is written beside the one that it will replace.
+/// The suffix of a file that will atomically replace another.
 pub(crate) const TEMPORARY: &str = ".tmp";
 
-/// Where the epochs of the leaders stand, in a log's folder.
 pub(crate) const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
-/// Where the id of the topic stands, in a log's folder.
 pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
 
-/// Stands in the folder of a copy from just before it gets the name of its log until it is in that
-/// log's place. Whoever opens the log, Apache Kafka too, takes it for what is left of a deletion.
+/// Marks the directory of a future replica, from just before it takes its log's name until it is
+/// promoted. Recovery, also Kafka's, removes it as the leftover of a deletion.
 pub const COPY_MARK: &str = "00000000000000000000.moving.deleted";
 
-const DELETE_ENDING: &str = "-delete";
-const FUTURE_ENDING: &str = "-future";
+const DELETE_SUFFIX: &str = "-delete";
+const FUTURE_SUFFIX: &str = "-future";
 const OFFSET_DIGITS: usize = 20;
-/// The longest name of a file that Kafka takes, in bytes.
+/// Kafka's limit for a file name.
 const NAME_BYTES_MAX: usize = 255;
 
-/// The file of the segment that begins at `base` with the given ending, in `folder`.
-pub(crate) fn segment_file(folder: &Path, base: Offset, ending: &str) -> PathBuf {
-    folder.join(format!("{:020}{ending}", base.0))
+pub(crate) fn segment_file(directory: &Path, base: Offset, extension: &str) -> PathBuf {
+    directory.join(format!("{:020}{extension}", base.0))
 }
 
-/// Takes the name of a segment's file apart: where the segment begins, and the ending.
+/// Splits the name of a segment's file into its base offset and extension.
 pub fn parse_segment_file(name: &str) -> Option<(Offset, &str)> {
-    let (digits, ending) = name.split_at_checked(OFFSET_DIGITS)?;
+    let (digits, extension) = name.split_at_checked(OFFSET_DIGITS)?;
     if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    Some((Offset(digits.parse().ok()?), ending))
+    Some((Offset(digits.parse().ok()?), extension))
 }
 
-/// What the name of a folder in a log directory says.
+/// The meaning of a directory name in a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FolderName {
     /// The log of a partition: `topic-3`.
     Log(TopicPartition),
-    /// A log that was deleted, and whose files are about to go: `topic-3.<32 digits>-delete`.
+    /// A deleted log that waits for its removal: `topic-3.<32 digits>-delete`.
     Deleted,
-    /// A copy of a log that is being moved here from another directory: `topic-3.<…>-future`.
+    /// A future replica: `topic-3.<…>-future`.
     Future(TopicPartition),
-    /// A log that belongs to no partition that is known: `topic-3.<…>-stray`.
+    /// A log of an unknown partition: `topic-3.<…>-stray`.
     Stray,
     /// No log.
     Other,
 }
 
-/// Reads the name of a folder.
+/// Parses a directory name.
 pub fn parse_folder(name: &str) -> FolderName {
-    let aside = |ending: &str| name.strip_suffix(ending)?.rsplit_once('.').map(|(log, _)| log);
-    if aside(DELETE_ENDING).is_some() {
+    let aside =
+        |extension: &str| name.strip_suffix(extension)?.rsplit_once('.').map(|(log, _)| log);
+    if aside(DELETE_SUFFIX).is_some() {
         return FolderName::Deleted;
     }
     if aside(STRAY).is_some() {
         return FolderName::Stray;
     }
-    if let Some(log) = aside(FUTURE_ENDING) {
+    if let Some(log) = aside(FUTURE_SUFFIX) {
         return parse_log(log).map_or(FolderName::Other, FolderName::Future);
     }
     parse_log(name).map_or(FolderName::Other, FolderName::Log)
@@ -92,23 +85,21 @@ fn parse_log(name: &str) -> Option<TopicPartition> {
     Some(TopicPartition { topic: Arc::from(topic), partition: PartitionIndex(partition) })
 }
 
-/// The name of the folder into which a deleted log is renamed: the topic is cut so that the whole
-/// is no longer than a file system takes (`LocalLog.logDeleteDirName`).
+/// The directory name of a deleted log, with the topic truncated to fit
+/// (`LocalLog.logDeleteDirName`).
 pub fn deleted_folder(partition: &TopicPartition, unique: Uuid) -> String {
-    folder_aside(partition, unique, DELETE_ENDING)
+    suffixed_name(partition, unique, DELETE_SUFFIX)
 }
 
-/// The name of the folder into which a log is renamed that belongs to another topic than its name
-/// says (`LocalLog.logStrayDirName`).
+/// The directory name of a stray log (`LocalLog.logStrayDirName`).
 pub fn stray_folder(partition: &TopicPartition, unique: Uuid) -> String {
-    folder_aside(partition, unique, STRAY)
+    suffixed_name(partition, unique, STRAY)
 }
 
-/// The name of the folder of a copy that will take a log's place (`LocalLog.logFutureDirName`).
-/// `None` where it would be longer than Kafka lets it be: the topic is not cut in it, since it is
-/// all that tells whose copy it is.
+/// The directory name of a future replica (`LocalLog.logFutureDirName`). `None` if it is too long:
+/// the topic cannot be truncated, because only the name identifies the partition.
 pub fn future_folder(partition: &TopicPartition, unique: Uuid) -> Option<String> {
-    let name = format!("{partition}.{}{FUTURE_ENDING}", hex(unique));
+    let name = format!("{partition}.{}{FUTURE_SUFFIX}", hex(unique));
     (name.len() <= NAME_BYTES_MAX).then_some(name)
 }
 
@@ -116,8 +107,8 @@ fn hex(unique: Uuid) -> String {
     format!("{:032x}", u128::from_be_bytes(unique.0))
 }
 
-fn folder_aside(partition: &TopicPartition, unique: Uuid, ending: &str) -> String {
-    let tail = format!("-{}.{}{ending}", partition.partition, hex(unique));
+fn suffixed_name(partition: &TopicPartition, unique: Uuid, extension: &str) -> String {
+    let tail = format!("-{}.{}{extension}", partition.partition, hex(unique));
     let room = NAME_BYTES_MAX.saturating_sub(tail.len());
     let topic: String = partition.topic.chars().take(room).collect();
     format!("{topic}{tail}")
@@ -128,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn segment_names_come_back() {
+    fn segment_names_round_trip() {
         let path = segment_file(Path::new("t-0"), Offset(42), INDEX);
         assert_eq!(path.to_str(), Some("t-0/00000000000000000042.index"));
         let table = [
@@ -149,13 +140,13 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_of_a_copy_goes_when_its_log_is_opened() {
-        let (base, ending) = parse_segment_file(COPY_MARK).expect("it looks like a segment's");
-        assert!(base == Offset(0) && ending.ends_with(DELETED));
+    fn the_future_marker_looks_like_a_deleted_file() {
+        let (base, extension) = parse_segment_file(COPY_MARK).expect("it looks like a segment's");
+        assert!(base == Offset(0) && extension.ends_with(DELETED));
     }
 
     #[test]
-    fn folders_are_told_apart() {
+    fn directory_names_are_classified() {
         let log = |topic: &str, partition| {
             let partition = PartitionIndex(partition);
             FolderName::Log(TopicPartition { topic: Arc::from(topic), partition })
@@ -187,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_has_the_whole_name_of_its_topic_or_none() {
+    fn a_future_name_never_truncates_its_topic() {
         let partition = |length: usize| {
             let topic = Arc::from("t".repeat(length));
             TopicPartition { topic, partition: PartitionIndex(0) }

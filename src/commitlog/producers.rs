@@ -1,9 +1,8 @@
-//! What a log remembers of idempotent and transactional producers, so that a batch that comes
-//! twice is written once (`ProducerStateManager`, KIP-98).
+//! The state of idempotent and transactional producers, which detects duplicate batches
+//! (`ProducerStateManager`, KIP-98).
 //!
-//! The state follows from the batches alone: it is what the log's owner checks a client's batch
-//! against, and every batch that is appended changes it, whoever wrote it. What a failed write
-//! takes back is taken back here too.
+//! The state depends only on the batches. Every append updates it, and the rollback of a failed
+//! write reverts it.
 
 mod entry;
 mod snapshot;
@@ -36,27 +35,26 @@ const EVICTED_AT_ONCE: usize = ENTRIES_MAX / 8;
 pub(crate) struct Producers {
     entries: Map<ProducerId, Entry>,
     transactions: Transactions,
-    /// What batches changed that are not written yet, in their order.
+    /// The changes of the unwritten batches, in order.
     unwritten: VecDeque<Change>,
-    /// The offset of the newest snapshot; a new one is worth its while above it only.
+    /// The offset of the newest snapshot.
     snapshot_end: Offset,
 }
 
-/// What a batch changed.
 #[derive(Debug)]
 struct Change {
-    /// The offset behind the batch.
+    /// The offset after the batch.
     next: Offset,
     producer_id: ProducerId,
     before: Before,
 }
 
-/// The state at one offset, as it stands in a file.
+/// The content of a `.snapshot` file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Snapshot {
-    /// It follows from everything below.
+    /// The snapshot reflects every batch below this offset.
     pub(crate) offset: Offset,
-    /// Where the snapshot before it stands.
+    /// The offset of the previous snapshot.
     pub(crate) before: Offset,
     pub(crate) content: Bytes,
 }
@@ -67,7 +65,7 @@ impl Producers {
         Self { snapshot_end: start, ..Self::default() }
     }
 
-    /// What a snapshot at `offset` holds, without the producers that have expired since.
+    /// Loads the snapshot at `offset`, without the producers that have expired since.
     pub(crate) fn from_snapshot(
         offset: Offset,
         states: Vec<ProducerState>,
@@ -88,7 +86,7 @@ impl Producers {
         producers
     }
 
-    /// What a batch that a client sends is to the log: new, or one of its producer's latest.
+    /// Validates a client's batch. Returns the earlier batch if it is a duplicate.
     pub(crate) fn check(
         &self,
         header: &BatchHeader,
@@ -137,7 +135,7 @@ impl Producers {
         }
     }
 
-    /// A batch was appended and will be written. Returns the transaction that it aborts.
+    /// Applies an unwritten batch. Returns the transaction that it aborts.
     pub(crate) fn append(
         &mut self,
         header: &BatchHeader,
@@ -149,8 +147,8 @@ impl Producers {
         aborted
     }
 
-    /// A batch stands in the log. `records` are needed of a control batch only. Returns the
-    /// transaction that it aborts.
+    /// Applies a stored batch. Only a control batch needs `records`. Returns the transaction that
+    /// it aborts.
     pub(crate) fn replay(
         &mut self,
         header: &BatchHeader,
@@ -159,13 +157,13 @@ impl Producers {
         self.apply(header, records)?.1
     }
 
-    /// Everything below `end` is written: it will not be taken back.
+    /// The batches below `end` are written, and can no longer be rolled back.
     pub(crate) fn written(&mut self, end: Offset) {
         while self.unwritten.pop_front_if(|change| change.next <= end).is_some() {}
     }
 
-    /// What is not written never will be.
-    pub(crate) fn take_back(&mut self) {
+    /// Reverts the changes of all unwritten batches.
+    pub(crate) fn roll_back(&mut self) {
         while let Some(Change { next, producer_id, before }) = self.unwritten.pop_back() {
             let begins = self.transaction_start(producer_id);
             match before {
@@ -177,25 +175,25 @@ impl Producers {
                 }
                 Before::Batch { dropped, last_timestamp } => {
                     if let Some(entry) = self.entries.get_mut(&producer_id) {
-                        entry.take_back(dropped, last_timestamp);
+                        entry.roll_back(dropped, last_timestamp);
                     }
                 }
             }
             let begun = self.transaction_start(producer_id);
             if begun != begins {
                 let last_offset = Offset(next.0 - 1);
-                self.transactions.take_back(producer_id, last_offset, begun, begins);
+                self.transactions.roll_back(producer_id, last_offset, begun, begins);
             }
         }
     }
 
-    /// Where the first transaction begins that is open, or has its marker at `up_to` or above.
+    /// The start of the first transaction that is open, or has its marker at or above `up_to`.
     pub(crate) fn first_unstable(&mut self, up_to: Offset) -> Option<Offset> {
         self.transactions.first_unstable(up_to)
     }
 
-    /// Forgets the producers that wrote nothing for `expiration_ms`, by the timestamps of their
-    /// records, but none whose transaction is open.
+    /// Removes the producers whose last record is older than `expiration_ms`, unless their
+    /// transaction is open.
     pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.entries.retain(|_, entry| !entry.is_expired(now_ms, expiration_ms));
         self.entries.shrink_to(self.entries.len() * 2);
@@ -210,8 +208,7 @@ impl Producers {
         self.entries.iter().map(|(id, entry)| entry.state(*id))
     }
 
-    /// The snapshot to be written at `offset`, the end of what was appended; none where the newest
-    /// one stands there already.
+    /// The snapshot to write at the log end `offset`, unless there is one already.
     pub(crate) fn snapshot(&mut self, offset: Offset) -> Option<Snapshot> {
         if offset <= self.snapshot_end {
             return None;
@@ -221,13 +218,11 @@ impl Producers {
         Some(Snapshot { offset, before, content })
     }
 
-    /// Where the newest snapshot stands.
     pub(crate) fn snapshot_end(&self) -> Offset {
         self.snapshot_end
     }
 
-    /// The newest snapshot stands at `offset`: what was made later was not written, or that one was
-    /// found.
+    /// Corrects the offset of the newest snapshot, after a rollback or a replica move.
     pub(crate) fn set_snapshot_end(&mut self, offset: Offset) {
         self.snapshot_end = offset;
     }

@@ -6,15 +6,14 @@ use bytes::{Bytes, BytesMut};
 use crc_fast::Digest;
 use records::{BatchHeader, HEADER_BYTES, MAGIC, OLD_HEADER_BYTES};
 
-/// What one step reads when it checks every byte.
+/// The size of a read that validates CRCs.
 const CHECKING_READ_BYTES: u32 = 1 << 20;
-/// What one step reads when only headers matter.
+/// The size of a read that needs only headers.
 const HEADERS_READ_BYTES: u32 = 64 << 10;
-/// The longest body of a control batch of a producer that is kept, in bytes: a marker has less than
-/// 30.
+/// The largest control batch body that is buffered. A transaction marker has under 30 bytes.
 const MARKER_BYTES_MAX: u64 = 1 << 10;
 
-/// Why the bytes at a position are no batch.
+/// Why the bytes at a position are not a valid batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Invalid {
     /// The file ends before the batch does.
@@ -26,13 +25,13 @@ pub(crate) enum Invalid {
 /// A walk over the batches of a file that has `end` bytes.
 #[derive(Debug)]
 pub(crate) struct Scanner {
-    /// Where the batch begins that is being read.
+    /// The position of the current batch.
     position: u64,
-    /// Where the bytes begin that are wanted next.
+    /// The position of the next read.
     wanted: u64,
     end: u64,
     checks_crc: bool,
-    /// What is there of the header at `position`, while it is not whole.
+    /// The incomplete header at `position`.
     partial: Vec<u8>,
     body: Option<Body>,
 }
@@ -43,7 +42,7 @@ struct Body {
     /// Bytes of the batch that were not seen yet.
     remaining: u64,
     digest: Option<Digest>,
-    /// The records that were seen, of a batch that ends a transaction.
+    /// The body so far, if the batch may be a transaction marker.
     marker: Option<BytesMut>,
 }
 
@@ -63,25 +62,21 @@ impl Scanner {
         Self { position, wanted: position, end, checks_crc, partial, body: None }
     }
 
-    /// Where the batch begins that comes next: all before it were taken.
+    /// The position after the last complete batch.
     pub(crate) fn position(&self) -> u64 {
         self.position
     }
 
-    /// Which bytes to read next; `None` when the walk is over, at the end of a batch or (see
-    /// [`Scanner::finish`]) within one.
+    /// The position and length of the next read. `None` at the end; see [`Scanner::finish`].
     pub(crate) fn next_read(&self) -> Option<(u64, u32)> {
         let left = self.end.checked_sub(self.wanted).filter(|left| *left > 0)?;
         let most = if self.checks_crc { CHECKING_READ_BYTES } else { HEADERS_READ_BYTES };
         Some((self.wanted, u32::try_from(left).map_or(most, |left| left.min(most))))
     }
 
-    /// Takes the bytes of [`Scanner::next_read`], and calls `take` with each batch that is whole:
-    /// its position and header, and the records where they may end a transaction. `take` can end
-    /// the walk.
-    ///
-    /// # Errors
-    /// The first thing at [`Scanner::position`] that is no batch.
+    /// Takes the bytes of [`Scanner::next_read`]. Calls `take` with the position and header of each
+    /// complete batch, and with its body if it may be a transaction marker. An error describes the
+    /// batch at [`Scanner::position`].
     pub(crate) fn feed(
         &mut self,
         mut bytes: &[u8],
@@ -89,7 +84,7 @@ impl Scanner {
     ) -> Result<ControlFlow<()>, Invalid> {
         while !bytes.is_empty() {
             let Some(body) = &mut self.body else {
-                // An old message can be shorter than the header of a batch.
+                // A legacy message can be shorter than a batch header.
                 let is_short = self.partial.len() < OLD_HEADER_BYTES;
                 let whole = if is_short { OLD_HEADER_BYTES } else { HEADER_BYTES };
                 let missing = whole - self.partial.len();
@@ -132,13 +127,13 @@ impl Scanner {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Whether the walk ended at the end of a batch, once nothing is left to be read.
+    /// After the last read, checks that the file ends at a batch boundary.
     pub(crate) fn finish(&self) -> Result<(), Invalid> {
         let between = self.body.is_none() && self.partial.is_empty() && self.position == self.end;
         if between { Ok(()) } else { Err(Invalid::Torn) }
     }
 
-    /// Begins with the batch whose header was seen.
+    /// Validates a complete header.
     fn begin(&self, header: BatchHeader) -> Result<Body, Invalid> {
         let (whole, seen) = (header.batch_bytes().ok_or(Invalid::Corrupt)?, self.partial.len());
         let plausible = whole >= seen

@@ -1,118 +1,113 @@
-//! The small names that file effects of a log carry, and what a log says to its owner.
+//! The tokens of a log's file effects, and the events that it reports.
 
-use api::IoError;
-use base::{LeaderEpoch, Offset, Token};
+use api::{FileEffect, IoError, IoErrorKind, IoResult};
+use base::{Duration, LeaderEpoch, Offset, Token};
 
-use crate::case::Cases;
+use crate::recovery_case::Cases;
 
-/// What goes on with a log when an effect is done. Opaque and cheap to copy: the owner keeps it
-/// while the effect is under way, and hands it back with the outcome.
+/// The backoff after an operation has failed on a full disk.
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+
+/// The file effects of a log.
+pub type LogEffects = Vec<FileEffect<LogStep>>;
+
+/// Routes the outcome of an effect to the component that issued it. The owner of the log keeps it
+/// while the effect is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogStep(pub(crate) Step);
 
+/// An offset in a step is the base offset of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// The flow that makes or opens the log.
-    Open,
-    /// The write of the batches.
+    Recovery,
     Write,
-    /// Empty files of a new segment.
-    Prepare,
-    /// Space ahead of the end.
+    CreateSegment,
     Allocate,
-    /// The sync that was asked for.
+    /// The removal of a partial write.
+    Rollback,
     Sync,
-    /// What was written goes to the disk before anyone demands it.
     WriteBack,
-    /// The end of a segment that was rolled, or of the log: named by its base offset.
     Seal(Offset),
-    /// The snapshot of the producers that belongs to the end of a segment, named by its base
-    /// offset.
+    /// The producer snapshot at the end of the segment.
     Snapshot(Offset),
-    /// New entries in the `.txnindex` of the segment with this base offset.
-    Aborted(Offset),
-    /// A write that did not fit the disk is taken back.
-    Undo,
-    /// The checkpoint of the leader epochs.
+    TransactionIndex(Offset),
     Epochs,
-    /// A flow of a reader.
-    Flow(Token),
-    /// The cleaning of a log that is compacted.
+    Search(Token),
     Clean,
-    /// The first timestamp of a segment that may have to be cleaned.
-    Age,
-    /// A file of a segment that was deleted gets another name: the segment begins at the offset,
-    /// and the file's name ends so.
-    SetAside(Offset, &'static str),
-    /// The new names of such a segment's files become durable.
-    Dropped,
-    /// A file that is not needed goes.
-    Delete,
-    /// The log is cut at its end.
+    /// The cleaner's read of a segment's first timestamp.
+    FirstTimestamp,
+    /// The rename of the segment's file with this extension to `.deleted`.
+    MarkDeleted(Offset, &'static str),
+    /// The directory sync after those renames.
+    SyncDeletion,
+    Unlink,
     Truncate,
-    /// The folder of the log is renamed, or goes.
-    Remove,
-    /// The folder of a log that is moved gets another name.
     Rename,
+    DeleteLog,
 }
 
-/// Names a read or search that takes more than one turn.
+/// Treats a missing file as success, for an operation whose file may have been deleted.
+pub(crate) fn ignore_missing(result: IoResult<()>) -> IoResult<()> {
+    result.or_else(|cause| if cause.kind == IoErrorKind::NotFound { Ok(()) } else { Err(cause) })
+}
+
+/// Identifies a lookup that takes more than one turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Ticket(pub(crate) Token);
 
-/// What a log says to its owner.
+/// An event that a log reports to its owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogEvent {
-    /// It can be appended to and read.
+    /// The log serves appends and reads.
     Opened {
         /// The first offset that can be read.
         log_start_offset: Offset,
         /// The offset of the next record.
         end_offset: Offset,
-        /// What was found that was not in order.
+        /// The recovery cases that applied.
         cases: Cases,
     },
-    /// Batches are in the file: readers may see what lies below `end_offset`.
+    /// The batches below `end_offset` are written, and visible to readers.
     Written {
-        /// The end of what is written.
+        /// The written end offset.
         end_offset: Offset,
     },
-    /// Everything below `end_offset` survives a loss of power.
+    /// The batches below `end_offset` survive a power loss.
     Synced {
-        /// The end of what is durable.
+        /// The flushed end offset.
         end_offset: Offset,
     },
-    /// The disk is full: the batches from `from` on were taken back, and their offsets will be
-    /// given out again.
+    /// The disk is full. The batches from `from` on were rolled back, and their offsets will be
+    /// reused.
     Refused {
-        /// The first offset that was taken back: the end of the log from now on.
+        /// The new log end offset.
         from: Offset,
-        /// What the write said.
+        /// The error of the write.
         cause: IoError,
     },
-    /// The disk is too full for the log to be opened: it is tried again in a moment.
+    /// The disk is too full to open the log, which retries after a backoff.
     NoSpace {
-        /// What the disk said.
+        /// The error.
         cause: IoError,
     },
-    /// A read that answered [`crate::Read::Locating`] can be tried again.
+    /// A read that returned [`crate::Read::Locating`] can be retried.
     Located {
-        /// Which.
+        /// The lookup.
         ticket: Ticket,
     },
-    /// A search by timestamp is over.
+    /// A timestamp search has finished.
     TimestampFound {
-        /// Which.
+        /// The search.
         ticket: Ticket,
-        /// What it found.
+        /// The record, if one matches.
         found: Option<FoundTimestamp>,
     },
-    /// A search by timestamp cannot go on.
+    /// A timestamp search has failed.
     SearchFailed {
-        /// Which.
+        /// The search.
         ticket: Ticket,
-        /// Whether it met bytes that are no batch (CORRUPT_MESSAGE); else its segment was deleted,
-        /// and it may begin anew.
+        /// Whether a batch is corrupt (CORRUPT_MESSAGE). Otherwise the segment was deleted, and the
+        /// search can be retried.
         is_corrupt: bool,
     },
     /// [`crate::Log::truncate_to`] is done.
@@ -120,48 +115,48 @@ pub enum LogEvent {
         /// The end of the log.
         end_offset: Offset,
     },
-    /// Retention moved the start of the log.
+    /// Retention has raised the log start offset.
     StartMoved {
         /// The first offset that can be read.
         log_start_offset: Offset,
     },
-    /// A round of cleaning is over.
+    /// A cleaning round has ended.
     Cleaned {
-        /// Whether more of the log is clean now: there may be more to do.
+        /// Whether the first dirty offset has advanced, so that another round may be due.
         moved: bool,
     },
-    /// Everything is on disk, trimmed, with its indexes.
+    /// Every segment is sealed.
     Closed {
         /// The end of the log.
         end_offset: Offset,
     },
-    /// The disk is too full for the log to be closed: the next start has to recover it.
+    /// The disk is too full to close the log, so the next start recovers it.
     NotClosed {
-        /// What the disk said.
+        /// The error.
         cause: IoError,
     },
-    /// The folder of the log has another name: the partition can be made again.
+    /// The directory of a deleted log is renamed, so the partition can be created again.
     Renamed,
-    /// The folder of a log that is moved has its new name, durably ([`crate::Log::rename`]).
+    /// [`crate::Log::rename`] is durable.
     Moved,
-    /// The folder of the log is gone.
+    /// The directory of a deleted log is removed.
     Removed,
-    /// The directory can no longer be trusted. The log takes nothing from now on.
+    /// An I/O error has failed the log, and its log directory must go offline.
     Failed {
-        /// What happened.
+        /// The error.
         cause: IoError,
     },
-    /// The folder belonged to another topic. It has another name now, and this log is no more: a
-    /// new one can be made once no checkpoint speaks of the old one.
+    /// The directory belonged to another topic and was renamed. A new log can be created once no
+    /// checkpoint has an entry for the old one.
     Stray,
-    /// Opening met something that must not be touched. The log takes nothing.
+    /// Recovery has found files that it must not change, and the log has failed.
     Unreadable {
-        /// What it is, for the person who reads the broker's log.
+        /// The error message.
         sentence: String,
     },
 }
 
-/// A record that was searched by its timestamp.
+/// The result of a timestamp search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundTimestamp {
     /// Its timestamp, in milliseconds since 1970.

@@ -1,12 +1,11 @@
-//! The newest small batches of a log, in memory, for those who read its end.
+//! Caches the newest small batches of a log, for readers at its end.
 
 use std::collections::VecDeque;
 
 use base::Offset;
 use bytes::Bytes;
 
-/// What the newest batches of one log may pin, in bytes. Each is a copy of its own, so that no
-/// chunk that a whole core receives into is kept.
+/// The cache size per log. Each batch is a copy, so that it pins no receive buffer.
 pub(crate) const TAIL_BYTES_MAX: usize = 32 << 10;
 /// The largest batch that is copied and kept, in bytes; a larger one is sent from the file.
 pub(crate) const TAIL_BATCH_BYTES_MAX: usize = 4 << 10;
@@ -18,7 +17,7 @@ struct Entry {
     bytes: Bytes,
 }
 
-/// Batches that follow each other without a gap, up to the end of the log.
+/// Consecutive batches up to the log end.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     entries: VecDeque<Entry>,
@@ -26,7 +25,7 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// Adds the newest batch, and lets the oldest go when there are too many bytes.
+    /// Adds the newest batch, and evicts the oldest ones beyond the size limit.
     pub(crate) fn push(&mut self, base: Offset, next: Offset, bytes: Bytes) {
         if self.entries.back().is_some_and(|last| last.next != base) {
             self.clear();
@@ -40,14 +39,13 @@ impl Tail {
         }
     }
 
-    /// Forgets everything and gives the memory back.
+    /// Also frees the memory.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 
-    /// The batches from the one that begins at `offset`, as far as they end at or below `up_to`
-    /// and are no more than `bytes_max`; the first one whatever its size with `at_least_one`.
-    /// `None` when the first one is not here.
+    /// The batches in `offset..up_to` that fit `bytes_max`; with `at_least_one`, at least the
+    /// first. `None` unless a cached batch starts at `offset`.
     pub(crate) fn read(
         &self,
         offset: Offset,
@@ -69,7 +67,7 @@ impl Tail {
         Some(parts)
     }
 
-    /// Drops the batches that begin below `start`: some of their records are gone.
+    /// Drops the batches that start below `start`, after compaction has changed them.
     pub(crate) fn forget_below(&mut self, start: Offset) {
         while let Some(oldest) = self.entries.pop_front_if(|entry| entry.base < start) {
             self.bytes -= oldest.bytes.len();

@@ -1,11 +1,12 @@
-//! What a log does to its files, on a disk in memory; and its files beside those that Apache
-//! Kafka 4.4.0 wrote (`testdata/kafka`: a topic with `segment.index.bytes=64` and
-//! `index.interval.bytes=2048`, 60 records in each codec, closed in order).
+//! Tests of a log on an in-memory disk, and comparisons with files that Apache Kafka 4.4.0 wrote
+//! (`testdata/kafka`: a cleanly closed topic with `segment.index.bytes=64`,
+//! `index.interval.bytes=2048` and 60 records in each codec).
 
 pub(crate) mod harness;
+mod legacy_messages;
 mod lifecycle;
-mod old_messages;
 mod rolls;
+mod slices;
 mod truncation;
 
 use api::{FileEffect, FileSlice, IoErrorKind, Part};
@@ -33,7 +34,7 @@ fn fixture() -> Disk {
 fn fixture_batches() -> Vec<Batch> {
     let mut batches = Vec::new();
     for (path, content) in fixture().files {
-        if path.extension().is_some_and(|ending| ending == "log") {
+        if path.extension().is_some_and(|extension| extension == "log") {
             let read = Batches::new(Bytes::from(content));
             batches.extend(read.map(|batch| batch.expect("Kafka wrote it")));
         }
@@ -46,7 +47,7 @@ fn read_at(offset: i64, bytes_max: u32) -> ReadRequest {
 }
 
 #[test]
-fn appending_what_kafka_appended_makes_the_same_files() {
+fn appends_produce_the_same_files_as_kafka() {
     let mut bench = Bench::create(fixture_config());
     for batch in fixture_batches() {
         bench.log.append(bench.now, &[appended(&batch)]).expect("there is room");
@@ -68,7 +69,7 @@ fn one_turn_with_many_rolls_makes_the_same_files() {
 }
 
 #[test]
-fn opens_what_kafka_closed_and_leaves_it_as_it_was() {
+fn a_log_closed_by_kafka_opens_unchanged() {
     let bench = Bench::open(fixture(), fixture_config(), clean());
     let (log_start_offset, cases) = (Offset(0), Cases::default());
     let opened = LogEvent::Opened { log_start_offset, end_offset: FIXTURE_END, cases };
@@ -83,20 +84,23 @@ fn opens_what_kafka_closed_and_leaves_it_as_it_was() {
 fn recovers_every_index_as_kafka_wrote_it() {
     let mut disk = fixture();
     for (path, content) in &mut disk.files {
-        if path.extension().is_some_and(|ending| ending == "index" || ending == "timeindex") {
+        if path
+            .extension()
+            .is_some_and(|extension| extension == "index" || extension == "timeindex")
+        {
             content.clear();
             content.resize(64, 0);
         }
     }
     let bench = Bench::open(disk, fixture_config(), Checkpoints::default());
     assert_eq!(bench.log.end_offset(), FIXTURE_END);
-    // What was recovered is synced before it can be read.
+    // Recovered records are synced before they are readable.
     assert_eq!(bench.log.flushed_end_offset(), FIXTURE_END);
     assert_eq!(bench.close().files, fixture().files);
 }
 
 #[test]
-fn a_missing_index_is_made_again_even_after_a_clean_stop() {
+fn a_missing_index_is_rebuilt_after_a_clean_shutdown() {
     let mut disk = fixture();
     disk.files.remove(&Bench::path("00000000000000000066.index"));
     disk.files.remove(&Bench::path("00000000000000000276.index"));
@@ -106,7 +110,7 @@ fn a_missing_index_is_made_again_even_after_a_clean_stop() {
 }
 
 #[test]
-fn a_padded_index_of_kafka_is_no_damage() {
+fn a_padded_kafka_index_is_not_corrupt() {
     let mut disk = fixture();
     for name in ["00000000000000000276.index", "00000000000000000276.timeindex"] {
         let content = disk.files.get_mut(&Bench::path(name)).expect("it is there");
@@ -119,14 +123,14 @@ fn a_padded_index_of_kafka_is_no_damage() {
 }
 
 #[test]
-fn recovery_cuts_at_the_first_invalid_byte() {
+fn recovery_truncates_at_the_first_invalid_byte() {
     let file = Bench::path("00000000000000000276.log");
     let whole = fixture().files[&file].clone();
     let last = fixture_batches().pop().expect("there are some");
     let last_at = whole.len() - last.size();
     let before_last = last.header().base_offset;
-    type Damage = fn(&mut Vec<u8>, usize);
-    let damages: [(&str, Damage, Offset); 6] = [
+    type Corruption = fn(&mut Vec<u8>, usize);
+    let damages: [(&str, Corruption, Offset); 6] = [
         ("zeros behind", |bytes, _| bytes.resize(bytes.len() + 5000, 0), FIXTURE_END),
         ("garbage behind", |bytes, _| bytes.extend([0xa5; 100]), FIXTURE_END),
         ("half a header", |bytes, at| bytes.truncate(at + 30), before_last),
@@ -147,10 +151,10 @@ fn recovery_cuts_at_the_first_invalid_byte() {
 }
 
 #[test]
-fn an_index_that_points_behind_the_end_hides_nothing() {
+fn an_index_entry_beyond_the_end_hides_no_record() {
     let mut disk = fixture();
     for (path, content) in &mut disk.files {
-        if path.extension().is_some_and(|ending| ending == "index") {
+        if path.extension().is_some_and(|extension| extension == "index") {
             for entry in content.chunks_exact_mut(8) {
                 entry[4..].copy_from_slice(&i32::MAX.to_be_bytes());
             }
@@ -169,7 +173,7 @@ fn an_index_that_points_behind_the_end_hides_nothing() {
 }
 
 #[test]
-fn damage_within_sets_later_segments_aside() {
+fn corruption_deletes_later_segments() {
     let mut disk = fixture();
     let file = disk.files.get_mut(&Bench::path("00000000000000000105.log")).expect("there");
     file[200] ^= 1;
@@ -182,7 +186,7 @@ fn damage_within_sets_later_segments_aside() {
     bench.log.on_timer(bench.now, &mut bench.out, &mut bench.events);
     bench.run();
     assert!(!bench.disk.files.keys().any(|path| path.to_string_lossy().contains("deleted")));
-    bench.append(1, 10, 0).expect("it goes on");
+    bench.append(1, 10, 0).expect("it continues");
     bench.run();
     assert_eq!(bench.log.written_end_offset(), Offset(106));
 }
@@ -199,7 +203,7 @@ fn unreadable_metadata_is_refused() {
 }
 
 #[test]
-fn reads_every_offset_of_what_kafka_wrote() {
+fn every_offset_of_a_kafka_log_is_readable() {
     let batches = fixture_batches();
     let mut bench = Bench::open(fixture(), fixture_config(), clean());
     for offset in 0..FIXTURE_END.0 {
@@ -291,7 +295,7 @@ fn large_segments_of_an_earlier_run_are_searched_by_their_indexes() {
 }
 
 #[test]
-fn nothing_is_shown_before_it_is_written() {
+fn unwritten_batches_are_not_readable() {
     let mut bench = Bench::create(LogConfig::default());
     bench.append(1, 10, 0).expect("there is room");
     let error = bench.log.read(read_at(1, 100), &mut bench.out).expect_err("beyond the end");
@@ -319,7 +323,7 @@ fn a_turn_makes_one_write() {
 }
 
 #[test]
-fn a_full_disk_takes_the_batches_back() {
+fn a_full_disk_rolls_unwritten_batches_back() {
     let mut bench = Bench::create(LogConfig { segment_bytes: 2000, ..LogConfig::default() });
     bench.append(10, 100, 5).expect("there is room");
     bench.run();
@@ -336,7 +340,7 @@ fn a_full_disk_takes_the_batches_back() {
     assert_eq!(bench.log.end_offset(), Offset(10));
     bench.disk.failing = None;
     for (path, content) in before {
-        if path.extension().is_some_and(|ending| ending == "log") {
+        if path.extension().is_some_and(|extension| extension == "log") {
             assert_eq!(bench.disk.files[&path], content, "{path:?}");
         }
     }
@@ -350,9 +354,9 @@ fn a_full_disk_takes_the_batches_back() {
     assert_eq!(bench.log.end_offset(), Offset(20));
 }
 
-/// The segment was to be sealed as its sync came to an end, and was not any more.
+/// The rollback undoes the roll whose seal would have covered the requested sync.
 #[test]
-fn what_was_written_becomes_durable_though_what_follows_does_not_fit() {
+fn written_batches_are_synced_after_a_rollback() {
     for ended in 1..3 {
         let mut bench = Bench::create(LogConfig { segment_bytes: 2000, ..LogConfig::default() });
         bench.append(10, 100, 5).expect("there is room");
@@ -370,7 +374,7 @@ fn what_was_written_becomes_durable_though_what_follows_does_not_fit() {
 }
 
 #[test]
-fn a_disk_too_full_to_take_a_write_back_is_tried_again() {
+fn a_rollback_is_retried_on_a_full_disk() {
     let mut bench = Bench::create(LogConfig::default());
     bench.append(10, 100, 5).expect("there is room");
     bench.run();
@@ -391,10 +395,10 @@ fn a_disk_too_full_to_take_a_write_back_is_tried_again() {
     assert_eq!(batches, [batch(Offset(0), 10, 100, 5), batch(Offset(10), 10, 100, 7)]);
 }
 
-/// Names that were changed and not synced can come back after a loss of power, any of them: if
-/// these are of one segment at a time, none comes back before one that is gone.
+/// A power loss can undo any unsynced rename. Deleting one segment at a time ensures that no
+/// restored segment precedes a deleted one.
 #[test]
-fn an_older_segment_is_durably_gone_before_a_newer_one_goes() {
+fn segments_are_deleted_durably_oldest_first() {
     let config =
         LogConfig { retention_bytes: Some(20_000), retention_ms: None, ..fixture_config() };
     let mut bench = Bench::open(fixture(), config, Checkpoints::default());
@@ -429,7 +433,7 @@ fn an_older_segment_is_durably_gone_before_a_newer_one_goes() {
 }
 
 #[test]
-fn a_full_disk_hinders_no_segment_from_going() {
+fn segments_are_deleted_on_a_full_disk() {
     let config =
         LogConfig { retention_bytes: Some(60_000), retention_ms: None, ..fixture_config() };
     let mut bench = Bench::open(fixture(), config, clean());
@@ -444,11 +448,11 @@ fn a_full_disk_hinders_no_segment_from_going() {
         name.get(..20).and_then(|digits| digits.parse::<i64>().ok())
     };
     let first = bench.disk.files.keys().filter_map(|path| begin(path)).min();
-    assert_eq!(first, Some(start.0), "nothing is left of what was deleted");
+    assert_eq!(first, Some(start.0), "no deleted file remains");
 }
 
 #[test]
-fn where_an_older_segment_cannot_go_no_newer_one_goes() {
+fn a_stalled_segment_deletion_blocks_later_ones() {
     let config =
         LogConfig { retention_bytes: Some(20_000), retention_ms: None, ..fixture_config() };
     let mut bench = Bench::open(fixture(), config, Checkpoints::default());
@@ -496,7 +500,7 @@ fn a_log_that_cannot_be_renamed_on_a_full_disk_is_deleted_later() {
 }
 
 #[test]
-fn a_log_that_was_not_closed_asks_for_the_epochs_that_its_file_lacks() {
+fn unpersisted_epochs_limit_the_recovery_point() {
     let mut bench = Bench::create(LogConfig::default());
     bench.append(10, 100, 5).expect("there is room");
     bench.run();
@@ -514,8 +518,8 @@ fn a_log_that_was_not_closed_asks_for_the_epochs_that_its_file_lacks() {
     assert!(bench.log.recovery_point() <= Offset(10), "the next start finds the epoch there");
 }
 
-/// All bytes of the records are durable, and not the indexes: a crash while they are written leaves
-/// anything in them, and the segment has to be recovered.
+/// The records are durable and the indexes are not. A crash can leave anything in those, so the
+/// segment must be recovered.
 #[test]
 fn a_segment_whose_indexes_are_not_written_is_above_the_recovery_point() {
     let mut bench = Bench::create(LogConfig { segment_bytes: 1_500, ..LogConfig::default() });
@@ -549,7 +553,7 @@ fn a_failed_sync_ends_the_log() {
     assert_eq!(read.expect_err("the log has failed"), ReadError::NotOpen);
 }
 
-/// Of the write-backs among the effects: where each begins, and how long it is.
+/// The position and length of each write-back effect.
 fn write_backs(bench: &Bench) -> Vec<(u64, u32)> {
     let of = |effect: &FileEffect<_>| match effect {
         FileEffect::WriteBack { position, length, .. } => Some((*position, *length)),
@@ -566,10 +570,10 @@ fn write_back_ends(bench: &mut Bench) {
 
 const MIB: u64 = 1 << 20;
 
-/// Appends so many mebibytes and performs everything but write-backs.
+/// Appends batches of 1 MiB, and performs every effect except write-backs.
 fn append_mebibytes(bench: &mut Bench, mebibytes: usize) {
     for _ in 0..mebibytes {
-        // What one write takes is less than all of it, so that there are several.
+        // They exceed the size limit of a write, so there are several writes.
         bench.append(1, (1 << 20) - 200, 0).expect("there is room");
     }
     bench.log.flush_turn(bench.now, &mut bench.out);
@@ -588,7 +592,7 @@ fn forty_mebibytes() -> LogConfig {
 }
 
 #[test]
-fn a_rolled_segment_goes_to_the_disk_in_portions_before_it_is_sealed() {
+fn a_rolled_segment_is_written_back_in_chunks_before_sealing() {
     let mut bench = Bench::create(forty_mebibytes());
     append_mebibytes(&mut bench, 40);
     assert_eq!(write_backs(&bench), [], "the kernel does it, there is no hurry");
@@ -607,24 +611,24 @@ fn a_rolled_segment_goes_to_the_disk_in_portions_before_it_is_sealed() {
 }
 
 #[test]
-fn who_waits_for_a_sync_does_not_wait_for_portions() {
+fn a_requested_sync_skips_write_back() {
     let mut bench = Bench::create(forty_mebibytes());
     append_mebibytes(&mut bench, 49);
     assert_eq!(write_backs(&bench).len(), 1);
     let end = bench.log.request_sync(&mut bench.out);
     append_mebibytes(&mut bench, 0);
     assert_eq!(bench.log.flushed_end_offset(), end);
-    assert_eq!(write_backs(&bench).len(), 1, "the one that was under way");
+    assert_eq!(write_backs(&bench).len(), 1, "the one that was in flight");
     write_back_ends(&mut bench);
     assert_eq!(write_backs(&bench), []);
 }
 
 #[test]
-fn all_that_was_written_goes_to_the_disk_when_it_is_asked_for() {
+fn write_back_covers_every_written_byte() {
     let mut bench = Bench::create(forty_mebibytes());
     append_mebibytes(&mut bench, 5);
     bench.log.write_back(&mut bench.out);
-    // What comes later was not asked for.
+    // Later appends are not covered by the request.
     append_mebibytes(&mut bench, 5);
     let mut begins = Vec::new();
     while let [(begin, _)] = write_backs(&bench)[..] {
@@ -636,7 +640,7 @@ fn all_that_was_written_goes_to_the_disk_when_it_is_asked_for() {
     bench.log.write_back(&mut bench.out);
     bench.disk.failing = Some(("write back", IoErrorKind::Other));
     bench.run();
-    assert_eq!(bench.log.state(), LogState::Failed, "a sync would not tell of it again");
+    assert_eq!(bench.log.state(), LogState::Failed, "a sync would not report it again");
 }
 
 #[test]
@@ -734,7 +738,7 @@ fn log_with_large_record(bytes: usize) -> Bench {
 }
 
 #[test]
-fn a_batch_that_holds_much_is_searched_in_portions() {
+fn a_large_batch_is_scanned_over_several_turns() {
     const VALUE_BYTES: usize = 140 << 20;
     const PORTION_BYTES: usize = VALUE_BYTES / 10;
     let mut bench = log_with_large_record(VALUE_BYTES);
@@ -759,7 +763,7 @@ fn a_batch_that_holds_much_is_searched_in_portions() {
 }
 
 #[test]
-fn a_batch_is_read_when_its_turn_comes_and_let_go_when_others_share() {
+fn a_queued_batch_is_read_late_and_released_under_a_shared_budget() {
     let mut bench = log_with_large_record(100);
     for _ in 0..2 {
         bench.log.find_timestamp(11, &mut bench.out).expect("there is room");
@@ -767,7 +771,7 @@ fn a_batch_is_read_when_its_turn_comes_and_let_go_when_others_share() {
     bench.run_files();
     assert_eq!((bench.log.batches_to_search(), bench.log.holds_batch()), (2, false));
     for left in [1, 0] {
-        // It is read once, however often it is asked to go on meanwhile.
+        // The batch is read once, however often the search is continued meanwhile.
         for _ in 0..2 {
             bench.log.search_on(&mut 1_000.clone(), true, &mut bench.out, &mut bench.events);
             assert_eq!(bench.out.len(), 1);
@@ -783,7 +787,7 @@ fn a_batch_is_read_when_its_turn_comes_and_let_go_when_others_share() {
 }
 
 #[test]
-fn a_log_that_goes_while_a_batch_is_read_waits_for_the_read() {
+fn deletion_waits_for_a_batch_read() {
     let mut bench = log_with_large_record(100);
     bench.log.find_timestamp(11, &mut bench.out).expect("there is room");
     bench.run_files();
@@ -801,7 +805,7 @@ fn a_log_that_goes_while_a_batch_is_read_waits_for_the_read() {
 }
 
 #[test]
-fn a_log_that_goes_waits_for_no_search_through_a_batch() {
+fn deletion_cancels_batch_scans() {
     let mut bench = log_with_large_record(100);
     bench.log.find_timestamp(11, &mut bench.out).expect("there is room");
     bench.run_files();
@@ -856,7 +860,7 @@ fn retention_by_size_and_by_age() {
     }
     assert_eq!(bench.log.log_start_offset(), FIXTURE_END, "the last segment was rolled");
     assert_eq!(bench.log.size_bytes(), 0);
-    bench.append(1, 10, 0).expect("it goes on");
+    bench.append(1, 10, 0).expect("it continues");
     bench.run();
     assert_eq!(bench.log.written_end_offset(), Offset(301));
     let bench = Bench::open(bench.close(), fixture_config(), Checkpoints::default());
@@ -864,17 +868,17 @@ fn retention_by_size_and_by_age() {
 }
 
 #[test]
-fn the_end_is_cut_off_at_any_batch() {
+fn truncation_works_at_every_batch() {
     let batches = fixture_batches();
-    for cut in [0, 1, 7, 30, batches.len() - 1] {
-        let offset = batches[cut].header().base_offset;
+    for kept in [0, 1, 7, 30, batches.len() - 1] {
+        let offset = batches[kept].header().base_offset;
         let mut bench = Bench::open(fixture(), fixture_config(), clean());
         bench.append(5, 100, 0).expect("there is room");
         bench.log.truncate_to(bench.now, offset, &mut bench.out, &mut bench.events);
         bench.run();
         assert_eq!(bench.events.last(), Some(&LogEvent::Truncated { end_offset: offset }));
-        assert_eq!(bench.consume(Offset(0), offset, 1 << 20), batches[..cut]);
-        for batch in &batches[cut..] {
+        assert_eq!(bench.consume(Offset(0), offset, 1 << 20), batches[..kept]);
+        for batch in &batches[kept..] {
             bench.log.append(bench.now, &[appended(batch)]).expect("there is room");
             bench.run();
         }
@@ -885,7 +889,7 @@ fn the_end_is_cut_off_at_any_batch() {
 }
 
 #[test]
-fn a_cut_within_the_first_batch_takes_it_whole() {
+fn truncation_inside_the_first_batch_removes_it() {
     for (deleted_to, end) in [(0, 0), (2, 2)] {
         let mut bench = Bench::create(fixture_config());
         bench.append(5, 10, 0).expect("there is room");
@@ -898,14 +902,14 @@ fn a_cut_within_the_first_batch_takes_it_whole() {
         let end_offset = Offset(end);
         assert_eq!(bench.events.last(), Some(&LogEvent::Truncated { end_offset }));
         assert_eq!((bench.log.log_start_offset(), bench.log.size_bytes()), (start, 0));
-        bench.append(1, 10, 0).expect("it goes on");
+        bench.append(1, 10, 0).expect("it continues");
         bench.run();
         assert_eq!(bench.log.written_end_offset(), Offset(end + 1));
     }
 }
 
 #[test]
-fn a_log_begins_anew_at_any_offset() {
+fn full_truncation_restarts_at_any_offset() {
     for offset in [Offset(5), FIXTURE_END.plus(500)] {
         let mut bench = Bench::open(fixture(), fixture_config(), clean());
         bench.log.begin_anew(bench.now, offset, &mut bench.out, &mut bench.events);
@@ -925,7 +929,7 @@ fn a_log_begins_anew_at_any_offset() {
 }
 
 #[test]
-fn an_epoch_without_records_goes_when_the_log_is_cut_at_its_end() {
+fn truncation_at_the_log_end_drops_an_empty_epoch() {
     let mut bench = Bench::create(fixture_config());
     bench.append(3, 10, 0).expect("there is room");
     bench.run();
@@ -947,7 +951,7 @@ fn a_log_is_deleted_with_a_delay() {
     assert_eq!(bench.events.last(), Some(&LogEvent::Renamed));
     assert!(bench.disk.files.keys().all(|path| path.to_string_lossy().contains("-delete/")));
     assert_eq!(bench.bytes_of(&plan).len(), plan.bytes as usize, "a slice stays readable");
-    bench.now.mono = bench.log.next_timer().expect("the folder waits");
+    bench.now.mono = bench.log.next_timer().expect("the directory waits");
     bench.log.on_timer(bench.now, &mut bench.out, &mut bench.events);
     let first = &bench.out[..];
     assert!(matches!(first, [FileEffect::SyncDirectory { .. }]), "nothing goes before: {first:?}");
@@ -957,20 +961,20 @@ fn a_log_is_deleted_with_a_delay() {
 }
 
 #[test]
-fn a_busy_log_is_deleted_once_its_effects_are_over() {
+fn deletion_waits_for_effects_in_flight() {
     let mut bench = Bench::create(fixture_config());
     let all: Vec<_> = fixture_batches().iter().map(appended).collect();
     bench.log.append(bench.now, &all).expect("there is room");
     bench.log.flush_turn(bench.now, &mut bench.out);
     let under_way = bench.out.len();
     bench.log.remove(Uuid([1; 16]), &mut bench.out);
-    assert_eq!(bench.out.len(), under_way, "the folder keeps its name while it is written");
+    assert_eq!(bench.out.len(), under_way, "the directory keeps its name while it is written");
     assert!(!bench.log.needs_flush());
     bench.run();
     assert_eq!(bench.events.last(), Some(&LogEvent::Renamed));
     assert!(bench.disk.files.keys().all(|path| path.to_string_lossy().contains("-delete/")));
 
-    // One that was not open yet goes when it is, and one that failed goes at once.
+    // A log that is opening is deleted afterwards, and a failed log at once.
     let mut bench = Bench::create(fixture_config());
     let mut out = Vec::new();
     bench.log = crate::Log::open(harness::params(fixture_config()), clean(), &mut bench.out);
@@ -981,7 +985,7 @@ fn a_busy_log_is_deleted_once_its_effects_are_over() {
     let failed = api::FileOutcome::Listed(Err(harness::io_error(IoErrorKind::Other)));
     log.on_file(
         bench.now,
-        crate::step::LogStep(crate::step::Step::Open),
+        crate::step::LogStep(crate::step::Step::Recovery),
         failed,
         &mut out,
         &mut bench.events,
@@ -992,7 +996,7 @@ fn a_busy_log_is_deleted_once_its_effects_are_over() {
 }
 
 #[test]
-fn a_file_left_by_a_crash_never_takes_a_new_one_along() {
+fn removing_a_leftover_spares_a_new_file_of_its_name() {
     let mut disk = fixture();
     disk.files.insert(Bench::path("00000000000000000300.index"), vec![0; 16]);
     disk.files.insert(Bench::path("00000000000000000300.log.deleted"), vec![0; 16]);
@@ -1051,7 +1055,7 @@ fn a_log_that_needs_space_removes_deleted_segments_once_they_are_renamed() {
 }
 
 #[test]
-fn a_busy_log_takes_space_ahead_and_a_quiet_one_gives_it_back() {
+fn a_busy_log_preallocates_and_an_idle_one_releases() {
     let mut bench = Bench::create(LogConfig::default());
     for turn in 0..100_u64 {
         bench.now.mono = base::Instant::ZERO + Duration::from_millis(turn * 10);
@@ -1103,12 +1107,12 @@ enum Act {
         value_bytes: usize,
     },
     Turn,
-    /// A turn in which only so many effects come to an end.
+    /// A turn that completes only this number of effects.
     Some(usize),
     Sync,
     Ask,
     Close,
-    /// Kills the process, and loses or tears what was not synced.
+    /// Kills the process, and loses or tears the unsynced bytes.
     Crash {
         keep_percent: usize,
         garbage: usize,
@@ -1138,10 +1142,10 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
-    /// Whatever happens, the log holds a prefix of what was appended: all that was synced, and
-    /// all that was written as long as the process was not killed.
+    /// The log always holds a prefix of its appends: every synced batch, and every written one
+    /// unless the process was killed.
     #[test]
-    fn a_log_is_a_prefix_of_what_was_appended(
+    fn a_log_is_a_prefix_of_its_appends(
         acts in proptest::collection::vec(act(), 1..60),
         interval in 0..6000_u32,
     ) {
@@ -1221,8 +1225,7 @@ proptest! {
     }
 }
 
-/// Opens the log again after its process was killed: of what lies above the recovery point a part
-/// is lost, and garbage can stand in its place.
+/// Reopens the log after a kill. Above the recovery point, bytes are lost or replaced by garbage.
 fn crash(
     bench: Bench,
     config: &LogConfig,
@@ -1250,7 +1253,7 @@ fn crash(
 }
 
 #[test]
-fn a_folder_of_another_topic_is_set_aside_and_kept() {
+fn a_directory_of_another_topic_is_kept_as_a_stray() {
     let mut bench = Bench::create(LogConfig::default());
     bench.append(3, 10, 1).expect("it is open");
     bench.run();
@@ -1275,8 +1278,8 @@ fn a_folder_of_another_topic_is_set_aside_and_kept() {
             };
             // A log that was there before may have no metadata: older brokers wrote none.
             let is_stray = has_metadata || !is_found;
-            let told = bench.events.first() == Some(&LogEvent::Stray);
-            assert_eq!(told, is_stray, "{has_metadata} {is_found} {:?}", bench.events);
+            let reported = bench.events.first() == Some(&LogEvent::Stray);
+            assert_eq!(reported, is_stray, "{has_metadata} {is_found} {:?}", bench.events);
             let aside = stray(&bench.disk);
             let log = aside.iter().any(|path| path.ends_with("00000000000000000000.log"));
             assert_eq!(log, is_stray, "{has_metadata} {is_found} {aside:?}");
@@ -1284,7 +1287,7 @@ fn a_folder_of_another_topic_is_set_aside_and_kept() {
     }
 }
 
-/// Copies what is left of a log, and writes it; how many pieces that took.
+/// Copies and writes the rest of a log. Returns the number of reads.
 fn copy_rest(from: &Bench, place: &mut CopyPlace, to: &mut Bench) -> usize {
     let mut pieces = 0;
     while let CopyRead::Next { file, position, length } = from.log.copy_next(place, 1_000) {
@@ -1302,7 +1305,7 @@ fn copy_rest(from: &Bench, place: &mut CopyPlace, to: &mut Bench) -> usize {
 }
 
 #[test]
-fn a_copy_that_takes_the_place_of_its_log_has_what_that_had() {
+fn a_promoted_future_replica_has_the_state_of_its_source() {
     let config = LogConfig { segment_bytes: 2_000, ..LogConfig::default() };
     let mut old = Bench::create(config.clone());
     for index in 0..20 {
@@ -1320,7 +1323,7 @@ fn a_copy_that_takes_the_place_of_its_log_has_what_that_had() {
     let mut copy = Bench::of(log, out);
     assert_eq!(copy.log.end_offset(), start);
     assert!(copy_rest(&old, &mut place, &mut copy) > 1);
-    // It goes on where the log does.
+    // The copy continues at the end of the log.
     old.append(3, 100, 2_000).expect("there is room");
     old.run();
     assert_eq!(copy_rest(&old, &mut place, &mut copy), 1);
@@ -1353,7 +1356,7 @@ fn a_copy_that_takes_the_place_of_its_log_has_what_that_had() {
 }
 
 #[test]
-fn a_copy_ends_where_its_log_does_whose_last_batches_are_gone() {
+fn a_future_replica_skips_a_compacted_log_end() {
     let mut copy = Bench::create(LogConfig::default());
     copy.append(3, 100, 1_000).expect("there is room");
     copy.run();
@@ -1379,7 +1382,7 @@ fn a_copy_ends_where_its_log_does_whose_last_batches_are_gone() {
 }
 
 #[test]
-fn a_name_that_there_is_no_space_for_is_tried_again() {
+fn a_rename_is_retried_on_a_full_disk() {
     let mut bench = Bench::create(LogConfig::default());
     bench.append(1, 10, 1_000).expect("there is room");
     bench.run();
@@ -1400,31 +1403,30 @@ fn a_name_that_there_is_no_space_for_is_tried_again() {
     assert!(!bench.log.stop_renaming(), "it has the name");
     assert_eq!(bench.append(1, 10, 1_000), Err(AppendError::Busy));
     bench.log.live_on();
-    bench.append(1, 10, 1_000).expect("it goes on");
+    bench.append(1, 10, 1_000).expect("it continues");
     bench.run();
     let consumed = bench.consume(Offset(0), Offset(2), 1_000);
     assert_eq!(consumed.len(), 2);
-    // A disk that fails ends it.
+    // Any other error fails the log.
     bench.disk.failing = Some(("sync directory", IoErrorKind::Other));
     bench.log.rename("t-0", &mut bench.out);
     bench.run();
     assert_eq!(bench.log.state(), LogState::Failed);
 }
 
-/// Performs effects until nothing is left to do, and takes down in order which names of `.log`
-/// files change, that they are made durable, and which are cut.
-fn names_and_cuts(bench: &mut Bench) -> Vec<String> {
+/// Performs all effects, and lists the renames, directory syncs and truncations of `.log` files.
+fn renames_and_truncations(bench: &mut Bench) -> Vec<String> {
     let mut taken = Vec::new();
     while !bench.out.is_empty() {
         for effect in std::mem::take(&mut bench.out) {
             taken.extend(match &effect {
                 FileEffect::Rename { from, .. } if from.extension() == Some("log".as_ref()) => {
-                    Some(format!("set aside {}", base_of(from)))
+                    Some(format!("delete {}", base_of(from)))
                 }
                 FileEffect::Truncate { file, .. }
                     if file.path().extension() == Some("log".as_ref()) =>
                 {
-                    Some(format!("cut {}", base_of(&file.path())))
+                    Some(format!("truncate {}", base_of(&file.path())))
                 }
                 FileEffect::SyncDirectory { .. } => Some("sync names".to_owned()),
                 _ => None,
@@ -1441,49 +1443,48 @@ fn base_of(path: &std::path::Path) -> i64 {
     stem.parse().expect("it is an offset")
 }
 
-/// After a loss of power a segment must not be back behind what was appended since, nor be there
-/// without the one before it.
+/// After a power loss, no segment may reappear after newer records or without its predecessor.
 #[test]
-fn segments_behind_the_end_go_durably_one_by_one_before_anything_else() {
+fn segments_after_the_end_are_deleted_durably_newest_first() {
     let bases: Vec<i64> = {
         let bench = Bench::open(fixture(), fixture_config(), clean());
         let logs = bench.disk.files.keys().filter(|path| path.extension() == Some("log".as_ref()));
         logs.map(|path| base_of(path)).collect()
     };
     assert!(bases.len() >= 4, "{bases:?}");
-    let (cut, later) = (bases[1], &bases[2..]);
+    let (last_kept, later) = (bases[1], &bases[2..]);
     let mut wanted: Vec<String> = Vec::new();
     for base in later.iter().rev() {
-        wanted.extend([format!("set aside {base}"), "sync names".to_owned()]);
+        wanted.extend([format!("delete {base}"), "sync names".to_owned()]);
     }
-    wanted.push(format!("cut {cut}"));
+    wanted.push(format!("truncate {last_kept}"));
 
     let mut disk = fixture();
-    let log = Bench::path(&format!("{cut:020}.log"));
+    let log = Bench::path(&format!("{last_kept:020}.log"));
     disk.files.get_mut(&log).expect("there")[200] ^= 1;
     let mut out = Vec::new();
     let params = harness::params(fixture_config());
-    let found = Checkpoints { recovery_point: Offset(cut), ..Checkpoints::default() };
+    let found = Checkpoints { recovery_point: Offset(last_kept), ..Checkpoints::default() };
     let log = Log::open(params, found, &mut out);
     let now = Now { mono: Instant::from_nanos(1), wall_ms: 1_000_000 };
     let mut bench = Bench { disk, log, out, events: Vec::new(), now };
-    let taken = names_and_cuts(&mut bench);
+    let taken = renames_and_truncations(&mut bench);
     assert_eq!(taken[..wanted.len()], wanted[..], "when it is recovered");
 
     let mut bench = Bench::open(fixture(), fixture_config(), clean());
     let batches = fixture_batches().into_iter().map(|batch| batch.header().base_offset);
-    let within = batches.filter(|base| *base > Offset(cut)).min().expect("it has several");
+    let within = batches.filter(|base| *base > Offset(last_kept)).min().expect("it has several");
     bench.log.truncate_to(bench.now, within, &mut bench.out, &mut bench.events);
-    let taken = names_and_cuts(&mut bench);
-    assert_eq!(taken[..wanted.len()], wanted[..], "when its end is cut off");
+    let taken = renames_and_truncations(&mut bench);
+    assert_eq!(taken[..wanted.len()], wanted[..], "when it is truncated");
 }
 
 #[test]
-fn a_log_that_keeps_still_removes_nothing_and_stays_settled() {
+fn a_paused_log_unlinks_nothing_and_stays_quiescent() {
     let mut bench = Bench::open(fixture(), fixture_config(), clean());
     bench.log.truncate_to(bench.now, Offset(33), &mut bench.out, &mut bench.events);
     bench.run();
-    let due = bench.log.next_timer().expect("segments were set aside");
+    let due = bench.log.next_timer().expect("segments were deleted");
     bench.log.keep_still();
     assert_eq!(bench.log.next_timer(), None);
     bench.now.mono = due;

@@ -1,50 +1,46 @@
-//! What becomes of one batch.
+//! Decides which records of a batch are retained.
 //!
-//! | record | stays |
+//! | Record | Retained |
 //! |---|---|
-//! | behind what the offset map covers | yes |
+//! | beyond the offset map | yes |
 //! | without a key | no |
-//! | with a key that has a newer record | no |
-//! | newest of its key, with a value | yes |
-//! | newest of its key, a tombstone | until the delete horizon of its batch has passed |
+//! | with a newer record of its key | no |
+//! | latest of its key, with a value | yes |
+//! | latest of its key, a tombstone | until the delete horizon of its batch |
+//! | of an aborted transaction | no |
+//! | a marker | while a batch of its transaction remains, then until the delete horizon |
 //!
-//! | of a transaction that was aborted | no |
-//! | a marker | as long as a batch of its transaction is there, then until the delete horizon |
-//!
-//! A batch gets its delete horizon, `delete.retention.ms` from now, when it is cleaned with a
-//! tombstone or a needless marker in it for the first time (KIP-534): then what the tombstone
-//! deletes is gone, and every consumer that began before has that long to see it. A batch that lost
-//! all its records goes, or stays as an empty one where it is the last of its producer, whose
-//! sequence or epoch it holds, or ends at the high watermark, which consumers must reach.
+//! A batch gets a delete horizon, `delete.retention.ms` ahead, when it is first cleaned with a
+//! tombstone or an obsolete marker (KIP-534). Consumers have that long to see the tombstone. A
+//! batch without retained records is removed, unless it carries the last sequence or epoch of its
+//! producer, or ends at the high watermark, which consumers must reach.
 
 use base::{Map, Offset, ProducerEpoch, ProducerId};
 use records::{Batch, BatchError, RetainedRecords, without_records};
 
-use super::{Budget, Damage, Fate, KeyedRecord, OffsetMap, Ordered, OrderedKeys};
+use super::{Budget, Corruption, Fate, KeyedRecord, OffsetMap, Ordered, OrderedKeys};
 use crate::producers::ProducerState;
 
-/// What decides.
 #[derive(Debug)]
 pub(crate) struct Filter<'a> {
     pub(crate) map: &'a OffsetMap,
-    /// When the cleaning began, in milliseconds since 1970.
+    /// The start of the round.
     pub(crate) now_ms: i64,
     pub(crate) delete_retention_ms: i64,
-    /// Of each producer that is remembered.
     pub(crate) last_records: &'a Map<ProducerId, LastRecord>,
     pub(crate) high_watermark: Offset,
 }
 
-/// What the log must go on to know of a producer (`LastRecord`).
+/// The record that carries a producer's state, and so must stay (`LastRecord`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LastRecord {
-    /// The batch that ends here has its sequence.
+    /// The batch that ends here has the last sequence.
     Data(Offset),
-    /// It wrote nothing in this epoch, which its markers have.
+    /// The producer has no data in this epoch, so only its markers carry the epoch.
     Marker(ProducerEpoch),
 }
 
-/// What is left of a batch.
+/// The retained part of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Filtered {
     Nothing,
@@ -52,33 +48,29 @@ pub(crate) enum Filtered {
     Part(Batch),
 }
 
-/// How far a batch is gone over. Its records are read twice where some of them go: most batches
-/// stay as they are, and need not be compressed again.
+/// The progress through one batch. A second pass rewrites it only if necessary, since most batches
+/// stay unchanged and need no recompression.
 #[derive(Debug)]
 pub(crate) struct Filtering {
     pass: Pass,
     fate: Fate,
     tally: Tally,
-    /// Whether something in it goes when its time is over.
+    /// Whether it has a tombstone or an obsolete marker.
     wants_horizon: bool,
 }
 
-/// One at a time: each has a decompressor.
+/// The passes do not overlap, because each holds a decompressor.
 #[derive(Debug)]
 enum Pass {
-    Judging(OrderedKeys),
+    Selecting(OrderedKeys),
     Writing(RetainedRecords),
     Done,
 }
 
 impl Filtering {
-    /// Begins with a batch, of which transactions say this.
-    ///
-    /// # Errors
-    /// The batch is damaged.
     pub(crate) fn new(batch: &Batch, fate: Fate, hash_seed: u64) -> Result<Self, BatchError> {
-        let pass = Pass::Judging(OrderedKeys::new(batch, hash_seed)?);
-        let wants_horizon = fate == Fate::NeedlessMarker;
+        let pass = Pass::Selecting(OrderedKeys::new(batch, hash_seed)?);
+        let wants_horizon = fate == Fate::ObsoleteMarker;
         Ok(Self { pass, fate, tally: Tally::default(), wants_horizon })
     }
 
@@ -87,7 +79,6 @@ impl Filtering {
     }
 }
 
-/// Which records of a batch stay.
 #[derive(Debug, Default)]
 struct Tally {
     kept: u32,
@@ -97,7 +88,6 @@ struct Tally {
 }
 
 impl Tally {
-    /// Notes whether the next record stays.
     fn add(&mut self, stays: bool) {
         let index = self.kept + self.dropped;
         if index.is_multiple_of(u64::BITS) {
@@ -116,7 +106,6 @@ impl Tally {
 }
 
 impl LastRecord {
-    /// Of a producer that is remembered.
     pub(crate) fn of(state: &ProducerState) -> Self {
         match state.last_offset {
             Offset(0..) => Self::Data(state.last_offset),
@@ -126,21 +115,18 @@ impl LastRecord {
 }
 
 impl Filter<'_> {
-    /// Goes on with a batch as far as the budget goes: what is left of it, when it is done.
-    ///
-    /// # Errors
-    /// The batch is damaged.
+    /// Continues with a batch until the budget is spent. Returns the result once it is complete.
     pub(crate) fn advance(
         &self,
         batch: &Batch,
         filtering: &mut Filtering,
         budget: &mut Budget,
-    ) -> Result<Option<Filtered>, Damage> {
+    ) -> Result<Option<Filtered>, Corruption> {
         let (fate, horizon) = (filtering.fate, batch.header().delete_horizon_ms());
         if self.is_gone(fate, horizon) {
             return Ok(Some(self.without_records(batch)));
         }
-        if let Pass::Judging(keys) = &mut filtering.pass {
+        if let Pass::Selecting(keys) = &mut filtering.pass {
             loop {
                 match keys.advance(budget)? {
                     Ordered::Paused => return Ok(None),
@@ -177,7 +163,7 @@ impl Filter<'_> {
         }
     }
 
-    /// What becomes of a batch of which all is known, unless it has to be written anew.
+    /// The result after the first pass, unless the batch must be rewritten.
     fn decide(&self, batch: &Batch, filtering: &Filtering) -> Option<Filtered> {
         let has_horizon = batch.header().delete_horizon_ms().is_some();
         match (filtering.tally.kept, filtering.tally.dropped) {
@@ -187,16 +173,16 @@ impl Filter<'_> {
         }
     }
 
-    /// Whether all records go, without a look at them.
+    /// Whether all records are removed without being read.
     fn is_gone(&self, fate: Fate, horizon: Option<i64>) -> bool {
         match fate {
             Fate::Records | Fate::Marker(_) => false,
             Fate::Aborted => true,
-            Fate::NeedlessMarker => horizon.is_some_and(|horizon| horizon <= self.now_ms),
+            Fate::ObsoleteMarker => horizon.is_some_and(|horizon| horizon <= self.now_ms),
         }
     }
 
-    /// What is left of a batch all of whose records go.
+    /// The result for a batch without retained records.
     fn without_records(&self, batch: &Batch) -> Filtered {
         let header = batch.header();
         match header.record_count {
@@ -285,7 +271,7 @@ mod tests {
         let filter = Filter { map, now_ms, delete_retention_ms: 100, last_records, high_watermark };
         let mut filtering = Filtering::new(batch, fate, SEED).expect("it is whole");
         loop {
-            // A record at a time: nothing depends on where it pauses.
+            // Pauses after each record, which must not change the result.
             let left = filter.advance(batch, &mut filtering, &mut Budget::new(1));
             if let Some(left) = left.expect("it is whole") {
                 return left;
@@ -309,7 +295,7 @@ mod tests {
     const DELETE_A: Pair = (Some("a"), None);
 
     #[test]
-    fn superseded_records_go_and_the_rest_keeps_its_place() {
+    fn superseded_records_are_removed_and_offsets_are_kept() {
         let gzip = Compression::Gzip { level: GZIP_LEVEL_DEFAULT };
         for compression in [Compression::None, gzip, Compression::Snappy, Compression::Lz4] {
             let given = batch(10, compression, &[A1, B2, (None, Some("3"))]).build();
@@ -329,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_map_does_not_cover_stays() {
+    fn records_beyond_the_map_are_retained() {
         let given = batch(10, Compression::None, &[A1, B2, (None, Some("3"))]).build();
         assert_eq!(filtered(&map(&[("a", 5)], 9), &given), Filtered::All);
         assert_eq!(filtered(&OffsetMap::new(1 << 10, 0.9, 10), &given), Filtered::All);
@@ -340,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tombstone_gets_a_horizon_and_goes_when_it_has_passed() {
+    fn a_tombstone_gets_a_horizon_and_expires_at_it() {
         let given = batch(10, Compression::None, &[DELETE_A, B2]).build();
         let newest = map(&[("a", 10), ("b", 11)], 11);
         let Filtered::Part(marked) = filtered(&newest, &given) else { panic!("it is marked") };

@@ -1,10 +1,9 @@
-//! What stands for a key: 128 bits of hash, made of its pieces as they come.
+//! The 128-bit hash that represents a key, computed incrementally.
 
 use twox_hash::XxHash3_128;
 use twox_hash::xxhash3_128::Hasher;
 
-/// The hash of a key. Made with a seed that nobody knows, nobody can choose keys that come to stand
-/// in one place of a map, where each is found behind all others.
+/// The seed is secret, so that no client can choose keys that collide in the offset map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyHash {
     pub(crate) low: u64,
@@ -12,7 +11,6 @@ pub(crate) struct KeyHash {
 }
 
 impl KeyHash {
-    /// Of a whole key.
     pub(crate) fn of(seed: u64, key: &[u8]) -> Self {
         Self::from(XxHash3_128::oneshot_with_seed(seed, key))
     }
@@ -24,7 +22,7 @@ impl From<u128> for KeyHash {
     }
 }
 
-/// Hashes one key after the other. Nearly all come in one piece.
+/// Hashes keys one after another. Nearly all arrive in one piece.
 pub(crate) struct KeyHasher {
     seed: u64,
     whole: Option<KeyHash>,
@@ -36,7 +34,7 @@ impl KeyHasher {
         Self { seed, whole: None, pieces: None }
     }
 
-    /// Takes a piece; `left` bytes of the key are to come.
+    /// Adds a piece of the key, of which `left` bytes follow.
     pub(crate) fn push(&mut self, piece: &[u8], left: u64) {
         match &mut self.pieces {
             None if left == 0 => self.whole = Some(KeyHash::of(self.seed, piece)),
@@ -47,7 +45,7 @@ impl KeyHasher {
         }
     }
 
-    /// The hash of the key that was taken; the next one begins.
+    /// Returns the hash, and starts the next key.
     pub(crate) fn take(&mut self) -> KeyHash {
         let whole = self.whole.take();
         match self.pieces.take() {

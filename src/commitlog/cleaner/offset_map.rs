@@ -1,14 +1,13 @@
-//! Which offset is the newest of each key, in a bounded piece of memory (`SkimpyOffsetMap`).
+//! The latest offset of each key, in bounded memory (`SkimpyOffsetMap`).
 
 use base::Offset;
 
 use super::KeyHash;
 
-/// What a key takes, in bytes: 16 of its hash, and its offset.
+/// 16 bytes of hash and 8 of offset.
 const SLOT_BYTES: usize = 24;
 
-/// The newest offsets by hash of the key. Two keys with the same 128 bits of hash would be taken
-/// for one; so they are in Kafka, whose hash is MD5.
+/// Keys with the same 128-bit hash count as equal, as with Kafka's MD5.
 #[derive(Debug)]
 pub(crate) struct OffsetMap {
     /// The halves of the hash, and the offset plus one: all zero is an empty slot.
@@ -19,8 +18,7 @@ pub(crate) struct OffsetMap {
 }
 
 impl OffsetMap {
-    /// Takes at most `bytes_max` of memory, of which it fills the part `load_factor`, and no more
-    /// than `records_max` records need.
+    /// Allocates at most `bytes_max`, and no more than `records_max` records need.
     pub(crate) fn new(bytes_max: usize, load_factor: f64, records_max: u64) -> Self {
         let load_factor = load_factor.clamp(0.1, 0.95);
         let most = (bytes_max / SLOT_BYTES).max(2);
@@ -30,52 +28,49 @@ impl OffsetMap {
         Self { slots: vec![[0; 3]; slots], used: 0, used_max, latest: None }
     }
 
-    /// Notes that `key` stands at `offset`, which rises from call to call. False, and nothing is
-    /// noted, when there is no room for a further key.
+    /// Maps `key` to `offset`, which increases from call to call. Returns false if the map is full.
     pub(crate) fn put(&mut self, key: KeyHash, offset: Offset) -> bool {
-        let place = self.place(key);
-        if self.slots[place][2] == 0 {
+        let slot = self.slot(key);
+        if self.slots[slot][2] == 0 {
             if self.used >= self.used_max {
                 return false;
             }
             self.used += 1;
         }
-        self.slots[place] = [key.low, key.high, offset.0 as u64 + 1];
+        self.slots[slot] = [key.low, key.high, offset.0 as u64 + 1];
         self.latest = Some(offset);
         true
     }
 
-    /// The newest offset of `key`.
     pub(crate) fn get(&self, key: KeyHash) -> Option<Offset> {
-        let found = self.slots[self.place(key)][2];
+        let found = self.slots[self.slot(key)][2];
         found.checked_sub(1).map(|offset| Offset(offset as i64))
     }
 
-    /// Everything up to here was noted, whether it had a key or not.
+    /// Extends the covered range to `offset`, over records that need no entry.
     pub(crate) fn reach(&mut self, offset: Offset) {
         self.latest = self.latest.max(Some(offset));
     }
 
-    /// Up to where records were noted, if any were.
+    /// The last offset that the map covers.
     pub(crate) fn latest(&self) -> Option<Offset> {
         self.latest
     }
 
-    /// How many keys were noted.
     pub(crate) fn keys(&self) -> usize {
         self.used
     }
 
-    /// Where a hash stands, or belongs: there is always an empty slot.
-    fn place(&self, KeyHash { low, high }: KeyHash) -> usize {
+    /// The slot that has the hash, or the empty one for it. The map always has an empty slot.
+    fn slot(&self, KeyHash { low, high }: KeyHash) -> usize {
         let count = self.slots.len();
-        let mut place = ((u128::from(low) * count as u128) >> 64) as usize;
+        let mut slot = ((u128::from(low) * count as u128) >> 64) as usize;
         loop {
-            let [found_low, found_high, offset] = self.slots[place];
+            let [found_low, found_high, offset] = self.slots[slot];
             if offset == 0 || (found_low == low && found_high == high) {
-                return place;
+                return slot;
             }
-            place = if place + 1 == count { 0 } else { place + 1 };
+            slot = if slot + 1 == count { 0 } else { slot + 1 };
         }
     }
 }
@@ -103,14 +98,14 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_meet_in_one_place_do_not_with_another_seed() {
+    fn colliding_keys_separate_under_another_seed() {
         let map = OffsetMap::new(1 << 20, 0.9, 1 << 16);
-        let place = |seed, key: &[u8]| map.place(KeyHash::of(seed, key));
+        let slot = |seed, key: &[u8]| map.slot(KeyHash::of(seed, key));
         let (known, other) = (0, 1);
         let keys: Vec<[u8; 8]> = (0..1_000_000_u64).map(u64::to_be_bytes).collect();
-        let chosen: Vec<_> = keys.iter().filter(|key| place(known, *key) < 8).collect();
+        let chosen: Vec<_> = keys.iter().filter(|key| slot(known, *key) < 8).collect();
         assert!(chosen.len() > 100, "{}", chosen.len());
-        let meeting = chosen.iter().filter(|key| place(other, **key) < 8).count();
+        let meeting = chosen.iter().filter(|key| slot(other, **key) < 8).count();
         assert!(meeting < 5, "{meeting} of {}", chosen.len());
     }
 

@@ -1,7 +1,7 @@
-//! Batches and records whose offsets are where they belong.
+//! Validates the offsets of the batches and records that are cleaned.
 //!
-//! The checksum of a batch covers neither its base offset nor its place among the others, and an
-//! uncompressed batch is stored with the record offsets that its client gave it.
+//! The CRC of a batch covers neither its base offset nor its position, and an uncompressed batch is
+//! stored with the record offsets that its client chose.
 
 use base::{Offset, ProducerId};
 use records::{Batch, BatchError, Keyed, RecordKeys};
@@ -10,7 +10,7 @@ use super::{Budget, KeyHash, KeyHasher};
 
 /// Why a batch is not cleaned.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Damage {
+pub(crate) enum Corruption {
     #[error(transparent)]
     Batch(#[from] BatchError),
     #[error("batch offsets {first}..={last} are outside {from}..{end}")]
@@ -21,24 +21,19 @@ pub(crate) enum Damage {
     Marker { producer_id: ProducerId, offset: Offset },
 }
 
-/// Whether a batch lies in its segment, which begins at `segment` and ends below `end`, and not
-/// before `from`, where the batch before it ended.
-///
-/// # Errors
-/// It does not.
-pub(crate) fn check_place(
+/// Checks that a batch lies in `from..end`, and fits the indexes of the segment at `segment`.
+pub(crate) fn check_offsets(
     batch: &Batch,
     segment: Offset,
     from: Offset,
     end: Offset,
-) -> Result<(), Damage> {
+) -> Result<(), Corruption> {
     let (first, last) = (batch.header().base_offset, batch.header().last_offset());
-    // The indexes of a segment do not hold more.
     let end = end.min(Offset(segment.0.saturating_add(1 << 31)));
     if from <= first && first <= last && last < end {
         return Ok(());
     }
-    Err(Damage::BatchOffsets { first, last, from, end })
+    Err(Corruption::BatchOffsets { first, last, from, end })
 }
 
 /// The keys of a batch's records, whose offsets rise within the range that its header gives.
@@ -50,7 +45,7 @@ pub(crate) struct OrderedKeys {
     last: Offset,
 }
 
-/// A record, as far as it says whether it stays.
+/// The fields that decide whether a record is retained.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeyedRecord {
     pub(crate) offset: Offset,
@@ -58,7 +53,6 @@ pub(crate) struct KeyedRecord {
     pub(crate) has_value: bool,
 }
 
-/// How far the walk has come.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Ordered {
     Paused,
@@ -67,21 +61,14 @@ pub(crate) enum Ordered {
 }
 
 impl OrderedKeys {
-    /// Begins with the first one.
-    ///
-    /// # Errors
-    /// The batch is damaged.
     pub(crate) fn new(batch: &Batch, hash_seed: u64) -> Result<Self, BatchError> {
         let (keys, header) = (RecordKeys::new(batch)?, batch.header());
         let hasher = KeyHasher::new(hash_seed);
         Ok(Self { keys, hasher, from: header.base_offset, last: header.last_offset() })
     }
 
-    /// Goes on as far as the budget goes, to the end of the next record at most.
-    ///
-    /// # Errors
-    /// The batch is damaged, or the offset is not where it should be.
-    pub(crate) fn advance(&mut self, budget: &mut Budget) -> Result<Ordered, Damage> {
+    /// Reads until the budget is spent or a record is complete.
+    pub(crate) fn advance(&mut self, budget: &mut Budget) -> Result<Ordered, Corruption> {
         if budget.is_spent() {
             return Ok(Ordered::Paused);
         }
@@ -96,7 +83,7 @@ impl OrderedKeys {
         };
         let (from, last) = (self.from, self.last);
         if offset < from || offset > last {
-            return Err(Damage::RecordOffset { offset, from, last });
+            return Err(Corruption::RecordOffset { offset, from, last });
         }
         self.from = offset.plus(1);
         let hash = self.hasher.take();

@@ -13,7 +13,7 @@ use records::{
     offsets,
 };
 
-use crate::tests::harness::{Bench, Disk, FOLDER, appended, clean, params};
+use crate::tests::harness::{Bench, DIRECTORY, Disk, appended, clean, params};
 use crate::{Checkpoints, CleaningLimits, Log, LogConfig, LogEvent, LogState, Read, ReadRequest};
 
 const LIMITS: CleaningLimits = CleaningLimits {
@@ -46,7 +46,7 @@ struct Given {
     records: Vec<(u8, bool)>,
 }
 
-/// What was appended, by offset.
+/// The appended records, by offset.
 type Model = BTreeMap<i64, (String, Option<String>)>;
 
 fn plain(records: &[(u8, bool)]) -> Given {
@@ -91,7 +91,7 @@ fn seen(bench: &mut Bench) -> Seen {
         for batch in batches {
             let batch = batch.expect("it is whole");
             batch.check_crc().expect("it is whole");
-            assert!(batch.header().last_offset() >= next, "behind what was read");
+            assert!(batch.header().last_offset() >= next, "after the last read");
             let mut records = batch.records(1 << 20).expect("readable");
             while let Some(record) = records.next_record().expect("readable") {
                 let key = text(record.key.expect("keys were given"));
@@ -103,7 +103,7 @@ fn seen(bench: &mut Bench) -> Seen {
             next = batch.header().next_offset();
         }
         if next == before {
-            // Nothing is behind the last batch that is there: a consumer waits here.
+            // No batch follows, so a consumer waits here.
             break;
         }
     }
@@ -155,8 +155,8 @@ fn dirty_log(config: LogConfig) -> (Bench, Model) {
     (bench, model)
 }
 
-fn files(bench: &Bench, ending: &str) -> usize {
-    bench.disk.files.keys().filter(|it| it.to_string_lossy().ends_with(ending)).count()
+fn files(bench: &Bench, extension: &str) -> usize {
+    bench.disk.files.keys().filter(|it| it.to_string_lossy().ends_with(extension)).count()
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn only_the_newest_record_of_a_key_stays() {
     assert_eq!(keys.len(), below.len(), "each key once: {below:?}");
     assert_eq!((files(&bench, ".swap"), files(&bench, ".cleaned")), (0, 0));
     assert!(files(&bench, ".log.deleted") > 2);
-    // What was replaced goes after the delay; what is there can be opened again.
+    // The replaced files are unlinked after the delay, and the log reopens.
     bench.now.mono = bench.now.mono + Duration::from_secs(61);
     bench.log.on_timer(bench.now, &mut bench.out, &mut bench.events);
     bench.run();
@@ -193,7 +193,7 @@ fn only_the_newest_record_of_a_key_stays() {
 }
 
 #[test]
-fn a_log_that_is_clean_is_found_so_until_it_is_dirty_again() {
+fn a_clean_log_is_not_cleanable_until_it_is_dirty() {
     let (mut bench, mut model) = dirty_log(config());
     let all = bench.log.end_offset();
     let cleanable = |bench: &mut Bench, up_to| {
@@ -214,7 +214,7 @@ fn a_log_that_is_clean_is_found_so_until_it_is_dirty_again() {
     let rarely = LogConfig { min_cleanable_dirty_ratio: 0.99, ..config() };
     bench.log.set_config(rarely.clone());
     assert_eq!(cleanable(&mut bench, all), None);
-    // Whatever the ratio, what is too old is due; and what is too young is not touched.
+    // Regardless of the ratio, old records make the log due, and recent ones are not cleaned.
     bench.now.wall_ms += 1000;
     let max_lag = LogConfig { max_compaction_lag_ms: 1000, ..rarely.clone() };
     for (config, passed_ms, is_due) in [
@@ -240,7 +240,7 @@ fn a_log_that_is_clean_is_found_so_until_it_is_dirty_again() {
 }
 
 #[test]
-fn what_comes_in_the_place_of_lost_records_is_dirty() {
+fn records_that_replace_lost_ones_are_dirty() {
     let (bench, mut model) = dirty_log(config());
     let end = bench.log.end_offset();
     let found = Checkpoints { first_dirty: Some(end.plus(20)), ..clean() };
@@ -260,7 +260,7 @@ fn what_comes_in_the_place_of_lost_records_is_dirty() {
 }
 
 #[test]
-fn a_tombstone_goes_when_its_time_is_over() {
+fn a_tombstone_is_removed_at_its_delete_horizon() {
     let (mut bench, mut model) = (Bench::create(config()), Model::new());
     for given in [&[(1, true), (2, true)][..], &[(1, false)], &[(3, true); 12], &[(4, true); 12]] {
         append(&mut bench, &mut model, &plain(given));
@@ -297,7 +297,7 @@ fn producers_are_still_known_when_their_records_are_gone() {
     assert_eq!(before.len(), 2);
     clean_all(&mut bench);
     assert!(seen(&mut bench).iter().all(|record| record.0 >= 8), "their records are gone");
-    // Nothing but the batches tells of them.
+    // Without snapshots, only the batches carry the producer state.
     bench.disk.files.retain(|path, _| !path.to_string_lossy().ends_with(".snapshot"));
     let found = Checkpoints { recovery_point: bench.log.end_offset(), ..Checkpoints::default() };
     let mut again = Bench::open(bench.disk.clone(), config(), found);
@@ -388,7 +388,7 @@ fn a_crash_while_a_swap_is_completed_loses_nothing() {
     }
     let end = bench.log.end_offset();
     let mut unfinished = bench.disk.clone();
-    // The index was not renamed: what there is of the swap is taken back.
+    // The index was not renamed, so the swap is rolled back.
     let index = bench.disk.files.keys().find(|it| it.to_string_lossy().ends_with(".index.swap"));
     let index = index.expect("it is there").clone();
     let content = unfinished.files.remove(&index).expect("it is there");
@@ -437,7 +437,7 @@ fn a_damaged_swap_is_not_touched() {
     assert_eq!(again.disk.files, before);
 }
 
-/// What else happens to a log while it is cleaned.
+/// An operation that overlaps with the cleaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Meanwhile {
     DeleteRecords,
@@ -450,7 +450,7 @@ enum Meanwhile {
 }
 
 #[test]
-fn whatever_happens_during_a_cleaning_finds_the_log_whole() {
+fn operations_during_cleaning_keep_the_log_intact() {
     use Meanwhile::{Append, Close, DeleteRecords, Read as Reads, Remove, Timestamp, Truncate};
     for meanwhile in [DeleteRecords, Truncate, Close, Remove, Append, Reads, Timestamp] {
         for after in 0.. {
@@ -466,7 +466,7 @@ fn whatever_happens_during_a_cleaning_finds_the_log_whole() {
             assert!(!bench.log.is_cleaning(), "{meanwhile:?} after {after}");
             if matches!(meanwhile, Remove) {
                 assert!(bench.events.contains(&LogEvent::Renamed), "after {after}");
-                assert!(!bench.disk.files.keys().any(|path| path.starts_with(FOLDER)));
+                assert!(!bench.disk.files.keys().any(|path| path.starts_with(DIRECTORY)));
                 continue;
             }
             let end_offset = bench.log.end_offset();
@@ -509,7 +509,8 @@ fn disturb(bench: &mut Bench, model: &mut Model, meanwhile: Meanwhile) {
             assert!(end_offset <= Offset(24));
             assert!(bench.events.contains(&LogEvent::Truncated { end_offset }));
             assert!(bench.log.first_dirty_offset() <= Some(Offset(24)));
-            // What superseded them is gone: Kafka's followers alone cut so, and fetch it anew.
+            // The records that superseded them are truncated. Only followers do that, and fetch
+            // them again.
             model.retain(|offset, _| *offset < 24);
             let left: Vec<i64> = seen(bench).iter().map(|record| record.0).collect();
             model.retain(|offset, _| left.contains(offset));
@@ -530,7 +531,7 @@ fn disturb(bench: &mut Bench, model: &mut Model, meanwhile: Meanwhile) {
             assert_eq!(bench.bytes_of(&plan).len(), plan.bytes as usize);
         }
         Meanwhile::Timestamp => {
-            let ticket = bench.log.find_timestamp(now.wall_ms, out).expect("none is under way");
+            let ticket = bench.log.find_timestamp(now.wall_ms, out).expect("none is in flight");
             let offset = Offset(25);
             let request =
                 ReadRequest { offset, up_to: Offset(30), bytes_max: 1, at_least_one: true };
@@ -597,8 +598,8 @@ fn a_swap_waits_for_space() {
                 Some(Meanwhile::Close) => {
                     bench.log.close(bench.now, &mut bench.out, &mut bench.events);
                     bench.run_timer();
-                    let is_told = |it: &LogEvent| matches!(it, LogEvent::NotClosed { .. });
-                    assert!(bench.events.iter().any(is_told), "after {after}");
+                    let is_reported = |it: &LogEvent| matches!(it, LogEvent::NotClosed { .. });
+                    assert!(bench.events.iter().any(is_reported), "after {after}");
                     bench = Bench::open(Disk { failing: None, ..bench.disk }, config(), clean());
                 }
                 Some(_) => {
@@ -606,7 +607,7 @@ fn a_swap_waits_for_space() {
                     bench.log.remove(Uuid([3; 16]), &mut bench.out);
                     bench.run();
                     assert!(bench.events.contains(&LogEvent::Renamed), "after {after}");
-                    assert!(!bench.disk.files.keys().any(|path| path.starts_with(FOLDER)));
+                    assert!(!bench.disk.files.keys().any(|path| path.starts_with(DIRECTORY)));
                     continue;
                 }
                 None => {
@@ -632,7 +633,7 @@ fn a_swap_waits_for_space() {
 }
 
 #[test]
-fn the_throttle_lets_the_cleaner_wait() {
+fn the_throttle_delays_the_cleaner() {
     let (mut bench, model) = dirty_log(config());
     let up_to = bench.log.written_end_offset();
     let limits = CleaningLimits { bytes_per_second: 1000.0, ..LIMITS };
@@ -642,20 +643,20 @@ fn the_throttle_lets_the_cleaner_wait() {
     bench.run();
     let mut waits = 0;
     while bench.log.is_cleaning() {
-        bench.now.mono = bench.log.next_timer().expect("it wants to go on");
+        bench.now.mono = bench.log.next_timer().expect("it has a timer");
         bench.log.on_timer(bench.now, &mut bench.out, &mut bench.events);
         bench.run();
         waits += 1;
     }
     let seconds = bench.now.mono.since(began).as_millis() as f64 / 1000.0;
-    // All was read twice but for the active segment, and what stays was written.
+    // Every sealed segment was read twice, and the retained records were written.
     assert!(seconds > bytes as f64 * 1.5 / 1000.0, "{seconds} s for {bytes} bytes");
     assert!(waits > 5 && seconds < bytes as f64 * 3.0 / 1000.0, "{waits} waits, {seconds} s");
     check(&mut bench, &model);
 }
 
-/// Cleans a log that begins with a batch of these records, of so many zeros each, of which those
-/// up to `superseded` are superseded. Returns in how many turns.
+/// Cleans a log whose first batch has records of zeros with these sizes, of which those up to
+/// `superseded` are superseded. Returns the number of turns.
 fn clean_in_turns(records: i64, value_bytes: usize, superseded: u8) -> usize {
     let config = LogConfig { segment_bytes: 20_000, ..config() };
     let (mut bench, mut model) = (Bench::create(config), Model::new());
@@ -678,7 +679,7 @@ fn clean_in_turns(records: i64, value_bytes: usize, superseded: u8) -> usize {
     bench.run();
     let mut turns = 1;
     while bench.log.is_cleaning() {
-        assert_eq!(bench.log.next_timer(), Some(bench.now.mono), "it goes on at once");
+        assert_eq!(bench.log.next_timer(), Some(bench.now.mono), "it continues at once");
         bench.log.on_timer(bench.now, &mut bench.out, &mut bench.events);
         bench.run();
         turns += 1;
@@ -697,8 +698,8 @@ fn clean_in_turns(records: i64, value_bytes: usize, superseded: u8) -> usize {
 }
 
 #[test]
-fn what_unpacks_to_much_is_gone_over_in_turns() {
-    // Each of the eight is noted, looked at and copied; to compress is dearer.
+fn a_highly_compressed_batch_is_cleaned_over_several_turns() {
+    // Each of the eight is mapped, filtered and copied, and compression costs extra.
     let turns = clean_in_turns(8, 1 << 19, 3);
     assert!((80..130).contains(&turns), "{turns} turns");
     // However large a record is.
@@ -728,7 +729,7 @@ fn little_memory_cleans_a_log_in_several_rounds() {
 }
 
 #[test]
-fn damage_is_not_copied() {
+fn corrupt_batches_are_not_copied() {
     let (mut bench, _) = dirty_log(config());
     let name = "00000000000000000000.log";
     let mut damaged = bench.disk.files[&Bench::path(name)].clone();
@@ -748,7 +749,7 @@ fn a_batch_with_another_base_offset_is_not_cleaned() {
     let first = records::Batch::read(&Bytes::copy_from_slice(bench.content(name)));
     let second = first.expect("it is whole").expect("it is whole").size();
     for bit in 0..64 {
-        // Before the keys are noted, and before what stays is copied.
+        // Before the keys are mapped, and before the retained records are copied.
         for is_noted in [false, true] {
             let (mut bench, _) = dirty_log(config());
             begin(&mut bench);

@@ -1,55 +1,55 @@
-//! Which transactions the cleaner is within, on its way through a log from segment to segment
-//! (`CleanedTransactionMetadata`, KIP-98, KIP-534).
+//! Tracks the open transactions while the cleaner scans a log (`CleanedTransactionMetadata`,
+//! KIP-98, KIP-534).
 //!
-//! | batch | its fate |
+//! | Batch | Fate |
 //! |---|---|
-//! | records of a transaction that was aborted | [`Fate::Aborted`]: they go, supersede nothing |
-//! | other records | [`Fate::Records`]: each is judged by its key |
-//! | a marker whose transaction has a batch before it | [`Fate::Marker`]: it stays |
-//! | a marker whose transaction has none left | [`Fate::NeedlessMarker`]: it goes in time |
+//! | records of an aborted transaction | [`Fate::Aborted`]: removed, and supersede nothing |
+//! | other records | [`Fate::Records`]: retained or removed by key |
+//! | a marker whose transaction has a batch | [`Fate::Marker`]: retained |
+//! | any other marker | [`Fate::ObsoleteMarker`]: removed at its delete horizon |
 //!
-//! A batch counts while it is there, without records too: as long as one is, a reader needs the
-//! marker, and that of an aborted transaction needs its entry in the index.
+//! An empty batch counts too: while one remains, a reader needs the marker, and an abort marker
+//! needs its index entry.
 
 use std::collections::BTreeMap;
 
 use base::{Map, Offset, ProducerId, Set};
 use records::{Batch, EndTransaction};
 
-use super::Damage;
+use super::Corruption;
 use crate::aborted::{Aborted, AbortedTransaction};
 
-/// What becomes of a batch, as far as transactions say.
+/// The effect of transactions on a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     Records,
     Aborted,
-    /// With the entry of the index that has to stay.
+    /// With the `.txnindex` entry to retain, for an abort marker.
     Marker(Option<AbortedTransaction>),
-    NeedlessMarker,
+    ObsoleteMarker,
 }
 
-/// The transactions that have begun before the place where the walk is, and end behind it. It needs
-/// memory for as many as were open at once, and for those that were aborted meanwhile.
+/// The transactions that span the scan position. Memory is proportional to those that were open at
+/// once, plus those that were aborted meanwhile.
 #[derive(Debug)]
 pub(crate) struct OpenTransactions {
-    /// The entries of the index that are not taken yet have their markers here or behind.
+    /// The index entries that are not loaded yet have their markers at or after this offset.
     from: Offset,
-    /// All that begin below are taken.
+    /// Every entry that starts below this offset is loaded.
     taken_to: Offset,
-    /// Those that begin behind the walk, by where they begin and end.
+    /// Loaded entries that start after the scan position, by first and last offset.
     ahead: BTreeMap<(Offset, Offset), AbortedTransaction>,
-    /// Those that were aborted, and whether a batch was met.
+    /// Aborted transactions, and whether the scan has met one of their batches.
     aborted: Map<ProducerId, (AbortedTransaction, bool)>,
-    /// Whose batches were met of a transaction that was not aborted.
+    /// Producers with a batch of a transaction that was not aborted.
     committed: Set<ProducerId>,
-    /// Whose batches were met below the log start offset without an entry in the index. Recovery
-    /// does not index those, so their outcome is unknown.
+    /// Producers with a batch below the log start offset and no index entry. Recovery does not
+    /// index those, so their outcome is unknown.
     deleted: Set<ProducerId>,
 }
 
 impl OpenTransactions {
-    /// The walk begins with the segment at `segment`.
+    /// For a scan that starts at the base offset `segment`.
     pub(crate) fn new(segment: Offset) -> Self {
         Self {
             from: segment,
@@ -61,18 +61,14 @@ impl OpenTransactions {
         }
     }
 
-    /// Goes over the next batch. `index` has the aborted transactions of the log, and all that the
-    /// walk meets are decided.
-    ///
-    /// # Errors
-    /// A marker says otherwise than the index: aborted records were taken for committed ones, and
-    /// must not supersede any, or the other way round.
+    /// Classifies the next batch, whose transaction must be decided. Fails if a marker contradicts
+    /// `index`, since aborted records could then supersede committed ones.
     pub(crate) fn pass(
         &mut self,
         batch: &Batch,
         index: &Aborted,
         log_start: Offset,
-    ) -> Result<Fate, Damage> {
+    ) -> Result<Fate, Corruption> {
         let header = batch.header();
         let (producer_id, last_offset) = (header.producer_id, header.last_offset());
         if header.is_control() {
@@ -84,7 +80,7 @@ impl OpenTransactions {
         }
         self.advance(last_offset, index);
         match self.aborted.get_mut(&producer_id) {
-            // One whose marker lies before, and was not met, says nothing of this batch.
+            // An entry with an earlier marker that the scan has not met does not cover this batch.
             Some((entry, has_batch)) if entry.last_offset > last_offset => {
                 *has_batch = true;
                 Ok(Fate::Aborted)
@@ -100,11 +96,11 @@ impl OpenTransactions {
         }
     }
 
-    fn pass_marker(&mut self, batch: &Batch) -> Result<Fate, Damage> {
+    fn pass_marker(&mut self, batch: &Batch) -> Result<Fate, Corruption> {
         let header = batch.header();
         let (producer_id, offset) = (header.producer_id, header.last_offset());
         if header.record_count == 0 {
-            return Ok(Fate::NeedlessMarker);
+            return Ok(Fate::ObsoleteMarker);
         }
         let Some(marker) = EndTransaction::read(header, batch.record_bytes()) else {
             return Ok(Fate::Marker(None));
@@ -114,16 +110,16 @@ impl OpenTransactions {
         let has_deleted = self.deleted.remove(&producer_id);
         match (was_committed, aborted) {
             (false, None) if has_deleted => Ok(Fate::Marker(None)),
-            (false, None) => Ok(Fate::NeedlessMarker),
+            (false, None) => Ok(Fate::ObsoleteMarker),
             (true, None) if marker.is_commit => Ok(Fate::Marker(None)),
             (false, Some((entry, _))) if !marker.is_commit && entry.last_offset == offset => {
                 Ok(Fate::Marker(Some(entry)))
             }
-            _ => Err(Damage::Marker { producer_id, offset }),
+            _ => Err(Corruption::Marker { producer_id, offset }),
         }
     }
 
-    /// Takes the entries of the index up to those that begin at `offset`.
+    /// Loads the index entries that start at or below `offset`.
     fn advance(&mut self, offset: Offset, index: &Aborted) {
         if self.taken_to <= offset {
             for entry in index.decided(self.from, offset) {

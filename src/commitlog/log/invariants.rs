@@ -1,21 +1,22 @@
-//! What must hold at the boundaries of durability. None of it depends on what clients sent or on
-//! what the files hold: a violation is a bug, and continuing could lose records.
+//! Invariants across the components of a log. None depends on client input or file contents: a
+//! violation is a bug, and continuing could lose records.
 
 use super::Log;
 
 impl Log {
     /// After a write, a sync, a roll, a seal, a swap or a move of the log start offset.
     pub(super) fn assert_offsets(&self) {
-        let (partition, start, writer) = (&self.partition, self.log_start_offset, &self.writer);
-        let (first, active) = (self.segments[0].base, self.active().base);
-        let (flushed, written, end) = (writer.flushed_end, writer.written_end, writer.end);
+        let (partition, start, end) =
+            (self.partition(), self.log_start_offset(), self.end_offset());
+        let (first, active) = (self.segments[0].base, self.segments.active().base);
+        let (flushed, written) = (self.flushed_end_offset(), self.written_end_offset());
         assert!(
             [first, start, written, end].is_sorted(),
             "{partition}: first segment {first}, log start {start}, written {written}, end {end}"
         );
         assert!(flushed <= written, "{partition}: synced to {flushed}, written to {written}");
         assert!(active <= end, "{partition}: the active segment {active} is beyond the end {end}");
-        let (point, sealed) = (self.recovery_point(), self.sealed_end());
+        let (point, sealed) = (self.recovery_point(), self.sealer.sealed_end(&self.segments));
         assert!(
             point <= sealed.min(flushed),
             "{partition}: recovery point {point}, sealed to {sealed}, synced to {flushed}"
@@ -25,7 +26,7 @@ impl Log {
     /// After recovery and after a truncation: nothing describes offsets beyond the log end.
     pub(super) fn assert_loaded(&self) {
         self.assert_offsets();
-        let (partition, end) = (&self.partition, self.writer.end);
+        let (partition, end) = (self.partition(), self.end_offset());
         assert!(
             self.segments.is_sorted_by(|earlier, later| earlier.base < later.base),
             "{partition}: the segments are out of order"

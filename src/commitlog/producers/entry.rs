@@ -6,9 +6,9 @@ use records::{
     BatchHeader, EndTransaction, NO_SEQUENCE, NO_TIMESTAMP, decrement_sequence, increment_sequence,
 };
 
-/// Batches of a producer that are remembered: as many as a client may have in flight.
+/// The batches cached per producer: as many as a client may have in flight.
 const BATCHES_MAX: usize = 5;
-/// "No coordinator has written a marker", as a snapshot writes it.
+/// The coordinator epoch of a producer without a marker.
 const NO_COORDINATOR_EPOCH: i32 = -1;
 
 /// A batch that the log holds already.
@@ -22,14 +22,14 @@ pub struct EarlierBatch {
     pub timestamp: i64,
 }
 
-/// Why a client's batch is not taken.
+/// Why a client's batch is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProducerError {
-    /// Batches before it are missing, or it is older than those that are remembered
+    /// Earlier batches are missing, or this one is older than the cached ones
     /// (OUT_OF_ORDER_SEQUENCE_NUMBER).
     #[error("the sequence {found} of producer {producer_id} does not follow {last}")]
     OutOfOrderSequence {
-        /// Whose batch.
+        /// The producer.
         producer_id: ProducerId,
         /// Its first sequence.
         found: i32,
@@ -39,7 +39,7 @@ pub enum ProducerError {
     /// A later incarnation of the producer has written (INVALID_PRODUCER_EPOCH).
     #[error("the epoch {found} of producer {producer_id} is older than {current}")]
     InvalidEpoch {
-        /// Whose batch.
+        /// The producer.
         producer_id: ProducerId,
         /// Its epoch.
         found: ProducerEpoch,
@@ -49,7 +49,7 @@ pub enum ProducerError {
     /// The producer has a transaction open, and the batch is no part of one (INVALID_TXN_STATE).
     #[error("producer {producer_id} has a transaction open")]
     InvalidTransactionState {
-        /// Whose batch.
+        /// The producer.
         producer_id: ProducerId,
     },
     /// The producer is unknown, and the log has no room for it before others expire.
@@ -60,11 +60,10 @@ pub enum ProducerError {
     },
 }
 
-/// What is known of a producer, without all but its last batch: an entry of a snapshot, and what
-/// DescribeProducers tells.
+/// A producer's state with only its last batch, as in a snapshot or a DescribeProducers response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerState {
-    /// Who.
+    /// The producer.
     pub producer_id: ProducerId,
     /// The epoch that wrote last, −1 for none.
     pub producer_epoch: ProducerEpoch,
@@ -72,13 +71,13 @@ pub struct ProducerState {
     pub last_sequence: i32,
     /// The offset of its last record, −1 for none in this epoch.
     pub last_offset: Offset,
-    /// By how much the last offset of its last batch lies above the first.
+    /// The last offset delta of its last batch.
     pub offset_delta: i32,
     /// The timestamp of its last batch or marker, in milliseconds since 1970.
     pub last_timestamp: i64,
     /// The epoch of the coordinator that wrote its last marker, −1 for none.
     pub coordinator_epoch: i32,
-    /// Where its open transaction begins.
+    /// The first offset of its open transaction.
     pub transaction_start: Option<Offset>,
 }
 
@@ -91,25 +90,25 @@ pub(super) struct Span {
     offset_delta: i32,
 }
 
-/// What has to be put back when a batch is.
+/// The state that a rollback of a batch restores.
 #[derive(Debug)]
 pub(super) enum Before {
     /// The producer was not known.
     Absent,
     /// One batch was added in the same epoch.
     Batch {
-        /// The oldest one, which made room for it.
+        /// The cached batch that it evicted.
         dropped: Option<Span>,
         last_timestamp: i64,
     },
-    /// More has changed.
+    /// The epoch or the transaction state has changed.
     Entry(Box<Entry>),
 }
 
 /// A producer in memory: 160 bytes, whatever it does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
-    /// Oldest first; those from `count` on mean nothing.
+    /// The first `count` are valid, oldest first.
     batches: [Span; BATCHES_MAX],
     last_timestamp: i64,
     /// −1 for none.
@@ -138,7 +137,7 @@ impl Span {
     }
 
     fn first_offset(&self) -> Offset {
-        // Wraps on what only a forged snapshot can hold.
+        // Only a forged snapshot can make this wrap.
         Offset(self.last_offset.0.wrapping_sub(i64::from(self.offset_delta)))
     }
 }
@@ -178,8 +177,7 @@ impl Entry {
         }
     }
 
-    /// Judges a client's batch, in Kafka's order: one that is there already is no error, whatever
-    /// else it is.
+    /// Validates a client's batch in Kafka's order: a duplicate is recognized before any error.
     pub(super) fn check(
         &self,
         header: &BatchHeader,
@@ -213,7 +211,7 @@ impl Entry {
         Ok(None)
     }
 
-    /// Takes a batch in that stands in the log from now on; nothing is judged.
+    /// Applies a batch without validation.
     pub(super) fn append(&mut self, header: &BatchHeader, records: &Bytes) -> Before {
         if header.is_control() {
             let before = Before::Entry(Box::new(*self));
@@ -246,8 +244,8 @@ impl Entry {
         before
     }
 
-    /// Puts back what the last batch changed.
-    pub(super) fn take_back(&mut self, dropped: Option<Span>, last_timestamp: i64) {
+    /// Reverts the last batch.
+    pub(super) fn roll_back(&mut self, dropped: Option<Span>, last_timestamp: i64) {
         self.last_timestamp = last_timestamp;
         if let Some(dropped) = dropped {
             self.batches.rotate_right(1);
@@ -261,7 +259,6 @@ impl Entry {
         self.transaction_start < 0 && now_ms.saturating_sub(self.last_timestamp) >= expiration_ms
     }
 
-    /// Where its open transaction begins.
     pub(super) fn transaction_start(&self) -> Option<Offset> {
         (self.transaction_start >= 0).then_some(Offset(self.transaction_start))
     }
@@ -288,7 +285,7 @@ impl Entry {
         })
     }
 
-    /// A new epoch knows nothing of the batches of the one before it.
+    /// A new epoch clears the cached batches.
     fn set_epoch(&mut self, epoch: ProducerEpoch) {
         if self.epoch != epoch {
             self.epoch = epoch;

@@ -1,4 +1,4 @@
-//! The state of a log's producers as it stands in a `.snapshot` file.
+//! The format of a `.snapshot` file.
 
 use base::wire::{Message, Reader};
 use base::{Offset, ProducerEpoch, ProducerId};
@@ -10,10 +10,10 @@ use super::entry::ProducerState;
 
 /// The version that is written and read, in the first two bytes.
 const VERSION: i16 = 1;
-/// Where the CRC stands, and what it covers begins behind it.
+/// The position of the CRC, which covers the bytes after it.
 const CRC_AT: std::ops::Range<usize> = 2..6;
 
-/// Why bytes are no snapshot of producers.
+/// Why a producer snapshot is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadSnapshot {
     /// Another version, or none.
@@ -22,9 +22,9 @@ pub enum BadSnapshot {
     /// The CRC does not fit the bytes.
     #[error("CRC mismatch: stored {found:#010x}, computed {computed:#010x}")]
     Crc {
-        /// What stands in the file.
+        /// The stored CRC.
         found: u32,
-        /// What the bytes have.
+        /// The CRC of the content.
         computed: u32,
     },
     /// The bytes end too early.
@@ -53,7 +53,7 @@ pub fn format_snapshot(mut states: Vec<ProducerState>) -> Bytes {
 /// The producers of a snapshot, in its order.
 ///
 /// # Errors
-/// It cannot be trusted; see [`BadSnapshot`].
+/// See [`BadSnapshot`].
 pub fn parse_snapshot(bytes: &Bytes) -> Result<Vec<ProducerState>, BadSnapshot> {
     let mut reader = Reader::new(bytes.clone());
     let version = reader.i16().map_err(BadSnapshot::Short)?;
@@ -105,8 +105,8 @@ fn buckets_of(count: usize) -> usize {
     buckets
 }
 
-/// Where a producer stands in such a map. Kafka writes its map as it iterates over it; a reader
-/// heeds no order, but files that hold the same are to be the same.
+/// A producer's bucket in such a map. Readers ignore the order, but Kafka writes in this one, and
+/// equal states should give identical files.
 fn bucket_of(producer_id: ProducerId, buckets: usize) -> usize {
     let id = producer_id.0 as u64;
     let hash = (id ^ (id >> 32)) as u32;

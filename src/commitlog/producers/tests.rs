@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use records::{Batch, BatchBuilder, BatchHeader, Batches, Compression, NewRecord};
 
 use super::*;
-use crate::tests::harness::{Bench, Disk, FOLDER, appended, clean, kafka_log};
+use crate::tests::harness::{Bench, DIRECTORY, Disk, appended, clean, kafka_log};
 use crate::{Checkpoints, LogConfig};
 
 const SNAPSHOTS: [i64; 7] = [21, 42, 63, 84, 105, 128, 134];
@@ -32,7 +32,7 @@ fn snapshot_name(offset: i64) -> String {
 fn fixture_batches() -> Vec<Batch> {
     let mut batches = Vec::new();
     for (path, content) in fixture().files {
-        if path.extension().is_some_and(|ending| ending == "log") {
+        if path.extension().is_some_and(|extension| extension == "log") {
             let read = Batches::new(Bytes::from(content));
             batches.extend(read.map(|batch| batch.expect("Kafka wrote it")));
         }
@@ -76,7 +76,7 @@ fn header_of(producer: (i64, i16), sequence: i32, records: usize) -> BatchHeader
     *batch_of(Offset(0), producer, sequence, records, 0).header()
 }
 
-/// What a check says, as a short word.
+/// The result of a check, as a short word.
 fn verdict(checked: Result<Option<EarlierBatch>, ProducerError>) -> String {
     match checked {
         Ok(None) => "new".to_owned(),
@@ -89,10 +89,10 @@ fn verdict(checked: Result<Option<EarlierBatch>, ProducerError>) -> String {
 }
 
 #[test]
-fn a_batch_is_judged_by_the_latest_of_its_producer() {
+fn a_batch_is_validated_against_the_cached_batches() {
     const MAX: i32 = i32::MAX;
     type Row = (&'static [(i16, i32, usize)], (i16, i32, usize), &'static str);
-    // What stands in the log (epoch, sequence, records), what comes, what is said.
+    // The stored batches (epoch, sequence, records), the new batch, and the result.
     let table: &[Row] = &[
         (&[], (0, 0, 3), "new"),
         (&[], (7, 500, 3), "new"),
@@ -130,8 +130,8 @@ fn a_batch_is_judged_by_the_latest_of_its_producer() {
             end = batch.header().next_offset();
         }
         let header = header_of((9, *epoch), *sequence, *records);
-        let said = verdict(producers.check(&header));
-        assert_eq!(said, *expected, "{before:?} {header:?}");
+        let result = verdict(producers.check(&header));
+        assert_eq!(result, *expected, "{before:?} {header:?}");
         assert_eq!(verdict(producers.check(&header_of((8, 0), 77, 1))), "new", "another producer");
         assert_eq!(verdict(producers.check(&header_of((-1, -1), -1, 1))), "new", "no producer");
     }
@@ -173,7 +173,7 @@ fn transactions_begin_and_end_by_their_batches() {
     assert_eq!((state.transaction_start, plain.as_str()), (Some(Offset(13)), "at 13"));
     let next = verdict(producers.check(&header_of((5, 1), 1, 1)));
     assert_eq!(next, "transaction");
-    producers.take_back();
+    producers.roll_back();
     assert_eq!(producers.states().count(), 0);
 }
 
@@ -199,8 +199,8 @@ fn a_full_log_refuses_new_producers_and_a_replica_evicts_only_expired_ones() {
     for id in 0..limit {
         producers.replay(&header(id, 1_000), &Bytes::new());
     }
-    let said = |producers: &Producers, id| verdict(producers.check(&header(id, 1_000)));
-    assert_eq!([said(&producers, 0), said(&producers, limit)], ["at 0", "full"]);
+    let result = |producers: &Producers, id| verdict(producers.check(&header(id, 1_000)));
+    assert_eq!([result(&producers, 0), result(&producers, limit)], ["at 0", "full"]);
     // The leader expires these as they come. This replica does not.
     for id in limit..=2 * limit {
         producers.replay(&header(id, 5), &Bytes::new());
@@ -208,7 +208,7 @@ fn a_full_log_refuses_new_producers_and_a_replica_evicts_only_expired_ones() {
     assert_eq!(producers.entries.len(), ENTRIES_MAX - EVICTED_AT_ONCE + 1);
     assert_eq!(producers.states().filter(|it| it.last_timestamp == 1_000).count(), PRODUCERS_MAX);
     producers.expire(2_000, 1_000);
-    assert_eq!(said(&producers, 2 * limit + 1), "new");
+    assert_eq!(result(&producers, 2 * limit + 1), "new");
 }
 
 #[test]
@@ -241,7 +241,7 @@ fn snapshots_are_read_and_written_as_kafka_writes_them() {
 }
 
 #[test]
-fn appending_what_kafka_appended_makes_the_same_snapshots() {
+fn appends_produce_the_same_snapshots_as_kafka() {
     for turns in [true, false] {
         let mut bench = Bench::create(fixture_config());
         for batch in fixture_batches() {
@@ -257,7 +257,7 @@ fn appending_what_kafka_appended_makes_the_same_snapshots() {
 }
 
 #[test]
-fn opens_what_kafka_closed() {
+fn producer_state_loads_from_a_log_closed_by_kafka() {
     let bench = Bench::open(fixture(), fixture_config(), clean());
     assert_eq!(states_of(&bench), kafka_states(134));
     assert_eq!((bench.disk.count("write"), bench.disk.count("remove")), (0, 0));
@@ -272,7 +272,7 @@ fn rebuilds(what: &str, found: Checkpoints, damage: impl FnOnce(&mut Disk)) {
     assert_eq!(bench.log.end_offset(), FIXTURE_END, "{what}");
     assert_eq!(states_of(&bench), kafka_states(134), "{what}");
     let names: Vec<_> = bench.disk.files.keys().filter(|path| path.extension().is_none()).collect();
-    assert_eq!(names.len(), 1, "only the checkpoint of the epochs has no ending: {names:?}");
+    assert_eq!(names.len(), 1, "only the checkpoint of the epochs has no extension: {names:?}");
     let closed = bench.close();
     for (path, content) in fixture().files {
         match closed.files.get(&path) {
@@ -337,7 +337,7 @@ fn aborted_of(bench: &Bench) -> Vec<(i64, i64, i64, i64)> {
 }
 
 #[test]
-fn aborted_transactions_are_found_again_whatever_is_damaged() {
+fn aborted_transactions_are_recovered_after_any_corruption() {
     let clean_bench = Bench::open(fixture(), fixture_config(), clean());
     let expected = aborted_of(&clean_bench);
     assert_eq!(expected.len(), fixture().files[&Bench::path(ABORTED)].len() / 34);
@@ -348,26 +348,26 @@ fn aborted_transactions_are_found_again_whatever_is_damaged() {
     let killed = Checkpoints::default();
     let killed_late = Checkpoints { recovery_point: Offset(110), ..killed };
     let killed_behind = Checkpoints { recovery_point: Offset(130), ..killed };
-    type Damage<'a> = &'a dyn Fn(&mut Disk);
-    let torn: Damage<'_> = &|disk| {
+    type Corruption<'a> = &'a dyn Fn(&mut Disk);
+    let torn: Corruption<'_> = &|disk| {
         disk.files.get_mut(&Bench::path(ABORTED)).expect("it is there").truncate(33);
     };
-    let newer: Damage<'_> =
+    let newer: Corruption<'_> =
         &|disk| disk.files.get_mut(&Bench::path(ABORTED)).expect("it is there")[1] = 9;
-    let without: Damage<'_> = &|disk| remove(disk, ABORTED);
-    let without_snapshots: Damage<'_> = &|disk| {
+    let without: Corruption<'_> = &|disk| remove(disk, ABORTED);
+    let without_snapshots: Corruption<'_> = &|disk| {
         remove(disk, ABORTED);
         disk.files.retain(|path, _| path.extension().is_none_or(|it| it != "snapshot"));
     };
-    let without_index: Damage<'_> = &|disk| {
+    let without_index: Corruption<'_> = &|disk| {
         remove(disk, ABORTED);
         remove(disk, "00000000000000000105.index");
     };
-    let half_deleted: Damage<'_> = &|disk| {
+    let half_deleted: Corruption<'_> = &|disk| {
         remove(disk, ABORTED);
         disk.files.insert(Bench::path(&format!("{ABORTED}.deleted")), Vec::new());
     };
-    let table: [(&str, Checkpoints, Damage<'_>); 10] = [
+    let table: [(&str, Checkpoints, Corruption<'_>); 10] = [
         ("killed behind, half deleted", killed_behind, half_deleted),
         ("killed", killed, &|_| {}),
         ("killed, without", killed, without),
@@ -392,12 +392,12 @@ fn aborted_transactions_are_found_again_whatever_is_damaged() {
 }
 
 #[test]
-fn readers_of_committed_records_stop_before_what_is_not_decided() {
+fn the_first_unstable_offset_precedes_undecided_transactions() {
     let mut bench = Bench::open(fixture(), fixture_config(), clean());
     let open = kafka_states(134).iter().filter_map(|state| state.transaction_start).min();
     assert!(open.is_some(), "Kafka left one open");
     assert_eq!(bench.log.first_unstable_offset(FIXTURE_END), open);
-    // Behind a cut in the middle of one that was aborted it is open again, and not aborted.
+    // A truncation inside an aborted transaction reopens it.
     let (producer, first, last, _) = aborted_of(&bench)[0];
     bench.log.truncate_to(bench.now, Offset(last), &mut bench.out, &mut bench.events);
     bench.run();
@@ -417,7 +417,7 @@ fn readers_of_committed_records_stop_before_what_is_not_decided() {
     let behind = bench.log.first_unstable_offset(Offset(last + 1));
     assert!(behind != Some(Offset(first)), "{behind:?}");
     assert_eq!(aborted_of(&bench).len(), 1);
-    // A write that fails takes it back.
+    // A failed write rolls it back.
     bench.disk.failing = Some(("write", IoErrorKind::NoSpace));
     bench.run_some(9);
     bench.disk.failing = None;
@@ -427,7 +427,7 @@ fn readers_of_committed_records_stop_before_what_is_not_decided() {
 }
 
 #[test]
-fn what_is_taken_back_opens_and_ends_no_transaction() {
+fn a_rollback_reverts_transaction_state() {
     // A transaction of one record, and the marker that aborts it.
     let batches = fixture_batches();
     let of = |offset| {
@@ -440,29 +440,29 @@ fn what_is_taken_back_opens_and_ends_no_transaction() {
     let mut producers = Producers::empty(Offset(0));
     assert_eq!(producers.append(record, &bytes), None);
     assert_eq!(producers.first_unstable(end), Some(begin));
-    producers.take_back();
+    producers.roll_back();
     assert_eq!(producers.first_unstable(begin), None, "it was not begun");
 
     producers.append(record, &bytes);
     producers.written(marker.base_offset);
     let aborted = producers.append(marker, &marker_bytes).expect("it aborts");
     assert_eq!((aborted.first_offset, aborted.last_offset), (begin, marker.base_offset));
-    producers.take_back();
+    producers.roll_back();
     assert_eq!(producers.first_unstable(end), Some(begin), "it was not ended");
 
     producers.append(marker, &marker_bytes);
-    assert_eq!(producers.first_unstable(marker.base_offset), Some(begin), "nobody reads its end");
+    assert_eq!(producers.first_unstable(marker.base_offset), Some(begin), "its end has no reader");
     assert_eq!(producers.first_unstable(end), None);
 
     let mut producers = Producers::empty(Offset(0));
     producers.append(record, &bytes);
     producers.append(marker, &marker_bytes);
-    producers.take_back();
+    producers.roll_back();
     assert_eq!(producers.first_unstable(begin), None, "neither was begun nor ended");
 }
 
 #[test]
-fn aborted_transactions_go_with_the_segment_of_their_markers() {
+fn aborted_transactions_are_deleted_with_their_markers() {
     let mut bench = Bench::open(fixture(), fixture_config(), clean());
     let all = aborted_of(&bench);
     for (start, left) in [(127, all.as_slice()), (128, &[])] {
@@ -475,18 +475,18 @@ fn aborted_transactions_go_with_the_segment_of_their_markers() {
 #[test]
 fn recovered_segments_get_their_snapshots_again() {
     let mut disk = fixture();
-    disk.files.retain(|path, _| path.extension().is_none_or(|ending| ending != "snapshot"));
+    disk.files.retain(|path, _| path.extension().is_none_or(|extension| extension != "snapshot"));
     let bench = Bench::open(disk, fixture_config(), Checkpoints::default());
     assert_eq!(bench.close().files, fixture().files);
 }
 
 #[test]
-fn a_cut_goes_back_to_the_state_at_its_offset() {
+fn truncation_restores_the_producer_state_at_its_offset() {
     let batches = fixture_batches();
-    for cut in [0, 1, 25, 60, batches.len() - 1] {
-        let offset = batches[cut].header().base_offset;
+    for kept in [0, 1, 25, 60, batches.len() - 1] {
+        let offset = batches[kept].header().base_offset;
         let mut model = Producers::default();
-        for batch in &batches[..cut] {
+        for batch in &batches[..kept] {
             model.replay(batch.header(), &batch.record_bytes());
         }
         let mut expected: Vec<_> = model.states().collect();
@@ -494,8 +494,8 @@ fn a_cut_goes_back_to_the_state_at_its_offset() {
         let mut bench = Bench::open(fixture(), fixture_config(), clean());
         bench.log.truncate_to(bench.now, offset, &mut bench.out, &mut bench.events);
         bench.run();
-        assert_eq!(states_of(&bench), expected, "cut at {offset}");
-        for batch in &batches[cut..] {
+        assert_eq!(states_of(&bench), expected, "truncated at {offset}");
+        for batch in &batches[kept..] {
             bench.log.append(bench.now, &[appended(batch)]).expect("there is room");
             bench.run();
         }
@@ -504,14 +504,14 @@ fn a_cut_goes_back_to_the_state_at_its_offset() {
 }
 
 #[test]
-fn snapshots_go_with_their_segments() {
+fn snapshots_are_deleted_with_their_segments() {
     let mut bench = Bench::open(fixture(), fixture_config(), clean());
     bench.log.delete_records(bench.now, Offset(70), &mut bench.out).expect("it is there");
     bench.run();
     let is_there = |bench: &Bench, name: &str| bench.disk.files.contains_key(&Bench::path(name));
     assert!(is_there(&bench, "00000000000000000042.snapshot.deleted"));
     assert!(is_there(&bench, &snapshot_name(63)));
-    assert_eq!(states_of(&bench), kafka_states(134), "what was deleted is remembered");
+    assert_eq!(states_of(&bench), kafka_states(134), "deleted producers are remembered");
     bench.now.mono = bench.log.next_timer().expect("files wait");
     bench.log.on_timer(bench.now, &mut bench.out, &mut bench.events);
     bench.run();
@@ -519,7 +519,7 @@ fn snapshots_go_with_their_segments() {
 }
 
 #[test]
-fn a_file_that_was_not_there_to_be_set_aside_is_not_removed_later() {
+fn a_file_missing_at_deletion_is_not_unlinked_later() {
     let mut disk = fixture();
     disk.files.remove(&Bench::path(&snapshot_name(42)));
     let mut bench = Bench::open(disk, fixture_config(), clean());
@@ -549,7 +549,7 @@ enum Act {
     Full,
     Close,
     Kill,
-    Cut(usize),
+    Truncate(usize),
 }
 
 fn act() -> impl Strategy<Value = Act> {
@@ -565,7 +565,7 @@ fn act() -> impl Strategy<Value = Act> {
         1 => Just(Act::Full),
         1 => Just(Act::Close),
         1 => Just(Act::Kill),
-        1 => (0..10_usize).prop_map(Act::Cut),
+        1 => (0..10_usize).prop_map(Act::Truncate),
     ]
 }
 
@@ -587,7 +587,7 @@ impl Model {
         own.into_iter().filter(|batch| batch.producer_epoch == newest).collect()
     }
 
-    /// The epoch and sequence that the producer goes on with; sequences begin short of their end.
+    /// The producer's next epoch and sequence. Sequences start just before they wrap.
     fn next(&self, id: i64) -> (i16, i32) {
         let own = self.of(id);
         own.last().map_or((0, i32::MAX - 5), |batch| {
@@ -595,7 +595,7 @@ impl Model {
         })
     }
 
-    fn cut(&mut self, end: Offset) {
+    fn truncate_at(&mut self, end: Offset) {
         self.batches.retain(|batch| batch.next_offset() <= end);
     }
 }
@@ -610,7 +610,7 @@ proptest! {
     /// Whatever happens to the log: the next batch is taken, the last one is a duplicate, a gap
     /// and an old epoch are refused, and no batch that is in the log is ever taken again.
     #[test]
-    fn no_batch_stands_twice(acts in proptest::collection::vec(act(), 1..80)) {
+    fn no_batch_is_stored_twice(acts in proptest::collection::vec(act(), 1..80)) {
         let config = LogConfig { segment_bytes: 700, ..LogConfig::default() };
         let mut bench = Bench::create(config.clone());
         let mut model = Model::default();
@@ -627,26 +627,26 @@ proptest! {
                 Act::Again(id, back) => {
                     let own = model.of(id);
                     let Some(batch) = own.iter().rev().nth(back) else { continue };
-                    let said = verdict(bench.log.check_producer(batch));
+                    let result = verdict(bench.log.check_producer(batch));
                     let exact = format!("at {}", batch.base_offset);
-                    let refused = said.starts_with("after");
+                    let refused = result.starts_with("after");
                     // Of those that were there when the log was opened a snapshot has the last.
                     let known = back == 0 || back < 5 && batch.base_offset >= model.opened_at;
-                    prop_assert!(said == exact || refused && !known, "{said} {back} {batch:?}");
+                    prop_assert!(result == exact || refused && !known, "{result} {back} {batch:?}");
                 }
                 Act::Gap(id) => {
                     let (epoch, sequence) = model.next(id);
                     let later = records::increment_sequence(sequence, 1);
                     let header = header_of((id, epoch), later, 1);
-                    let said = verdict(bench.log.check_producer(&header));
+                    let result = verdict(bench.log.check_producer(&header));
                     let known = !model.of(id).is_empty();
-                    prop_assert!(said.starts_with("after") == known, "{said}");
+                    prop_assert!(result.starts_with("after") == known, "{result}");
                 }
                 Act::Old(id) => {
                     let Some(last) = model.of(id).last().copied() else { continue };
                     let header = header_of((id, last.producer_epoch.0 - 1), 0, 1);
-                    let said = verdict(bench.log.check_producer(&header));
-                    prop_assert!(said.starts_with("epoch"), "{said}");
+                    let result = verdict(bench.log.check_producer(&header));
+                    prop_assert!(result.starts_with("epoch"), "{result}");
                 }
                 Act::Turn => bench.run(),
                 Act::Some(count) => bench.run_some(count),
@@ -659,7 +659,7 @@ proptest! {
                         bench.log.on_timer(bench.now, &mut bench.out, &mut bench.events);
                     }
                     bench.run();
-                    model.cut(bench.log.end_offset());
+                    model.truncate_at(bench.log.end_offset());
                 }
                 Act::Close => {
                     bench.run();
@@ -671,15 +671,15 @@ proptest! {
                     let recovery_point = bench.log.recovery_point();
                     let found = Checkpoints { recovery_point, ..Checkpoints::default() };
                     bench = Bench::open(bench.disk, config.clone(), found);
-                    model.cut(bench.log.end_offset());
+                    model.truncate_at(bench.log.end_offset());
                     model.opened_at = bench.log.end_offset();
                 }
-                Act::Cut(back) => {
+                Act::Truncate(back) => {
                     let Some(batch) = model.batches.iter().rev().nth(back) else { continue };
                     let offset = batch.base_offset;
                     bench.log.truncate_to(bench.now, offset, &mut bench.out, &mut bench.events);
                     bench.run();
-                    model.cut(offset);
+                    model.truncate_at(offset);
                     model.opened_at = offset;
                 }
             }
@@ -701,8 +701,8 @@ fn offer(
     records: usize,
 ) -> Result<(), TestCaseError> {
     let batch = batch_of(bench.log.end_offset(), producer, sequence, records, 0);
-    let said = verdict(bench.log.check_producer(batch.header()));
-    prop_assert_eq!(said, "new", "{:?}", batch.header());
+    let result = verdict(bench.log.check_producer(batch.header()));
+    prop_assert_eq!(result, "new", "{:?}", batch.header());
     if bench.log.append(bench.now, &[appended(&batch)]).is_ok() {
         model.batches.push(*batch.header());
         model.epochs.insert(producer.0, producer.1);
@@ -730,7 +730,7 @@ fn forged() -> impl Strategy<Value = ProducerState> {
 }
 
 proptest! {
-    /// A snapshot that somebody made up, with a right CRC, does no harm.
+    /// A forged snapshot with a valid CRC is harmless.
     #[test]
     fn no_snapshot_makes_a_log_panic(
         states in proptest::collection::vec(forged(), 0..4),
@@ -743,7 +743,7 @@ proptest! {
             let _ = producers.check(batch.header());
             producers.append(batch.header(), &batch.record_bytes());
         }
-        producers.take_back();
+        producers.roll_back();
         let states: Vec<_> = producers.states().collect();
         let content = format_snapshot(states.clone());
         prop_assert_eq!(parse_snapshot(&content).map(|read| read.len()), Ok(states.len()));
@@ -752,6 +752,6 @@ proptest! {
 
 #[test]
 fn the_fixture_lies_where_the_tests_look() {
-    assert!(fixture().files.keys().all(|path| path.starts_with(FOLDER)));
+    assert!(fixture().files.keys().all(|path| path.starts_with(DIRECTORY)));
     assert_eq!(kafka_states(134).len(), 21);
 }

@@ -1,4 +1,4 @@
-//! Which transactions of a log are open, and which ended only lately.
+//! The open and the recently ended transactions of a log, which determine its last stable offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,18 +8,17 @@ use records::{BatchHeader, EndTransaction};
 
 use crate::aborted::AbortedTransaction;
 
-/// What keeps readers of committed records from reading on.
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
-    /// Where those begin that are open, and whose they are.
+    /// The first offset and producer of each open transaction.
     open: BTreeSet<(Offset, ProducerId)>,
-    /// The markers of those that ended, which not every replica may have yet, and where they began.
+    /// The first offset of each ended transaction, by the offset of its unreplicated marker.
     ended: BTreeMap<Offset, Offset>,
 }
 
 impl Transactions {
-    /// A batch of this producer opened or ended a transaction: what began at `begun` is over, what
-    /// begins at `begins` is open. Returns what was aborted.
+    /// Applies a batch that ends the transaction at `begun`, or opens one at `begins`. Returns the
+    /// transaction that it aborts.
     pub(super) fn change(
         &mut self,
         header: &BatchHeader,
@@ -44,8 +43,8 @@ impl Transactions {
         })
     }
 
-    /// The batch whose last offset is `last_offset` is taken back: what it changed as well.
-    pub(super) fn take_back(
+    /// Reverts the batch that ends at `last_offset`.
+    pub(super) fn roll_back(
         &mut self,
         producer_id: ProducerId,
         last_offset: Offset,
@@ -71,8 +70,8 @@ impl Transactions {
         self.open.remove(&(begun, producer_id));
     }
 
-    /// Where the first one begins that is open, or has its marker at `up_to` or above; those with
-    /// a marker below it count no more.
+    /// The start of the first transaction that is open, or has its marker at or above `up_to`.
+    /// Those with earlier markers are forgotten.
     pub(super) fn first_unstable(&mut self, up_to: Offset) -> Option<Offset> {
         if !self.ended.is_empty() {
             self.ended = self.ended.split_off(&up_to);

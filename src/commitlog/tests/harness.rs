@@ -152,14 +152,14 @@ pub(crate) struct Bench {
     pub(crate) now: Now,
 }
 
-pub(crate) const FOLDER: &str = "data/t-0";
+pub(crate) const DIRECTORY: &str = "data/t-0";
 
 impl Bench {
     pub(crate) fn create(config: LogConfig) -> Self {
         Self::make(Disk::default(), config)
     }
 
-    /// A new log on a disk that may have something in its folder.
+    /// A new log on a disk that may have something in its directory.
     pub(crate) fn make(disk: Disk, config: LogConfig) -> Self {
         let mut out = Vec::new();
         let log = Log::create(params(config), &mut out);
@@ -184,7 +184,7 @@ impl Bench {
         bench
     }
 
-    /// Turns, until nothing is under way.
+    /// Runs turns until no effect is in flight.
     pub(crate) fn run(&mut self) {
         self.run_files();
         while self.log.batches_to_search() > 0 {
@@ -193,7 +193,7 @@ impl Bench {
         }
     }
 
-    /// Performs effects until nothing is left to do but to look through batches.
+    /// Performs effects until only batch scans remain.
     pub(crate) fn run_files(&mut self) {
         loop {
             self.log.flush_turn(self.now, &mut self.out);
@@ -219,7 +219,7 @@ impl Bench {
         }
     }
 
-    /// Waits until the log wants to be called.
+    /// Advances the clock to the log's next timer.
     pub(crate) fn run_timer(&mut self) {
         self.now.mono = self.log.next_timer().expect("it waits for something");
         self.log.on_timer(self.now, &mut self.out, &mut self.events);
@@ -227,7 +227,7 @@ impl Bench {
     }
 
     pub(crate) fn path(name: &str) -> PathBuf {
-        Path::new(FOLDER).join(name)
+        Path::new(DIRECTORY).join(name)
     }
 
     pub(crate) fn content(&self, name: &str) -> &[u8] {
@@ -246,7 +246,7 @@ impl Bench {
         self.log.append(self.now, &[appended(&batch)])
     }
 
-    /// Reads, going around as often as places have to be looked up.
+    /// Reads, and retries after each lookup.
     pub(crate) fn read(&mut self, request: ReadRequest) -> Result<ReadPlan, ReadError> {
         for _ in 0..4 {
             match self.log.read(request, &mut self.out)? {
@@ -315,13 +315,12 @@ impl Bench {
     }
 }
 
-/// The files of a log that Apache Kafka wrote, under the folder of the tests; its topic id is the
-/// tests' own.
+/// A log that Apache Kafka wrote, with the directory and topic id of these tests.
 #[allow(clippy::disallowed_methods)] // A test reads its data.
 pub(crate) fn kafka_log(name: &str) -> Disk {
-    let folder = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/kafka")).join(name);
+    let directory = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/kafka")).join(name);
     let mut disk = Disk::default();
-    for entry in fs::read_dir(folder).expect("the fixture is there") {
+    for entry in fs::read_dir(directory).expect("the fixture is there") {
         let path = entry.expect("it can be listed").path();
         let name = path.file_name().expect("a file has a name");
         let mut content = fs::read(&path).expect("it can be read");
@@ -330,14 +329,14 @@ pub(crate) fn kafka_log(name: &str) -> Disk {
             assert_eq!(text.len(), content.len(), "the form is Kafka's");
             content = text.into_bytes();
         }
-        disk.files.insert(Path::new(FOLDER).join(name), content);
+        disk.files.insert(Path::new(DIRECTORY).join(name), content);
     }
     disk
 }
 
 pub(crate) fn params(config: LogConfig) -> LogParams {
     LogParams {
-        directory: PathBuf::from(FOLDER),
+        directory: PathBuf::from(DIRECTORY),
         partition: TopicPartition { topic: Arc::from("t"), partition: PartitionIndex(0) },
         topic_id: Uuid([7; 16]),
         sets_strays_aside: true,

@@ -25,7 +25,7 @@ fn a_truncation_below_the_log_start_lowers_it() {
     assert_eq!(bench.consume(Offset(3), Offset(4), 1_000), [batch(Offset(3), 1, 10, 2_000)]);
 }
 
-/// Without an epoch, a leader could not tell this replica that it has diverged.
+/// Without an epoch, a leader could not detect that this replica has diverged.
 #[test]
 fn a_log_without_records_keeps_its_last_epoch_through_a_restart() {
     for (kept_bytes, new_epoch) in [(usize::MAX, 5), (0, 4)] {

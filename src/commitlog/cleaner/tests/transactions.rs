@@ -7,7 +7,7 @@ use records::{Batch, Batches, ControlKey, ControlType, end_transaction_marker};
 use super::*;
 use crate::{AbortedTransaction, ProducerState};
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Open,
@@ -23,7 +23,7 @@ struct Written {
     transaction: Option<i64>,
 }
 
-/// A log, and what was appended to it.
+/// A log and its appended records.
 struct Ledger {
     bench: Bench,
     config: LogConfig,
@@ -151,8 +151,7 @@ impl Ledger {
         all
     }
 
-    /// What a consumer of committed records makes of the log, as Kafka's own does: offset, key and
-    /// value.
+    /// The offset, key and value of each record that a `read_committed` consumer returns.
     fn committed(&mut self) -> Seen {
         let (start, up_to) = (self.bench.log.log_start_offset(), self.last_stable_offset());
         let batches = self.batches(up_to);
@@ -201,8 +200,8 @@ impl Ledger {
         assert_eq!(found, last_values(pairs));
     }
 
-    /// What is left below `end`, in short: offsets of records; of markers with C or A, and h where
-    /// they have a horizon; ranges of batches without records.
+    /// A summary of the log below `end`: record offsets; markers as C or A, with h for a delete
+    /// horizon; and the ranges of empty batches.
     fn left(&mut self, end: i64) -> String {
         let mut words = Vec::new();
         for batch in self.batches(Offset(end)) {
@@ -251,7 +250,7 @@ fn records_of(batch: &Batch) -> Seen {
     seen
 }
 
-/// So many transactions of several producers, interleaved, over several segments.
+/// Interleaved transactions of several producers, over several segments.
 fn interleaved() -> Ledger {
     let mut ledger = Ledger::new(config());
     for round in 0..6_u8 {
@@ -271,7 +270,7 @@ fn interleaved() -> Ledger {
 }
 
 #[test]
-fn aborted_records_go_and_markers_follow_when_their_time_is_over() {
+fn aborted_records_are_removed_and_markers_at_their_delete_horizon() {
     let mut ledger = Ledger::new(config());
     ledger.write(None, &[(1, true), (2, true)]);
     ledger.write(Some(7), &[(1, true), (3, true)]);
@@ -279,8 +278,8 @@ fn aborted_records_go_and_markers_follow_when_their_time_is_over() {
     ledger.write(Some(8), &[(2, true)]);
     ledger.end(8, true, false);
     ledger.roll();
-    // What was aborted supersedes nothing. The last batch of a producer that wrote something in its
-    // epoch stays without records, and with it the marker.
+    // Aborted records supersede nothing. The last batch of a producer's epoch stays as an empty
+    // batch, and so does its marker.
     ledger.clean();
     assert_eq!(ledger.left(7), "0 [3] A4 5 C6");
     assert_eq!(ledger.aborted(), [(2, 4)]);
@@ -338,7 +337,7 @@ fn the_last_marker_of_an_epoch_keeps_it() {
 }
 
 #[test]
-fn what_is_not_decided_is_not_cleaned() {
+fn open_transactions_are_not_cleaned() {
     let mut ledger = Ledger::new(config());
     ledger.roll();
     let begins = ledger.bench.log.end_offset();
@@ -361,7 +360,7 @@ fn what_is_not_decided_is_not_cleaned() {
 }
 
 #[test]
-fn the_end_that_consumers_come_to_stays() {
+fn the_batch_at_the_high_watermark_is_retained() {
     let mut ledger = Ledger::new(config());
     ledger.write(None, &[(1, true); 12]);
     ledger.write(Some(7), &[(2, true); 12]);
@@ -404,7 +403,7 @@ fn an_index_that_the_markers_contradict_cleans_nothing() {
 }
 
 #[test]
-fn an_entry_whose_marker_is_not_there_says_nothing_of_what_follows() {
+fn an_index_entry_without_its_marker_aborts_no_later_batch() {
     let mut ledger = with_index(true, Some((0, 1)));
     ledger.clean();
     assert_eq!(ledger.left(5), "1 2 3 C4");
@@ -464,7 +463,7 @@ fn a_crash_after_any_effect_leaves_transactions_whole() {
 }
 
 #[test]
-fn a_cleaned_segment_has_the_index_of_what_is_left() {
+fn a_cleaned_segment_indexes_its_remaining_transactions() {
     let mut ledger = interleaved();
     let before = ledger.aborted();
     assert!(before.len() > 3, "{before:?}");

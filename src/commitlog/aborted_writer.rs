@@ -1,0 +1,78 @@
+//! Appends to the `.txnindex` of the active segment.
+//!
+//! An entry follows the write of its marker, so a rollback never has to remove one. It is not
+//! synced: recovery rebuilds the file, and sealing rewrites it.
+
+use api::{FileEffect, FileRef, IoErrorKind, IoResult};
+use base::Offset;
+
+use crate::aborted::{self, Aborted, ENTRY_BYTES};
+use crate::names;
+use crate::segments::Segments;
+use crate::step::{LogEffects, LogStep, Step};
+
+#[derive(Debug, Default)]
+pub(crate) struct AbortedWriter {
+    in_flight: Option<Operation>,
+}
+
+#[derive(Debug)]
+enum Operation {
+    /// Extends a file of `length` bytes to `entries` entries.
+    Append { file: FileRef, length: u64, entries: usize },
+    /// Removes the partial entry that a failed write may have left.
+    Trim,
+}
+
+pub(crate) enum AbortedProgress {
+    Written,
+    Trimming,
+    /// The disk was full, and the write must be retried.
+    Postponed,
+}
+
+impl AbortedWriter {
+    pub(crate) fn is_in_flight(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
+    /// Writes the entries of the written abort markers that the file lacks.
+    pub(crate) fn write(&mut self, segments: &mut Segments, all: &Aborted, out: &mut LogEffects) {
+        let (base, indexed) = (segments.active().base, segments.active().aborted_entries);
+        let due = all.between(base, segments.written_end());
+        if due.len() <= indexed || self.is_in_flight() {
+            return;
+        }
+        let file = segments.file(segments.len() - 1, names::TRANSACTION_INDEX);
+        let (token, length) =
+            (LogStep(Step::TransactionIndex(base)), (indexed * ENTRY_BYTES) as u64);
+        let parts = vec![aborted::format(&due[indexed..])];
+        out.push(FileEffect::Write { token, file: file.clone(), position: length, parts });
+        segments.active_mut().has_aborted = true;
+        self.in_flight = Some(Operation::Append { file, length, entries: due.len() });
+    }
+
+    pub(crate) fn on_done(
+        &mut self,
+        segments: &mut Segments,
+        base: Offset,
+        result: IoResult<()>,
+        out: &mut LogEffects,
+    ) -> IoResult<AbortedProgress> {
+        match (self.in_flight.take(), result) {
+            (_, Err(cause)) if cause.kind != IoErrorKind::NoSpace => Err(cause),
+            (Some(Operation::Append { entries, .. }), Ok(())) => {
+                // The segment cannot be sealed, and so not deleted, during this write.
+                segments.at_mut(segments.index_from(base)).aborted_entries = entries;
+                Ok(AbortedProgress::Written)
+            }
+            (Some(Operation::Append { file, length, .. }), Err(_)) => {
+                let token = LogStep(Step::TransactionIndex(base));
+                out.push(FileEffect::Truncate { token, file, length });
+                self.in_flight = Some(Operation::Trim);
+                Ok(AbortedProgress::Trimming)
+            }
+            (Some(Operation::Trim) | None, _) => Ok(AbortedProgress::Postponed),
+        }
+    }
+}

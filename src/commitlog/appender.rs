@@ -1,0 +1,257 @@
+//! Queues appended batches and writes them to the segment files.
+//!
+//! The batches of one turn become one write. Only one write is in flight, so that a write that
+//! fails on a full disk can be rolled back together with everything queued after it.
+
+mod preallocation;
+
+use std::collections::VecDeque;
+
+use api::FileEffect;
+use base::{Duration, Now, Offset};
+use bytes::{BufMut, Bytes, BytesMut};
+use records::{BatchHeader, HEADER_BYTES};
+
+use crate::segments::{Savepoint, Segments};
+use crate::step::{LogEffects, LogStep, Step};
+use crate::tail::{TAIL_BATCH_BYTES_MAX, Tail};
+
+use preallocation::Preallocation;
+
+/// With this many unwritten bytes, a log returns [`crate::AppendError::Busy`].
+pub const UNWRITTEN_BYTES_MAX: usize = 64 << 20;
+/// The size limit of one write, unless a single batch is larger.
+const WRITE_BYTES_MAX: u32 = 8 << 20;
+/// `IOV_MAX`.
+const WRITE_PARTS_MAX: usize = 1024;
+
+/// A batch in its stored form.
+#[derive(Clone, Debug)]
+pub struct AppendBatch {
+    /// The header, with its final offset, epoch, timestamps and CRC ([`records::Batch::stamp`]).
+    pub header: [u8; HEADER_BYTES],
+    /// The bytes after the header.
+    pub records: Bytes,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Appender {
+    queued: VecDeque<Write>,
+    in_flight: Option<Write>,
+    unwritten_bytes: usize,
+    rollback: Option<Rollback>,
+    /// Effects in flight that create a segment's files.
+    creating: u32,
+    preallocation: Preallocation,
+    is_preallocation_disabled: bool,
+}
+
+/// Consecutive batches of one segment.
+#[derive(Debug)]
+pub(crate) struct Write {
+    pub(crate) start: Savepoint,
+    pub(crate) first_offset: Offset,
+    next_offset: Offset,
+    bytes: u32,
+    parts: Vec<Bytes>,
+}
+
+/// The truncation that removes a partial write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rollback {
+    InFlight,
+    /// The disk was too full even for the truncation.
+    Postponed,
+}
+
+impl Appender {
+    /// Forgets all writes, after a failure or a reload.
+    pub(crate) fn reset(&mut self) {
+        let is_preallocation_disabled = self.is_preallocation_disabled;
+        *self = Self { is_preallocation_disabled, ..Self::default() };
+    }
+
+    pub(crate) fn unwritten_bytes(&self) -> usize {
+        self.unwritten_bytes
+    }
+
+    pub(crate) fn accepts_batches(&self) -> bool {
+        self.rollback.is_none() && self.unwritten_bytes < UNWRITTEN_BYTES_MAX
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.queued.is_empty() && !self.is_in_flight()
+    }
+
+    pub(crate) fn is_in_flight(&self) -> bool {
+        self.in_flight.is_some() || self.rollback.is_some() || self.creating > 0
+    }
+
+    /// Whether the segment may be sealed. Its index files are created and filled through different
+    /// file references, which are not ordered, so the creation must have finished.
+    pub(crate) fn has_finished(&self, segment: Offset) -> bool {
+        let mut writes = self.in_flight.iter().chain(&self.queued);
+        self.creating == 0 && writes.all(|write| write.start.segment != segment)
+    }
+
+    pub(crate) fn can_write(&self, segments: &Segments) -> bool {
+        // A segment that starts beyond a gap gets its files once the previous one is sealed.
+        let is_ready = |write: &Write| write.start.segment <= segments.written_end();
+        self.in_flight.is_none()
+            && self.rollback.is_none()
+            && self.queued.front().is_some_and(is_ready)
+    }
+
+    /// Queues a batch of `bytes` for the end of the active segment.
+    pub(crate) fn push(
+        &mut self,
+        segments: &Segments,
+        tail: &mut Tail,
+        (batch, header): (&AppendBatch, &BatchHeader),
+        bytes: u32,
+    ) {
+        let segment = segments.active().base;
+        let fits = self.queued.back().is_some_and(|write| {
+            write.start.segment == segment
+                && write.bytes.saturating_add(bytes) <= WRITE_BYTES_MAX
+                && write.parts.len() + 2 <= WRITE_PARTS_MAX
+        });
+        let (first_offset, next_offset) = (header.base_offset, header.next_offset());
+        if !fits {
+            let (start, parts) = (segments.savepoint(), Vec::new());
+            self.queued.push_back(Write { start, first_offset, next_offset, bytes: 0, parts });
+        }
+        let write = self.queued.back_mut().expect("a write is queued");
+        if bytes as usize <= TAIL_BATCH_BYTES_MAX {
+            let mut whole = BytesMut::with_capacity(bytes as usize);
+            whole.put_slice(&batch.header);
+            whole.put_slice(&batch.records);
+            let whole = whole.freeze();
+            tail.push(first_offset, next_offset, whole.clone());
+            write.parts.push(whole);
+        } else {
+            tail.clear();
+            write.parts.push(Bytes::copy_from_slice(&batch.header));
+            write.parts.push(batch.records.clone());
+        }
+        write.bytes += bytes;
+        write.next_offset = next_offset;
+        self.unwritten_bytes += bytes as usize;
+    }
+
+    /// Issues the oldest queued write. [`Self::can_write`] must hold.
+    pub(crate) fn write(
+        &mut self,
+        now: Now,
+        segments: &mut Segments,
+        segment_bytes: u32,
+        out: &mut LogEffects,
+    ) {
+        let Some(mut write) = self.queued.pop_front() else { return };
+        let index = segments.index_from(write.start.segment);
+        let (file, position) = (segments[index].log.clone(), u64::from(write.start.position));
+        if !segments[index].has_files {
+            self.create_files(segments, index, out);
+        }
+        self.preallocation.record_write(now.mono, write.bytes);
+        let end = position + u64::from(write.bytes);
+        if !self.is_preallocation_disabled
+            && let Some(reserved) = self.preallocation.reserve(end, segment_bytes)
+        {
+            let (token, length) = (LogStep(Step::Allocate), reserved - position);
+            out.push(FileEffect::Allocate { token, file: file.clone(), position, length });
+        }
+        let parts = std::mem::take(&mut write.parts);
+        out.push(FileEffect::Write { token: LogStep(Step::Write), file, position, parts });
+        self.in_flight = Some(write);
+    }
+
+    /// Completes the write in flight, and returns the new written end offset.
+    pub(crate) fn on_written(&mut self, segments: &mut Segments) -> Option<Offset> {
+        let Write { start, next_offset, bytes, .. } = self.in_flight.take()?;
+        segments.set_written(next_offset, start.segment, start.position + bytes);
+        self.unwritten_bytes -= bytes as usize;
+        Some(next_offset)
+    }
+
+    /// Discards the queue, and returns the write that has failed.
+    pub(crate) fn on_write_failed(&mut self) -> Option<Write> {
+        let write = self.in_flight.take()?;
+        self.queued.clear();
+        self.unwritten_bytes = 0;
+        self.preallocation = Preallocation::default();
+        self.preallocation.set_refused(true);
+        Some(write)
+    }
+
+    /// Removes the bytes that a failed write has left after the end of the active segment.
+    pub(crate) fn start_rollback(&mut self, segments: &Segments, out: &mut LogEffects) {
+        self.rollback = Some(Rollback::InFlight);
+        trim_active(segments, Step::Rollback, out);
+    }
+
+    pub(crate) fn on_rolled_back(&mut self) {
+        self.rollback = None;
+        self.preallocation.set_refused(false);
+    }
+
+    pub(crate) fn postpone_rollback(&mut self) {
+        self.rollback = Some(Rollback::Postponed);
+    }
+
+    pub(crate) fn retry_rollback(&mut self, segments: &Segments, out: &mut LogEffects) {
+        if self.rollback == Some(Rollback::Postponed) {
+            self.start_rollback(segments, out);
+        }
+    }
+
+    pub(crate) fn cancel_postponed_rollback(&mut self) {
+        self.rollback.take_if(|rollback| *rollback == Rollback::Postponed);
+    }
+
+    pub(crate) fn create_files(
+        &mut self,
+        segments: &mut Segments,
+        index: usize,
+        out: &mut LogEffects,
+    ) {
+        let (segment, directory) = segments.edit(index);
+        self.creating += segment.create_files(directory, LogStep(Step::CreateSegment), out);
+    }
+
+    pub(crate) fn on_file_created(&mut self) {
+        self.creating = self.creating.saturating_sub(1);
+    }
+
+    pub(crate) fn on_roll(&mut self) {
+        self.preallocation.on_roll();
+    }
+
+    pub(crate) fn set_may_preallocate(&mut self, may_preallocate: bool) {
+        self.is_preallocation_disabled = !may_preallocate;
+    }
+
+    /// Preallocation is only an optimization: the write reports a full disk by itself.
+    pub(crate) fn on_allocated(&mut self, has_succeeded: bool) {
+        if !has_succeeded {
+            self.preallocation.set_refused(true);
+        }
+    }
+
+    pub(crate) fn release_preallocated(
+        &mut self,
+        now: Now,
+        idle_for: Duration,
+        segments: &Segments,
+        out: &mut LogEffects,
+    ) {
+        if self.is_idle() && self.preallocation.release(now.mono, idle_for) {
+            trim_active(segments, Step::Allocate, out);
+        }
+    }
+}
+
+fn trim_active(segments: &Segments, step: Step, out: &mut LogEffects) {
+    let (file, length) = (segments.active().log.clone(), u64::from(segments.active().bytes));
+    out.push(FileEffect::Truncate { token: LogStep(step), file, length });
+}

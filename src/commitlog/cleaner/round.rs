@@ -1,0 +1,423 @@
+//! One round of cleaning (`Cleaner.doClean`, `LocalLog.replaceSegments`).
+//!
+//! A round maps the latest offset of each key in the dirty segments. It then rewrites the segments
+//! below the end of the map, in groups that fit into one segment. Each group passes through these
+//! stages; `recovery/swap.rs` handles a crash in them.
+//!
+//! | Stage | Action | After a crash |
+//! |---|---|---|
+//! | `Copying` | Retained records are written to `.log.cleaned`. | The files are discarded. |
+//! | `Sealing` | The indexes are written, and all files synced. | The files are discarded. |
+//! | `MarkingSwap` | `.cleaned` becomes `.swap`, durably. | Completed if all were renamed. |
+//! | `DeletingOld` | The old files become `.deleted`, durably. | The swap is completed. |
+//! | `Installing` | The `.swap` suffix is removed, durably. | The swap is completed. |
+//!
+//! A full disk discards a group that is being copied. A swap that has started is completed as soon
+//! as there is space for the names. Slices of an old segment stay readable under its new name.
+
+use std::ops::Range;
+
+use api::{FileEffect, FileOutcome, FileRef, IoErrorKind};
+use base::{Duration, Instant, Now, Offset};
+use bytes::Bytes;
+
+use super::scan::{Cursor, Output, Scan};
+use super::{CleanedSegment, CleanerContext, CleanerError, CleaningLimits, LastRecord, selection};
+use crate::names;
+use crate::segment::mark_file_deleted;
+use crate::segments::{Segments, total_bytes};
+use crate::step::{LogEffects, LogStep, RETRY_BACKOFF, Step};
+
+/// The output is written back in chunks of this size, to keep its final sync short. A sync per
+/// chunk would commit the file system's journal, and so delay the writes of other logs.
+const WRITE_BACK_BYTES: u32 = 2 << 20;
+/// A shorter delay is not worth a timer.
+const THROTTLE_DELAY_MIN: Duration = Duration::from_millis(1);
+
+const STEP: LogStep = LogStep(Step::Clean);
+
+#[derive(Debug)]
+pub(super) struct Round {
+    scan: Scan,
+    stage: Stage,
+    outstanding: usize,
+    resume_at: Option<Instant>,
+    /// A rename has failed on a full disk, and the stage must be repeated.
+    needs_retry: bool,
+    /// The stage is being repeated, so files that were already renamed are missing.
+    is_retry: bool,
+    is_aborted: bool,
+    uncleanable: Option<Offset>,
+    bytes_per_second: f64,
+    /// When the I/O so far is within the rate limit.
+    throttled_until: Instant,
+    bytes_read: u64,
+    bytes_written: u64,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Mapping(Cursor),
+    Copying(Box<Group>),
+    Sealing(Box<Group>),
+    MarkingSwap(Box<Group>, Phase),
+    DeletingOld(Swapped, Vec<FileRef>, Phase),
+    Installing(Swapped, Phase),
+    Discarding,
+}
+
+/// Each stage of a swap renames files, and then syncs the directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Rename,
+    Sync,
+}
+
+/// Consecutive segments that become one.
+#[derive(Debug)]
+struct Group {
+    last: Offset,
+    cursor: Cursor,
+    output: Output,
+    written_back: u32,
+}
+
+/// A cleaned segment that is in the log, and whose files do not have their final names yet.
+#[derive(Debug)]
+struct Swapped {
+    base: Offset,
+    next: Offset,
+    offset_entries: u32,
+    time_entries: u32,
+    /// The indexes and snapshots of the replaced segments after the first. They are deleted after
+    /// the records: a crash can leave some of these segments, and each must then be complete.
+    remaining: Vec<FileRef>,
+}
+
+impl Round {
+    pub(super) fn new(
+        now: Now,
+        segments: &Segments,
+        dirty: Range<Offset>,
+        high_watermark: Offset,
+        limits: CleaningLimits,
+    ) -> Self {
+        let (partition, first_dirty, limit) = (segments.partition(), dirty.start, dirty.end);
+        tracing::info!(%partition, %first_dirty, %limit, "compaction started");
+        let first = segments[segments.index_containing(first_dirty)].base;
+        Self {
+            scan: Scan::new(now, first, dirty, high_watermark, &limits),
+            stage: Stage::Mapping(Cursor::at(first)),
+            outstanding: 0,
+            resume_at: None,
+            needs_retry: false,
+            is_retry: false,
+            is_aborted: false,
+            uncleanable: None,
+            bytes_per_second: limits.bytes_per_second.max(1.0),
+            throttled_until: now.mono,
+            bytes_read: 0,
+            bytes_written: 0,
+        }
+    }
+
+    pub(super) fn is_swapping(&self) -> bool {
+        self.stage.swap_phase().is_some()
+    }
+
+    pub(super) fn resume_at(&self) -> Option<Instant> {
+        self.resume_at
+    }
+
+    /// The segment that was just found to be corrupt, if any.
+    pub(super) fn take_uncleanable(&mut self) -> Option<Offset> {
+        self.uncleanable.take()
+    }
+
+    /// Aborts the round. Returns whether it has ended already. A swap is completed first, unless
+    /// the whole log is deleted.
+    pub(super) fn stop(&mut self, cx: &mut CleanerContext<'_>, out: &mut LogEffects) -> bool {
+        self.is_aborted = true;
+        if self.is_swapping() && !cx.is_log_deleted {
+            return false;
+        }
+        let Some(resume_at) = self.resume_at.take() else { return false };
+        match &mut self.stage {
+            Stage::Copying(group) => {
+                let effects = group.output.segment.discard(cx.segments.directory(), STEP, out);
+                (self.stage, self.outstanding) = (Stage::Discarding, effects as usize);
+                return false;
+            }
+            Stage::DeletingOld(_, old, _) => cx.deleter.schedule(resume_at, old.drain(..)),
+            _ => {}
+        }
+        true
+    }
+
+    pub(super) fn on_file(
+        &mut self,
+        now: Now,
+        segments: &Segments,
+        outcome: FileOutcome,
+    ) -> Result<(), CleanerError> {
+        self.outstanding = self.outstanding.saturating_sub(1);
+        let result = match outcome {
+            FileOutcome::Read(result) => result.map(|bytes| {
+                self.bytes_read += bytes.len() as u64;
+                self.throttle(now, bytes.len() as u64);
+                self.scan.set_unprocessed(bytes);
+            }),
+            outcome => outcome.done(),
+        };
+        let Err(cause) = result else { return Ok(()) };
+        let deletes = matches!(self.stage, Stage::DeletingOld(..) | Stage::Discarding);
+        match (cause.kind, self.stage.swap_phase()) {
+            (IoErrorKind::NotFound, _) if deletes || self.is_retry => Ok(()),
+            (IoErrorKind::NoSpace, None) => {
+                tracing::warn!(partition = %segments.partition(), %cause, "compaction postponed");
+                self.is_aborted = true;
+                Ok(())
+            }
+            (_, Some(Phase::Rename)) => {
+                self.needs_retry = true;
+                Err(CleanerError::Retriable(cause))
+            }
+            // After a failed directory sync, the durable names are unknown.
+            _ => Err(CleanerError::Fatal(cause)),
+        }
+    }
+
+    /// Takes the next step, unless effects are in flight. Returns whether the round has ended.
+    pub(super) fn advance(
+        &mut self,
+        now: Now,
+        cx: &mut CleanerContext<'_>,
+        out: &mut LogEffects,
+    ) -> bool {
+        if self.outstanding > 0 {
+            return false;
+        }
+        self.is_retry = self.resume_at.take().is_some() && self.is_swapping();
+        let is_scanning = matches!(self.stage, Stage::Mapping(_) | Stage::Copying(_));
+        let is_throttled = self.throttled_until > now.mono + THROTTLE_DELAY_MIN;
+        self.resume_at = if std::mem::take(&mut self.needs_retry) {
+            Some(now.mono + RETRY_BACKOFF)
+        } else if is_scanning && is_throttled && !self.is_aborted {
+            Some(self.throttled_until)
+        } else {
+            self.process(cx);
+            self.scan.has_unprocessed().then_some(now.mono)
+        };
+        if self.resume_at.is_some() {
+            return false;
+        }
+        let before = out.len();
+        if !self.is_retry {
+            let stage = std::mem::replace(&mut self.stage, Stage::Discarding);
+            let Some(next) = self.next_stage(now, cx, stage, out) else { return true };
+            self.stage = next;
+        }
+        self.issue_swap_effects(cx.segments, out);
+        self.outstanding = out.len() - before;
+        false
+    }
+
+    /// Logs the result of the round. Returns the new first dirty offset, if it has advanced.
+    pub(super) fn report(&self, segments: &Segments) -> Option<Offset> {
+        let (read, written, keys) = (self.bytes_read, self.bytes_written, self.scan.map().keys());
+        let (partition, end) = (segments.partition(), self.scan.mapped_end());
+        let end = end.filter(|_| !self.is_aborted);
+        match end.and(self.scan.map().latest()) {
+            Some(latest) => {
+                tracing::info!(%partition, %latest, keys, read, written, "compaction finished");
+            }
+            None => tracing::info!(%partition, keys, read, written, "compaction aborted"),
+        }
+        end
+    }
+
+    fn throttle(&mut self, now: Now, bytes: u64) {
+        let nanoseconds = (bytes as f64 / self.bytes_per_second * 1e9) as u64;
+        self.throttled_until =
+            self.throttled_until.max(now.mono) + Duration::from_nanos(nanoseconds);
+    }
+
+    fn process(&mut self, cx: &CleanerContext<'_>) {
+        let (cursor, output) = match &mut self.stage {
+            Stage::Mapping(cursor) if !self.is_aborted => (cursor, None),
+            Stage::Copying(group) if !self.is_aborted => {
+                (&mut group.cursor, Some(&mut group.output))
+            }
+            _ => return self.scan.set_unprocessed(Bytes::new()),
+        };
+        let (segment, is_mapping) = (cursor.segment, output.is_none());
+        if let Err(reason) = self.scan.process(cx, cursor, output) {
+            let (partition, reason) = (cx.segments.partition(), reason.as_str());
+            tracing::warn!(%partition, %segment, reason, "segment is uncleanable");
+            self.uncleanable = Some(segment);
+            self.is_aborted = !(is_mapping && self.scan.end_map_before(segment));
+        }
+    }
+
+    /// Issues the effects of the next stage, except those of a swap. `None` ends the round.
+    fn next_stage(
+        &mut self,
+        now: Now,
+        cx: &mut CleanerContext<'_>,
+        stage: Stage,
+        out: &mut LogEffects,
+    ) -> Option<Stage> {
+        Some(match stage {
+            Stage::Mapping(_) if self.is_aborted => return None,
+            Stage::Mapping(cursor) => match self.scan.next_to_map(cx.segments, cursor) {
+                Some(cursor) => Stage::Mapping(read(cx.segments, cursor, out)),
+                None => {
+                    self.scan.start_filtering(cx.segments[0].base);
+                    self.start_group(cx, cx.segments[0].base, out)?
+                }
+            },
+            Stage::Copying(group) | Stage::Sealing(group) if self.is_aborted => {
+                group.output.segment.discard(cx.segments.directory(), STEP, out);
+                Stage::Discarding
+            }
+            Stage::Copying(group) => self.copy(now, cx.segments, group, out),
+            Stage::Sealing(group) => Stage::MarkingSwap(group, Phase::Rename),
+            Stage::MarkingSwap(group, Phase::Rename) => Stage::MarkingSwap(group, Phase::Sync),
+            Stage::MarkingSwap(group, Phase::Sync) => replace_segments(cx, *group),
+            Stage::DeletingOld(swapped, old, Phase::Rename) => {
+                cx.deleter.schedule(now.mono + cx.config.file_delete_delay, old);
+                Stage::DeletingOld(swapped, Vec::new(), Phase::Sync)
+            }
+            Stage::DeletingOld(mut swapped, _, Phase::Sync) => {
+                match std::mem::take(&mut swapped.remaining) {
+                    files if files.is_empty() => Stage::Installing(swapped, Phase::Rename),
+                    files => Stage::DeletingOld(swapped, files, Phase::Rename),
+                }
+            }
+            Stage::Installing(swapped, Phase::Rename) => Stage::Installing(swapped, Phase::Sync),
+            Stage::Installing(swapped, Phase::Sync) => {
+                let segment = cx.segments.at_mut(cx.segments.index_from(swapped.base));
+                segment.offset_entries = swapped.offset_entries;
+                segment.time_entries = swapped.time_entries;
+                self.start_group(cx, swapped.next, out)?
+            }
+            Stage::Discarding => return None,
+        })
+    }
+
+    fn issue_swap_effects(&self, segments: &Segments, out: &mut LogEffects) {
+        let directory = segments.directory();
+        match &self.stage {
+            Stage::MarkingSwap(group, Phase::Rename) => {
+                let (segment, suffixes) =
+                    (group.output.segment.segment(), (names::CLEANED, names::SWAP));
+                CleanedSegment::rename(directory, segment, suffixes, STEP, out);
+            }
+            Stage::DeletingOld(_, old, Phase::Rename) => {
+                old.iter().for_each(|file| mark_file_deleted(file, STEP, out));
+            }
+            Stage::Installing(swapped, Phase::Rename) => {
+                let segment = &segments[segments.index_from(swapped.base)];
+                CleanedSegment::rename(directory, segment, (names::SWAP, ""), STEP, out);
+            }
+            _ if self.is_swapping() => {
+                out.push(FileEffect::SyncDirectory { token: STEP, directory: directory.into() });
+            }
+            _ => {}
+        }
+    }
+
+    /// Starts the group at `base`, unless the round is complete or aborted.
+    fn start_group(
+        &self,
+        cx: &CleanerContext<'_>,
+        base: Offset,
+        out: &mut LogEffects,
+    ) -> Option<Stage> {
+        let segments = &*cx.segments;
+        let candidates = segments.index_from(base)..segments.index_from(self.scan.mapped_end()?);
+        if candidates.is_empty() || self.is_aborted {
+            return None;
+        }
+        let first = segments[candidates.start].base;
+        let last = &segments[selection::group_end(segments, cx.config, candidates)];
+        let last_records = cx.producers.states().map(|it| (it.producer_id, LastRecord::of(&it)));
+        let segment = CleanedSegment::new(segments.directory(), first, last.modified_ms);
+        segment.create_files(STEP, out);
+        let output = Output { segment, last_records: last_records.collect() };
+        let group = Group { last: last.base, cursor: Cursor::at(first), output, written_back: 0 };
+        Some(Stage::Copying(Box::new(group)))
+    }
+
+    /// Writes the retained batches, reads more, or seals the output at the end of the group.
+    fn copy(
+        &mut self,
+        now: Now,
+        segments: &Segments,
+        mut group: Box<Group>,
+        out: &mut LogEffects,
+    ) -> Stage {
+        let output = &mut group.output.segment;
+        if let Some(bytes) = output.write(STEP, out) {
+            self.bytes_written += u64::from(bytes);
+            self.throttle(now, u64::from(bytes));
+        } else if output.bytes() - group.written_back >= WRITE_BACK_BYTES {
+            output.write_back(group.written_back, STEP, out);
+            group.written_back = output.bytes();
+        } else if let Some(cursor) = group.cursor.next(segments, group.last.plus(1)) {
+            group.cursor = read(segments, cursor, out);
+        } else {
+            output.seal(segments.directory(), STEP, out);
+            return Stage::Sealing(group);
+        }
+        Stage::Copying(group)
+    }
+}
+
+impl Stage {
+    fn swap_phase(&self) -> Option<Phase> {
+        match self {
+            Self::MarkingSwap(_, phase)
+            | Self::DeletingOld(.., phase)
+            | Self::Installing(_, phase) => Some(*phase),
+            _ => None,
+        }
+    }
+}
+
+fn read(segments: &Segments, cursor: Cursor, out: &mut LogEffects) -> Cursor {
+    let segment = &segments[segments.index_from(cursor.segment)];
+    let length = cursor.read_bytes.min(segment.bytes - cursor.position);
+    let (file, position) = (segment.log.clone(), u64::from(cursor.position));
+    out.push(FileEffect::Read { token: STEP, file, position, length });
+    cursor
+}
+
+/// Puts the cleaned segment in place of its group, in memory.
+fn replace_segments(cx: &mut CleanerContext<'_>, group: Group) -> Stage {
+    let (segments, output) = (&mut *cx.segments, group.output.segment);
+    let base = output.segment().base;
+    let (first, last) = (segments.index_from(base), segments.index_from(group.last));
+    let (next, sealed_end) = (segments[last + 1].base, cx.sealer.sealed_end(segments));
+    assert!(next <= sealed_end, "{}: only sealed segments are replaced", segments.partition());
+    cx.aborted.replace(base, next, output.aborted());
+    let (segment, offset_entries, time_entries) = output.into_segment();
+    let bytes = segment.bytes;
+    let old = segments.replace(first..=last, segment);
+    let (partition, before) = (segments.partition(), total_bytes(&old));
+    tracing::debug!(%partition, %base, segments = old.len(), before, bytes, "compacted segments");
+    cx.searcher.invalidate(segments, base, group.last);
+    cx.tail.forget_below(next);
+    let (mut files, mut remaining) = (Vec::new(), Vec::new());
+    for segment in &old {
+        // The producer snapshot at the start of the new segment stays.
+        let is_first = segment.base == base;
+        for (extension, file) in segment.files(segments.directory(), !is_first) {
+            if is_first || extension == names::LOG { &mut files } else { &mut remaining }
+                .push(file);
+        }
+    }
+    cx.deleter.revoke_replaced_by(&files);
+    let swapped = Swapped { base, next, offset_entries, time_entries, remaining };
+    Stage::DeletingOld(swapped, files, Phase::Rename)
+}

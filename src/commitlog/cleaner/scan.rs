@@ -1,0 +1,280 @@
+//! Processes the batches that a round reads: first into the offset map, then through the filter.
+
+use std::ops::Range;
+
+use base::{Map, Now, Offset, ProducerId};
+use bytes::Bytes;
+use records::{Batch, BatchHeader, StoredBatch};
+
+use super::{
+    Budget, CleanedSegment, CleanerContext, CleaningLimits, Corruption, Fate, Filter, Filtered,
+    Filtering, LastRecord, OffsetMap, OpenTransactions, Ordered, OrderedKeys, check_offsets,
+};
+use crate::segments::Segments;
+
+/// The size of one read, unless a single batch is larger.
+const READ_BYTES: u32 = 128 << 10;
+/// The uncompressed bytes that one turn processes, in about a millisecond.
+const TURN_PLAIN_BYTES: usize = 256 << 10;
+
+#[derive(Debug)]
+pub(super) struct Scan {
+    started_ms: i64,
+    /// The offsets whose keys are mapped. No segment at or after the end is cleaned. A full map or
+    /// a corrupt segment lowers the end.
+    dirty: Range<Offset>,
+    high_watermark: Offset,
+    hash_seed: u64,
+    map: OffsetMap,
+    is_map_complete: bool,
+    transactions: OpenTransactions,
+    /// Bytes that were read and not processed yet. They start with a batch.
+    unprocessed: Bytes,
+    /// That batch, if it has taken more than one turn.
+    current: Option<(StoredBatch, Work)>,
+}
+
+#[derive(Debug)]
+enum Work {
+    Mapping(Box<OrderedKeys>),
+    Filtering(Box<Filtering>),
+}
+
+/// The next batch to read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Cursor {
+    pub(super) segment: Offset,
+    pub(super) position: u32,
+    pub(super) read_bytes: u32,
+    /// The offset after the previous batch.
+    next_offset: Offset,
+}
+
+/// The destination of the retained batches.
+#[derive(Debug)]
+pub(super) struct Output {
+    pub(super) segment: CleanedSegment,
+    pub(super) last_records: Map<ProducerId, LastRecord>,
+}
+
+impl Cursor {
+    pub(super) fn at(segment: Offset) -> Self {
+        Self { segment, position: 0, read_bytes: READ_BYTES, next_offset: segment }
+    }
+
+    /// This cursor, or the start of the next segment below `limit` that has batches.
+    pub(super) fn next(self, segments: &Segments, limit: Offset) -> Option<Self> {
+        let (here, later) = segments[segments.index_from(self.segment)..].split_first()?;
+        if here.base < limit && self.position < here.bytes {
+            return Some(self);
+        }
+        let mut later = later.iter().take_while(|segment| segment.base < limit);
+        later.find(|segment| segment.bytes > 0).map(|segment| Self::at(segment.base))
+    }
+
+    /// Sizes the next read for the partial batch in `rest`, unless the segment ends within it.
+    fn fit_batch(
+        &mut self,
+        segments: &Segments,
+        rest: &Bytes,
+        has_moved: bool,
+    ) -> Result<(), String> {
+        let size = BatchHeader::stored(rest).and_then(|header| header.batch_bytes()).unwrap_or(0);
+        let size = u32::try_from(size).unwrap_or(u32::MAX);
+        let before = std::mem::replace(&mut self.read_bytes, size.max(READ_BYTES));
+        let remaining = segments[segments.index_from(self.segment)].bytes - self.position;
+        let is_torn = size > remaining || (!has_moved && self.read_bytes <= before);
+        if is_torn { Err("truncated batch".to_owned()) } else { Ok(()) }
+    }
+}
+
+impl Scan {
+    pub(super) fn new(
+        now: Now,
+        first_segment: Offset,
+        dirty: Range<Offset>,
+        high_watermark: Offset,
+        limits: &CleaningLimits,
+    ) -> Self {
+        let records_max = u64::try_from(dirty.end.0 - dirty.start.0).unwrap_or(0);
+        Self {
+            started_ms: now.wall_ms,
+            dirty,
+            high_watermark,
+            hash_seed: limits.hash_seed,
+            map: OffsetMap::new(limits.map_bytes, limits.map_load_factor, records_max),
+            is_map_complete: false,
+            transactions: OpenTransactions::new(first_segment),
+            unprocessed: Bytes::new(),
+            current: None,
+        }
+    }
+
+    pub(super) fn map(&self) -> &OffsetMap {
+        &self.map
+    }
+
+    /// The offset below which the round can clean, if the map reaches into the dirty part.
+    pub(super) fn mapped_end(&self) -> Option<Offset> {
+        let latest = self.map.latest().filter(|latest| *latest >= self.dirty.start)?;
+        Some(self.dirty.end.min(latest.plus(1)))
+    }
+
+    pub(super) fn next_to_map(&self, segments: &Segments, cursor: Cursor) -> Option<Cursor> {
+        if self.is_map_complete { None } else { cursor.next(segments, self.dirty.end) }
+    }
+
+    /// Ends the mapping before a corrupt segment. Returns false if that leaves nothing to clean.
+    /// The keys that it has already contributed only prove that newer records exist.
+    pub(super) fn end_map_before(&mut self, segment: Offset) -> bool {
+        let has_dirty_part = segment > self.dirty.start;
+        if has_dirty_part {
+            (self.dirty.end, self.is_map_complete) = (segment, true);
+        }
+        has_dirty_part
+    }
+
+    pub(super) fn start_filtering(&mut self, first_segment: Offset) {
+        // The map also covers the offsets that earlier rounds have removed.
+        self.map.reach(Offset(self.dirty.end.0 - 1));
+        self.transactions = OpenTransactions::new(first_segment);
+    }
+
+    pub(super) fn set_unprocessed(&mut self, bytes: Bytes) {
+        self.unprocessed = bytes;
+    }
+
+    pub(super) fn has_unprocessed(&self) -> bool {
+        !self.unprocessed.is_empty()
+    }
+
+    /// Processes one turn's share of the bytes that were read: into `output`, or else into the map.
+    /// An error is the reason why the cursor's segment cannot be cleaned.
+    pub(super) fn process(
+        &mut self,
+        cx: &CleanerContext<'_>,
+        cursor: &mut Cursor,
+        mut output: Option<&mut Output>,
+    ) -> Result<(), String> {
+        let mut rest = std::mem::take(&mut self.unprocessed);
+        let (total, mut budget) = (rest.len(), Budget::new(TURN_PLAIN_BYTES));
+        while !rest.is_empty() && (output.is_some() || !self.is_map_complete) {
+            if budget.is_spent() {
+                self.unprocessed = rest;
+                break;
+            }
+            let (stored, work) = match self.current.take() {
+                Some((stored, work)) => (stored, Some(work)),
+                None => {
+                    let Some(stored) = StoredBatch::read(&rest).map_err(reason)? else {
+                        return cursor.fit_batch(cx.segments, &rest, rest.len() < total);
+                    };
+                    let work = self.start_batch(cx, cursor, &stored.batch, output.is_none());
+                    (stored, work.map_err(reason)?)
+                }
+            };
+            let unfinished = match (work, output.as_deref_mut()) {
+                (Some(Work::Mapping(keys)), _) => {
+                    self.map_keys(&stored.batch, keys, &mut budget).map_err(reason)?
+                }
+                (Some(Work::Filtering(filtering)), Some(output)) => {
+                    self.filter(cx, &stored, filtering, output, &mut budget)?
+                }
+                _ => None,
+            };
+            if let Some(work) = unfinished {
+                self.current = Some((stored, work));
+                continue;
+            }
+            rest = rest.slice(stored.bytes.len()..);
+            cursor.position += u32::try_from(stored.bytes.len()).expect("a segment is below 2 GB");
+            cursor.next_offset = stored.batch.header().next_offset();
+            cursor.read_bytes = READ_BYTES;
+        }
+        Ok(())
+    }
+
+    /// Validates a batch. `None` if it has no keys for the map.
+    fn start_batch(
+        &mut self,
+        cx: &CleanerContext<'_>,
+        cursor: &Cursor,
+        batch: &Batch,
+        is_mapping: bool,
+    ) -> Result<Option<Work>, Corruption> {
+        batch.check_crc()?;
+        let segment_end = cx.segments.end_of(cx.segments.index_from(cursor.segment));
+        check_offsets(batch, cursor.segment, cursor.next_offset, segment_end)?;
+        let fate = self.transactions.pass(batch, cx.aborted, cx.segments.log_start_offset())?;
+        let (last_offset, seed) = (batch.header().last_offset(), self.hash_seed);
+        if !is_mapping {
+            return Ok(Some(Work::Filtering(Box::new(Filtering::new(batch, fate, seed)?))));
+        }
+        if fate != Fate::Records || last_offset < self.dirty.start {
+            self.map.reach(last_offset);
+            return Ok(None);
+        }
+        Ok(Some(Work::Mapping(Box::new(OrderedKeys::new(batch, seed)?))))
+    }
+
+    /// Adds the keys of a batch to the map. Returns the remaining work if the budget is spent.
+    fn map_keys(
+        &mut self,
+        batch: &Batch,
+        mut keys: Box<OrderedKeys>,
+        budget: &mut Budget,
+    ) -> Result<Option<Work>, Corruption> {
+        loop {
+            let record = match keys.advance(budget)? {
+                Ordered::Paused => return Ok(Some(Work::Mapping(keys))),
+                Ordered::Over => break,
+                Ordered::Record(record) => record,
+            };
+            let key = record.key.filter(|_| record.offset >= self.dirty.start);
+            if key.is_some_and(|key| !self.map.put(key, record.offset)) {
+                // The map is full, so the round ends before this record.
+                (self.dirty.end, self.is_map_complete) = (self.dirty.end.min(record.offset), true);
+                return Ok(None);
+            }
+        }
+        self.map.reach(batch.header().last_offset());
+        Ok(None)
+    }
+
+    /// Copies the retained records of a batch. Returns the remaining work if the budget is spent.
+    fn filter(
+        &self,
+        cx: &CleanerContext<'_>,
+        stored: &StoredBatch,
+        mut filtering: Box<Filtering>,
+        output: &mut Output,
+        budget: &mut Budget,
+    ) -> Result<Option<Work>, String> {
+        let filter = Filter {
+            map: &self.map,
+            now_ms: self.started_ms,
+            delete_retention_ms: cx.config.delete_retention_ms,
+            last_records: &output.last_records,
+            high_watermark: self.high_watermark,
+        };
+        let retained =
+            match filter.advance(&stored.batch, &mut filtering, budget).map_err(reason)? {
+                None => return Ok(Some(Work::Filtering(filtering))),
+                Some(Filtered::Nothing) => return Ok(None),
+                Some(Filtered::All) => stored.bytes.clone(),
+                Some(Filtered::Part(batch)) => batch.bytes().clone(),
+            };
+        if let Fate::Marker(Some(entry)) = filtering.fate() {
+            output.segment.push_aborted(entry);
+        }
+        // A batch can grow if its client compressed better than this broker does.
+        if !output.segment.push(&retained, cx.config.index_interval_bytes) {
+            return Err("the compacted data exceeds the segment size limit".to_owned());
+        }
+        Ok(None)
+    }
+}
+
+fn reason(error: impl ToString) -> String {
+    error.to_string()
+}

@@ -1,0 +1,108 @@
+//! Keeps `leader-epoch-checkpoint` in step with the leader epochs in memory.
+
+use std::ops::Deref;
+use std::path::Path;
+
+use api::IoResult;
+use base::{LeaderEpoch, Offset};
+
+use crate::atomic_file::AtomicFile;
+use crate::epochs::Epochs;
+use crate::step::{LogEffects, LogStep, Step};
+use crate::{checkpoint_format, names};
+
+/// Dereferences to the epochs, which change only through the cache.
+#[derive(Debug, Default)]
+pub(crate) struct EpochCache {
+    epochs: Epochs,
+    /// Whether the epochs have changed since the last write started.
+    is_dirty: bool,
+    /// The start of the first epoch added since then.
+    dirty_from: Option<Offset>,
+    in_flight: Option<AtomicFile>,
+    /// The start of the first epoch that the write in flight adds.
+    in_flight_from: Option<Offset>,
+}
+
+impl EpochCache {
+    pub(crate) fn load(&mut self, stored: Epochs) {
+        self.epochs = stored;
+    }
+
+    /// After a truncation, memory is newer than the file. The log may end below the requested
+    /// offset, at a batch boundary or before a gap.
+    pub(crate) fn reload(&mut self, stored: &Epochs, log_end: Offset) {
+        self.epochs.truncate_from_end(log_end);
+        self.is_dirty |= self.epochs != *stored;
+    }
+
+    pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) {
+        if self.epochs.assign(epoch, start) {
+            self.is_dirty = true;
+            self.dirty_from = Some(self.dirty_from.map_or(start, |from| from.min(start)));
+        }
+    }
+
+    pub(crate) fn truncate_from_start(&mut self, start: Offset) {
+        self.is_dirty |= self.epochs.truncate_from_start(start);
+    }
+
+    pub(crate) fn truncate_from_end(&mut self, end: Offset) {
+        self.is_dirty |= self.epochs.truncate_from_end(end);
+    }
+
+    pub(crate) fn replace(&mut self, epochs: &Epochs) {
+        self.is_dirty |= self.epochs != *epochs;
+        self.epochs = epochs.clone();
+    }
+
+    /// The start of the first epoch that the file may lack. Recovery must replay from there.
+    pub(crate) fn unpersisted_from(&self) -> Option<Offset> {
+        self.dirty_from.into_iter().chain(self.in_flight_from).min()
+    }
+
+    pub(crate) fn is_in_flight(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
+    pub(crate) fn is_persisted(&self) -> bool {
+        !self.is_dirty && !self.is_in_flight()
+    }
+
+    pub(crate) fn needs_write(&self) -> bool {
+        self.is_dirty && !self.is_in_flight()
+    }
+
+    pub(crate) fn write(&mut self, directory: &Path, out: &mut LogEffects) {
+        let path = directory.join(names::LEADER_EPOCH_CHECKPOINT);
+        let content = checkpoint_format::format_epochs(self.epochs.entries());
+        self.in_flight = Some(AtomicFile::replace(path, content, LogStep(Step::Epochs), out));
+        (self.is_dirty, self.in_flight_from) = (false, self.dirty_from.take());
+    }
+
+    /// Returns whether the write is complete. After an error, the cache is dirty again.
+    pub(crate) fn on_done(&mut self, result: IoResult<()>, out: &mut LogEffects) -> IoResult<bool> {
+        let Some(file) = &mut self.in_flight else { return Ok(false) };
+        let result = file.on_done(result, LogStep(Step::Epochs), out);
+        if result.is_err() {
+            (self.is_dirty, self.dirty_from) = (true, self.unpersisted_from());
+        }
+        if !matches!(result, Ok(false)) {
+            (self.in_flight, self.in_flight_from) = (None, None);
+        }
+        result
+    }
+
+    /// Forgets the write in flight. [`Self::unpersisted_from`] still limits the last checkpoint.
+    pub(crate) fn abandon(&mut self) {
+        self.in_flight = None;
+    }
+}
+
+impl Deref for EpochCache {
+    type Target = Epochs;
+
+    fn deref(&self) -> &Epochs {
+        &self.epochs
+    }
+}

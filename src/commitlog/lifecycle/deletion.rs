@@ -1,0 +1,120 @@
+//! Deletes a whole log: renames its directory, and removes it after `file.delete.delay.ms`.
+
+use std::path::{Path, PathBuf};
+
+use api::{FileEffect, IoErrorKind, IoResult};
+use base::{Duration, Instant, Now};
+
+use crate::deleter::SegmentDeleter;
+use crate::segments::Segments;
+use crate::step::{LogEffects, LogStep, RETRY_BACKOFF, Step, ignore_missing};
+
+const STEP: LogStep = LogStep(Step::DeleteLog);
+
+#[derive(Debug)]
+pub(crate) struct Deletion {
+    /// The new path of the directory.
+    path: PathBuf,
+    stage: Stage,
+    has_failed_before: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// Effects are still in flight. A late one could hit the files of a new log of the same name.
+    Draining,
+    Renaming,
+    Scheduled(Instant),
+    /// The rename must be durable before any file is unlinked. Otherwise a power loss could restore
+    /// the old name without `partition.metadata`, and the next topic of that name would adopt it.
+    SyncingParent,
+    Unlinking,
+}
+
+pub(crate) enum DeletionProgress {
+    Pending,
+    /// The disk is full, and [`Deletion::rename`] must be called again.
+    Postponed,
+    Renamed,
+    Done,
+}
+
+impl Deletion {
+    pub(crate) fn new(path: PathBuf) -> Self {
+        Self { path, stage: Stage::Draining, has_failed_before: false }
+    }
+
+    /// For a directory that already has the name of a deleted log.
+    pub(crate) fn scheduled(path: PathBuf, due: Instant) -> Self {
+        Self { stage: Stage::Scheduled(due), ..Self::new(path) }
+    }
+
+    pub(crate) fn due(&self) -> Option<Instant> {
+        if let Stage::Scheduled(due) = self.stage { Some(due) } else { None }
+    }
+
+    /// Whether [`Self::due`] is the end of a backoff.
+    pub(crate) fn has_failed_before(&self) -> bool {
+        self.has_failed_before
+    }
+
+    /// Renames the directory, unless that has started. The log must have no effect in flight.
+    pub(crate) fn rename(
+        &mut self,
+        segments: &Segments,
+        deleter: &mut SegmentDeleter,
+        out: &mut LogEffects,
+    ) {
+        if self.stage == Stage::Draining {
+            self.stage = Stage::Renaming;
+            let files = segments.log_files().chain(deleter.take_files()).collect();
+            let (from, to) = (segments.directory().into(), self.path.clone());
+            out.push(FileEffect::Rename { token: STEP, from, to, files });
+        }
+    }
+
+    pub(crate) fn unlink_if_due(&mut self, due_by: Instant, out: &mut LogEffects) {
+        if self.due().is_some_and(|due| due <= due_by) {
+            self.stage = Stage::SyncingParent;
+            let directory = self.path.parent().map(Path::to_path_buf).unwrap_or_default();
+            out.push(FileEffect::SyncDirectory { token: STEP, directory });
+        }
+    }
+
+    pub(crate) fn on_done(
+        &mut self,
+        now: Now,
+        delay: Duration,
+        segments: &Segments,
+        result: IoResult<()>,
+        out: &mut LogEffects,
+    ) -> IoResult<DeletionProgress> {
+        let is_refused = match ignore_missing(result) {
+            Err(cause) if cause.kind == IoErrorKind::NoSpace => {
+                let partition = segments.partition();
+                tracing::warn!(%partition, %cause, "log deletion failed; retrying");
+                true
+            }
+            result => result.map(|()| false)?,
+        };
+        let (stage, progress) = match self.stage {
+            Stage::Draining | Stage::Scheduled(_) => {
+                unreachable!("no deletion effect is in flight")
+            }
+            Stage::Renaming if is_refused => (Stage::Draining, DeletionProgress::Postponed),
+            Stage::Renaming => (Stage::Scheduled(now.mono + delay), DeletionProgress::Renamed),
+            _ if is_refused => {
+                self.has_failed_before = true;
+                (Stage::Scheduled(now.mono + RETRY_BACKOFF), DeletionProgress::Pending)
+            }
+            Stage::SyncingParent => {
+                let (path, files) = (self.path.clone(), segments.log_files().collect());
+                out.push(FileEffect::Remove { token: STEP, path, files });
+                (Stage::Unlinking, DeletionProgress::Pending)
+            }
+            Stage::Unlinking => (Stage::Unlinking, DeletionProgress::Done),
+        };
+        self.stage = stage;
+        Ok(progress)
+    }
+}

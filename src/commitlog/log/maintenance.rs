@@ -1,0 +1,272 @@
+//! Routes background work on an open log: retention, segment deletion and compaction.
+
+use api::{FileOutcome, IoErrorKind, IoResult};
+use base::{Instant, Now, Offset};
+
+use super::{Handled, Log};
+use crate::cleaner::{Cleanable, Cleaner, CleanerContext, CleanerError, CleaningLimits};
+use crate::lifecycle::{Deletion, LogState};
+use crate::retention;
+use crate::step::{LogEffects, LogEvent, ignore_missing};
+
+/// An offset that the log does not hold (OFFSET_OUT_OF_RANGE).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("offset {offset} is outside {log_start_offset}..={end_offset}")]
+pub struct OffsetOutOfRange {
+    /// The requested offset.
+    pub offset: Offset,
+    /// The log start offset.
+    pub log_start_offset: Offset,
+    /// The written end offset.
+    pub end_offset: Offset,
+}
+
+/// Retention and segment deletion.
+impl Log {
+    /// Raises the log start offset to `new_start`, and deletes the segments below it. The caller
+    /// has limited it to the high watermark.
+    ///
+    /// # Errors
+    /// `new_start` is beyond the written end offset.
+    pub fn delete_records(
+        &mut self,
+        now: Now,
+        new_start: Offset,
+        out: &mut LogEffects,
+    ) -> Result<(), OffsetOutOfRange> {
+        let (log_start_offset, end_offset) = (self.log_start_offset(), self.written_end_offset());
+        if new_start > end_offset {
+            return Err(OffsetOutOfRange { offset: new_start, log_start_offset, end_offset });
+        }
+        if new_start > log_start_offset && self.state() == LogState::Open {
+            self.raise_log_start(now, new_start, out);
+        }
+        Ok(())
+    }
+
+    /// Deletes the expired segments below the high watermark `up_to`. Call it every
+    /// `log.retention.check.interval.ms`. A call may only look up timestamps, or roll an expired
+    /// active segment, and leave the deletion to the next one.
+    pub fn apply_retention(
+        &mut self,
+        now: Now,
+        up_to: Offset,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        if !self.lifecycle.is_idle() {
+            return;
+        }
+        self.delete_segments_below_start(now, out);
+        let (end, count) = (self.end_offset(), self.segments.len());
+        let can_roll = self.appender.is_idle() && self.segments.active().bytes > 0;
+        if self.needs_space && self.log_start_offset() == end && can_roll {
+            // Only a sealed segment can be deleted.
+            return self.roll_empty(now, end, out);
+        }
+        if !self.config.delete_by_retention
+            || (self.config.retention_ms.is_some()
+                && !self.searcher.load_timestamps(&self.segments, 0..count - 1, out))
+        {
+            return;
+        }
+        let expired = retention::expired_count(now, &self.segments, &self.config);
+        if expired == count && can_roll && up_to >= end {
+            self.roll_empty(now, end, out);
+        }
+        let ends = self.segments.iter().skip(1).take(expired).map(|next| next.base);
+        let reached = ends.take_while(|end| *end <= up_to).last();
+        let new_start = reached.map(|end| end.min(self.sealer.sealed_end(&self.segments)));
+        if let Some(log_start_offset) = new_start.filter(|it| *it > self.log_start_offset()) {
+            events.push(LogEvent::StartMoved { log_start_offset });
+            self.raise_log_start(now, log_start_offset, out);
+        }
+    }
+
+    /// Expires idle producers. Call it every `producer.id.expiration.check.interval.ms`.
+    pub fn expire_producers(&mut self, now: Now) {
+        self.producers.expire(now.wall_ms, self.config.producer_id_expiration_ms);
+        if self.producers.is_full() {
+            tracing::warn!(
+                partition = %self.partition(),
+                "too many producer ids, refusing new ones; lower producer.id.expiration.ms"
+            );
+        }
+    }
+
+    fn raise_log_start(&mut self, now: Now, offset: Offset, out: &mut LogEffects) {
+        self.segments.set_log_start_offset(offset);
+        self.epochs.truncate_from_start(offset);
+        self.write_epochs(now, out);
+        self.delete_segments_below_start(now, out);
+        self.assert_offsets();
+    }
+
+    /// Deletes the oldest segment if it is sealed and below the log start offset. The end of that
+    /// deletion, of a seal and of a cleaning round each call this again.
+    pub(super) fn delete_segments_below_start(&mut self, now: Now, out: &mut LogEffects) {
+        if self.lifecycle.is_idle()
+            && !self.deleter.is_deleting_segment()
+            && !self.cleaner.is_swapping()
+            && self.segments.get(1).is_some_and(|next| next.base <= self.log_start_offset())
+            && self.segments[0].base < self.sealer.sealed_end(&self.segments)
+        {
+            self.stop_cleaning(out);
+            let due = now.mono + self.config.file_delete_delay;
+            self.deleter.delete_oldest(&mut self.segments, due, out);
+            self.searcher.clear_cache();
+            self.aborted.truncate_from_start(self.segments[0].base);
+        }
+    }
+
+    pub(super) fn on_marked_deleted(
+        &mut self,
+        now: Now,
+        file: (Offset, &'static str),
+        mut result: IoResult<()>,
+        out: &mut LogEffects,
+    ) -> Handled {
+        // The file of a deleted log is removed with its directory.
+        if self.lifecycle.is_deleted() {
+            result =
+                result.or_else(|it| if it.kind == IoErrorKind::NoSpace { Ok(()) } else { Err(it) });
+        }
+        if self.deleter.on_marked(&self.segments, file, result, out)? {
+            self.schedule_retry(now);
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_segment_deleted(
+        &mut self,
+        now: Now,
+        result: IoResult<()>,
+        out: &mut LogEffects,
+    ) -> Handled {
+        ignore_missing(result)?;
+        self.deleter.on_directory_synced();
+        self.delete_segments_below_start(now, out);
+        Ok(())
+    }
+
+    pub(super) fn defers_unlinks(&self) -> bool {
+        self.deleter.is_paused() || self.lifecycle.is_moving_files()
+    }
+
+    /// A deletion that has failed keeps its backoff.
+    pub(super) fn skips_delete_delay(&self) -> bool {
+        self.needs_space && !self.lifecycle.deletion().is_some_and(Deletion::has_failed_before)
+    }
+
+    pub(super) fn unlink_due(&mut self, now: Now, out: &mut LogEffects) {
+        if self.defers_unlinks() {
+            return;
+        }
+        let due_by = if self.skips_delete_delay() { Instant::FAR_FUTURE } else { now.mono };
+        self.deleter.unlink_due(due_by, out);
+        if let Some(deletion) = self.lifecycle.deletion_mut() {
+            deletion.unlink_if_due(due_by, out);
+        }
+    }
+}
+
+/// Compaction.
+impl Log {
+    /// The cleaner checkpoint; `None` if the log was never cleaned.
+    pub fn first_dirty_offset(&self) -> Option<Offset> {
+        self.cleaner.first_dirty()
+    }
+
+    /// Whether a cleaning round is in progress.
+    pub fn is_cleaning(&self) -> bool {
+        self.cleaner.is_cleaning()
+    }
+
+    /// The dirty part below the last stable offset `up_to`, if the log is due for cleaning. Unknown
+    /// timestamps are looked up for the next call.
+    pub fn cleanable(
+        &mut self,
+        now: Now,
+        up_to: Offset,
+        out: &mut LogEffects,
+    ) -> Option<Cleanable> {
+        if !self.config.compact || !self.lifecycle.is_idle() || self.is_cleaning() {
+            return None;
+        }
+        let (cleaner, mut cx) = self.cleaner();
+        cleaner.cleanable(now, &mut cx, up_to, out)
+    }
+
+    /// Starts a cleaning round below the last stable offset `up_to`. [`LogEvent::Cleaned`] follows.
+    /// The batch that ends at the high watermark stays, even if empty, so consumers reach it.
+    ///
+    /// # Panics
+    /// If the log is not open, or is being cleaned, truncated or renamed; see [`Log::cleanable`].
+    pub fn clean(
+        &mut self,
+        now: Now,
+        up_to: Offset,
+        high_watermark: Offset,
+        limits: CleaningLimits,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        assert!(self.lifecycle.is_idle() && !self.is_cleaning(), "only an idle log is cleaned");
+        let (cleaner, mut cx) = self.cleaner();
+        cleaner.start(now, &mut cx, (up_to, high_watermark), limits, out, events);
+    }
+
+    /// Aborts the cleaning round. A swap of segments that has started is completed first.
+    pub fn stop_cleaning(&mut self, out: &mut LogEffects) {
+        let (cleaner, mut cx) = self.cleaner();
+        cleaner.stop(&mut cx, out);
+    }
+
+    pub(super) fn on_cleaning(
+        &mut self,
+        now: Now,
+        outcome: FileOutcome,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) -> Handled {
+        match self.cleaner.on_file(now, &self.segments, outcome) {
+            Ok(()) => {}
+            Err(CleanerError::Retriable(cause)) => self.retry_later(now, cause)?,
+            Err(CleanerError::Fatal(cause)) => return Err(cause.into()),
+        }
+        self.advance_cleaner(now, out, events);
+        if !self.is_cleaning() {
+            // The log start offset may have advanced during the swap.
+            self.delete_segments_below_start(now, out);
+        }
+        Ok(())
+    }
+
+    pub(super) fn advance_cleaner(
+        &mut self,
+        now: Now,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        let (cleaner, mut cx) = self.cleaner();
+        cleaner.advance(now, &mut cx, out, events);
+        if self.cleaner.is_swapping() {
+            self.assert_offsets();
+        }
+    }
+
+    fn cleaner(&mut self) -> (&mut Cleaner, CleanerContext<'_>) {
+        let cx = CleanerContext {
+            config: &self.config,
+            producers: &self.producers,
+            sealer: &self.sealer,
+            segments: &mut self.segments,
+            aborted: &mut self.aborted,
+            deleter: &mut self.deleter,
+            searcher: &mut self.searcher,
+            tail: &mut self.tail,
+            is_log_deleted: self.lifecycle.is_deleted(),
+        };
+        (&mut self.cleaner, cx)
+    }
+}

@@ -1,0 +1,431 @@
+//! Drives the operations of `lifecycle.rs`: recovery, truncation, renaming, closing and deletion.
+
+use api::{FileOutcome, IoResult};
+use base::{Now, Offset, Uuid};
+
+use super::{Handled, Log};
+use crate::config::{Checkpoints, LogParams};
+use crate::lifecycle::{
+    Deletion, DeletionProgress, Input, LogState, Operation, Rename, RenameProgress, Truncation,
+    TruncationPlan, TruncationTarget,
+};
+use crate::names;
+use crate::recovery::{Progress, Recovered, Recovery};
+use crate::searcher::Searcher;
+use crate::step::{LogEffects, LogEvent, ignore_missing};
+use crate::syncer::Syncer;
+use crate::write_back::WriteBack;
+
+impl Log {
+    /// Continues the operation that waits for other effects, after each outcome.
+    pub(super) fn advance_lifecycle(
+        &mut self,
+        now: Now,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        match (self.state(), self.lifecycle.operation()) {
+            (LogState::Closing, _) => self.advance_close(now, out, events),
+            (LogState::Removing, _) => self.advance_deletion(out),
+            (_, Some(&Operation::Draining(target))) => self.try_truncate(now, target, out, events),
+            _ => {}
+        }
+    }
+
+    /// Whether the write path has an effect in flight.
+    pub(super) fn is_writing(&self) -> bool {
+        self.appender.is_in_flight()
+            || self.syncer.is_in_flight()
+            || self.sealer.is_in_flight()
+            || self.write_back.is_in_flight()
+            || self.aborted_writer.is_in_flight()
+    }
+
+    /// Whether a component that changes files has an effect in flight.
+    fn is_changing_files(&self) -> bool {
+        self.is_writing()
+            || self.epochs.is_in_flight()
+            || !self.cleaner.is_idle()
+            || self.deleter.is_deleting_segment()
+    }
+}
+
+/// Recovery.
+impl Log {
+    /// Whether the log cannot open until the disk has space.
+    pub fn waits_for_space(&self) -> bool {
+        let operation = self.lifecycle.operation();
+        matches!(operation, Some(Operation::Recovering(it)) if it.waits_for_space())
+    }
+
+    pub(super) fn on_recovery(
+        &mut self,
+        now: Now,
+        outcome: FileOutcome,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) -> Handled {
+        let is_deleted = self.lifecycle.is_deleted();
+        let Some(Operation::Recovering(recovery)) = self.lifecycle.operation_mut() else {
+            return Ok(());
+        };
+        let is_reload = recovery.is_reload();
+        match recovery.on_file(now, outcome, out)? {
+            Progress::Pending => {}
+            Progress::NoSpace(cause) => {
+                events.extend(cause.map(|cause| LogEvent::NoSpace { cause }));
+                match recovery.is_stalled() {
+                    true if is_deleted => self.lifecycle.apply(Input::Finish),
+                    true => self.schedule_retry(now),
+                    false => {}
+                }
+            }
+            Progress::Done(recovered) => {
+                let event = self.load(now, *recovered, is_reload);
+                self.lifecycle.apply(Input::Finish);
+                if is_deleted {
+                    return Ok(());
+                }
+                if is_reload && self.segments.active().bytes > 0 {
+                    // Slices rely on the bytes of a truncated segment never being overwritten.
+                    self.roll_empty(now, self.end_offset(), out);
+                }
+                self.assert_loaded();
+                events.push(event);
+                self.write_epochs(now, out);
+            }
+            Progress::Stray => {
+                self.lifecycle.apply(Input::Stray);
+                events.extend((!is_deleted).then_some(LogEvent::Stray));
+            }
+            Progress::Unreadable(sentence) => {
+                self.lifecycle.apply(Input::Fail);
+                events.push(LogEvent::Unreadable { sentence });
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives each component its recovered state. Returns the event that reports it.
+    fn load(&mut self, now: Now, recovered: Recovered, is_reload: bool) -> LogEvent {
+        let Recovered { log_start_offset, end_offset, cases, .. } = recovered;
+        let flushed_end = if is_reload {
+            // After a truncation, memory is newer than the files.
+            self.epochs.reload(&recovered.epochs, end_offset);
+            self.aborted.truncate_from_end(end_offset);
+            self.syncer.flushed_end().min(end_offset)
+        } else {
+            self.epochs.load(recovered.epochs);
+            self.aborted = recovered.aborted;
+            self.deleter
+                .schedule(now.mono + self.config.file_delete_delay, recovered.deleted_files);
+            recovered.flushed_end_offset
+        };
+        let active = (recovered.index, recovered.first_timestamp);
+        self.segments.load(now, recovered.segments, (log_start_offset, end_offset), active);
+        let active = self.segments.active_mut();
+        active.aborted_entries = self.aborted.between(active.base, end_offset).len();
+        self.syncer = Syncer::new(flushed_end, active.base);
+        self.write_back = WriteBack::new(&self.segments);
+        self.producers = recovered.producers;
+        self.appender.reset();
+        self.cleaner.truncate_to(end_offset);
+        match is_reload {
+            true => LogEvent::Truncated { end_offset },
+            false => LogEvent::Opened { log_start_offset, end_offset, cases },
+        }
+    }
+}
+
+/// Truncation.
+impl Log {
+    /// The highest recovery point that stays valid through a truncation to `offset`.
+    pub fn recovery_point_after_truncation(&self, offset: Offset) -> Offset {
+        let containing = self.segments.get(self.segments.index_containing(offset));
+        containing.map_or(offset, |segment| segment.base.min(offset))
+    }
+
+    /// Removes the records from `offset` on, and lowers the log start offset to it if necessary.
+    /// Appends are rejected until [`LogEvent::Truncated`]. Checkpoints above `offset` must be
+    /// lowered first, or a crash would apply them to the new records.
+    ///
+    /// # Panics
+    /// If the log is not open, or is being truncated or renamed.
+    pub fn truncate_to(
+        &mut self,
+        now: Now,
+        offset: Offset,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        self.lifecycle.apply(Input::Truncate(TruncationTarget { offset, is_full: false }));
+        self.advance_lifecycle(now, out, events);
+    }
+
+    /// Like [`Log::truncate_to`], but deletes every record and restarts the log at `offset`, which
+    /// may be beyond its end.
+    pub fn begin_anew(
+        &mut self,
+        now: Now,
+        offset: Offset,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        self.lifecycle.apply(Input::Truncate(TruncationTarget { offset, is_full: true }));
+        self.advance_lifecycle(now, out, events);
+    }
+
+    /// Starts the truncation once everything is written and sealed, and its position is known.
+    fn try_truncate(
+        &mut self,
+        now: Now,
+        target: TruncationTarget,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        self.flush_turn(now, out);
+        self.stop_cleaning(out);
+        if self.is_changing_files() || !self.appender.is_idle() || self.sealer.oldest().is_some() {
+            return;
+        }
+        if target.offset >= self.end_offset() && !target.is_full {
+            self.lifecycle.apply(Input::Finish);
+            // An epoch without records may start here.
+            self.epochs.truncate_from_end(target.offset);
+            self.write_epochs(now, out);
+            events.push(LogEvent::Truncated { end_offset: self.end_offset() });
+        } else if let Some(plan) = target.plan(&self.segments, &self.searcher) {
+            self.start_truncation(plan, target.is_full);
+            self.advance_truncation(now, out);
+        } else {
+            // Any search outcome leads here again, so a refusal needs no retry timer.
+            self.searcher.locate(&self.segments, target.offset, out);
+        }
+    }
+
+    fn start_truncation(&mut self, plan: TruncationPlan, is_full: bool) {
+        let truncation = Truncation::new(&mut self.segments, plan);
+        self.lifecycle.apply(Input::StartTruncation(Box::new(truncation)));
+        let (offset, from) = (plan.offset, if is_full { Offset(0) } else { plan.offset });
+        self.searcher = Searcher::default();
+        self.tail.clear();
+        self.epochs.truncate_from_end(from);
+        self.aborted.truncate_from_end(from);
+        self.cleaner.truncate_to(offset);
+        self.syncer.truncate_to(offset);
+        let (point, start) = (self.recovery_point(), self.log_start_offset());
+        assert!(
+            point.max(start) <= offset,
+            "{}: recovery point {point} or log start {start} is above the truncation to {offset}",
+            self.partition()
+        );
+    }
+
+    pub(super) fn on_truncation_step(
+        &mut self,
+        now: Now,
+        result: IoResult<()>,
+        out: &mut LogEffects,
+    ) -> Handled {
+        ignore_missing(result)?;
+        self.advance_truncation(now, out);
+        Ok(())
+    }
+
+    /// Takes the next step on the files, and reloads the log after the last one.
+    fn advance_truncation(&mut self, now: Now, out: &mut LogEffects) {
+        let Some(Operation::Truncating(truncation)) = self.lifecycle.operation_mut() else {
+            return;
+        };
+        let delay = self.config.file_delete_delay;
+        if !truncation.advance(now, delay, &mut self.segments, &mut self.deleter, out) {
+            return;
+        }
+        // The reload deletes the remaining segments if the log now ends below its start offset.
+        self.deleter.revoke_replaced_by(&self.segments.log_files().collect::<Vec<_>>());
+        let found = Checkpoints {
+            clean_shutdown: true,
+            recovery_point: self.flushed_end_offset(),
+            log_start_offset: self.log_start_offset(),
+            first_dirty: self.first_dirty_offset(),
+            required_end: Offset(0),
+        };
+        let params = LogParams {
+            directory: self.path().into(),
+            partition: self.partition().clone(),
+            topic_id: self.topic_id,
+            sets_strays_aside: false,
+            config: self.config.clone(),
+        };
+        self.lifecycle.apply(Input::Reload(Box::new(Recovery::reload(params, found, out))));
+    }
+}
+
+/// Renaming.
+impl Log {
+    /// Renames the directory within its log directory. [`LogEvent::Moved`] follows when that is
+    /// durable. The log then stays paused until the next rename or [`Log::live_on`].
+    ///
+    /// # Panics
+    /// Unless [`Log::is_settled`].
+    pub fn rename(&mut self, name: &str, out: &mut LogEffects) {
+        self.live_on();
+        assert!(
+            self.is_settled(),
+            "{}: a log is renamed while its files are in use",
+            self.partition()
+        );
+        let mut rename = Rename::new(self.path().with_file_name(name));
+        rename.start(&self.segments, &self.deleter, out);
+        self.lifecycle.apply(Input::Rename(rename));
+    }
+
+    /// Cancels a rename that waits for disk space. Returns whether there was one.
+    pub fn stop_renaming(&mut self) -> bool {
+        self.finish_rename_if(Rename::is_stalled)
+    }
+
+    /// Unlinks no file until the next rename or [`Log::live_on`], so that the log stays
+    /// [`Log::is_settled`].
+    pub fn keep_still(&mut self) {
+        self.deleter.set_paused(true);
+    }
+
+    /// Resumes appends and background work after a rename or [`Log::keep_still`].
+    pub fn live_on(&mut self) {
+        self.deleter.set_paused(false);
+        self.finish_rename_if(Rename::is_done);
+    }
+
+    fn finish_rename_if(&mut self, condition: fn(&Rename) -> bool) -> bool {
+        let holds =
+            matches!(self.lifecycle.operation(), Some(Operation::Renaming(it)) if condition(it));
+        if holds {
+            self.lifecycle.apply(Input::Finish);
+        }
+        holds
+    }
+
+    pub(super) fn on_rename_step(
+        &mut self,
+        now: Now,
+        result: IoResult<()>,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) -> Handled {
+        let Some(Operation::Renaming(rename)) = self.lifecycle.operation_mut() else {
+            return Ok(());
+        };
+        match rename.on_done(&mut self.segments, result, out)? {
+            RenameProgress::Pending => {}
+            RenameProgress::Postponed => self.schedule_retry(now),
+            RenameProgress::Done => {
+                if self.lifecycle.is_deleted() {
+                    self.live_on();
+                }
+                events.push(LogEvent::Moved);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Closing and deletion.
+impl Log {
+    /// Writes and seals everything, unless the log is not open. [`LogEvent::Closed`] follows. A
+    /// truncation that has not started is cancelled.
+    ///
+    /// # Panics
+    /// If the log is being renamed.
+    pub fn close(&mut self, now: Now, out: &mut LogEffects, events: &mut Vec<LogEvent>) {
+        if self.state() == LogState::Open {
+            self.lifecycle.apply(Input::Close);
+            self.advance_close(now, out, events);
+        }
+    }
+
+    fn advance_close(&mut self, now: Now, out: &mut LogEffects, events: &mut Vec<LogEvent>) {
+        self.flush_turn(now, out);
+        self.stop_cleaning(out);
+        if !self.appender.is_idle() || !self.cleaner.is_idle() {
+            return;
+        }
+        let end_offset = self.end_offset();
+        if !self.lifecycle.is_sealing() {
+            self.lifecycle.apply(Input::Seal);
+            self.sealer.push(self.segments.active_as_rolled(), self.producers.snapshot(end_offset));
+            self.seal_next(out);
+        }
+        if self.sealer.oldest().is_none()
+            && !self.syncer.is_in_flight()
+            && self.epochs.is_persisted()
+        {
+            self.lifecycle.apply(Input::Finish);
+            self.searcher.cancel_all();
+            self.tail.clear();
+            events.push(LogEvent::Closed { end_offset });
+        }
+    }
+
+    /// Deletes the log. Once no effect is in flight, its directory gets a name made with `unique`
+    /// ([`LogEvent::Renamed`]). It is removed after `file.delete.delay.ms` ([`LogEvent::Removed`]),
+    /// so that slices that are being sent stay readable.
+    ///
+    /// # Panics
+    /// If the log is already deleted.
+    pub fn remove(&mut self, unique: Uuid, out: &mut LogEffects) {
+        let path = self.path().with_file_name(names::deleted_folder(self.partition(), unique));
+        self.start_deletion(Deletion::new(path));
+        // Nothing that a full disk has refused is worth a retry now.
+        self.retry_at = None;
+        self.appender.cancel_postponed_rollback();
+        self.deleter.cancel_retry();
+        self.stop_cleaning(out);
+        self.advance_deletion(out);
+    }
+
+    /// Like [`Log::remove`], for a log that was already renamed to the name of a deleted one.
+    pub fn remove_renamed(&mut self, now: Now) {
+        let due = now.mono + self.config.file_delete_delay;
+        self.start_deletion(Deletion::scheduled(self.path().into(), due));
+        self.searcher.clear_cache();
+    }
+
+    fn start_deletion(&mut self, deletion: Deletion) {
+        self.lifecycle.apply(Input::Delete(Box::new(deletion)));
+        self.deleter.set_paused(false);
+        self.tail.clear();
+    }
+
+    /// Renames the directory once no effect is in flight.
+    pub(super) fn advance_deletion(&mut self, out: &mut LogEffects) {
+        self.searcher.cancel_queued();
+        if self.retry_at.is_none()
+            && !self.is_changing_files()
+            && self.searcher.is_idle()
+            && let Some(deletion) = self.lifecycle.deletion_mut()
+        {
+            deletion.rename(&self.segments, &mut self.deleter, out);
+        }
+    }
+
+    pub(super) fn on_deletion_step(
+        &mut self,
+        now: Now,
+        result: IoResult<()>,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) -> Handled {
+        let deletion = self.lifecycle.deletion_mut().expect("the log is being deleted");
+        match deletion.on_done(now, self.config.file_delete_delay, &self.segments, result, out)? {
+            DeletionProgress::Pending => {}
+            DeletionProgress::Postponed => self.schedule_retry(now),
+            DeletionProgress::Renamed => events.push(LogEvent::Renamed),
+            DeletionProgress::Done => {
+                self.lifecycle.apply(Input::Finish);
+                events.push(LogEvent::Removed);
+            }
+        }
+        Ok(())
+    }
+}

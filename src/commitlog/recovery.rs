@@ -1,0 +1,714 @@
+//! Creates a log's files, or loads and repairs those of an earlier run (`LogLoader`).
+//!
+//! A segment is either loaded, or recovered: every batch is validated and the indexes are rebuilt.
+//! The log ends at the first invalid byte, and later segments are deleted. Those deletions, and the
+//! records above the recovery point, are synced before the log opens. `docs/recovery.md` lists the
+//! cases.
+
+mod completion;
+mod gap;
+mod listing;
+mod producers;
+mod rebuild;
+mod swap;
+mod walk;
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::path::PathBuf;
+
+use api::{DirectoryEntry, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult};
+use base::{Now, Offset};
+use bytes::Bytes;
+use records::BatchHeader;
+
+use crate::aborted::{self, Aborted};
+use crate::atomic_file::AtomicFile;
+use crate::batch_positions::BatchPositions;
+use crate::checkpoint_format;
+use crate::config::{Checkpoints, LogParams};
+use crate::epochs::Epochs;
+use crate::index::SegmentIndex;
+use crate::names;
+use crate::producers::Producers;
+use crate::recovery_case::{Case, Cases};
+use crate::scan::{Invalid, Scanner};
+use crate::segment::{Segment, SegmentFiles};
+use crate::step::{LogStep, Step};
+
+use producers::{ProducersStage, Resume};
+use rebuild::Rebuild;
+use swap::{Swap, SwapProgress};
+use walk::Walk;
+
+/// The largest checkpoint or metadata file that is read, in bytes.
+const TEXT_BYTES_MAX: u32 = 4 << 20;
+/// The largest index file that is loaded, in bytes.
+const INDEX_BYTES_MAX: u32 = 64 << 20;
+/// The largest `.txnindex` that is loaded: enough for a segment of nothing but markers.
+const ABORTED_BYTES_MAX: u32 = 1 << 30;
+const STEP: LogStep = LogStep(Step::Recovery);
+
+type Out = Vec<FileEffect<LogStep>>;
+
+/// The state with which a log opens.
+#[derive(Debug)]
+pub(crate) struct Recovered {
+    pub(crate) segments: Vec<Segment>,
+    /// The indexes of the active segment.
+    pub(crate) index: SegmentIndex,
+    /// The largest timestamp of the active segment's first batch.
+    pub(crate) first_timestamp: Option<i64>,
+    pub(crate) epochs: Epochs,
+    pub(crate) producers: Producers,
+    pub(crate) aborted: Aborted,
+    pub(crate) log_start_offset: Offset,
+    pub(crate) end_offset: Offset,
+    pub(crate) flushed_end_offset: Offset,
+    /// Files that were renamed to `.deleted`, and must be unlinked later.
+    pub(crate) deleted_files: Vec<FileRef>,
+    pub(crate) cases: Cases,
+}
+
+#[derive(Debug)]
+pub(crate) enum Progress {
+    Pending,
+    Done(Box<Recovered>),
+    /// The log has files that must not be changed.
+    Unreadable(String),
+    /// The directory belonged to another topic, and was renamed.
+    Stray,
+    /// The disk is full, and [`Recovery::retry`] must follow. The error is reported once.
+    NoSpace(Option<IoError>),
+}
+
+/// Has one effect, or one group of effects, in flight at a time.
+#[derive(Debug)]
+pub(crate) struct Recovery {
+    params: LogParams,
+    mode: Mode,
+    found: Checkpoints,
+    waits_for_space: bool,
+    in_flight: usize,
+    stage: Stage,
+    waiting: VecDeque<SegmentFiles>,
+    has_metadata: bool,
+    has_epochs: bool,
+    epochs: Epochs,
+    epochs_changed: bool,
+    rebuild: Rebuild,
+    segments: Vec<Segment>,
+    last: Last,
+    /// After a crash, the segments from this base offset on are recovered.
+    recovers_from: Offset,
+    /// The base offsets of the recovered segments, whose `.txnindex` is rewritten.
+    recovered: Vec<Offset>,
+    deleted_files: Vec<FileRef>,
+    /// Files to remove before the log opens, because a new segment could reuse their names.
+    leftovers: Vec<String>,
+    /// Whether removals are in progress that must be durable before the log is open.
+    must_sync_directory: bool,
+    cases: Cases,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mode {
+    /// Creates a log that starts at this offset.
+    Create(Offset),
+    Open(Checkpoints),
+    /// Follows a truncation. The `.deleted` files are already scheduled, and stay.
+    Reload(Checkpoints),
+}
+
+/// The state of the segment that was loaded last.
+#[derive(Debug, Default)]
+struct Last {
+    index: SegmentIndex,
+    first_timestamp: Option<i64>,
+    end: Offset,
+}
+
+#[derive(Debug)]
+enum Stage {
+    CreatingDirectory,
+    Listing,
+    RenamingStray,
+    /// An interrupted swap is resolved, and the directory is then listed again.
+    Swapping(Box<Swap>),
+    ReadingEpochs,
+    ReadingMetadata,
+    WritingMetadata(AtomicFile),
+    Producers(ProducersStage),
+    LoadingAborted(SegmentFiles),
+    LoadingOffsets(SegmentFiles),
+    LoadingTimes(SegmentFiles, Bytes),
+    LoadingFirst(Box<Walk>),
+    Walking(Box<Walk>),
+    /// A gap follows this segment, whose `.timeindex` is being read.
+    CheckingGap(Box<Walk>),
+    /// The log ends in this segment, and the later ones are renamed to `.deleted`.
+    DeletingLaterSegments {
+        walk: Box<Walk>,
+        outstanding: u32,
+        /// Whether the effect in flight is the directory sync.
+        syncs: bool,
+    },
+    /// Effects that must succeed before the next segment is loaded.
+    FinishingSegment {
+        outstanding: u32,
+    },
+    /// Effects that must succeed before the log opens.
+    Finishing {
+        outstanding: u32,
+    },
+    WritingEpochs(AtomicFile),
+    /// A placeholder while an outcome is handled.
+    Deciding,
+}
+
+impl Recovery {
+    pub(crate) fn create(params: LogParams, start: Offset, out: &mut Out) -> Self {
+        Self::new(params, Mode::Create(start), out)
+    }
+
+    pub(crate) fn open(params: LogParams, found: Checkpoints, out: &mut Out) -> Self {
+        Self::new(params, Mode::Open(found), out)
+    }
+
+    pub(crate) fn reload(params: LogParams, found: Checkpoints, out: &mut Out) -> Self {
+        Self::new(params, Mode::Reload(found), out)
+    }
+
+    /// Starts over if the disk was full. The log's retry timer also fires for other reasons.
+    pub(crate) fn retry(&mut self, out: &mut Out) {
+        if self.is_stalled() {
+            *self = Self::new(self.params.clone(), self.mode, out);
+        }
+    }
+
+    /// Whether it waits for disk space, with no effect in flight.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.waits_for_space && self.in_flight == 0
+    }
+
+    fn has(&self, case: Case) -> bool {
+        self.cases.iter().any(|found| found == case)
+    }
+
+    pub(crate) fn is_reload(&self) -> bool {
+        matches!(self.mode, Mode::Reload(_))
+    }
+
+    pub(crate) fn waits_for_space(&self) -> bool {
+        self.waits_for_space
+    }
+
+    fn new(params: LogParams, mode: Mode, out: &mut Out) -> Self {
+        let directory = params.directory.clone();
+        let (found, stage) = match mode {
+            Mode::Create(log_start_offset) => {
+                out.push(FileEffect::MakeDirectory { token: STEP, path: directory });
+                let found = Checkpoints { log_start_offset, ..Checkpoints::default() };
+                (found, Stage::CreatingDirectory)
+            }
+            Mode::Open(found) | Mode::Reload(found) => {
+                out.push(FileEffect::List { token: STEP, directory });
+                (found, Stage::Listing)
+            }
+        };
+        Self {
+            params,
+            mode,
+            found,
+            waits_for_space: false,
+            in_flight: 1,
+            stage,
+            waiting: VecDeque::new(),
+            has_metadata: false,
+            has_epochs: false,
+            epochs: Epochs::default(),
+            epochs_changed: false,
+            rebuild: Rebuild::default(),
+            segments: Vec::new(),
+            last: Last::default(),
+            recovers_from: Offset(0),
+            recovered: Vec::new(),
+            deleted_files: Vec::new(),
+            leftovers: Vec::new(),
+            must_sync_directory: false,
+            cases: Cases::default(),
+        }
+    }
+
+    /// Takes an outcome and issues the next effects. After an error the log cannot open.
+    pub(crate) fn on_file(
+        &mut self,
+        now: Now,
+        outcome: FileOutcome,
+        out: &mut Out,
+    ) -> IoResult<Progress> {
+        self.in_flight -= 1;
+        if self.waits_for_space {
+            return Ok(Progress::NoSpace(None));
+        }
+        let before = out.len();
+        let progress = self.advance(now, outcome, out);
+        self.in_flight += out.len() - before;
+        match progress {
+            Err(cause) if cause.kind == IoErrorKind::NoSpace => {
+                self.waits_for_space = true;
+                Ok(Progress::NoSpace(Some(cause)))
+            }
+            progress => progress,
+        }
+    }
+
+    fn advance(&mut self, now: Now, outcome: FileOutcome, out: &mut Out) -> IoResult<Progress> {
+        match std::mem::replace(&mut self.stage, Stage::Deciding) {
+            Stage::CreatingDirectory => {
+                outcome.done()?;
+                // The directory may be left over from an earlier topic of the same name.
+                let directory = self.params.directory.clone();
+                out.push(FileEffect::List { token: STEP, directory });
+                self.stage = Stage::Listing;
+            }
+            Stage::RenamingStray => {
+                outcome.done()?;
+                return Ok(Progress::Stray);
+            }
+            Stage::Listing => return self.on_listing(&outcome.listed()?, out),
+            Stage::Swapping(swap) => return self.on_swap(swap, outcome, out),
+            Stage::ReadingEpochs => {
+                self.take_epochs(&found_text(outcome)?);
+                self.read_metadata(out);
+            }
+            Stage::ReadingMetadata => {
+                match checkpoint_format::parse_partition_metadata(&found_text(outcome)?) {
+                    Ok(id) if id == self.params.topic_id => return self.begin_producers(now, out),
+                    Ok(id) => self.rename_stray(id, out),
+                    Err(bad) => {
+                        let path = self.params.directory.join(names::PARTITION_METADATA);
+                        let message = format!("{} cannot be read: {bad}", path.display());
+                        return Ok(Progress::Unreadable(message));
+                    }
+                }
+            }
+            Stage::WritingMetadata(mut file) => {
+                if file.on_done(outcome.done(), STEP, out)? {
+                    return self.begin_producers(now, out);
+                }
+                self.stage = Stage::WritingMetadata(file);
+            }
+            Stage::LoadingAborted(files) => return self.take_aborted(now, files, outcome, out),
+            Stage::LoadingOffsets(files) => {
+                let offsets = found_bytes(outcome)?;
+                self.read(&files, names::TIME_INDEX, INDEX_BYTES_MAX, out);
+                self.stage = Stage::LoadingTimes(files, offsets);
+            }
+            Stage::LoadingTimes(files, offsets) => {
+                let index = SegmentIndex::load(&offsets, &found_bytes(outcome)?);
+                return self.load_end(now, files, index, out);
+            }
+            Stage::LoadingFirst(mut walk) => {
+                let bytes = outcome.read()?;
+                let header = BatchHeader::stored(&bytes);
+                walk.first_timestamp = header.map(|header| header.max_timestamp);
+                return self.continue_walk(now, walk, out);
+            }
+            Stage::Walking(mut walk) => {
+                let bytes = outcome.read()?;
+                let config = &self.params.config;
+                let epochs = (&mut self.epochs, self.found.log_start_offset);
+                self.epochs_changed |= walk.take(&bytes, config, epochs, &mut self.rebuild);
+                return self.continue_walk(now, walk, out);
+            }
+            Stage::CheckingGap(walk) => return self.on_time_index(now, walk, outcome.read(), out),
+            Stage::Producers(stage) => return self.on_producers(now, stage, outcome, out),
+            stage => return self.on_end(now, stage, outcome, out),
+        }
+        Ok(Progress::Pending)
+    }
+
+    /// Logs a recovery case, and records it for [`Recovered::cases`].
+    fn note(&mut self, case: Case, detail: fmt::Arguments<'_>) {
+        let (partition, name) = (&self.params.partition, case.name());
+        // A partition that is being moved has two directories.
+        let directory = self.params.directory.display();
+        if case.is_quiet() {
+            tracing::debug!(%partition, case = name, %directory, "{detail}");
+        } else {
+            tracing::warn!(%partition, case = name, %directory, "{detail}");
+        }
+        self.cases.insert(case);
+    }
+
+    fn on_listing(&mut self, entries: &[DirectoryEntry], out: &mut Out) -> IoResult<Progress> {
+        if let Some(mut swap) = Swap::found(&self.params.directory, entries) {
+            self.note(Case::CompactionInterrupted, format_args!("{swap}"));
+            swap.begin(out);
+            self.stage = Stage::Swapping(Box::new(swap));
+        } else if let Some(message) = self.take_listing(entries) {
+            return Ok(Progress::Unreadable(message));
+        } else {
+            self.read_epochs(out);
+        }
+        Ok(Progress::Pending)
+    }
+
+    fn on_swap(
+        &mut self,
+        mut swap: Box<Swap>,
+        outcome: FileOutcome,
+        out: &mut Out,
+    ) -> IoResult<Progress> {
+        match swap.on_file(outcome, out)? {
+            SwapProgress::Pending => self.stage = Stage::Swapping(swap),
+            SwapProgress::Unreadable(message) => return Ok(Progress::Unreadable(message)),
+            SwapProgress::Done => {
+                let directory = self.params.directory.clone();
+                out.push(FileEffect::List { token: STEP, directory });
+                self.stage = Stage::Listing;
+            }
+        }
+        Ok(Progress::Pending)
+    }
+
+    /// Handles the stages that finish a segment or the whole recovery.
+    fn on_end(
+        &mut self,
+        now: Now,
+        stage: Stage,
+        outcome: FileOutcome,
+        out: &mut Out,
+    ) -> IoResult<Progress> {
+        match stage {
+            Stage::FinishingSegment { outstanding } => {
+                done_or_missing(outcome)?;
+                if outstanding == 1 {
+                    return self.next_segment(now, out);
+                }
+                self.stage = Stage::FinishingSegment { outstanding: outstanding - 1 };
+            }
+            Stage::DeletingLaterSegments { walk, outstanding, syncs } => {
+                done_or_missing(outcome)?;
+                if outstanding > 1 {
+                    let outstanding = outstanding - 1;
+                    self.stage = Stage::DeletingLaterSegments { walk, outstanding, syncs };
+                } else if syncs {
+                    return self.delete_later_segments(now, walk, out);
+                } else {
+                    let directory = self.params.directory.clone();
+                    out.push(FileEffect::SyncDirectory { token: STEP, directory });
+                    self.stage = Stage::DeletingLaterSegments { walk, outstanding: 1, syncs: true };
+                }
+            }
+            Stage::Finishing { outstanding } => {
+                done_or_missing(outcome)?;
+                if outstanding > 1 {
+                    self.stage = Stage::Finishing { outstanding: outstanding - 1 };
+                } else if std::mem::take(&mut self.must_sync_directory) {
+                    let directory = self.params.directory.clone();
+                    out.push(FileEffect::SyncDirectory { token: STEP, directory });
+                    self.stage = Stage::Finishing { outstanding: 1 };
+                } else {
+                    return Ok(self.write_epochs(out));
+                }
+            }
+            Stage::WritingEpochs(mut file) => {
+                if file.on_done(outcome.done(), STEP, out)? {
+                    return Ok(self.done());
+                }
+                self.stage = Stage::WritingEpochs(file);
+            }
+            stage => panic!("unexpected outcome in stage {stage:?}"),
+        }
+        Ok(Progress::Pending)
+    }
+
+    /// Loads or recovers the next listed segment.
+    fn next_segment(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
+        if let Some(base) = self.rebuild.reached.take() {
+            return self.cross_boundary(now, base, Resume::Segments, out);
+        }
+        let leftovers = std::mem::take(&mut self.leftovers);
+        if !leftovers.is_empty() {
+            let outstanding = u32::try_from(leftovers.len()).expect("a directory has few files");
+            for name in leftovers {
+                let path = self.params.directory.join(name);
+                out.push(FileEffect::Remove { token: STEP, path, files: Vec::new() });
+            }
+            self.stage = Stage::FinishingSegment { outstanding };
+            return Ok(Progress::Pending);
+        }
+        while let Some(files) = self.waiting.pop_front() {
+            let unchecked = !self.found.clean_shutdown && files.base >= self.recovers_from;
+            if unchecked || files.index_bytes.is_none() {
+                let case = if unchecked { Case::Unflushed } else { Case::IndexMissing };
+                self.note(case, format_args!("recovering segment {}", files.base));
+                let walk = self.recovering(files);
+                return self.continue_walk(now, walk, out);
+            }
+            if let Some(bytes) = files.aborted_bytes {
+                let length = u32::try_from(bytes).unwrap_or(u32::MAX).min(ABORTED_BYTES_MAX);
+                self.read(&files, names::TRANSACTION_INDEX, length, out);
+                self.stage = Stage::LoadingAborted(files);
+                return Ok(Progress::Pending);
+            }
+            if self.waiting.is_empty() && self.is_reload() {
+                // Its indexes may refer to truncated batches.
+                return self.load_end(now, files, SegmentIndex::default(), out);
+            }
+            if self.waiting.is_empty() {
+                self.read(&files, names::INDEX, INDEX_BYTES_MAX, out);
+                self.stage = Stage::LoadingOffsets(files);
+                return Ok(Progress::Pending);
+            }
+            let bytes = u32::try_from(files.log_bytes).expect("oversized segments were rejected");
+            self.segments.push(files.segment(&self.params.directory, bytes));
+        }
+        self.end_producers(now, out)
+    }
+
+    /// The base offset of the first segment to recover after a crash: the one with the recovery
+    /// point. Release 486841b could checkpoint it beyond segments that were not sealed yet, which
+    /// have records but an empty `.timeindex`.
+    fn first_unflushed(&self) -> Offset {
+        let above = self.waiting.partition_point(|it| it.base <= self.found.recovery_point);
+        let holder = above.saturating_sub(1);
+        let is_unsealed =
+            |files: &&SegmentFiles| files.log_bytes > 0 && files.time_index_bytes == 0;
+        let unsealed = self.waiting.range(..holder).rev().take_while(is_unsealed).count();
+        self.waiting.get(holder - unsealed).map_or(Offset(0), |files| files.base)
+    }
+
+    /// Loads the last segment after a clean shutdown, by scanning from its last index entry.
+    fn load_end(
+        &mut self,
+        now: Now,
+        files: SegmentFiles,
+        index: SegmentIndex,
+        out: &mut Out,
+    ) -> IoResult<Progress> {
+        let entry = index.offsets().last();
+        let begin = entry.map_or(0, |entry| u64::from(entry.position));
+        let scanner = Scanner::headers(begin, files.log_bytes);
+        let walk = self.walk(files, scanner, index, false);
+        if begin == 0 {
+            return self.continue_walk(now, walk, out);
+        }
+        let length = records::HEADER_BYTES as u32;
+        out.push(FileEffect::Read { token: STEP, file: walk.log.clone(), position: 0, length });
+        self.stage = Stage::LoadingFirst(walk);
+        Ok(Progress::Pending)
+    }
+
+    /// Loads a segment's `.txnindex`, or recovers the segment if that is unreadable.
+    fn take_aborted(
+        &mut self,
+        now: Now,
+        mut files: SegmentFiles,
+        outcome: FileOutcome,
+        out: &mut Out,
+    ) -> IoResult<Progress> {
+        files.aborted_bytes = None;
+        match aborted::parse(&found_bytes(outcome)?, files.base) {
+            Ok(entries) => entries.into_iter().for_each(|it| self.rebuild.aborted.insert(it)),
+            Err(bad) => {
+                let segment = files.base;
+                self.note(
+                    Case::AbortedUnreadable,
+                    format_args!("unreadable transaction index of segment {segment}: {bad}"),
+                );
+                let walk = self.recovering(files);
+                return self.continue_walk(now, walk, out);
+            }
+        }
+        self.waiting.push_front(files);
+        self.next_segment(now, out)
+    }
+
+    /// A walk that checks a segment from its start.
+    fn recovering(&mut self, files: SegmentFiles) -> Box<Walk> {
+        self.rebuild.recovers(files.base, self.found.log_start_offset);
+        self.recovered.push(files.base);
+        let scanner = Scanner::checking(0, files.log_bytes);
+        self.walk(files, scanner, SegmentIndex::default(), true)
+    }
+
+    fn walk(
+        &self,
+        files: SegmentFiles,
+        scanner: Scanner,
+        index: SegmentIndex,
+        recovers: bool,
+    ) -> Box<Walk> {
+        let follows = scanner.position() == 0 && files.base <= self.rebuild.end;
+        Box::new(Walk {
+            log: FileRef::new(names::segment_file(&self.params.directory, files.base, names::LOG)),
+            end: files.base,
+            valid_bytes: scanner.position(),
+            files,
+            scanner,
+            recovers,
+            index,
+            positions: BatchPositions::default(),
+            first_timestamp: None,
+            invalid: None,
+            follows,
+        })
+    }
+
+    /// Issues the next read of a segment, or finishes it.
+    fn continue_walk(
+        &mut self,
+        now: Now,
+        mut walk: Box<Walk>,
+        out: &mut Out,
+    ) -> IoResult<Progress> {
+        if walk.invalid.is_none() {
+            if let Some((position, length)) = walk.scanner.next_read() {
+                let file = walk.log.clone();
+                out.push(FileEffect::Read { token: STEP, file, position, length });
+                self.stage = Stage::Walking(walk);
+                return Ok(Progress::Pending);
+            }
+            walk.invalid = walk.scanner.finish().err();
+        }
+        if walk.invalid.is_some() && !walk.recovers {
+            // A cleanly closed segment is invalid, so it is recovered from its start.
+            let segment = walk.files.base;
+            self.note(Case::EndUnreadable, format_args!("recovering segment {segment}"));
+            let walk = self.recovering(walk.files);
+            return self.continue_walk(now, walk, out);
+        }
+        self.end_segment(now, walk, out)
+    }
+
+    /// Finishes a segment. The log ends with it if it has invalid bytes or batches are missing.
+    fn end_segment(&mut self, now: Now, walk: Box<Walk>, out: &mut Out) -> IoResult<Progress> {
+        let end = walk.end;
+        let reaches = end.max(self.found.log_start_offset);
+        let is_continued = self.waiting.front().is_some_and(|next| next.base <= reaches);
+        if end < self.found.required_end && (walk.invalid.is_some() || !is_continued) {
+            return Ok(Progress::Unreadable(format!(
+                "{} cannot be read at offset {end}, but was intact up to {}",
+                walk.log.path().display(),
+                self.found.required_end
+            )));
+        }
+        let Some(invalid) = walk.invalid else { return self.check_gap(now, walk, out) };
+        let lost = walk.files.log_bytes - walk.valid_bytes;
+        let case = if invalid == Invalid::Torn { Case::Torn } else { Case::Corrupt };
+        self.note(case, format_args!("truncating to offset {end}, discarding {lost} bytes"));
+        self.delete_later_segments(now, walk, out)
+    }
+
+    /// Deletes the segments after the log end, newest first and each durably. A power loss must
+    /// neither restore one after new records, nor leave a gap.
+    fn delete_later_segments(
+        &mut self,
+        now: Now,
+        walk: Box<Walk>,
+        out: &mut Out,
+    ) -> IoResult<Progress> {
+        let Some(files) = self.waiting.pop_back() else {
+            return self.take_segment(now, *walk, out);
+        };
+        let segment = files.segment(&self.params.directory, 0);
+        // Kafka would continue after the gap, so the records that it would serve are kept.
+        let outstanding = match walk.invalid {
+            Some(_) => self.delete_segment(&segment, out),
+            None => self.keep_stray(now, &segment, out),
+        };
+        self.stage = Stage::DeletingLaterSegments { walk, outstanding, syncs: false };
+        Ok(Progress::Pending)
+    }
+
+    /// Adds a segment to the log, truncated to its valid batches.
+    fn take_segment(&mut self, now: Now, mut walk: Walk, out: &mut Out) -> IoResult<Progress> {
+        let bytes = u32::try_from(walk.valid_bytes).expect("oversized segments were rejected");
+        let mut segment = walk.files.segment(&self.params.directory, bytes);
+        segment.log = walk.log;
+        let mut outstanding = 0;
+        if walk.invalid.is_some() {
+            let length = walk.valid_bytes;
+            out.push(FileEffect::Truncate { token: STEP, file: segment.log.clone(), length });
+            outstanding += 1;
+        }
+        if !self.waiting.is_empty() {
+            walk.positions.thin_all();
+            walk.index.add_largest_time();
+            outstanding += segment.seal(&self.params.directory, &walk.index, STEP, out);
+            segment.use_index_files(&walk.index);
+        }
+        segment.positions = walk.positions;
+        self.segments.push(segment);
+        let first_timestamp = walk.first_timestamp;
+        self.last = Last { index: walk.index, first_timestamp, end: walk.end };
+        let is_covered = walk.recovers && walk.follows;
+        self.rebuild.reached = self.waiting.front().map(|next| next.base).filter(|_| is_covered);
+        if outstanding == 0 {
+            return self.next_segment(now, out);
+        }
+        self.stage = Stage::FinishingSegment { outstanding };
+        Ok(Progress::Pending)
+    }
+
+    /// Renames a segment's files to `.deleted`. Returns the number of effects.
+    fn delete_segment(&mut self, segment: &Segment, out: &mut Out) -> u32 {
+        let files = segment.mark_deleted(&self.params.directory, |_| STEP, out);
+        let outstanding = u32::try_from(files.len()).expect("a segment has few files");
+        self.deleted_files.extend(files);
+        outstanding
+    }
+
+    /// Like [`Self::delete_segment`], but keeps the `.log` under a unique name for the operator.
+    fn keep_stray(&mut self, now: Now, segment: &Segment, out: &mut Out) -> u32 {
+        let from = segment.log.path().to_path_buf();
+        let mut to = from.clone().into_os_string();
+        to.push(format!(".{}{}", now.wall_ms, names::STRAY));
+        let (partition, kept) = (&self.params.partition, to.display());
+        tracing::warn!(%partition, %kept, "moved the segments after the gap out of the log");
+        out.push(FileEffect::Rename { token: STEP, from, to: to.into(), files: Vec::new() });
+        let others = segment.files(&self.params.directory, true).split_off(1);
+        let outstanding = 1 + u32::try_from(others.len()).expect("a segment has few files");
+        for (_, file) in others {
+            crate::segment::mark_file_deleted(&file, STEP, out);
+            self.deleted_files.push(file);
+        }
+        outstanding
+    }
+
+    fn read(&self, files: &SegmentFiles, extension: &str, length: u32, out: &mut Out) {
+        let path = names::segment_file(&self.params.directory, files.base, extension);
+        let file = FileRef::new(path);
+        out.push(FileEffect::Read { token: STEP, file, position: 0, length });
+    }
+
+    fn read_file(&self, path: PathBuf, out: &mut Out) {
+        let (file, length) = (FileRef::new(path), TEXT_BYTES_MAX);
+        out.push(FileEffect::Read { token: STEP, file, position: 0, length });
+    }
+}
+
+fn found_text(outcome: FileOutcome) -> IoResult<String> {
+    Ok(String::from_utf8_lossy(&found_bytes(outcome)?).into_owned())
+}
+
+fn done_or_missing(outcome: FileOutcome) -> IoResult<()> {
+    match outcome.done() {
+        Err(error) if error.kind == IoErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}
+
+/// The bytes that were read. A missing file is empty.
+fn found_bytes(outcome: FileOutcome) -> IoResult<Bytes> {
+    match outcome.read() {
+        Err(error) if error.kind == IoErrorKind::NotFound => Ok(Bytes::new()),
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests;

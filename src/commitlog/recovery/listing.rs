@@ -1,0 +1,147 @@
+//! Classifies the files in a log's directory, and reads its epochs and topic id.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::{DirectoryEntry, FileEffect};
+use base::{Offset, Uuid};
+
+use super::{Mode, Out, Recovery, STEP, Stage};
+use crate::atomic_file::AtomicFile;
+use crate::checkpoint_format;
+use crate::epochs::Epochs;
+use crate::names;
+use crate::recovery_case::Case;
+use crate::segment::SegmentFiles;
+
+impl Recovery {
+    /// Classifies the files. Returns an error message if the log cannot be opened.
+    pub(super) fn take_listing(&mut self, entries: &[DirectoryEntry]) -> Option<String> {
+        let mut segments = BTreeMap::new();
+        let (mut leftovers, mut alone) = (Vec::new(), Vec::new());
+        for entry in entries.iter().filter(|entry| !entry.is_directory) {
+            self.has_epochs |= entry.name == names::LEADER_EPOCH_CHECKPOINT;
+            self.has_metadata |= entry.name == names::PARTITION_METADATA;
+            let Some((base, extension)) = names::parse_segment_file(&entry.name) else { continue };
+            if extension == names::SNAPSHOT {
+                self.rebuild.found.insert(base);
+            } else if extension.strip_suffix(names::TEMPORARY) == Some(names::SNAPSHOT) {
+                leftovers.push(entry.name.clone());
+            } else if extension == names::LOG {
+                segments.insert(base, SegmentFiles::new(base, entry));
+            } else if extension.ends_with(names::DELETED) || extension.ends_with(names::CLEANED) {
+                leftovers.push(entry.name.clone());
+            }
+        }
+        for entry in entries {
+            let Some((base, extension)) = names::parse_segment_file(&entry.name) else { continue };
+            let segment = segments.get_mut(&base);
+            match (extension, segment) {
+                (names::INDEX, Some(segment)) => segment.index_bytes = Some(entry.length),
+                (names::TIME_INDEX, Some(segment)) => segment.time_index_bytes = entry.length,
+                (names::TRANSACTION_INDEX, Some(segment)) => {
+                    segment.has_aborted = true;
+                    segment.aborted_bytes = Some(entry.length).filter(|length| *length > 0);
+                }
+                (names::INDEX | names::TIME_INDEX | names::TRANSACTION_INDEX, None) => {
+                    alone.push(entry.name.clone());
+                }
+                _ => {}
+            }
+        }
+        if !self.found.clean_shutdown {
+            distrust_half_deleted(&mut segments, &leftovers);
+        }
+        if !self.is_reload() {
+            if let Some(first) = leftovers.first() {
+                self.note(Case::Leftover, format_args!("removing temporary files, first {first}"));
+            }
+            for name in &alone {
+                let detail = format_args!("removing orphaned index {name}");
+                self.note(Case::IndexAlone, detail);
+            }
+            leftovers.append(&mut alone);
+            self.leftovers = leftovers;
+        }
+        let too_long = segments.values().find(|files| files.log_bytes > i32::MAX as u64);
+        if let Some(files) = too_long {
+            let name = names::segment_file(&self.params.directory, files.base, names::LOG);
+            return Some(format!("{} exceeds the segment size limit", name.display()));
+        }
+        self.waiting = segments.into_values().collect();
+        None
+    }
+
+    pub(super) fn read_epochs(&mut self, out: &mut Out) {
+        if !self.has_epochs {
+            return self.read_metadata(out);
+        }
+        self.read_file(self.params.directory.join(names::LEADER_EPOCH_CHECKPOINT), out);
+        self.stage = Stage::ReadingEpochs;
+    }
+
+    pub(super) fn take_epochs(&mut self, text: &str) {
+        match checkpoint_format::parse_epochs(text) {
+            Ok(entries) => self.epochs = Epochs::from_entries(entries),
+            Err(bad) => {
+                // Recovered segments restore their epochs. Older epochs matter only to lagging
+                // followers.
+                self.note(Case::EpochsUnreadable, format_args!("{bad}"));
+                self.epochs_changed = true;
+            }
+        }
+    }
+
+    pub(super) fn read_metadata(&mut self, out: &mut Out) {
+        if self.has_metadata {
+            self.read_file(self.params.directory.join(names::PARTITION_METADATA), out);
+            self.stage = Stage::ReadingMetadata;
+        } else if self.params.sets_strays_aside
+            && matches!(self.mode, Mode::Create(_))
+            && !self.waiting.is_empty()
+        {
+            // A new log has no segments, and without metadata the topic of these is unknown.
+            self.rename_stray(self.params.topic_id, out);
+        } else {
+            if !matches!(self.mode, Mode::Create(_)) {
+                self.note(Case::MetadataMissing, format_args!("recreating partition.metadata"));
+            }
+            self.write_metadata(out);
+        }
+    }
+
+    /// Renames the directory of an earlier topic of the same name, whose deletion was interrupted.
+    /// As in Kafka's `LogManager`, a stray log is kept until an operator removes it.
+    pub(super) fn rename_stray(&mut self, unique: Uuid, out: &mut Out) {
+        let from = self.params.directory.clone();
+        let to = from.with_file_name(names::stray_folder(&self.params.partition, unique));
+        let partition = &self.params.partition;
+        let directory = to.display();
+        tracing::warn!(%partition, topic_id = %unique, %directory, "renaming stray log");
+        out.push(FileEffect::Rename { token: STEP, from, to, files: Vec::new() });
+        self.stage = Stage::RenamingStray;
+    }
+
+    fn write_metadata(&mut self, out: &mut Out) {
+        let path = self.params.directory.join(names::PARTITION_METADATA);
+        let content = checkpoint_format::format_partition_metadata(self.params.topic_id);
+        self.stage = Stage::WritingMetadata(AtomicFile::replace(path, content, STEP, out));
+    }
+}
+
+/// A power loss during the deletion of a segment can bring back its `.log` without some indexes. A
+/// missing `.txnindex` would go unnoticed, so such a segment is recovered.
+fn distrust_half_deleted(segments: &mut BTreeMap<Offset, SegmentFiles>, leftovers: &[String]) {
+    let deleted = leftovers.iter().filter_map(|name| {
+        let (base, extension) = names::parse_segment_file(name)?;
+        Some((base, extension.strip_suffix(names::DELETED)?))
+    });
+    let deleted: BTreeSet<(Offset, &str)> = deleted.collect();
+    for (base, files) in segments {
+        let is_deleted = |extension| deleted.contains(&(*base, extension));
+        let lacks_index = is_deleted(names::TRANSACTION_INDEX) && !files.has_aborted
+            || is_deleted(names::TIME_INDEX) && files.time_index_bytes == 0;
+        if lacks_index && !is_deleted(names::LOG) {
+            files.index_bytes = None;
+        }
+    }
+}

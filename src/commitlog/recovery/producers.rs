@@ -1,0 +1,268 @@
+//! Reads and writes the producer snapshots of a log that is being opened, and replays its batches.
+//!
+//! A replay alone is wrong on compacted segments: the marker that closed a transaction of an
+//! earlier snapshot may be gone. Every snapshot on the way therefore replaces the replayed state.
+
+use std::ops::ControlFlow;
+
+use api::{FileEffect, FileOutcome, FileRef, IoResult};
+use base::{Now, Offset};
+
+use super::{Out, Progress, Recovery, STEP, Stage, found_bytes};
+use crate::atomic_file::AtomicFile;
+use crate::names;
+use crate::recovery_case::Case;
+use crate::scan::Scanner;
+
+/// The largest snapshot that is loaded, in bytes: more than a million producers.
+const SNAPSHOT_BYTES_MAX: u32 = 64 << 20;
+
+#[derive(Debug)]
+pub(super) enum ProducersStage {
+    /// The newest snapshot up to `up_to` is read, as the initial state.
+    Loading {
+        offset: Offset,
+        up_to: Offset,
+        then: Resume,
+    },
+    /// The snapshot at the base offset that the replay has reached is read.
+    Crossing {
+        offset: Offset,
+        then: Resume,
+    },
+    Writing {
+        file: AtomicFile,
+        then: Resume,
+    },
+    Replaying(Box<Replay>),
+}
+
+/// The step after a snapshot is read or written.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Resume {
+    /// The segments that are not loaded yet.
+    Segments,
+    /// The replay, from the loaded segment with this index on.
+    Replay(usize),
+    End,
+}
+
+/// A walk over the batch headers of a loaded segment.
+#[derive(Debug)]
+pub(super) struct Replay {
+    /// The index of the segment.
+    at: usize,
+    log: FileRef,
+    scanner: Scanner,
+}
+
+impl Recovery {
+    /// Loads the initial state, then the segments.
+    pub(super) fn begin_producers(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
+        let first = self.waiting.front().map_or(Offset(0), |files| files.base);
+        let is_clean = self.found.clean_shutdown;
+        let skips = is_clean && !self.is_reload() && self.rebuild.found.is_empty();
+        if skips && !self.waiting.is_empty() {
+            self.note(Case::ProducersUnknown, format_args!("no producer snapshot"));
+        }
+        self.rebuild.begin(self.found.log_start_offset.max(first), skips);
+        self.recovers_from = self.first_unflushed();
+        let up_to = if is_clean { Offset(i64::MAX) } else { self.recovers_from };
+        self.load_snapshot(now, up_to, Resume::Segments, out)
+    }
+
+    /// Runs after the last segment, and replays the batches that the state still lacks.
+    pub(super) fn end_producers(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
+        let (start, end) = (self.found.log_start_offset, self.last.end);
+        if self.segments.is_empty() || end < start {
+            self.rebuild.restart(start);
+            return self.end(now, out);
+        }
+        let Some(up_to) = self.rebuild.needs(end) else {
+            if self.begin_verification() {
+                return self.replay_from(now, 0, out);
+            }
+            return self.end(now, out);
+        };
+        let known = self.rebuild.end;
+        self.note(
+            Case::SnapshotMissing,
+            format_args!("replaying offsets {known}..{end} for producer state"),
+        );
+        self.rebuild.restart(start.max(self.segments[0].base));
+        self.load_snapshot(now, up_to, Resume::Replay(0), out)
+    }
+
+    pub(super) fn on_producers(
+        &mut self,
+        now: Now,
+        stage: ProducersStage,
+        outcome: FileOutcome,
+        out: &mut Out,
+    ) -> IoResult<Progress> {
+        match stage {
+            ProducersStage::Loading { offset, up_to, then } => {
+                match self.take_snapshot(now, offset, outcome)? {
+                    true => self.resume(now, then, out),
+                    false => self.load_snapshot(now, up_to, then, out),
+                }
+            }
+            ProducersStage::Crossing { offset, then } => {
+                match self.take_snapshot(now, offset, outcome)? {
+                    true => self.resume(now, then, out),
+                    false => self.write_snapshot(now, offset, then, out),
+                }
+            }
+            ProducersStage::Writing { mut file, then } => {
+                if file.on_done(outcome.done(), STEP, out)? {
+                    return self.resume(now, then, out);
+                }
+                self.wait_in(ProducersStage::Writing { file, then })
+            }
+            ProducersStage::Replaying(mut replay) => {
+                let bytes = outcome.read()?;
+                let walked = replay.scanner.feed(&bytes, |_, header, records| {
+                    self.rebuild.take(header, &records, &mut true);
+                    ControlFlow::Continue(())
+                });
+                if let Err(invalid) = walked {
+                    let (partition, log) = (&self.params.partition, replay.log.path());
+                    tracing::warn!(%partition, ?invalid, log = %log.display(), "invalid batch");
+                }
+                match walked.is_err() || bytes.is_empty() {
+                    true => self.replay_from(now, replay.at + 1, out),
+                    false => self.continue_replay(now, replay, out),
+                }
+            }
+        }
+    }
+
+    /// The state covers every segment below `base`. Loads the snapshot there, or writes it.
+    pub(super) fn cross_boundary(
+        &mut self,
+        now: Now,
+        base: Offset,
+        then: Resume,
+        out: &mut Out,
+    ) -> IoResult<Progress> {
+        if base < self.rebuild.end {
+            return self.resume(now, then, out);
+        }
+        self.rebuild.end = base;
+        if !self.rebuild.found.contains(&base) {
+            return self.write_snapshot(now, base, then, out);
+        }
+        self.read_snapshot(base, out);
+        self.wait_in(ProducersStage::Crossing { offset: base, then })
+    }
+
+    fn resume(&mut self, now: Now, then: Resume, out: &mut Out) -> IoResult<Progress> {
+        match then {
+            Resume::Segments => self.next_segment(now, out),
+            Resume::Replay(at) => self.replay_from(now, at, out),
+            Resume::End => self.end(now, out),
+        }
+    }
+
+    fn wait_in(&mut self, stage: ProducersStage) -> IoResult<Progress> {
+        self.stage = Stage::Producers(stage);
+        Ok(Progress::Pending)
+    }
+
+    /// Loads the newest snapshot up to an offset, if there is one.
+    fn load_snapshot(
+        &mut self,
+        now: Now,
+        up_to: Offset,
+        then: Resume,
+        out: &mut Out,
+    ) -> IoResult<Progress> {
+        let Some(offset) = self.rebuild.newest(up_to) else { return self.resume(now, then, out) };
+        self.read_snapshot(offset, out);
+        self.wait_in(ProducersStage::Loading { offset, up_to, then })
+    }
+
+    fn read_snapshot(&self, offset: Offset, out: &mut Out) {
+        let path = names::segment_file(&self.params.directory, offset, names::SNAPSHOT);
+        let (file, length) = (FileRef::new(path), SNAPSHOT_BYTES_MAX);
+        out.push(FileEffect::Read { token: STEP, file, position: 0, length });
+    }
+
+    /// Returns whether the snapshot is intact and has become the state.
+    fn take_snapshot(&mut self, now: Now, offset: Offset, outcome: FileOutcome) -> IoResult<bool> {
+        let expiration_ms = self.params.config.producer_id_expiration_ms;
+        let loaded = self.rebuild.load(now, expiration_ms, offset, &found_bytes(outcome)?);
+        if let Err(bad) = &loaded {
+            self.note(
+                Case::SnapshotUnreadable,
+                format_args!("unreadable producer snapshot at offset {offset}: {bad}"),
+            );
+        }
+        Ok(loaded.is_ok())
+    }
+
+    /// Writes the state as the snapshot at `offset`, unless that is where it came from.
+    fn write_snapshot(
+        &mut self,
+        now: Now,
+        offset: Offset,
+        then: Resume,
+        out: &mut Out,
+    ) -> IoResult<Progress> {
+        let Some(snapshot) = self.rebuild.producers.snapshot(offset) else {
+            return self.resume(now, then, out);
+        };
+        self.rebuild.replaces(offset);
+        let path = names::segment_file(&self.params.directory, offset, names::SNAPSHOT);
+        let file = AtomicFile::replace(path, snapshot.content, STEP, out);
+        self.wait_in(ProducersStage::Writing { file, then })
+    }
+
+    /// Replays the segments from the one at `place` on that the state does not cover yet.
+    fn replay_from(&mut self, now: Now, at: usize, out: &mut Out) -> IoResult<Progress> {
+        let is_covered = |at: &usize| {
+            self.segments.get(at + 1).is_some_and(|next| next.base <= self.rebuild.end)
+        };
+        let Some(at) = (at..self.segments.len()).find(|at| !is_covered(at)) else {
+            if !self.rebuild.end_verification() && self.begin_verification() {
+                return self.replay_from(now, 0, out);
+            }
+            self.rebuild.end = self.last.end;
+            return self.write_snapshot(now, self.last.end, Resume::End, out);
+        };
+        let segment = &self.segments[at];
+        if self.rebuild.lacks_snapshot_at(segment.base) {
+            return self.cross_boundary(now, segment.base, Resume::Replay(at), out);
+        }
+        let scanner = Scanner::headers(0, u64::from(segment.bytes));
+        self.continue_replay(now, Box::new(Replay { at, log: segment.log.clone(), scanner }), out)
+    }
+
+    fn continue_replay(
+        &mut self,
+        now: Now,
+        replay: Box<Replay>,
+        out: &mut Out,
+    ) -> IoResult<Progress> {
+        let Some((position, length)) = replay.scanner.next_read() else {
+            return self.replay_from(now, replay.at + 1, out);
+        };
+        out.push(FileEffect::Read { token: STEP, file: replay.log.clone(), position, length });
+        self.wait_in(ProducersStage::Replaying(replay))
+    }
+
+    /// After a truncation the log can end in a compacted segment, with no snapshot behind it. A
+    /// transaction that was open at its base offset may then have lost its marker, and only a
+    /// replay of the whole log shows whether it is still open. Returns whether that starts.
+    fn begin_verification(&mut self) -> bool {
+        let last = self.segments.last().expect("the log has a segment");
+        let is_compacted = self.found.first_dirty > Some(last.base);
+        let is_replayed = self.rebuild.producers.snapshot_end() < self.last.end;
+        let is_due =
+            is_compacted && is_replayed && self.rebuild.producers.has_open_below(last.base);
+        if is_due {
+            self.rebuild.begin_verification(self.found.log_start_offset.max(self.segments[0].base));
+        }
+        is_due
+    }
+}

@@ -1,0 +1,34 @@
+//! Decides which segments breach `retention.ms` or `retention.bytes`.
+
+use base::Now;
+
+use crate::config::LogConfig;
+use crate::segments::{Segments, total_bytes};
+
+/// How many of the oldest segments have expired. The count may include the active segment.
+pub(crate) fn expired_count(now: Now, segments: &Segments, config: &LogConfig) -> usize {
+    let by_age = config.retention_ms.map_or(0, |limit| expired_by_age(now, segments, limit));
+    by_age.max(config.retention_bytes.map_or(0, |limit| expired_by_size(segments, limit)))
+}
+
+fn expired_by_age(now: Now, segments: &Segments, retention_ms: i64) -> usize {
+    let is_expired = |&index: &usize| {
+        let largest = match segments.is_active(index) {
+            true => segments.active_index().largest().map(|entry| entry.timestamp),
+            false => segments[index].largest_timestamp.filter(|largest| *largest >= 0),
+        };
+        now.wall_ms.saturating_sub(largest.unwrap_or(segments[index].modified_ms)) > retention_ms
+    };
+    (0..segments.len()).take_while(is_expired).count()
+}
+
+fn expired_by_size(segments: &Segments, retention_bytes: u64) -> usize {
+    let mut excess = total_bytes(segments).saturating_sub(retention_bytes);
+    let sizes = segments.iter().map(|segment| u64::from(segment.bytes));
+    let expired = sizes.take_while(|&bytes| {
+        let is_expired = excess > 0 && bytes <= excess;
+        excess = excess.saturating_sub(bytes);
+        is_expired
+    });
+    expired.count()
+}

@@ -1,0 +1,396 @@
+//! Lookups that need file reads: the position of an offset, and the record at a timestamp.
+
+mod cache;
+mod index_search;
+mod offset;
+mod timestamp;
+mod walk;
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use api::{FileEffect, FileRef, IoResult};
+use base::{Offset, Slab, Token};
+use bytes::Bytes;
+use records::{BatchHeader, HEADER_BYTES};
+
+use crate::index::{self, OffsetEntry};
+use crate::segment::Segment;
+use crate::segments::Segments;
+use crate::step::{FoundTimestamp, LogEffects, LogEvent, LogStep, Step, Ticket};
+
+use cache::PositionCache;
+use offset::OffsetSearch;
+use timestamp::TimestampSearch;
+
+/// Concurrent searches of one log.
+const SEARCHES_MAX: usize = 64;
+
+/// Why a read has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadError {
+    /// The log is not open.
+    #[error("the log is not open")]
+    NotOpen,
+    /// The log does not hold the offset (OFFSET_OUT_OF_RANGE).
+    #[error("the offset is outside {log_start_offset}..={end_offset}")]
+    OutOfRange {
+        /// The log start offset.
+        log_start_offset: Offset,
+        /// The written end offset.
+        end_offset: Offset,
+    },
+    /// The file has no valid batch there (CORRUPT_MESSAGE).
+    #[error("the segment is corrupt at this offset")]
+    Corrupt,
+}
+
+/// The first batch that ends at or after an offset.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FoundBatch {
+    pub(crate) segment: Offset,
+    pub(crate) position: u32,
+    /// 0 at the end of the log.
+    pub(crate) bytes: u32,
+}
+
+#[derive(Debug)]
+pub(crate) struct Searcher {
+    /// A search is taken out of its slot while it advances.
+    searches: Slab<Option<Search>>,
+    /// Searches that must scan the records of a batch. Only the first can have its batch in memory.
+    batch_queue: VecDeque<Token>,
+    /// The search whose batch is being read. It precedes the queue.
+    batch_read: Option<Token>,
+    cache: PositionCache,
+}
+
+/// A search has at most one read in flight.
+#[derive(Debug)]
+enum Search {
+    Offset(OffsetSearch),
+    Timestamp(TimestampSearch),
+    /// Reads the header at the end of a slice, since the next fetch will ask for its base offset.
+    ReadAhead {
+        segment: Offset,
+        position: u32,
+        last_offset: Offset,
+    },
+    /// The cleaner has replaced its segment. A timestamp search restarts by itself.
+    Invalidated(Option<TimestampSearch>),
+}
+
+/// The next step of a search.
+enum Next {
+    Read {
+        file: FileRef,
+        position: u64,
+        length: u32,
+    },
+    Located(Result<FoundBatch, ReadError>),
+    Timestamp(Option<FoundTimestamp>),
+    /// Join the batch queue.
+    QueueBatch,
+    /// Scan the batch that is in memory.
+    ScanBatch,
+    SegmentDeleted,
+    Corrupt,
+}
+
+impl Default for Searcher {
+    fn default() -> Self {
+        let (searches, cache) = (Slab::new(SEARCHES_MAX), PositionCache::default());
+        Self { searches, batch_queue: VecDeque::new(), batch_read: None, cache }
+    }
+}
+
+/// Known positions.
+impl Searcher {
+    /// The segment index and file position at which a read from `offset` starts, if known.
+    pub(crate) fn position_of(
+        &self,
+        segments: &Segments,
+        offset: Offset,
+    ) -> Result<Option<(usize, u32)>, ReadError> {
+        let at = segments.index_containing(offset);
+        let Segment { base, positions, .. } = &segments[at];
+        if index::fits(*base, offset)
+            && let Some(position) = positions.position_of(index::relative(*base, offset))
+            && position < segments.written_bytes(at)
+        {
+            return Ok(Some((at, position)));
+        }
+        Ok(self.cached(offset)?.map(|found| (segments.index_from(found.segment), found.position)))
+    }
+
+    /// The result of an earlier search for `offset`.
+    pub(crate) fn cached(&self, offset: Offset) -> Result<Option<FoundBatch>, ReadError> {
+        self.cache.get(offset).transpose()
+    }
+
+    /// The block of this segment's offset index that the last search has read, if any.
+    pub(crate) fn cached_index(&self, segment: Offset) -> &[OffsetEntry] {
+        self.cache.index_block(segment)
+    }
+
+    /// Call it whenever a segment is truncated, replaced or deleted.
+    pub(crate) fn clear_cache(&mut self) {
+        self.cache = PositionCache::default();
+    }
+}
+
+/// Searches.
+impl Searcher {
+    pub(crate) fn is_idle(&self) -> bool {
+        self.searches.is_empty()
+    }
+
+    /// The search for `offset` that is in progress, if any.
+    pub(crate) fn locating(&self, offset: Offset) -> Option<Ticket> {
+        let is_same = |it: &_| matches!(it, Some(Search::Offset(it)) if it.offset() == offset);
+        self.searches.iter().find(|(_, search)| is_same(search)).map(|(token, _)| Ticket(token))
+    }
+
+    /// Starts a search for an offset, unless there are too many searches.
+    pub(crate) fn locate(
+        &mut self,
+        segments: &Segments,
+        offset: Offset,
+        out: &mut LogEffects,
+    ) -> Option<Ticket> {
+        let at = segments.index_containing(offset);
+        let search = OffsetSearch::new(segments, &self.cache, at, offset);
+        let first_read = search.next_read(segments);
+        self.start(Search::Offset(search), first_read, out)
+    }
+
+    /// Starts a search for a timestamp, or for the largest one, unless there are too many searches.
+    pub(crate) fn find_timestamp(
+        &mut self,
+        segments: &Segments,
+        timestamp: Option<i64>,
+        out: &mut LogEffects,
+    ) -> Option<Ticket> {
+        let search = TimestampSearch::new(timestamp, segments[0].base);
+        self.start(Search::Timestamp(search), TimestampSearch::first_read(segments), out)
+    }
+
+    /// Whether the largest timestamps of these segments are known. If not, a search loads them as
+    /// a side effect, and the owner ignores its result.
+    pub(crate) fn load_timestamps(
+        &mut self,
+        segments: &Segments,
+        indexes: Range<usize>,
+        out: &mut LogEffects,
+    ) -> bool {
+        let is_unknown = |it: &Segment| it.largest_timestamp.is_none() && it.time_entries > 0;
+        let are_known = !segments[indexes].iter().any(is_unknown);
+        if !are_known {
+            self.find_timestamp(segments, None, out);
+        }
+        are_known
+    }
+
+    /// The last batch position in `start + 1..=limit` that the cached index block has. Its header
+    /// is read ahead for the next fetch.
+    pub(crate) fn indexed_boundary(
+        &mut self,
+        segment: &Segment,
+        (start, limit): (u32, u32),
+        out: &mut LogEffects,
+    ) -> Option<u32> {
+        let entries = self.cache.index_block(segment.base);
+        let entry = entries[..entries.partition_point(|entry| entry.position <= limit)].last()?;
+        let position = Some(entry.position).filter(|position| *position > start)?;
+        let last_offset = segment.base.plus(i64::from(entry.relative_offset));
+        let (file, length) = (segment.log.clone(), HEADER_BYTES as u32);
+        let search = Search::ReadAhead { segment: segment.base, position, last_offset };
+        self.start(search, Next::Read { file, position: u64::from(position), length }, out);
+        Some(position)
+    }
+
+    fn start(&mut self, search: Search, first: Next, out: &mut LogEffects) -> Option<Ticket> {
+        let token = self.searches.insert(Some(search)).ok()?;
+        let Next::Read { file, position, length } = first else {
+            panic!("a written offset has bytes to search: {:?}", self.searches.get(token))
+        };
+        out.push(FileEffect::Read { token: LogStep(Step::Search(token)), file, position, length });
+        Some(Ticket(token))
+    }
+
+    /// Takes the outcome of a search's read. With `is_log_deleted` the search ends.
+    pub(crate) fn on_read(
+        &mut self,
+        segments: &mut Segments,
+        (token, result): (Token, IoResult<Bytes>),
+        is_log_deleted: bool,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) -> IoResult<()> {
+        self.batch_read.take_if(|read| *read == token);
+        let Some(mut search) = self.take(token) else { return Ok(()) };
+        let at = search.segment().and_then(|base| segments.index_of(base));
+        let next = match (&mut search, at) {
+            _ if is_log_deleted => Next::SegmentDeleted,
+            (Search::Invalidated(_), _) => search.restart(segments),
+            (_, None) => Next::SegmentDeleted,
+            (Search::Offset(it), Some(at)) => it.on_read(segments, &mut self.cache, at, &result?),
+            (Search::Timestamp(it), Some(at)) => it.on_read(segments, at, &result?),
+            (&mut Search::ReadAhead { segment, position, last_offset }, _) => {
+                // No request waits for it. A later read reports a corrupt batch.
+                let header = BatchHeader::stored(&result?);
+                if let Some(header) = header.filter(|it| it.last_offset() == last_offset)
+                    && let Some(Ok(bytes)) = header.batch_bytes().map(u32::try_from)
+                {
+                    let found = FoundBatch { segment, position, bytes };
+                    self.cache.insert(header.base_offset, Ok(found));
+                }
+                self.searches.remove(token);
+                return Ok(());
+            }
+        };
+        match next {
+            Next::QueueBatch => self.batch_queue.push_back(token),
+            Next::ScanBatch => self.batch_queue.push_front(token),
+            _ => {}
+        }
+        self.step(token, search, next, out, events);
+        Ok(())
+    }
+
+    pub(crate) fn queued_batches(&self) -> usize {
+        self.batch_queue.len() + usize::from(self.batch_read.is_some())
+    }
+
+    pub(crate) fn is_reading_batch(&self) -> bool {
+        self.batch_read.is_some()
+    }
+
+    pub(crate) fn holds_batch(&self) -> bool {
+        let first = self.batch_queue.front().and_then(|token| self.searches.get(*token));
+        self.is_reading_batch()
+            || matches!(first, Some(Some(Search::Timestamp(search))) if search.holds_batch())
+    }
+
+    /// See [`crate::Log::search_on`].
+    pub(crate) fn scan_batches(
+        &mut self,
+        segments: &Segments,
+        budget: &mut usize,
+        is_shared: bool,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        while *budget > 0
+            && self.batch_read.is_none()
+            && let Some(&token) = self.batch_queue.front()
+        {
+            let mut search = self.take(token).expect("a queued search is in its slot");
+            let next = match &mut search {
+                Search::Timestamp(search) => match segments.index_of(search.segment()) {
+                    Some(at) if search.holds_batch() => search.scan_batch(segments, at, budget),
+                    Some(at) => {
+                        self.batch_read = Some(token);
+                        search.read_batch(segments, at)
+                    }
+                    None => Next::SegmentDeleted,
+                },
+                Search::Invalidated(Some(_)) => search.restart(segments),
+                other => unreachable!("{other:?} is not a timestamp search"),
+            };
+            let is_paused = matches!(next, Next::ScanBatch);
+            self.batch_queue.pop_front_if(|_| !is_paused);
+            self.step(token, search, next, out, events);
+            if is_shared && !is_paused {
+                return;
+            }
+        }
+    }
+
+    fn take(&mut self, token: Token) -> Option<Search> {
+        self.searches.get_mut(token).and_then(Option::take)
+    }
+
+    /// Issues the next read of a search, or reports its result.
+    fn step(
+        &mut self,
+        token: Token,
+        search: Search,
+        next: Next,
+        out: &mut LogEffects,
+        events: &mut Vec<LogEvent>,
+    ) {
+        let ticket = Ticket(token);
+        let event = match (next, &search) {
+            (next @ (Next::Read { .. } | Next::QueueBatch | Next::ScanBatch), _) => {
+                if let Next::Read { file, position, length } = next {
+                    let token = LogStep(Step::Search(token));
+                    out.push(FileEffect::Read { token, file, position, length });
+                }
+                *self.searches.get_mut(token).expect("the search has a slot") = Some(search);
+                return;
+            }
+            (Next::Located(result), Search::Offset(search)) => {
+                self.cache.insert(search.offset(), result);
+                LogEvent::Located { ticket }
+            }
+            (Next::Corrupt, Search::Offset(search)) => {
+                self.cache.insert(search.offset(), Err(ReadError::Corrupt));
+                LogEvent::Located { ticket }
+            }
+            (Next::Located(_), _) => unreachable!("only an offset search locates a batch"),
+            (Next::Timestamp(found), _) => LogEvent::TimestampFound { ticket, found },
+            (Next::Corrupt, _) => LogEvent::SearchFailed { ticket, is_corrupt: true },
+            (Next::SegmentDeleted, Search::Timestamp(_)) => {
+                LogEvent::SearchFailed { ticket, is_corrupt: false }
+            }
+            (Next::SegmentDeleted, _) => LogEvent::Located { ticket },
+        };
+        self.searches.remove(token);
+        events.push(event);
+    }
+
+    /// The cleaner has replaced the segments from `first` to `last`.
+    pub(crate) fn invalidate(&mut self, segments: &Segments, first: Offset, last: Offset) {
+        for search in self.searches.iter_mut().filter_map(|(_, slot)| slot.as_mut()) {
+            if search.segment().is_some_and(|base| (first..=last).contains(&base)) {
+                *search = Search::Invalidated(match search {
+                    Search::Timestamp(search) => Some(search.restarted_at(segments[0].base)),
+                    _ => None,
+                });
+            }
+        }
+        self.clear_cache();
+    }
+
+    /// Ends every search without an event.
+    pub(crate) fn cancel_all(&mut self) {
+        *self = Self { cache: std::mem::take(&mut self.cache), ..Self::default() };
+    }
+
+    /// Ends the searches that have no read in flight, without an event.
+    pub(crate) fn cancel_queued(&mut self) {
+        for token in self.batch_queue.drain(..) {
+            self.searches.remove(token);
+        }
+    }
+}
+
+impl Search {
+    fn segment(&self) -> Option<Offset> {
+        match self {
+            Self::Offset(search) => Some(search.segment()),
+            Self::Timestamp(search) => Some(search.segment()),
+            Self::ReadAhead { segment, .. } => Some(*segment),
+            Self::Invalidated(_) => None,
+        }
+    }
+
+    /// Continues an invalidated search.
+    fn restart(&mut self, segments: &Segments) -> Next {
+        let Self::Invalidated(restarted) = self else { unreachable!("{self:?} is still valid") };
+        let Some(search) = restarted.take() else { return Next::SegmentDeleted };
+        *self = Self::Timestamp(search);
+        TimestampSearch::first_read(segments)
+    }
+}

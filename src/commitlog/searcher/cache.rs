@@ -1,0 +1,50 @@
+//! The results of recent offset searches, so that a retried or sequential read needs no lookup.
+
+use std::collections::VecDeque;
+
+use base::Offset;
+
+use super::{FoundBatch, ReadError};
+use crate::index::{OFFSET_ENTRY_BYTES, OffsetEntry};
+
+const RESULTS_MAX: usize = 128;
+
+#[derive(Debug, Default)]
+pub(super) struct PositionCache {
+    results: VecDeque<(Offset, Result<FoundBatch, ReadError>)>,
+    /// The block of an offset index that was read last, and its segment.
+    block: Vec<OffsetEntry>,
+    block_segment: Offset,
+}
+
+impl PositionCache {
+    pub(super) fn get(&self, offset: Offset) -> Option<Result<FoundBatch, ReadError>> {
+        self.results.iter().find(|(key, _)| *key == offset).map(|(_, result)| *result)
+    }
+
+    pub(super) fn insert(&mut self, offset: Offset, result: Result<FoundBatch, ReadError>) {
+        self.results.retain(|(key, _)| *key != offset);
+        if self.results.len() >= RESULTS_MAX {
+            self.results.pop_front();
+        }
+        self.results.push_back((offset, result));
+    }
+
+    pub(super) fn index_block(&self, segment: Offset) -> &[OffsetEntry] {
+        if self.block_segment == segment { &self.block } else { &[] }
+    }
+
+    pub(super) fn set_index_block(&mut self, segment: Offset, bytes: &[u8]) {
+        let entries = bytes.as_chunks::<OFFSET_ENTRY_BYTES>().0.iter();
+        let entries = entries.map(|entry| OffsetEntry::read(*entry));
+        self.block = entries.take_while(|entry| entry.position > 0).collect();
+        self.block_segment = segment;
+    }
+
+    /// The last entry up to `relative_offset`, if a later one in the block proves it the last.
+    pub(super) fn floor(&self, segment: Offset, relative_offset: u32) -> Option<OffsetEntry> {
+        let entries = self.index_block(segment);
+        let above = entries.partition_point(|entry| entry.relative_offset <= relative_offset);
+        entries.get(above).and(entries[..above].last().copied())
+    }
+}
