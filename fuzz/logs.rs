@@ -59,7 +59,7 @@ impl Owner {
             directory: PathBuf::from(FOLDER),
             partition: TopicPartition { topic: Arc::from("t"), partition: PartitionIndex(0) },
             topic_id: Uuid([7; 16]),
-            sets_strays_aside: true,
+            renames_strays: true,
             config: LogConfig {
                 segment_bytes: self.run.segment_bytes,
                 index_interval_bytes: 100,
@@ -104,7 +104,7 @@ impl Owner {
                 }
                 LogEvent::Written { .. } => self.go_on(now, &mut out, &mut more, effects),
                 LogEvent::Closed { .. } => effects.push(Effect::Stopped),
-                LogEvent::Unreadable { sentence } => self.refuse(sentence, effects),
+                LogEvent::Unreadable { message } => self.refuse(message, effects),
                 LogEvent::Stray => self.refuse("stray".to_owned(), effects),
                 LogEvent::Failed { cause } => panic!("no disk failed, but {cause}"),
                 _ => {}

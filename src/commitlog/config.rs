@@ -88,7 +88,7 @@ pub struct LogParams {
     /// The id of its topic.
     pub topic_id: TopicId,
     /// Whether a directory of another topic is renamed as a stray. Otherwise the log fails to open.
-    pub sets_strays_aside: bool,
+    pub renames_strays: bool,
     /// Its settings.
     pub config: LogConfig,
 }

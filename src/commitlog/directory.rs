@@ -9,7 +9,7 @@ use base::{Offset, TopicId, TopicPartition};
 
 use crate::atomic_file::AtomicFile;
 use crate::checkpoint_format;
-use crate::names::{self, FolderName, parse_folder};
+use crate::names::{self, DirectoryName, parse_directory_name};
 
 /// The largest checkpoint that is read, in bytes.
 const TEXT_BYTES_MAX: u32 = 64 << 20;
@@ -68,7 +68,7 @@ pub enum DirectoryEvent {
     /// The directory was read, and is unchanged.
     Opened(FoundDirectory),
     /// The requested logs that have the future replica marker.
-    CopiesFound(Vec<TopicPartition>),
+    FuturesFound(Vec<TopicPartition>),
     /// A checkpoint is durable.
     CheckpointWritten(CheckpointKind),
     /// The disk is full, and the previous checkpoint stays.
@@ -110,7 +110,7 @@ pub struct FoundFuture {
     /// The partition.
     pub partition: TopicPartition,
     /// The name of its directory.
-    pub folder: String,
+    pub name: String,
     /// The topic that its `partition.metadata` names, if it can be read.
     pub topic_id: Option<TopicId>,
 }
@@ -123,7 +123,7 @@ pub struct Renaming {
     /// The new name. With the name of a deleted log, the directory is removed at once.
     pub to: String,
     /// The log message.
-    pub what: &'static str,
+    pub message: &'static str,
 }
 
 /// A log directory.
@@ -260,11 +260,11 @@ impl Directory {
         self.write_marker_when_idle(out);
     }
 
-    /// Checks the logs for the future replica marker. [`DirectoryEvent::CopiesFound`] follows.
-    pub fn find_copies(&mut self, logs: Vec<TopicPartition>, out: &mut Out) {
+    /// Checks the logs for the future replica marker. [`DirectoryEvent::FuturesFound`] follows.
+    pub fn find_futures(&mut self, logs: Vec<TopicPartition>, out: &mut Out) {
         let left = logs.len();
         for (index, log) in logs.iter().enumerate() {
-            let file = FileRef::new(self.path.join(log.to_string()).join(names::COPY_MARK));
+            let file = FileRef::new(self.path.join(log.to_string()).join(names::FUTURE_MARKER));
             let token = DirectoryStep(Step::FutureMarker(index));
             out.push(FileEffect::Read { token, file, position: 0, length: TEXT_BYTES_MAX });
         }
@@ -273,17 +273,17 @@ impl Directory {
 
     /// Removes the clean shutdown marker and applies the renames, durably. Logs can be opened once
     /// the directory is idle.
-    pub fn settle(&mut self, renames: Vec<Renaming>, out: &mut Out) {
+    pub fn prepare(&mut self, renames: Vec<Renaming>, out: &mut Out) {
         if self.has_failed {
             return;
         }
         self.preparation = Preparation::Renaming(renames.len() + 1);
         let (token, path) = (DirectoryStep(Step::Prepare), self.path.join(CLEAN_SHUTDOWN));
         out.push(FileEffect::Remove { token, path, files: Vec::new() });
-        for Renaming { from, to, what } in renames {
+        for Renaming { from, to, message } in renames {
             let (from, path) = (self.path.join(from), self.path.join(&to));
-            tracing::warn!(from = %from.display(), to = %path.display(), "{what}");
-            if parse_folder(&to) == FolderName::Deleted {
+            tracing::warn!(from = %from.display(), to = %path.display(), "{message}");
+            if parse_directory_name(&to) == DirectoryName::Deleted {
                 self.pending_removal.push(path.clone());
             }
             out.push(FileEffect::Rename { token, from, to: path, files: Vec::new() });
@@ -364,11 +364,11 @@ impl Directory {
         out.push(match reading {
             Reading::Listing => FileEffect::List { token, directory: self.path.clone() },
             Reading::TopicId(index) => {
-                let folder = match index.checked_sub(self.found.logs.len()) {
+                let name = match index.checked_sub(self.found.logs.len()) {
                     None => self.found.logs[index].0.to_string(),
-                    Some(index) => self.found.futures[index].folder.clone(),
+                    Some(index) => self.found.futures[index].name.clone(),
                 };
-                read(&format!("{folder}/{}", names::PARTITION_METADATA))
+                read(&format!("{name}/{}", names::PARTITION_METADATA))
             }
             Reading::CleanShutdown => read(CLEAN_SHUTDOWN),
             Reading::Checkpoint(kind) => read(kind.file_name()),
@@ -377,18 +377,18 @@ impl Directory {
 
     fn take_listing(&mut self, outcome: FileOutcome) -> Result<(), IoError> {
         for entry in outcome.listed()?.into_iter().filter(|entry| entry.is_directory) {
-            match parse_folder(&entry.name) {
-                FolderName::Log(partition) => self.found.logs.push((partition, None)),
-                FolderName::Deleted => self.deleted.push(self.path.join(&entry.name)),
-                FolderName::Future(partition) => {
-                    let (folder, topic_id) = (entry.name, None);
-                    self.found.futures.push(FoundFuture { partition, folder, topic_id });
+            match parse_directory_name(&entry.name) {
+                DirectoryName::Log(partition) => self.found.logs.push((partition, None)),
+                DirectoryName::Deleted => self.deleted.push(self.path.join(&entry.name)),
+                DirectoryName::Future(partition) => {
+                    let (name, topic_id) = (entry.name, None);
+                    self.found.futures.push(FoundFuture { partition, name, topic_id });
                 }
-                FolderName::Stray => {
-                    let folder = self.path.join(&entry.name);
-                    tracing::warn!(directory = %folder.display(), "ignoring stray log");
+                DirectoryName::Stray => {
+                    let path = self.path.join(&entry.name);
+                    tracing::warn!(directory = %path.display(), "ignoring stray log");
                 }
-                FolderName::Other => {}
+                DirectoryName::Other => {}
             }
         }
         Ok(())
@@ -440,7 +440,7 @@ impl Directory {
         }
         search.left -= 1;
         if search.left == 0 {
-            events.push(DirectoryEvent::CopiesFound(std::mem::take(&mut search.found)));
+            events.push(DirectoryEvent::FuturesFound(std::mem::take(&mut search.found)));
         }
         Ok(())
     }
@@ -601,7 +601,7 @@ mod tests {
         assert_eq!(found.logs, logs.map(|(topic, id)| (partition(topic), id)));
         let marker = Path::new("data/.kafka_cleanshutdown");
         assert!(bench.disk.files.contains_key(marker), "reading changes nothing");
-        bench.directory.settle(Vec::new(), &mut bench.out);
+        bench.directory.prepare(Vec::new(), &mut bench.out);
         assert!(!bench.directory.is_idle());
         bench.run();
         assert!(bench.directory.is_idle() && !bench.disk.files.contains_key(marker));
@@ -627,20 +627,20 @@ mod tests {
         assert_eq!(found.logs, ["a", "b", "c"].map(|topic| (partition(topic), None)));
         let future = FoundFuture {
             partition: partition("e"),
-            folder: "e-0.0123456789abcdef0123456789abcdef-future".to_owned(),
+            name: "e-0.0123456789abcdef0123456789abcdef-future".to_owned(),
             topic_id: None,
         };
         assert_eq!(found.futures, [future]);
         let unique = Uuid([0xab; 16]);
         let stray = |topic| Renaming {
             from: partition(topic).to_string(),
-            to: names::stray_folder(&partition(topic), unique),
-            what: "a stray log",
+            to: names::stray_directory_name(&partition(topic), unique),
+            message: "a stray log",
         };
         let gone = Renaming {
-            to: names::deleted_folder(&partition("e"), unique),
+            to: names::deleted_directory_name(&partition("e"), unique),
             from: "e-0.0123456789abcdef0123456789abcdef-future".to_owned(),
-            what: "an unwanted future replica",
+            message: "an unwanted future replica",
         };
         assert!(bench.directory.is_idle());
         let is_deleted = |path: &&PathBuf| path.display().to_string().contains("-delete");
@@ -651,7 +651,7 @@ mod tests {
         );
         bench.directory.remove_deleted(&mut bench.out);
         bench.run();
-        bench.directory.settle(vec![stray("a"), stray("b"), gone], &mut bench.out);
+        bench.directory.prepare(vec![stray("a"), stray("b"), gone], &mut bench.out);
         assert!(!bench.directory.is_idle());
         bench.run();
         assert!(bench.directory.is_idle());
@@ -666,7 +666,7 @@ mod tests {
         assert_eq!(bench.disk.files.keys().cloned().collect::<Vec<_>>(), expected);
         // A failed directory counts as idle.
         bench.disk.failing = Some(("rename", IoErrorKind::Other));
-        bench.directory.settle(vec![stray("c")], &mut bench.out);
+        bench.directory.prepare(vec![stray("c")], &mut bench.out);
         bench.run();
         assert!(bench.directory.is_idle());
         assert!(matches!(bench.events[..], [DirectoryEvent::Failed { .. }]));
@@ -675,15 +675,15 @@ mod tests {
     #[test]
     fn renamed_future_replicas_are_found() {
         let mut disk = Disk::default();
-        for name in ["a-0/00000000000000000000.log", &format!("b-0/{}", names::COPY_MARK)] {
+        for name in ["a-0/00000000000000000000.log", &format!("b-0/{}", names::FUTURE_MARKER)] {
             disk.files.insert(Path::new("data").join(name), Vec::new());
         }
         let (mut bench, _) = Bench::open(disk);
         let logs = vec![partition("a"), partition("b")];
-        bench.directory.find_copies(logs, &mut bench.out);
+        bench.directory.find_futures(logs, &mut bench.out);
         bench.run();
         match bench.events.pop() {
-            Some(DirectoryEvent::CopiesFound(found)) => assert_eq!(found, [partition("b")]),
+            Some(DirectoryEvent::FuturesFound(found)) => assert_eq!(found, [partition("b")]),
             other => panic!("{other:?}"),
         }
     }

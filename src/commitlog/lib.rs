@@ -54,10 +54,10 @@ pub use directory::{
     CheckpointKind, Directory, DirectoryEvent, DirectoryStep, FoundDirectory, FoundFuture, Renaming,
 };
 pub use lifecycle::LogState;
-pub use log::{AppendError, AppendInfo, CopyPlace, CopyRead, Durability, Log, OffsetOutOfRange};
+pub use log::{AppendError, AppendInfo, CopyPosition, CopyRead, Durability, Log, OffsetOutOfRange};
 pub use names::{
-    COPY_MARK, FolderName, deleted_folder, future_folder, parse_folder, parse_segment_file,
-    stray_folder,
+    DirectoryName, FUTURE_MARKER, deleted_directory_name, future_directory_name,
+    parse_directory_name, parse_segment_file, stray_directory_name,
 };
 pub use producers::{
     BadSnapshot, EarlierBatch, ProducerError, ProducerState, format_snapshot, parse_snapshot,

@@ -43,7 +43,7 @@ pub enum LogState {
     /// It was closed cleanly, or deleted.
     Closed,
     /// It is being deleted.
-    Removing,
+    Deleting,
     /// Its disk has failed, or its files are unreadable.
     Failed,
 }
@@ -216,7 +216,7 @@ impl State {
             Self::Busy(_) | Self::Deleting { is_opening: true, .. } => LogState::Opening,
             Self::Closing | Self::Sealing => LogState::Closing,
             Self::Closed | Self::Deleted => LogState::Closed,
-            Self::Deleting { .. } => LogState::Removing,
+            Self::Deleting { .. } => LogState::Deleting,
             Self::Failed { .. } => LogState::Failed,
         }
     }

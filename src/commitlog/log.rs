@@ -32,7 +32,7 @@ use crate::tail::Tail;
 use crate::write_back::WriteBack;
 
 pub use append::{AppendError, AppendInfo};
-pub use future_replica::{CopyPlace, CopyRead};
+pub use future_replica::{CopyPosition, CopyRead};
 pub use maintenance::OffsetOutOfRange;
 
 /// A level of durability for the records below an offset.
@@ -172,7 +172,7 @@ impl Log {
             Ok(()) if self.lifecycle.is_idle() => {}
             Ok(()) => self.advance_lifecycle(now, out, events),
             Err(failure) => {
-                self.give_up();
+                self.fail();
                 events.push(failure.into_event());
             }
         }
@@ -208,13 +208,13 @@ impl Log {
         self.write_aborted(out);
         self.seal_next(out);
         self.deleter.retry(out);
-        if self.state() == LogState::Removing {
+        if self.state() == LogState::Deleting {
             self.advance_deletion(out);
         }
     }
 
     /// Fails the log without an event, because its log directory has failed.
-    pub fn give_up(&mut self) {
+    pub fn fail(&mut self) {
         self.lifecycle.apply(Input::Fail);
         self.segments.abandon();
         self.appender.reset();

@@ -26,7 +26,7 @@ pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
 
 /// Marks the directory of a future replica, from just before it takes its log's name until it is
 /// promoted. Recovery, also Kafka's, removes it as the leftover of a deletion.
-pub const COPY_MARK: &str = "00000000000000000000.moving.deleted";
+pub const FUTURE_MARKER: &str = "00000000000000000000.moving.deleted";
 
 const DELETE_SUFFIX: &str = "-delete";
 const FUTURE_SUFFIX: &str = "-future";
@@ -49,7 +49,7 @@ pub fn parse_segment_file(name: &str) -> Option<(Offset, &str)> {
 
 /// The meaning of a directory name in a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FolderName {
+pub enum DirectoryName {
     /// The log of a partition: `topic-3`.
     Log(TopicPartition),
     /// A deleted log that waits for its removal: `topic-3.<32 digits>-delete`.
@@ -63,19 +63,19 @@ pub enum FolderName {
 }
 
 /// Parses a directory name.
-pub fn parse_folder(name: &str) -> FolderName {
+pub fn parse_directory_name(name: &str) -> DirectoryName {
     let aside =
         |extension: &str| name.strip_suffix(extension)?.rsplit_once('.').map(|(log, _)| log);
     if aside(DELETE_SUFFIX).is_some() {
-        return FolderName::Deleted;
+        return DirectoryName::Deleted;
     }
     if aside(STRAY).is_some() {
-        return FolderName::Stray;
+        return DirectoryName::Stray;
     }
     if let Some(log) = aside(FUTURE_SUFFIX) {
-        return parse_log(log).map_or(FolderName::Other, FolderName::Future);
+        return parse_log(log).map_or(DirectoryName::Other, DirectoryName::Future);
     }
-    parse_log(name).map_or(FolderName::Other, FolderName::Log)
+    parse_log(name).map_or(DirectoryName::Other, DirectoryName::Log)
 }
 
 fn parse_log(name: &str) -> Option<TopicPartition> {
@@ -87,18 +87,18 @@ fn parse_log(name: &str) -> Option<TopicPartition> {
 
 /// The directory name of a deleted log, with the topic truncated to fit
 /// (`LocalLog.logDeleteDirName`).
-pub fn deleted_folder(partition: &TopicPartition, unique: Uuid) -> String {
+pub fn deleted_directory_name(partition: &TopicPartition, unique: Uuid) -> String {
     suffixed_name(partition, unique, DELETE_SUFFIX)
 }
 
 /// The directory name of a stray log (`LocalLog.logStrayDirName`).
-pub fn stray_folder(partition: &TopicPartition, unique: Uuid) -> String {
+pub fn stray_directory_name(partition: &TopicPartition, unique: Uuid) -> String {
     suffixed_name(partition, unique, STRAY)
 }
 
 /// The directory name of a future replica (`LocalLog.logFutureDirName`). `None` if it is too long:
 /// the topic cannot be truncated, because only the name identifies the partition.
-pub fn future_folder(partition: &TopicPartition, unique: Uuid) -> Option<String> {
+pub fn future_directory_name(partition: &TopicPartition, unique: Uuid) -> Option<String> {
     let name = format!("{partition}.{}{FUTURE_SUFFIX}", hex(unique));
     (name.len() <= NAME_BYTES_MAX).then_some(name)
 }
@@ -141,7 +141,8 @@ mod tests {
 
     #[test]
     fn the_future_marker_looks_like_a_deleted_file() {
-        let (base, extension) = parse_segment_file(COPY_MARK).expect("it looks like a segment's");
+        let (base, extension) =
+            parse_segment_file(FUTURE_MARKER).expect("it looks like a segment's");
         assert!(base == Offset(0) && extension.ends_with(DELETED));
     }
 
@@ -149,32 +150,32 @@ mod tests {
     fn directory_names_are_classified() {
         let log = |topic: &str, partition| {
             let partition = PartitionIndex(partition);
-            FolderName::Log(TopicPartition { topic: Arc::from(topic), partition })
+            DirectoryName::Log(TopicPartition { topic: Arc::from(topic), partition })
         };
         let future = |topic: &str, partition| {
             let partition = PartitionIndex(partition);
-            FolderName::Future(TopicPartition { topic: Arc::from(topic), partition })
+            DirectoryName::Future(TopicPartition { topic: Arc::from(topic), partition })
         };
         let table = [
             ("orders-0", log("orders", 0)),
             ("a-b-12", log("a-b", 12)),
-            ("orders", FolderName::Other),
-            ("-1", FolderName::Other),
-            ("orders-x", FolderName::Other),
-            ("orders-+1", FolderName::Other),
-            ("orders-0.0123456789abcdef0123456789abcdef-delete", FolderName::Deleted),
+            ("orders", DirectoryName::Other),
+            ("-1", DirectoryName::Other),
+            ("orders-x", DirectoryName::Other),
+            ("orders-+1", DirectoryName::Other),
+            ("orders-0.0123456789abcdef0123456789abcdef-delete", DirectoryName::Deleted),
             ("a.b-3.0123456789abcdef0123456789abcdef-future", future("a.b", 3)),
-            ("orders.0123456789abcdef0123456789abcdef-future", FolderName::Other),
-            ("orders-0.0123456789abcdef0123456789abcdef-stray", FolderName::Stray),
+            ("orders.0123456789abcdef0123456789abcdef-future", DirectoryName::Other),
+            ("orders-0.0123456789abcdef0123456789abcdef-stray", DirectoryName::Stray),
         ];
         for (name, parsed) in table {
-            assert_eq!(parse_folder(name), parsed, "{name}");
+            assert_eq!(parse_directory_name(name), parsed, "{name}");
         }
         let partition =
             TopicPartition { topic: Arc::from("t".repeat(249)), partition: PartitionIndex(7) };
-        let name = deleted_folder(&partition, Uuid([0xab; 16]));
+        let name = deleted_directory_name(&partition, Uuid([0xab; 16]));
         assert_eq!(name.len(), NAME_BYTES_MAX);
-        assert_eq!(parse_folder(&name), FolderName::Deleted);
+        assert_eq!(parse_directory_name(&name), DirectoryName::Deleted);
     }
 
     #[test]
@@ -185,9 +186,9 @@ mod tests {
         };
         // The longest that Kafka moves.
         let longest = partition(213);
-        let name = future_folder(&longest, Uuid([0xab; 16])).expect("it fits");
+        let name = future_directory_name(&longest, Uuid([0xab; 16])).expect("it fits");
         assert_eq!(name.len(), NAME_BYTES_MAX);
-        assert_eq!(parse_folder(&name), FolderName::Future(longest));
-        assert_eq!(future_folder(&partition(214), Uuid([0xab; 16])), None);
+        assert_eq!(parse_directory_name(&name), DirectoryName::Future(longest));
+        assert_eq!(future_directory_name(&partition(214), Uuid([0xab; 16])), None);
     }
 }

@@ -272,7 +272,7 @@ impl Searcher {
             || matches!(first, Some(Some(Search::Timestamp(search))) if search.holds_batch())
     }
 
-    /// See [`crate::Log::search_on`].
+    /// See [`crate::Log::scan_batches`].
     pub(crate) fn scan_batches(
         &mut self,
         segments: &Segments,

@@ -79,7 +79,7 @@ pub enum LogEvent {
     },
     /// The disk is full. The batches from `from` on were rolled back, and their offsets will be
     /// reused.
-    Refused {
+    RolledBack {
         /// The new log end offset.
         from: Offset,
         /// The error of the write.
@@ -116,7 +116,7 @@ pub enum LogEvent {
         end_offset: Offset,
     },
     /// Retention has raised the log start offset.
-    StartMoved {
+    LogStartAdvanced {
         /// The first offset that can be read.
         log_start_offset: Offset,
     },
@@ -140,7 +140,7 @@ pub enum LogEvent {
     /// [`crate::Log::rename`] is durable.
     Moved,
     /// The directory of a deleted log is removed.
-    Removed,
+    Deleted,
     /// An I/O error has failed the log, and its log directory must go offline.
     Failed {
         /// The error.
@@ -152,7 +152,7 @@ pub enum LogEvent {
     /// Recovery has found files that it must not change, and the log has failed.
     Unreadable {
         /// The error message.
-        sentence: String,
+        message: String,
     },
 }
 

@@ -17,7 +17,7 @@ use records::{Batch, BatchBuilder, Batches, Compression, NewRecord};
 
 use self::harness::{Bench, Disk, appended, batch, clean};
 use crate::{
-    AppendError, Cases, Checkpoints, CopyPlace, CopyRead, Durability, FoundTimestamp, Log,
+    AppendError, Cases, Checkpoints, CopyPosition, CopyRead, Durability, FoundTimestamp, Log,
     LogConfig, LogEvent, LogState, Read, ReadError, ReadRequest,
 };
 
@@ -336,7 +336,7 @@ fn a_full_disk_rolls_unwritten_batches_back() {
     bench.disk.failing = Some(("write", IoErrorKind::NoSpace));
     bench.run();
     let cause = harness::io_error(IoErrorKind::NoSpace);
-    assert_eq!(bench.events, [LogEvent::Refused { from: Offset(10), cause }]);
+    assert_eq!(bench.events, [LogEvent::RolledBack { from: Offset(10), cause }]);
     assert_eq!(bench.log.end_offset(), Offset(10));
     bench.disk.failing = None;
     for (path, content) in before {
@@ -484,10 +484,10 @@ fn a_log_that_cannot_be_renamed_on_a_full_disk_is_deleted_later() {
     bench.run();
     bench.events.clear();
     bench.disk.failing = Some(("rename", IoErrorKind::NoSpace));
-    bench.log.remove(Uuid([7; 16]), &mut bench.out);
+    bench.log.delete(Uuid([7; 16]), &mut bench.out);
     bench.run();
     bench.run_timer();
-    assert_eq!((bench.log.state(), &bench.events[..]), (LogState::Removing, &[][..]));
+    assert_eq!((bench.log.state(), &bench.events[..]), (LogState::Deleting, &[][..]));
     bench.disk.failing = None;
     bench.run_timer();
     assert_eq!(bench.events, [LogEvent::Renamed]);
@@ -496,7 +496,7 @@ fn a_log_that_cannot_be_renamed_on_a_full_disk_is_deleted_later() {
     assert_eq!(bench.events, [LogEvent::Renamed]);
     bench.disk.failing = None;
     bench.run_timer();
-    assert_eq!(bench.events, [LogEvent::Renamed, LogEvent::Removed]);
+    assert_eq!(bench.events, [LogEvent::Renamed, LogEvent::Deleted]);
 }
 
 #[test]
@@ -749,7 +749,12 @@ fn a_large_batch_is_scanned_over_several_turns() {
     let mut portions = 0;
     while bench.log.batches_to_search() > 0 {
         portions += usize::from(bench.log.holds_batch());
-        bench.log.search_on(&mut PORTION_BYTES.clone(), false, &mut bench.out, &mut bench.events);
+        bench.log.scan_batches(
+            &mut PORTION_BYTES.clone(),
+            false,
+            &mut bench.out,
+            &mut bench.events,
+        );
         bench.run_files();
         answered_after.resize(bench.events.len(), portions);
     }
@@ -773,13 +778,13 @@ fn a_queued_batch_is_read_late_and_released_under_a_shared_budget() {
     for left in [1, 0] {
         // The batch is read once, however often the search is continued meanwhile.
         for _ in 0..2 {
-            bench.log.search_on(&mut 1_000.clone(), true, &mut bench.out, &mut bench.events);
+            bench.log.scan_batches(&mut 1_000.clone(), true, &mut bench.out, &mut bench.events);
             assert_eq!(bench.out.len(), 1);
             assert!(bench.log.is_reading_batch() && bench.log.holds_batch());
         }
         bench.run_files();
         assert!(!bench.log.is_reading_batch() && bench.log.holds_batch());
-        bench.log.search_on(&mut 1_000.clone(), true, &mut bench.out, &mut bench.events);
+        bench.log.scan_batches(&mut 1_000.clone(), true, &mut bench.out, &mut bench.events);
         assert_eq!((bench.log.batches_to_search(), bench.log.holds_batch()), (left, false));
         assert!(bench.out.is_empty(), "the next one waits for another turn");
     }
@@ -791,9 +796,9 @@ fn deletion_waits_for_a_batch_read() {
     let mut bench = log_with_large_record(100);
     bench.log.find_timestamp(11, &mut bench.out).expect("there is room");
     bench.run_files();
-    bench.log.search_on(&mut 1_000.clone(), false, &mut bench.out, &mut bench.events);
+    bench.log.scan_batches(&mut 1_000.clone(), false, &mut bench.out, &mut bench.events);
     let read = std::mem::take(&mut bench.out);
-    bench.log.remove(Uuid([7; 16]), &mut bench.out);
+    bench.log.delete(Uuid([7; 16]), &mut bench.out);
     assert!(bench.out.is_empty(), "its file is read");
     bench.out = read;
     bench.run();
@@ -810,7 +815,7 @@ fn deletion_cancels_batch_scans() {
     bench.log.find_timestamp(11, &mut bench.out).expect("there is room");
     bench.run_files();
     assert_eq!(bench.log.batches_to_search(), 1);
-    bench.log.remove(Uuid([7; 16]), &mut bench.out);
+    bench.log.delete(Uuid([7; 16]), &mut bench.out);
     assert_eq!(bench.log.batches_to_search(), 0);
     bench.run();
     assert_eq!(bench.events, [LogEvent::Renamed]);
@@ -849,7 +854,7 @@ fn retention_by_size_and_by_age() {
     bench.run();
     assert!((60_000..75_000).contains(&bench.log.size_bytes()), "{}", bench.log.size_bytes());
     let start = bench.log.log_start_offset();
-    assert_eq!(bench.events.last(), Some(&LogEvent::StartMoved { log_start_offset: start }));
+    assert_eq!(bench.events.last(), Some(&LogEvent::LogStartAdvanced { log_start_offset: start }));
 
     let config = LogConfig { retention_ms: Some(1000), ..fixture_config() };
     let mut bench = Bench::open(fixture(), config, clean());
@@ -912,7 +917,7 @@ fn truncation_inside_the_first_batch_removes_it() {
 fn full_truncation_restarts_at_any_offset() {
     for offset in [Offset(5), FIXTURE_END.plus(500)] {
         let mut bench = Bench::open(fixture(), fixture_config(), clean());
-        bench.log.begin_anew(bench.now, offset, &mut bench.out, &mut bench.events);
+        bench.log.truncate_fully_and_start_at(bench.now, offset, &mut bench.out, &mut bench.events);
         bench.run();
         assert_eq!(bench.events.last(), Some(&LogEvent::Truncated { end_offset: offset }));
         let log = &bench.log;
@@ -946,7 +951,7 @@ fn truncation_at_the_log_end_drops_an_empty_epoch() {
 fn a_log_is_deleted_with_a_delay() {
     let mut bench = Bench::open(fixture(), fixture_config(), clean());
     let plan = bench.read(read_at(0, 1 << 20)).expect("it is there");
-    bench.log.remove(Uuid([0xab; 16]), &mut bench.out);
+    bench.log.delete(Uuid([0xab; 16]), &mut bench.out);
     bench.run();
     assert_eq!(bench.events.last(), Some(&LogEvent::Renamed));
     assert!(bench.disk.files.keys().all(|path| path.to_string_lossy().contains("-delete/")));
@@ -956,7 +961,7 @@ fn a_log_is_deleted_with_a_delay() {
     let first = &bench.out[..];
     assert!(matches!(first, [FileEffect::SyncDirectory { .. }]), "nothing goes before: {first:?}");
     bench.run();
-    assert_eq!(bench.events.last(), Some(&LogEvent::Removed));
+    assert_eq!(bench.events.last(), Some(&LogEvent::Deleted));
     assert!(bench.disk.files.is_empty());
 }
 
@@ -967,7 +972,7 @@ fn deletion_waits_for_effects_in_flight() {
     bench.log.append(bench.now, &all).expect("there is room");
     bench.log.flush_turn(bench.now, &mut bench.out);
     let under_way = bench.out.len();
-    bench.log.remove(Uuid([1; 16]), &mut bench.out);
+    bench.log.delete(Uuid([1; 16]), &mut bench.out);
     assert_eq!(bench.out.len(), under_way, "the directory keeps its name while it is written");
     assert!(!bench.log.needs_flush());
     bench.run();
@@ -978,7 +983,7 @@ fn deletion_waits_for_effects_in_flight() {
     let mut bench = Bench::create(fixture_config());
     let mut out = Vec::new();
     bench.log = crate::Log::open(harness::params(fixture_config()), clean(), &mut bench.out);
-    bench.log.remove(Uuid([1; 16]), &mut bench.out);
+    bench.log.delete(Uuid([1; 16]), &mut bench.out);
     bench.run();
     assert_eq!(bench.events.last(), Some(&LogEvent::Renamed));
     let mut log = crate::Log::open(harness::params(fixture_config()), clean(), &mut out);
@@ -991,7 +996,7 @@ fn deletion_waits_for_effects_in_flight() {
         &mut bench.events,
     );
     out.clear();
-    log.remove(Uuid([2; 16]), &mut out);
+    log.delete(Uuid([2; 16]), &mut out);
     assert_eq!(out.len(), 1);
 }
 
@@ -1288,7 +1293,7 @@ fn a_directory_of_another_topic_is_kept_as_a_stray() {
 }
 
 /// Copies and writes the rest of a log. Returns the number of reads.
-fn copy_rest(from: &Bench, place: &mut CopyPlace, to: &mut Bench) -> usize {
+fn copy_rest(from: &Bench, place: &mut CopyPosition, to: &mut Bench) -> usize {
     let mut pieces = 0;
     while let CopyRead::Next { file, position, length } = from.log.copy_next(place, 1_000) {
         let slice = FileSlice { file, position, length };
@@ -1314,7 +1319,7 @@ fn a_promoted_future_replica_has_the_state_of_its_source() {
     }
     old.log.delete_records(old.now, Offset(31), &mut old.out).expect("it is there");
     old.run();
-    let (mut place, start) = old.log.copy_begins();
+    let (mut place, start) = old.log.copy_start();
     assert!(start <= Offset(31) && start > Offset(0), "segments below the start are gone");
     let mut out = Vec::new();
     // A topic whose segments may be no larger than a batch by now.
@@ -1328,20 +1333,20 @@ fn a_promoted_future_replica_has_the_state_of_its_source() {
     old.run();
     assert_eq!(copy_rest(&old, &mut place, &mut copy), 1);
     assert!(matches!(old.log.copy_next(&mut place, 1), CopyRead::End));
-    assert_eq!(old.log.copy_left(&place), Some(0));
+    assert_eq!(old.log.bytes_to_copy(&place), Some(0));
     copy.log.delete_records(copy.now, Offset(31), &mut copy.out).expect("it reaches so far");
     copy.log.request_sync(&mut copy.out);
     copy.run();
-    assert!(copy.log.is_settled() && old.log.is_settled());
+    assert!(copy.log.is_quiescent() && old.log.is_quiescent());
     old.log.assign_leader_epoch(old.now, LeaderEpoch(7), &mut old.out);
-    assert!(!old.log.is_settled(), "its epochs are being written");
+    assert!(!old.log.is_quiescent(), "its epochs are being written");
     old.run();
     copy.log.rename("u-0", &mut copy.out);
     assert_eq!(copy.log.append(copy.now, &[]), Err(AppendError::Busy));
     copy.run();
     assert_eq!(copy.events.last(), Some(&LogEvent::Moved));
     assert!(copy.disk.count("sync directory") > 0);
-    copy.log.succeed(copy.now, &mut old.log, &mut copy.out);
+    copy.log.promote(copy.now, &mut old.log, &mut copy.out);
     copy.run();
     assert_eq!(copy.log.latest_leader_epoch(), Some(LeaderEpoch(7)));
     assert_eq!(copy.log.log_start_offset(), Offset(31));
@@ -1349,9 +1354,9 @@ fn a_promoted_future_replica_has_the_state_of_its_source() {
     let read = |bench: &mut Bench| bench.consume(Offset(31), end, 1_000);
     assert_eq!(read(&mut copy), read(&mut old));
     assert!(copy.disk.files.keys().all(|path| path.starts_with("data/u-0")));
-    old.log.remove_renamed(old.now);
+    old.log.delete_renamed(old.now);
     old.run_timer();
-    assert_eq!(old.events.last(), Some(&LogEvent::Removed));
+    assert_eq!(old.events.last(), Some(&LogEvent::Deleted));
     assert!(old.disk.files.is_empty());
 }
 
@@ -1370,9 +1375,9 @@ fn a_future_replica_skips_a_compacted_log_end() {
     assert_eq!(again.log.end_offset(), Offset(10));
     let read = again.consume(Offset(0), Offset(10), 1_000);
     assert_eq!(read.len(), 2);
-    assert_eq!(again.log.copy_place(Offset(4), &mut again.out), Ok(None));
+    assert_eq!(again.log.copy_position(Offset(4), &mut again.out), Ok(None));
     again.run();
-    let place = again.log.copy_place(Offset(4), &mut again.out).expect("it is there");
+    let place = again.log.copy_position(Offset(4), &mut again.out).expect("it is there");
     let CopyRead::Next { length, .. } =
         again.log.copy_next(&mut place.expect("it was found"), u32::MAX)
     else {
@@ -1391,18 +1396,18 @@ fn a_rename_is_retried_on_a_full_disk() {
     bench.run();
     assert_eq!(bench.log.state(), LogState::Open);
     assert_eq!(bench.append(1, 10, 1_000), Err(AppendError::Busy));
-    assert!(bench.log.stop_renaming() && !bench.log.stop_renaming());
-    assert!(!bench.log.is_calm(), "the disk is full");
+    assert!(bench.log.cancel_rename() && !bench.log.cancel_rename());
+    assert!(!bench.log.has_no_background_work(), "the disk is full");
     bench.run_timer();
-    assert!(bench.log.is_calm());
+    assert!(bench.log.has_no_background_work());
     bench.log.rename("u-0", &mut bench.out);
     bench.run();
     bench.disk.failing = None;
     bench.run_timer();
     assert_eq!(bench.events.last(), Some(&LogEvent::Moved));
-    assert!(!bench.log.stop_renaming(), "it has the name");
+    assert!(!bench.log.cancel_rename(), "it has the name");
     assert_eq!(bench.append(1, 10, 1_000), Err(AppendError::Busy));
-    bench.log.live_on();
+    bench.log.resume();
     bench.append(1, 10, 1_000).expect("it continues");
     bench.run();
     let consumed = bench.consume(Offset(0), Offset(2), 1_000);
@@ -1485,12 +1490,12 @@ fn a_paused_log_unlinks_nothing_and_stays_quiescent() {
     bench.log.truncate_to(bench.now, Offset(33), &mut bench.out, &mut bench.events);
     bench.run();
     let due = bench.log.next_timer().expect("segments were deleted");
-    bench.log.keep_still();
+    bench.log.pause_file_deletion();
     assert_eq!(bench.log.next_timer(), None);
     bench.now.mono = due;
     bench.log.on_timer(bench.now, &mut bench.out, &mut bench.events);
-    assert!(bench.out.is_empty() && bench.log.is_settled(), "{:?}", bench.out);
-    bench.log.live_on();
+    assert!(bench.out.is_empty() && bench.log.is_quiescent(), "{:?}", bench.out);
+    bench.log.resume();
     bench.run_timer();
     assert!(!bench.disk.files.keys().any(|path| path.to_string_lossy().contains("deleted")));
 }

@@ -19,7 +19,7 @@ pub(super) fn inventory(found: &FoundDirectory) -> LogDirectory {
             // The entry may belong to an earlier log of this name that has moved away.
             log.recovery_point = Offset(0);
         }
-        FoundFuture { partition: future.partition.clone(), name: future.folder.clone(), log }
+        FoundFuture { partition: future.partition.clone(), name: future.name.clone(), log }
     });
     let missing = found.recovery_points.iter().filter(|(name, _)| !logs.contains_key(*name));
     LogDirectory {

@@ -124,7 +124,7 @@ impl LogDirManager {
             let found = &mut self.found[usize::from(index)];
             match result {
                 DirectoryEvent::Opened(listing) => *found = inventory(&listing),
-                DirectoryEvent::CopiesFound(copies) => {
+                DirectoryEvent::FuturesFound(copies) => {
                     for copy in copies {
                         found.logs.get_mut(&copy).expect("it was listed").is_provisional = true;
                     }
@@ -192,7 +192,7 @@ impl LogDirManager {
         let replicas = Replicas::new(cx.image?, cx.setup.node);
         while self.reading.is_empty() {
             match self.stage {
-                Stage::Listing => self.find_copies(cx, replicas),
+                Stage::Listing => self.find_futures(cx, replicas),
                 Stage::FindingCopies => self.rename_strays(cx, replicas),
                 Stage::Renaming { keeps_deleted } if self.is_idle() => {
                     return Some(self.finish_loading(cx, keeps_deleted));
@@ -203,13 +203,13 @@ impl LogDirManager {
         None
     }
 
-    fn find_copies(&mut self, cx: &mut Context<'_>, replicas: Replicas<'_>) {
+    fn find_futures(&mut self, cx: &mut Context<'_>, replicas: Replicas<'_>) {
         self.stage = Stage::FindingCopies;
         for (index, directory) in (0..).zip(&mut self.directories) {
             let logs = strays::possible_copies(replicas, &self.found, usize::from(index));
             if !logs.is_empty() {
                 self.reading.insert(index);
-                with_files(cx, index, |out| directory.find_copies(logs, out));
+                with_files(cx, index, |out| directory.find_futures(logs, out));
             }
         }
     }
@@ -220,7 +220,7 @@ impl LogDirManager {
                 self.stage = Stage::Renaming { keeps_deleted: plan.keeps_deleted };
                 let directories = (0..).zip(&mut self.directories);
                 for ((index, directory), renamings) in directories.zip(plan.renamings) {
-                    with_files(cx, index, |out| directory.settle(renamings, out));
+                    with_files(cx, index, |out| directory.prepare(renamings, out));
                 }
             }
             Err(message) => {

@@ -20,7 +20,7 @@
 //! failed while it was being created.
 
 use base::{Map, NodeId, Random, SortedMap, SortedSet, TopicId, TopicPartition, Uuid};
-use commitlog::{Renaming, deleted_folder, stray_folder};
+use commitlog::{Renaming, deleted_directory_name, stray_directory_name};
 use intercom::{FoundLog, LogDirectory};
 use metadata::{DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, Image, Partition};
 
@@ -172,7 +172,7 @@ impl Planner<'_> {
                 let assigned = replica.directory_of(self.replicas.node);
                 match directory_of_log(found, partition) {
                     Some(current) if current == index || moving.contains(partition) => {
-                        let to = deleted_folder(partition, Uuid::random(self.random));
+                        let to = deleted_directory_name(partition, Uuid::random(self.random));
                         self.rename(index, name, to, "deleting redundant future log");
                     }
                     Some(_) => {
@@ -206,13 +206,19 @@ impl Planner<'_> {
         )
     }
 
-    fn mark_stray(&mut self, index: usize, from: &str, log: &TopicPartition, what: &'static str) {
-        let to = stray_folder(log, Uuid::random(self.random));
-        self.rename(index, from, to, what);
+    fn mark_stray(
+        &mut self,
+        index: usize,
+        from: &str,
+        log: &TopicPartition,
+        message: &'static str,
+    ) {
+        let to = stray_directory_name(log, Uuid::random(self.random));
+        self.rename(index, from, to, message);
     }
 
-    fn rename(&mut self, index: usize, from: &str, to: String, what: &'static str) {
-        self.renamings[index].push(Renaming { from: from.to_owned(), to, what });
+    fn rename(&mut self, index: usize, from: &str, to: String, message: &'static str) {
+        self.renamings[index].push(Renaming { from: from.to_owned(), to, message });
     }
 }
 

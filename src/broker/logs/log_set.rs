@@ -109,7 +109,7 @@ impl LogSet {
             directory: path,
             partition: name,
             topic_id: key.topic,
-            sets_strays_aside: true,
+            renames_strays: true,
             config: config.log.clone(),
         };
         let mut creation = LogEffects::new();
@@ -209,9 +209,9 @@ impl LogSet {
         self.loading.remove(&token);
     }
 
-    /// Queues [`LogEvent::Removed`] for a log that will not report it itself.
+    /// Queues [`LogEvent::Deleted`] for a log that will not report it itself.
     pub(super) fn discard(&mut self, token: Token) {
-        self.events.push_back((token, LogEvent::Removed));
+        self.events.push_back((token, LogEvent::Deleted));
     }
 
     pub(super) fn remove(&mut self, token: Token) {
@@ -229,9 +229,9 @@ impl LogSet {
         let mut old = self.logs.remove(future).expect("the future replica exists");
         self.run(cx, source, |log, now, effects, _| {
             log.swap_files(&mut old);
-            log.succeed(now, &mut old, effects);
+            log.promote(now, &mut old, effects);
         });
-        old.remove_renamed(cx.now);
+        old.delete_renamed(cx.now);
         let old = self.logs.must_insert(old, "its slot was just freed");
         self.set_timer(old);
         self.set_timer(source);

@@ -191,7 +191,7 @@ impl LogManager {
         if let Some(future) = self.futures.on_source_deleted(cx, &mut self.logs, token) {
             self.deleting.insert(future, offset);
         }
-        self.logs.run(cx, token, |log, _, effects, _| log.remove(id, effects));
+        self.logs.run(cx, token, |log, _, effects, _| log.delete(id, effects));
         self.updates.push_back((token, LogUpdate::Deleted));
     }
 
@@ -212,7 +212,7 @@ impl LogManager {
             self.unclean_directories.extend(opening.map(|it| self.logs[it].directory()));
         }
         let state = |token: &Token| self.logs.get(*token).map(|log| log.state());
-        let deleting = self.deleting.keys().filter(|it| state(it) == Some(LogState::Removing));
+        let deleting = self.deleting.keys().filter(|it| state(it) == Some(LogState::Deleting));
         self.closing.extend(deleting.chain(&open));
         if self.closing.is_empty() {
             self.events.push(ReplicaEvent::AllClosed);
@@ -234,7 +234,7 @@ impl LogManager {
         }
         let affected = self.logs.iter().filter(|(_, log)| log.directory() == directory);
         for token in affected.map(|(token, _)| token).collect::<Vec<Token>>() {
-            self.logs[token].give_up();
+            self.logs[token].fail();
             self.take_offline(cx, token);
         }
     }
@@ -372,7 +372,7 @@ impl LogManager {
         self.searches.run(|token, budget, is_contended| {
             if self.logs.get(token).is_some() {
                 self.logs.run(cx, token, |log, _, effects, events| {
-                    log.search_on(budget, is_contended, effects, events);
+                    log.scan_batches(budget, is_contended, effects, events);
                 });
             }
             match self.logs.get(token).filter(|log| log.batches_to_search() > 0) {
@@ -428,7 +428,7 @@ impl LogManager {
         match event {
             LogEvent::Written { .. } | LogEvent::Synced { .. } => return Some(LogUpdate::Flushed),
             LogEvent::Opened { cases, .. } => self.on_opened(token, cases),
-            LogEvent::Refused { from, cause, .. } => {
+            LogEvent::RolledBack { from, cause, .. } => {
                 if let Some(suppressed) = self.disk_full_warnings.allow(cx.now.mono, directory) {
                     tracing::warn!(%partition, %cause, suppressed, "disk full, rejecting appends");
                 }
@@ -460,7 +460,7 @@ impl LogManager {
                 self.on_closed(token);
                 return Some(LogUpdate::Closed);
             }
-            LogEvent::Removed => self.logs.remove(token),
+            LogEvent::Deleted => self.logs.remove(token),
             LogEvent::NoSpace { cause } => {
                 self.on_open_delayed(cx.now.mono, token, &cause);
                 return Some(LogUpdate::OpenDelayed);
@@ -472,13 +472,13 @@ impl LogManager {
             }
             LogEvent::Failed { cause } => self.on_disk_error(cx, token, cause.to_string()),
             LogEvent::Stray => self.on_stray(cx, token),
-            LogEvent::Unreadable { sentence: error } => {
+            LogEvent::Unreadable { message: error } => {
                 tracing::error!(%partition, "the log is offline: {error}");
                 // The log needs recovery after the operator has repaired it.
                 self.unclean_directories.insert(directory);
                 self.take_offline(cx, token);
             }
-            LogEvent::StartMoved { .. } => return Some(LogUpdate::StartMoved),
+            LogEvent::LogStartAdvanced { .. } => return Some(LogUpdate::StartMoved),
             LogEvent::Truncated { .. } | LogEvent::Cleaned { .. } => {}
         }
         None

@@ -21,7 +21,7 @@ impl Truncation {
     pub(super) fn run(self, cx: &mut Context<'_>, logs: &mut LogSet) {
         if logs.get(self.token).is_some_and(|log| log.is_open()) {
             logs.run(cx, self.token, |log, now, effects, events| match self.fully {
-                true => log.begin_anew(now, self.offset, effects, events),
+                true => log.truncate_fully_and_start_at(now, self.offset, effects, events),
                 false => log.truncate_to(now, self.offset, effects, events),
             });
         }

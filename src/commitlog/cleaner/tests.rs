@@ -516,7 +516,7 @@ fn disturb(bench: &mut Bench, model: &mut Model, meanwhile: Meanwhile) {
             model.retain(|offset, _| left.contains(offset));
         }
         Meanwhile::Close => bench.log.close(now, out, events),
-        Meanwhile::Remove => bench.log.remove(Uuid([3; 16]), out),
+        Meanwhile::Remove => bench.log.delete(Uuid([3; 16]), out),
         Meanwhile::Append => append(bench, model, &plain(&[(3, true), (2, false)])),
         Meanwhile::Read => {
             let request = ReadRequest {
@@ -604,7 +604,7 @@ fn a_swap_waits_for_space() {
                 }
                 Some(_) => {
                     bench.disk.failing = None;
-                    bench.log.remove(Uuid([3; 16]), &mut bench.out);
+                    bench.log.delete(Uuid([3; 16]), &mut bench.out);
                     bench.run();
                     assert!(bench.events.contains(&LogEvent::Renamed), "after {after}");
                     assert!(!bench.disk.files.keys().any(|path| path.starts_with(DIRECTORY)));

@@ -142,7 +142,7 @@ impl Log {
 
     /// Whether [`Log::flush_turn`] has a write to issue.
     pub fn needs_flush(&self) -> bool {
-        self.appender.can_write(&self.segments) && self.state() != LogState::Removing
+        self.appender.can_write(&self.segments) && self.state() != LogState::Deleting
     }
 
     /// The bytes that are appended and not written yet.
@@ -196,7 +196,7 @@ impl Log {
                 return Err(cause.into());
             }
             self.roll_back(&write.start, out);
-            events.push(LogEvent::Refused { from: write.first_offset, cause });
+            events.push(LogEvent::RolledBack { from: write.first_offset, cause });
         } else {
             let Some(end_offset) = self.appender.on_written(&mut self.segments) else {
                 return Ok(());
@@ -251,7 +251,7 @@ impl Log {
     }
 
     fn sync(&mut self, out: &mut LogEffects) {
-        if self.state() != LogState::Removing {
+        if self.state() != LogState::Deleting {
             self.syncer.sync(&self.segments, &self.write_back, out);
         }
     }
@@ -321,7 +321,7 @@ impl Log {
     /// Advances the sealing of the oldest rolled segment, once all of it is written.
     pub(super) fn seal_next(&mut self, out: &mut LogEffects) {
         while let Some(base) = self.sealer.next()
-            && self.state() != LogState::Removing
+            && self.state() != LogState::Deleting
             && self.retry_at.is_none()
             && self.appender.has_finished(base)
             && !self.aborted_writer.is_in_flight()
@@ -404,7 +404,7 @@ impl Log {
     pub(super) fn write_epochs(&mut self, now: Now, out: &mut LogEffects) {
         if self.epochs.needs_write()
             && self.retry_at.is_none_or(|at| at <= now.mono)
-            && self.state() != LogState::Removing
+            && self.state() != LogState::Deleting
             && !self.lifecycle.is_renaming()
         {
             self.epochs.write(self.segments.directory(), out);

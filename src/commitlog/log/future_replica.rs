@@ -17,12 +17,12 @@ use crate::step::LogEffects;
 
 /// The position of the next bytes to copy from a source log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CopyPlace {
+pub struct CopyPosition {
     segment: Offset,
     position: u32,
 }
 
-impl CopyPlace {
+impl CopyPosition {
     /// Skips bytes that were copied.
     pub fn advance(&mut self, bytes: u32) {
         self.position += bytes;
@@ -50,9 +50,9 @@ pub enum CopyRead {
 /// The source.
 impl Log {
     /// The position and base offset of the first segment.
-    pub fn copy_begins(&self) -> (CopyPlace, Offset) {
+    pub fn copy_start(&self) -> (CopyPosition, Offset) {
         let segment = self.segments.first().expect("an open log has a segment").base;
-        (CopyPlace { segment, position: 0 }, segment)
+        (CopyPosition { segment, position: 0 }, segment)
     }
 
     /// The position at which a copy that ends at `offset` continues. After `None`, retry on
@@ -60,13 +60,13 @@ impl Log {
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub fn copy_place(
+    pub fn copy_position(
         &mut self,
         offset: Offset,
         out: &mut LogEffects,
-    ) -> Result<Option<CopyPlace>, ReadError> {
+    ) -> Result<Option<CopyPosition>, ReadError> {
         let (log_start_offset, end_offset) = (self.log_start_offset(), self.written_end_offset());
-        if offset < self.copy_begins().1 || offset > end_offset {
+        if offset < self.copy_start().1 || offset > end_offset {
             return Err(ReadError::OutOfRange { log_start_offset, end_offset });
         }
         let (segments, at) = (&self.segments, self.segments.index_containing(offset));
@@ -82,17 +82,17 @@ impl Log {
             }
             return Ok(None);
         };
-        Ok(Some(CopyPlace { segment, position }))
+        Ok(Some(CopyPosition { segment, position }))
     }
 
     /// The bytes that remain to be copied, including unwritten ones; `None` if the segment is gone.
-    pub fn copy_left(&self, from: &CopyPlace) -> Option<u64> {
+    pub fn bytes_to_copy(&self, from: &CopyPosition) -> Option<u64> {
         let at = self.segments.index_of(from.segment)?;
         Some(total_bytes(&self.segments[at..]).saturating_sub(u64::from(from.position)))
     }
 
     /// The next range to copy, of at most `bytes_max`. At the end of a segment, `from` moves on.
-    pub fn copy_next(&self, from: &mut CopyPlace, bytes_max: u32) -> CopyRead {
+    pub fn copy_next(&self, from: &mut CopyPosition, bytes_max: u32) -> CopyRead {
         while let Some(at) = self.segments.index_of(from.segment) {
             let length =
                 self.segments.written_bytes(at).saturating_sub(from.position).min(bytes_max);
@@ -102,7 +102,7 @@ impl Log {
             }
             match self.segments.get(at + 1) {
                 Some(next) if next.base <= self.segments.written_to().0 => {
-                    *from = CopyPlace { segment: next.base, position: 0 };
+                    *from = CopyPosition { segment: next.base, position: 0 };
                 }
                 _ => return CopyRead::End,
             }
@@ -114,7 +114,7 @@ impl Log {
 /// The future replica.
 impl Log {
     /// Adopts the cleaner checkpoint of the source.
-    pub fn follow_cleaning(&mut self, first_dirty: Option<Offset>) {
+    pub fn set_first_dirty_offset(&mut self, first_dirty: Option<Offset>) {
         self.cleaner.set_first_dirty(first_dirty);
     }
 
@@ -133,7 +133,7 @@ impl Log {
     ///
     /// # Panics
     /// If the two logs have different offsets.
-    pub fn succeed(&mut self, now: Now, old: &mut Log, out: &mut LogEffects) {
+    pub fn promote(&mut self, now: Now, old: &mut Log, out: &mut LogEffects) {
         let offsets = |log: &Log| (log.log_start_offset(), log.end_offset());
         assert_eq!(offsets(self), offsets(old), "{}: the copy is complete", self.partition());
         self.epochs.replace(&old.epochs);
@@ -141,7 +141,7 @@ impl Log {
         self.producers = std::mem::take(&mut old.producers);
         self.producers.set_snapshot_end(snapshot_end);
         self.cleaner.set_first_dirty(old.first_dirty_offset());
-        self.live_on();
+        self.resume();
         self.write_epochs(now, out);
     }
 }
@@ -149,13 +149,16 @@ impl Log {
 /// Both logs.
 impl Log {
     /// Whether no work is in flight or pending, so that the directory can be renamed.
-    pub fn is_settled(&self) -> bool {
-        self.is_calm() && self.appender.is_idle() && !self.is_writing() && self.searcher.is_idle()
+    pub fn is_quiescent(&self) -> bool {
+        self.has_no_background_work()
+            && self.appender.is_idle()
+            && !self.is_writing()
+            && self.searcher.is_idle()
     }
 
     /// Whether the only work is that of requests, which ends soon after the last one. Background
     /// work can take long, especially on a full disk.
-    pub fn is_calm(&self) -> bool {
+    pub fn has_no_background_work(&self) -> bool {
         self.lifecycle.is_idle()
             && self.retry_at.is_none()
             && self.sealer.oldest().is_none()
@@ -165,7 +168,7 @@ impl Log {
     }
 
     /// The name of the log's directory.
-    pub fn folder(&self) -> &OsStr {
+    pub fn directory_name(&self) -> &OsStr {
         self.path().file_name().expect("a log's directory has a name")
     }
 

@@ -26,7 +26,7 @@ impl Log {
     ) {
         match (self.state(), self.lifecycle.operation()) {
             (LogState::Closing, _) => self.advance_close(now, out, events),
-            (LogState::Removing, _) => self.advance_deletion(out),
+            (LogState::Deleting, _) => self.advance_deletion(out),
             (_, Some(&Operation::Draining(target))) => self.try_truncate(now, target, out, events),
             _ => {}
         }
@@ -98,9 +98,9 @@ impl Log {
                 self.lifecycle.apply(Input::Stray);
                 events.extend((!is_deleted).then_some(LogEvent::Stray));
             }
-            Progress::Unreadable(sentence) => {
+            Progress::Unreadable(message) => {
                 self.lifecycle.apply(Input::Fail);
-                events.push(LogEvent::Unreadable { sentence });
+                events.push(LogEvent::Unreadable { message });
             }
         }
         Ok(())
@@ -164,7 +164,7 @@ impl Log {
 
     /// Like [`Log::truncate_to`], but deletes every record and restarts the log at `offset`, which
     /// may be beyond its end.
-    pub fn begin_anew(
+    pub fn truncate_fully_and_start_at(
         &mut self,
         now: Now,
         offset: Offset,
@@ -254,7 +254,7 @@ impl Log {
             directory: self.path().into(),
             partition: self.partition().clone(),
             topic_id: self.topic_id,
-            sets_strays_aside: false,
+            renames_strays: false,
             config: self.config.clone(),
         };
         self.lifecycle.apply(Input::Reload(Box::new(Recovery::reload(params, found, out))));
@@ -264,14 +264,14 @@ impl Log {
 /// Renaming.
 impl Log {
     /// Renames the directory within its log directory. [`LogEvent::Moved`] follows when that is
-    /// durable. The log then stays paused until the next rename or [`Log::live_on`].
+    /// durable. The log then stays paused until the next rename or [`Log::resume`].
     ///
     /// # Panics
-    /// Unless [`Log::is_settled`].
+    /// Unless [`Log::is_quiescent`].
     pub fn rename(&mut self, name: &str, out: &mut LogEffects) {
-        self.live_on();
+        self.resume();
         assert!(
-            self.is_settled(),
+            self.is_quiescent(),
             "{}: a log is renamed while its files are in use",
             self.partition()
         );
@@ -281,18 +281,18 @@ impl Log {
     }
 
     /// Cancels a rename that waits for disk space. Returns whether there was one.
-    pub fn stop_renaming(&mut self) -> bool {
+    pub fn cancel_rename(&mut self) -> bool {
         self.finish_rename_if(Rename::is_stalled)
     }
 
-    /// Unlinks no file until the next rename or [`Log::live_on`], so that the log stays
-    /// [`Log::is_settled`].
-    pub fn keep_still(&mut self) {
+    /// Unlinks no file until the next rename or [`Log::resume`], so that the log stays
+    /// [`Log::is_quiescent`].
+    pub fn pause_file_deletion(&mut self) {
         self.deleter.set_paused(true);
     }
 
-    /// Resumes appends and background work after a rename or [`Log::keep_still`].
-    pub fn live_on(&mut self) {
+    /// Resumes appends and background work after a rename or [`Log::pause_file_deletion`].
+    pub fn resume(&mut self) {
         self.deleter.set_paused(false);
         self.finish_rename_if(Rename::is_done);
     }
@@ -321,7 +321,7 @@ impl Log {
             RenameProgress::Postponed => self.schedule_retry(now),
             RenameProgress::Done => {
                 if self.lifecycle.is_deleted() {
-                    self.live_on();
+                    self.resume();
                 }
                 events.push(LogEvent::Moved);
             }
@@ -368,13 +368,14 @@ impl Log {
     }
 
     /// Deletes the log. Once no effect is in flight, its directory gets a name made with `unique`
-    /// ([`LogEvent::Renamed`]). It is removed after `file.delete.delay.ms` ([`LogEvent::Removed`]),
+    /// ([`LogEvent::Renamed`]). It is removed after `file.delete.delay.ms` ([`LogEvent::Deleted`]),
     /// so that slices that are being sent stay readable.
     ///
     /// # Panics
     /// If the log is already deleted.
-    pub fn remove(&mut self, unique: Uuid, out: &mut LogEffects) {
-        let path = self.path().with_file_name(names::deleted_folder(self.partition(), unique));
+    pub fn delete(&mut self, unique: Uuid, out: &mut LogEffects) {
+        let path =
+            self.path().with_file_name(names::deleted_directory_name(self.partition(), unique));
         self.start_deletion(Deletion::new(path));
         // Nothing that a full disk has refused is worth a retry now.
         self.retry_at = None;
@@ -384,8 +385,8 @@ impl Log {
         self.advance_deletion(out);
     }
 
-    /// Like [`Log::remove`], for a log that was already renamed to the name of a deleted one.
-    pub fn remove_renamed(&mut self, now: Now) {
+    /// Like [`Log::delete`], for a log that was already renamed to the name of a deleted one.
+    pub fn delete_renamed(&mut self, now: Now) {
         let due = now.mono + self.config.file_delete_delay;
         self.start_deletion(Deletion::scheduled(self.path().into(), due));
         self.searcher.clear_cache();
@@ -423,7 +424,7 @@ impl Log {
             DeletionProgress::Renamed => events.push(LogEvent::Renamed),
             DeletionProgress::Done => {
                 self.lifecycle.apply(Input::Finish);
-                events.push(LogEvent::Removed);
+                events.push(LogEvent::Deleted);
             }
         }
         Ok(())

@@ -99,12 +99,12 @@ impl Log {
         may_search.then(|| self.searcher.find_timestamp(&self.segments, timestamp, out))?
     }
 
-    /// How many searches wait for [`Log::search_on`] to scan a batch.
+    /// How many searches wait for [`Log::scan_batches`] to scan a batch.
     pub fn batches_to_search(&self) -> usize {
         self.searcher.queued_batches()
     }
 
-    /// Whether the next batch to scan is being read. Until then [`Log::search_on`] does nothing.
+    /// Whether the next batch to scan is being read. Until then [`Log::scan_batches`] does nothing.
     pub fn is_reading_batch(&self) -> bool {
         self.searcher.is_reading_batch()
     }
@@ -117,7 +117,7 @@ impl Log {
     /// Scans the batches of timestamp searches in order, and deducts their uncompressed bytes from
     /// `budget`. The rest waits for the next call, since a small batch can hold gigabytes. If other
     /// logs share the budget, it returns after one search.
-    pub fn search_on(
+    pub fn scan_batches(
         &mut self,
         budget: &mut usize,
         is_shared: bool,

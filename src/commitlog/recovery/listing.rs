@@ -95,7 +95,7 @@ impl Recovery {
         if self.has_metadata {
             self.read_file(self.params.directory.join(names::PARTITION_METADATA), out);
             self.stage = Stage::ReadingMetadata;
-        } else if self.params.sets_strays_aside
+        } else if self.params.renames_strays
             && matches!(self.mode, Mode::Create(_))
             && !self.waiting.is_empty()
         {
@@ -113,7 +113,7 @@ impl Recovery {
     /// As in Kafka's `LogManager`, a stray log is kept until an operator removes it.
     pub(super) fn rename_stray(&mut self, unique: Uuid, out: &mut Out) {
         let from = self.params.directory.clone();
-        let to = from.with_file_name(names::stray_folder(&self.params.partition, unique));
+        let to = from.with_file_name(names::stray_directory_name(&self.params.partition, unique));
         let partition = &self.params.partition;
         let directory = to.display();
         tracing::warn!(%partition, topic_id = %unique, %directory, "renaming stray log");

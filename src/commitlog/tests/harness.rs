@@ -188,7 +188,7 @@ impl Bench {
     pub(crate) fn run(&mut self) {
         self.run_files();
         while self.log.batches_to_search() > 0 {
-            self.log.search_on(&mut usize::MAX.clone(), false, &mut self.out, &mut self.events);
+            self.log.scan_batches(&mut usize::MAX.clone(), false, &mut self.out, &mut self.events);
             self.run_files();
         }
     }
@@ -339,7 +339,7 @@ pub(crate) fn params(config: LogConfig) -> LogParams {
         directory: PathBuf::from(DIRECTORY),
         partition: TopicPartition { topic: Arc::from("t"), partition: PartitionIndex(0) },
         topic_id: Uuid([7; 16]),
-        sets_strays_aside: true,
+        renames_strays: true,
         config,
     }
 }

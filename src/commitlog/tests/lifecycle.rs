@@ -16,12 +16,17 @@ fn deletion_ends_a_truncation_that_waits_for_disk_space() {
     for deletes_first in [false, true] {
         let mut bench = log_with_records();
         bench.disk.failing = Some(("truncate", IoErrorKind::NoSpace));
-        bench.log.begin_anew(bench.now, Offset(9), &mut bench.out, &mut bench.events);
+        bench.log.truncate_fully_and_start_at(
+            bench.now,
+            Offset(9),
+            &mut bench.out,
+            &mut bench.events,
+        );
         if !deletes_first {
             bench.run();
             assert!(bench.log.waits_for_space());
         }
-        bench.log.remove(Uuid([1; 16]), &mut bench.out);
+        bench.log.delete(Uuid([1; 16]), &mut bench.out);
         bench.run();
         assert_eq!(bench.events.last(), Some(&LogEvent::Renamed));
     }
@@ -34,7 +39,7 @@ fn deletion_ends_a_rename_that_waits_for_disk_space() {
     bench.log.rename("t-1", &mut bench.out);
     bench.run();
     bench.disk.failing = None;
-    bench.log.remove(Uuid([1; 16]), &mut bench.out);
+    bench.log.delete(Uuid([1; 16]), &mut bench.out);
     bench.run();
     assert_eq!(bench.events.last(), Some(&LogEvent::Renamed));
 }

@@ -99,7 +99,7 @@ fn the_recovery_point_waits_for_the_indexes_and_the_snapshot() {
     bench.log.request_sync(&mut bench.out);
     bench.run();
     append_at(&mut bench, 4, 3_000);
-    bench.log.give_up();
+    bench.log.fail();
     assert_eq!(bench.log.recovery_point(), Offset(2), "a failed log seals nothing");
 }
 

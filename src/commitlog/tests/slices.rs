@@ -57,7 +57,7 @@ fn a_slice_below_the_truncation_point_follows_later_renames() {
     let (slice, content) = plan(&mut bench, Offset(0));
     append(&mut bench, 2);
     truncate(&mut bench, 4);
-    bench.log.remove(Uuid([1; 16]), &mut bench.out);
+    bench.log.delete(Uuid([1; 16]), &mut bench.out);
     bench.run();
     assert_eq!(delivered(&bench, &slice), content);
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base::{PartitionIndex, ShardId, SortedMap, TopicPartition, Uuid};
-use commitlog::future_folder;
+use commitlog::future_directory_name;
 use intercom::{Reply, Request, WantedDirectory};
 use network::{RequestError, descriptor};
 use protocol::alter_replica_log_dirs_response::{
@@ -143,7 +143,7 @@ fn outcome(
 ) -> (ErrorCode, Option<WantedDirectory>) {
     let index = PartitionIndex(partition);
     let name = TopicPartition { topic: Arc::clone(topic), partition: index };
-    if future_folder(&name, Uuid::ZERO).is_none() {
+    if future_directory_name(&name, Uuid::ZERO).is_none() {
         return (ErrorCode::INVALID_TOPIC_EXCEPTION, None);
     }
     let directory = match target {

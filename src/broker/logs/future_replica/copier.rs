@@ -4,7 +4,7 @@
 use api::{FileEffect, IoErrorKind, IoResult};
 use base::{Duration, Instant, Map, Now, SortedMap, SortedSet, Timers, Token};
 use bytes::Bytes;
-use commitlog::{CopyPlace, CopyRead, Log};
+use commitlog::{CopyPosition, CopyRead, Log};
 
 use super::pair::LogPair;
 use super::schedule::Schedule;
@@ -50,7 +50,7 @@ pub(super) struct Copier {
 struct Cursor {
     future: Token,
     /// The next position to read, once it has been looked up.
-    position: Option<CopyPlace>,
+    position: Option<CopyPosition>,
     /// Whether the future is known to end at a batch boundary of the source.
     is_aligned: bool,
     /// Whether appends wait for this move. It is not throttled then.
@@ -111,12 +111,12 @@ impl Copier {
             return Ok(true);
         }
         let end = logs[cursor.future].end_offset();
-        let (first_position, first_offset) = logs[source].copy_begins();
+        let (first_position, first_offset) = logs[source].copy_start();
         cursor.is_aligned |= end == first_offset;
         cursor.position = match end == first_offset {
             true => Some(first_position),
             false => logs
-                .run(cx, source, |log, _, effects, _| log.copy_place(end, effects))
+                .run(cx, source, |log, _, effects, _| log.copy_position(end, effects))
                 .map_err(|_| CopyError::Diverged)?,
         };
         if cursor.position.is_some() {
@@ -127,7 +127,7 @@ impl Copier {
 
     /// Whether at most one chunk is left, so that appends would not wait long for the future.
     pub(super) fn is_nearly_done(&self, logs: &LogSet, source: Token) -> bool {
-        let left = self.cursors[&source].position.and_then(|at| logs[source].copy_left(&at));
+        let left = self.cursors[&source].position.and_then(|at| logs[source].bytes_to_copy(&at));
         left.is_some_and(|left| left <= u64::from(CHUNK_BYTES))
     }
 

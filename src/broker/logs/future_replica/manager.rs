@@ -6,7 +6,8 @@ use std::sync::Arc;
 use api::{FileEffect, FileOutcome, FileRef, IoErrorKind, IoResult};
 use base::{Duration, Instant, Map, Random, SortedSet, Timers, Token, Uuid};
 use commitlog::{
-    COPY_MARK, Checkpoints, Log, LogEvent, LogParams, LogState, deleted_folder, future_folder,
+    Checkpoints, FUTURE_MARKER, Log, LogEvent, LogParams, LogState, deleted_directory_name,
+    future_directory_name,
 };
 use intercom::PartitionKey;
 use protocol::ErrorCode;
@@ -242,7 +243,7 @@ impl FutureReplicas {
             tracing::warn!(%partition, "too many current or recent replica moves");
             return Err(ErrorCode::REPLICA_NOT_AVAILABLE);
         }
-        let future = future_folder(partition, Uuid::random(&mut self.random))
+        let future = future_directory_name(partition, Uuid::random(&mut self.random))
             .ok_or(ErrorCode::INVALID_TOPIC_EXCEPTION)?;
         tracing::info!(%partition, %future, "moving replica to another log directory");
         self.open_future(cx, logs, source, target, &future, StoredLog::Absent);
@@ -264,7 +265,7 @@ impl FutureReplicas {
             directory: cx.setup.log_directories[usize::from(target)].path.join(name),
             partition: log.partition().clone(),
             topic_id: key.topic,
-            sets_strays_aside: false,
+            renames_strays: false,
             config: config.log.clone(),
         };
         let manage = |log| ManagedLog::new(log, key, target, config, stored);
@@ -272,7 +273,7 @@ impl FutureReplicas {
             logs.insert(cx, |effects| manage(Log::open(params, checkpoints, effects)))
         } else {
             // A log that is being truncated may have no segment. `LogPair::prepare` checks this.
-            let start = if log.is_open() { log.copy_begins().1 } else { log.log_start_offset() };
+            let start = if log.is_open() { log.copy_start().1 } else { log.log_start_offset() };
             logs.insert(cx, |effects| manage(Log::create_at(params, start, effects)))
         };
         let state = Move {
@@ -296,7 +297,7 @@ impl FutureReplicas {
         self.state(source).stage = Stage::Cancelling;
         let future = self.future_of(source).expect("a cancellable move has a future");
         let id = Uuid::random(&mut self.random);
-        logs.run(cx, future, |log, _, effects, _| log.remove(id, effects));
+        logs.run(cx, future, |log, _, effects, _| log.delete(id, effects));
         logs.count_dirty_bytes(future);
     }
 
@@ -407,8 +408,8 @@ impl FutureReplicas {
             }
             // A rename that waits for disk space must not keep the partition paused.
             Stage::Retiring if self.state(source).pause_deadline <= cx.now.mono => {
-                logs[source].stop_renaming().then(|| {
-                    logs[pair.future].live_on();
+                logs[source].cancel_rename().then(|| {
+                    logs[pair.future].resume();
                     Stage::Quiescing
                 })
             }
@@ -452,7 +453,7 @@ impl FutureReplicas {
             tracing::warn!(%partition, "logs are still busy, postponing the replica move");
             self.resume(logs, source);
             PAUSE_BACKOFF
-        } else if logs[source].is_calm() && logs[future].is_calm() {
+        } else if logs[source].has_no_background_work() && logs[future].has_no_background_work() {
             logs[source].set_paused(true);
             logs.set_loading(source, true);
             self.events.push_back((source, MoveEvent::Paused));
@@ -475,8 +476,9 @@ impl FutureReplicas {
     }
 
     fn retire_source(&mut self, cx: &mut Context<'_>, logs: &mut LogSet, pair: LogPair) -> Stage {
-        let name = deleted_folder(logs[pair.source].partition(), Uuid::random(&mut self.random));
-        logs[pair.future].keep_still();
+        let name =
+            deleted_directory_name(logs[pair.source].partition(), Uuid::random(&mut self.random));
+        logs[pair.future].pause_file_deletion();
         logs.run(cx, pair.source, |log, _, effects, _| log.rename(&name, effects));
         Stage::Retiring
     }
@@ -590,7 +592,7 @@ impl FutureReplicas {
                 let token = MoveStep::SyncDeletion;
                 pair.submit(cx, FileEffect::SyncDirectory { token, directory });
             }
-            LogEvent::Refused { cause, .. } => {
+            LogEvent::RolledBack { cause, .. } => {
                 tracing::warn!(%partition, %cause, "disk full, cannot extend the future replica");
                 self.copier.on_disk_full(cx.now.mono, source);
                 if stage.limits_acks() {
@@ -609,13 +611,13 @@ impl FutureReplicas {
             LogEvent::Failed { cause } => {
                 self.events.push_back((future, MoveEvent::DiskError(cause.to_string())));
             }
-            LogEvent::Unreadable { sentence: error } => {
+            LogEvent::Unreadable { message: error } => {
                 tracing::error!(%partition, "the future replica is unreadable: {error}");
                 self.events.push_back((future, MoveEvent::NeedsRecovery));
                 self.on_future_failed(cx, logs, source);
                 logs.discard(future);
             }
-            LogEvent::Removed => {
+            LogEvent::Deleted => {
                 self.detach_future(source);
                 logs.remove(future);
             }
@@ -636,10 +638,10 @@ impl FutureReplicas {
             let future = state.future.expect("a move without a future is restoring");
             return rename_to_current(cx, logs, future);
         }
-        if logs[source].folder() != logs[source].partition().to_string().as_str() {
+        if logs[source].directory_name() != logs[source].partition().to_string().as_str() {
             return rename_to_current(cx, logs, source);
         }
-        logs[source].live_on();
+        logs[source].resume();
         logs.schedule_flush(source);
         self.abandon(logs, source);
         self.events.push_back((source, MoveEvent::Finished));
@@ -657,7 +659,7 @@ impl FutureReplicas {
         let future = self.future_of(source).filter(|it| logs[*it].state() != LogState::Failed);
         self.remove(source).filter(|state| state.stage != Stage::Cancelling)?;
         let id = Uuid::random(&mut self.random);
-        logs.run(cx, future?, |log, _, effects, _| log.remove(id, effects));
+        logs.run(cx, future?, |log, _, effects, _| log.delete(id, effects));
         future
     }
 
@@ -756,7 +758,7 @@ impl FutureReplicas {
         let source = pair.source;
         logs.promote(cx, source, pair.future);
         // A marker that survives a crash is removed when the log opens.
-        let path = logs[source].path().join(COPY_MARK);
+        let path = logs[source].path().join(FUTURE_MARKER);
         pair.submit(cx, FileEffect::Remove { token: MoveStep::Unmark, path, files: Vec::new() });
         let (partition, target) = (logs[source].partition(), logs[source].directory());
         let directory = cx.setup.log_directories[usize::from(target)].path.display();
@@ -771,7 +773,7 @@ impl FutureReplicas {
 
 /// Starts to create the marker file.
 fn mark(cx: &mut Context<'_>, logs: &LogSet, pair: LogPair) -> Stage {
-    let file = FileRef::new(logs[pair.future].path().join(COPY_MARK));
+    let file = FileRef::new(logs[pair.future].path().join(FUTURE_MARKER));
     pair.submit(cx, FileEffect::Truncate { token: MoveStep::Mark, file, length: 0 });
     Stage::Marking(Mark::Creating)
 }

@@ -42,7 +42,7 @@ impl LogPair {
             return None;
         }
         let first_dirty = logs[self.source].first_dirty_offset();
-        logs[self.future].follow_cleaning(first_dirty);
+        logs[self.future].set_first_dirty_offset(first_dirty);
 
         let (source, future) = (&logs[self.source], &logs[self.future]);
         let end = future.end_offset();
@@ -51,10 +51,10 @@ impl LogPair {
         let epoch_end = epoch_end.filter(|offset| offset.0 >= 0).unwrap_or(end);
         let common = end.min(epoch_end).min(source.written_end_offset());
         let is_contiguous = future.log_start_offset() <= source.log_start_offset()
-            && common >= source.copy_begins().1;
+            && common >= source.copy_start().1;
         Some(match is_contiguous {
             true if common == end => Reusable::All,
-            true if common > future.copy_begins().1 => Reusable::Below(common),
+            true if common > future.copy_start().1 => Reusable::Below(common),
             _ => Reusable::Nothing,
         })
     }
@@ -94,7 +94,8 @@ impl LogPair {
     pub(super) fn converge(self, cx: &mut Context<'_>, logs: &mut LogSet) -> bool {
         let (source, future) = (&logs[self.source], &logs[self.future]);
         let (start, end) = (source.log_start_offset(), source.end_offset());
-        if source.written_end_offset() != end || (future.end_offset() < end && !future.is_settled())
+        if source.written_end_offset() != end
+            || (future.end_offset() < end && !future.is_quiescent())
         {
             return false;
         }
@@ -108,7 +109,7 @@ impl LogPair {
         let (source, future) = (&logs[self.source], &logs[self.future]);
         is_synced
             && (future.log_start_offset(), future.end_offset()) == (start, end)
-            && source.is_settled()
-            && future.is_settled()
+            && source.is_quiescent()
+            && future.is_quiescent()
     }
 }

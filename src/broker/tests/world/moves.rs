@@ -5,7 +5,7 @@ use std::path::Path;
 
 use base::{Duration, NodeId, SortedSet, Uuid};
 use bytes::Bytes;
-use commitlog::COPY_MARK;
+use commitlog::FUTURE_MARKER;
 use fakeworld::{ClientSocket, Crash, Delay, FaultPlan, Trouble};
 use protocol::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use protocol::{
@@ -537,7 +537,7 @@ fn log_is_out_of_sight(world: &mut World, unreadable: &str) -> bool {
 
 #[test]
 fn a_copy_that_lacks_records_is_not_taken_for_the_log_where_that_is_out_of_sight() {
-    let mark = format!("{SECOND_DIRECTORY}/{TOPIC}-0/{COPY_MARK}");
+    let mark = format!("{SECOND_DIRECTORY}/{TOPIC}-0/{FUTURE_MARKER}");
     let mut copies = 0;
     for moments in (0..400).step_by(2) {
         let settings = "log.flush.interval.messages=1\n";
@@ -610,7 +610,8 @@ fn is_being_marked(world: &mut World, directory: &str, sync_us: u64) {
             let delay = Delay::us(sync_us, sync_us);
             world.set_trouble(&folder, Some(Trouble::SlowFolderSyncs(delay)));
             slow = Some(folder);
-        } else if slow.is_some() && world.files().contains(&Path::new(&folder).join(COPY_MARK)) {
+        } else if slow.is_some() && world.files().contains(&Path::new(&folder).join(FUTURE_MARKER))
+        {
             // The sync is under way.
             return world.passes(2, |_| {});
         }

@@ -298,7 +298,7 @@ impl Store {
                 partition: PartitionIndex(0),
             },
             topic_id: Uuid::METADATA_TOPIC,
-            sets_strays_aside: false,
+            renames_strays: false,
             config: self.log_config.clone(),
         };
         // As in Kafka, every start recovers the whole log, because its end decides elections.
@@ -532,9 +532,11 @@ impl Store {
         match &truncation {
             Truncation::Diverged(from) => log.truncate_to(now, *from, out, events),
             Truncation::Install(snapshot) => {
-                log.begin_anew(now, snapshot.id.end_offset, out, events)
+                log.truncate_fully_and_start_at(now, snapshot.id.end_offset, out, events)
             }
-            Truncation::Stale(snapshot) => log.begin_anew(now, snapshot.end_offset, out, events),
+            Truncation::Stale(snapshot) => {
+                log.truncate_fully_and_start_at(now, snapshot.end_offset, out, events)
+            }
         }
         self.unwritten.retain(|batch| {
             matches!(truncation, Truncation::Diverged(from) if batch.header().base_offset < from)
@@ -714,7 +716,7 @@ impl Store {
                 }
                 LogEvent::Located { .. } => self.start_reads(&self.reads.waiting(), effects),
                 LogEvent::Written { end_offset } => self.on_written(end_offset),
-                LogEvent::Refused { cause, .. } => {
+                LogEvent::RolledBack { cause, .. } => {
                     tracing::warn!(%cause, "waiting for disk space to append to the metadata log");
                     // The end of a truncation retries at once.
                     if self.truncation.is_none() {
@@ -733,7 +735,7 @@ impl Store {
                     self.io.emit(StoreEvent::Closed)
                 }
                 LogEvent::Failed { cause } => drop(self.io.check::<()>(Err(cause))),
-                LogEvent::Unreadable { sentence } => self.fail_corrupt(&sentence),
+                LogEvent::Unreadable { message } => self.fail_corrupt(&message),
                 _ => {}
             }
         }
