@@ -1,7 +1,7 @@
 //! Sorting that compiles to little code (decision 0039).
 //!
-//! The standard library compiles a whole sort for each item type and closure. These sorts share one,
-//! at the price of three allocations for a long slice that is out of order.
+//! The standard library compiles a whole sort for each item type and closure. These sorts share
+//! one, at the price of three allocations for a long slice that is out of order.
 
 use std::cmp::Ordering;
 

@@ -3,6 +3,7 @@
 //! Their methods mean what those of `BTreeMap` and `BTreeSet` mean. Lookups compare keys and do not
 //! hash them, so a client cannot choose keys that collide.
 
+mod cursor;
 mod entry;
 mod iter;
 mod leaves;

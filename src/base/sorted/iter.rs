@@ -2,49 +2,14 @@
 
 use std::fmt;
 
-use super::leaves::{Borrowed, Mutable, Owned};
-
-/// Walks leaves from both ends. `Flatten` does the same with several times the code.
-#[derive(Clone)]
-pub(super) struct Cursor<Leaves, Items> {
-    pub(super) front: Items,
-    pub(super) middle: Leaves,
-    pub(super) back: Items,
-}
-
-impl<Leaves, Items> Cursor<Leaves, Items>
-where
-    Leaves: DoubleEndedIterator<Item: IntoIterator<IntoIter = Items>>,
-    Items: DoubleEndedIterator + Default,
-{
-    pub(super) fn over(middle: Leaves) -> Self {
-        Self { front: Items::default(), middle, back: Items::default() }
-    }
-
-    fn next(&mut self) -> Option<Items::Item> {
-        loop {
-            if let Some(item) = self.front.next() {
-                return Some(item);
-            }
-            let Some(leaf) = self.middle.next() else { return self.back.next() };
-            self.front = leaf.into_iter();
-        }
-    }
-
-    fn next_back(&mut self) -> Option<Items::Item> {
-        loop {
-            if let Some(item) = self.back.next_back() {
-                return Some(item);
-            }
-            let Some(leaf) = self.middle.next_back() else { return self.front.next_back() };
-            self.back = leaf.into_iter();
-        }
-    }
-}
+use super::cursor::{Borrowed, Mutable, Owned};
 
 /// Defines an iterator over a whole map, which yields `$value` for each `$pair`.
 macro_rules! iterator {
-    ($doc:literal, $name:ident $(<$life:lifetime>)?, $cursor:ident, $item:ty, |$pair:pat_param| $value:expr) => {
+    (
+        $doc:literal, $name:ident $(<$life:lifetime>)?, $cursor:ident, $item:ty,
+        |$pair:pat_param| $value:expr
+    ) => {
         #[doc = $doc]
         pub struct $name<$($life,)? K, V> {
             pub(super) cursor: $cursor<$($life,)? (K, V)>,

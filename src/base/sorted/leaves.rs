@@ -1,8 +1,6 @@
 //! A sequence stored as a vector of short vectors, so that an insertion moves few items.
 
-use std::{slice, vec};
-
-use super::iter::Cursor;
+use super::cursor::{Borrowed, Cursor, Mutable, Owned};
 
 /// An insertion moves half of a leaf on average. A split also moves half of the leaves' headers,
 /// which is 130 KB for a million items, once in 64 insertions.
@@ -21,10 +19,6 @@ pub(super) struct Leaves<T> {
     leaves: Vec<Vec<T>>,
     len: usize,
 }
-
-pub(super) type Borrowed<'a, T> = Cursor<slice::Iter<'a, Vec<T>>, slice::Iter<'a, T>>;
-pub(super) type Mutable<'a, T> = Cursor<slice::IterMut<'a, Vec<T>>, slice::IterMut<'a, T>>;
-pub(super) type Owned<T> = Cursor<vec::IntoIter<Vec<T>>, vec::IntoIter<T>>;
 
 impl<T> Leaves<T> {
     pub(super) const fn new() -> Self {
