@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io;
 
 use protocol::{ErrorCode, Str};
+use rustls::CertificateError;
 
 /// The result of an operation.
 pub type Result<T> = std::result::Result<T, Error>;
@@ -104,7 +105,13 @@ impl From<io::Error> for Error {
             }
             kind => {
                 // A rejected certificate is one of several rustls errors and TLS alerts.
-                let message = error.to_string();
+                let message = match error.get_ref().and_then(|it| it.downcast_ref()) {
+                    // rustls displays this variant in its `Debug` form.
+                    Some(rustls::Error::InvalidCertificate(CertificateError::Other(cause))) => {
+                        format!("invalid peer certificate: {cause}")
+                    }
+                    _ => error.to_string(),
+                };
                 let is_rejection = message.to_lowercase().contains("cert");
                 let kind =
                     if is_rejection { ErrorKind::Authentication } else { ErrorKind::Io(kind) };

@@ -7,11 +7,14 @@ use crate::error::{Error, Result};
 
 /// The largest accepted response.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// The start of the record with which a TLS server rejects plaintext: its type and major version.
+const TLS_ALERT: [u8; 2] = [21, 3];
 
 /// The size of the frame that follows a length prefix.
 pub fn response_length(prefix: [u8; 4]) -> Result<usize> {
     match u32::from_be_bytes(prefix) as usize {
         length @ ..=RESPONSE_BYTES_MAX => Ok(length),
+        _ if prefix.starts_with(&TLS_ALERT) => Err(Error::decode("the listener uses TLS")),
         length => Err(Error::decode(format!("invalid response length {length}"))),
     }
 }

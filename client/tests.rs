@@ -1,14 +1,16 @@
 //! A connection against a scripted server on loopback.
 
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::Offset;
 use protocol::{ApiKey, ErrorCode, HeartbeatRequest, Message, Records, encode_request};
 use records::{BatchBuilder, Compression, NewRecord};
+use rustls::{CertificateError, OtherError};
 
-use crate::{Client, ClientSettings, ErrorKind, Fetched, succeeded};
+use crate::{Client, ClientSettings, Error, ErrorKind, Fetched, succeeded};
 
 /// A client, and the server's end of its connection.
 fn pair() -> (Client, TcpStream) {
@@ -44,6 +46,19 @@ fn failures_have_distinct_kinds() {
     assert_eq!(kind(&[0, 0, 0, 6, 0, 0, 0, 2, 0, 0], true), Err(ErrorKind::Decode));
     assert_eq!(kind(&[0, 0, 0, 5, 0, 0, 0, 1, 0], true), Err(ErrorKind::Decode));
     assert_eq!(kind(b"HTTP/1.1 400", true), Err(ErrorKind::Decode));
+}
+
+#[test]
+fn tls_failures_name_their_cause() {
+    let (mut client, mut server) = pair();
+    server.write_all(&[21, 3, 3, 0, 2, 2, 50]).unwrap();
+    let error = client.call_at(0, &HeartbeatRequest::default()).unwrap_err();
+    assert!(error.to_string().ends_with("the listener uses TLS"), "{error}");
+
+    let cause = OtherError(Arc::new(io::Error::other("\"CN=a\" has expired")));
+    let error = Error::from(io::Error::other(rustls::Error::from(CertificateError::Other(cause))));
+    assert_eq!(error.to_string(), "invalid peer certificate: \"CN=a\" has expired");
+    assert_eq!(error.kind(), ErrorKind::Authentication);
 }
 
 #[test]
