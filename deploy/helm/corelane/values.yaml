@@ -4,6 +4,7 @@ image:
   # Defaults to the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
+  # Such as [{name: registry}].
   pullSecrets: []
 
 # Every node is a broker. Its id is the index of its pod.

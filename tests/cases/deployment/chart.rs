@@ -30,6 +30,15 @@ fn the_chart_passes_lint_and_rejects_bad_values() {
     helm("template --set replicas=2", &none).fails().says("replicas must be at least controllers");
     helm("template --set controllers=2", &none).fails().says("controllers");
     helm("template --set replica=5", &none).fails().says("replica");
+    for (setting, expected) in [
+        ("storage.storageClass=a", "storageClass"),
+        ("image.repo=a", "repo"),
+        ("image.pullSecrets={a}", "pullSecrets"),
+        (r"config.node\.id=5", "remove node.id"),
+    ] {
+        helm(&format!("template --set {setting}"), &none).fails().says(expected);
+    }
+    helm("template", &json!({"image": {"tag": 20_261_227}})).ok().says("corelane:20261227");
 }
 
 #[test]

@@ -25,10 +25,20 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- .Values.clusterId | default $derived -}}
 {{- end -}}
 
+{{/* A value as text. toJson keeps a large number out of exponent notation. */}}
+{{- define "corelane.text" -}}
+{{- ternary . (toJson .) (kindIs "string" .) -}}
+{{- end -}}
+
 {{/* The broker configs as a list of variables, except those that `env` sets. */}}
 {{- define "corelane.settings" -}}
 {{- if lt (int .Values.replicas) (int .Values.controllers) -}}
-{{- fail "replicas must be at least controllers" -}}
+{{- fail "replicas must be at least controllers. For one or two nodes, also set controllers=1" -}}
+{{- end -}}
+{{- range list "node.id" "broker.id" -}}
+{{- if hasKey $.Values.config . -}}
+{{- fail (printf "remove %s from config: a node's id is the index of its pod" .) -}}
+{{- end -}}
 {{- end -}}
 {{- $domain := include "corelane.domain" . -}}
 {{- $voters := list -}}
@@ -78,8 +88,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $variable := $key | replace "_" "__" | replace "-" "___" | replace "." "_" | upper | printf "KAFKA_%s" }}
 {{- if not (has $variable $taken) }}
 - name: {{ $variable }}
-  {{- /* toJson keeps a large number out of exponent notation. */}}
-  value: {{ ternary $value (toJson $value) (kindIs "string" $value) | replace "\\" "\\\\" | quote }}
+  value: {{ include "corelane.text" $value | replace "\\" "\\\\" | quote }}
 {{- end }}
 {{- end -}}
 {{- end -}}

@@ -1,5 +1,6 @@
 {{- $name := include "corelane.name" . }}
 {{- $hasTls := eq (get .Values.config "corelane.admin.tls.enable" | toString | lower) "true" }}
+{{- $tag := .Values.image.tag | default .Chart.AppVersion }}
 {{- $scheme := ternary "HTTPS" "HTTP" $hasTls }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -64,7 +65,7 @@ spec:
       {{- end }}
       containers:
         - name: corelane
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: "{{ .Values.image.repository }}:{{ include "corelane.text" $tag }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: {{ include "corelane.args" . }}
           env: {{- include "corelane.env" . | nindent 12 }}
