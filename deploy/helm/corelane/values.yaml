@@ -1,7 +1,7 @@
 image:
   # Build it from deploy/Dockerfile and push it to your registry.
   repository: corelane
-  # Defaults to the chart's appVersion.
+  # Defaults to the chart's appVersion. Quote a tag such as "1.10", which YAML reads as 1.1.
   tag: ""
   pullPolicy: IfNotPresent
   # Such as [{name: registry}].

@@ -39,6 +39,8 @@ fn the_chart_passes_lint_and_rejects_bad_values() {
         helm(&format!("template --set {setting}"), &none).fails().says(expected);
     }
     helm("template", &json!({"image": {"tag": 20_261_227}})).ok().says("corelane:20261227");
+    helm("template", &json!({"image": {"tag": 1.2}})).ok().says("corelane:1.2");
+    helm(r"template --set replicas=1,controllers=1,config.node\.id=0", &none).ok();
 }
 
 #[test]

@@ -36,7 +36,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- fail "replicas must be at least controllers. For one or two nodes, also set controllers=1" -}}
 {{- end -}}
 {{- range list "node.id" "broker.id" -}}
-{{- if hasKey $.Values.config . -}}
+{{- if and (hasKey $.Values.config .) (gt (int $.Values.replicas) 1) -}}
 {{- fail (printf "remove %s from config: a node's id is the index of its pod" .) -}}
 {{- end -}}
 {{- end -}}
