@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::{BrokerConfig, Pairs, SecurityProtocol};
-use sasl::{ClientMechanism, ListenerSasl, NodeSasl, ScramMechanism};
+use sasl::{BuildListener, ClientMechanism, ListenerSasl, NodeSasl, ScramMechanism};
 use tls::SystemProperties;
 
 pub use crate::mechanisms::{check_class, check_mechanism};
@@ -39,11 +39,12 @@ pub fn node(config: &BrokerConfig) -> Result<NodeSasl, String> {
 /// The mechanism of Kafka client properties; `None` unless `security.protocol` uses SASL. The
 /// remark on [`node`] applies.
 pub fn client(properties: &Pairs) -> Result<Option<Arc<dyn ClientMechanism>>, String> {
-    let java = SystemProperties::from_environment()?;
-    let settings = Settings::new(properties, &java);
-    if !settings.get("security.protocol").is_some_and(uses_sasl) {
+    let protocol = properties.get("security.protocol");
+    if !protocol.is_some_and(|it| uses_sasl(it)) {
         return Ok(None);
     }
+    let java = SystemProperties::from_environment()?;
+    let settings = Settings::new(properties, &java);
     let mechanism = settings.get("sasl.mechanism").unwrap_or("GSSAPI");
     mechanisms::client(&settings.for_mechanism(mechanism)).map(Some)
 }
@@ -53,7 +54,8 @@ fn node_with(config: &BrokerConfig, java: &SystemProperties) -> Result<NodeSasl,
         java.refuse_revocation_checks()?;
     }
     let settings = Settings::new(config.settings().originals(), java);
-    let mut sasl = NodeSasl { build_listener: Some(dynamic_listener), ..NodeSasl::default() };
+    let builder = Arc::new(DynamicListeners(java.with_prefix("org.apache.kafka.")));
+    let mut sasl = NodeSasl { build_listener: Some(builder), ..NodeSasl::default() };
     for name in config.listeners.iter().filter(|it| it.protocol.uses_sasl()).map(|it| &it.name) {
         let is_quorum = *name == config.controller_listener.0;
         let built = listener(&settings.for_listener(name), is_quorum);
@@ -93,18 +95,23 @@ fn prepare_spare_listeners(config: &BrokerConfig, settings: &Settings<'_>, sasl:
     }
 }
 
-/// Runs on a shard, so it reads no JAAS file and builds no mechanism that blocks.
-fn dynamic_listener(name: &str, properties: &Pairs) -> Result<Arc<ListenerSasl>, String> {
-    let mut jaas = properties.iter().filter(|(key, _)| key.ends_with("sasl.jaas.config"));
-    if let Some((key, _)) = jaas.find(|(_, value)| config::has_placeholder(value)) {
-        return Err(format!("{key} has a placeholder, which would become a password"));
-    }
-    let java = SystemProperties::default();
-    let settings = Settings::new(properties, &java).for_listener(name);
-    let mut mechanisms = settings.list("sasl.enabled.mechanisms");
-    match mechanisms.find(|it| *it != "PLAIN" && ScramMechanism::of_name(it).is_none()) {
-        Some(other) => Err(format!("{other:?} must be configured in the properties file")),
-        None => listener(&settings, false),
+/// Has Kafka's own JVM options, which limit the login modules.
+#[derive(Debug)]
+struct DynamicListeners(SystemProperties);
+
+impl BuildListener for DynamicListeners {
+    /// Runs on a shard, so it reads no JAAS file and builds no mechanism that blocks.
+    fn build(&self, name: &str, properties: &Pairs) -> Result<Arc<ListenerSasl>, String> {
+        let mut jaas = properties.iter().filter(|(key, _)| key.ends_with("sasl.jaas.config"));
+        if let Some((key, _)) = jaas.find(|(_, value)| config::has_placeholder(value)) {
+            return Err(format!("{key} has a placeholder, which would become a password"));
+        }
+        let settings = Settings::new(properties, &self.0).for_listener(name);
+        let mut mechanisms = settings.list("sasl.enabled.mechanisms");
+        match mechanisms.find(|it| *it != "PLAIN" && ScramMechanism::of_name(it).is_none()) {
+            Some(other) => Err(format!("{other:?} must be configured in the properties file")),
+            None => listener(&settings, false),
+        }
     }
 }
 

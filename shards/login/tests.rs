@@ -287,6 +287,18 @@ fn an_added_listener_does_not_take_a_placeholder_for_a_password() {
              user_a={password:?};"
         ));
         let properties = config::parse_properties(text.as_bytes()).unwrap();
-        assert_eq!(crate::dynamic_listener("S", &properties).is_ok(), is_valid);
+        let node = build(PLAIN, "").map(|it| NodeSasl { listeners: Default::default(), ..it });
+        assert_eq!(node.unwrap().with_listener("S", &properties).is_ok(), is_valid);
     }
+}
+
+#[test]
+fn an_added_listener_obeys_the_list_of_login_modules() {
+    let text = "sasl.enabled.mechanisms=SCRAM-SHA-256
+        listener.name.t.scram-sha-256.sasl.jaas.config=~scram.ScramLoginModule required;";
+    let properties = config::parse_properties(expand(text).as_bytes()).unwrap();
+    let add = |java: &str| build(PLAIN, &expand(java)).unwrap().with_listener("T", &properties);
+    add("").expect("there is no list");
+    let error = add("-Dorg.apache.kafka.allowed.login.modules=~plain.PlainLoginModule");
+    assert!(error.unwrap_err().contains("allowed.login.modules"));
 }

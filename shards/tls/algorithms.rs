@@ -30,7 +30,7 @@ impl Algorithms {
         let disabled = Disabled::read(java, &[DISABLED])?;
         let option = |name: &str| (format!("-D{name}"), java.get(name));
         let side = if side == Side::Server { "server" } else { "client" };
-        #[allow(deprecated, reason = "ring has no post-quantum key exchange; docs/tls.md says so")]
+        #[allow(deprecated, reason = "ring has no post-quantum key exchange; see docs/tls.md")]
         let mut provider = ring::default_provider();
         let suites = match get(properties, SUITES) {
             Some(names) => (SUITES.to_owned(), Some(names)),

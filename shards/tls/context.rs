@@ -132,6 +132,9 @@ impl Context {
             trusted = stores::java_trust_store(java)?;
         }
         let trusts_system = verifies_peers && trusted.is_none();
+        if trusts_system && listener.inbound && verifies_clients(properties) {
+            stores::refuse_empty_trust_store(properties)?;
+        }
         let trusted = trusted.or_else(|| trusts_system.then(stores::system_certificates));
         let trust = Arc::new(Trust::new(trusted.unwrap_or_default(), java)?);
         let server = listener.inbound.then(|| server(properties, java, identity.as_ref(), &trust));

@@ -23,7 +23,10 @@ impl Disabled {
     /// The union of the security properties `lists`.
     pub(crate) fn read(java: &SystemProperties, lists: &[&str]) -> Result<Self, String> {
         let (security, mut entries) = (java.security_properties()?, Vec::new());
-        let items = |list: &str| security.get(list).into_iter().flat_map(|it| it.split(','));
+        // Java allows quotes around a whole list.
+        let items = |list: &str| {
+            security.get(list).into_iter().flat_map(|it| it.trim().trim_matches('"').split(','))
+        };
         for list in lists {
             let included = items(list).filter_map(|item| item.trim().strip_prefix("include "));
             for item in included.flat_map(|it| items(it.trim())).chain(items(list)) {

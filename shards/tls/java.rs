@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use base::SortedMap;
+use config::Pairs;
 
 /// In the order in which they reach the JVM: a later one wins.
 const VARIABLES: [&str; 11] = [
@@ -39,7 +39,7 @@ const SECURITY_PREFIXES: [&str; 8] = [
     "jdk.tls.",
     "sun.security.",
 ];
-/// The beginnings of the security options that take effect, or that do not affect a Kafka node.
+/// The prefixes of the security options that take effect, or that do not affect a Kafka node.
 const KNOWN: [&str; 15] = [
     CHECK_REVOCATION,
     "java.security.auth.login.config",
@@ -59,14 +59,23 @@ const KNOWN: [&str; 15] = [
 ];
 
 /// The `-D` options of a node or a tool.
-#[derive(Default)]
-pub struct SystemProperties(SortedMap<String, String>);
+pub struct SystemProperties {
+    options: Pairs,
+    /// The file of `-Djava.security.properties`. An error matters only to a user of TLS.
+    security: Result<Pairs, String>,
+}
+
+impl Default for SystemProperties {
+    fn default() -> Self {
+        Self { options: Pairs::new(), security: Ok(Pairs::new()) }
+    }
+}
 
 impl SystemProperties {
     /// Reads every variable that reaches Kafka's JVM, and the files of options that they name.
     ///
     /// # Errors
-    /// If such a file cannot be read.
+    /// If such a file cannot be read, or Java would not start with a security option.
     pub fn from_environment() -> Result<Self, String> {
         Self::from_variables(&|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()))
     }
@@ -86,7 +95,24 @@ impl SystemProperties {
             };
             properties.add(words, 0).map_err(|cause| format!("{name}: {cause}"))?;
         }
+        if let Some(path) = properties.path(SECURITY_FILE) {
+            let entries = read_security_file(path);
+            properties.security = entries.map_err(|cause| format!("-D{SECURITY_FILE}: {cause}"));
+        }
         Ok(properties)
+    }
+
+    /// The names of the options that are set.
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
+        self.options.keys().map(String::as_str)
+    }
+
+    /// Only the options whose names start with `prefix`.
+    #[must_use]
+    pub fn with_prefix(&self, prefix: &str) -> Self {
+        let mut options = self.options.clone();
+        options.retain(|key, _| key.starts_with(prefix));
+        Self { options, ..Self::default() }
     }
 
     /// The value of an option, unless it is empty.
@@ -96,7 +122,7 @@ impl SystemProperties {
 
     /// The value of an option for which an empty value differs from none.
     pub fn get_even_if_empty(&self, key: &str) -> Option<&str> {
-        self.0.get(key).map(String::as_str)
+        self.options.get(key).map(String::as_str)
     }
 
     /// The path in an option that names a file, optionally as a URL or after a second `=`.
@@ -109,10 +135,10 @@ impl SystemProperties {
         Some(self.get_even_if_empty(key)?.split(',').any(|listed| listed.trim() == item))
     }
 
-    /// Revocation is never checked, so whoever verifies certificates must not ignore the option.
+    /// Revocation is never checked, so a caller that verifies certificates must reject the option.
     ///
     /// # Errors
-    /// If the option asks for such checks.
+    /// If the option enables such checks.
     pub fn refuse_revocation_checks(&self) -> Result<(), String> {
         if self.get(CHECK_REVOCATION).is_some_and(|it| it.eq_ignore_ascii_case("true")) {
             return Err(format!("-D{CHECK_REVOCATION}: certificate revocation is not supported"));
@@ -122,44 +148,35 @@ impl SystemProperties {
 
     /// A warning for each security option that has no effect.
     pub fn warnings(&self) -> Vec<String> {
-        let is_among = |key: &str, all: &[&str]| all.iter().any(|it| key.starts_with(it));
-        let keys = self.0.keys().filter(|it| is_among(it, &SECURITY_PREFIXES));
-        let ignored = keys.filter(|it| !is_among(it, &KNOWN));
+        let ignored = self.keys().filter(|it| is_among(it, &SECURITY_PREFIXES));
+        let ignored = ignored.filter(|it| !is_among(it, &KNOWN));
         ignored.map(|key| format!("ignoring the JVM option -D{}", key.escape_debug())).collect()
     }
 
     /// The entries of the file that `-Djava.security.properties` names.
-    pub(crate) fn security_properties(&self) -> Result<SortedMap<String, String>, String> {
-        let mut entries = SortedMap::new();
-        let Some(path) = self.path(SECURITY_FILE) else { return Ok(entries) };
-        let text = read(path).map_err(|cause| format!("-D{SECURITY_FILE}: {cause}"))?;
-        let mut lines = text.lines().map(str::trim);
-        while let Some(first) = lines.find(|line| !line.starts_with(['#', '!'])) {
-            let mut line = first.to_owned();
-            while let Some(start) = line.strip_suffix('\\') {
-                line = [start, lines.next().unwrap_or_default()].concat();
-            }
-            let Some((key, value)) = line.split_once(['=', ':', ' ', '\t']) else { continue };
-            if key == "include" {
-                return Err(format!("-D{SECURITY_FILE}: {path:?}: include is not supported"));
-            }
-            entries.insert(key.into(), value.trim_start_matches(['=', ':', ' ', '\t']).into());
-        }
-        Ok(entries)
+    pub(crate) fn security_properties(&self) -> Result<&Pairs, String> {
+        self.security.as_ref().map_err(Clone::clone)
     }
 
     fn add(&mut self, options: Vec<String>, depth: usize) -> Result<(), String> {
         for option in options {
             if let Some(pair) = option.strip_prefix("-D") {
                 let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-                self.0.insert(key.to_owned(), value.to_owned());
+                self.options.insert(key.to_owned(), value.to_owned());
             } else if let Some(path) =
                 option.strip_prefix('@').or(option.strip_prefix("-XX:VMOptionsFile="))
             {
                 if depth == FILE_DEPTH_MAX {
                     return Err(format!("{path:?}: files of options are nested too deeply"));
                 }
-                self.add(words(&read(path)?, option.starts_with('@')), depth + 1)?;
+                let text = String::from_utf8_lossy(&read(path)?).into_owned();
+                self.add(words(&text, option.starts_with('@')), depth + 1)?;
+            } else if let Some(pair) = option.trim_start_matches(['"', '\'']).strip_prefix("-D")
+                && is_among(pair, &SECURITY_PREFIXES)
+            {
+                // A list of variables in a Compose file keeps its quotes, and Java then exits.
+                let key = pair.split('=').next().unwrap_or_default().escape_debug();
+                return Err(format!("remove the quotes around -D{key}"));
             }
         }
         Ok(())
@@ -168,7 +185,7 @@ impl SystemProperties {
 
 impl fmt::Debug for SystemProperties {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_list().entries(self.0.keys()).finish()
+        formatter.debug_list().entries(self.options.keys()).finish()
     }
 }
 
@@ -197,7 +214,19 @@ fn words(text: &str, is_argument_file: bool) -> Vec<String> {
     words
 }
 
-fn read(path: &str) -> Result<String, String> {
-    let bytes = crate::file::read(path).map_err(|cause| format!("{path:?}: {cause}"))?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+fn is_among(key: &str, prefixes: &[&str]) -> bool {
+    prefixes.iter().any(|it| key.starts_with(it))
+}
+
+fn read_security_file(path: &str) -> Result<Pairs, String> {
+    let entries = config::parse_properties(&read(path)?);
+    let entries = entries.map_err(|error| format!("{path:?}: {error}"))?;
+    if entries.contains_key("include") {
+        return Err(format!("{path:?}: include is not supported"));
+    }
+    Ok(entries)
+}
+
+fn read(path: &str) -> Result<Vec<u8>, String> {
+    crate::file::read(path).map_err(|cause| format!("{path:?}: {cause}"))
 }

@@ -66,7 +66,35 @@ fn a_default_trust_store_that_cannot_be_read_never_falls_back() {
     assert!(warnings[0].contains("any CA of the operating system"), "{warnings:?}");
     (settings.outbound, _) = (false, settings.properties.remove(REQUIRED.0));
     let java = environment(&[("KAFKA_OPTS", "-Djavax.net.ssl.trustStore=/missing")]).unwrap();
-    Context::load(&settings, &java).expect("the listener verifies nobody");
+    Context::load(&settings, &java).expect("the listener verifies no peer");
+}
+
+#[test]
+fn an_empty_trust_store_setting_does_not_admit_the_clients_of_the_systems_cas() {
+    let (own, java) = (identity("broker", None, &[]), SystemProperties::default());
+    for key in ["ssl.truststore.location", "ssl.truststore.certificates"] {
+        let settings = listener(Some(&own), &[], &[REQUIRED, (key, " ")]);
+        assert_fails(Context::load(&settings, &java), &format!("{key} is empty"));
+        Context::load(&listener(Some(&own), &[], &[(key, "")]), &java).expect("no client logs in");
+    }
+    let unused = [REQUIRED, ("ssl.truststore.location", "")];
+    Context::load(&listener(Some(&own), &[&own], &unused), &java).expect("it has certificates");
+}
+
+#[test]
+fn a_security_option_in_literal_quotes_is_an_error() {
+    let quoted = "\"-Djavax.net.ssl.trustStorePassword=s3cret -Xmx1g\"";
+    let error = environment(&[("KAFKA_OPTS", quoted)]).unwrap_err();
+    assert_eq!(error, "KAFKA_OPTS: remove the quotes around -Djavax.net.ssl.trustStorePassword");
+    environment(&[("KAFKA_OPTS", "'-Dother=1'")]).expect("it is not about security");
+}
+
+#[test]
+fn the_security_properties_are_read_once() {
+    let (file, path) = file("jdk.tls.disabledAlgorithms=TLSv1.2, TLSv1.3");
+    let java = environment(&[("KAFKA_OPTS", &format!("-Djava.security.properties={path}"))]);
+    drop(file);
+    assert_fails(Context::load(&listener(None, &[], &[]), &java.unwrap()), "must allow it");
 }
 
 #[test]
@@ -98,6 +126,8 @@ fn restrictions_of_algorithms_apply() {
         ("-Dcom.sun.net.ssl.checkRevocation=true", "revocation"),
         ("jdk.tls.disabledAlgorithms = RC4, \\\n  TLSv1.2", "incompatible"),
         ("jdk.tls.disabledAlgorithms=AES_128_GCM", "incompatible"),
+        ("jdk.tls.disabledAlgorithms=\"TLSv1.2, RC4\"", "incompatible"),
+        ("other=C:\\\\\njdk.tls.disabledAlgorithms=TLSv1\\u002e2", "incompatible"),
         ("jdk.tls.disabledAlgorithms=RSA keySize < many", "invalid entry"),
         ("jdk.certpath.disabledAlgorithms=EC keySize <= 256", "excludes EC with 256 bits"),
         ("jdk.certpath.disabledAlgorithms=SHA-256", "SHA256withECDSA"),

@@ -50,8 +50,11 @@ pub(crate) fn listener(
     trusted: &[&Identity],
     more: &[(&str, &str)],
 ) -> TlsListener {
-    let trusted = trusted.iter().map(|it| it.certificate.pem()).collect();
-    let mut properties = Properties::from([("ssl.truststore.certificates".into(), trusted)]);
+    let mut properties = Properties::new();
+    if !trusted.is_empty() {
+        let trusted = trusted.iter().map(|it| it.certificate.pem()).collect();
+        properties.insert("ssl.truststore.certificates".into(), trusted);
+    }
     if let Some(Identity { issuer, certificate }) = own {
         properties
             .insert("ssl.keystore.key".into(), issuer.key().serialize_pem().replace('\n', " "));

@@ -73,7 +73,7 @@ impl Trust {
         Ok(issuers)
     }
 
-    /// Why each trusted certificate that admits nobody does so.
+    /// The reason for each trusted certificate that cannot admit any peer.
     pub(crate) fn unusable(&self, now: UnixTime) -> Vec<String> {
         let check = |it: &Certificate| {
             if !it.is_authority() {
@@ -114,7 +114,7 @@ impl Trust {
         let mut cause = "no CA in the trust store has issued it".to_owned();
         for anchor in self.certificates.iter().filter(is_named).filter(|it| it.is_authority()) {
             let path = validate(leaf, &current, anchor);
-            let path = path.or_else(|cause| validate_namesake(leaf, anchor).ok_or(cause));
+            let path = path.or_else(|cause| validate_with_issuers_name(leaf, anchor).ok_or(cause));
             match path.and_then(|issuers| self.check_path(leaf, &issuers).map(|()| issuers)) {
                 Ok(issuers) => return Ok(issuers),
                 Err(error) => cause = error,
@@ -196,8 +196,11 @@ fn has_common_policy(leaf: &Certificate, issuers: &[Certificate]) -> bool {
 }
 
 /// OpenSSL takes a leaf that has its CA's name and no key identifiers for self-signed. Entering the
-/// same answers at the prompts of `openssl req` and keytool makes one, and Java accepts it.
-fn validate_namesake(leaf: &Certificate, anchor: &Certificate) -> Option<Vec<Certificate>> {
+/// same values at the prompts of `openssl req` and keytool makes one, and Java accepts it.
+fn validate_with_issuers_name(
+    leaf: &Certificate,
+    anchor: &Certificate,
+) -> Option<Vec<Certificate>> {
     let digest = leaf.signature_algorithm().object().nid().signature_algorithms()?.digest;
     let is_valid = leaf.names_as_issuer(leaf)
         && [Nid::SHA256, Nid::SHA384, Nid::SHA512].contains(&digest)

@@ -1,13 +1,21 @@
 //! The SASL setup of a node.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use base::{Duration, SortedMap};
 
 use crate::mechanism::{ClientMechanism, ServerMechanism};
 
-/// Builds the named listener from a broker's properties, without I/O.
-pub type BuildListener = fn(&str, &SortedMap<String, String>) -> Result<Arc<ListenerSasl>, String>;
+/// Sets up the listeners that are added at run time.
+pub trait BuildListener: Debug + Send + Sync {
+    /// Builds the named listener from a broker's properties, without I/O.
+    fn build(
+        &self,
+        name: &str,
+        properties: &SortedMap<String, String>,
+    ) -> Result<Arc<ListenerSasl>, String>;
+}
 
 /// Inbound and outbound authentication. The default has neither.
 #[derive(Clone, Debug, Default)]
@@ -19,7 +27,7 @@ pub struct NodeSasl {
     /// For connections to controllers.
     pub controller: Option<Arc<dyn ClientMechanism>>,
     /// Sets up a listener that is added at run time.
-    pub build_listener: Option<BuildListener>,
+    pub build_listener: Option<Arc<dyn BuildListener>>,
 }
 
 impl NodeSasl {
@@ -47,8 +55,9 @@ impl NodeSasl {
     ) -> Result<Self, String> {
         let mut extended = self.clone();
         if self.listener(name).is_none() {
-            let build = self.build_listener.ok_or("this node cannot add SASL listeners")?;
-            extended.listeners.insert(name.to_owned(), build(name, properties)?);
+            let builder =
+                self.build_listener.as_ref().ok_or("this node cannot add SASL listeners")?;
+            extended.listeners.insert(name.to_owned(), builder.build(name, properties)?);
         }
         Ok(extended)
     }

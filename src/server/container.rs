@@ -102,6 +102,7 @@ fn load(
             formatting.options.add_scram.extend(bitnami.add_security(&mut pairs, warn)?);
         }
     }
+    defaults::add_blank_trust_store(&mut pairs, environment);
     Ok((configuration::checked(pairs).map_err(|error| error.to_string())?, formatting))
 }
 

@@ -13,6 +13,8 @@ use crate::java::SystemProperties;
 use crate::properties::{Properties, get};
 use crate::signature::KeyType;
 
+const TRUST_STORE_KEYS: [&str; 2] = ["ssl.truststore.certificates", "ssl.truststore.location"];
+
 type Certificates = Vec<CertificateDer<'static>>;
 
 /// The key that a node presents.
@@ -20,7 +22,7 @@ pub(crate) struct Identity {
     pub(crate) key: PKey<Private>,
     pub(crate) leaf: Certificate,
     pub(crate) issuers: Certificates,
-    /// Why each unusable key of the store is so.
+    /// The reason for each unusable key of the store.
     pub(crate) rejected: Vec<String>,
 }
 
@@ -42,20 +44,28 @@ type Setting<'a> = (&'static str, Option<&'a str>);
 
 /// The certificates of `ssl.truststore.*`, if there is a trust store.
 pub(crate) fn trust_store(properties: &Properties) -> Result<Option<Vec<Certificate>>, String> {
-    const INLINE: &str = "ssl.truststore.certificates";
-    const LOCATION: &str = "ssl.truststore.location";
+    let [inline, location] = TRUST_STORE_KEYS;
     let [kind, password] =
         ["ssl.truststore.type", "ssl.truststore.password"].map(|it| (it, get(properties, it)));
-    let (source, loaded) = match (get(properties, INLINE), get(properties, LOCATION)) {
-        (Some(_), Some(_)) => return Err(format!("set only one of {INLINE} and {LOCATION}")),
+    let (source, loaded) = match (get(properties, inline), get(properties, location)) {
+        (Some(_), Some(_)) => return Err(format!("set only one of {inline} and {location}")),
         (None, None) if password.1.is_some() => {
-            return Err(format!("ssl.truststore.password is set without {LOCATION}"));
+            return Err(format!("ssl.truststore.password is set without {location}"));
         }
         (None, None) => return Ok(None),
-        (Some(text), None) => (INLINE.to_owned(), pem::certificates(text).and_then(parse_all)),
-        (None, Some(path)) => (format!("{LOCATION} {path:?}"), read_trusted(path, kind, password)),
+        (Some(text), None) => (inline.to_owned(), pem::certificates(text).and_then(parse_all)),
+        (None, Some(path)) => (format!("{location} {path:?}"), read_trusted(path, kind, password)),
     };
     loaded.map(Some).map_err(|cause| format!("{source}: {cause}"))
+}
+
+/// For a listener without a trust store. An empty value usually comes from an unset variable, and
+/// must not admit the clients of every public CA. Kafka does not start with one either.
+pub(crate) fn refuse_empty_trust_store(properties: &Properties) -> Result<(), String> {
+    match TRUST_STORE_KEYS.iter().find(|key| properties.contains_key(**key)) {
+        Some(key) => Err(format!("{key} is empty, and ssl.client.auth needs a trust store")),
+        None => Ok(()),
+    }
 }
 
 /// The certificates of `-Djavax.net.ssl.trustStore`, if it is set. Java falls back to its bundled

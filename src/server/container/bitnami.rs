@@ -16,8 +16,8 @@ use crate::configuration::Warn;
 /// the following names, they are listed without the prefix. A stray `KAFKA_CFG_*` variable beside
 /// those of Kafka's image must not bring in this image's defaults.
 const DEFINING: [&str; 3] = ["CFG_CONTROLLER_LISTENER_NAMES", "CFG_LISTENERS", "CFG_PROCESS_ROLES"];
-/// The variables for logins. Those for TLS start with `TLS_`.
-const CREDENTIALS: [&str; 7] = [
+/// The variables for logins and TLS, except `TLS_CLIENT_AUTH` and its forms for one listener.
+const SECURITY: [&str; 9] = [
     "CERTIFICATE_PASSWORD",
     "CLIENT_PASSWORDS",
     "CLIENT_USERS",
@@ -25,6 +25,8 @@ const CREDENTIALS: [&str; 7] = [
     "CONTROLLER_USER",
     "INTER_BROKER_PASSWORD",
     "INTER_BROKER_USER",
+    "TLS_TRUSTSTORE",
+    "TLS_TYPE",
 ];
 /// The other variables that are not settings. The first two configure only the image's clients.
 const OTHERS: [&str; 9] = [
@@ -49,6 +51,7 @@ const ALIASES: [(&str, &str); 5] = [
     ("MAX_MESSAGE_BYTES", "CFG_MESSAGE_MAX_BYTES"),
     ("SEGMENT_BYTES", "CFG_LOG_SEGMENT_BYTES"),
 ];
+const JAAS_FILE: &str = "java.security.auth.login.config";
 const MOUNTED_DIRECTORY: &str = "/bitnami/kafka/config";
 const INSTALLED_DIRECTORY: &str = "/opt/bitnami/kafka/config";
 const LOCAL_CONTROLLER: &str = "localhost:9093";
@@ -70,7 +73,8 @@ impl Bitnami {
         let mut bitnami = Self {
             variables: Environment::default(),
             directories: [mounted, INSTALLED_DIRECTORY].map(PathBuf::from),
-            has_jaas_file: environment.java_property("java.security.auth.login.config").is_some(),
+            // A secured node does not start with options that it cannot read.
+            has_jaas_file: environment.java_options().is_ok_and(|it| it.get(JAAS_FILE).is_some()),
         };
         let mut names = environment.0.keys().filter(|name| environment.get(name).is_some());
         let is_defining = |name: &str| DEFINING.contains(&name) || is_for_security(name);
@@ -135,8 +139,10 @@ pub(super) fn drop_overridden(variables: &mut Pairs, file: &Path, warn: Warn<'_>
     }
 }
 
+/// The prefix `TLS_` is not enough: Kubernetes adds variables for a Service named `kafka-tls`.
 fn is_for_security(name: &str) -> bool {
-    name.starts_with("TLS_") || CREDENTIALS.contains(&name.trim_end_matches("_FILE"))
+    let name = name.trim_end_matches("_FILE");
+    SECURITY.contains(&name) || (name.starts_with("TLS_") && name.ends_with("_CLIENT_AUTH"))
 }
 
 /// Empties `environment`, and returns its variables with `NAME_FILE` and older names resolved.
@@ -197,7 +203,11 @@ mod tests {
 
     #[test]
     fn a_stray_variable_does_not_select_the_image() {
-        let set = pairs(&[("KAFKA_CFG_NUM_PARTITIONS", "2"), ("KAFKA_CLUSTER_ID", "a")]);
+        let set = pairs(&[
+            ("KAFKA_CFG_NUM_PARTITIONS", "2"),
+            ("KAFKA_CLUSTER_ID", "a"),
+            ("KAFKA_TLS_SERVICE_PORT", "9093"),
+        ]);
         let mut environment = Environment(set.clone());
         assert!(Bitnami::take_from(&mut environment).unwrap().is_none());
         assert_eq!(environment.0, set);

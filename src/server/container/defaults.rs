@@ -56,6 +56,7 @@ const PROTOCOL_KEYS: [&str; 4] = [
     "listeners",
     "security.inter.broker.protocol",
 ];
+const SECURE_PROTOCOLS: [&str; 3] = ["SASL_PLAINTEXT", "SASL_SSL", "SSL"];
 const SECURITY_PROPERTIES: [&str; 2] = ["java.security.auth.login.config", "javax.net.ssl."];
 
 /// Rejects the settings of a broker that keeps its metadata in ZooKeeper. Like Kafka 4, a KRaft
@@ -80,7 +81,8 @@ pub(super) fn reject_zookeeper(pairs: &Pairs) -> Result<(), String> {
 /// quorum.
 ///
 /// # Errors
-/// If anything suggests that the operator expects other nodes or security.
+/// If anything suggests that the operator expects other nodes or security, or if the JVM options,
+/// which might, cannot be read.
 pub(super) fn add_single_node(
     pairs: &mut Pairs,
     environment: &Environment,
@@ -89,7 +91,8 @@ pub(super) fn add_single_node(
     if CLUSTER_KEYS.iter().any(|key| pairs.contains_key(*key)) {
         return Ok(());
     }
-    let of_java = SECURITY_PROPERTIES.iter().find_map(|it| environment.java_property(it));
+    let java = environment.java_options()?;
+    let of_java = java.keys().find(|key| SECURITY_PROPERTIES.iter().any(|it| key.starts_with(it)));
     let of_settings = pairs.keys().find_map(|key| Some((key.as_str(), intent(pairs, key)?)));
     if let Some((name, intent)) = of_settings.or(of_java.map(|name| (name, "security"))) {
         return Err(format!(
@@ -130,7 +133,9 @@ fn intent(pairs: &Pairs, key: &str) -> Option<&'static str> {
         let name = entry.split("://").next().unwrap_or_default();
         name.contains("SSL") || name.contains("SASL")
     };
-    let names_protocol = PROTOCOL_KEYS.contains(&key) && value.split(',').any(is_secure);
+    // The key may be misspelt, or that of a client.
+    let names_protocol = (PROTOCOL_KEYS.contains(&key) && value.split(',').any(is_secure))
+        || value.split([',', ':']).any(|word| SECURE_PROTOCOLS.contains(&word.trim()));
     (has_word(&SECURITY_WORDS) || names_protocol).then_some("security")
 }
 
@@ -144,6 +149,14 @@ pub(super) fn add_listeners(pairs: &mut Pairs) {
             pairs.insert("listeners".to_owned(), listeners);
         }
         (false, false) => {}
+    }
+}
+
+/// A blank name of a trust store's file is an empty setting, which a listener with client
+/// certificates rejects. It does not override another trust store.
+pub(super) fn add_blank_trust_store(pairs: &mut Pairs, environment: &Environment) {
+    if environment.0.contains_key("KAFKA_SSL_TRUSTSTORE_FILENAME") {
+        pairs.entry("ssl.truststore.location".to_owned()).or_default();
     }
 }
 
@@ -210,6 +223,8 @@ mod tests {
             ("advertised.listeners", "SSL://a:1", "security"),
             ("listener.security.protocol.map", "A:SASL_SSL", "security"),
             ("listener.name.a.plain.sasl.jaas.config", "hunter2", "security"),
+            ("advertised.listener", "PLAINTEXT://a:1, ssl://a:2", "security"),
+            ("security.protocol", "SASL_PLAINTEXT", "security"),
             ("ssl.keystore.location", "store", "security"),
             ("authorizer.class.name", "A", "security"),
             ("super.users", "User:a", "security"),
@@ -218,8 +233,23 @@ mod tests {
             assert!(error.contains(key) && error.contains(expected), "{error}");
             assert!(!error.contains("hunter2"));
         }
-        let java = Environment(pairs(&[("KAFKA_OPTS", "-Djava.security.auth.login.config=a")]));
-        assert!(add_single_node(&mut Pairs::new(), &java, false).is_err());
+    }
+
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "it writes a file of options")]
+    fn security_options_of_the_jvm_prevent_the_single_node() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "-Djavax.net.ssl.keyStore=a").unwrap();
+        let in_file = format!("@{}", file.path().display());
+        for (options, expected) in [
+            ("-Djava.security.auth.login.config=a", "suggests security"),
+            (&in_file, "\"javax.net.ssl.keyStore\" suggests security"),
+            ("@/missing", "/missing"),
+        ] {
+            let java = Environment(pairs(&[("KAFKA_OPTS", options)]));
+            let error = add_single_node(&mut Pairs::new(), &java, false).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
     }
 
     #[test]
@@ -244,6 +274,16 @@ mod tests {
             complete(&set, false).is_err()
         };
         assert_eq!(["false", "true"].map(migrates), [false, true]);
+    }
+
+    #[test]
+    fn a_blank_file_name_is_an_empty_trust_store_setting() {
+        let environment = Environment(pairs(&[("KAFKA_SSL_TRUSTSTORE_FILENAME", "")]));
+        for (set, expected) in [(&[][..], ""), (&[("ssl.truststore.location", "own")], "own")] {
+            let mut pairs = pairs(set);
+            add_blank_trust_store(&mut pairs, &environment);
+            assert_eq!(pairs["ssl.truststore.location"], expected);
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use base::{LogLevel, SortedMap};
 use config::{Pairs, properties};
+use tls::SystemProperties;
 
 use crate::configuration::Warn;
 
@@ -13,9 +14,10 @@ pub(super) const PREFIX: &str = "KAFKA_";
 /// What follows the prefix in the settings of Bitnami's image.
 const BITNAMI_INFIX: &str = "CFG_";
 /// The variables without the prefix that are read.
-const UNPREFIXED: [&str; 6] = [
+const UNPREFIXED: [&str; 7] = [
     "CLUSTER_ID",
     "EXTRA_ARGS",
+    "JAVA_DEBUG_OPTS",
     "JAVA_TOOL_OPTIONS",
     "JAVA_TOOL_OPTIONS_FILE",
     "JDK_JAVA_OPTIONS",
@@ -69,10 +71,8 @@ impl Environment {
         self.0.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
     }
 
-    /// The first variable that sets a Java system property whose name starts with `prefix`.
-    pub(super) fn java_property(&self, prefix: &str) -> Option<&str> {
-        let option = format!("-D{prefix}");
-        self.0.iter().find(|(_, value)| value.contains(&option)).map(|(name, _)| name.as_str())
+    pub(super) fn java_options(&self) -> Result<SystemProperties, String> {
+        SystemProperties::from_variables(&|name| self.0.get(name).cloned())
     }
 
     pub(super) fn log_level(&self) -> Option<LogLevel> {
