@@ -1,6 +1,7 @@
 //! DescribeConfigs, which brokers and controllers answer alike: every key of a topic or node, with
 //! where its value comes from (`ConfigHelper`).
 
+use base::wire::STRING_BYTES_MAX;
 use base::{LogLevel, LogLevels, NodeId, SortedSet, TopicId};
 use config::{Entry, Layers, Source};
 use metadata::{Image, Resource, ResourceType};
@@ -71,9 +72,13 @@ pub fn describe_configs(
 
 /// How much an entry counts against [`ENTRIES_PER_REQUEST_MAX`].
 fn weight(entry: &DescribeConfigsResourceResult) -> usize {
-    let values = entry.synonyms.iter().map(|synonym| &synonym.value).chain([&entry.value]);
-    let bytes: usize = values.flatten().map(|value| value.len()).sum();
+    let bytes: usize = values(entry).map(|value| value.len()).sum();
     1 + (entry.name.len() + bytes) / ENTRY_BYTES
+}
+
+/// The value of an entry and those of its synonyms.
+fn values(entry: &DescribeConfigsResourceResult) -> impl Iterator<Item = &Str> {
+    entry.synonyms.iter().map(|synonym| &synonym.value).chain([&entry.value]).flatten()
 }
 
 type Described = Result<Vec<DescribeConfigsResourceResult>, (ErrorCode, String)>;
@@ -206,6 +211,21 @@ fn result(
         {
             config.documentation = Some(text.into());
         }
+    }
+    // Only a properties file can have such a value.
+    if let Some(config) = configs.iter().find(|it| values(it).any(|it| it.len() > STRING_BYTES_MAX))
+    {
+        let message = format!(
+            "The value of {} exceeds {STRING_BYTES_MAX} bytes. Request the other configs by name.",
+            config.name
+        );
+        return result(
+            request,
+            resource,
+            ErrorCode::UNKNOWN_SERVER_ERROR,
+            message.into(),
+            Vec::new(),
+        );
     }
     DescribeConfigsResult {
         error_code,

@@ -1,6 +1,8 @@
 //! `kafka-configs`: settings of topics and brokers, as Kafka prints them.
 
 use blackbox::{Broker, Cluster, Target, await_that, target};
+use protocol::describe_configs_request::DescribeConfigsResource;
+use protocol::{DescribeConfigsRequest, ErrorCode};
 
 use crate::rejection::Rejection;
 
@@ -175,4 +177,22 @@ fn a_topic_config_without_effect_is_stored_with_a_warning() {
     let before = broker.log_text().matches(warning).count();
     broker.start_again();
     await_that("it is repeated", || broker.log_text().matches(warning).count() > before);
+}
+
+#[test]
+fn a_value_that_no_response_can_hold_fails_only_the_requests_that_include_it() {
+    let rules: Vec<String> = (0..2_000).map(|it| format!("RULE:[1:$1](u{it})s/u/v/")).collect();
+    let broker = Broker::start(&[("sasl.kerberos.principal.to.local.rules", &rules.join(","))]);
+    let describe = |configuration_keys| {
+        let resource = DescribeConfigsResource {
+            resource_type: 4,
+            resource_name: "1".into(),
+            configuration_keys,
+            ..Default::default()
+        };
+        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+        broker.client().on_any(|node| node.call(&request)).results.remove(0)
+    };
+    assert_eq!(describe(None).error_code, ErrorCode::UNKNOWN_SERVER_ERROR);
+    assert_eq!(describe(Some(vec!["node.id".into()])).configs.len(), 1);
 }

@@ -259,3 +259,15 @@ fn a_session_with_topic_ids_reports_deletion_and_recreation() {
     assert_eq!(errors(&mut world, &next(3)), [ErrorCode::INCONSISTENT_TOPIC_ID, unknown]);
     assert_eq!(errors(&mut world, &request), [ErrorCode::UNKNOWN_TOPIC_ID; 2]);
 }
+
+/// The code is that of Kafka 4.4.0.
+#[test]
+fn a_session_that_continues_in_a_version_without_diverging_epochs_gets_an_error() {
+    let (mut world, mut consumer) = Consumer::start(11);
+    let mut request = client::fetch("t", 0, 5, 0);
+    request.topics[0].partitions[0].last_fetched_epoch = 0;
+    assert_eq!(rows(consumer.call(&mut world, request))[&0].diverging_epoch.end_offset, 1);
+    let next = FetchRequest { session_id: consumer.id, session_epoch: consumer.epoch, ..poll(0) };
+    world.pause();
+    assert_eq!(world.call(11, &next).error_code, ErrorCode::UNSUPPORTED_VERSION);
+}

@@ -156,7 +156,7 @@ pub(super) fn vote(cluster_id: Option<&str>, vote: &raft::VoteRequest) -> VoteRe
 }
 
 pub(super) fn vote_response(
-    listener: &str,
+    listener: Option<&str>,
     reply: &Result<Reply, ErrorCode>,
 ) -> Response<VoteRequest> {
     let body = reply.as_ref().ok().and_then(|reply| reply.body.as_ref().ok());
@@ -205,7 +205,7 @@ pub(super) fn begin(
 }
 
 pub(super) fn begin_response(
-    listener: &str,
+    listener: Option<&str>,
     reply: &Result<Reply, ErrorCode>,
 ) -> Response<BeginQuorumEpochRequest> {
     let status = Status::of(reply, listener);
@@ -268,7 +268,7 @@ pub(super) fn end(
 }
 
 pub(super) fn end_response(
-    listener: &str,
+    listener: Option<&str>,
     reply: &Result<Reply, ErrorCode>,
 ) -> Response<EndQuorumEpochRequest> {
     let status = Status::of(reply, listener);

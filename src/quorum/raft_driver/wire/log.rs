@@ -15,6 +15,8 @@ use raft::{
 
 use super::{Decoded, Response, Status};
 
+/// The first version of Fetch with the epochs that raft needs.
+const FETCH_FIRST_VERSION: i16 = 12;
 /// The first version of Fetch that names topics by their id.
 const FETCH_BY_ID_FIRST_VERSION: i16 = 13;
 /// The first version of Fetch with the replica's high watermark (KIP-1166).
@@ -25,6 +27,9 @@ const HIGH_WATERMARK_UNSAID: i64 = i64::MAX;
 const FETCH_BYTES_MAX: i32 = 8 << 20;
 
 pub(super) fn decode_fetch(request: &FetchRequest, version: i16) -> Decoded {
+    if version < FETCH_FIRST_VERSION {
+        return Err(ErrorCode::UNSUPPORTED_VERSION);
+    }
     let is_ours = |topic: &fetch_request::FetchTopic| match version {
         FETCH_BY_ID_FIRST_VERSION.. => topic.topic_id == Uuid::METADATA_TOPIC,
         _ => &*topic.topic == controller::METADATA_TOPIC,
@@ -93,7 +98,7 @@ pub(super) fn fetch(cluster_id: Option<&str>, fetch: &raft::FetchRequest) -> Fet
 }
 
 pub(super) fn fetch_response(
-    listener: &str,
+    listener: Option<&str>,
     reply: &Result<Reply, ErrorCode>,
 ) -> Response<FetchRequest> {
     let status = Status::of(reply, listener);
@@ -250,7 +255,7 @@ pub(super) fn fetch_snapshot(
 }
 
 pub(super) fn snapshot_response(
-    listener: &str,
+    listener: Option<&str>,
     reply: &Result<Reply, ErrorCode>,
 ) -> Response<FetchSnapshotRequest> {
     let status = Status::of(reply, listener);

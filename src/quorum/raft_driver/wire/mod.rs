@@ -35,23 +35,26 @@ pub(crate) struct Codec {
     pub(crate) encode_response: fn(&RequestFrame, &str, &Result<Reply, ErrorCode>) -> ResponseFrame,
 }
 
+/// `$first` is the first version whose response has the leader's endpoint.
 macro_rules! codec {
-    ($decode:path, $encode:path) => {
+    ($decode:path, $encode:path, $first:literal) => {
         Codec {
             decode_request: |frame| Ok($decode(&decode(frame)?, frame.version)),
-            encode_response: |frame, listener, reply| $encode(listener, reply).encode(frame),
+            encode_response: |frame, listener, reply| {
+                $encode((frame.version >= $first).then_some(listener), reply).encode(frame)
+            },
         }
     };
 }
 
-pub(crate) const VOTE: Codec = codec!(election::decode_vote, election::vote_response);
-pub(crate) const BEGIN_EPOCH: Codec = codec!(election::decode_begin, election::begin_response);
-pub(crate) const END_EPOCH: Codec = codec!(election::decode_end, election::end_response);
-pub(crate) const FETCH: Codec = codec!(log::decode_fetch, log::fetch_response);
-pub(crate) const FETCH_SNAPSHOT: Codec = codec!(log::decode_snapshot, log::snapshot_response);
-pub(crate) const ADD_VOTER: Codec = codec!(voters::decode_add, voters::add_response);
-pub(crate) const REMOVE_VOTER: Codec = codec!(voters::decode_remove, voters::remove_response);
-pub(crate) const UPDATE_VOTER: Codec = codec!(voters::decode_update, voters::update_response);
+pub(crate) const VOTE: Codec = codec!(election::decode_vote, election::vote_response, 1);
+pub(crate) const BEGIN_EPOCH: Codec = codec!(election::decode_begin, election::begin_response, 1);
+pub(crate) const END_EPOCH: Codec = codec!(election::decode_end, election::end_response, 1);
+pub(crate) const FETCH: Codec = codec!(log::decode_fetch, log::fetch_response, 16);
+pub(crate) const FETCH_SNAPSHOT: Codec = codec!(log::decode_snapshot, log::snapshot_response, 1);
+pub(crate) const ADD_VOTER: Codec = codec!(voters::decode_add, voters::add_response, 0);
+pub(crate) const REMOVE_VOTER: Codec = codec!(voters::decode_remove, voters::remove_response, 0);
+pub(crate) const UPDATE_VOTER: Codec = codec!(voters::decode_update, voters::update_response, 0);
 
 /// A response, tagged with its API.
 struct Response<R: Request>(R::Response);
@@ -191,7 +194,7 @@ struct Status {
 
 impl Status {
     /// For an outbound response. Of raft's errors, only a wrong cluster id is top-level.
-    fn of(reply: &Result<Reply, ErrorCode>, listener: &str) -> Self {
+    fn of(reply: &Result<Reply, ErrorCode>, listener: Option<&str>) -> Self {
         let no_leader = NodeId::NONE.0;
         let top_level =
             |top| Self { top, partition: None, leader: no_leader, epoch: -1, host_port: None };
@@ -203,7 +206,7 @@ impl Status {
         if code == ErrorCode::INCONSISTENT_CLUSTER_ID {
             return top_level(code);
         }
-        let named = |endpoint: &&VoterEndpoint| *endpoint.listener == *listener;
+        let named = |endpoint: &&VoterEndpoint| Some(&*endpoint.listener) == listener;
         let endpoint = known.endpoints.iter().find(named);
         Self {
             top: ErrorCode::NONE,

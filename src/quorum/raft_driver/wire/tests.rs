@@ -205,6 +205,27 @@ fn the_oldest_versions_omit_newer_fields() {
 }
 
 #[test]
+fn every_version_gets_a_response_while_the_leader_is_known() {
+    fn check<R: Request + Default>(first_with_endpoint: i16, first: i16) {
+        let known =
+            Known { epoch: LeaderEpoch(7), leader: Some(NodeId(1)), endpoints: endpoints() };
+        let reply = Reply { known, body: Err(Refusal::FencedLeaderEpoch) };
+        for version in first..=*R::VERSIONS.end() {
+            let got = round_trip(&frame(Some(version), &R::default()), &Ok(reply.clone()));
+            assert_eq!((&got.body, got.known.leader), (&reply.body, reply.known.leader));
+            assert_eq!(got.known.endpoints.is_empty(), version < first_with_endpoint);
+        }
+    }
+    check::<VoteRequest>(1, 0);
+    check::<BeginQuorumEpochRequest>(1, 0);
+    check::<EndQuorumEpochRequest>(1, 0);
+    check::<FetchSnapshotRequest>(1, 0);
+    check::<FetchRequest>(16, 12);
+    let too_old = frame(Some(11), &FetchRequest::default());
+    assert_eq!(decode_request(&too_old), Ok(Err(ErrorCode::UNSUPPORTED_VERSION)));
+}
+
+#[test]
 fn kafka_3_9_can_receive_every_request_but_a_pre_vote() {
     let encode = |body| {
         let request = encode_request(&raft::Request { cluster_id: None, body });

@@ -79,13 +79,13 @@ pub(super) fn add(
 
 /// The error code and message of a response without partitions.
 fn code_and_message(reply: &Result<Reply, ErrorCode>) -> (ErrorCode, Option<Str>) {
-    let status = Status::of(reply, "");
+    let status = Status::of(reply, None);
     let code = status.partition.unwrap_or(status.top);
     (code, (code != ErrorCode::NONE).then(|| code.message().into()))
 }
 
 pub(super) fn add_response(
-    _listener: &str,
+    _listener: Option<&str>,
     reply: &Result<Reply, ErrorCode>,
 ) -> Response<AddRaftVoterRequest> {
     let (error_code, error_message) = code_and_message(reply);
@@ -117,7 +117,7 @@ pub(super) fn remove(cluster_id: Option<&str>, voter: ReplicaKey) -> RemoveRaftV
 }
 
 pub(super) fn remove_response(
-    _listener: &str,
+    _listener: Option<&str>,
     reply: &Result<Reply, ErrorCode>,
 ) -> Response<RemoveRaftVoterRequest> {
     let (error_code, error_message) = code_and_message(reply);
@@ -161,7 +161,7 @@ pub(super) fn update(
 }
 
 pub(super) fn update_response(
-    listener: &str,
+    listener: Option<&str>,
     reply: &Result<Reply, ErrorCode>,
 ) -> Response<UpdateRaftVoterRequest> {
     let status = Status::of(reply, listener);

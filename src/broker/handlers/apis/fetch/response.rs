@@ -6,32 +6,41 @@ use intercom::Fetched;
 use protocol::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchableTopicResponse, PartitionData,
 };
-use protocol::{FetchRequest, FetchResponse, Records, Str};
+use protocol::{ErrorCode, FetchRequest, FetchResponse, Records, Str};
 use telemetry::TopicCounters;
 
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fetch_sessions::{FetchKey, TopicKey};
 use crate::handlers::leader_hints;
 
+const DIVERGING_EPOCH_FIRST_VERSION: i16 = 12;
+
 pub(super) struct Response {
     body: FetchResponse,
     /// The records, which are not copied into the encoded body.
     gaps: Vec<Vec<Part>>,
     read_committed: bool,
+    has_diverging_epoch: bool,
 }
 
 impl Response {
     pub(super) fn new(session_id: i32, read_committed: bool) -> Self {
         let body = FetchResponse { session_id, ..Default::default() };
-        Self { body, gaps: Vec::new(), read_committed }
+        Self { body, gaps: Vec::new(), read_committed, has_diverging_epoch: false }
     }
 
     pub(super) fn add(&mut self, key: &FetchKey, fetched: Fetched) {
+        self.has_diverging_epoch |= fetched.diverging.is_some();
         let data = data_of(key.partition, fetched, self.read_committed, &mut self.gaps);
         push(&mut self.body, &key.topic, data);
     }
 
     pub(super) fn send(mut self, exchange: &mut Exchange<'_>, is_replica: bool) {
+        // A session keeps the epochs of requests that had a newer version.
+        if self.has_diverging_epoch && exchange.request().version < DIVERGING_EPOCH_FIRST_VERSION {
+            (self.body.error_code, self.body.responses) =
+                (ErrorCode::UNSUPPORTED_VERSION, Vec::new());
+        }
         for topic in &self.body.responses {
             exchange.count_traffic(&topic.topic, topic.topic_id, traffic_of(topic, is_replica));
         }
