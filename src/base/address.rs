@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// A host and a port.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HostPort {
     /// A name or an address, without the brackets of IPv6.
     pub host: Arc<str>,

@@ -1,7 +1,6 @@
 //! A client for requests to other nodes: one connection per peer, opened on demand.
 
 mod misdirection;
-mod warnings;
 
 use std::collections::VecDeque;
 use std::fmt::{self, Debug, Display};
@@ -17,10 +16,10 @@ use protocol::{
 use sasl::{ClientLogin, ClientMechanism, LoginStep, POLL_INTERVAL};
 
 use crate::frames::Frames;
+use crate::log_rate::LogRateLimiter;
 use crate::peer_response::PeerResponse;
 use crate::versions::PeerVersions;
 use misdirection::Misdirection;
-use warnings::Warnings;
 
 /// Incomplete requests per peer. Further ones fail at once.
 pub const PEER_REQUESTS_MAX: usize = 64;
@@ -35,6 +34,8 @@ const HANDSHAKE_VERSION: i16 = 3;
 const JITTER_PERCENT: u64 = 20;
 /// The part of a SASL session after which the next request re-authenticates first.
 const SESSION_USED_PERCENT: u32 = 85;
+/// The shortest time between two equal warnings about one address.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 const CANNOT_CONNECT: &str = "cannot connect to a node";
 
@@ -238,7 +239,8 @@ pub struct Peers<P, T> {
     tls: Option<Arc<str>>,
     sasl: Option<Arc<dyn ClientMechanism>>,
     events: VecDeque<PeerEvent<P, T>>,
-    warnings: Warnings,
+    /// By address and message, so that all connections to a node share the limit.
+    warnings: LogRateLimiter<(HostPort, &'static str)>,
 }
 
 impl<P: Debug, T: Debug> Debug for Peers<P, T> {
@@ -260,7 +262,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
             tls: None,
             sasl: None,
             events: VecDeque::new(),
-            warnings: Warnings::default(),
+            warnings: LogRateLimiter::new(WARNING_INTERVAL),
         }
     }
 
@@ -694,7 +696,9 @@ impl<P: Copy + Ord, T> Peers<P, T> {
     /// Closes a connection after an invalid response or a failed login.
     fn reject<M>(&mut self, now: Instant, peer: P, reason: &str, effects: &mut Effects<M>) {
         let Peer { address, link, .. } = &self.peers[&peer];
-        if let Some(suppressed) = self.warnings.allow(now, address, "closing a connection") {
+        if let Some(suppressed) =
+            self.warnings.allow(now, (address.clone(), "closing a connection"))
+        {
             tracing::warn!(peer = %address, suppressed, "closing a connection: {reason}");
         }
         let is_incompatible = !matches!(link, Link::Open { .. });
@@ -704,7 +708,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
 
     fn warn(&mut self, now: Instant, peer: P, message: &'static str, cause: &dyn Display) {
         let address = &self.peers[&peer].address;
-        if let Some(suppressed) = self.warnings.allow(now, address, message) {
+        if let Some(suppressed) = self.warnings.allow(now, (address.clone(), message)) {
             tracing::warn!(peer = %address, cause = cause.to_string(), suppressed, "{message}");
         }
     }

@@ -19,7 +19,7 @@ pub enum Peer {
     Node(NodeId),
     /// One of `controller.quorum.bootstrap.servers`, by its place in that list.
     Bootstrap(usize),
-    /// A voter at the address that it wants stored; see [`crate::Raft::new_endpoints_of`].
+    /// A voter at its new address; see [`crate::Raft::new_endpoints_of`].
     NewAddress(NodeId),
 }
 

@@ -11,6 +11,7 @@ use client::requests;
 
 const DIRECTORIES: [&str; 3] =
     ["Zmlyc3QtZGlyZWN0b3J5MA", "b3RoZXItZGlyZWN0b3J5MQ", "dGhpcmQtZGlyZWN0b3J5Mg"];
+const OTHER_CLUSTER: &str = "b3RoZXItY2x1c3Rlci1pZA";
 const WRONG_NODE: &str = "a node keeps rejecting requests";
 
 /// Stands in for a host name: new connections go to the current target, and open ones stay.
@@ -41,11 +42,11 @@ impl Alias {
     }
 }
 
-/// Formats three voters of a dynamic quorum, which listen on `own` and advertise `advertised`.
-fn prepare_voters(own: [u16; 3], advertised: [u16; 3]) -> Vec<Broker> {
+/// Formats the voters of a dynamic quorum, which listen on `own` and advertise `advertised`.
+fn prepare_voters<const N: usize>(own: [u16; N], advertised: [u16; N]) -> Vec<Broker> {
     let servers = advertised.map(|port| format!("127.0.0.1:{port}")).join(",");
     let voter = |at: usize| format!("{}@127.0.0.1:{}:{}", at + 1, advertised[at], DIRECTORIES[at]);
-    let voters = [0, 1, 2].map(voter).join(",");
+    let voters = (0..N).map(voter).collect::<Vec<_>>().join(",");
     let prepare = |at: usize| {
         let listener = format!("CONTROLLER://127.0.0.1:{}", advertised[at]);
         let settings = [
@@ -57,7 +58,7 @@ fn prepare_voters(own: [u16; 3], advertised: [u16; 3]) -> Vec<Broker> {
         node.format(&format!("--cluster-id {CLUSTER_ID} --initial-controllers {voters}")).ok();
         node
     };
-    (0..3).map(prepare).collect()
+    (0..N).map(prepare).collect()
 }
 
 fn leader_index(client: &TestClient) -> usize {
@@ -72,11 +73,15 @@ fn stored_ports(client: &TestClient) -> Vec<u16> {
     response.nodes.iter().map(|node| node.listeners[0].port).collect()
 }
 
-fn restart_advertising(node: &mut Broker, port: u16) {
-    node.stop();
+fn advertise(node: &mut Broker, port: u16) {
     node.change_settings(|text| {
         format!("{text}\nadvertised.listeners=CONTROLLER://127.0.0.1:{port}\n")
     });
+}
+
+fn restart_advertising(node: &mut Broker, port: u16) {
+    node.stop();
+    advertise(node, port);
     node.start_again();
 }
 
@@ -106,6 +111,19 @@ fn a_voters_new_address_is_stored_only_if_it_leads_to_the_voter() {
 }
 
 #[test]
+fn both_of_two_voters_get_their_new_addresses_stored() {
+    let old = [free_port(), free_port()];
+    let new = old.map(|port| Alias::of(port).port);
+    let mut nodes = prepare_voters(old, old);
+    for (node, port) in nodes.iter_mut().zip(new) {
+        advertise(node, port);
+        node.launch();
+    }
+    let client = TestClient::of_controllers(&nodes);
+    await_that("the leader's address is stored too", || stored_ports(&client) == new);
+}
+
+#[test]
 fn a_voter_leaves_the_wrong_node_once_the_name_is_corrected() {
     // Kafka keeps the connection.
     if target() == Target::Kafka {
@@ -122,6 +140,34 @@ fn a_voter_leaves_the_wrong_node_once_the_name_is_corrected() {
     nodes[2].logs(WRONG_NODE);
     aliases[leader].target.store(ports[leader], Ordering::SeqCst);
     await_that("it replicates", || client.describe_quorum().current_voters[2].log_end_offset > 0);
+}
+
+#[test]
+fn a_broker_outlasts_heartbeats_that_reach_another_cluster() {
+    if target() == Target::Kafka {
+        return;
+    }
+    let ports = [free_port(), free_port()];
+    let alias = Alias::of(ports[0]);
+    let listener = format!("CONTROLLER://127.0.0.1:{}", alias.port);
+    let voters = format!("101@127.0.0.1:{}", alias.port);
+    let settings = [("advertised.listeners", &*listener), ("controller.quorum.voters", &voters)];
+    let [mut own, _other] =
+        [(ports[0], CLUSTER_ID), (ports[1], OTHER_CLUSTER)].map(|(port, id)| {
+            let mut controller = Broker::prepare_controller(101, port, &settings);
+            controller.format(&format!("--cluster-id {id}")).ok();
+            controller.start_again();
+            controller
+        });
+    let mut broker = Broker::prepare_member(1, alias.port, &[]);
+    broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
+    broker.start_again();
+    alias.target.store(ports[1], Ordering::SeqCst);
+    own.kill();
+    broker.logs("STALE_BROKER_EPOCH");
+    own.start_again();
+    alias.target.store(ports[0], Ordering::SeqCst);
+    broker.logs("broker heartbeats are accepted again");
 }
 
 #[test]

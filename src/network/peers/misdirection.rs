@@ -12,17 +12,18 @@ use crate::error_codes::visit_encoded;
 
 /// How often a response of a healthy connection is inspected, which decodes it a second time.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// The right node rejects requests too, but only until a leader change has reached both sides.
+/// The right node rejects requests too, but only until a metadata change has reached both sides.
 const REJECTED_DURATION_MIN: Duration = Duration::from_secs(2);
 const REJECTED_RESPONSES_MIN: u32 = 3;
 /// The errors of a node for requests that were meant for another one.
-const WRONG_NODE_ERRORS: [ErrorCode; 9] = [
+const WRONG_NODE_ERRORS: [ErrorCode; 10] = [
     ErrorCode::FENCED_LEADER_EPOCH,
     ErrorCode::INCONSISTENT_CLUSTER_ID,
     ErrorCode::INVALID_VOTER_KEY,
     ErrorCode::NOT_CONTROLLER,
     ErrorCode::NOT_COORDINATOR,
     ErrorCode::NOT_LEADER_OR_FOLLOWER,
+    ErrorCode::STALE_BROKER_EPOCH,
     ErrorCode::UNKNOWN_LEADER_EPOCH,
     ErrorCode::UNKNOWN_TOPIC_ID,
     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,

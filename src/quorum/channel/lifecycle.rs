@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | Starting | nothing | the data shards have opened their logs and listeners |
 //! | Registering | BrokerRegistration | the broker has an epoch |
-//! | Running | heartbeats | the node stops, or the controller rejects the epoch |
+//! | Running | heartbeats | the node stops, or the registration is gone |
 //! | Unregistered | nothing | the node stops |
 //! | Stopping | heartbeats that request shutdown | the controller approves, or on timeout |
 //! | Stopped | nothing | |
@@ -82,10 +82,14 @@ pub(crate) struct BrokerLifecycle {
     registration: BrokerRegistrationRequest,
     /// Why the last registration attempt failed.
     registration_error: Option<String>,
+    /// The error code of the last heartbeat's response.
+    heartbeat_error: ErrorCode,
     /// The data shard that waits for unfencing or for shutdown approval.
     waiter: Option<Requester>,
     epoch: Option<i64>,
     is_fenced: bool,
+    /// Whether the metadata at the last heartbeat showed that this epoch has ended.
+    is_epoch_gone: bool,
     /// The metadata offset in the last heartbeat.
     reported_offset: i64,
     /// Whether the directories or the wish to be fenced have changed since the last heartbeat.
@@ -130,9 +134,11 @@ impl BrokerLifecycle {
                 ..BrokerRegistrationRequest::default()
             },
             registration_error: None,
+            heartbeat_error: ErrorCode::NONE,
             waiter: None,
             epoch: None,
             is_fenced: true,
+            is_epoch_gone: false,
             reported_offset: -1,
             has_unreported_change: false,
             has_full_directory: false,
@@ -327,6 +333,9 @@ impl BrokerLifecycle {
             return Some(request.with_timeout(self.request_timeout()));
         };
         self.reported_offset = offset;
+        let registered = image.and_then(|it| it.broker(self.config.node_id));
+        self.is_epoch_gone =
+            offset >= broker_epoch && registered.is_none_or(|it| it.epoch != broker_epoch);
         self.has_unreported_change = false;
         let can_cordon = image.is_some_and(|it| it.metadata_version().has_cordoned_directories());
         let heartbeat = BrokerHeartbeatRequest {
@@ -391,7 +400,10 @@ impl BrokerLifecycle {
                      give this one a unique node.id."
                 ));
             }
-            ErrorCode::UNKNOWN_SERVER_ERROR => self.on_rejected(now, reason.to_string()),
+            // Raft has found this cluster's leader, so a stale name has led to another cluster.
+            ErrorCode::INCONSISTENT_CLUSTER_ID | ErrorCode::UNKNOWN_SERVER_ERROR => {
+                self.on_rejected(now, reason.to_string());
+            }
             ErrorCode::NOT_CONTROLLER | ErrorCode::REQUEST_TIMED_OUT => {
                 self.on_unavailable(reason.to_string());
             }
@@ -411,9 +423,19 @@ impl BrokerLifecycle {
         let Ok(Ok(response)) = response.map(|it| it.decode::<BrokerHeartbeatRequest>()) else {
             return tracing::debug!("broker heartbeat failed");
         };
+        let previous_error = std::mem::replace(&mut self.heartbeat_error, response.error_code);
         match response.error_code {
-            ErrorCode::NONE => {}
-            ErrorCode::STALE_BROKER_EPOCH => return self.on_stale_epoch(now),
+            ErrorCode::NONE if previous_error == ErrorCode::NONE => {}
+            ErrorCode::NONE => tracing::info!("broker heartbeats are accepted again"),
+            // It has not served anything under the old epoch.
+            ErrorCode::STALE_BROKER_EPOCH if self.waiter.is_some() && !is_stopping => {
+                return self.begin_registering(now);
+            }
+            // Without that evidence, the response may be from another cluster's controller.
+            ErrorCode::STALE_BROKER_EPOCH if self.is_epoch_gone => {
+                return self.on_unregistered(now);
+            }
+            error if error == previous_error => return,
             error => return tracing::info!(%error, "broker heartbeat was rejected"),
         }
         if response.is_fenced != self.is_fenced {
@@ -532,12 +554,9 @@ impl BrokerLifecycle {
         self.reply(QuorumReply::BrokerReady(Err(message)));
     }
 
-    fn on_stale_epoch(&mut self, now: Instant) {
+    fn on_unregistered(&mut self, now: Instant) {
         if self.state == State::Stopping {
             self.leave(now);
-        } else if self.waiter.is_some() {
-            // It has not served anything under the old epoch.
-            self.begin_registering(now);
         } else {
             tracing::warn!("this broker was unregistered; restart it to rejoin the cluster");
             self.state = State::Unregistered;

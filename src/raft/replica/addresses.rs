@@ -4,11 +4,12 @@
 //! wrong addresses would therefore end all elections for good.
 //!
 //! The probe is a BeginQuorumEpoch request, because it names the cluster and the voter: any other
-//! node rejects it. A leader cannot verify its own address, so it hands over to another voter.
+//! node rejects it. A leader cannot verify its own address, so it hands over to another voter. If
+//! none can succeed it, a majority must confirm the address.
 
 use base::{NodeId, Now};
 
-use super::{Raft, Role};
+use super::{LeaderAt, Raft, Role};
 use crate::messages::{Peer, Refusal, Reply, ReplyBody, RequestBody};
 use crate::voters::{Voter, VoterEndpoint};
 
@@ -36,7 +37,7 @@ impl Raft {
         Voter { endpoints: stored.unwrap_or(voter).endpoints.clone(), ..voter.clone() }
     }
 
-    /// What a leader stores about itself. A sole voter needs nobody's vote, so it can always
+    /// What a leader stores about itself. A sole voter needs no other vote, so it can always
     /// correct its address.
     pub(super) fn own_record(&self) -> Voter {
         match self.voters().len() {
@@ -74,7 +75,7 @@ impl Raft {
         let cause = match reply.map(|reply| reply.body) {
             Some(Ok(ReplyBody::BeginQuorumEpoch)) => {
                 leader.probes.remove(&id);
-                // After an error, such as a concurrent change, the voter asks again.
+                // After an error, such as a concurrent change, the voter repeats its update.
                 let _ = self.update_voter_record(now, self.epoch, &voter);
                 return true;
             }
@@ -103,20 +104,59 @@ impl Raft {
 
     /// Whether this leader has moved, and the other voters can elect a successor without it.
     pub(super) fn should_hand_over(&self, now: Now) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
+        let (Role::Leader(leader), Some(followers)) = (&self.role, self.followers_after_move(now))
+        else {
+            return false;
+        };
+        followers.len() > leader.voters.len() / 2
+            && followers.iter().any(|id| !leader.probes.contains_key(id))
+    }
+
+    /// Whether the leader announces another address than its stored one. A follower then confirms
+    /// it with an update that changes nothing, which it sends only to that address. A fetch proves
+    /// nothing, because it falls back to the bootstrap servers.
+    pub(super) fn has_leader_moved(&self, leader: &LeaderAt) -> bool {
+        let announced = |it: &Voter| Voter { endpoints: leader.endpoints.clone(), ..it.clone() };
+        self.voters().get(leader.id).is_some_and(|it| self.has_moved(&announced(it)))
+    }
+
+    /// Records the confirmation if `update` is one; see [`Self::has_leader_moved`].
+    pub(super) fn record_confirmation(&mut self, update: &Voter) {
+        if self.voters().get(update.key.id) == Some(update)
+            && let Role::Leader(leader) = &mut self.role
+        {
+            leader.confirmed_by.insert(update.key.id);
+        }
+    }
+
+    /// For a leader that has moved and cannot hand over.
+    pub(super) fn store_own_address_if_confirmed(&mut self, now: Now) {
+        let (Role::Leader(leader), Some(followers)) = (&self.role, self.followers_after_move(now))
+        else {
+            return;
+        };
+        let confirmations = followers.iter().filter(|id| leader.confirmed_by.contains(id)).count();
+        if confirmations + 1 > leader.voters.len() / 2 {
+            // After an error, such as an uncommitted change, the next event tries again.
+            let _ = self.update_voter_record(now, self.epoch, &self.own.clone());
+        }
+    }
+
+    /// The other voters that are caught up, once a leader that has moved has waited long enough.
+    fn followers_after_move(&self, now: Now) -> Option<Vec<NodeId>> {
+        let Role::Leader(leader) = &self.role else { return None };
         let timeout = self.timing.fetch_timeout;
         if self.kraft_version() == 0
             || now.mono.since(leader.since) < timeout * HANDOVER_TIMEOUTS
             || !self.has_moved(&self.own)
             || leader.change.is_some()
         {
-            return false;
+            return None;
         }
         let is_recent = |at: Now| now.mono.since(at.mono) < timeout;
-        let mut others =
+        let followers =
             leader.voters.values().filter(|it| it.last_caught_up.is_some_and(is_recent));
-        others.clone().count() > leader.voters.len() / 2
-            && others.any(|it| !leader.probes.contains_key(&it.key.id))
+        Some(followers.map(|it| it.key.id).collect())
     }
 
     /// A voter's endpoint for the listener that this quorum uses.

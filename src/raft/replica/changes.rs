@@ -134,6 +134,9 @@ impl Raft {
         epoch: LeaderEpoch,
         voter: &Voter,
     ) {
+        if epoch == self.epoch {
+            self.record_confirmation(voter);
+        }
         let result = self.update_voter_record(now, epoch, &self.at_stored_address(voter));
         if result.is_ok() {
             self.probe_address(now, voter);

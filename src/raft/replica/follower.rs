@@ -184,7 +184,10 @@ impl Raft {
         if !self.is_voter() || self.own.endpoints.is_empty() {
             return false;
         }
-        if self.kraft_version() == 0 { !role.has_updated } else { *known != self.own }
+        match self.kraft_version() {
+            0 => !role.has_updated,
+            _ => *known != self.own || self.has_leader_moved(&role.leader),
+        }
     }
 
     pub(super) fn voter_update_is_known(&mut self) {

@@ -36,6 +36,8 @@ pub(crate) struct Leader {
     pub(super) described: Option<VoterSet>,
     /// The voters whose new address has not been reached yet.
     pub(super) probes: SortedMap<NodeId, AddressProbe>,
+    /// The voters that have reached this leader at the address that it announces.
+    pub(super) confirmed_by: SortedSet<NodeId>,
     pub(super) parked: Vec<Parked>,
 }
 
@@ -114,6 +116,7 @@ impl Leader {
             change: None,
             described: None,
             probes: SortedMap::new(),
+            confirmed_by: SortedSet::new(),
             parked: Vec::new(),
         }
     }
@@ -203,6 +206,7 @@ impl Raft {
         } else if self.should_hand_over(now) {
             tracing::info!("resigning, so that the next leader can verify this voter's address");
         } else {
+            self.store_own_address_if_confirmed(now);
             self.expire_change(now);
             self.tell_voters_of_epoch(now);
             self.answer_parked(now);

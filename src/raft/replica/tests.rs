@@ -1067,6 +1067,34 @@ fn an_upgrade_stores_only_addresses_that_were_reached() {
     assert_eq!(*one.raft.voters(), VoterSet::new(vec![voter(1), voter(2), moved(3)]));
 }
 
+/// A leader that has moved, and the end of its log.
+fn moved_leader() -> (One, i64) {
+    let mut one = One::of(moved(1), SEED, 1, ElectionState { epoch: EPOCH, ..ElectionState::NONE });
+    one.wait(2_000);
+    (0..2).for_each(|_| one.is_answered(2, Ok(ReplyBody::Vote { granted: true })));
+    one.written();
+    let end = one.raft.end_offset().0;
+    one.synced(end);
+    (one, end)
+}
+
+#[test]
+fn a_leader_without_a_successor_stores_its_address_once_a_majority_has_confirmed_it() {
+    // An update with a change may have gone to the stored address.
+    for (epoch, update, stored) in
+        [(6, voter(2), moved(1)), (5, voter(2), voter(1)), (6, moved(2), voter(1))]
+    {
+        let (mut one, end) = moved_leader();
+        for _ in 0..6 {
+            one.is_fetched(2, at(6, end));
+            let (epoch, voter) = (LeaderEpoch(epoch), update.clone());
+            one.asked(RequestBody::UpdateVoter { epoch, voter });
+            one.wait(1_000);
+        }
+        assert_eq!((one.role(), one.raft.voters().get(NodeId(1))), ("leader", Some(&stored)));
+    }
+}
+
 #[test]
 fn a_leader_that_has_moved_hands_over_if_the_others_can_elect_a_successor() {
     // The voters that fetch, those whose new address is unreachable, and the successors.
@@ -1077,13 +1105,7 @@ fn a_leader_that_has_moved_hands_over_if_the_others_can_elect_a_successor() {
         (&[2], &[], &[]),
     ];
     for (fetching, unreachable, expected) in cases {
-        let mut one =
-            One::of(moved(1), SEED, 1, ElectionState { epoch: EPOCH, ..ElectionState::NONE });
-        one.wait(2_000);
-        (0..2).for_each(|_| one.is_answered(2, Ok(ReplyBody::Vote { granted: true })));
-        one.written();
-        let end = one.raft.end_offset().0;
-        one.synced(end);
+        let (mut one, end) = moved_leader();
         for second in 0..6 {
             assert_eq!(one.role(), "leader");
             fetching.iter().for_each(|id| drop(one.is_fetched(*id, at(6, end))));
@@ -1106,6 +1128,24 @@ fn a_restarted_follower_prefers_the_leaders_advertised_address_to_the_stored_one
         let (leader, voter) = (NodeId(3), Some(key(1)));
         one.asked(RequestBody::BeginQuorumEpoch { epoch: EPOCH, leader, endpoints, voter });
         assert_eq!(one.raft.endpoints_of(leader), moved(3).endpoints);
+    }
+}
+
+#[test]
+fn a_follower_confirms_only_an_address_of_the_leader_that_is_not_stored() {
+    for (endpoints, expected) in [(endpoints(3), None), (moved(3).endpoints, Some(voter(1)))] {
+        let (mut one, mut update) = (One::follower(), None);
+        let (leader, voter) = (NodeId(3), Some(key(1)));
+        one.asked(RequestBody::BeginQuorumEpoch { epoch: EPOCH, leader, endpoints, voter });
+        for _ in 0..6 {
+            one.wait(500);
+            if let Some((_, RequestBody::UpdateVoter { voter, .. })) = one.sent(3) {
+                update = Some(voter);
+                break;
+            }
+            one.is_answered(3, fetched(None, FetchContent::Records(Bytes::new())));
+        }
+        assert_eq!(update, expected);
     }
 }
 

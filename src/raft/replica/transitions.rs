@@ -263,8 +263,8 @@ impl Raft {
         true
     }
 
-    /// Whether `reported` says more about the leader's endpoints. After a restart only the stored
-    /// ones are known, and a leader that has moved does not store its own.
+    /// Whether `reported` should replace the leader's known endpoints. After a restart only the
+    /// stored ones are known, and a leader that has moved does not store its own at once.
     fn is_outdated(&self, known: &LeaderAt, reported: &LeaderAt) -> bool {
         let stored = self.voters().get(known.id).map_or(&[][..], |voter| &voter.endpoints);
         let is_stored = |at: &LeaderAt| at.endpoints.iter().all(|it| stored.contains(it));

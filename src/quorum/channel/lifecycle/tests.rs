@@ -1,7 +1,9 @@
-use protocol::{BrokerHeartbeatResponse, BrokerRegistrationResponse};
+use base::Offset;
+use metadata::Provenance;
+use protocol::{BrokerHeartbeatResponse, BrokerRegistrationResponse, RegisterBrokerRecord};
 
 use super::*;
-use crate::testing::{SHARD, at_ms, config_with, params, peer_response};
+use crate::testing::{SHARD, at_ms, config_with, image_of, params, peer_response};
 
 /// A broker whose first registration attempt has ended with this code.
 fn after_registration(error_code: ErrorCode) -> BrokerLifecycle {
@@ -107,14 +109,42 @@ fn a_failed_directory_is_reported_at_once() {
     assert_eq!(poll(&mut broker, 1), Some(Purpose::Heartbeat));
 }
 
+/// Sends a heartbeat with metadata up to `offset` in which this broker has `epoch`, and rejects it.
+fn reject_epoch(broker: &mut BrokerLifecycle, offset: i64, epoch: Option<i64>) {
+    let broker_id = broker.config.node_id.0;
+    let record =
+        |broker_epoch| RegisterBrokerRecord { broker_id, broker_epoch, ..Default::default() };
+    let mut image = image_of(epoch.map(|it| record(it).into()));
+    image.set_provenance(Provenance { last_offset: Offset(offset), ..Default::default() });
+    broker.poll(at_ms(5_000), Some(&image)).expect("a heartbeat is due");
+    heartbeat(broker, ErrorCode::STALE_BROKER_EPOCH, false);
+}
+
 #[test]
 fn a_stale_epoch_is_final_only_once_the_broker_serves() {
-    let cases =
-        [(after_registration(ErrorCode::NONE), Some(Purpose::RegisterBroker)), (serving(), None)];
-    for (mut broker, next) in cases {
-        heartbeat(&mut broker, ErrorCode::STALE_BROKER_EPOCH, false);
-        assert_eq!((broker.valid_epoch(), poll(&mut broker, 5_000)), (None, next));
+    for epoch in [None, Some(8)] {
+        let starting = after_registration(ErrorCode::NONE);
+        for (mut broker, next) in [(starting, Some(Purpose::RegisterBroker)), (serving(), None)] {
+            reject_epoch(&mut broker, 9, epoch);
+            assert_eq!((broker.valid_epoch(), poll(&mut broker, 5_000)), (None, next));
+        }
     }
+}
+
+#[test]
+fn a_rejection_by_another_clusters_controller_is_retried() {
+    for (offset, epoch, is_stopping) in [(9, Some(7), false), (6, None, false), (9, Some(7), true)]
+    {
+        let mut broker = serving();
+        if is_stopping {
+            broker.shut_down(at_ms(0), SHARD, false);
+        }
+        reject_epoch(&mut broker, offset, epoch);
+        let next = poll(&mut broker, 5_000);
+        assert_eq!((broker.valid_epoch(), next), (Some(7), Some(Purpose::Heartbeat)));
+    }
+    let mut starting = after_registration(ErrorCode::INCONSISTENT_CLUSTER_ID);
+    assert_eq!(poll(&mut starting, 100), Some(Purpose::RegisterBroker));
 }
 
 #[test]
