@@ -294,7 +294,7 @@ pub fn fence_exited_broker(
     });
     if is_needed && check_epoch(image, id, epoch).is_ok() {
         let mut records = Vec::new();
-        partition_changes(params, image, Move::StepsAside(id), &mut records);
+        partition_changes(params, image, Move::Exited(id), &mut records);
         tracing::warn!(
             epoch, partitions = records.len(), broker = %id,
             "broker process exited; it stays unfenced for partitions that cannot spare it"

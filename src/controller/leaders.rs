@@ -18,9 +18,9 @@ const NAMED_MAX: usize = 10;
 pub(crate) enum Move<'a> {
     /// It is fenced or unregistered: it leaves the ISR.
     Leaves(NodeId),
-    /// It appears to have exited, but stays unfenced: it leaves the ISRs that can spare it.
-    StepsAside(NodeId),
-    /// It leaves every ISR, in order and by its own wish.
+    /// It appears to have exited, but stays unfenced: it leaves the ISRs that do not need it.
+    Exited(NodeId),
+    /// It is in controlled shutdown: it leaves every ISR.
     GoesDown(NodeId),
     /// It comes back with these log directories, without having gone down in order: nobody knows
     /// what it still has.
@@ -44,7 +44,7 @@ pub(crate) fn partition_changes(
     records: &mut Vec<VersionedRecord>,
 ) {
     let concerns = |topic: &Topic, partition: &Partition| match broker_move {
-        Move::StepsAside(broker) => {
+        Move::Exited(broker) => {
             partition.isr.contains(&broker) && !needs(params, image, topic, partition, broker)
         }
         Move::Leaves(broker) | Move::GoesDown(broker) => partition.isr.contains(&broker),
@@ -133,7 +133,7 @@ pub(crate) fn change<'a>(
     let mut change = PartitionChange::new(params, image, topic, index, partition);
     match broker_move {
         Move::Leaves(broker)
-        | Move::StepsAside(broker)
+        | Move::Exited(broker)
         | Move::GoesDown(broker)
         | Move::Died(broker, _)
         | Move::ComesBack(broker, _)

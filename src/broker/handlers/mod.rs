@@ -290,7 +290,7 @@ impl Handlers {
         self.caches.sessions.close_subscriptions(cx);
     }
 
-    /// Tells fetch sessions of the topics that were deleted since `old`, and ends the followers'
+    /// Records in the fetch sessions which topics were deleted since `old`, and ends the followers'
     /// long polls if this broker has become a leader.
     pub(crate) fn on_delta(&mut self, cx: &Context<'_>, old: &Image, new: &Image) {
         self.caches.sessions.on_delta(old, new);

@@ -80,7 +80,7 @@ impl SessionError {
     }
 }
 
-/// What other shards must be told of a session that has ended.
+/// A notification to other shards that a session has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Closed {
     /// This owner has a subscription.
