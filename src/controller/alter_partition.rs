@@ -129,7 +129,7 @@ fn resign(
     }
     // Within its epoch, Kafka's leader makes the high watermark wait for a follower that has caught
     // up recently. Below the minimum ISR it stops anyway, and a new epoch would hide the log end.
-    let min_isr = params.min_isr(image, topic).min(partition.replicas.len());
+    let min_isr = params.topic_settings(image, topic).min_isr().min(partition.replicas.len());
     if record.leader == LEADER_UNCHANGED && partition.isr.len() > min_isr {
         record.leader = partition.leader.0;
     }

@@ -43,7 +43,7 @@ pub fn incremental_alter_configs(
 ) -> Proposal<IncrementalAlterConfigsResponse> {
     let resources = request.resources.iter();
     let named = resources.map(|asked| (asked.resource_type, &asked.resource_name, &asked.configs));
-    let mut new_levels = Arc::clone(log_levels);
+    let (mut new_levels, mut last) = (Arc::clone(log_levels), LastValidation::default());
     let (records, results) = decide(named, |code, name, configs| {
         let keys = configs.iter().map(|config| {
             let is_null = config.config_operation != DELETE && config.value.is_none();
@@ -70,7 +70,7 @@ pub fn incremental_alter_configs(
             Kind::Broker | Kind::Loggers => unreachable!("they were altered above"),
         };
         let new = new.map_err(|error| Refusal::ByController(refused(error)))?;
-        replace(params, image, &target, &old, &new)
+        replace(params, image, &target, &old, &new, &mut last)
     });
     let is_of_loggers = |code: i8| code == ResourceType::BrokerLogger.code();
     if results.iter().any(|(code, _, result)| is_of_loggers(*code) && result.is_ok()) {
@@ -100,6 +100,7 @@ pub fn alter_configs(
 ) -> Proposal<AlterConfigsResponse> {
     let resources = request.resources.iter();
     let named = resources.map(|asked| (asked.resource_type, &asked.resource_name, &asked.configs));
+    let mut last = LastValidation::default();
     let (records, results) = decide(named, |code, name, configs| {
         check_config_keys(configs.iter().map(|config| (&*config.name, config.value.is_none())))?;
         // Kafka alters log levels with the other API only.
@@ -114,7 +115,7 @@ pub fn alter_configs(
             return records_of(image, &target.resource, altered).map_err(Refusal::ByController);
         }
         let old = pairs_of(image, &target.resource);
-        replace(params, image, &target, &old, &values_of(configs))
+        replace(params, image, &target, &old, &values_of(configs), &mut last)
     });
     let responses = results.into_iter().map(|(resource_type, resource_name, result)| {
         let (error_code, error_message) = code_and_message(result);
@@ -325,6 +326,7 @@ fn replace(
     target: &Target,
     old: &Pairs,
     new: &Pairs,
+    last: &mut LastValidation,
 ) -> Result<Vec<VersionedRecord>, Refusal> {
     let name = &*target.resource.name;
     let no_default = |what: &str| {
@@ -339,7 +341,7 @@ fn replace(
                 let error = ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message);
                 return Err(Refusal::ByController(error));
             }
-            config::replace_topic(&params.config, old, new)
+            last.or_else(old, new, || config::replace_topic(&params.config, old, new))
         }
         Kind::Group if name.is_empty() => return no_default("group"),
         Kind::Group => config::replace_group(&params.config, old, new),
@@ -348,6 +350,24 @@ fn replace(
     };
     let altered = altered.map_err(|error| Refusal::ByController(refused(error)))?;
     records_of(image, &target.resource, altered).map_err(Refusal::ByController)
+}
+
+/// The last valid change of a topic's configs. The topics of one request tend to have the same.
+#[derive(Default)]
+struct LastValidation(Option<(Pairs, Pairs, Altered)>);
+
+impl LastValidation {
+    fn or_else(
+        &mut self,
+        old: &Pairs,
+        new: &Pairs,
+        validate: impl FnOnce() -> Result<Altered, AlterError>,
+    ) -> Result<Altered, AlterError> {
+        if let Some((.., altered)) = self.0.as_ref().filter(|it| it.0 == *old && it.1 == *new) {
+            return Ok(altered.clone());
+        }
+        validate().inspect(|altered| self.0 = Some((old.clone(), new.clone(), altered.clone())))
+    }
 }
 
 fn unknown_type(code: i8) -> ApiError {

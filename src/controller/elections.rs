@@ -116,7 +116,9 @@ pub fn balance_leaders(params: &Params, image: &Image) -> Proposal<bool> {
 /// be more to do at once.
 pub fn elect_unclean_leaders(params: &Params, image: &Image) -> Proposal<bool> {
     elect_where(image, |topic, index, partition| {
-        if partition.leader != NodeId::NONE || !params.has_unclean_election(image, topic) {
+        if partition.leader != NodeId::NONE
+            || !params.topic_settings(image, topic).has_unclean_election()
+        {
             return None;
         }
         PartitionChange::new(params, image, topic, index, partition).versioned()

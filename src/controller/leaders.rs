@@ -98,7 +98,7 @@ pub(crate) fn needs(
 ) -> bool {
     partition.leader != NodeId::NONE
         && partition.isr.contains(&broker)
-        && partition.isr.len() <= params.min_isr(image, topic).max(1)
+        && partition.isr.len() <= params.topic_settings(image, topic).min_isr().max(1)
 }
 
 /// Whether a broker comes back with a directory that it did not have. One whose disk only does not

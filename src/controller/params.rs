@@ -36,33 +36,47 @@ impl Params {
         layers
     }
 
-    /// How many in-sync replicas a topic needs at least, its replication factor at most
-    /// (`ReplicationControlManager.getTopicEffectiveMinIsr`).
-    pub(crate) fn min_isr(&self, image: &Image, topic: &metadata::Topic) -> usize {
-        let set = self.topic_setting(image, &topic.name, "min.insync.replicas");
-        let wanted = set.and_then(|value| value.parse::<usize>().ok()).unwrap_or(1);
-        wanted.min(topic.replication_factor())
-    }
-
-    /// Whether a replica from outside of the ISR may lead.
-    pub(crate) fn has_unclean_election(&self, image: &Image, topic: &metadata::Topic) -> bool {
-        let set = self.topic_setting(image, &topic.name, "unclean.leader.election.enable");
-        set.is_some_and(|value| value.eq_ignore_ascii_case("true"))
-    }
-
-    /// What counts for a topic: its own value, this node's, that of all brokers, the file's or the
-    /// default (`KafkaConfigSchema.resolveEffectiveTopicConfig`). For keys that a broker has under
-    /// the same name.
-    fn topic_setting(&self, image: &Image, topic: &str, key: &str) -> Option<String> {
+    /// The configs that decide a topic's elections.
+    pub(crate) fn topic_settings<'a>(
+        &'a self,
+        image: &'a Image,
+        topic: &'a metadata::Topic,
+    ) -> TopicSettings<'a> {
         let places = [
-            Resource::topic(topic),
+            Resource::topic(Arc::clone(&topic.name)),
             Resource::new(ResourceType::Broker, self.node.to_string()),
             Resource::all_brokers(),
         ];
-        let dynamic = places.iter().find_map(|place| image.config(place, key));
-        match dynamic {
+        TopicSettings { topic, dynamic: places.map(|it| image.configs(&it)), file: &self.config }
+    }
+}
+
+/// What counts for a topic: its own value, this node's, that of all brokers, the file's or the
+/// default (`KafkaConfigSchema.resolveEffectiveTopicConfig`).
+pub(crate) struct TopicSettings<'a> {
+    topic: &'a metadata::Topic,
+    dynamic: [Option<&'a Arc<metadata::Configs>>; 3],
+    file: &'a BrokerConfig,
+}
+
+impl TopicSettings<'_> {
+    /// How many in-sync replicas the topic needs at least, its replication factor at most
+    /// (`ReplicationControlManager.getTopicEffectiveMinIsr`).
+    pub(crate) fn min_isr(&self) -> usize {
+        let wanted = self.get("min.insync.replicas").and_then(|value| value.parse().ok());
+        wanted.unwrap_or(1).min(self.topic.replication_factor())
+    }
+
+    /// Whether a replica from outside of the ISR may lead.
+    pub(crate) fn has_unclean_election(&self) -> bool {
+        self.get("unclean.leader.election.enable").is_some_and(|it| it.eq_ignore_ascii_case("true"))
+    }
+
+    /// For keys that a broker has under the same name.
+    fn get(&self, key: &str) -> Option<String> {
+        match self.dynamic.iter().flatten().find_map(|configs| configs.get(key)) {
             Some(value) => Some(value.to_string()),
-            None => self.config.settings().get(key).and_then(config::Value::to_text),
+            None => self.file.settings().get(key).and_then(config::Value::to_text),
         }
     }
 }

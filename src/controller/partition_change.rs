@@ -126,7 +126,8 @@ impl<'a> PartitionChange<'a> {
         index: PartitionIndex,
         partition: &'a Partition,
     ) -> Self {
-        let may_be_unclean = params.has_unclean_election(image, topic);
+        let settings = params.topic_settings(image, topic);
+        let may_be_unclean = settings.has_unclean_election();
         Self {
             image,
             topic,
@@ -141,7 +142,7 @@ impl<'a> PartitionChange<'a> {
             has_lost_its_log: false,
             directory: None,
             election: if may_be_unclean { Election::Unclean } else { Election::Online },
-            min_isr: params.min_isr(image, topic),
+            min_isr: settings.min_isr(),
         }
     }
 

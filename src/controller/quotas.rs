@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::Ipv6Addr;
 
-use base::{CompactSort, SortedMap};
+use base::{CompactSort, Map, SortedMap};
 use metadata::{Image, QuotaEntity, Quotas, VersionedRecord};
 use protocol::alter_client_quotas_request::{EntryData as Asked, OpData};
 use protocol::alter_client_quotas_response::{EntityData, EntryData as Answered};
@@ -52,7 +52,7 @@ pub fn alter_client_quotas(
 ) -> Proposal<AlterClientQuotasResponse> {
     let mut records = Vec::new();
     let mut results: Vec<(Entity, Result<(), ApiError>)> = Vec::new();
-    let mut places: SortedMap<Entity, usize> = SortedMap::new();
+    let mut places: Map<Entity, usize> = Map::default();
     for asked in &request.entries {
         let entity = Entity::of(asked);
         let named_before = places.get(&entity).copied();
@@ -85,7 +85,7 @@ pub fn alter_client_quotas(
 }
 
 /// Whom an entry names: each type once, the last mention counting.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Entity(Vec<(Str, Option<Str>)>);
 
 impl Entity {

@@ -4,7 +4,7 @@
 //! sync. The change of its in-sync replicas that brings them in takes the old ones away, too; what
 //! needs nobody new is over at once.
 
-use base::{NodeId, PartitionIndex};
+use base::{NodeId, PartitionIndex, SortedSet};
 use metadata::{Image, Partition, Topic, VersionedRecord, ids_of, nodes_of};
 use protocol::alter_partition_reassignments_request::ReassignablePartition;
 use protocol::alter_partition_reassignments_response::{
@@ -65,10 +65,13 @@ pub fn list_partition_reassignments(
     request: &ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     let of_topic = |topic: &Topic, wanted: Option<&[i32]>| {
-        let moving = topic.partitions.iter().filter(|(index, partition)| {
-            partition.is_reassigning() && wanted.is_none_or(|wanted| wanted.contains(&index.0))
-        });
-        let partitions: Vec<_> = moving
+        let indexes: SortedSet<PartitionIndex> = match wanted {
+            Some(wanted) => wanted.iter().copied().map(PartitionIndex).collect(),
+            None => topic.partitions.keys().copied().collect(),
+        };
+        let found = indexes.into_iter().filter_map(|index| Some((index, topic.partition(index)?)));
+        let partitions: Vec<_> = found
+            .filter(|(_, partition)| partition.is_reassigning())
             .map(|(index, partition)| OngoingPartitionReassignment {
                 partition_index: index.0,
                 replicas: ids_of(&partition.replicas),

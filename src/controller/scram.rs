@@ -1,6 +1,6 @@
 //! AlterUserScramCredentials (`ScramControlManager`, KIP-554).
 
-use base::SortedMap;
+use base::Map;
 use metadata::{Image, ScramUser};
 use protocol::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -31,7 +31,7 @@ pub fn alter_scram_credentials(
     let deletions = request.deletions.iter().map(|one| (&one.name, Outcome::Deletion(one)));
     let upsertions = request.upsertions.iter().map(|one| (&one.name, Outcome::Upsertion(one)));
     let mut outcomes: Vec<(&Str, Outcome<'_>)> = Vec::new();
-    let mut places: SortedMap<&Str, usize> = SortedMap::new();
+    let mut places: Map<&Str, usize> = Map::default();
     for (user, asked) in deletions.chain(upsertions) {
         let Some(place) = places.get(user) else {
             places.insert(user, outcomes.len());

@@ -7,6 +7,9 @@ use base::SortedMap;
 
 use crate::position::Position;
 
+/// More changes than this are dropped at once if all are committed. Fewer leave their allocations.
+const BULK_CHANGES: usize = 128;
+
 /// An undo log. It lets a state machine whose maps hold the latest state serve reads from
 /// committed state and roll back writes.
 ///
@@ -35,6 +38,11 @@ impl<K: Ord + Clone, V> Uncommitted<K, V> {
 
     /// Everything up to `position` is committed.
     pub fn commit(&mut self, position: Position) {
+        if self.changes.len() > BULK_CHANGES
+            && self.changes.back().is_some_and(|it| it.0 <= position)
+        {
+            return *self = Self::default();
+        }
         while let Some((_, key)) = self.changes.pop_front_if(|(at, _)| *at <= position) {
             match self.previous.entry(key) {
                 Entry::Occupied(values) if values.get().len() == 1 => drop(values.remove()),

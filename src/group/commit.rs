@@ -17,7 +17,7 @@ use crate::group::{Group, GroupState};
 use crate::machine::{GroupCoordinator, GroupTurn};
 use crate::membership::any::AnyGroup;
 use crate::message::{OffsetTransaction, committed as partition_result, own};
-use crate::offsets::{OffsetAndMetadata, TopicPartition};
+use crate::offsets::{OffsetAndMetadata, OffsetKey, TopicPartition};
 use crate::record::{offset_commit, offset_tombstone};
 
 /// From this version on topics are named by their ids.
@@ -190,7 +190,7 @@ impl GroupCoordinator {
         }
         self.counters.offset_commits += accepted.len() as u64;
         for Accepted { topic_partition, committed, .. } in accepted {
-            let key = (group_id.clone(), topic_partition);
+            let key = OffsetKey(group_id.clone(), topic_partition);
             self.offsets.put(Some(turn.position()), key, committed, producer.map(|it| it.id));
         }
     }
@@ -323,7 +323,7 @@ impl GroupCoordinator {
         group: &Str,
         topic_partition: &TopicPartition,
     ) -> bool {
-        let key = (group.clone(), topic_partition.clone());
+        let key = OffsetKey(group.clone(), topic_partition.clone());
         if !self.offsets.contains(&key) {
             return false;
         }
@@ -333,7 +333,7 @@ impl GroupCoordinator {
             return false;
         }
         // The topic's name may be a slice of a request, and the undo log keeps the key.
-        self.offsets.remove(Some(turn.position()), (key.0, (own(&key.1.0), key.1.1)));
+        self.offsets.remove(Some(turn.position()), OffsetKey(key.0, (own(&key.1.0), key.1.1)));
         true
     }
 }

@@ -319,7 +319,7 @@ fn read(call: &GroupCall, request: &JoinGroupRequest, ticket: Token) -> Join {
     let mut protocols: Vec<(Str, Bytes)> = Vec::new();
     let mut names = SortedSet::new();
     for protocol in &request.protocols {
-        if names.insert(&protocol.name) {
+        if names.insert(&*protocol.name) {
             let metadata = Bytes::copy_from_slice(&protocol.metadata);
             protocols.push((own(&protocol.name), metadata));
         }

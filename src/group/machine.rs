@@ -18,7 +18,7 @@ use crate::message::{
     GroupCall, GroupReply, GroupRequest, StateRequests, StateResponses, heartbeat, join_error,
     sync_error,
 };
-use crate::offsets::{OffsetAndMetadata, Offsets, TopicPartition};
+use crate::offsets::{OffsetAndMetadata, OffsetKey, Offsets, TopicPartition};
 use crate::reason::Reason;
 use crate::record::STRING_BYTES_MAX;
 use crate::share::jobs::Jobs;
@@ -216,7 +216,9 @@ impl GroupCoordinator {
         if !record.is_committed {
             self.visible.uncommitted_offset_loaded(group.clone());
         }
-        let Some(value) = value else { return self.offsets.remove(None, (group, topic_partition)) };
+        let Some(value) = value else {
+            return self.offsets.remove(None, OffsetKey(group, topic_partition));
+        };
         if self.find(&group).is_none() {
             self.groups.entry(group.clone()).or_insert_with(|| Group::new(None));
         }
@@ -228,7 +230,7 @@ impl GroupCoordinator {
             expire_timestamp_ms: Some(value.expire_timestamp).filter(|ms| *ms != -1),
             topic_id: value.topic_id,
         };
-        self.offsets.put(None, (group, topic_partition), committed, record.transaction);
+        self.offsets.put(None, OffsetKey(group, topic_partition), committed, record.transaction);
     }
 
     fn replay_group(&mut self, id: Str, value: Option<GroupMetadataValue>) {
@@ -421,7 +423,7 @@ impl StateMachine for GroupCoordinator {
     fn replay_marker(&mut self, marker: Marker, is_committed: bool) {
         let keys = self.offsets.end_transaction(None, marker.producer_id, marker.is_commit);
         if !is_committed {
-            keys.into_iter().for_each(|(group, _)| self.visible.uncommitted_offset_loaded(group));
+            keys.into_iter().for_each(|key| self.visible.uncommitted_offset_loaded(key.0));
         }
     }
 

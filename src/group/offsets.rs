@@ -3,6 +3,7 @@
 //!
 //! A method that changes state takes the position of its write, or `None` during a load.
 
+use std::cmp::Ordering;
 use std::ops::Bound;
 
 use base::{CompactSort, ProducerId, SortedMap, SortedSet, Uuid};
@@ -11,10 +12,30 @@ use protocol::Str;
 
 /// A topic name and a partition index.
 pub(crate) type TopicPartition = (Str, i32);
-/// A group id and a partition.
-pub(crate) type OffsetKey = (Str, TopicPartition);
 /// The offsets of one group.
 pub(crate) type GroupOffsets = SortedMap<TopicPartition, OffsetAndMetadata>;
+
+/// A group id and a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct OffsetKey(pub(crate) Str, pub(crate) TopicPartition);
+
+/// The keys of one commit share their strings, which then need no comparison.
+impl Ord for OffsetKey {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let compare =
+            |a: &str, b: &str| if std::ptr::eq(a, b) { Ordering::Equal } else { a.cmp(b) };
+        let (Self(group, (topic, index)), Self(other_group, (other_topic, other_index))) =
+            (self, other);
+        let order = compare(group, other_group).then_with(|| compare(topic, other_topic));
+        order.then(index.cmp(other_index))
+    }
+}
+
+impl PartialOrd for OffsetKey {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 /// The value of an offset commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,9 +98,8 @@ impl Offsets {
     /// The offsets of a group at the high watermark.
     pub(crate) fn visible(&self, group: &Str) -> VisibleOffsets<'_> {
         let changed = self.undo.changed_from(first_key(group));
-        let changed = changed.take_while(|((id, _), _)| id == group);
-        let changed =
-            changed.map(|((_, partition), value)| (partition, value)).collect::<SortedMap<_, _>>();
+        let changed = changed.take_while(|(key, _)| key.0 == *group);
+        let changed = changed.map(|(key, value)| (&key.1, value)).collect::<SortedMap<_, _>>();
         VisibleOffsets { latest: self.of(group), changed }
     }
 
@@ -90,14 +110,14 @@ impl Offsets {
 
     /// Whether the key has an offset in a transaction whose marker is not committed yet.
     pub(crate) fn is_unstable(&self, group: &Str, partition: &TopicPartition) -> bool {
-        let key = (group.clone(), partition.clone());
+        let key = OffsetKey(group.clone(), partition.clone());
         self.pending.contains_key(&key) || self.pending_undo.is_changed(&key)
     }
 
     /// The partitions for which the group has a pending offset.
     pub(crate) fn pending_of(&self, group: &Str) -> impl Iterator<Item = &TopicPartition> {
         let keys = self.pending.range(first_key(group)..).map(|(key, _)| key);
-        keys.take_while(move |(id, _)| id == group).map(|(_, partition)| partition)
+        keys.take_while(move |key| key.0 == *group).map(|key| &key.1)
     }
 
     /// A partition for which the group has an offset, pending or not.
@@ -138,13 +158,18 @@ impl Offsets {
         value: OffsetAndMetadata,
         transaction: Option<ProducerId>,
     ) {
-        let mut pending = self.pending.get(&key).cloned().unwrap_or_default();
         if let Some(producer) = transaction {
+            let pending = self.pending.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1));
+            let previous = (!pending.is_empty()).then(|| pending.clone());
             pending.retain(|it| it.producer != producer);
             pending.push(Pending { producer, value, is_superseded: false });
-            return self.set_pending(at, &key, pending);
+            self.pending_by_producer.insert((producer, key.clone()));
+            if let Some(at) = at {
+                self.pending_undo.record(at, key, previous);
+            }
+            return;
         }
-        if !pending.is_empty() {
+        if let Some(mut pending) = self.pending.get(&key).cloned() {
             supersede(&mut pending);
             self.set_pending(at, &key, pending);
         }
@@ -169,8 +194,13 @@ impl Offsets {
         let entries = self.pending_by_producer.range((producer, first_key(&Str::new()))..);
         let entries = entries.take_while(|(id, _)| *id == producer);
         let keys: Vec<OffsetKey> = entries.map(|(_, key)| key.clone()).collect();
-        for key in &keys {
-            let mut pending = self.pending[key].clone();
+        // Sorted maps remove fastest from the back, and insert fastest at the back.
+        let removed = keys.iter().rev().map(|key| {
+            self.pending_by_producer.remove(&(producer, key.clone()));
+            self.pending.remove(key).expect("the index lists only pending offsets")
+        });
+        for (key, previous) in keys.iter().zip(Vec::from_iter(removed).into_iter().rev()) {
+            let mut pending = previous.clone();
             let index = pending.iter().position(|it| it.producer == producer);
             let index = index.expect("the index lists only pending offsets");
             let ended = pending.remove(index);
@@ -178,7 +208,12 @@ impl Offsets {
                 supersede(&mut pending[..index]);
                 self.set(at, key.clone(), Some(ended.value));
             }
-            self.set_pending(at, key, pending);
+            if !pending.is_empty() {
+                self.pending.insert(key.clone(), pending);
+            }
+            if let Some(at) = at {
+                self.pending_undo.record(at, key.clone(), Some(previous));
+            }
         }
         keys
     }
@@ -198,17 +233,14 @@ impl Offsets {
     }
 
     fn set(&mut self, at: Option<Position>, key: OffsetKey, value: Option<OffsetAndMetadata>) {
-        let (group, partition) = &key;
+        let OffsetKey(group, partition) = &key;
         let offsets = match self.by_group.get_mut(group) {
             Some(offsets) => offsets,
             None => self.by_group.entry(group.clone()).or_default(),
         };
         self.count += u64::from(value.is_some());
         let previous = match value {
-            Some(value) => match offsets.get_mut(partition) {
-                Some(stored) => Some(std::mem::replace(stored, value)),
-                None => offsets.insert(partition.clone(), value),
-            },
+            Some(value) => offsets.insert(partition.clone(), value),
             None => offsets.remove(partition),
         };
         self.count -= u64::from(previous.is_some());
@@ -268,5 +300,5 @@ fn supersede(pending: &mut [Pending]) {
 }
 
 fn first_key(group: &Str) -> OffsetKey {
-    (group.clone(), (Str::new(), i32::MIN))
+    OffsetKey(group.clone(), (Str::new(), i32::MIN))
 }

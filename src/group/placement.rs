@@ -9,6 +9,8 @@ use protocol::offset_fetch_response::{
 };
 use protocol::{OffsetFetchRequest, OffsetFetchResponse, Str};
 
+use crate::partitions::sorted;
+
 /// From this version on a request asks for several groups.
 const VERSION_GROUPS: i16 = 8;
 
@@ -62,17 +64,7 @@ pub fn split_offset_fetch(
 
 /// Leaves a group at most one entry for all its offsets, and one that names each partition once.
 fn without_repetitions(groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchRequestGroup> {
-    let mut merged: Vec<OffsetFetchRequestGroup> = Vec::new();
-    let mut indexes = base::SortedMap::default();
-    for group in groups {
-        let key = (group.group_id.clone(), group.topics.is_some());
-        let index = *indexes.entry(key).or_insert(merged.len());
-        match merged.get_mut(index).map(|first| &mut first.topics) {
-            Some(Some(topics)) => topics.extend(group.topics.into_iter().flatten()),
-            Some(None) => {}
-            None => merged.push(group),
-        }
-    }
+    let mut merged = merge_groups(groups);
     for topics in merged.iter_mut().filter_map(|group| group.topics.as_mut()) {
         let mut seen: SortedMap<_, base::SortedSet<i32>> = SortedMap::new();
         topics.retain_mut(|topic| {
@@ -81,6 +73,25 @@ fn without_repetitions(groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchR
             topic.partition_indexes.retain(|index| seen.insert(*index));
             is_first || !topic.partition_indexes.is_empty()
         });
+    }
+    merged
+}
+
+fn merge_groups(groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchRequestGroup> {
+    // Repetitions are rare, and sorting finds them faster than the map does.
+    if groups.len() < 2 || sorted(groups.iter().map(|it| &*it.group_id)).len() == groups.len() {
+        return groups;
+    }
+    let mut merged: Vec<OffsetFetchRequestGroup> = Vec::new();
+    let mut indexes = SortedMap::new();
+    for group in groups {
+        let key = (group.group_id.clone(), group.topics.is_some());
+        let index = *indexes.entry(key).or_insert(merged.len());
+        match merged.get_mut(index).map(|first| &mut first.topics) {
+            Some(Some(topics)) => topics.extend(group.topics.into_iter().flatten()),
+            Some(None) => {}
+            None => merged.push(group),
+        }
     }
     merged
 }

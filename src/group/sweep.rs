@@ -9,7 +9,7 @@ use protocol::Str;
 use crate::assignor::SLICE_WORK;
 use crate::machine::{GroupCoordinator, GroupTurn};
 use crate::membership::any::AnyGroups;
-use crate::offsets::{OffsetAndMetadata, TopicPartition};
+use crate::offsets::{OffsetAndMetadata, OffsetKey, TopicPartition};
 use crate::sweeper::{Cursor, GROUP_WORK, Stage, has_room};
 
 impl GroupCoordinator {
@@ -39,7 +39,7 @@ impl GroupCoordinator {
         if self.sweeper.unswept().next().is_none() {
             return;
         }
-        let key = (group.clone(), partition.clone());
+        let key = OffsetKey(group.clone(), partition.clone());
         if self.offsets.values(&key).any(|it| self.sweeper.is_stale(&partition.0, it)) {
             self.remove_offset(turn, group, partition);
         }

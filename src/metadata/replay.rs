@@ -368,16 +368,14 @@ impl Image {
             .collect();
         parts.compact_sort();
         let entity = QuotaEntity(parts);
-        let mut quotas = self.quotas.get(&entity).cloned().unwrap_or_default();
+        let mut quotas = self.quotas.remove(&entity).unwrap_or_default();
         let changed = Arc::make_mut(&mut quotas);
         if record.remove {
             changed.remove(&*record.key);
         } else {
             changed.insert(Arc::from(&*record.key), record.value);
         }
-        if quotas.is_empty() {
-            self.quotas.remove(&entity);
-        } else {
+        if !quotas.is_empty() {
             self.quotas.insert(entity, quotas);
         }
         Ok(())

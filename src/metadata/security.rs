@@ -2,6 +2,7 @@
 //!
 //! They are kept and survive; enforcing them is the business of the brokers.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use base::{SortedMap, Uuid};
@@ -71,8 +72,27 @@ pub struct DelegationToken {
 
 /// Whom a quota binds: pairs of an entity's type (`user`, `client-id`, `ip`) and name, where no
 /// name is the default entity; sorted by type.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaEntity(pub Vec<(Arc<str>, Option<Arc<str>>)>);
+
+/// Names come first: most entities have the same types, so that halves the comparisons.
+impl Ord for QuotaEntity {
+    fn cmp(&self, other: &Self) -> Ordering {
+        for ((kind, name), (other_kind, other_name)) in self.0.iter().zip(&other.0) {
+            let order = name.cmp(other_name).then_with(|| kind.cmp(other_kind));
+            if order.is_ne() {
+                return order;
+            }
+        }
+        self.0.len().cmp(&other.0.len())
+    }
+}
+
+impl PartialOrd for QuotaEntity {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 /// The limits of one entity by their names.
 pub type Quotas = SortedMap<Arc<str>, f64>;

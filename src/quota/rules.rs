@@ -69,18 +69,17 @@ impl Rules {
     pub fn update(&mut self, quotas: &QuotaTable) {
         let previous = std::mem::replace(&mut self.source, quotas.clone());
         for change in quotas.changes_since(&previous) {
-            let (entity, values) = match change {
-                Change::Added(key, new) | Change::Changed { key, new, .. } => (key, Some(new)),
-                Change::Removed(key, _) => (key, None),
+            let (entity, old, new) = match change {
+                Change::Added(key, new) => (key, None, Some(new)),
+                Change::Changed { key, old, new } => (key, Some(old), Some(new)),
+                Change::Removed(key, old) => (key, Some(old), None),
             };
-            match values.and_then(|values| values.get(self.key)) {
+            match new.and_then(|values| values.get(self.key)) {
                 Some(value) => {
                     let user = self.index.get_or_insert_default().entry(entity, "user");
                     *user.entry(entity, "client-id") = Some(*value);
                 }
-                None if previous.get(entity).is_some_and(|old| old.contains_key(self.key)) => {
-                    self.remove(entity);
-                }
+                None if old.is_some_and(|old| old.contains_key(self.key)) => self.remove(entity),
                 None => {}
             }
         }
