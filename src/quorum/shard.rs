@@ -276,6 +276,7 @@ impl Quorum {
     fn poll_queue(&mut self, now: Now, effects: &mut Effects<Message>) {
         while self.is_controller_available()
             && !(self.is_active() && self.driver.is_congested())
+            && !self.active.as_ref().is_some_and(ActiveController::has_staged)
             && (self.publisher.authorizer().is_loaded() || !self.is_active())
             && let Some(request) = self.queue.pop(now.mono)
         {

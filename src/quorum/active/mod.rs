@@ -22,6 +22,10 @@ use periodic::{Schedule, Task};
 pub(crate) struct ActiveController {
     /// The end offset of the activation records.
     activation_end: Offset,
+    /// Decided on the applied image, so no other record may be decided before these are appended.
+    staged: Option<(PendingRequest, Proposal<Bytes>)>,
+    /// Whether a turn has passed since they were staged.
+    has_paused: bool,
     commit_queue: CommitQueue,
     heartbeats: Heartbeats,
     schedule: Schedule,
@@ -59,6 +63,8 @@ impl ActiveController {
             Heartbeats::new(now.mono, timeout, driver.timeline().applied(), local_broker);
         Self {
             activation_end,
+            staged: None,
+            has_paused: false,
             commit_queue: CommitQueue::default(),
             schedule: Schedule::new(now.mono, &config.simple, heartbeats.check_interval()),
             heartbeats,
@@ -88,9 +94,28 @@ impl ActiveController {
         request: PendingRequest,
         result: Result<Proposal<Bytes>, String>,
     ) {
+        assert!(self.staged.is_none(), "the request was decided without the staged records");
         let records = result.as_ref().map_or(&[][..], |proposal| &proposal.records);
         let end_offset = driver.append(now, records);
         self.commit_queue.push(end_offset, request, result.map(|proposal| proposal.response));
+    }
+
+    /// Like [`Self::submit`], but appends two turns later, so that others are served between.
+    pub(crate) fn stage(&mut self, request: PendingRequest, proposal: Proposal<Bytes>) {
+        assert!(self.staged.is_none(), "the request was decided without the staged records");
+        (self.staged, self.has_paused) = (Some((request, proposal)), false);
+    }
+
+    pub(crate) fn has_staged(&self) -> bool {
+        self.staged.is_some()
+    }
+
+    /// Must precede every decision.
+    pub(crate) fn append_staged(&mut self, now: Now, driver: &mut RaftDriver) {
+        let Some((request, Proposal { records, response })) = self.staged.take() else { return };
+        // Without the leadership, the request waits for the end of the epoch.
+        let end = if driver.is_leader() { driver.append(now, &records) } else { Offset(i64::MAX) };
+        self.commit_queue.push(end, request, Ok(response));
     }
 
     /// Fences the broker with this id and epoch, and lets its successor register.
@@ -101,6 +126,7 @@ impl ActiveController {
         driver: &mut RaftDriver,
         broker: (NodeId, i64),
     ) {
+        self.append_staged(now, driver);
         let records =
             self.heartbeats.fence_exited_broker(params, driver.timeline().applied(), broker);
         driver.append(now, &records);
@@ -114,7 +140,7 @@ impl ActiveController {
     }
 
     pub(crate) fn awaits_commit(&self) -> bool {
-        !self.commit_queue.is_empty()
+        !self.commit_queue.is_empty() || self.has_staged()
     }
 
     /// Removes the requests that have expired. Their records may still commit.
@@ -127,11 +153,11 @@ impl ActiveController {
 
     /// Ends the epoch. Returns the uncommitted requests and discards their responses.
     pub(crate) fn into_uncommitted(self) -> impl Iterator<Item = PendingRequest> {
-        self.commit_queue.into_requests()
+        self.commit_queue.into_requests().chain(self.staged.map(|(request, _)| request))
     }
 
     pub(crate) fn next_timer(&self) -> Option<Instant> {
-        self.schedule.next_timer()
+        if self.has_staged() { Some(Instant::ZERO) } else { self.schedule.next_timer() }
     }
 
     pub(crate) fn run_periodic_tasks(
@@ -140,6 +166,10 @@ impl ActiveController {
         params: &Params,
         driver: &mut RaftDriver,
     ) {
+        if self.has_staged() && !std::mem::replace(&mut self.has_paused, true) {
+            return;
+        }
+        self.append_staged(now, driver);
         while let Some(task) = self.schedule.pop_due(now.mono) {
             if !driver.is_leader() {
                 continue;

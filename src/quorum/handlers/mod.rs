@@ -31,6 +31,9 @@ use table::Handler;
 
 pub(crate) use table::descriptors;
 
+/// An admin request with more records is decided and appended in separate turns.
+const RECORDS_PER_TURN: usize = 1024;
+
 /// Where a request goes when it arrives.
 #[derive(Debug)]
 pub(crate) enum Destination {
@@ -159,6 +162,7 @@ impl Handlers {
         driver: &mut RaftDriver,
         request: PendingRequest,
     ) {
+        active.append_staged(now, driver);
         let QuorumRequest::Api(frame, caller) = &*request.body else {
             unreachable!("{request:?} is not encoded")
         };
@@ -182,10 +186,18 @@ impl Handlers {
         };
         match dispatch(&mut cx, frame) {
             Ok(Outcome::Raft(change)) => driver.on_request(now, request.from, change),
+            Ok(Outcome::Proposal(it)) if it.records.len() > RECORDS_PER_TURN && is_admin(frame) => {
+                active.stage(request, it);
+            }
             Ok(Outcome::Proposal(proposal)) => active.submit(now, driver, request, Ok(proposal)),
             Err(message) => active.submit(now, driver, request, Err(message)),
         }
     }
+}
+
+/// The records of a node's request cannot wait: they can contain their own offset.
+fn is_admin(frame: &RequestFrame) -> bool {
+    descriptor(frame).is_ok_and(|api| api.class == network::Class::Controller)
 }
 
 enum Outcome {

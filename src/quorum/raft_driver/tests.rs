@@ -14,6 +14,13 @@ pub(crate) fn elected() -> RaftDriver {
     driver
 }
 
+/// An [`elected`] driver that can append records, which never reach a disk.
+pub(crate) fn elected_for_appends() -> RaftDriver {
+    let mut driver = elected();
+    driver.store.hold_appends();
+    driver
+}
+
 /// Advances raft's high watermark, and returns a function that releases the output for it.
 pub(crate) fn sync_withholding_output(
     driver: &mut RaftDriver,

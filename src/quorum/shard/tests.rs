@@ -2,7 +2,7 @@ use base::Token;
 use protocol::{DescribeQuorumRequest, ErrorCode};
 
 use super::*;
-use crate::raft_driver::tests::{elected, sync_withholding_output};
+use crate::raft_driver::tests::{elected, elected_for_appends, sync_withholding_output};
 use crate::testing::{NOW, api, at_ms, params, response_body};
 
 fn describe_quorum() -> Event<Message> {
@@ -54,4 +54,47 @@ fn an_uncommitted_request_is_queued_again_when_leadership_ends() {
     assert!(quorum.awaits_commit());
     quorum.deactivate(NOW, &mut effects);
     assert_eq!((response_code(&mut effects), quorum.queue.client_requests()), (None, 1));
+}
+
+fn set_quotas(users: usize) -> Event<Message> {
+    use protocol::alter_client_quotas_request::{EntityData, EntryData, OpData};
+    let entry = |user: usize| {
+        let (entity_type, entity_name) = ("user".into(), Some(user.to_string().into()));
+        let entity = vec![EntityData { entity_type, entity_name, ..Default::default() }];
+        let op = OpData { key: "producer_byte_rate".into(), value: 1.0, ..Default::default() };
+        EntryData { entity, ops: vec![op], ..Default::default() }
+    };
+    let entries = (0..users).map(entry).collect();
+    let request = protocol::AlterClientQuotasRequest { entries, ..Default::default() };
+    let body = Request::Quorum(Box::new(api(&request)));
+    Event::Mesh { from: ShardId(0), message: Message::Request { id: Token::NONE, body } }
+}
+
+#[test]
+fn a_large_write_is_appended_in_a_later_turn_and_before_any_other_decision() {
+    let mut quorum = Quorum { driver: elected_for_appends(), ..Quorum::new(params()) };
+    let mut effects = Effects::new();
+    quorum.step(NOW, set_quotas(2_000), &mut effects);
+    let before = quorum.driver.raft().end_offset();
+    quorum.step(NOW, set_quotas(3), &mut effects);
+    for _ in 0..2 {
+        assert_eq!(quorum.driver.timeline().applied().quotas().len(), 0);
+        assert_eq!(
+            quorum.active.as_ref().and_then(ActiveController::next_timer),
+            Some(Instant::ZERO)
+        );
+        quorum.step(NOW, Event::WakeUp, &mut effects);
+    }
+    assert_eq!(quorum.driver.timeline().applied().quotas().len(), 2_000);
+    assert_eq!(quorum.driver.raft().end_offset(), before.plus(2_000), "the second is a no-op");
+}
+
+#[test]
+fn a_write_that_awaits_its_turn_is_queued_again_when_leadership_ends() {
+    let mut quorum = Quorum { driver: elected(), ..Quorum::new(params()) };
+    let mut effects = Effects::new();
+    quorum.step(NOW, set_quotas(2_000), &mut effects);
+    assert!(quorum.awaits_commit());
+    quorum.deactivate(NOW, &mut effects);
+    assert_eq!(quorum.queue.client_requests(), 1);
 }

@@ -218,6 +218,13 @@ impl Driver {
     }
 }
 
+impl Store {
+    /// Lets a store without a log take appends: they wait for a truncation that never ends.
+    pub(crate) fn hold_appends(&mut self) {
+        self.truncation = Some(super::Truncation::Diverged(Offset(0)));
+    }
+}
+
 fn batch(offset: i64, epoch: i32) -> Batch {
     let builder = BatchBuilder::new(Offset(offset), Compression::None);
     let mut builder = builder.leader_epoch(LeaderEpoch(epoch));
