@@ -1,13 +1,12 @@
 //! Warns of stored topic, group and client metrics configs that have no effect.
 
 use base::SortedMap;
-use metadata::{Image, ResourceType};
+use metadata::{Image, Resource, ResourceType};
 
 /// Logs one line for each such key that was set since `old`, however many resources have it.
-pub(crate) fn warn(old: &Image, image: &Image) {
-    let changed = image.configs_changed_since(old);
+pub(crate) fn warn(old: &Image, image: &Image, changed: &[Resource]) {
     let mut by_key: SortedMap<(&str, &str), (&str, usize)> = SortedMap::new();
-    for resource in &changed {
+    for resource in changed {
         let (kind, is_ignored): (_, fn(&str) -> bool) = match resource.resource_type {
             ResourceType::Topic => ("topic", config::is_ignored_for_topics),
             ResourceType::Group => ("group", config::is_ignored_for_groups),

@@ -6,6 +6,9 @@ use api::Effects;
 use base::{ShardId, Token};
 use intercom::{Message, Reply, Request};
 
+/// A step on more partitions or request elements than this takes milliseconds.
+const LARGE_STEP_ITEMS: usize = 1024;
+
 /// Where the reply to a request goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Requester {
@@ -13,17 +16,22 @@ pub(crate) struct Requester {
     pub(crate) id: Token,
 }
 
-/// Sends messages. One to the shard itself takes no lane: it is handled before the step ends.
+/// Sends messages. One to the shard itself takes no lane: it is handled before the step ends. After
+/// a large step, these wait for the end of the next turn, which serves what has arrived meanwhile.
+/// So a large request is routed, executed and answered in separate turns, as it is when other
+/// shards own its partitions.
 #[derive(Debug)]
 pub(crate) struct Mail {
     me: ShardId,
     local: VecDeque<Message>,
+    /// The turns, including this one, that deliver no local message.
+    paused_turns: u8,
 }
 
 impl Mail {
     /// The mail of shard `me`.
     pub(crate) fn new(me: ShardId) -> Self {
-        Self { me, local: VecDeque::new() }
+        Self { me, local: VecDeque::new(), paused_turns: 0 }
     }
 
     /// Sends a request to `to`.
@@ -62,7 +70,19 @@ impl Mail {
 
     /// The next message of the shard to itself.
     pub(crate) fn next_local(&mut self) -> Option<Message> {
-        self.local.pop_front()
+        if self.paused_turns > 0 { None } else { self.local.pop_front() }
+    }
+
+    /// Notes a step on this many partitions or elements of a request whose connection is on `home`.
+    pub(crate) fn count_step(&mut self, home: ShardId, items: usize) {
+        // A pause is not extended, or a large step in every turn would make it endless.
+        if items > LARGE_STEP_ITEMS && home == self.me && self.paused_turns == 0 {
+            self.paused_turns = 2;
+        }
+    }
+
+    pub(crate) fn end_of_turn(&mut self) {
+        self.paused_turns = self.paused_turns.saturating_sub(1);
     }
 }
 

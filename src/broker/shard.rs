@@ -11,7 +11,7 @@ use intercom::{
     CheckpointReport, ConnectionNotice, LogDirectory, Message, Published, QuorumReply, Reply,
     Request, WantedDirectory,
 };
-use metadata::{Image, ResourceType};
+use metadata::Image;
 use protocol::AlterPartitionResponse;
 
 use crate::cluster::{
@@ -25,7 +25,7 @@ use crate::handlers::{Handlers, NodeState, new_topic};
 use crate::log_dirs::{LogDirEvent, LogDirManager, LogDirs};
 use crate::logs::{NewLog, ReplicaEvent, StoredLog};
 use crate::mail::{Mail, Requester};
-use crate::replicas::ReplicaManager;
+use crate::replicas::{APPENDS_PER_TURN, ReplicaManager};
 use crate::replication::{
     AlterPartitionManager, IsrOutcome, LogStartPoller, ReplicaFetcher, Resignations,
 };
@@ -111,6 +111,7 @@ impl Machine for Shard {
         }
         let (router, cx) = &mut self.split(now, effects);
         router.end_of_turn(cx);
+        cx.mail.end_of_turn();
         let next = if cx.mail.has_local() { now.mono } else { router.next_timer(now.mono) };
         if std::mem::replace(&mut self.wake_at, next) != next {
             effects.push(Effect::WakeAt(next));
@@ -296,6 +297,10 @@ impl Router {
     }
 
     fn end_of_turn(&mut self, cx: &mut Context<'_>) {
+        if self.publisher.has_work() {
+            self.apply_changes(cx);
+        }
+        self.publisher.end_of_turn();
         // Everything that appends runs first, so that its records are written in this turn.
         self.fetcher.process_responses(cx, &mut self.client, &mut self.replicas);
         self.log_starts.process_responses(cx, &mut self.client, &mut self.replicas);
@@ -404,7 +409,8 @@ impl Router {
     }
 
     fn next_timer(&self, now: Instant) -> Instant {
-        if self.replicas.has_work() || self.client.has_completions() {
+        let has_changes = self.publisher.has_work() && self.lifecycle.is_active();
+        if has_changes || self.replicas.has_work() || self.client.has_completions() {
             return now;
         }
         let timers = [
@@ -457,8 +463,7 @@ impl Router {
                 }
                 self.deletions.on_checkpointed(cx, offset);
                 self.publisher.on_checkpointed(offset);
-                self.add_deferred_replicas(cx);
-                self.advance_deletions(cx);
+                self.apply_changes(cx);
             }
             Message::Reply { body: Reply::SessionUpdate(report), .. } => {
                 let (handlers, node) = self.handlers();
@@ -594,6 +599,7 @@ impl Router {
     fn move_replicas(&mut self, cx: &mut Context<'_>, from: Requester, moves: &[WantedDirectory]) {
         let may_begin = self.log_dirs.offline().next().is_none();
         let mut results = Vec::new();
+        cx.mail.count_step(from.shard, moves.len());
         for (index, WantedDirectory { partition, owned, directory }) in moves.iter().enumerate() {
             if owned.is_some_and(|(_, owner)| owner != cx.setup.shard) {
                 continue;
@@ -637,7 +643,9 @@ impl Router {
             self.coordinators.markers_written(cx.now, source, written);
         }
         self.verifications.process_responses(&mut self.client);
-        while let Some((origin, id, code)) = self.verifications.next_result() {
+        // A result releases a batch.
+        for _ in 0..APPENDS_PER_TURN {
+            let Some((origin, id, code)) = self.verifications.next_result() else { break };
             match origin {
                 Origin::Produce => self.replicas.verification_completed(cx, id, code),
                 Origin::OffsetCommit => {
@@ -708,12 +716,10 @@ impl Router {
         self.verifications.on_metadata(cx);
         self.persister.on_metadata(cx);
         self.dead_letters.on_metadata();
-        self.fetcher.close_idle(cx, &mut self.client);
         let Setup { node, shard, .. } = *cx.setup;
         let quota = |side| Quota::of(side, &view.image, &view.placement, node, shard);
         self.replicas.set_leader_quota(cx.now, quota(Side::Leader));
         self.fetcher.set_quota(cx.now.mono, quota(Side::Follower));
-        self.advance_deletions(cx);
         self.assignments.on_metadata();
         self.run_when_unfenced(cx);
         let (handlers, node) = self.handlers();
@@ -722,17 +728,11 @@ impl Router {
 
     fn apply_delta(&mut self, cx: &mut Context<'_>, old: &Image, view: &Published) {
         self.handlers.on_delta(cx, old, &view.image);
-        if cx.setup.is_primary() {
-            crate::ignored_configs::warn(old, &view.image);
-        }
-        let configs = view.image.configs_changed_since(old);
-        if configs.iter().any(|resource| resource.resource_type == ResourceType::Broker) {
+        if DynamicConfig::differs(cx.setup.node, old, &view.image) {
             self.reload_config(cx, &view.image);
         }
-        self.add_deferred_replicas(cx);
-        let is_hosted = |key| self.replicas.contains(key);
-        let changes = self.publisher.changes_since(old, view, &self.config, &is_hosted);
-        self.apply_changes(cx, changes);
+        self.publisher.wake();
+        self.apply_changes(cx);
     }
 
     fn reload_config(&mut self, cx: &mut Context<'_>, image: &Image) {
@@ -745,15 +745,18 @@ impl Router {
         self.report_directories(cx);
     }
 
-    fn add_deferred_replicas(&mut self, cx: &mut Context<'_>) {
+    /// Brings the replicas closer to the latest image, as far as this turn allows.
+    fn apply_changes(&mut self, cx: &mut Context<'_>) {
         let Some(view) = cx.view.filter(|_| self.lifecycle.is_active()) else { return };
-        let is_hosted = |key| self.replicas.contains(key);
-        let changes = self.publisher.deferred_changes(view, &self.config, &is_hosted);
-        self.apply_changes(cx, changes);
+        self.apply_due_changes(cx, view);
+        self.fetcher.close_idle(cx, &mut self.client);
+        self.advance_deletions(cx);
     }
 
-    fn apply_changes(&mut self, cx: &mut Context<'_>, changes: Vec<ReplicaChange>) {
-        for change in changes {
+    fn apply_due_changes(&mut self, cx: &mut Context<'_>, view: &Published) {
+        while let Some(change) =
+            self.publisher.next_change(view, &self.config, &|key| self.replicas.contains(key))
+        {
             match change {
                 ReplicaChange::Add(replica) => self.add_replica(cx, replica),
                 ReplicaChange::Update(key, state) => {
@@ -776,6 +779,10 @@ impl Router {
 
     fn add_replica(&mut self, cx: &mut Context<'_>, replica: AssignedReplica) {
         let AssignedReplica { key, name, state, config } = replica;
+        if cx.topic_name(key.topic).is_none() {
+            // A later image has deleted it.
+            return;
+        }
         let assigned = state.directory_of(cx.setup.node);
         let (directory, stored) = self.log_dirs.locate(&name, assigned).unwrap_or_else(|| {
             let placed = cx.view.and_then(|view| view.placement.directory(key));
@@ -811,8 +818,8 @@ impl Router {
                 }
                 ReplicaEvent::Stray(key) => {
                     self.publisher.defer(key);
-                    self.add_deferred_replicas(cx);
-                    self.advance_deletions(cx);
+                    self.publisher.wake();
+                    self.apply_changes(cx);
                 }
                 ReplicaEvent::NameReleased => self.advance_deletions(cx),
                 ReplicaEvent::AssignDirectory(key, directory) => {
@@ -883,7 +890,7 @@ impl Router {
         if self.lifecycle.is_active()
             && self.deletions.advance(
                 cx,
-                self.renamed_offset(cx),
+                self.renamed_offset(),
                 self.replicas.logs().is_any_loading(),
             )
         {
@@ -892,10 +899,9 @@ impl Router {
     }
 
     /// The metadata offset up to which the directories of deleted logs have been renamed.
-    fn renamed_offset(&self, cx: &Context<'_>) -> Offset {
-        let pending =
-            self.replicas.log_manager().oldest_pending_deletion().map(|first| first.plus(-1));
-        pending.or(cx.image.map(|image| image.provenance().last_offset)).unwrap_or(Offset(-1))
+    fn renamed_offset(&self) -> Offset {
+        let (applied, logs) = (self.publisher.applied_offset(), self.replicas.log_manager());
+        logs.oldest_pending_deletion().map_or(applied, |first| first.plus(-1))
     }
 
     /// A stopping shard sends only its final report.
@@ -907,7 +913,7 @@ impl Router {
 
     fn report_positions(&self, cx: &mut Context<'_>, id: Token, is_final: bool) {
         let report = CheckpointReport {
-            settled: self.renamed_offset(cx),
+            settled: self.renamed_offset(),
             positions: self
                 .log_dirs
                 .has_opened_logs()
@@ -928,12 +934,9 @@ impl Router {
     fn start_when_loaded(&mut self, cx: &mut Context<'_>) {
         let Some(view) = cx.view.filter(|_| self.log_dirs.is_loaded()) else { return };
         self.lifecycle.on_loaded(cx.setup);
-        if cx.setup.is_primary() {
-            crate::ignored_configs::warn(&Image::default(), &view.image);
-        }
         self.reload_config(cx, &view.image);
-        let changes = self.publisher.initial_changes(view, &self.config);
-        self.apply_changes(cx, changes);
+        self.publisher.start(view);
+        self.apply_due_changes(cx, view);
         self.log_dirs.on_logs_opened();
         self.advance_deletions(cx);
         self.scheduler.start(cx.now.mono, &cx.setup.config.simple);
@@ -947,6 +950,11 @@ impl Router {
     }
 
     fn close_logs(&mut self, cx: &mut Context<'_>) {
+        if let Some(view) = cx.view.filter(|_| self.lifecycle.is_active()) {
+            // The next start would take a log that is still to be deleted for a stray.
+            self.publisher.lift_limit();
+            self.apply_due_changes(cx, view);
+        }
         if self.lifecycle.begin_closing(cx) {
             self.acceptor.close(cx);
             self.log_dir_manager.begin_shutdown(self.lifecycle.broker_epoch());

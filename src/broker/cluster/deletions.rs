@@ -42,7 +42,7 @@ impl DeletionTracker {
         self.has_fresh_checkpoints
     }
 
-    /// The image at `offset` deleted a log of this shard.
+    /// A record at or after `offset` deleted a log of this shard.
     pub(crate) fn on_deleted(&mut self, offset: Offset) {
         self.last_deleted = offset;
     }

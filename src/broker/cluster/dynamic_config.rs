@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use base::NodeId;
 use base::{SortedMap, SortedSet};
 use config::{BrokerConfig, Layers, Pairs};
 use metadata::{Image, Resource, ResourceType};
@@ -39,10 +40,17 @@ impl DynamicConfig {
         self.move_rate
     }
 
+    /// Whether the overrides for `node` differ between two images.
+    pub(crate) fn differs(node: NodeId, old: &Image, new: &Image) -> bool {
+        [Resource::all_brokers(), resource_of(node)]
+            .iter()
+            .any(|it| old.configs(it) != new.configs(it))
+    }
+
     /// Reloads the cluster-wide and per-broker overrides.
     pub(crate) fn reload(&mut self, setup: &Setup, image: &Image) {
         let cluster = overrides(image, &Resource::all_brokers());
-        let own = overrides(image, &Resource::new(ResourceType::Broker, setup.node.to_string()));
+        let own = overrides(image, &resource_of(setup.node));
         let rate = own.get(MOVE_RATE_KEY).or_else(|| cluster.get(MOVE_RATE_KEY));
         let rate = rate.and_then(|it| it.parse::<u64>().ok()).filter(|it| *it < i64::MAX as u64);
         self.move_rate = rate.map(|rate| (rate / u64::from(setup.data_shards)).max(1));
@@ -72,6 +80,10 @@ impl DynamicConfig {
         }
         Arc::new(PartitionConfig::new(&config, broker))
     }
+}
+
+fn resource_of(node: NodeId) -> Resource {
+    Resource::new(ResourceType::Broker, node.to_string())
 }
 
 fn overrides(image: &Image, resource: &Resource) -> Pairs {

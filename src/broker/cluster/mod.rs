@@ -19,4 +19,4 @@ pub(crate) use lifecycle::Lifecycle;
 pub(crate) use outbox::{BATCH_ITEMS_MAX, Destination, Item, Outbox, Route};
 #[cfg(test)]
 pub(crate) use outbox::{LOCAL_REQUESTS_MAX, REQUEST_TIMEOUT};
-pub(crate) use publisher::{AssignedReplica, MetadataPublisher, ReplicaChange};
+pub(crate) use publisher::{AssignedReplica, MetadataPublisher, ReplicaChange, is_registered};

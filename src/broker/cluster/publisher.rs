@@ -1,14 +1,24 @@
 //! Turns metadata images into changes to this shard's replicas (`BrokerMetadataPublisher`).
+//!
+//! The changes of a large image take several turns. The next image is compared only after them, so
+//! the replicas pass through the same states as on a shard that receives its images late.
+//!
+//! Nothing is postponed until the replicas reflect this process's registration. Before it, they may
+//! lead in the previous process's epochs, and clients and coordinators start when it is published.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::{Map, NodeId, Offset, PartitionIndex, ShardId, SortedSet, TopicId, TopicPartition};
 use intercom::{PartitionKey, Published};
-use metadata::{Change, Image, Partition, Resource, ResourceType, Topic, TopicChange};
+use metadata::{Change, Configs, Image, Partition, Resource, ResourceType, Topic, TopicChange};
 
 use super::dynamic_config::DynamicConfig;
 use crate::logs::PartitionConfig;
 use crate::setup::Setup;
+
+/// The cost of the changes that one turn applies: a few milliseconds.
+const COST_PER_TURN: usize = 2048;
 
 /// A replica that the shard must start hosting.
 #[derive(Debug)]
@@ -26,8 +36,19 @@ pub(crate) enum ReplicaChange {
     /// The leader, ISR, replica set or directory changed.
     Update(PartitionKey, Arc<Partition>),
     Reconfigure(PartitionKey, Arc<PartitionConfig>),
-    /// The image at this offset deleted the topic or reassigned the replica.
+    /// A record at or after this offset deleted the topic or reassigned the replica.
     Delete(PartitionKey, Offset),
+}
+
+impl ReplicaChange {
+    /// Roughly in microseconds. An update may write a file, and a deletion renames a directory.
+    fn cost(&self) -> usize {
+        match self {
+            Self::Reconfigure(..) => 1,
+            Self::Add(_) => 8,
+            Self::Update(..) | Self::Delete(..) => 32,
+        }
+    }
 }
 
 /// Tells whether the shard currently hosts a partition.
@@ -38,41 +59,132 @@ type IsHosted<'a> = &'a dyn Fn(PartitionKey) -> bool;
 pub(crate) struct MetadataPublisher {
     node: NodeId,
     shard: ShardId,
+    is_primary: bool,
+    /// The image that the replicas reflect once `queued` is applied.
+    image: Arc<Image>,
+    queued: VecDeque<ReplicaChange>,
+    /// The offset of the last image whose changes are all applied.
+    applied_offset: Offset,
+    /// What is left of [`COST_PER_TURN`].
+    budget: usize,
+    /// Whether the replicas reflect the registration of this process.
+    has_registered: bool,
+    has_work: bool,
+    retries_deferred: bool,
     /// Topics that may have a replica to add.
     deferred: SortedSet<TopicId>,
-    /// Replicas that were reassigned away, with the offset of that image. One that is assigned
+    /// Replicas that were reassigned away, with the offset of the deletion. One that is assigned
     /// back is created only when the checkpoints no longer list its old log.
     removed: Map<PartitionKey, Offset>,
 }
 
 impl MetadataPublisher {
     pub(crate) fn new(setup: &Setup) -> Self {
-        let (node, shard) = (setup.node, setup.shard);
-        Self { node, shard, deferred: SortedSet::new(), removed: Map::default() }
+        Self {
+            node: setup.node,
+            shard: setup.shard,
+            is_primary: setup.is_primary(),
+            image: Arc::default(),
+            queued: VecDeque::new(),
+            applied_offset: Offset(-1),
+            budget: COST_PER_TURN,
+            has_registered: false,
+            has_work: false,
+            retries_deferred: false,
+            deferred: SortedSet::new(),
+            removed: Map::default(),
+        }
     }
 
-    /// Every replica of this shard, at startup.
-    pub(crate) fn initial_changes(
-        &mut self,
-        view: &Published,
-        config: &DynamicConfig,
-    ) -> Vec<ReplicaChange> {
+    /// Queues every replica of this shard.
+    pub(crate) fn start(&mut self, view: &Published) {
+        if self.is_primary {
+            let configs = view.image.configs_changed_since(&self.image);
+            crate::ignored_configs::warn(&self.image, &view.image, &configs);
+        }
+        self.image = Arc::clone(&view.image);
         self.deferred.extend(view.image.topics().keys());
-        self.deferred_changes(view, config, &|_| false)
+        self.wake();
     }
 
-    /// The changes since `old`. `config` must already reflect `view`.
-    pub(crate) fn changes_since(
+    /// There is a new image or placement, or a deferred replica may be ready.
+    pub(crate) fn wake(&mut self) {
+        (self.has_work, self.retries_deferred) = (true, true);
+    }
+
+    /// Lets this turn apply all changes.
+    pub(crate) fn lift_limit(&mut self) {
+        self.budget = usize::MAX;
+    }
+
+    pub(crate) fn has_work(&self) -> bool {
+        self.has_work
+    }
+
+    pub(crate) fn applied_offset(&self) -> Offset {
+        self.applied_offset
+    }
+
+    /// The next change of this turn. The previous one must be applied, and `config` must reflect
+    /// `view`.
+    pub(crate) fn next_change(
         &mut self,
-        old: &Image,
         view: &Published,
         config: &DynamicConfig,
         is_hosted: IsHosted<'_>,
+    ) -> Option<ReplicaChange> {
+        while self.has_work && (self.budget > 0 || !self.has_registered) {
+            if let Some(change) = self.queued.pop_front() {
+                self.budget = self.budget.saturating_sub(change.cost());
+                return Some(change);
+            }
+            let old = std::mem::replace(&mut self.image, Arc::clone(&view.image));
+            self.applied_offset = old.provenance().last_offset;
+            let mut configs = TopicConfigs::new(&view.image, config);
+            self.queued = if !Arc::ptr_eq(&old, &view.image) {
+                self.changes_since(&old, view, &mut configs, is_hosted).into()
+            } else if std::mem::take(&mut self.retries_deferred) {
+                self.deferred_changes(view, &mut configs, is_hosted).into()
+            } else {
+                self.has_registered |= is_registered(view, self.node);
+                self.has_work = false;
+                VecDeque::new()
+            };
+        }
+        None
+    }
+
+    pub(crate) fn end_of_turn(&mut self) {
+        self.budget = COST_PER_TURN;
+    }
+
+    /// Offers a replica again after the next [`Self::wake`].
+    pub(crate) fn defer(&mut self, key: PartitionKey) {
+        self.deferred.insert(key.topic);
+    }
+
+    /// The checkpoints omit every log that was deleted up to `offset`.
+    pub(crate) fn on_checkpointed(&mut self, offset: Offset) {
+        self.removed.retain(|_, removed_at| *removed_at > offset);
+        self.wake();
+    }
+
+    fn changes_since(
+        &mut self,
+        old: &Image,
+        view: &Published,
+        config: &mut TopicConfigs<'_>,
+        is_hosted: IsHosted<'_>,
     ) -> Vec<ReplicaChange> {
+        let resources = view.image.configs_changed_since(old);
+        if self.is_primary {
+            crate::ignored_configs::warn(old, &view.image, &resources);
+        }
         // Configs come first: a shrunken ISR is judged by the new `min.insync.replicas`, as it was
         // when the controller chose the eligible leader replicas.
-        let mut changes = config_changes(old, &view.image, config, is_hosted);
-        let offset = view.image.provenance().last_offset;
+        let mut changes = self.config_changes(old, &resources, config, is_hosted);
+        // The quorum shard may have seen a deletion in an image that this shard has skipped.
+        let offset = old.provenance().last_offset.plus(1);
         for change in view.image.topics_changed_since(old) {
             match change {
                 TopicChange::Added(topic) => {
@@ -97,10 +209,10 @@ impl MetadataPublisher {
     }
 
     /// The deferred replicas that can be added now.
-    pub(crate) fn deferred_changes(
+    fn deferred_changes(
         &mut self,
         view: &Published,
-        config: &DynamicConfig,
+        config: &mut TopicConfigs<'_>,
         is_hosted: IsHosted<'_>,
     ) -> Vec<ReplicaChange> {
         let mut changes = Vec::new();
@@ -111,14 +223,30 @@ impl MetadataPublisher {
         changes
     }
 
-    /// Offers a replica again in the next [`Self::deferred_changes`].
-    pub(crate) fn defer(&mut self, key: PartitionKey) {
-        self.deferred.insert(key.topic);
-    }
-
-    /// The checkpoints omit every log that was deleted up to `offset`.
-    pub(crate) fn on_checkpointed(&mut self, offset: Offset) {
-        self.removed.retain(|_, removed_at| *removed_at > offset);
+    fn config_changes(
+        &self,
+        old: &Image,
+        changed: &[Resource],
+        config: &mut TopicConfigs<'_>,
+        is_hosted: IsHosted<'_>,
+    ) -> Vec<ReplicaChange> {
+        let image = config.image;
+        let topics: Vec<_> = if DynamicConfig::differs(self.node, old, image) {
+            image.topics().values().collect()
+        } else {
+            let topics = changed.iter().filter(|it| it.resource_type == ResourceType::Topic);
+            topics.filter_map(|topic| image.topic_by_name(&topic.name)).collect()
+        };
+        let (mut changes, mut hosted) = (Vec::new(), Vec::new());
+        for topic in topics {
+            hosted.extend(hosted_keys(topic, is_hosted));
+            if !hosted.is_empty() {
+                let config = config.of(topic);
+                let change = |key| ReplicaChange::Reconfigure(key, Arc::clone(&config));
+                changes.extend(hosted.drain(..).map(change));
+            }
+        }
+        changes
     }
 
     fn update(&mut self, key: PartitionKey, state: &Arc<Partition>, at: Offset) -> ReplicaChange {
@@ -132,7 +260,7 @@ impl MetadataPublisher {
     fn additions<'a>(
         &mut self,
         view: &Published,
-        config: &DynamicConfig,
+        config: &mut TopicConfigs<'_>,
         is_hosted: IsHosted<'_>,
         topic: &Topic,
         partitions: impl IntoIterator<Item = (&'a PartitionIndex, &'a Arc<Partition>)>,
@@ -144,7 +272,7 @@ impl MetadataPublisher {
             if owner.is_none() || self.removed.contains_key(&key) {
                 self.deferred.insert(topic.id);
             } else if owner == Some(self.shard) && !is_hosted(key) {
-                let config = shared.get_or_insert_with(|| config.topic(&view.image, &topic.name));
+                let config = shared.get_or_insert_with(|| config.of(topic));
                 additions.push(ReplicaChange::Add(AssignedReplica {
                     key,
                     name: TopicPartition { topic: Arc::clone(&topic.name), partition },
@@ -157,28 +285,28 @@ impl MetadataPublisher {
     }
 }
 
-fn config_changes(
-    old: &Image,
-    image: &Image,
-    config: &DynamicConfig,
-    is_hosted: IsHosted<'_>,
-) -> Vec<ReplicaChange> {
-    let changed = image.configs_changed_since(old);
-    let topics: Vec<_> = if changed.iter().any(|it| it.resource_type == ResourceType::Broker) {
-        image.topics().values().collect()
-    } else {
-        let topics = changed.iter().filter(|it| it.resource_type == ResourceType::Topic);
-        topics.filter_map(|topic| image.topic_by_name(&topic.name)).collect()
-    };
-    // Most topics have the same overrides as many others.
-    let mut by_overrides = Map::default();
-    let changes = topics.into_iter().flat_map(|topic| {
-        let shared = by_overrides.entry(image.configs(&Resource::topic(Arc::clone(&topic.name))));
-        let config = Arc::clone(shared.or_insert_with(|| config.topic(image, &topic.name)));
-        let hosted = hosted_keys(topic, is_hosted);
-        hosted.map(move |key| ReplicaChange::Reconfigure(key, Arc::clone(&config)))
-    });
-    changes.collect()
+/// Whether the image of `view` has the registration of this process.
+pub(crate) fn is_registered(view: &Published, node: NodeId) -> bool {
+    view.broker_epoch.zip(view.image.broker(node)).is_some_and(|(epoch, it)| it.epoch >= epoch)
+}
+
+/// Builds a config once for all topics that have the same overrides, as most do.
+struct TopicConfigs<'a> {
+    image: &'a Image,
+    config: &'a DynamicConfig,
+    by_overrides: Map<Option<&'a Arc<Configs>>, Arc<PartitionConfig>>,
+}
+
+impl<'a> TopicConfigs<'a> {
+    fn new(image: &'a Image, config: &'a DynamicConfig) -> Self {
+        Self { image, config, by_overrides: Map::default() }
+    }
+
+    fn of(&mut self, topic: &Topic) -> Arc<PartitionConfig> {
+        let overrides = self.image.configs(&Resource::topic(Arc::clone(&topic.name)));
+        let shared = self.by_overrides.entry(overrides);
+        Arc::clone(shared.or_insert_with(|| self.config.topic(self.image, &topic.name)))
+    }
 }
 
 fn hosted_keys(topic: &Topic, is_hosted: IsHosted<'_>) -> impl Iterator<Item = PartitionKey> {
@@ -201,6 +329,9 @@ fn changed_partitions<'a>(
 
 #[cfg(test)]
 mod tests {
+    use metadata::Provenance;
+    use protocol::RegisterBrokerRecord;
+
     use super::*;
     use crate::fixture::{Fixture, TOPIC, key};
 
@@ -210,18 +341,33 @@ mod tests {
         hosted: &[i32],
         edit: impl FnOnce(&mut Fixture),
     ) -> Vec<(&'static str, PartitionKey)> {
-        let (old, config) = (Arc::clone(&fixture.view.image), DynamicConfig::new(&fixture.setup));
+        let config = DynamicConfig::new(&fixture.setup);
         edit(fixture);
-        let is_hosted = |key: PartitionKey| hosted.contains(&key.partition.0);
-        let mut changes = publisher.deferred_changes(&fixture.view, &config, &is_hosted);
-        changes.extend(publisher.changes_since(&old, &fixture.view, &config, &is_hosted));
-        let changes = changes.into_iter().map(|change| match change {
+        publisher.end_of_turn();
+        publisher.wake();
+        let mut hosted = hosted.to_vec();
+        let changes = std::iter::from_fn(|| {
+            let is_hosted = |key: PartitionKey| hosted.contains(&key.partition.0);
+            let change = publisher.next_change(&fixture.view, &config, &is_hosted)?;
+            match &change {
+                ReplicaChange::Add(replica) => hosted.push(replica.key.partition.0),
+                ReplicaChange::Delete(key, _) => hosted.retain(|it| *it != key.partition.0),
+                _ => {}
+            }
+            Some(change)
+        });
+        let changes = changes.map(|change| match change {
             ReplicaChange::Add(replica) => ("add", replica.key),
             ReplicaChange::Update(key, _) => ("update", key),
             ReplicaChange::Reconfigure(key, _) => ("reconfigure", key),
             ReplicaChange::Delete(key, _) => ("delete", key),
         });
         changes.collect()
+    }
+
+    fn set_offset(fixture: &mut Fixture, last_offset: i64) {
+        let provenance = Provenance { last_offset: Offset(last_offset), ..Default::default() };
+        Arc::make_mut(&mut fixture.view.image).set_provenance(provenance);
     }
 
     /// Partition 0 is on this shard, 1 on another shard and 2 on another broker.
@@ -246,10 +392,64 @@ mod tests {
     #[test]
     fn a_replica_that_is_assigned_back_waits_for_a_checkpoint() {
         let both = &mut with_topic();
+        let before = both.0.view.image.provenance().last_offset;
+        set_offset(&mut both.0, 10);
         assert_eq!(publish(both, &[0], |it| it.set_replicas(key(0), &[2])), [("delete", key(0))]);
+        both.1.on_checkpointed(before);
         assert_eq!(publish(both, &[], |it| it.set_replicas(key(0), &[2, 1])), []);
         both.1.on_checkpointed(both.0.view.image.provenance().last_offset);
         assert_eq!(publish(both, &[], |_| ()), [("add", key(0))]);
         assert_eq!(publish(both, &[0], |it| it.delete_topic(TOPIC)), [("delete", key(0))]);
+    }
+
+    fn register(fixture: &mut Fixture) {
+        let (broker_id, broker_epoch) = (1, 1);
+        fixture.replay(RegisterBrokerRecord { broker_id, broker_epoch, ..Default::default() });
+    }
+
+    #[test]
+    fn the_changes_up_to_the_registration_are_applied_at_once() {
+        let (both, hosted) = (&mut with_topic(), Vec::from_iter(0..100));
+        let assign = |fixture: &mut Fixture, replicas: &[i32]| {
+            hosted.iter().for_each(|index| fixture.set_replicas(key(*index), replicas));
+        };
+        // The previous process.
+        publish(both, &hosted, |it| it.register_broker(1));
+        assert_eq!(publish(both, &hosted, |it| assign(it, &[1, 2])).len(), 100);
+        let changes = publish(both, &hosted, |it| {
+            assign(it, &[2, 1]);
+            register(it);
+        });
+        assert_eq!(changes.len(), 100);
+        assert_eq!(publish(both, &hosted, |it| assign(it, &[1, 2])).len(), 64);
+    }
+
+    #[test]
+    fn the_changes_of_an_image_are_all_applied_before_those_of_the_next() {
+        let both = &mut with_topic();
+        let offset = |both: &(Fixture, MetadataPublisher)| both.1.applied_offset().0;
+        let hosted = Vec::from_iter(0..100);
+        publish(both, &hosted, |it| {
+            hosted.iter().for_each(|index| it.set_replicas(key(*index), &[1]));
+            register(it);
+            set_offset(it, 10);
+        });
+        let first = publish(both, &hosted, |it| {
+            hosted.iter().for_each(|index| it.set_replicas(key(*index), &[2, 1]));
+            set_offset(it, 20);
+        });
+        assert_eq!((first.len(), offset(both)), (64, 10));
+        let second = publish(both, &hosted, |it| {
+            it.delete_topic(TOPIC);
+            set_offset(it, 30);
+        });
+        assert_eq!((second[35], second[36]), (("update", key(99)), ("delete", key(0))));
+        assert_eq!(offset(both), 20);
+        // The quorum shard may have seen the deletion at any offset from 21 on.
+        assert!(matches!(both.1.queued.front(), Some(ReplicaChange::Delete(_, Offset(21)))));
+        while both.1.has_work() {
+            publish(both, &hosted, |_| ());
+        }
+        assert_eq!(offset(both), 30);
     }
 }

@@ -30,6 +30,7 @@ use txn::{MarkersWritten, TransactionCoordinator, WriteMarkers};
 use self::host::{Host, HostOutput, Hosted};
 use self::log::ReplicaLogs;
 use self::offset_verifier::{Commit, OffsetVerifier};
+use crate::cluster::is_registered;
 use crate::context::Context;
 use crate::mail::Requester;
 use crate::replicas::{ReplicaManager, Verification};
@@ -256,7 +257,8 @@ impl Coordinators {
     /// leader of logs that have since lost their unsynced end. A coordinator on such a log would
     /// repeat old markers, ending newer transactions, and reuse offsets within the leader epoch.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, replicas: &mut ReplicaManager) {
-        self.has_registered = self.has_registered || is_registered(cx);
+        self.has_registered =
+            self.has_registered || cx.view.is_some_and(|view| is_registered(view, cx.setup.node));
         while self.has_registered
             && let Some((key, event)) = replicas.next_partition_event()
         {
@@ -356,9 +358,4 @@ fn report_slice<M: Hosted, P: Default>(
         let rest = report(machine, position.unwrap_or_default(), &mut budget)?;
         Some(Cursor(Some((key, rest))))
     })
-}
-
-fn is_registered(cx: &Context<'_>) -> bool {
-    let Some(epoch) = cx.view.and_then(|view| view.broker_epoch) else { return false };
-    cx.image.and_then(|image| image.broker(cx.setup.node)).is_some_and(|it| it.epoch >= epoch)
 }

@@ -14,6 +14,7 @@ mod leader_hints;
 mod pending;
 mod replica_polls;
 mod share_sessions;
+mod slices;
 #[cfg(test)]
 mod tests;
 mod topic_creator;
@@ -204,7 +205,9 @@ impl Handlers {
         } else if let Err(error) = apis::handler(key)(exchange, &frame) {
             exchange.close(Some(&format!("{key} version {}: {error}", frame.version)));
         }
-        self.requests.charge_decoded(id, frame.decoded_elements());
+        let elements = frame.decoded_elements();
+        self.requests.charge_decoded(id, elements);
+        cx.mail.count_step(cx.setup.shard, elements);
         true
     }
 

@@ -239,6 +239,61 @@ fn many_configs_are_described_over_several_turns() {
     }
 }
 
+/// Sends a request whose three slices need no other shard.
+fn sliced<R: protocol::Request>(version: i16, request: &R) -> R::Response {
+    let mut harness = Harness::new();
+    harness.fixture.register_broker(2);
+    for name in ["group.version", "share.version", "streams.version"].map(Into::into) {
+        let record = protocol::FeatureLevelRecord { name, feature_level: 1, ..Default::default() };
+        harness.fixture.replay(record);
+    }
+    harness.send(version, request);
+    for _ in 0..2 {
+        assert!(harness.fixture.effects.is_empty(), "{} takes a turn per slice", R::API_KEY);
+        harness.fixture.advance(Duration::from_millis(1));
+        harness.turn(Handlers::on_time);
+    }
+    harness.response::<R>()
+}
+
+#[test]
+fn a_long_list_of_groups_is_served_in_slices_in_every_version() {
+    use protocol::{Message as _, Str};
+    let ids = Vec::from_iter((0..600).map(|number| Str::from(format!("g{number:03}"))));
+    let repeated = [&ids[..], &ids[..10]].concat();
+    macro_rules! check {
+        ($api:ident from $first:literal, $list:ident: $entries:expr, $results:ident.$id:ident) => {
+            for version in protocol::$api::VERSIONS.filter(|it| *it >= $first) {
+                let request = protocol::$api { $list: $entries, ..Default::default() };
+                let results = sliced(version, &request).$results;
+                assert!(results.iter().map(|it| &it.$id).eq(&ids), "{}", stringify!($api));
+            }
+        };
+    }
+    macro_rules! groups {
+        ($group:path) => {{
+            use $group as Group;
+            let group = |group_id| Group { group_id, topics: None, ..Default::default() };
+            repeated.iter().cloned().map(group).collect()
+        }};
+    }
+    check!(FindCoordinatorRequest from 4, coordinator_keys: ids.clone(), coordinators.key);
+    check!(DescribeGroupsRequest from 0, groups: repeated.clone(), groups.group_id);
+    check!(DeleteGroupsRequest from 0, groups_names: repeated.clone(), results.group_id);
+    check!(ConsumerGroupDescribeRequest from 0, group_ids: repeated.clone(), groups.group_id);
+    check!(ShareGroupDescribeRequest from 0, group_ids: repeated.clone(), groups.group_id);
+    check!(StreamsGroupDescribeRequest from 0, group_ids: repeated.clone(), groups.group_id);
+    check!(
+        OffsetFetchRequest from 8,
+        groups: groups!(protocol::offset_fetch_request::OffsetFetchRequestGroup), groups.group_id
+    );
+    use protocol::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+    check!(
+        DescribeShareGroupOffsetsRequest from 0,
+        groups: groups!(DescribeShareGroupOffsetsRequestGroup), groups.group_id
+    );
+}
+
 /// A response that cannot be encoded would close the connection.
 #[test]
 fn every_api_can_send_a_long_error_in_every_version() {

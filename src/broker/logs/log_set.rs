@@ -22,6 +22,10 @@ use crate::files::{FileStep, ReplicaStep};
 const PARTITIONS_MAX: usize = 1 << 20;
 /// Future replicas, and deleted logs that wait for `file.delete.delay.ms`. No move starts beyond.
 const EXTRA_LOGS_MAX: usize = 1 << 16;
+/// Timers that run in one turn. Each may remove or sync files.
+const TIMERS_PER_TURN: usize = 64;
+/// Logs that stop waiting for the disk in one turn. Each then has a write.
+const RESUMED_PER_TURN: usize = 256;
 
 /// The log of a partition that is assigned to this shard.
 #[derive(Debug)]
@@ -55,6 +59,8 @@ pub(crate) struct LogSet {
     /// Logs to flush at the end of the turn.
     unflushed: Vec<Token>,
     write_back: WriteBack,
+    /// Whether [`Self::resume_blocked`] has stopped at its limit.
+    may_resume_more: bool,
     /// The log directories that are short of space.
     short: Map<u16, DiskSpace>,
     cache_flush: Option<CacheFlush>,
@@ -91,6 +97,7 @@ impl LogSet {
             loading: SortedSet::new(),
             unflushed: Vec::new(),
             write_back,
+            may_resume_more: false,
             short: Map::default(),
             cache_flush,
             creations: Creations::default(),
@@ -309,7 +316,7 @@ impl LogSet {
     }
 
     pub(super) fn needs_flush(&self) -> bool {
-        !self.unflushed.is_empty()
+        !self.unflushed.is_empty() || self.may_resume_more
     }
 
     pub(super) fn next_event(&mut self) -> Option<(Token, LogEvent)> {
@@ -321,7 +328,8 @@ impl LogSet {
     }
 
     pub(super) fn on_time(&mut self, cx: &mut Context<'_>) {
-        while let Some(timer) = self.timers.expired(cx.now.mono) {
+        for _ in 0..TIMERS_PER_TURN {
+            let Some(timer) = self.timers.expired(cx.now.mono) else { break };
             match timer {
                 Timer::Log(token) => {
                     self.deadlines.remove(&token);
@@ -392,6 +400,7 @@ impl LogSet {
 
     /// Calls `resume` at most once for each waiting log, while its directory has room.
     pub(crate) fn resume_blocked(&mut self, mut resume: impl FnMut(&mut Self, Token)) {
+        self.may_resume_more = false;
         if !self.write_back.has_backlog() {
             return;
         }
@@ -399,9 +408,10 @@ impl LogSet {
             self.count_dirty_bytes(self.unflushed[index]);
         }
         for (directory, count) in self.write_back.blocked_counts() {
-            for _ in 0..count {
+            for index in 1..=count.min(RESUMED_PER_TURN) {
                 let Some(token) = self.write_back.next_unblocked(directory) else { break };
                 resume(self, token);
+                self.may_resume_more |= index == RESUMED_PER_TURN;
             }
         }
         self.write_back.refresh_backlog();

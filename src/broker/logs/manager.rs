@@ -96,6 +96,7 @@ pub(crate) struct LogManager {
     searching: SortedSet<Token>,
     /// Deleted logs that are not renamed yet, with the metadata offset of the deletion.
     deleting: Map<Token, Offset>,
+    deletion_order: SortedSet<(Offset, Token)>,
     /// Logs that the shutdown waits for.
     closing: SortedSet<Token>,
     offline_directories: SortedSet<u16>,
@@ -123,6 +124,7 @@ impl LogManager {
             searches: SliceQueue::default(),
             searching: SortedSet::new(),
             deleting: Map::default(),
+            deletion_order: SortedSet::new(),
             closing: SortedSet::new(),
             offline_directories: SortedSet::new(),
             unclean_directories: SortedSet::new(),
@@ -185,11 +187,11 @@ impl LogManager {
     /// Deletes a log and its future replica, as the metadata at `offset` demands.
     pub(crate) fn delete(&mut self, cx: &mut Context<'_>, token: Token, offset: Offset, id: Uuid) {
         self.logs.retire(token);
-        if self.logs[token].state() != LogState::Failed {
-            self.deleting.insert(token, offset);
-        }
-        if let Some(future) = self.futures.on_source_deleted(cx, &mut self.logs, token) {
-            self.deleting.insert(future, offset);
+        let source = (self.logs[token].state() != LogState::Failed).then_some(token);
+        let future = self.futures.on_source_deleted(cx, &mut self.logs, token);
+        for log in source.into_iter().chain(future) {
+            self.deleting.insert(log, offset);
+            self.deletion_order.insert((offset, log));
         }
         self.logs.run(cx, token, |log, _, effects, _| log.delete(id, effects));
         self.updates.push_back((token, LogUpdate::Deleted));
@@ -264,7 +266,7 @@ impl LogManager {
 impl LogManager {
     /// The metadata offset of the oldest deletion whose log is not renamed yet.
     pub(crate) fn oldest_pending_deletion(&self) -> Option<Offset> {
-        self.deleting.values().min().copied()
+        self.deletion_order.first().map(|(offset, _)| *offset)
     }
 
     /// The log directory of a partition whose log is open and not moving.
@@ -574,7 +576,9 @@ impl LogManager {
     }
 
     fn release_name(&mut self, token: Token) {
-        self.deleting.remove(&token);
+        if let Some(offset) = self.deleting.remove(&token) {
+            self.deletion_order.remove(&(offset, token));
+        }
         self.events.push(ReplicaEvent::NameReleased);
         self.on_closed(token);
     }

@@ -22,6 +22,7 @@ use telemetry::{DataReport, TopicCounters};
 
 use super::acks::{Milestone, Slot, Waiter};
 use super::append::{Appender, ClientBatch};
+use super::append_backlog::AppendBacklog;
 use super::census::Census;
 use super::coordinator_feed::{CoordinatorFeed, CoordinatorLog, LoadRead, PartitionEvent};
 use super::deferred::{Blocker, Deferred, Retry};
@@ -30,7 +31,7 @@ use super::fetch_purgatory::FetchPurgatory;
 use super::follower::Followers;
 use super::guards::{VerificationGuard, Writer};
 use super::isr::IsrChanges;
-use super::operations::{Operations, delete_records};
+use super::operations::{Operations, Slice, delete_records};
 use super::partitions::Partitions;
 use super::produce_purgatory::{PartState, ProducePurgatory};
 use super::read::Reader;
@@ -51,6 +52,7 @@ use crate::topics::OFFSETS_TOPIC;
 pub(crate) struct ReplicaManager {
     storage: LogManager,
     partitions: Partitions,
+    backlog: AppendBacklog,
     verifier: Verifier,
     appender: Appender,
     reader: Reader,
@@ -76,6 +78,7 @@ impl ReplicaManager {
         Self {
             storage: LogManager::new(setup, random),
             partitions: Partitions::default(),
+            backlog: AppendBacklog::default(),
             verifier: Verifier::default(),
             appender: Appender::default(),
             reader: Reader::default(),
@@ -121,7 +124,8 @@ impl ReplicaManager {
 
     pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {
         self.fetches.expire(cx.now.mono);
-        self.run_operations(cx);
+        let slice = self.operations.next_slice();
+        self.run_operations(cx, slice);
         self.storage.on_time(cx);
         self.apply_log_updates(cx);
         self.verifier.on_time(cx, &mut self.produces);
@@ -131,6 +135,11 @@ impl ReplicaManager {
     /// Runs background work, writes the turn's appends and completes delayed fetches.
     pub(crate) fn end_of_turn(&mut self, cx: &mut Context<'_>) {
         self.advance_moves(cx);
+        self.operations.end_of_turn();
+        if !self.backlog.is_empty() {
+            let count = self.backlog.take_slice_len();
+            self.append_from_backlog(cx, count);
+        }
         let logs = self.storage.logs_mut();
         self.appender.end_of_turn(cx, logs, &mut self.partitions, &mut self.produces);
         self.storage.advance_searches(cx);
@@ -149,6 +158,7 @@ impl ReplicaManager {
     /// Whether the next turn has work even if no event arrives.
     pub(crate) fn has_work(&self) -> bool {
         self.appender.has_work()
+            || !self.backlog.is_empty()
             || self.storage.has_work()
             || self.operations.has_backlog()
             || self.verifier.has_requests()
@@ -203,16 +213,33 @@ impl ReplicaManager {
     fn append(&mut self, cx: &mut Context<'_>, from: Requester, append: AppendRequest) {
         let Some(request) = self.produces.park(cx, from, &append) else { return };
         self.expiry.schedule(cx.now.mono);
+        let count = append.partitions.len();
+        cx.mail.count_step(from.shard, count);
         for (index, part) in append.partitions.into_iter().enumerate() {
             let batch = ClientBatch { part, slot: Slot { request, index }, guard: None };
-            let (logs, produces) = (self.storage.logs(), &mut self.produces);
-            let leader = self.partitions.leader(logs, batch.part.key);
-            let guards = self.partitions.guards_mut();
-            if let Ok(token) = leader.map_err(|error| produces.reject(cx, batch.slot, error))
-                && let Some(batch) = self.verifier.admit(cx, logs, guards, produces, token, batch)
-            {
-                self.append_batch(cx, token, batch);
+            if let Some(batch) = self.backlog.admit(batch, count) {
+                self.verify_and_append(cx, batch);
             }
+        }
+    }
+
+    #[cold]
+    fn append_from_backlog(&mut self, cx: &mut Context<'_>, count: usize) {
+        for _ in 0..count {
+            let Some(batch) = self.backlog.pop() else { break };
+            self.verify_and_append(cx, batch);
+        }
+    }
+
+    #[inline]
+    fn verify_and_append(&mut self, cx: &mut Context<'_>, batch: ClientBatch) {
+        let (logs, produces) = (self.storage.logs(), &mut self.produces);
+        let leader = self.partitions.leader(logs, batch.part.key);
+        let guards = self.partitions.guards_mut();
+        if let Ok(token) = leader.map_err(|error| produces.reject(cx, batch.slot, error))
+            && let Some(batch) = self.verifier.admit(cx, logs, guards, produces, token, batch)
+        {
+            self.append_batch(cx, token, batch);
         }
     }
 
@@ -227,6 +254,7 @@ impl ReplicaManager {
         if let Some(on) = self.first_loading(params.partitions.iter().map(|part| part.key)) {
             return self.deferred.add(cx, on, Retry::Fetch(from, params));
         }
+        cx.mail.count_step(from.shard, params.partitions.len());
         if let Some(watch) = params.watch {
             self.fetches.cancel(from.shard, watch.connection);
         }
@@ -278,13 +306,12 @@ impl ReplicaManager {
         if let Some(on) = self.first_loading(operations.iter().map(|(key, _)| *key)) {
             return self.deferred.add(cx, on, Retry::Operations(from, operations));
         }
-        if self.operations.add(cx, from, operations) {
-            self.run_operations(cx);
-        }
+        let slice = self.operations.add(cx, from, operations);
+        self.run_operations(cx, slice);
     }
 
-    fn run_operations(&mut self, cx: &mut Context<'_>) {
-        for part in self.operations.next_slice() {
+    fn run_operations(&mut self, cx: &mut Context<'_>, slice: Slice) {
+        for part in slice {
             if let (_, key, Operation::DeleteRecords(_)) = part
                 && let Some(token) = self.logs().find(key)
             {
@@ -640,6 +667,7 @@ impl ReplicaManager {
 
     /// Closes every log. [`ReplicaEvent::AllClosed`] follows.
     pub(crate) fn close_all(&mut self, cx: &mut Context<'_>) {
+        self.append_from_backlog(cx, usize::MAX);
         let (moves, logs) = self.storage.moves();
         moves.stop(logs);
         self.apply_log_updates(cx);

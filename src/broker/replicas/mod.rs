@@ -5,6 +5,7 @@
 
 mod acks;
 mod append;
+mod append_backlog;
 mod census;
 mod coordinator_feed;
 mod deferred;
@@ -28,6 +29,7 @@ mod tests;
 mod validation;
 mod verifier;
 
+pub(crate) use append_backlog::APPENDS_PER_TURN;
 pub(crate) use coordinator_feed::{CoordinatorLog, LoadRead, PartitionEvent};
 pub(crate) use follower::{FetchPosition, LeaderData};
 pub(crate) use guards::VerificationGuard;

@@ -28,8 +28,14 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// Operations that run when a request arrives. The rest of all requests share as many per turn.
+/// The weight of the operations that run when a request arrives. The rest of all requests share as
+/// much per turn.
 pub(super) const OPERATIONS_PER_SLICE: usize = 256;
+/// Once the arrivals of a turn have run this much, further requests start in the backlog.
+const ARRIVALS_PER_TURN: usize = 2 * OPERATIONS_PER_SLICE;
+
+/// The operations to [`Operations::run`] now.
+pub(super) type Slice = Vec<(Slot, PartitionKey, Operation)>;
 
 /// The operations of a request that have not started, with their positions in it.
 type Remaining = Enumerate<IntoIter<(PartitionKey, Operation)>>;
@@ -40,6 +46,8 @@ pub(super) struct Operations {
     purgatory: OperationPurgatory,
     /// Parked requests that take turns.
     backlog: VecDeque<(Token, Remaining)>,
+    /// The weight of what has run on arrival in this turn.
+    arrivals: usize,
     /// Running timestamp searches.
     searches: Map<(Token, Ticket), (Slot, ListOffset)>,
     /// Deletions that wait until the low watermark reaches an offset.
@@ -47,33 +55,61 @@ pub(super) struct Operations {
 }
 
 impl Operations {
-    /// Parks a request. It is the next one to get a slice.
+    /// Parks a request, and returns its first slice unless the turn has had enough.
     pub(super) fn add(
         &mut self,
         cx: &mut Context<'_>,
         requester: Requester,
         operations: Vec<(PartitionKey, Operation)>,
-    ) -> bool {
-        let Some(request) = self.purgatory.park(cx, requester, operations.len()) else {
-            return false;
-        };
-        self.backlog.push_front((request, operations.into_iter().enumerate()));
-        true
+    ) -> Slice {
+        let mut slice = Slice::new();
+        cx.mail.count_step(requester.shard, operations.len());
+        if let Some(request) = self.purgatory.park(cx, requester, operations.len()) {
+            let limit = if self.arrivals < ARRIVALS_PER_TURN { OPERATIONS_PER_SLICE } else { 0 };
+            self.arrivals +=
+                self.take((request, operations.into_iter().enumerate()), limit, &mut slice);
+        }
+        slice
     }
 
     pub(super) fn has_backlog(&self) -> bool {
         !self.backlog.is_empty()
     }
 
-    /// The operations to [`Self::run`] now. The rest of their request goes last.
-    pub(super) fn next_slice(&mut self) -> Vec<(Slot, PartitionKey, Operation)> {
-        let Some((request, mut remaining)) = self.backlog.pop_front() else { return Vec::new() };
-        let slice = remaining.by_ref().take(OPERATIONS_PER_SLICE);
-        let slice = slice.map(|(index, (key, it))| (Slot { request, index }, key, it)).collect();
-        if remaining.len() > 0 {
-            self.backlog.push_back((request, remaining));
+    /// The backlog's slice of this turn.
+    pub(super) fn next_slice(&mut self) -> Slice {
+        let (mut slice, mut taken) = (Slice::new(), 0);
+        while taken < OPERATIONS_PER_SLICE
+            && let Some(request) = self.backlog.pop_front()
+        {
+            taken += self.take(request, OPERATIONS_PER_SLICE - taken, &mut slice);
         }
         slice
+    }
+
+    pub(super) fn end_of_turn(&mut self) {
+        self.arrivals = 0;
+    }
+
+    /// Moves operations to `slice` until their weight reaches `limit`, and returns that weight. The
+    /// rest of the request goes last.
+    fn take(
+        &mut self,
+        (request, mut rest): (Token, Remaining),
+        limit: usize,
+        slice: &mut Slice,
+    ) -> usize {
+        let mut taken = 0;
+        while taken < limit
+            && let Some((index, (key, operation))) = rest.next()
+        {
+            taken += weight(&operation);
+            slice.push((Slot { request, index }, key, operation));
+        }
+        if rest.len() > 0 {
+            self.backlog.push_back((request, rest));
+        }
+        taken
     }
 
     pub(super) fn run(
@@ -292,6 +328,15 @@ pub(super) fn delete_records(
     logs.run(cx, token, |log, now, effects, _| log.delete_records(now, before, effects))
         .map_err(|_| ErrorCode::OFFSET_OUT_OF_RANGE)?;
     Ok(before)
+}
+
+/// An operation that reads or creates files counts as several.
+fn weight(operation: &Operation) -> usize {
+    match operation {
+        Operation::DeleteRecords(_) => 8,
+        Operation::ListOffset(ListOffset { timestamp: MAX_TIMESTAMP | 0.., .. }) => 4,
+        _ => 1,
+    }
 }
 
 fn describe(state: ProducerState) -> ActiveProducer {

@@ -230,6 +230,7 @@ impl Subscriptions {
             State::Delayed { until, .. } if until < cx.now.mono => return,
             _ => {}
         }
+        cx.mail.count_step(id.home, it.active.len());
         it.active.sort_by_cached_key(|slot| it.entries.get(slot).map(|it| it.partition.rank));
         it.active.dedup();
         let mut report =

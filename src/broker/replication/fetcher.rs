@@ -4,6 +4,8 @@
 //! acknowledges everything below it, so the next Fetch waits until the previous records are as
 //! durable as their topics require.
 
+use std::collections::VecDeque;
+
 use base::{Duration, Instant, Map, NodeId, Offset, PartitionIndex, SortedMap, SortedSet, millis};
 use config::SimpleSettings;
 use intercom::PartitionKey;
@@ -16,7 +18,7 @@ use super::follower_logs::FollowerLogs;
 use super::wire;
 use crate::cluster::{Channel, Completion, InterBrokerClient, RequestId};
 use crate::context::Context;
-use crate::replicas::FetchPosition;
+use crate::replicas::{APPENDS_PER_TURN, FetchPosition};
 use crate::setup::Setup;
 use crate::throttle::{Quota, Throttle};
 
@@ -34,6 +36,8 @@ pub(crate) struct ReplicaFetcher {
     lookups: Map<RequestId, RangeLookup>,
     /// The last backoff of partitions about which this broker and the leader disagree.
     metadata_backoffs: Map<PartitionKey, Duration>,
+    /// Whether a leader may have unprocessed partitions.
+    has_unprocessed: bool,
     throttle: Throttle,
     /// `replica.fetch.backoff.ms`.
     backoff: Duration,
@@ -51,6 +55,8 @@ struct Leader {
     stale: SortedSet<PartitionKey>,
     in_flight: Option<RequestId>,
     session: FetchSession,
+    /// Partitions of the last response that wait for a later turn.
+    unprocessed: VecDeque<(PartitionKey, PartitionData)>,
     /// Partitions of the last response that are not durable yet.
     flushing: Vec<PartitionKey>,
     backoff_until: Instant,
@@ -74,6 +80,7 @@ impl ReplicaFetcher {
             leader_of: Map::default(),
             lookups: Map::default(),
             metadata_backoffs: Map::default(),
+            has_unprocessed: false,
             throttle: Throttle::default(),
             backoff: millis(setup.config.simple.replica_fetch_backoff_ms),
             timeout: millis(setup.config.simple.replica_socket_timeout_ms),
@@ -137,6 +144,9 @@ impl ReplicaFetcher {
 
     /// When [`Self::send_fetches`] has work without any other event.
     pub(crate) fn next_timer(&self) -> Option<Instant> {
+        if self.has_unprocessed {
+            return Some(Instant::ZERO);
+        }
         self.leaders.values().filter(|it| it.is_idle()).map(|it| it.backoff_until).min()
     }
 
@@ -168,13 +178,16 @@ impl ReplicaFetcher {
         }
     }
 
-    /// Applies the responses that have arrived.
+    /// Applies the responses that have arrived, a limited number of partitions of each per turn.
     pub(crate) fn process_responses(
         &mut self,
         cx: &mut Context<'_>,
         client: &mut InterBrokerClient,
         logs: &mut impl FollowerLogs,
     ) {
+        if std::mem::take(&mut self.has_unprocessed) {
+            self.continue_responses(cx, client, logs);
+        }
         while let Some(Completion { id, broker, result }) = client.poll(Channel::Fetcher) {
             if let Some(lookup) = self.lookups.remove(&id) {
                 match (result.ok().as_ref().and_then(wire::listed_offset), lookup.end) {
@@ -186,14 +199,43 @@ impl ReplicaFetcher {
                     }
                 }
             } else if let Some(response) = self.complete_fetch(cx.now.mono, id, broker, result) {
+                let mut count = 0;
                 for topic in response.responses {
                     for data in topic.partitions {
                         let partition = PartitionIndex(data.partition_index);
                         let key = PartitionKey { topic: topic.topic_id, partition };
-                        self.process_partition(cx, client, logs, broker, key, data);
+                        count += 1;
+                        if count <= APPENDS_PER_TURN {
+                            self.process_partition(cx, client, logs, broker, key, data);
+                        } else if let Some(leader) = self.leaders.get_mut(&broker) {
+                            leader.unprocessed.push_back((key, data));
+                            self.has_unprocessed = true;
+                        }
                     }
                 }
             }
+        }
+    }
+
+    #[cold]
+    fn continue_responses(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+        logs: &mut impl FollowerLogs,
+    ) {
+        let mut slice = Vec::new();
+        for (&broker, Leader { unprocessed, .. }) in &mut self.leaders {
+            let count = unprocessed.len().min(APPENDS_PER_TURN);
+            slice.extend(unprocessed.drain(..count).map(|it| (broker, it)));
+            if unprocessed.is_empty() {
+                unprocessed.shrink_to_fit();
+            } else {
+                self.has_unprocessed = true;
+            }
+        }
+        for (broker, (key, data)) in slice {
+            self.process_partition(cx, client, logs, broker, key, data);
         }
     }
 
@@ -301,7 +343,7 @@ impl ReplicaFetcher {
 
 impl Leader {
     fn is_idle(&self) -> bool {
-        self.in_flight.is_none() && self.flushing.is_empty()
+        self.in_flight.is_none() && self.flushing.is_empty() && self.unprocessed.is_empty()
     }
 
     /// Adds a partition that is not fetched before `until`, or removes it.
@@ -367,6 +409,7 @@ mod tests {
     struct Logs {
         visits: std::cell::Cell<usize>,
         is_flushing: bool,
+        fetched: usize,
         leader_range: Option<(Offset, Offset)>,
     }
 
@@ -396,6 +439,7 @@ mod tests {
             _: &LeaderData,
         ) -> Result<(), String> {
             self.is_flushing = true;
+            self.fetched += 1;
             Ok(())
         }
 
@@ -520,5 +564,27 @@ mod tests {
         }
         harness.turn();
         assert_eq!(harness.logs.leader_range, Some((Offset(10), Offset(90))));
+    }
+
+    #[test]
+    fn a_large_response_is_applied_over_several_turns_before_the_next_fetch() {
+        let count = 2 * APPENDS_PER_TURN as i32 + 1;
+        let mut harness = Harness::new(count);
+        let sent = harness.turn().remove(0);
+        let data = |partition_index| PartitionData { partition_index, ..Default::default() };
+        let partitions = (0..count).map(data).collect();
+        let topic = FetchableTopicResponse { topic_id: TOPIC, partitions, ..Default::default() };
+        let response = FetchResponse { responses: vec![topic], ..Default::default() };
+        harness.network.respond::<FetchRequest>(&mut harness.fixture, &sent, &response);
+        for expected in [APPENDS_PER_TURN, APPENDS_PER_TURN, 1] {
+            let (cx, client) = (&mut harness.fixture.cx(), &mut harness.network.client);
+            harness.fetcher.process_responses(cx, client, &mut harness.logs);
+            assert_eq!(std::mem::take(&mut harness.logs.fetched), expected);
+            harness.logs.is_flushing = false;
+            harness.fetcher.send_fetches(cx, client, &harness.logs);
+            let sent = harness.network.requests(&mut harness.fixture);
+            assert_eq!(sent.len(), usize::from(expected == 1));
+            assert_eq!(harness.fetcher.next_timer().is_none(), expected == 1);
+        }
     }
 }

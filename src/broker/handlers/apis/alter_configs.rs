@@ -1,8 +1,6 @@
 //! AlterConfigs and IncrementalAlterConfigs. The broker validates broker resources against its
 //! static configuration. Its quorum shard applies log levels, and the controller the rest.
 
-use std::fmt::Debug;
-
 use ::metadata::{Image, ResourceType};
 use api::TlsListener;
 use base::{CompactSort, Duration, ShardId};
@@ -29,9 +27,9 @@ pub(super) const INCREMENTAL: Api = Api {
 const TLS_UPDATE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request that alters the configuration of resources.
-trait AlterRequest: network::ErrorCodes<Response: Default> + Debug + 'static {
+trait AlterRequest: network::ErrorCodes<Response: Default> + 'static {
     /// The result of one resource.
-    type Result: Debug;
+    type Result;
 
     /// Rejects invalid resources and separates loggers from those to forward.
     fn split(self, exchange: &Exchange<'_>, frame: &RequestFrame) -> PendingAlter<Self>;
@@ -168,7 +166,6 @@ fn handle<R: AlterRequest>(
 }
 
 /// A request that was split into parts.
-#[derive(Debug)]
 struct PendingAlter<R: AlterRequest> {
     frame: RequestFrame,
     /// Results so far, with their indexes in the request.

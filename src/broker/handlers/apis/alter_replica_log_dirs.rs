@@ -19,6 +19,9 @@ use crate::handlers::exchange::{Continuation, Exchange};
 use crate::log_dirs::PREFERRED_DIRS_MAX;
 use crate::topics::is_valid_name;
 
+/// A topic name of up to this length leaves room for any future replica's suffix.
+const SHORT_NAME_BYTES: usize = 200;
+
 /// The index of the target directory, or why it cannot be used.
 type Target = Result<u16, ErrorCode>;
 
@@ -143,7 +146,7 @@ fn outcome(
 ) -> (ErrorCode, Option<WantedDirectory>) {
     let index = PartitionIndex(partition);
     let name = TopicPartition { topic: Arc::clone(topic), partition: index };
-    if future_directory_name(&name, Uuid::ZERO).is_none() {
+    if topic.len() > SHORT_NAME_BYTES && future_directory_name(&name, Uuid::ZERO).is_none() {
         return (ErrorCode::INVALID_TOPIC_EXCEPTION, None);
     }
     let directory = match target {

@@ -12,6 +12,7 @@ use protocol::{
 };
 
 use super::Api;
+use super::group_lists::{Details, GroupList, GroupSlices, for_each_slice};
 use super::groups::route_group;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fan_out::fan_out;
@@ -65,9 +66,16 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
         exchange.fail(frame, ErrorCode::UNSUPPORTED_VERSION, None);
         return Ok(());
     }
-    let (mut seen, mut groups, mut parts) = (base::SortedSet::default(), Vec::new(), Vec::new());
-    // A repeated id gets one result, so that a small request cannot cause a huge response.
-    for id in request.group_ids.iter().filter(|id| seen.insert(*id)) {
+    let details =
+        Details { authorized_operations: request.include_authorized_operations, topology: false };
+    for_each_slice(exchange, frame, request.group_ids, details, describe_slice);
+    Ok(())
+}
+
+fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSlices>) {
+    let GroupList { frame, details, .. } = &rest.state;
+    let (mut groups, mut parts) = (Vec::new(), Vec::new());
+    for id in &ids {
         match exchange.access().check(Operation::Describe, Resource::Group, id) {
             Err(code) => groups.push(failed(id.clone(), code, None)),
             Ok(()) if id.is_empty() => {
@@ -79,7 +87,7 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
             }
         }
     }
-    let with_operations = request.include_authorized_operations;
+    let with_operations = details.authorized_operations;
     fan_out(exchange, parts, move |exchange, outcomes| {
         groups.extend(outcomes.map(|((), reply)| match reply {
             GroupReply::ConsumerDescribe(group) => {
@@ -88,9 +96,8 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
             other => unreachable!("ConsumerDescribe got {other:?}"),
         }));
         let response = ConsumerGroupDescribeResponse { groups, ..Default::default() };
-        exchange.respond::<ConsumerGroupDescribeRequest>(&response);
+        rest.respond::<ConsumerGroupDescribeRequest>(exchange, &response);
     });
-    Ok(())
 }
 
 /// Withholds a group whose assignments name a topic that the client may not describe.

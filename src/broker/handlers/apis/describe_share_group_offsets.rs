@@ -3,11 +3,13 @@
 //! leaders return the end offsets for the lag.
 
 use acl::{Operation, Resource};
-use base::{LeaderEpoch, Offset, PartitionIndex, SortedMap};
+use base::{LeaderEpoch, Offset, PartitionIndex, SortedMap, SortedSet};
 use group::{GroupReply, GroupRequest, ShareReply, ShareRequest};
 use intercom::{ListOffset, RemotePartition};
 use network::{RequestError, descriptor};
-use protocol::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic;
+use protocol::describe_share_group_offsets_request::{
+    DescribeShareGroupOffsetsRequestGroup as RequestedGroup, DescribeShareGroupOffsetsRequestTopic,
+};
 use protocol::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseGroup as Group,
     DescribeShareGroupOffsetsResponsePartition as Partition,
@@ -25,6 +27,7 @@ use super::share_groups::check_group;
 use crate::cluster::{Destination, Route};
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fan_out::fan_out;
+use crate::handlers::slices::{ENTRIES_PER_SLICE, Slices};
 use crate::share::LATEST;
 
 /// The first version whose response has the lag.
@@ -45,11 +48,19 @@ pub(super) const API: Api = Api {
 type Row = (usize, usize, usize);
 /// A row with the end offset at which its lag would be zero.
 type Progress = (Row, i64);
+/// The groups behind the current slice. Its state has the ids whose partitions were all listed.
+type Rest = Box<Slices<RequestedGroup, (RequestFrame, SortedSet<Str>)>>;
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: Request = frame.body()?;
-    let (mut seen, mut groups, mut parts) = (base::SortedSet::default(), Vec::new(), Vec::new());
-    for requested in request.groups {
+    let state = (frame.clone(), SortedSet::new());
+    Slices::start(exchange, request.groups, ENTRIES_PER_SLICE, state, list_partitions);
+    Ok(())
+}
+
+fn list_partitions(exchange: &mut Exchange<'_>, slice: Vec<RequestedGroup>, mut rest: Rest) {
+    let ((frame, seen), mut groups, mut parts) = (&mut rest.state, Vec::new(), Vec::new());
+    for requested in slice {
         let mut group = Group { group_id: requested.group_id, ..Default::default() };
         let id = &group.group_id;
         match (check_group(exchange, Operation::Describe, id), requested.topics) {
@@ -80,9 +91,8 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             }
         }
         let unread = share_partitions(exchange, &groups);
-        read_start_offsets(exchange, groups, unread, Vec::new());
+        read_start_offsets(exchange, groups, unread, Vec::new(), rest);
     });
-    Ok(())
 }
 
 /// A topic without offsets. It has an id only if it exists and the client may describe it.
@@ -125,9 +135,10 @@ fn read_start_offsets(
     mut groups: Vec<Group>,
     mut unread: SortedMap<ShareKey, Vec<Row>>,
     mut progress: Vec<Progress>,
+    rest: Rest,
 ) {
     if unread.is_empty() {
-        return read_end_offsets(exchange, groups, progress);
+        return read_end_offsets(exchange, groups, progress, rest);
     }
     let shard = exchange.cx.setup.shard;
     let slice = std::iter::from_fn(|| unread.pop_first()).take(SUMMARIES_MAX);
@@ -141,8 +152,8 @@ fn read_start_offsets(
         // Each further slice could wait as long as this one.
         let unavailable = ErrorCode::COORDINATOR_NOT_AVAILABLE;
         if outcomes.iter().any(|it| it.1.as_ref().is_err_and(|it| it.code == unavailable)) {
-            let rest = std::mem::take(&mut unread).into_values().flatten().collect();
-            outcomes.push((rest, Err(unavailable.into())));
+            let rows = std::mem::take(&mut unread).into_values().flatten().collect();
+            outcomes.push((rows, Err(unavailable.into())));
         }
         let has_lag = exchange.request().version >= VERSION_LAG;
         for (rows, response) in outcomes {
@@ -152,7 +163,7 @@ fn read_start_offsets(
                 progress.extend(done.map(|done| (row, done)));
             }
         }
-        read_start_offsets(exchange, groups, unread, progress);
+        read_start_offsets(exchange, groups, unread, progress, rest);
     });
 }
 
@@ -174,7 +185,12 @@ fn set_summary(partition: &mut Partition, response: &share_state::Response) -> O
     }
 }
 
-fn read_end_offsets(exchange: &mut Exchange<'_>, mut groups: Vec<Group>, progress: Vec<Progress>) {
+fn read_end_offsets(
+    exchange: &mut Exchange<'_>,
+    mut groups: Vec<Group>,
+    progress: Vec<Progress>,
+    rest: Rest,
+) {
     let (mut local, mut remote) = (Vec::new(), Vec::new());
     for label @ ((g, t, p), _) in progress {
         let topic = &groups[g].topics[t];
@@ -204,7 +220,7 @@ fn read_end_offsets(exchange: &mut Exchange<'_>, mut groups: Vec<Group>, progres
         outcomes.for_each(|(label, found)| set_lag(&mut groups, label, found.map(|it| it.offset)));
         fan_out(exchange, remote, move |exchange, outcomes| {
             outcomes.for_each(|(label, end)| set_lag(&mut groups, label, end));
-            exchange.respond::<Request>(&Response { groups, ..Default::default() });
+            rest.respond::<Request>(exchange, &Response { groups, ..Default::default() });
         });
     });
 }

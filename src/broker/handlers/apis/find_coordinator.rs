@@ -14,6 +14,7 @@ use share_state::ShareKey;
 
 use super::Api;
 use crate::handlers::exchange::{Continuation, Exchange};
+use crate::handlers::slices::{ENTRIES_PER_SLICE, Slices};
 use crate::topics::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
 
 /// Values of `key_type`.
@@ -107,14 +108,22 @@ impl Lookup {
         Ok(ShareKey::parse(key).ok_or(ErrorCode::INVALID_REQUEST)?.to_string().into())
     }
 
-    fn respond(&self, exchange: &mut Exchange<'_>) {
-        let response = response(&self.request, exchange.request().version, |key| {
+    fn respond(mut self, exchange: &mut Exchange<'_>) {
+        let keys = std::mem::take(&mut self.request.coordinator_keys);
+        Slices::start(exchange, keys, ENTRIES_PER_SLICE, self, |exchange, keys, mut rest| {
+            rest.state.request.coordinator_keys = keys;
+            let response = rest.state.find(exchange);
+            rest.respond::<FindCoordinatorRequest>(exchange, &response);
+        });
+    }
+
+    fn find(&self, exchange: &Exchange<'_>) -> FindCoordinatorResponse {
+        response(&self.request, exchange.request().version, |key| {
             let found = self.check(exchange.access(), key).and_then(|text| {
                 self.leader(exchange, key, &text).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
             });
             found.unwrap_or_else(|code| failed(key, code, None))
-        });
-        exchange.respond::<FindCoordinatorRequest>(&response);
+        })
     }
 
     fn leader(&self, exchange: &Exchange<'_>, key: &Str, text: &str) -> Option<Coordinator> {

@@ -7,6 +7,7 @@ use base::PartitionIndex;
 use group::{GroupCall, GroupReply, GroupRequest};
 use intercom::CoordinatorRequest;
 use network::{ErrorCodes, RequestError, descriptor};
+use protocol::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::{
     DecodeError, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
     DescribeGroupsResponse, ErrorCode, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
@@ -15,13 +16,12 @@ use protocol::{
 };
 
 use super::Api;
+use super::group_lists::{Details, GroupList, GroupSlices, for_each_slice};
 use super::offset_access::{hide_denied_offsets, take_denied_commits, take_denied_deletions};
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fan_out::{Route, fan_out};
+use crate::handlers::slices::{ENTRIES_PER_SLICE, Slices};
 use crate::topics::OFFSETS_TOPIC;
-
-/// A coordinator handles a part in one step.
-const GROUPS_PER_PART_MAX: usize = 256;
 
 type GroupRoute = Route<CoordinatorRequest<GroupCall>>;
 
@@ -145,9 +145,20 @@ fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(
 /// OffsetFetch, of one group or several.
 fn fetch_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: OffsetFetchRequest = frame.body()?;
-    let require_stable = request.require_stable;
-    let groups = group::split_offset_fetch(request, frame.version).into_iter();
-    let parts = groups.map(|group| {
+    let state = (frame.clone(), request.require_stable);
+    // Old versions, whose response has another form, name one group.
+    let groups = group::split_offset_fetch(request, frame.version);
+    Slices::start(exchange, groups, ENTRIES_PER_SLICE, state, fetch_offsets_slice);
+    Ok(())
+}
+
+fn fetch_offsets_slice(
+    exchange: &mut Exchange<'_>,
+    groups: Vec<OffsetFetchRequestGroup>,
+    rest: Box<Slices<OffsetFetchRequestGroup, (RequestFrame, bool)>>,
+) {
+    let (ref frame, require_stable) = rest.state;
+    let parts = groups.into_iter().map(|group| {
         let (name, names_topics) = (group.group_id.clone(), group.topics.is_some());
         let request = GroupRequest::Fetch { group, require_stable };
         match exchange.access().check(Operation::Describe, Resource::Group, &name) {
@@ -165,9 +176,8 @@ fn fetch_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<()
             group
         });
         let response = group::join_offset_fetch(exchange.request().version, groups.collect());
-        exchange.respond::<OffsetFetchRequest>(&response);
+        rest.respond::<OffsetFetchRequest>(exchange, &response);
     });
-    Ok(())
 }
 
 /// ListGroups: all groups of all coordinators of this broker.
@@ -201,8 +211,16 @@ fn list(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeE
 
 fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DescribeGroupsRequest = frame.body()?;
-    let include_authorized_operations = request.include_authorized_operations;
-    let parts = route_authorized(exchange, frame, Operation::Describe, request.groups, |groups| {
+    let details =
+        Details { authorized_operations: request.include_authorized_operations, topology: false };
+    for_each_slice(exchange, frame, request.groups, details, describe_slice);
+    Ok(())
+}
+
+fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSlices>) {
+    let GroupList { frame, details, .. } = &rest.state;
+    let include_authorized_operations = details.authorized_operations;
+    let parts = route_authorized(exchange, frame, Operation::Describe, ids, |groups| {
         GroupRequest::Describe(DescribeGroupsRequest {
             groups,
             include_authorized_operations,
@@ -210,7 +228,7 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
         })
     });
     let grants = exchange.access().grants();
-    send_to_coordinators::<DescribeGroupsRequest>(exchange, parts, move |_, replies| {
+    send_then(exchange, parts, move |exchange, replies| {
         let groups = replies_as!(Describe, replies).flat_map(|described| described.groups);
         let groups = groups.map(|mut group| {
             if include_authorized_operations && !group.error_code.is_error() {
@@ -219,27 +237,38 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
             }
             group
         });
-        DescribeGroupsResponse { groups: groups.collect(), ..Default::default() }
+        let response = DescribeGroupsResponse { groups: groups.collect(), ..Default::default() };
+        rest.respond::<DescribeGroupsRequest>(exchange, &response);
     });
-    Ok(())
 }
 
 fn delete(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DeleteGroupsRequest = frame.body()?;
-    let parts = route_authorized(
-        exchange,
-        frame,
-        Operation::Delete,
-        request.groups_names,
-        |groups_names| {
-            GroupRequest::Delete(DeleteGroupsRequest { groups_names, ..Default::default() })
-        },
-    );
-    send_to_coordinators::<DeleteGroupsRequest>(exchange, parts, |_, replies| {
-        let results = replies_as!(Delete, replies).flat_map(|deleted| deleted.results);
-        DeleteGroupsResponse { results: results.collect(), ..Default::default() }
-    });
+    for_each_slice(exchange, frame, request.groups_names, Details::default(), delete_slice);
     Ok(())
+}
+
+fn delete_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSlices>) {
+    let frame = &rest.state.frame;
+    let parts = route_authorized(exchange, frame, Operation::Delete, ids, |groups_names| {
+        GroupRequest::Delete(DeleteGroupsRequest { groups_names, ..Default::default() })
+    });
+    send_then(exchange, parts, |exchange, replies| {
+        let results = replies_as!(Delete, replies).flat_map(|deleted| deleted.results);
+        let response = DeleteGroupsResponse { results: results.collect(), ..Default::default() };
+        rest.respond::<DeleteGroupsRequest>(exchange, &response);
+    });
+}
+
+fn send_then(
+    exchange: &mut Exchange<'_>,
+    parts: impl IntoIterator<Item = GroupRoute>,
+    finish: impl FnOnce(&mut Exchange<'_>, &mut dyn Iterator<Item = GroupReply>) + 'static,
+) {
+    let parts = parts.into_iter().map(|part| ((), part));
+    fan_out(exchange, parts, |exchange, outcomes| {
+        finish(exchange, &mut outcomes.map(|((), reply)| reply));
+    });
 }
 
 /// Sends the parts, and responds with `response(version, replies)`.
@@ -248,10 +277,8 @@ pub(super) fn send_to_coordinators<R: ErrorCodes>(
     parts: impl IntoIterator<Item = GroupRoute>,
     response: impl FnOnce(i16, &mut dyn Iterator<Item = GroupReply>) -> R::Response + 'static,
 ) {
-    let parts = parts.into_iter().map(|part| ((), part));
-    fan_out(exchange, parts, |exchange, outcomes| {
-        let version = exchange.request().version;
-        let response = response(version, &mut outcomes.map(|((), reply)| reply));
+    send_then(exchange, parts, |exchange, replies| {
+        let response = response(exchange.request().version, replies);
         exchange.respond::<R>(&response);
     });
 }
@@ -280,12 +307,8 @@ fn route_groups(
 ) -> Vec<GroupRoute> {
     // Without the topic every group is refused: one partition is as good as another.
     let partitions = exchange.cx.partition_count(OFFSETS_TOPIC).max(1);
-    let mut parts = Vec::new();
-    for (partition, groups) in group::by_partition(groups, partitions) {
-        let requests = groups.chunks(GROUPS_PER_PART_MAX).map(|it| request(it.to_vec()));
-        parts.extend(requests.map(|it| route(exchange, frame, PartitionIndex(partition), it)));
-    }
-    parts
+    let parts = group::by_partition(groups, partitions).into_iter();
+    parts.map(|(index, ids)| route(exchange, frame, PartitionIndex(index), request(ids))).collect()
 }
 
 pub(super) fn route_group(

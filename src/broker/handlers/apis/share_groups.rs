@@ -19,6 +19,7 @@ use protocol::{
 };
 
 use super::Api;
+use super::group_lists::{Details, GroupList, GroupSlices, for_each_slice};
 use super::groups::route_group;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fan_out::fan_out;
@@ -89,9 +90,16 @@ fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), De
 
 fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: ShareGroupDescribeRequest = frame.body()?;
-    let (mut seen, mut groups, mut parts) = (base::SortedSet::default(), Vec::new(), Vec::new());
-    // A repeated id gets one result, so that a small request cannot cause a huge response.
-    for id in request.group_ids.iter().filter(|id| seen.insert(*id)) {
+    let details =
+        Details { authorized_operations: request.include_authorized_operations, topology: false };
+    for_each_slice(exchange, frame, request.group_ids, details, describe_slice);
+    Ok(())
+}
+
+fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSlices>) {
+    let GroupList { frame, details, .. } = &rest.state;
+    let (mut groups, mut parts) = (Vec::new(), Vec::new());
+    for id in &ids {
         match check_group(exchange, Operation::Describe, id) {
             Err(code) => groups.push(failed(id.clone(), code)),
             Ok(()) if id.is_empty() => groups.push(failed(id.clone(), ErrorCode::INVALID_GROUP_ID)),
@@ -101,7 +109,7 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
             }
         }
     }
-    let with_operations = request.include_authorized_operations;
+    let with_operations = details.authorized_operations;
     fan_out(exchange, parts, move |exchange, outcomes| {
         groups.extend(outcomes.map(|((), reply)| match reply {
             GroupReply::Share(ShareReply::Describe(group)) => {
@@ -110,9 +118,8 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
             other => unreachable!("unexpected {other:?}"),
         }));
         let response = ShareGroupDescribeResponse { groups, ..Default::default() };
-        exchange.respond::<ShareGroupDescribeRequest>(&response);
+        rest.respond::<ShareGroupDescribeRequest>(exchange, &response);
     });
-    Ok(())
 }
 
 fn alter_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {

@@ -14,6 +14,7 @@ use protocol::{
 };
 
 use super::Api;
+use super::group_lists::{Details, GroupList, GroupSlices, for_each_slice};
 use super::groups::route_group;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fan_out::fan_out;
@@ -129,9 +130,18 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
         exchange.fail(frame, ErrorCode::UNSUPPORTED_VERSION, None);
         return Ok(());
     }
-    let (mut seen, mut groups, mut parts) = (base::SortedSet::default(), Vec::new(), Vec::new());
-    // A repeated id gets one result, so that a small request cannot cause a huge response.
-    for id in request.group_ids.iter().filter(|id| seen.insert(*id)) {
+    let details = Details {
+        authorized_operations: request.include_authorized_operations,
+        topology: request.include_topology_description,
+    };
+    for_each_slice(exchange, frame, request.group_ids, details, describe_slice);
+    Ok(())
+}
+
+fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSlices>) {
+    let GroupList { frame, details, .. } = &rest.state;
+    let (mut groups, mut parts) = (Vec::new(), Vec::new());
+    for id in &ids {
         match exchange.access().check(Operation::Describe, Resource::Group, id) {
             Err(code) => groups.push(failed(id.clone(), code, None)),
             Ok(()) if id.is_empty() => {
@@ -143,23 +153,19 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
             }
         }
     }
+    let details = *details;
     fan_out(exchange, parts, move |exchange, outcomes| {
         groups.extend(outcomes.map(|((), reply)| match reply {
-            GroupReply::StreamsDescribe(group) => complete(exchange.access(), *group, &request),
+            GroupReply::StreamsDescribe(group) => complete(exchange.access(), *group, details),
             other => unreachable!("StreamsDescribe got {other:?}"),
         }));
         let response = StreamsGroupDescribeResponse { groups, ..Default::default() };
-        exchange.respond::<StreamsGroupDescribeRequest>(&response);
+        rest.respond::<StreamsGroupDescribeRequest>(exchange, &response);
     });
-    Ok(())
 }
 
 /// Adds the optional fields, or withholds a group with a topic that the client may not describe.
-fn complete(
-    access: Access<'_>,
-    mut group: DescribedGroup,
-    request: &StreamsGroupDescribeRequest,
-) -> DescribedGroup {
+fn complete(access: Access<'_>, mut group: DescribedGroup, details: Details) -> DescribedGroup {
     if group.error_code.is_error() {
         return group;
     }
@@ -169,10 +175,10 @@ fn complete(
         let message = static_str("describing the group needs Describe on all its topics");
         return failed(group.group_id, ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(message));
     }
-    if request.include_authorized_operations {
+    if details.authorized_operations {
         group.authorized_operations = access.operations(Resource::Group, &group.group_id);
     }
-    if request.include_topology_description {
+    if details.topology {
         group.topology_description_status = DESCRIPTION_NOT_STORED;
     }
     group

@@ -246,6 +246,9 @@ impl Sessions {
 
     /// Lets the sessions remember the names of the topics that were deleted since `old`.
     pub(crate) fn on_delta(&mut self, old: &Image, new: &Image) {
+        if !self.sessions.values().any(|it| it.by_id) {
+            return;
+        }
         let deleted = new.topics_changed_since(old).into_iter().filter_map(|change| match change {
             TopicChange::Removed(topic) => Some((topic.id, topic.name.clone())),
             _ => None,

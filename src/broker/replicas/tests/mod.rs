@@ -11,7 +11,7 @@ use protocol::ErrorCode;
 use records::{BatchBuilder, Compression, NewRecord};
 
 use super::operations::OPERATIONS_PER_SLICE;
-use super::{LeaderData, PartitionEvent, ReplicaManager};
+use super::{APPENDS_PER_TURN, LeaderData, PartitionEvent, ReplicaManager};
 use crate::context::Context;
 use crate::logs::testing::*;
 use crate::logs::{BYTES_PER_TURN, VALIDATIONS_MAX};
@@ -477,4 +477,17 @@ fn a_request_with_many_operations_takes_turns_with_others() {
     let outputs = test.shard.outputs();
     assert_eq!(outputs.iter().flatten().count(), 2 * OPERATIONS_PER_SLICE + 1);
     assert!(!test.turn());
+}
+
+#[test]
+fn a_shutdown_writes_the_batches_that_wait_for_a_later_turn() {
+    let mut test = Fixture::new(1);
+    test.run();
+    let part = || append_request(0, batch(b"value")).partitions.remove(0);
+    let partitions = (0..=APPENDS_PER_TURN).map(|_| part()).collect();
+    test.request(1, Request::Append(intercom::AppendRequest { partitions }));
+    test.replicas.close_all(&mut test.shard.cx());
+    test.run();
+    let Some((1, Reply::Append(result))) = test.shard.reply() else { panic!("no reply") };
+    assert!(result.partitions.iter().all(|it| it.error == OK));
 }

@@ -39,6 +39,9 @@ use crate::replicas::ShareLogs;
 const PARTITIONS_MAX: usize = 1 << 18;
 /// How many changed partitions one turn handles.
 const CHANGES_PER_TURN: usize = 1024;
+/// How many partitions one visit of a fetch starts to load. Its watch ends at once while some are
+/// missing, so it comes back for the others.
+const ADDITIONS_PER_VISIT: usize = 1024;
 /// How many partitions a report lists, and how many one turn adds to it.
 const LISTED_MAX: usize = 20_000;
 const LISTED_PER_TURN: usize = 512;
@@ -121,6 +124,7 @@ impl SharePartitions {
             ShareAction::CloseSession => self.close_session(&member),
             ShareAction::Acknowledge(parts) => self.acknowledge(cx, logs, from, &member, parts),
             ShareAction::Acquire(demand, budget) => {
+                cx.mail.count_step(from.shard, demand.partitions.len());
                 let reply = self.acquire(cx, logs, &member, &demand, budget);
                 cx.reply(from, Reply::SharePartitions(reply));
             }
@@ -160,6 +164,7 @@ impl SharePartitions {
         member: &ShareMember,
         parts: Vec<(PartitionKey, Acknowledgements)>,
     ) {
+        cx.mail.count_step(requester.shard, parts.len());
         let mut outcomes = Vec::with_capacity(parts.len());
         for (index, (key, acknowledgements)) in parts.into_iter().enumerate() {
             let Some(id) = self.find(cx, logs, &member.group, key) else {
@@ -190,8 +195,10 @@ impl SharePartitions {
     ) -> ShareReply {
         let (mut results, mut ready) = (Vec::new(), Vec::new());
         let (enough, mut bytes) = (demand.bytes_min.max(1), 0_u32);
-        let mut keys = demand.partitions.iter();
+        let (mut keys, entries_max) =
+            (demand.partitions.iter(), self.entries.len() + ADDITIONS_PER_VISIT);
         while !budget.is_spent()
+            && self.entries.len() < entries_max
             && let Some(&key) = keys.next()
         {
             match self.prepare(cx, logs, &member.group, key, (budget.records, enough)) {
@@ -245,6 +252,7 @@ impl SharePartitions {
         member: &ShareMember,
         demand: &ShareDemand,
     ) {
+        cx.mail.count_step(requester.shard, demand.partitions.len());
         let group = self.groups.get(&member.group);
         let ids = demand.partitions.iter().map(|key| group?.partitions.get(key).copied());
         let Some(partitions) = ids.collect::<Option<Vec<Token>>>() else {

@@ -30,6 +30,7 @@ use records::Batches;
 use telemetry::{NodeReport, REPORT_INTERVAL};
 
 use crate::script::{Cluster, Script, replay};
+use crate::turns::{Recorded, Turn, Turns};
 
 const PORT: u16 = 9092;
 const SLOTS: u32 = 16;
@@ -52,6 +53,7 @@ pub(crate) struct World {
     seed: u64,
     starts: u64,
     report_interval: Option<Duration>,
+    turns: Turns,
     /// What has arrived on connections whose answer nobody has taken yet.
     inboxes: Vec<(ClientSocket, BytesMut)>,
 }
@@ -128,6 +130,7 @@ impl World {
             seed,
             starts,
             report_interval: None,
+            turns: Turns::default(),
             inboxes,
         };
         world.start();
@@ -246,6 +249,11 @@ impl World {
         self.fake.now()
     }
 
+    /// The turns of all data shards since the last call.
+    pub(crate) fn take_turns(&mut self) -> Vec<Turn> {
+        self.turns.take()
+    }
+
     /// How many messages of this kind shards have sent to another one.
     pub(crate) fn sent(&self, kind: &str) -> usize {
         let bodies = [format!("body: {kind}("), format!("body: {kind} {{")];
@@ -319,6 +327,7 @@ impl World {
                 Setup { report_interval: self.report_interval, ..setup },
                 random.fork(&shard.to_string()),
             );
+            let machine = Recorded::new(machine, &self.turns);
             seats.push(Seat { core: usize::from(shard), machine: Box::new(machine) as Box<_> });
         }
         let cluster = Arc::clone(&self.cluster);

@@ -5,6 +5,7 @@ mod cleaning;
 mod client;
 mod coordinators;
 mod directories;
+mod large_requests;
 mod limits;
 mod moves;
 mod quotas;
@@ -14,6 +15,7 @@ mod script;
 mod sessions;
 mod share_fetch;
 mod transactions;
+mod turns;
 
 use base::Duration;
 use bytes::Bytes;

@@ -123,6 +123,7 @@ impl IncrementalFetch {
                 is_shared: session.owners().len() > 1,
                 until: self.wait.until,
             };
+            exchange.cx.mail.count_step(exchange.cx.setup.shard, fetch.changes.len());
             exchange.send(*owner, Request::Session(fetch));
         }
         self.complete_or_wait(exchange);
