@@ -14,6 +14,7 @@ mod beside;
 mod cluster;
 pub mod compare;
 mod frames;
+pub mod holds;
 mod load;
 mod machine;
 mod measure;

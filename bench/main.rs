@@ -12,7 +12,7 @@ use std::time::Duration;
 use bench::compare::{self, Report};
 use bench::{
     BatchShape, Client, Fetch, FetchFrom, FetchShape, Load, OffsetUnit, Outcome, Pace, Plan,
-    Produce, Target, Topic, bare, suite, transactions,
+    Produce, Target, Topic, bare, holds, suite, transactions,
 };
 use clap::{Args, Parser, Subcommand};
 
@@ -42,6 +42,8 @@ enum Command {
     Compare(CompareOptions),
     /// Compare transactions on Corelane and Apache Kafka, in one run.
     Transactions(transactions::Options),
+    /// Measure how long requests of ten times the usual size hold a shard.
+    Holds,
 }
 
 #[derive(Args)]
@@ -118,6 +120,7 @@ fn main() -> ExitCode {
         Command::Load(options) => load(&options),
         Command::Bare { port, data } => bare::serve(&data, port),
         Command::Compare(options) => compare(&options),
+        Command::Holds => holds::run(&mut |line| println!("{line}")),
         Command::Transactions(options) => {
             transactions::run(&options, &mut |line| println!("{line}"))
         }
