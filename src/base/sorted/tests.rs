@@ -110,7 +110,31 @@ fn ascending_keys_fill_their_leaves() {
     assert_eq!(map.leaf_lengths(), [LEAF_LEN_MAX; 3]);
 }
 
+#[test]
+fn sparse_leaves_are_merged() {
+    let keys = 0..16 * LEAF_LEN_MAX;
+    let is_kept = |key: &usize| key.is_multiple_of(LEAF_LEN_MAX);
+    let mut singly: SortedMap<_, _> = keys.clone().map(|key| (key, ())).collect();
+    let mut at_once = singly.clone();
+    at_once.retain(|key, ()| is_kept(key));
+    for key in keys.filter(|key| !is_kept(key)) {
+        singly.remove(&key);
+    }
+    assert_eq!([singly.leaf_lengths(), at_once.leaf_lengths()], [[16]; 2]);
+}
+
 proptest! {
+    #[test]
+    fn collected_maps_equal_and_compare_like_b_trees(
+        left in prop::collection::vec((0u8..4, 0u8..3), 0..6),
+        right in prop::collection::vec((0u8..4, 0u8..3), 0..6),
+    ) {
+        let [one, other] = [&left, &right].map(|it| SortedMap::from_iter(it.clone()));
+        let [left, right] = [left, right].map(BTreeMap::from_iter);
+        prop_assert!(one.iter().eq(&left), "the last value of a key wins");
+        prop_assert_eq!(one.cmp(&other), left.cmp(&right));
+    }
+
     #[test]
     fn set_operations_equal_those_of_a_b_tree(
         left in prop::collection::vec(0u8..6, 0..8),
