@@ -69,20 +69,33 @@ impl FileRef {
 
     /// For drivers: the open handle; if there is none, the one that `open` makes of the path.
     ///
+    /// `open` may wait for a disk, so it runs without the lock. It is repeated if the file was
+    /// renamed meanwhile, since the old path may already have named another file.
+    ///
     /// # Errors
     /// What `open` returns.
     pub fn handle_or_open<E>(
         &self,
-        open: impl FnOnce(&Path) -> Result<Handle, E>,
+        mut open: impl FnMut(&Path) -> Result<Handle, E>,
     ) -> Result<Handle, E> {
-        self.with(|slot| match &slot.handle {
-            Some(handle) => Ok(Arc::clone(handle)),
-            None => {
-                let handle = open(&slot.path)?;
-                slot.handle = Some(Arc::clone(&handle));
-                Ok(handle)
+        loop {
+            let path = match self.with(|slot| slot.handle.clone().ok_or_else(|| slot.path.clone()))
+            {
+                Ok(handle) => return Ok(handle),
+                Err(path) => path,
+            };
+            let opened = open(&path);
+            let is_current = self.with(|slot| {
+                let is_current = Arc::ptr_eq(&slot.path, &path) && slot.handle.is_none();
+                if is_current {
+                    slot.handle = opened.as_ref().ok().cloned();
+                }
+                is_current
+            });
+            if is_current {
+                return opened;
             }
-        })
+        }
     }
 
     /// For drivers: forgets the handle, which is closed when the last use of it ends.
@@ -161,7 +174,8 @@ pub struct FileSlice {
 /// driver with [`FileEffect::map`]; so a part needs no slab, and cannot confuse its steps with
 /// those of another. Every effect but `Advise` is answered by exactly one [`FileOutcome`].
 /// Effects on one file take effect in the order they were asked for, with the exception that a
-/// `Sync` covers at least what was written before it was asked for.
+/// `Sync` covers at least what was written before it was asked for. A machine must await their
+/// outcomes before it renames or removes a file whose content matters.
 #[derive(Clone, Debug)]
 pub enum FileEffect<T> {
     /// Reads up to `length` bytes; fewer only where the file ends. → [`FileOutcome::Read`]
@@ -196,8 +210,9 @@ pub enum FileEffect<T> {
     },
     /// Brings what was written to a range to the disk, with no claim that it can be found there
     /// after a loss of power: that takes a `Sync`. It keeps the share of memory small that waits
-    /// for the disk, without the commit of a journal, behind which writes would queue. An error
-    /// means what that of a `Sync` means. → `Done`
+    /// for the disk, without the commit of a journal, behind which writes would queue. A partial
+    /// last page is left out, so that the next append does not wait for it. An error means what
+    /// that of a `Sync` means, and also fails a `Sync` of the file that has ended before. → `Done`
     WriteBack {
         /// Comes back.
         token: T,
@@ -482,6 +497,18 @@ mod tests {
         assert_eq!(weak.upgrade(), Some(clone.clone()));
         drop((file, clone));
         assert_eq!(weak.upgrade(), None);
+    }
+
+    #[test]
+    fn a_file_that_is_renamed_while_it_opens_is_opened_again() {
+        let file = FileRef::new("old");
+        let opened = file.handle_or_open(|path| {
+            if path == Path::new("old") {
+                file.set_path("new");
+            }
+            Ok::<Handle, ()>(Arc::new(path.to_owned()))
+        });
+        assert_eq!(opened.expect("opens").downcast_ref(), Some(&PathBuf::from("new")));
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub(crate) enum Sending {
     Ready,
     /// The kernel takes no more; the operation tells when it does.
     Blocked(OperationId),
-    /// A range of a file is read first.
+    /// A file is opened first, or a range of it is read.
     Warming,
 }
 

@@ -105,14 +105,10 @@ impl<M: Send + 'static> Core<M> {
             })
             .collect();
         let next = (0..seats.len()).map(|seat| (seat as Seat, Event::Started)).collect();
+        let files = Files::new(settings, Arc::clone(&shared), links.thread());
         Self {
             network: Network::new(settings, seats.len(), Arc::clone(&counters), bell),
-            files: Files::new(
-                shared.open_count(),
-                shared.open_files_max(),
-                settings.disks.clone(),
-                Arc::clone(&counters),
-            ),
+            files,
             seats,
             shards,
             ring,
@@ -195,6 +191,7 @@ impl<M: Send + 'static> Core<M> {
             self.completed(completion, now.mono);
         }
         self.completions = completions;
+        self.take_disk_jobs(now.mono);
         self.network.accept_again(&mut self.ring, now.mono);
         let mut tools =
             network::Tools { ring: &mut self.ring, next: &mut self.next, now: now.mono };
@@ -248,6 +245,13 @@ impl<M: Send + 'static> Core<M> {
                 self.files.completed(name, completion, &mut tools);
             }
             Purpose::Nobody => {}
+        }
+    }
+
+    fn take_disk_jobs(&mut self, now: Instant) {
+        let Self { ring, next, files, network, .. } = self;
+        while let Some((connection, result)) = files.poll(&mut files::Tools { ring, next, now }) {
+            network.opened(connection, result, &mut network::Tools { ring, next, now });
         }
     }
 
@@ -305,7 +309,6 @@ impl<M: Send + 'static> Core<M> {
     fn perform(&mut self, now: Instant) {
         let Self { ring, next, files, network, links, sorted, .. } = self;
         let mut tools = files::Tools { ring, next, now };
-        files.try_again(&mut tools);
         for (seat, effect) in sorted.files.drain(..) {
             files.perform(seat, effect, &mut tools);
         }
@@ -364,11 +367,8 @@ impl<M: Send + 'static> Core<M> {
         self.share_descriptors();
     }
 
-    /// A core that finds no descriptor asks the others for theirs: each closes its idlest files.
+    /// When a disk thread finds no descriptor, each core closes its idlest files.
     fn share_descriptors(&mut self) {
-        if self.files.wants_descriptors() {
-            self.shared.want_descriptors();
-        }
         let wanted = self.shared.descriptors_wanted();
         if std::mem::replace(&mut self.descriptors_wanted, wanted) != wanted {
             self.files.close_idlest();
@@ -422,8 +422,7 @@ impl<M: Send + 'static> Core<M> {
     fn deadline(&self) -> Instant {
         let retry = self.links.has_backlog().then(|| self.clock.mono() + BACKLOG_RETRY);
         let wakes = self.seats.iter().map(|seated| seated.wake_at);
-        let others = [self.network.look_again_at(), self.files.try_again_at()];
-        wakes.chain(retry).chain(others).fold(Instant::FAR_FUTURE, Instant::min)
+        wakes.chain(retry).fold(self.network.look_again_at(), Instant::min)
     }
 
     fn sleep(&mut self, deadline: Instant) -> std::io::Result<()> {

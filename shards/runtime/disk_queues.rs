@@ -1,61 +1,110 @@
-//! Shares a ring's workers between disks and machines.
+//! Shares a core's workers between disks and machines, and tells which disks are slow.
 //!
 //! io_uring serves blocking operations from one queue, so a stalled disk would come to occupy
-//! every worker. Each machine gets a few per disk instead, and further operations wait here. The
-//! quorum's syncs therefore never queue behind the data shard on its core either. On epoll,
-//! each of these queues has its own threads.
+//! every worker. Each machine gets a few per disk and kind of operation instead, and further
+//! operations wait here. The quorum's syncs therefore never queue behind the data shard on its core
+//! either. In a pool, each of these queues has its own threads.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
-use base::SortedMap;
-use uring::DiskQueue;
+use base::{Duration, Instant, SortedMap};
+use uring::{DiskQueue, QueueKind};
 
 use crate::purpose::Seat;
 
-/// Syncs, write-backs and other changes in flight, per machine and disk.
+/// Changes of one kind in flight, per machine and disk.
 const CHANGES_MAX: usize = 4;
-/// The same for reads, which need no worker on most file systems.
-const READS_MAX: usize = 16;
+/// The same for reads, which need no worker on most file systems, and for calls that take a path,
+/// which share one. It bounds how far opens can exceed the limit of open files.
+const LOOKUPS_MAX: usize = 16;
+/// How long a disk counts as slow after it was seen to be.
+const SLOW_FOR: Duration = Duration::from_secs(1);
 
 /// The caller bounds the number of operations.
 pub(crate) struct DiskQueues<T> {
     disks: Vec<PathBuf>,
-    /// The number of operations in flight, and those that wait.
-    queues: SortedMap<DiskQueue, (usize, VecDeque<T>)>,
+    queues: SortedMap<DiskQueue, Queue<T>>,
+    /// By disk. The last entry is for files on no known disk.
+    slow_until: Vec<Instant>,
+}
+
+struct Queue<T> {
+    in_flight: usize,
+    waiting: VecDeque<T>,
+    /// When it last completed an operation, or stopped being empty.
+    progressed_at: Instant,
+}
+
+impl<T> Default for Queue<T> {
+    fn default() -> Self {
+        Self { in_flight: 0, waiting: VecDeque::new(), progressed_at: Instant::ZERO }
+    }
 }
 
 impl<T> DiskQueues<T> {
     pub(crate) fn new(disks: Vec<PathBuf>) -> Self {
-        Self { disks, queues: SortedMap::new() }
+        Self { slow_until: vec![Instant::ZERO; disks.len() + 1], disks, queues: SortedMap::new() }
     }
 
     /// Goes by the path, because asking a stalled file system for its device could block.
-    pub(crate) fn disk_of(&self, path: &Path) -> Option<usize> {
-        self.disks.iter().position(|disk| path.starts_with(disk))
+    pub(crate) fn queue_of(&self, seat: Seat, path: &Path, kind: QueueKind) -> DiskQueue {
+        let disk = self.disks.iter().position(|disk| path.starts_with(disk));
+        DiskQueue { owner: seat, disk, kind }
     }
 
-    pub(crate) fn queue_of(&self, seat: Seat, path: &Path, is_read: bool) -> DiskQueue {
-        DiskQueue { owner: seat, disk: self.disk_of(path), is_read }
+    pub(crate) fn path_of(&self, disk: usize) -> &Path {
+        &self.disks[disk]
     }
 
     /// Returns the operation if it may start now.
-    pub(crate) fn admit(&mut self, queue: DiskQueue, operation: T) -> Option<T> {
-        let (in_flight, waiting) = self.queues.entry(queue).or_default();
-        if *in_flight == if queue.is_read { READS_MAX } else { CHANGES_MAX } {
-            waiting.push_back(operation);
+    pub(crate) fn admit(&mut self, name: DiskQueue, operation: T, now: Instant) -> Option<T> {
+        let queue = self.queues.entry(name).or_default();
+        let is_lookup = matches!(name.kind, QueueKind::Reads | QueueKind::Names);
+        if queue.in_flight == if is_lookup { LOOKUPS_MAX } else { CHANGES_MAX } {
+            queue.waiting.push_back(operation);
             return None;
         }
-        *in_flight += 1;
+        if queue.in_flight == 0 {
+            queue.progressed_at = now;
+        }
+        queue.in_flight += 1;
         Some(operation)
     }
 
     /// An operation has completed. Returns the one that takes its place.
-    pub(crate) fn complete(&mut self, queue: DiskQueue) -> Option<T> {
-        let (in_flight, waiting) = self.queues.get_mut(&queue).expect("it was admitted");
-        let next = waiting.pop_front();
-        *in_flight -= usize::from(next.is_none());
+    pub(crate) fn complete(&mut self, name: DiskQueue, now: Instant) -> Option<T> {
+        let queue = self.queues.get_mut(&name).expect("it was admitted");
+        let next = queue.waiting.pop_front();
+        queue.in_flight -= usize::from(next.is_none());
+        queue.progressed_at = now;
         next
+    }
+
+    pub(crate) fn is_slow(&self, disk: Option<usize>, now: Instant) -> bool {
+        now < self.slow_until[disk.unwrap_or(self.disks.len())]
+    }
+
+    pub(crate) fn mark_slow(&mut self, disk: Option<usize>, now: Instant) {
+        self.slow_until[disk.unwrap_or(self.disks.len())] = now + SLOW_FOR;
+    }
+
+    /// Marks each disk with a queue that has completed nothing for `limit`. Returns the longest
+    /// such wait and its disk.
+    pub(crate) fn find_slow(
+        &mut self,
+        limit: Duration,
+        now: Instant,
+    ) -> Option<(Duration, Option<usize>)> {
+        let mut longest = None;
+        for (name, queue) in self.queues.iter().filter(|(_, queue)| queue.in_flight > 0) {
+            let waited = now.since(queue.progressed_at);
+            if waited >= limit && name.kind != QueueKind::Removals {
+                self.slow_until[name.disk.unwrap_or(self.disks.len())] = now + SLOW_FOR;
+                longest = longest.max(Some((waited, name.disk)));
+            }
+        }
+        longest
     }
 }
 
@@ -63,18 +112,39 @@ impl<T> DiskQueues<T> {
 mod tests {
     use super::*;
 
+    const NOW: Instant = Instant::ZERO;
+
     #[test]
     fn a_stalled_disk_delays_only_its_own_queue() {
+        use QueueKind::{Reads, Syncs, Writes};
         let mut queues = DiskQueues::new(vec!["/a".into(), "/ab".into()]);
-        let stalled = queues.queue_of(0, Path::new("/a/t-0/0.log"), false);
-        let started: Vec<_> = (0..6).filter_map(|id| queues.admit(stalled, id)).collect();
+        let stalled = queues.queue_of(0, Path::new("/a/t-0/0.log"), Syncs);
+        let started: Vec<_> = (0..6).filter_map(|id| queues.admit(stalled, id, NOW)).collect();
         assert_eq!(started, [0, 1, 2, 3]);
-        for (seat, path, is_read) in [(0, "/ab/t-1", false), (1, "/a/m", false), (0, "/a/t", true)]
+        for (seat, path, kind) in
+            [(0, "/ab/t-1", Syncs), (1, "/a/m", Syncs), (0, "/a/t", Reads), (0, "/a/t", Writes)]
         {
-            let queue = queues.queue_of(seat, Path::new(path), is_read);
-            assert_eq!(queues.admit(queue, 9), Some(9), "{path}");
+            let queue = queues.queue_of(seat, Path::new(path), kind);
+            assert_eq!(queues.admit(queue, 9, NOW), Some(9), "{path}");
         }
-        assert_eq!([(); 3].map(|()| queues.complete(stalled)), [Some(4), Some(5), None]);
-        assert_eq!([6, 7].map(|id| queues.admit(stalled, id)), [Some(6), None]);
+        assert_eq!([(); 3].map(|()| queues.complete(stalled, NOW)), [Some(4), Some(5), None]);
+        assert_eq!([6, 7].map(|id| queues.admit(stalled, id, NOW)), [Some(6), None]);
+    }
+
+    #[test]
+    fn a_disk_is_slow_while_a_queue_makes_no_progress_and_a_second_longer() {
+        let (at, limit) = (|ms| NOW + Duration::from_millis(ms), Duration::from_millis(100));
+        let mut queues = DiskQueues::new(vec!["/a".into(), "/b".into()]);
+        let queue = queues.queue_of(0, Path::new("/b/t"), QueueKind::Syncs);
+        assert_eq!([0, 1].map(|id| queues.admit(queue, id, at(500))), [Some(0), Some(1)]);
+        assert_eq!(queues.find_slow(limit, at(599)), None);
+        queues.complete(queue, at(599));
+        assert_eq!(queues.find_slow(limit, at(698)), None);
+        assert_eq!(queues.find_slow(limit, at(699)), Some((limit, Some(1))));
+        let slow = [Some(0), Some(1), None].map(|disk| queues.is_slow(disk, at(699)));
+        assert_eq!(slow, [false, true, false]);
+        queues.complete(queue, at(700));
+        assert_eq!(queues.find_slow(limit, at(1000)), None);
+        assert_eq!([1698, 1699].map(|ms| queues.is_slow(Some(1), at(ms))), [true, false]);
     }
 }

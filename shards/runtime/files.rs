@@ -1,37 +1,47 @@
-//! The files and directories of one core.
+//! The files and directories of one core, which must not wait for a disk (decision 0046).
+//!
+//! Only cached reads and warm appends are inline. The ring or a disk thread does everything else.
 
-use std::collections::VecDeque;
-use std::ffi::{CString, OsString};
-use std::fs::File;
+mod jobs;
+mod order;
+mod workers;
+
 use std::io;
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use api::{DirectoryEntry, Event, FileEffect, FileOutcome, FileRef, IoError, IoErrorKind};
-use api::{IoResult, Token, WeakFileRef};
+use api::{Event, FileEffect, FileOutcome, FileRef, IoResult, SocketId, Token, WeakFileRef};
 use base::{CompactSort, Duration, Instant, Map, Slab};
-use bytes::BytesMut;
-use uring::{Completion, DiskQueue, OpenCount, OpenFile, Operation, Ring, io_error};
+use bytes::{Bytes, BytesMut};
+use uring::{Completion, DiskQueue, OpenCount, OpenFile, Operation, QueueKind, Ring, io_error};
 
+use self::jobs::{Done, Job, Open, Opened};
+use self::order::Busy;
+use self::workers::{Work, Workers};
+use crate::clock::Clock;
 use crate::counters::Counters;
 use crate::disk_queues::DiskQueues;
 use crate::purpose::{Next, Purpose, Seat};
+use crate::settings::Settings;
+use crate::shared::Shared;
 
 /// File operations that wait for the ring, over all machines of a core. A machine limits its own.
 const OPERATIONS_MAX: usize = 1 << 20;
-/// How long an effect waits for a file descriptor before it is tried again.
-pub(crate) const DESCRIPTOR_RETRY: Duration = Duration::from_millis(10);
-/// How often there is a line about that, at most.
-const DESCRIPTOR_LINE_EVERY: Duration = Duration::from_secs(10);
-/// A read of more is bounded by the file's length before memory is taken for it.
+/// A longer read is bounded by the file's length before memory is allocated for it.
 const UNCHECKED_READ_BYTES_MAX: u32 = 64 << 10;
+/// The last page of a file that was written this recently is assumed to be cached.
+const WARM_FOR: Duration = Duration::from_secs(1);
+/// How often the queues are checked for a slow disk.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// A disk that has completed nothing for this long is logged, at most this often.
+const STALL_WARNING: Duration = Duration::from_secs(10);
 
-/// What is done to a file for which space is taken, in sentences about failures.
 const ALLOCATE: &str = "allocate space for";
-/// The same, where its length is set.
+const READ: &str = "read from";
+const SYNC: &str = "sync";
 const TRUNCATE: &str = "truncate";
+const WRITE: &str = "write to";
+const WRITE_BACK: &str = "write back";
 
 /// A file operation that waits for the ring.
 struct Waiting {
@@ -41,92 +51,38 @@ struct Waiting {
 }
 
 enum Kind {
-    Read { file: FileRef, open: Arc<OpenFile>, position: u64, length: u32 },
-    Sync { file: FileRef },
-    WriteBack { file: FileRef },
-    Allocate { file: FileRef },
-    Truncate { file: FileRef },
-    SyncDirectory { directory: PathBuf },
-    Remove(Removal),
-    // Advice, or closing a replaced file. It has no outcome.
-    Background { path: Arc<Path> },
+    Read(Read),
+    Sync(FileRef),
+    WriteBack(FileRef),
+    Allocate(FileRef),
+    Truncate(FileRef),
+    /// Advice, or closing a replaced file. It has no outcome.
+    Background,
 }
 
-/// A file or a whole directory that is being removed, name by name.
-struct Removal {
-    path: PathBuf,
-    /// What is removed next is the last of them.
-    left: Vec<Doomed>,
-}
-
-struct Doomed {
-    path: PathBuf,
-    /// A directory, which is empty when its turn comes.
-    is_directory: bool,
-}
-
-impl Removal {
-    fn of(path: PathBuf) -> Self {
-        Self { left: vec![Doomed { path: path.clone(), is_directory: false }], path }
-    }
-
-    /// The kernel has answered about the last of those that are left. What is not there is gone
-    /// as it should be; a directory goes after what is in it, which `list` names.
-    fn heed(
-        &mut self,
-        result: io::Result<u32>,
-        list: impl FnOnce(&Path) -> io::Result<Vec<OsString>>,
-    ) -> IoResult<()> {
-        let Some(last) = self.left.pop() else { return Ok(()) };
-        let result = match result {
-            Err(error) if error.kind() == io::ErrorKind::IsADirectory => {
-                list(&last.path).map(|names| {
-                    self.left.push(Doomed { path: last.path.clone(), is_directory: true });
-                    let inside = names.iter().map(|name| last.path.join(name));
-                    self.left.extend(inside.map(|path| Doomed { path, is_directory: false }));
-                })
-            }
-            other => other.map(drop),
-        };
-        match result {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(io_error("remove", last.path.display(), &error))
-            }
-            _ => Ok(()),
-        }
-    }
-}
-
-/// A file that the ring is at work on.
-#[derive(Default)]
-struct Busy {
-    /// The operation, and the range that it reads.
-    reads: Vec<(Token, std::ops::Range<u64>)>,
-    /// Space is being taken for it, or given back: a write would stand still until that is done.
-    is_resizing: bool,
-    /// What must not overtake that or would change such a range, and all asked for after that.
-    behind: VecDeque<(Seat, FileEffect<Token>)>,
-    /// An effect on it waits for a descriptor.
-    is_starved: bool,
+struct Read {
+    file: FileRef,
+    open: Arc<OpenFile>,
+    position: u64,
+    length: u32,
 }
 
 /// Everything that the machines of one core do with files.
 pub(crate) struct Files {
     operations: Slab<(DiskQueue, Waiting)>,
-    queues: DiskQueues<(Token, Operation)>,
     /// By the identity of the file.
     busy: Map<usize, Busy>,
-    /// What waits for a descriptor, in the order it was asked for.
-    starved: VecDeque<(Seat, FileEffect<Token>)>,
-    try_again_at: Instant,
-    say_starved_at: Instant,
-    /// Something found no descriptor since the last call of [`Files::wants_descriptors`].
-    wants_descriptors: bool,
     /// What this core has opened and not closed for being idle.
     opened: Vec<WeakFileRef>,
+    /// The open files of all cores.
     open_count: OpenCount,
     open_files_max: usize,
+    slow_disk: Duration,
+    check_at: Instant,
+    warn_at: Instant,
+    clock: Clock,
     counters: Arc<Counters>,
+    workers: Workers,
 }
 
 /// What file effects work with.
@@ -146,662 +102,448 @@ impl<M> Tools<'_, M> {
     }
 }
 
+/// Starting effects.
 impl Files {
-    /// `open_count` counts the files that all cores of the node have open.
-    pub(crate) fn new(
-        open_count: OpenCount,
-        open_files_max: usize,
-        disks: Vec<PathBuf>,
-        counters: Arc<Counters>,
-    ) -> Self {
+    pub(crate) fn new(settings: &Settings, shared: Arc<Shared>, thread: usize) -> Self {
         Self {
             operations: Slab::new(OPERATIONS_MAX),
-            queues: DiskQueues::new(disks),
             busy: Map::default(),
-            starved: VecDeque::new(),
-            try_again_at: Instant::FAR_FUTURE,
-            say_starved_at: Instant::ZERO,
-            wants_descriptors: false,
             opened: Vec::new(),
-            open_count,
-            open_files_max,
-            counters,
+            open_count: shared.open_count(),
+            open_files_max: shared.open_files_max(),
+            slow_disk: settings.slow_disk,
+            check_at: Instant::ZERO,
+            warn_at: Instant::ZERO,
+            clock: shared.clock(),
+            counters: shared.counters(thread),
+            workers: Workers::new(DiskQueues::new(settings.disks.clone()), shared, thread),
         }
     }
 
-    /// Performs an effect, or puts it behind the reads that it must not overtake.
+    /// Performs an effect, or queues it behind those on its file that it must not overtake.
     pub(crate) fn perform<M>(
         &mut self,
         seat: Seat,
         effect: FileEffect<Token>,
         tools: &mut Tools<'_, M>,
     ) {
-        if !self.busy.is_empty()
-            && let Some(file) = file_of(&effect)
-            && let Some(busy) = self.busy.get_mut(&file.identity())
-            && (busy.is_starved || !busy.behind.is_empty() || busy.holds(&effect))
+        let Some(identity) = file_of(&effect).map(FileRef::identity) else {
+            let (path, kind, job) = jobs::on_path(effect);
+            let queue = self.workers.queues.queue_of(seat, &path, kind);
+            return self.workers.submit(queue, Work::Job(job), tools.ring, tools.now);
+        };
+        let ready = match self.busy.get_mut(&identity) {
+            Some(busy) => busy.admit(seat, effect),
+            None => Some(effect),
+        };
+        if let Some(effect) = ready {
+            self.open_and_perform(seat, effect, tools);
+        }
+    }
+
+    fn open_and_perform<M>(
+        &mut self,
+        seat: Seat,
+        effect: FileEffect<Token>,
+        tools: &mut Tools<'_, M>,
+    ) {
+        let file = file_of(&effect).expect("the effect is on a file");
+        if let Some(open) = handle(file, tools.now) {
+            return self.perform_on(open, seat, effect, tools);
+        }
+        let (file, create) = (file.clone(), creates(&effect));
+        self.busy_mut(&file).is_blocked = true;
+        let (queue, open) = self.prepare_open(seat, &file, create);
+        let job: Job = Box::new(move |shared| Done::Opened(effect, open.perform(&file, shared)));
+        self.workers.submit(queue, Work::Job(job), tools.ring, tools.now);
+    }
+
+    fn perform_on<M>(
+        &mut self,
+        open: Arc<OpenFile>,
+        seat: Seat,
+        effect: FileEffect<Token>,
+        tools: &mut Tools<'_, M>,
+    ) {
+        if creates(&effect)
+            && let Err(error) = open.check_writable()
         {
-            busy.behind.push_back((seat, effect));
-            return;
+            return fail(seat, &effect, &error, tools);
         }
-        self.perform_now(seat, effect, tools);
-    }
-
-    /// When [`Files::try_again`] wants to be called.
-    pub(crate) fn try_again_at(&self) -> Instant {
-        self.try_again_at
-    }
-
-    /// Whether something found no descriptor since the last call.
-    pub(crate) fn wants_descriptors(&mut self) -> bool {
-        std::mem::take(&mut self.wants_descriptors)
-    }
-
-    /// Performs what waited for a descriptor, as far as there are some now.
-    pub(crate) fn try_again<M>(&mut self, tools: &mut Tools<'_, M>) {
-        if self.try_again_at > tools.now {
-            return;
-        }
-        self.try_again_at = Instant::FAR_FUTURE;
-        let mut waiting = std::mem::take(&mut self.starved);
-        while self.starved.is_empty()
-            && let Some((seat, effect)) = waiting.pop_front()
-        {
-            let identity = file_of(&effect).map(FileRef::identity);
-            self.perform_now(seat, effect, tools);
-            if let Some(identity) = identity
-                && self.starved.is_empty()
-                && let Some(busy) = self.busy.get_mut(&identity)
-            {
-                busy.is_starved = false;
-                self.release_behind(identity, tools);
-            }
-        }
-        self.starved.append(&mut waiting);
-    }
-
-    /// Keeps an effect that found no descriptor, though idle files were closed. It is no fault of
-    /// the file's disk, and no reason to give the file up.
-    fn starve<M>(&mut self, seat: Seat, effect: FileEffect<Token>, tools: &Tools<'_, M>) {
-        if let Some(file) = file_of(&effect) {
-            self.busy.entry(file.identity()).or_default().is_starved = true;
-        }
-        self.starved.push_back((seat, effect));
-        self.request_descriptors(tools.now);
-        self.try_again_at = tools.now + DESCRIPTOR_RETRY;
-    }
-
-    /// Has all cores close idle files at the end of this turn.
-    fn request_descriptors(&mut self, now: Instant) {
-        if self.say_starved_at <= now {
-            self.say_starved_at = now + DESCRIPTOR_LINE_EVERY;
-            tracing::warn!(
-                "open file limit reached, delaying file operations; raise it with `ulimit -n` or \
-                 LimitNOFILE"
-            );
-        }
-        self.wants_descriptors = true;
-    }
-
-    fn perform_now<M>(&mut self, seat: Seat, effect: FileEffect<Token>, tools: &mut Tools<'_, M>) {
-        match effect {
+        let disk = open.disk();
+        let (token, kind, operation) = match effect {
             FileEffect::Read { token, file, position, length } => {
-                self.read(seat, token, file, (position, length), tools);
+                return self.read(seat, token, Read { file, open, position, length }, tools);
             }
             FileEffect::Write { token, file, position, parts } => {
-                let result =
-                    self.change(&file, "write to", tools.now, |open| open.write(&parts, position));
-                if is_starved(&result) {
-                    let effect = FileEffect::Write { token, file, position, parts };
-                    return self.starve(seat, effect, tools);
-                }
-                let result = result.map(|written| self.counters.file_written_bytes.add(written));
-                tools.done(seat, token, result);
+                return self.write((seat, token), (file, open), position, parts, tools);
             }
             FileEffect::Allocate { token, file, position, length } => {
-                self.allocate(seat, token, file, (position, length), tools);
+                self.busy_mut(&file).is_blocked = true;
+                (token, Kind::Allocate(file), Operation::Allocate { file: open, position, length })
             }
             FileEffect::Truncate { token, file, length } => {
-                self.truncate(seat, token, file, length, tools);
-            }
-            FileEffect::Sync { token, ref file } => match self.open(file, false, tools.now) {
-                Ok(open) => {
-                    let kind = Kind::Sync { file: file.clone() };
-                    self.start(seat, token, kind, Operation::SyncData(open), tools.ring);
+                if !tools.ring.can_truncate() || i64::try_from(length).is_err() {
+                    let truncate = Box::new(move || open.truncate(length).map(|()| 0));
+                    return self.change((seat, token), (file, disk), TRUNCATE, truncate, tools);
                 }
-                Err(error) => self.not_opened(seat, "sync", &error, effect, tools),
-            },
-            FileEffect::WriteBack { token, ref file, position, length } => {
-                match self.open(file, false, tools.now) {
-                    Ok(open) => {
-                        let kind = Kind::WriteBack { file: file.clone() };
-                        let operation = Operation::WriteBack { file: open, position, length };
-                        self.start(seat, token, kind, operation, tools.ring);
-                    }
-                    Err(error) => self.not_opened(seat, "write back", &error, effect, tools),
-                }
+                self.busy_mut(&file).is_blocked = true;
+                (token, Kind::Truncate(file), Operation::Truncate { file: open, length })
             }
-            FileEffect::Advise { file, position, length, advice } => {
-                // A hint about a file that is not there helps nobody, and harms nobody.
-                let kind = Kind::Background { path: file.path() };
-                if let Ok(file) = self.open(&file, false, tools.now) {
-                    let operation = Operation::Advise { file, position, length, advice };
-                    self.start(seat, Token::NONE, kind, operation, tools.ring);
-                }
+            FileEffect::Sync { token, file } => {
+                (token, Kind::Sync(file), Operation::SyncData(open))
             }
-            other => self.perform_on_path(seat, other, tools),
-        }
-    }
-
-    /// Takes space by the ring: the file system may have to read its own maps from the disk.
-    fn allocate<M>(
-        &mut self,
-        seat: Seat,
-        token: Token,
-        file: FileRef,
-        (position, length): (u64, u64),
-        tools: &mut Tools<'_, M>,
-    ) {
-        match self.open_to_resize(&file, ALLOCATE, tools.now) {
-            Ok(open) => {
-                self.busy.entry(file.identity()).or_default().is_resizing = true;
-                let operation = Operation::Allocate { file: open, position, length };
-                self.start(seat, token, Kind::Allocate { file }, operation, tools.ring);
+            FileEffect::WriteBack { token, file, position, length } => {
+                let Some(length) = whole_pages(position, length) else {
+                    return tools.done(seat, token, Ok(()));
+                };
+                self.busy_mut(&file).on_write_back_started();
+                let operation = Operation::WriteBack { file: open, position, length };
+                (token, Kind::WriteBack(file), operation)
             }
-            Err(error) if is_starved_by(&error) => {
-                let effect = FileEffect::Allocate { token, file, position, length };
-                self.starve(seat, effect, tools);
+            FileEffect::Advise { position, length, advice, .. } => {
+                let operation = Operation::Advise { file: open, position, length, advice };
+                (Token::NONE, Kind::Background, operation)
             }
-            Err(error) => tools.done(seat, token, Err(error)),
-        }
-    }
-
-    /// Sets a length, by the ring where that can: the space beyond it is given back within the
-    /// call, for which the file system may have to read its maps, or wait for the disk to discard
-    /// it.
-    fn truncate<M>(
-        &mut self,
-        seat: Seat,
-        token: Token,
-        file: FileRef,
-        length: u64,
-        tools: &mut Tools<'_, M>,
-    ) {
-        let fits = i64::try_from(length).is_ok();
-        match self.open_to_resize(&file, TRUNCATE, tools.now) {
-            // Opening has just created the file, typically.
-            Ok(open) if length == 0 && open.is_unallocated() => tools.done(seat, token, Ok(())),
-            Ok(open) if tools.ring.can_truncate() && fits => {
-                self.busy.entry(file.identity()).or_default().is_resizing = true;
-                let operation = Operation::Truncate { file: open, length };
-                self.start(seat, token, Kind::Truncate { file }, operation, tools.ring);
-            }
-            Ok(open) => {
-                let failed = |error| io_error(TRUNCATE, file.path().display(), &error);
-                tools.done(seat, token, open.truncate(length).map_err(failed));
-            }
-            Err(error) if is_starved_by(&error) => {
-                self.starve(seat, FileEffect::Truncate { token, file, length }, tools);
-            }
-            Err(error) => tools.done(seat, token, Err(error)),
-        }
-    }
-
-    fn open_to_resize(
-        &mut self,
-        file: &FileRef,
-        action: &'static str,
-        now: Instant,
-    ) -> IoResult<Arc<OpenFile>> {
-        self.open(file, true, now)
-            .and_then(|open| open.check_writable().map(|()| open))
-            .map_err(|error| io_error(action, file.path().display(), &error))
-    }
-
-    /// The file of a `Sync` or a `WriteBack` cannot be opened.
-    fn not_opened<M>(
-        &mut self,
-        seat: Seat,
-        action: &'static str,
-        error: &io::Error,
-        effect: FileEffect<Token>,
-        tools: &mut Tools<'_, M>,
-    ) {
-        let (FileEffect::Sync { token, file } | FileEffect::WriteBack { token, file, .. }) =
-            &effect
-        else {
-            unreachable!("other effects treat it themselves");
+            other => unreachable!("{other:?} is about a path"),
         };
-        let (token, result) = (*token, Err(io_error(action, file.path().display(), error)));
-        if is_starved(&result) {
-            return self.starve(seat, effect, tools);
-        }
-        tools.done(seat, token, result);
+        self.start(disk, Waiting { seat, token, kind }, operation, tools);
     }
 
-    fn perform_on_path<M>(
+    /// Writes inline, unless there is a sign that the write would wait for the disk. ext4 has no
+    /// buffered write that refuses to wait.
+    fn write<M>(
         &mut self,
-        seat: Seat,
-        effect: FileEffect<Token>,
+        (seat, token): (Seat, Token),
+        (file, open): (FileRef, Arc<OpenFile>),
+        position: u64,
+        parts: Vec<Bytes>,
         tools: &mut Tools<'_, M>,
     ) {
-        match effect {
-            FileEffect::SyncDirectory { token, directory } => {
-                match self.with_room(|_| open_directory(&directory)) {
-                    Ok(open) => {
-                        let kind = Kind::SyncDirectory { directory };
-                        let operation = Operation::SyncDirectory(open);
-                        self.start(seat, token, kind, operation, tools.ring);
-                    }
-                    Err(error) => {
-                        let result = Err(io_error("sync", directory.display(), &error));
-                        if is_starved(&result) {
-                            let effect = FileEffect::SyncDirectory { token, directory };
-                            return self.starve(seat, effect, tools);
-                        }
-                        tools.done(seat, token, result);
-                    }
-                }
-            }
-            FileEffect::Rename { token, from, to, files } => {
-                // While it is open, what is replaced does not give its space back within the call.
-                let replaced = open_to_close(&to);
-                let result = rename(&from, &to, &files)
-                    .map_err(|error| io_error("rename", from.display(), &error));
-                if let Some(replaced) = replaced {
-                    let kind = Kind::Background { path: to.into() };
-                    self.start(seat, Token::NONE, kind, Operation::close(replaced), tools.ring);
-                }
-                tools.done(seat, token, result);
-            }
-            FileEffect::Remove { token, path, files } => {
-                files.iter().for_each(FileRef::close);
-                self.remove_on(seat, token, Removal::of(path), tools);
-            }
-            FileEffect::MakeDirectory { token, path } => {
-                let result = uring::make_directory(&path)
-                    .map_err(|error| io_error("make directory", path.display(), &error));
-                tools.done(seat, token, result);
-            }
-            FileEffect::List { token, directory } => {
-                let result: IoResult<Vec<DirectoryEntry>> = self
-                    .with_room(|_| uring::list(&directory))
-                    .map_err(|error| io_error("list", directory.display(), &error));
-                if is_starved(&result) {
-                    return self.starve(seat, FileEffect::List { token, directory }, tools);
-                }
-                tools.answer(seat, token, FileOutcome::Listed(result));
-            }
-            FileEffect::Space { token, path } => {
-                let result = uring::space(&path)
-                    .map_err(|error| io_error("get the disk usage of", path.display(), &error));
-                tools.answer(seat, token, FileOutcome::Space(result));
-            }
-            other => unreachable!("{other:?} is about a file that is open"),
-        }
-    }
-
-    /// The open file of a slice that is sent now; `None` while no descriptor is available.
-    ///
-    /// # Errors
-    /// It cannot be opened, or was revoked.
-    pub(crate) fn open_to_send(
-        &mut self,
-        file: &FileRef,
-        now: Instant,
-    ) -> io::Result<Option<Arc<OpenFile>>> {
-        let error = match self.open(file, false, now) {
-            _ if file.is_revoked() => io::Error::other("the file was deleted or replaced"),
-            Ok(open) => return Ok(Some(open)),
-            Err(error) => error,
+        let (disk, written_at) = (open.disk(), open.touch_written(tools.now.as_nanos()));
+        let is_warm = |at| {
+            tools.now.since(Instant::from_nanos(at)) < WARM_FOR || !open.lacks_page_at(position)
         };
-        let error = io_error("read from", file.path().display(), &error);
-        if !is_starved_by(&error) {
-            return Err(io::Error::other(error));
+        if open.is_remote()
+            || self.workers.queues.is_slow(disk, tools.now)
+            || !written_at.is_some_and(is_warm)
+        {
+            let write = Box::new(move || open.write(&parts, position));
+            return self.change((seat, token), (file, disk), WRITE, write, tools);
         }
-        self.request_descriptors(now);
-        Ok(None)
+        let started = self.clock.mono();
+        let result = open.write(&parts, position);
+        let ended = self.clock.mono();
+        if ended.since(started).as_nanos() * 5 >= self.slow_disk.as_nanos() {
+            self.workers.queues.mark_slow(disk, ended);
+        }
+        let result = result.map_err(|error| io_error(WRITE, file.path().display(), &error));
+        tools.done(seat, token, result.map(|bytes| self.counters.file_written_bytes.add(bytes)));
     }
 
-    /// The open file for a queued slice to hold, so that the send survives the file's removal.
-    /// `None` once half of the node's open file limit is in use: responses that nobody reads must
-    /// not take the descriptors that everything else needs.
-    pub(crate) fn pin(&mut self, file: &FileRef, now: Instant) -> Option<Arc<OpenFile>> {
-        if self.open_count.load(Ordering::Relaxed) >= self.open_files_max / 2 {
-            return None;
-        }
-        // An error is reported when the slice is sent.
-        self.open_to_send(file, now).ok().flatten()
-    }
-
-    fn change<R>(
+    /// Changes a file on a disk thread. Its later effects wait.
+    fn change<M>(
         &mut self,
-        file: &FileRef,
+        (seat, token): (Seat, Token),
+        (file, disk): (FileRef, Option<usize>),
         action: &'static str,
-        now: Instant,
-        change: impl FnOnce(&OpenFile) -> io::Result<R>,
-    ) -> IoResult<R> {
-        self.open(file, true, now)
-            .and_then(|open| change(&open))
-            .map_err(|error| io_error(action, file.path().display(), &error))
-    }
-
-    fn read<M>(
-        &mut self,
-        seat: Seat,
-        token: Token,
-        file: FileRef,
-        (position, length): (u64, u32),
+        change: Box<dyn FnOnce() -> io::Result<u64> + Send>,
         tools: &mut Tools<'_, M>,
     ) {
-        let refused = |error: io::Error| io_error("read from", file.path().display(), &error);
-        let opened = self.open(&file, false, tools.now).and_then(|open| {
-            let mut length = length;
-            if length > UNCHECKED_READ_BYTES_MAX {
-                let there = open.length()?.saturating_sub(position);
-                length = u32::try_from(there).unwrap_or(u32::MAX).min(length);
-            }
-            Ok((open, length))
+        self.busy_mut(&file).is_blocked = true;
+        let job: Job = Box::new(move |_| {
+            let result = change().map_err(|error| io_error(action, file.path().display(), &error));
+            Done::Changed(token, file, result)
         });
-        match opened {
-            Ok((open, length)) => {
-                let buffer = BytesMut::with_capacity(length as usize);
-                let waiting =
-                    Waiting { seat, token, kind: Kind::Read { file, open, position, length } };
-                self.read_on(waiting, buffer, tools);
-            }
-            Err(error) => {
-                let result = Err(refused(error));
-                if is_starved(&result) {
-                    let effect = FileEffect::Read { token, file, position, length };
-                    return self.starve(seat, effect, tools);
-                }
-                tools.answer(seat, token, FileOutcome::Read(result));
-            }
+        let queue = DiskQueue { owner: seat, disk, kind: QueueKind::Writes };
+        self.workers.submit(queue, Work::Job(job), tools.ring, tools.now);
+    }
+
+    fn read<M>(&mut self, seat: Seat, token: Token, mut read: Read, tools: &mut Tools<'_, M>) {
+        let mut capacity = read.length.min(UNCHECKED_READ_BYTES_MAX);
+        // Asking for a remote file's length could block, so its buffer grows instead.
+        if capacity < read.length && !read.open.is_remote() {
+            let left = match read.open.length() {
+                Ok(length) => length.saturating_sub(read.position),
+                Err(error) => return self.end_read((seat, token), &read, Err(error), tools),
+            };
+            read.length = u32::try_from(left).unwrap_or(u32::MAX).min(read.length);
+            capacity = read.length;
         }
+        self.continue_read((seat, token), read, BytesMut::with_capacity(capacity as usize), tools);
     }
 
-    /// Reads what the page cache has; for the rest, asks the ring.
-    fn read_on<M>(&mut self, waiting: Waiting, mut buffer: BytesMut, tools: &mut Tools<'_, M>) {
-        let (seat, token) = (waiting.seat, waiting.token);
-        let Kind::Read { file, open, position, length } = &waiting.kind else {
-            unreachable!("only reads are continued");
-        };
-        let result = loop {
-            let (position, left) =
-                (position + buffer.len() as u64, *length as usize - buffer.len());
-            if left == 0 {
-                break Ok(());
+    /// Reads what the page cache has, and asks the ring for the rest.
+    fn continue_read<M>(
+        &mut self,
+        (seat, token): (Seat, Token),
+        read: Read,
+        mut buffer: BytesMut,
+        tools: &mut Tools<'_, M>,
+    ) {
+        let (position, length) = loop {
+            let position = read.position + buffer.len() as u64;
+            let left = read.length - buffer.len() as u32;
+            if buffer.len() == buffer.capacity() {
+                buffer.reserve(buffer.len().min(left as usize));
             }
-            match open.read_cached(&mut buffer, position, left) {
-                Ok(0) => break Ok(()),
+            let cached = match left {
+                0 => Ok(0),
+                _ => read.open.read_cached(&mut buffer, position, left as usize),
+            };
+            match cached {
+                Ok(0) => return self.end_read((seat, token), &read, Ok(buffer), tools),
                 Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    return self.read_by_ring(waiting, buffer, tools.ring);
-                }
-                Err(error) => break Err(error),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break (position, left),
+                Err(error) => return self.end_read((seat, token), &read, Err(error), tools),
             }
         };
-        let result = match result {
-            Ok(()) => {
-                self.counters.file_read_bytes.add(buffer.len() as u64);
-                Ok(buffer.freeze())
-            }
-            Err(error) => Err(io_error("read from", file.path().display(), &error)),
-        };
-        tools.answer(seat, token, FileOutcome::Read(result));
-    }
-
-    fn read_by_ring(&mut self, waiting: Waiting, buffer: BytesMut, ring: &mut Ring<Purpose>) {
-        let Kind::Read { file, open, position, length } = &waiting.kind else {
-            unreachable!("only reads are continued");
-        };
-        let identity = file.identity();
-        let from = position + buffer.len() as u64;
-        let left = *length - buffer.len() as u32;
-        let operation =
-            Operation::Read { file: Arc::clone(open), buffer, position: from, length: left };
-        let range = from..from + u64::from(left);
-        let name = self.submit(waiting, operation, ring);
+        let (identity, disk) = (read.file.identity(), read.open.disk());
+        let operation = Operation::Read { file: Arc::clone(&read.open), buffer, position, length };
+        let waiting = Waiting { seat, token, kind: Kind::Read(read) };
+        let name = self.start(disk, waiting, operation, tools);
+        let range = position..position + u64::from(length);
         self.busy.entry(identity).or_default().reads.push((name, range));
     }
 
-    fn start(
-        &mut self,
-        seat: Seat,
-        token: Token,
-        kind: Kind,
-        operation: Operation,
-        ring: &mut Ring<Purpose>,
+    fn end_read<M>(
+        &self,
+        (seat, token): (Seat, Token),
+        read: &Read,
+        result: io::Result<BytesMut>,
+        tools: &mut Tools<'_, M>,
     ) {
-        self.submit(Waiting { seat, token, kind }, operation, ring);
+        let result = result
+            .inspect(|buffer| self.counters.file_read_bytes.add(buffer.len() as u64))
+            .map_err(|error| io_error(READ, read.file.path().display(), &error));
+        tools.answer(seat, token, FileOutcome::Read(result.map(BytesMut::freeze)));
     }
 
-    /// Starts an operation as soon as its disk has a free worker.
-    fn submit(
+    /// Starts a ring operation as soon as its disk has a free worker. Returns its name.
+    fn start<M>(
         &mut self,
+        disk: Option<usize>,
         waiting: Waiting,
         operation: Operation,
-        ring: &mut Ring<Purpose>,
+        tools: &mut Tools<'_, M>,
     ) -> Token {
-        let path: &Path = match &waiting.kind {
-            Kind::Read { file, .. }
-            | Kind::Sync { file }
-            | Kind::WriteBack { file }
-            | Kind::Allocate { file }
-            | Kind::Truncate { file } => &file.path(),
-            Kind::SyncDirectory { directory } => directory,
-            Kind::Remove(removal) => &removal.path,
-            Kind::Background { path } => path,
+        let kind = match operation {
+            Operation::SyncData(_) => QueueKind::Syncs,
+            Operation::WriteBack { .. } => QueueKind::WriteBacks,
+            Operation::Allocate { .. } | Operation::Truncate { .. } => QueueKind::Writes,
+            Operation::Close(_) => QueueKind::Closes,
+            _ => QueueKind::Reads,
         };
-        let is_read = matches!(operation, Operation::Read { .. } | Operation::Advise { .. });
-        let queue = self.queues.queue_of(waiting.seat, path, is_read);
+        let queue = DiskQueue { owner: waiting.seat, disk, kind };
         let Ok(name) = self.operations.insert((queue, waiting)) else {
             panic!("{OPERATIONS_MAX} file operations are queued: a machine exceeded its limit");
         };
-        if let Some((name, operation)) = self.queues.admit(queue, (name, operation)) {
-            ring.start_in(queue, operation, Purpose::File(name));
-        }
+        self.workers.submit(queue, Work::Ring(name, operation), tools.ring, tools.now);
         name
     }
 
-    /// The ring has answered about one name of what is being removed.
-    fn removed<M>(
-        &mut self,
-        seat: Seat,
-        token: Token,
-        mut removal: Removal,
-        result: io::Result<u32>,
-        tools: &mut Tools<'_, M>,
-    ) {
-        match removal.heed(result, |path| self.with_room(|_| uring::list_names(path))) {
-            Ok(()) => self.remove_on(seat, token, removal, tools),
-            result if is_starved(&result) => {
-                let effect = FileEffect::Remove { token, path: removal.path, files: Vec::new() };
-                self.starve(seat, effect, tools);
-            }
-            result => tools.done(seat, token, result),
-        }
+    fn busy_mut(&mut self, file: &FileRef) -> &mut Busy {
+        self.busy.entry(file.identity()).or_default()
     }
+}
 
-    /// Removes the next name: by the ring, because giving back the space of a large file takes
-    /// long.
-    fn remove_on<M>(
-        &mut self,
-        seat: Seat,
-        token: Token,
-        removal: Removal,
-        tools: &mut Tools<'_, M>,
-    ) {
-        let Some(next) = removal.left.last() else { return tools.done(seat, token, Ok(())) };
-        match CString::new(next.path.as_os_str().as_bytes()) {
-            Ok(path) => {
-                let operation = Operation::Remove { path, is_directory: next.is_directory };
-                self.start(seat, token, Kind::Remove(removal), operation, tools.ring);
-            }
-            Err(error) => {
-                tools.done(
-                    seat,
-                    token,
-                    Err(io_error("remove", next.path.display(), &error.into())),
-                );
-            }
-        }
-    }
-
-    /// The ring has done a file operation.
+/// Completions.
+impl Files {
+    /// The ring has completed a file operation.
     pub(crate) fn completed<M>(
         &mut self,
         name: Token,
         completion: Completion<Purpose>,
         tools: &mut Tools<'_, M>,
     ) {
-        let (queue, waiting) =
+        let (queue, Waiting { seat, token, kind }) =
             self.operations.remove(name).expect("it waits until it is completed");
-        if let Some((next, operation)) = self.queues.complete(queue) {
-            tools.ring.start_in(queue, operation, Purpose::File(next));
-        }
-        let (seat, token) = (waiting.seat, waiting.token);
-        let waiting = match waiting.kind {
-            Kind::Remove(removal) => {
-                return self.removed(seat, token, removal, completion.result, tools);
+        self.workers.complete(queue, tools.ring, tools.now);
+        let Completion { result, buffer, .. } = completion;
+        match kind {
+            Kind::Read(read) => {
+                let (file, buffer) = (read.file.clone(), buffer.unwrap_or_default());
+                match result {
+                    Ok(1..) => self.continue_read((seat, token), read, buffer, tools),
+                    ended => self.end_read((seat, token), &read, ended.map(|_| buffer), tools),
+                }
+                self.busy_mut(&file).reads.retain(|(other, _)| *other != name);
+                self.release(&file, None, tools);
             }
-            Kind::Allocate { file } => {
-                // A file system that cannot do it is no failure.
-                let result = completion.result.or_else(|error| match error.kind() {
-                    io::ErrorKind::Unsupported => Ok(0),
+            Kind::Sync(file) => {
+                self.counters.syncs.add(1);
+                let result = result.map(drop).map_err(|it| jobs::lost(SYNC, &file.path(), &it));
+                let busy = self.busy.get_mut(&file.identity()).filter(|_| result.is_ok());
+                if !busy.is_some_and(|busy| busy.defers_sync(seat, token)) {
+                    tools.done(seat, token, result);
+                }
+            }
+            Kind::WriteBack(file) => {
+                let result =
+                    result.map(drop).map_err(|it| jobs::lost(WRITE_BACK, &file.path(), &it));
+                tools.done(seat, token, result.clone());
+                for (seat, token) in self.busy_mut(&file).on_written_back(&result) {
+                    tools.done(seat, token, result.clone());
+                }
+                self.release(&file, None, tools);
+            }
+            Kind::Allocate(file) => {
+                // A file system that cannot preallocate has not failed.
+                let result = result.map(drop).or_else(|error| match error.kind() {
+                    io::ErrorKind::Unsupported => Ok(()),
                     _ => Err(io_error(ALLOCATE, file.path().display(), &error)),
                 });
-                return self.resized(seat, token, &file, result.map(drop), tools);
+                self.changed((seat, token), &file, result, tools);
             }
-            Kind::Truncate { file } => {
+            Kind::Truncate(file) => {
                 let failed = |error| io_error(TRUNCATE, file.path().display(), &error);
-                let result = completion.result.map(drop).map_err(failed);
-                return self.resized(seat, token, &file, result, tools);
+                self.changed((seat, token), &file, result.map(drop).map_err(failed), tools);
             }
-            kind => Waiting { seat, token, kind },
-        };
-        let (action, path) = match &waiting.kind {
-            Kind::Read { file, .. } => {
-                let identity = file.identity();
-                self.read_completed(waiting, completion, tools);
-                return self.release(identity, name, tools);
-            }
-            Kind::Sync { file } => {
-                self.counters.syncs.add(1);
-                ("sync", file.path().display().to_string())
-            }
-            Kind::WriteBack { file } => ("write back", file.path().display().to_string()),
-            Kind::SyncDirectory { directory } => ("sync", directory.display().to_string()),
-            Kind::Background { .. } => return,
-            Kind::Remove(_) | Kind::Allocate { .. } | Kind::Truncate { .. } => {
-                unreachable!("these were treated above")
-            }
-        };
-        // What could not be brought to the disk is gone from the cache, also where only space was
-        // missing: nobody may try it again as if it were there.
-        let lost = |error| IoError { kind: IoErrorKind::Other, ..io_error(action, path, &error) };
-        let result = completion.result.map(drop).map_err(lost);
-        tools.done(seat, token, result);
+            Kind::Background => {}
+        }
     }
 
-    /// Space was taken or given back, or not: what waited for that goes on.
-    fn resized<M>(
+    /// Takes the results of the disk threads, up to the next one of [`Self::open_to_send`], which
+    /// it returns. Call it in each turn until it returns `None`.
+    pub(crate) fn poll<M>(
+        &mut self,
+        tools: &mut Tools<'_, M>,
+    ) -> Option<((Seat, SocketId), io::Result<()>)> {
+        while let Some((queue, done)) = self.workers.next_done() {
+            self.workers.complete(queue, tools.ring, tools.now);
+            let seat = queue.owner;
+            match done {
+                Done::Outcome(token, outcome) => tools.answer(seat, token, outcome),
+                Done::Then(kind, job) => {
+                    let queue = DiskQueue { kind, ..queue };
+                    self.workers.submit(queue, Work::Job(job), tools.ring, tools.now);
+                }
+                Done::Opened(effect, result) => self.on_opened(seat, effect, result, tools),
+                Done::OpenedToSend(socket, file, result) => {
+                    let result = result.map(|opened| self.register(&file, &opened, tools.now));
+                    return Some(((seat, socket), result.map_err(|it| unsendable(&file, &it))));
+                }
+                Done::Changed(token, file, result) => {
+                    let result = result.map(|bytes| self.counters.file_written_bytes.add(bytes));
+                    self.changed((seat, token), &file, result, tools);
+                }
+                Done::Renamed(token, result, replaced) => {
+                    if let Some(replaced) = replaced {
+                        let waiting = Waiting { seat, token: Token::NONE, kind: Kind::Background };
+                        self.start(queue.disk, waiting, Operation::close(replaced), tools);
+                    }
+                    tools.done(seat, token, result);
+                }
+            }
+        }
+        if self.check_at <= tools.now {
+            self.check_disks(tools.now);
+        }
+        None
+    }
+
+    fn check_disks(&mut self, now: Instant) {
+        self.check_at = now + CHECK_INTERVAL;
+        if let Some((waited, Some(disk))) = self.workers.queues.find_slow(self.slow_disk, now)
+            && waited >= STALL_WARNING
+            && self.warn_at <= now
+        {
+            self.warn_at = now + STALL_WARNING;
+            let directory = self.workers.queues.path_of(disk).display();
+            let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
+            tracing::warn!(%directory, waited_ms, "file operations are not completing");
+        }
+    }
+
+    fn on_opened<M>(
         &mut self,
         seat: Seat,
-        token: Token,
+        effect: FileEffect<Token>,
+        result: io::Result<Opened>,
+        tools: &mut Tools<'_, M>,
+    ) {
+        let file = file_of(&effect).expect("the effect is on a file").clone();
+        self.busy_mut(&file).is_blocked = false;
+        let opened = match result {
+            Ok(opened) => opened,
+            Err(error) => {
+                fail(seat, &effect, &error, tools);
+                return self.release(&file, None, tools);
+            }
+        };
+        self.register(&file, &opened, tools.now);
+        match effect {
+            // Opening has just created the file, typically.
+            FileEffect::Truncate { token, length: 0, .. } if opened.is_unallocated => {
+                tools.done(seat, token, Ok(()));
+            }
+            effect => self.perform_on(Arc::clone(&opened.handle), seat, effect, tools),
+        }
+        self.release(&file, Some(&opened.handle), tools);
+    }
+
+    fn changed<M>(
+        &mut self,
+        (seat, token): (Seat, Token),
         file: &FileRef,
         result: IoResult<()>,
         tools: &mut Tools<'_, M>,
     ) {
         tools.done(seat, token, result);
-        if let Some(busy) = self.busy.get_mut(&file.identity()) {
-            busy.is_resizing = false;
-        }
-        self.release_behind(file.identity(), tools);
+        self.busy_mut(file).is_blocked = false;
+        self.release(file, None, tools);
     }
 
-    fn read_completed<M>(
+    /// Performs the effects on a file that no longer have to wait, on `open` if that is given.
+    fn release<M>(
         &mut self,
-        waiting: Waiting,
-        completion: Completion<Purpose>,
+        file: &FileRef,
+        open: Option<&Arc<OpenFile>>,
         tools: &mut Tools<'_, M>,
     ) {
-        let Kind::Read { file, .. } = &waiting.kind else {
-            unreachable!("only reads are continued");
-        };
-        let buffer = completion.buffer.unwrap_or_default();
-        let outcome = match completion.result {
-            // The file ends here.
-            Ok(0) => {
-                self.counters.file_read_bytes.add(buffer.len() as u64);
-                Ok(buffer.freeze())
-            }
-            Ok(_) => return self.read_on(waiting, buffer, tools),
-            Err(error) => Err(io_error("read from", file.path().display(), &error)),
-        };
-        tools.answer(waiting.seat, waiting.token, FileOutcome::Read(outcome));
-    }
-
-    /// A read by the ring is over: what waited behind it goes on.
-    fn release<M>(&mut self, identity: usize, name: Token, tools: &mut Tools<'_, M>) {
-        let Some(busy) = self.busy.get_mut(&identity) else { return };
-        busy.reads.retain(|(other, _)| *other != name);
-        self.release_behind(identity, tools);
-    }
-
-    /// Performs what waited behind other effects on a file, as far as it has to wait no more.
-    fn release_behind<M>(&mut self, identity: usize, tools: &mut Tools<'_, M>) {
-        while let Some(busy) = self.busy.get_mut(&identity)
-            && !busy.is_starved
-            && let Some((_, effect)) = busy.behind.front()
-            && !busy.holds(effect)
-            && let Some((seat, effect)) = busy.behind.pop_front()
-        {
-            self.perform_now(seat, effect, tools);
-        }
-        let is_idle = |busy: &Busy| busy.reads.is_empty() && !busy.is_resizing && !busy.is_starved;
-        if self.busy.get(&identity).is_some_and(is_idle) {
-            self.busy.remove(&identity);
-        }
-    }
-
-    fn open(&mut self, file: &FileRef, create: bool, now: Instant) -> io::Result<Arc<OpenFile>> {
-        let mut opened = false;
-        let handle = self.with_room(|files| {
-            file.handle_or_open(|path| {
-                opened = true;
-                let mut open = OpenFile::open(path, create, &files.open_count)?;
-                open.set_disk(files.queues.disk_of(path));
-                open.read_nothing_ahead();
-                Ok(Arc::new(open) as _)
-            })
-        })?;
-        let open: Arc<OpenFile> =
-            handle.downcast().expect("this driver alone puts handles into files");
-        open.touch(now.as_nanos());
-        if opened {
-            self.opened.push(file.downgrade());
-            if self.open_count.load(Ordering::Relaxed) > self.open_files_max {
-                self.close_idlest();
+        while let Some((seat, effect)) = self.busy_mut(file).next_ready() {
+            match open {
+                Some(open) => self.perform_on(Arc::clone(open), seat, effect, tools),
+                None => self.open_and_perform(seat, effect, tools),
             }
         }
-        Ok(open)
-    }
-
-    /// Calls `open`; when no descriptor is left, once more after idle files were closed.
-    fn with_room<R>(&mut self, mut open: impl FnMut(&Self) -> io::Result<R>) -> io::Result<R> {
-        match open(self) {
-            Err(error) if io_error("", "", &error).kind == IoErrorKind::TooManyFiles => {
-                self.close_idlest();
-                open(self)
-            }
-            result => result,
+        if self.busy_mut(file).is_idle() {
+            self.busy.remove(&file.identity());
         }
     }
+}
 
-    /// Closes a quarter of the files that this core has opened: those that were used last the
-    /// longest ago. One in use stays open until that use ends.
+/// Descriptors.
+impl Files {
+    /// Opens the file of a slice that a connection is to send next. [`Self::poll`] has the result.
+    pub(crate) fn open_to_send(
+        &mut self,
+        (seat, socket): (Seat, SocketId),
+        file: FileRef,
+        ring: &mut Ring<Purpose>,
+        now: Instant,
+    ) {
+        let (queue, open) = self.prepare_open(seat, &file, false);
+        let job: Job = Box::new(move |shared| {
+            let result = open.perform(&file, shared);
+            Done::OpenedToSend(socket, file, result)
+        });
+        self.workers.submit(queue, Work::Job(job), ring, now);
+    }
+
+    /// The open file for a queued slice to hold, so that the send survives the file's removal.
+    /// `None` if it is not open, and once half of the node's open file limit is in use: responses
+    /// that nobody reads must not take the descriptors that everything else needs.
+    pub(crate) fn pin(&self, file: &FileRef, now: Instant) -> Option<Arc<OpenFile>> {
+        if self.open_count.load(Ordering::Relaxed) >= self.open_files_max / 2 {
+            return None;
+        }
+        // An error is reported when the slice is sent.
+        handle_to_send(file, now).ok().flatten()
+    }
+
+    /// Closes the least recently used quarter of the files that this core has opened. One in use
+    /// stays open until that use ends.
     pub(crate) fn close_idlest(&mut self) {
         let mut open: Vec<(u64, FileRef)> = self
             .opened
@@ -819,34 +561,79 @@ impl Files {
         }
         self.opened.extend(open.iter().map(|(_, file)| file.downgrade()));
     }
-}
 
-impl Busy {
-    /// Whether the effect has to wait: it would stand still, or change what a read under way is to
-    /// return.
-    fn holds(&self, effect: &FileEffect<Token>) -> bool {
-        if self.is_resizing {
-            return true;
+    fn prepare_open(&mut self, seat: Seat, file: &FileRef, create: bool) -> (DiskQueue, Open) {
+        let queue = self.workers.queues.queue_of(seat, &file.path(), QueueKind::Names);
+        (queue, Open { create, disk: queue.disk, closes: self.workers.closes(queue) })
+    }
+
+    fn register(&mut self, file: &FileRef, opened: &Opened, now: Instant) {
+        opened.handle.touch(now.as_nanos());
+        if !opened.is_new {
+            return;
         }
-        let changed = match effect {
-            FileEffect::Write { position, parts, .. } => {
-                let bytes: u64 = parts.iter().map(|part| part.len() as u64).sum();
-                *position..*position + bytes
-            }
-            FileEffect::Truncate { length, .. } => *length..u64::MAX,
-            _ => return false,
-        };
-        self.reads.iter().any(|(_, read)| read.start < changed.end && changed.start < read.end)
+        if self.open_count.load(Ordering::Relaxed) > self.open_files_max {
+            self.close_idlest();
+        }
+        if self.opened.len() == self.opened.capacity() {
+            // Each checkpoint leaves an entry, which would otherwise stay until the limit is hit.
+            self.opened.retain(|weak| weak.upgrade().is_some());
+            self.opened.reserve(self.opened.len());
+        }
+        self.opened.push(file.downgrade());
     }
 }
 
-/// Whether no descriptor was left, also after idle files were closed.
-fn is_starved<R>(result: &IoResult<R>) -> bool {
-    result.as_ref().is_err_and(is_starved_by)
+/// The open file of a slice that is sent now, or `None` if it must be opened first.
+///
+/// # Errors
+/// It was revoked.
+pub(crate) fn handle_to_send(file: &FileRef, now: Instant) -> io::Result<Option<Arc<OpenFile>>> {
+    let open = handle(file, now);
+    if file.is_revoked() {
+        return Err(unsendable(file, &io::Error::other("the file was deleted or replaced")));
+    }
+    Ok(open)
 }
 
-fn is_starved_by(error: &IoError) -> bool {
-    error.kind == IoErrorKind::TooManyFiles
+fn unsendable(file: &FileRef, error: &io::Error) -> io::Error {
+    io::Error::other(io_error(READ, file.path().display(), error))
+}
+
+fn handle(file: &FileRef, now: Instant) -> Option<Arc<OpenFile>> {
+    let open: Arc<OpenFile> = file.handle()?.downcast().expect("only this driver opens files");
+    open.touch(now.as_nanos());
+    Some(open)
+}
+
+/// Shortens a range to end at a page boundary, since an append would wait for the write-back of a
+/// partial last page. `None` if nothing is left.
+fn whole_pages(position: u64, length: u32) -> Option<u32> {
+    let end = uring::page_start(position + u64::from(length));
+    (end > position).then(|| (end - position) as u32)
+}
+
+/// Ends an effect whose file cannot be opened for it.
+fn fail<M>(seat: Seat, effect: &FileEffect<Token>, error: &io::Error, tools: &mut Tools<'_, M>) {
+    let (token, file, action) = match effect {
+        FileEffect::Read { token, file, .. } => {
+            let result = Err(io_error(READ, file.path().display(), error));
+            return tools.answer(seat, *token, FileOutcome::Read(result));
+        }
+        FileEffect::Write { token, file, .. } => (token, file, WRITE),
+        FileEffect::Sync { token, file } => (token, file, SYNC),
+        FileEffect::WriteBack { token, file, .. } => (token, file, WRITE_BACK),
+        FileEffect::Allocate { token, file, .. } => (token, file, ALLOCATE),
+        FileEffect::Truncate { token, file, .. } => (token, file, TRUNCATE),
+        // Advice has no outcome.
+        _ => return,
+    };
+    tools.done(seat, *token, Err(io_error(action, file.path().display(), error)));
+}
+
+fn creates(effect: &FileEffect<Token>) -> bool {
+    use FileEffect::{Allocate, Truncate, Write};
+    matches!(effect, Write { .. } | Allocate { .. } | Truncate { .. })
 }
 
 fn file_of(effect: &FileEffect<Token>) -> Option<&FileRef> {
@@ -856,35 +643,22 @@ fn file_of(effect: &FileEffect<Token>) -> Option<&FileRef> {
         | FileEffect::Sync { file, .. }
         | FileEffect::WriteBack { file, .. }
         | FileEffect::Allocate { file, .. }
-        | FileEffect::Truncate { file, .. } => Some(file),
+        | FileEffect::Truncate { file, .. }
+        | FileEffect::Advise { file, .. } => Some(file),
         _ => None,
     }
 }
 
-#[allow(clippy::disallowed_methods)] // This crate is what performs the effects.
-fn open_directory(directory: &Path) -> io::Result<File> {
-    File::open(directory)
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// The file at a path that is about to get another one: none there, or none left to open it, is no
-/// harm.
-#[allow(clippy::disallowed_methods)] // This crate is what performs the effects.
-fn open_to_close(path: &Path) -> Option<File> {
-    File::open(path).ok()
-}
-
-#[allow(clippy::disallowed_methods)] // This crate is what performs the effects.
-fn rename(from: &Path, to: &Path, files: &[FileRef]) -> io::Result<()> {
-    std::fs::rename(from, to)?;
-    for file in files {
-        let path = file.path();
-        let Ok(below) = path.strip_prefix(from) else {
-            debug_assert!(false, "{path:?} is not under {from:?}");
-            continue;
-        };
-        // Joining an empty path would add a slash.
-        let moved = if below.as_os_str().is_empty() { to.to_owned() } else { to.join(below) };
-        file.set_path(moved);
+    #[test]
+    fn write_back_leaves_out_a_partial_last_page() {
+        // A multiple of every page size.
+        const PAGE: u32 = 64 << 10;
+        let ranges = [(0, PAGE), (10, PAGE), (10, 100), (PAGE, 100), (PAGE - 1, 2)];
+        let lengths = ranges.map(|(position, length)| whole_pages(position.into(), length));
+        assert_eq!(lengths, [Some(PAGE), Some(PAGE - 10), None, None, Some(1)]);
     }
-    Ok(())
 }

@@ -3,7 +3,8 @@
 //! [`run`] starts a thread for each core of a [`NodeSpec`], builds its machines there, and turns
 //! (see `api`) until all machines have stopped. A machine's files, sockets and messages are
 //! effects that this crate performs, each in the way that was measured to be the cheapest: what
-//! the page cache has is read, appended and sent inline, the disk is waited for in the ring.
+//! the page cache has is read, appended and sent inline, the disk is waited for in the ring or on
+//! disk threads.
 //!
 //! Depends on: `api`, `base`, `uring` (the kernel), `mesh` (between cores), `tls`. Deliberately
 //! absent: any decision, anything of Kafka, and `unsafe`.

@@ -13,11 +13,11 @@ use api::{SocketId, Token};
 use base::{Duration, Slab};
 use bytes::{Bytes, BytesMut};
 use uring::{Bell, ChunkPool, Completion, Listener, Operation, OperationId, Ring, Socket};
-use uring::{DiskQueue, SocketBuffers, io_error};
+use uring::{DiskQueue, QueueKind, SocketBuffers, io_error};
 
 use crate::connection::{Connection, Sending, Stage};
 use crate::counters::Counters;
-use crate::files::{DESCRIPTOR_RETRY, Files};
+use crate::files::Files;
 use crate::links::{HandedOver, Moved};
 use crate::lookups::{Lookups, Wanted};
 use crate::purpose::{Next, Purpose, Seat};
@@ -65,8 +65,6 @@ pub(crate) struct Network {
     to_send_files: VecDeque<(Seat, SocketId)>,
     /// Received into, and copied from, while slices pin all chunks.
     scratch: BytesMut,
-    /// Those whose next part is a file that found no descriptor, and when each tries again.
-    to_reopen: VecDeque<(Instant, Seat, SocketId)>,
     counters: Arc<Counters>,
 }
 
@@ -100,7 +98,6 @@ impl Network {
             to_send: VecDeque::new(),
             to_send_files: VecDeque::new(),
             scratch: BytesMut::new(),
-            to_reopen: VecDeque::new(),
             counters,
         }
     }
@@ -113,13 +110,7 @@ impl Network {
     /// When it must look again by itself, if at all.
     pub(crate) fn look_again_at(&self) -> Instant {
         let paused = self.listening.iter().filter_map(|listening| listening.paused_until).min();
-        let reopen = self.to_reopen.front().map(|(at, ..)| *at);
-        paused
-            .into_iter()
-            .chain(reopen)
-            .chain(self.tls.next_deadline())
-            .min()
-            .unwrap_or(Instant::FAR_FUTURE)
+        paused.into_iter().chain(self.tls.next_deadline()).min().unwrap_or(Instant::FAR_FUTURE)
     }
 
     /// Performs an effect of the machine at `seat`, but for handing over, which crosses cores.
@@ -680,11 +671,23 @@ impl Network {
         }
     }
 
+    /// The file that is to be sent next is open now.
+    pub(crate) fn opened<M>(
+        &mut self,
+        (seat, socket): (Seat, SocketId),
+        result: io::Result<()>,
+        tools: &mut Tools<'_, M>,
+    ) {
+        let Some(connection) = self.connection(seat, socket) else { return };
+        connection.sending = Sending::Ready;
+        match result {
+            Ok(()) => self.list_to_send(seat, socket),
+            Err(error) => self.fail(seat, socket, "write to", &error, tools),
+        }
+    }
+
     /// Sends: first what is in memory, then files, within the bytes of one turn.
     pub(crate) fn send<M>(&mut self, files: &mut Files, tools: &mut Tools<'_, M>) {
-        while let Some((_, seat, socket)) = self.to_reopen.pop_front_if(|it| it.0 <= tools.now) {
-            self.to_send_files.push_back((seat, socket));
-        }
         while let Some((seat, socket)) = self.to_send.pop_front() {
             self.send_on(seat, socket, 0, files, tools);
         }
@@ -717,7 +720,7 @@ impl Network {
             return 0;
         }
         let (counters, now) = (&*self.counters, tools.now);
-        let mut budget = Budget { file_bytes, sent_bytes: 0, counters, files, now };
+        let mut budget = Budget { file_bytes, sent_bytes: 0, counters, now };
         let result = connection.queue.send(
             &connection.socket,
             &mut connection.transport,
@@ -743,12 +746,12 @@ impl Network {
                 connection.listed_to_send = true;
                 self.to_send_files.push_back((seat, socket));
             }
-            Ok(Stopped::NoDescriptor) => {
-                connection.listed_to_send = true;
-                self.to_reopen.push_back((now + DESCRIPTOR_RETRY, seat, socket));
+            Ok(Stopped::Unopened(file)) => {
+                files.open_to_send((seat, socket), file, tools.ring, now);
+                connection.sending = Sending::Warming;
             }
             Ok(Stopped::Cold { disk, read, ahead }) => {
-                let queue = DiskQueue { owner: seat, disk, is_read: true };
+                let queue = DiskQueue { owner: seat, disk, kind: QueueKind::Reads };
                 tools.ring.start_in(queue, read, Purpose::Warmed(seat, socket));
                 if let Some(ahead) = ahead {
                     tools.ring.start_in(queue, ahead, Purpose::Nobody);

@@ -11,7 +11,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use uring::{OpenFile, Operation, Residency, Socket};
 
 use crate::counters::Counters;
-use crate::files::Files;
+use crate::files::handle_to_send;
 use crate::tls_stream::{BATCH_BYTES, Batch, RECORD_BYTES, TlsBuffers, TlsStream};
 use crate::transport::Transport;
 
@@ -45,10 +45,11 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    fn open(&self, budget: &mut Budget<'_>) -> io::Result<Option<Arc<OpenFile>>> {
+    /// The open file, or else the one that must be opened.
+    fn handle(&self, now: Instant) -> io::Result<Result<Arc<OpenFile>, &FileRef>> {
         match self {
-            Self::Pinned(open) => Ok(Some(Arc::clone(open))),
-            Self::Named(file) => budget.files.open_to_send(file, budget.now),
+            Self::Pinned(open) => Ok(Ok(Arc::clone(open))),
+            Self::Named(file) => Ok(handle_to_send(file, now)?.ok_or(file)),
         }
     }
 }
@@ -61,6 +62,8 @@ pub(crate) struct SendQueue {
     resident_until: u64,
     /// Up to here the disk was asked to read ahead.
     asked_until: u64,
+    /// The last cold range was of a remote file, where `sendfile` may wait even for cached pages.
+    is_remote: bool,
 }
 
 /// Where sending stopped.
@@ -72,8 +75,8 @@ pub(crate) enum Stopped {
     Blocked,
     /// This turn has no bytes left for files and encryption.
     FileTurn,
-    /// The next part is a file, and the process has no descriptor left to open it.
-    NoDescriptor,
+    /// The next part is of this file, which is not open.
+    Unopened(FileRef),
     /// `read` must complete first. Nobody waits for `ahead`. Both go to `disk`.
     Cold { disk: Option<usize>, read: Operation, ahead: Option<Operation> },
 }
@@ -85,7 +88,6 @@ pub(crate) struct Budget<'a> {
     /// How many bytes of the machine's the kernel took.
     pub(crate) sent_bytes: u64,
     pub(crate) counters: &'a Counters,
-    pub(crate) files: &'a mut Files,
     pub(crate) now: Instant,
 }
 
@@ -196,13 +198,17 @@ impl SendQueue {
         if budget.file_bytes == 0 {
             return Ok(Some(Stopped::FileTurn));
         }
-        let Some(file) = &file.open(budget)? else { return Ok(Some(Stopped::NoDescriptor)) };
+        let file = &match file.handle(budget.now)? {
+            Ok(open) => open,
+            Err(file) => return Ok(Some(Stopped::Unopened(file.clone()))),
+        };
         let mut wanted = usize::try_from(*left).unwrap_or(usize::MAX).min(budget.file_bytes);
         if self.resident_until <= *position {
             match resident_until(file, *position, *left, wanted as u64) {
                 Some(until) => self.resident_until = until,
                 None => {
                     budget.counters.cold_ranges.add(1);
+                    self.is_remote = file.is_remote();
                     return Ok(Some(cold(file, *position, wanted, &mut self.asked_until)));
                 }
             }
@@ -244,8 +250,10 @@ impl SendQueue {
         match transport {
             // Once it was read it is sent without a further look: if memory is so short that it is
             // gone again, then sending waits for the disk, but goes on.
-            Transport::Plain => self.resident_until = *position + buffer.len() as u64,
-            Transport::Handshaking(..) | Transport::Tls(..) => {
+            Transport::Plain if !self.is_remote => {
+                self.resident_until = *position + buffer.len() as u64;
+            }
+            _ => {
                 self.advance(buffer.len());
                 self.parts.push_front(Pending::Bytes(buffer.freeze()));
             }
@@ -292,8 +300,9 @@ impl SendQueue {
                     length
                 }
                 Pending::File { file, position, left } => {
-                    let Some(file) = &file.open(budget)? else {
-                        return Ok(Some(Stopped::NoDescriptor));
+                    let file = &match file.handle(budget.now)? {
+                        Ok(open) => open,
+                        Err(file) => return Ok(Some(Stopped::Unopened(file.clone()))),
                     };
                     let left = usize::try_from(*left).unwrap_or(usize::MAX);
                     match file.read_cached(batch.gathered(), *position, left.min(room)) {
@@ -332,6 +341,9 @@ impl SendQueue {
 /// Up to where the page cache has what comes next, if that is at least `wanted` bytes. It asks
 /// about a large window first, so that a cached file is asked about once a megabyte.
 fn resident_until(file: &OpenFile, position: u64, left: u64, wanted: u64) -> Option<u64> {
+    if file.is_remote() {
+        return None;
+    }
     let window = left.min(RESIDENT_WINDOW_BYTES).max(wanted);
     if file.residency(position, window) == Residency::Resident {
         return Some(position + window);

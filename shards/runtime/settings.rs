@@ -30,6 +30,9 @@ pub struct Settings {
     pub send_file_turn_bytes: usize,
     /// Directories that may be on disks of their own. A slow one does not delay the others.
     pub disks: Vec<std::path::PathBuf>,
+    /// A disk that completes nothing for this long, or holds an inline write for a fifth of it, is
+    /// slow: disk threads take over its writes.
+    pub slow_disk: Duration,
     /// What a core does when it has nothing to do.
     pub spin: Spin,
     /// Without them, every TLS connection fails.
@@ -57,6 +60,7 @@ impl Default for Settings {
             receive_bytes_max: 16 << 20,
             send_file_turn_bytes: 256 << 10,
             disks: Vec::new(),
+            slow_disk: Duration::from_millis(100),
             spin: Spin::Adaptive,
             tls: None,
             handshake_timeout: Duration::from_secs(10),

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use base::Duration;
 use mesh::SleepFlag;
 use uring::{Bell, OpenCount, RingHandle};
 
@@ -63,8 +64,10 @@ pub(crate) struct Shared {
     clock: Clock,
     open_count: OpenCount,
     open_files_max: usize,
-    /// How often a core found no descriptor.
+    /// How often a disk thread found no descriptor.
     descriptors_wanted: AtomicU64,
+    /// When that may be logged again, in nanoseconds.
+    warn_of_descriptors_at: AtomicU64,
 }
 
 struct SharedThread {
@@ -108,6 +111,7 @@ impl Shared {
             open_count: OpenCount::default(),
             open_files_max,
             descriptors_wanted: AtomicU64::new(0),
+            warn_of_descriptors_at: AtomicU64::new(0),
         })
     }
 
@@ -174,7 +178,17 @@ impl Shared {
         self.ring_all();
     }
 
-    /// How often a core has asked for that.
+    /// Limits the warnings about that to one in ten seconds.
+    pub(crate) fn may_warn_of_descriptors(&self) -> bool {
+        let now = self.clock.mono();
+        let next = (now + Duration::from_secs(10)).as_nanos();
+        let update = |at| (at <= now.as_nanos()).then_some(next);
+        self.warn_of_descriptors_at
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, update)
+            .is_ok()
+    }
+
+    /// How often a thread has asked for that.
     pub(crate) fn descriptors_wanted(&self) -> u64 {
         self.descriptors_wanted.load(Ordering::Relaxed)
     }

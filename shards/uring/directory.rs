@@ -1,4 +1,4 @@
-//! Directories, locks and the size of a file system: short calls that are made inline.
+//! Directories, locks and the size of a file system: calls that may wait for the disk.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
@@ -49,6 +49,20 @@ pub fn list(directory: &Path) -> io::Result<Vec<DirectoryEntry>> {
 /// Not there, no directory, not permitted.
 pub fn list_names(directory: &Path) -> io::Result<Vec<OsString>> {
     fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name())).collect()
+}
+
+/// Removes a file, or a directory with its content, without following links. A missing one is a
+/// success. The space of a file that is not open is free when this returns.
+///
+/// # Errors
+/// Not permitted, or too many open files.
+pub fn remove(path: &Path) -> io::Result<()> {
+    let result = match rustix::fs::unlink(path).map_err(io::Error::from) {
+        Err(error) if error.kind() == io::ErrorKind::IsADirectory => fs::remove_dir_all(path),
+        result => result,
+    };
+    result
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 /// Makes a directory and those above it. One that is there is a success.
@@ -129,6 +143,10 @@ mod tests {
         let mut names = list_names(root).expect("lists");
         names.sort();
         assert_eq!(names, ["a", "b", "c"]);
+        for name in ["a", "b", "missing"] {
+            remove(&root.join(name)).expect("removes");
+        }
+        assert_eq!(list(root).expect("lists"), entries[2..]);
         assert_eq!(list(&root.join("d")).expect_err("not there").kind(), io::ErrorKind::NotFound);
     }
 

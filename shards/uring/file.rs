@@ -1,7 +1,8 @@
-//! Open files: the calls that are made inline because they do not wait for the disk.
+//! Open files, and what tells whether a call on one may wait for the disk.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
+use std::mem::ManuallyDrop;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -9,9 +10,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use bytes::{Bytes, BytesMut};
-use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
+use rustix::fs::{Advice, FallocateFlags, OFlags, fadvise, fallocate, fcntl_setfl, fstatfs};
 
 use crate::error::{checked, retry};
+use crate::pool::{JobQueue, is_disk_thread};
 
 /// How many pieces of memory one write takes (`IOV_MAX` of Linux). Their vectors take 16 KB of the
 /// stack.
@@ -30,15 +32,25 @@ static PAGE_BYTES: LazyLock<u64> = LazyLock::new(|| {
 /// read ahead is read in pieces of at least this size.
 const LOOK_BYTES: u64 = 64 << 10;
 
+/// The `statfs` types of FUSE, NFS, SMB (three versions), Ceph and 9P. A write or `fstat` there can
+/// wait for a server.
+const REMOTE_FILE_SYSTEMS: [u32; 7] =
+    [0x6573_5546, 0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400, 0x0102_1997];
+
 /// Counts the files that are open, over all threads of a node.
 pub type OpenCount = Arc<AtomicUsize>;
 
 /// An open file. It is closed when the last use of it ends.
 #[derive(Debug)]
 pub struct OpenFile {
-    file: File,
+    file: ManuallyDrop<File>,
     writable: bool,
+    is_remote: bool,
     disk: Option<usize>,
+    /// Where it is closed, unless a disk thread drops it.
+    closes: Option<JobQueue>,
+    /// When it was last written, by the clock of `used_at`; 0 if it never was.
+    written_at: AtomicU64,
     /// When it was last used, by a clock of the driver's choice.
     used_at: AtomicU64,
     count: OpenCount,
@@ -69,12 +81,36 @@ impl OpenFile {
         };
         count.fetch_add(1, Ordering::Relaxed);
         let (used_at, count) = (AtomicU64::new(0), Arc::clone(count));
-        Ok(Self { file, writable, disk: None, used_at, count })
+        let is_remote =
+            !fstatfs(&file).is_ok_and(|it| !REMOTE_FILE_SYSTEMS.contains(&(it.f_type as u32)));
+        // Otherwise the first read after each write updates the inode, which can wait for the
+        // journal. Only the file's owner may turn that off.
+        let _ = fcntl_setfl(&file, OFlags::NOATIME);
+        let (file, written_at) = (ManuallyDrop::new(file), AtomicU64::new(0));
+        Ok(Self { file, writable, is_remote, disk: None, closes: None, written_at, used_at, count })
     }
 
-    /// Records which disk it is on, by the caller's numbering.
-    pub fn set_disk(&mut self, disk: Option<usize>) {
-        self.disk = disk;
+    /// Records which disk it is on, by the caller's numbering, and the queue that closes it:
+    /// closing can flush the file, or free the space of a removed one.
+    pub fn set_disk(&mut self, disk: Option<usize>, closes: JobQueue) {
+        (self.disk, self.closes) = (disk, Some(closes));
+    }
+
+    /// Whether its file system may wait for a server even if the file is cached.
+    pub fn is_remote(&self) -> bool {
+        self.is_remote
+    }
+
+    /// Notes that it is written now. Returns when it last was, if ever.
+    pub fn touch_written(&self, now: u64) -> Option<u64> {
+        let before = self.written_at.load(Ordering::Relaxed);
+        self.written_at.store(now, Ordering::Relaxed);
+        (before > 0).then_some(before)
+    }
+
+    /// Whether a write at `position` would first read the start of its page from the disk.
+    pub fn lacks_page_at(&self, position: u64) -> bool {
+        page_start(position) < position && self.residency(position - 1, 1) == Residency::Cold
     }
 
     /// The disk that was recorded for it.
@@ -88,7 +124,7 @@ impl OpenFile {
     /// 14 ms.
     pub fn read_nothing_ahead(&self) {
         // Without the advice everything works as well.
-        let _ = fadvise(&self.file, 0, None, Advice::Random);
+        let _ = fadvise(&*self.file, 0, None, Advice::Random);
     }
 
     /// Whether it can be written.
@@ -196,7 +232,7 @@ impl OpenFile {
             while !rest.is_empty() {
                 let offset = position + written;
                 file_offset(offset)?;
-                let taken = retry(|| rustix::io::pwritev(&self.file, rest, offset))?;
+                let taken = retry(|| rustix::io::pwritev(&*self.file, rest, offset))?;
                 if taken == 0 {
                     return Err(io::ErrorKind::WriteZero.into());
                 }
@@ -214,7 +250,7 @@ impl OpenFile {
     pub fn allocate(&self, position: u64, length: u64) -> io::Result<()> {
         self.check_writable()?;
         file_offset(position.max(length))?;
-        match retry(|| fallocate(&self.file, FallocateFlags::KEEP_SIZE, position, length)) {
+        match retry(|| fallocate(&*self.file, FallocateFlags::KEEP_SIZE, position, length)) {
             Err(error) if error.raw_os_error() != Some(libc::EOPNOTSUPP) => Err(error),
             _ => Ok(()),
         }
@@ -280,6 +316,12 @@ impl OpenFile {
 impl Drop for OpenFile {
     fn drop(&mut self) {
         self.count.fetch_sub(1, Ordering::Relaxed);
+        // SAFETY: the field is not used again.
+        let file = unsafe { ManuallyDrop::take(&mut self.file) };
+        match &self.closes {
+            Some(closes) if !is_disk_thread() => closes.submit(Box::new(move || drop(file))),
+            _ => drop(file),
+        }
     }
 }
 
@@ -287,6 +329,11 @@ impl AsFd for OpenFile {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.file.as_fd()
     }
+}
+
+/// The start of the page that holds a position.
+pub fn page_start(position: u64) -> u64 {
+    position - position % *PAGE_BYTES
 }
 
 /// The position in a file as the kernel takes it.
@@ -362,7 +409,7 @@ mod tests {
         file.write(&[Bytes::from(vec![1; 1 << 20])], 0).expect("writes");
         assert_eq!(file.residency(0, 1 << 20), Residency::Resident);
         file.file.sync_all().expect("synced");
-        fadvise(&file.file, 0, None, Advice::DontNeed).expect("evicts");
+        fadvise(&*file.file, 0, None, Advice::DontNeed).expect("evicts");
         assert_eq!(file.residency(5_000, 1 << 19), Residency::Cold);
         // The kernel drops what it can: single pages may stay. And it starts to read what it lacks:
         // a fast disk may have finished that before the kernel checks again.
@@ -386,13 +433,13 @@ mod tests {
         let file = open(&directory.path().join("f"), true).expect("opens");
         file.write(&[Bytes::from(vec![1; 2 * HALF as usize])], 0).expect("writes");
         file.file.sync_all().expect("synced");
-        fadvise(&file.file, 0, None, Advice::DontNeed).expect("evicts");
+        fadvise(&*file.file, 0, None, Advice::DontNeed).expect("evicts");
         file.read_nothing_ahead();
         // An older kernel cannot tell; of the rest, single pages may have stayed.
         let Ok(before) = file.cached_pages(HALF, HALF) else { return };
         let mut page = vec![0; *PAGE_BYTES as usize];
         for position in (0..HALF).step_by(*PAGE_BYTES as usize) {
-            std::os::unix::fs::FileExt::read_exact_at(&file.file, &mut page, position)
+            std::os::unix::fs::FileExt::read_exact_at(&*file.file, &mut page, position)
                 .expect("reads");
         }
         assert!(file.cached_pages(HALF, HALF).expect("it told before") <= before);

@@ -1,6 +1,5 @@
 //! What a ring does for its thread, and what comes of it.
 
-use std::ffi::CString;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, IntoRawFd, OwnedFd, RawFd};
@@ -72,16 +71,6 @@ pub enum Operation {
         file: Arc<OpenFile>,
         /// The length in bytes.
         length: u64,
-    },
-    /// Makes creations, renames and removals in an open directory durable.
-    SyncDirectory(File),
-    /// Removes a file, or a directory that is empty. The kernel gives a large file's space back
-    /// before this completes, unless it is open.
-    Remove {
-        /// Which.
-        path: CString,
-        /// Whether it is a directory.
-        is_directory: bool,
     },
     /// Closes a descriptor on another thread: the last one of a file without a name gives its space
     /// back then, which can wait for the disk. Made by [`Operation::close`].
@@ -170,12 +159,6 @@ impl Operation {
                     .build()
             }
             Self::Truncate { file, length } => opcode::Ftruncate::new(fd(&**file), *length).build(),
-            Self::SyncDirectory(directory) => opcode::Fsync::new(fd(directory)).build(),
-            Self::Remove { path, is_directory } => {
-                let flags = if *is_directory { libc::AT_REMOVEDIR } else { 0 };
-                let here = types::Fd(libc::AT_FDCWD);
-                opcode::UnlinkAt::new(here, path.as_ptr()).flags(flags).build()
-            }
             Self::Close(descriptor) => {
                 opcode::Close::new(types::Fd(*descriptor)).build().flags(squeue::Flags::ASYNC)
             }

@@ -132,7 +132,7 @@ pub fn raise_open_files_limit() -> io::Result<()> {
     Ok(())
 }
 
-fn needed_opcodes() -> [(u8, &'static str); 11] {
+fn needed_opcodes() -> [(u8, &'static str); 10] {
     [
         (opcode::PollAdd::CODE, "POLL_ADD"),
         (opcode::AcceptMulti::CODE, "ACCEPT"),
@@ -141,7 +141,6 @@ fn needed_opcodes() -> [(u8, &'static str); 11] {
         (opcode::SyncFileRange::CODE, "SYNC_FILE_RANGE"),
         (opcode::Fallocate::CODE, "FALLOCATE"),
         (opcode::Close::CODE, "CLOSE"),
-        (opcode::UnlinkAt::CODE, "UNLINKAT"),
         (opcode::Fadvise::CODE, "FADVISE"),
         (opcode::AsyncCancel::CODE, "ASYNC_CANCEL"),
         (opcode::MsgRingData::CODE, "MSG_RING"),

@@ -14,11 +14,10 @@ use self::native::Native;
 pub(crate) use self::native::build;
 use crate::bell::Bell;
 use crate::operation::{Completion, Operation, OperationId};
+use crate::pool::{DiskQueue, END_WAIT_MAX};
 
 /// Operations under way on one ring, at most: three for each of a million connections.
 const OPERATIONS_MAX: usize = 3_000_000;
-/// How long a dropped ring waits for the operations that are still running.
-const END_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The kernel interface that performs a ring's operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,17 +57,6 @@ pub enum Wait {
     AtMost(Duration),
     /// Until there is one.
     Forever,
-}
-
-/// Names file operations that may wait for each other. On epoll each queue has its own threads.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct DiskQueue {
-    /// Which of the ring's users started them.
-    pub owner: u16,
-    /// The caller's number for the disk; none for files on no known disk.
-    pub disk: Option<usize>,
-    /// Whether they only read.
-    pub is_read: bool,
 }
 
 /// Evaluates an expression on whichever backend a ring has.

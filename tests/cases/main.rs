@@ -58,6 +58,7 @@ mod share_membership;
 mod share_state;
 mod smoke;
 mod soak;
+mod stalled_disk;
 mod start;
 mod strangers;
 mod streams_groups;

@@ -41,7 +41,7 @@ impl SendQueue {
     }
 
     /// Stops at a slice that is cold or unreadable, which the `sendfile` path then handles.
-    fn gather(&self, budget: &mut Budget<'_>) -> Option<BytesMut> {
+    fn gather(&self, budget: &Budget<'_>) -> Option<BytesMut> {
         if budget.file_bytes == 0 {
             return None;
         }
@@ -64,7 +64,7 @@ impl SendQueue {
             match part {
                 Pending::Bytes(bytes) => gathered.extend_from_slice(bytes),
                 Pending::File { file, position, .. } => {
-                    let Ok(Some(file)) = file.open(budget) else { break };
+                    let Ok(Ok(file)) = file.handle(budget.now) else { break };
                     let read = file.read_cached(&mut gathered, *position, length_of(part));
                     if read.ok() != Some(length_of(part)) {
                         break;

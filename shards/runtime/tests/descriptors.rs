@@ -133,10 +133,11 @@ fn no_descriptor() {
 }
 
 #[test]
-fn a_queued_slice_survives_the_removal_of_its_file_while_descriptors_are_plentiful() {
+fn a_queued_slice_survives_the_removal_of_its_open_file_while_descriptors_are_plentiful() {
     let directory = tempfile::tempdir().expect("a directory");
     let (files, content) = write_files(directory.path(), 2);
     let (node, address) = server(&files);
+    assert!(response(&connect(address, b'F')) == content, "this opens the files");
     let stream = connect(address, b'F');
     for file in &files {
         file.revoke();

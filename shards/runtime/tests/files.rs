@@ -24,6 +24,11 @@ struct Disk {
 
 impl Disk {
     fn start() -> Self {
+        // A busy test machine must not make the disk look slow.
+        Self::with_slow_disk(base::Duration::from_secs(3600))
+    }
+
+    fn with_slow_disk(slow_disk: base::Duration) -> Self {
         let (ask, asked) = told::<Vec<FileEffect<Token>>>();
         let (tell, outcomes) = told();
         // Asked every millisecond: a test has no other way into a machine than time.
@@ -36,7 +41,8 @@ impl Disk {
             }
             effects.push(api::Effect::WakeAt(now.mono + base::Duration::from_millis(1)));
         });
-        Self { node: start(vec![vec![script]], Settings::default()), ask, outcomes }
+        let settings = Settings { slow_disk, ..Settings::default() };
+        Self { node: start(vec![vec![script]], settings), ask, outcomes }
     }
 
     fn batch(&self, effects: Vec<FileEffect<Token>>) {
@@ -372,6 +378,8 @@ fn a_cold_file_is_read_by_the_ring_and_later_effects_do_not_overtake() {
 fn while_space_is_taken_or_given_back_what_comes_after_on_the_file_waits() {
     let (disk, folder) = (Disk::start(), folder());
     let [busy, other] = ["a.log", "b.log"].map(|name| FileRef::new(folder.path().join(name)));
+    // The first write of a file is never inline.
+    [&busy, &other].into_iter().for_each(|file| disk.write(file, 0, b"x").expect("writes"));
     for round in 0..20 {
         let (file, position, length) = (busy.clone(), round << 20, 4 << 20);
         let asked = vec![
@@ -393,6 +401,41 @@ fn while_space_is_taken_or_given_back_what_comes_after_on_the_file_waits() {
         assert_eq!(order[0], 4, "another file waits for nothing: {order:?}");
         assert_eq!(order[1..], [0, 1, 2, 3, 5]);
         assert_eq!(disk.read(&busy, round << 20, 10).expect("reads"), "firlly");
+    }
+    stop(disk.node);
+}
+
+#[test]
+fn writes_to_a_slow_disk_keep_their_order_on_disk_threads() {
+    // Every inline write is too slow.
+    let (disk, folder) = (Disk::with_slow_disk(base::Duration::ZERO), folder());
+    let file = FileRef::new(folder.path().join("a.log"));
+    let read = FileEffect::Read { token: TOKEN, file: file.clone(), position: 0, length: 2 };
+    let rounds = (0..200).flat_map(|round| [write(&file, 0, &[round; 2]), read.clone()]);
+    disk.batch(rounds.collect());
+    for round in 0..200 {
+        next(&disk.outcomes).1.done().expect("writes");
+        assert_eq!(next(&disk.outcomes).1.read().expect("reads"), [round; 2][..]);
+    }
+    stop(disk.node);
+}
+
+#[test]
+fn effects_on_paths_keep_their_order_with_opens() {
+    let (disk, folder) = (Disk::start(), folder());
+    let token = TOKEN;
+    for round in 0..50 {
+        let [from, to] = ["new", "renamed"].map(|it| folder.path().join(format!("{it}-{round}")));
+        let file = FileRef::new(from.join("a.log"));
+        disk.batch(vec![
+            FileEffect::MakeDirectory { token, path: from.clone() },
+            write(&file, 0, b"words"),
+            FileEffect::SyncDirectory { token, directory: from.clone() },
+            FileEffect::Rename { token, from, to: to.clone(), files: vec![file.clone()] },
+            FileEffect::Sync { token, file },
+        ]);
+        (0..5).for_each(|_| next(&disk.outcomes).1.done().expect("its path exists"));
+        assert_eq!(fs::read(to.join("a.log")).expect("is there"), b"words");
     }
     stop(disk.node);
 }
@@ -465,7 +508,7 @@ fn no_open_files() {
         FileEffect::Read { token: name(2), file: file.clone(), position: 0, length: 9 },
         FileEffect::Sync { token: name(3), file: file.clone() },
         write(&other, 0, b"other"),
-        // This one needs no descriptor: it says that all before it were tried.
+        // This one needs no descriptor.
         FileEffect::Space { token: name(4), path: folder.clone() },
     ]);
     let (first, outcome) = next(&disk.outcomes);
@@ -501,10 +544,13 @@ fn few_open_files() {
     }
     let open = fs::read_dir("/proc/self/fd").expect("a listing").count();
     assert!(open < 100, "{open} files are open");
-    // A file that nobody names any more is closed at once.
+    // A file that nobody names any more is closed, by a disk thread.
     drop(files);
     disk.read(&FileRef::new(folder.join("0.log")), 0, 1).expect("reads");
-    let open = fs::read_dir("/proc/self/fd").expect("a listing").count();
-    assert!(open < 30, "{open} files are open");
+    let deadline = std::time::Instant::now() + world::PATIENCE;
+    while fs::read_dir("/proc/self/fd").expect("a listing").count() >= 30 {
+        assert!(std::time::Instant::now() < deadline, "the files stay open");
+        std::thread::yield_now();
+    }
     stop(disk.node);
 }

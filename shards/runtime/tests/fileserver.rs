@@ -181,6 +181,9 @@ fn small_slices_are_copied_and_survive_a_full_socket() {
     std::fs::write(&path, &content).expect("writes");
     let (node, address, _events) = server(&path, false);
     let (mut stream, requests) = (connect(address), [1, 2, 3].repeat(200));
+    // The first response opens the file.
+    stream.write_all(&[1]).expect("writes");
+    expect_answer(&mut stream, 1, &content);
     for _ in 0..100 {
         stream.write_all(&[1]).expect("writes");
         assert_eq!(world::peek(&stream, 2), 2, "the header does not come alone");

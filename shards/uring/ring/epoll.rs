@@ -2,7 +2,6 @@
 
 mod blocking;
 mod poller;
-mod pool;
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,10 +14,10 @@ use rustix::event::epoll::EventFlags;
 
 use self::blocking::Outcome;
 use self::poller::Poller;
-use self::pool::DiskPool;
 use super::{DiskQueue, OPERATIONS_MAX, Wait};
 use crate::bell::Bell;
 use crate::operation::{Completion, Operation, OperationId};
+use crate::pool::DiskPool;
 
 /// Connections accepted per listener and poll. The next poll reports the listener again.
 const ACCEPTS_MAX: usize = 128;

@@ -1,5 +1,5 @@
-//! Paces the creation of logs. Directories and files are created on the shard's thread, so
-//! thousands at once would stall its requests, and their syncs would queue ahead of all others.
+//! Paces the creation of logs. Thousands at once would queue their opens and syncs ahead of those
+//! of all other logs.
 
 use std::collections::VecDeque;
 

@@ -1,35 +1,19 @@
 //! A slow disk and a slow follower, each found in its stage through the JSON API.
 
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
+use blackbox::Broker;
 use blackbox::connection::{ping, produce_result};
-use blackbox::{Broker, signal};
 use client::{Client, requests};
 
 use super::*;
+use crate::stalled_disk::Paused;
 
 const FAULTFS: &str = env!("CARGO_BIN_EXE_faultfs");
 const DISK_BYTES: u64 = 256 << 20;
 /// How long a fault lasts after the request is known to wait for it.
 const DELAY: Duration = Duration::from_millis(500);
-
-/// A process that is stopped until this is dropped.
-struct Paused(u32);
-
-impl Paused {
-    fn new(pid: u32) -> Self {
-        let paused = Self(pid);
-        signal(pid, "STOP");
-        paused
-    }
-}
-
-impl Drop for Paused {
-    fn drop(&mut self) {
-        signal(self.0, "CONT");
-    }
-}
 
 /// Sends a Produce with `acks=all` while `pid` is paused, and waits for its response.
 fn produce_while_paused(broker: &Broker, pid: u32, is_waiting: impl FnMut() -> bool) -> Client {
@@ -91,22 +75,13 @@ fn a_stalled_disk_is_in_the_append_stage() {
     assert_eq!(client.create_topic(TOPIC, 1, &[]), Some(ErrorCode::NONE));
     let batch = Batch::default().encode();
     client.retry("produce", |it| it.produce(TOPIC, 0, &batch).filter(|it| it.0 == ErrorCode::NONE));
-    // Nothing else may be on its way to the disk, or the core would wait for that instead.
-    let epochs = broker.on_disk(&format!("data/{TOPIC}-0/leader-epoch-checkpoint"));
-    await_that("the log is complete", || {
-        fs::metadata(&epochs).is_ok_and(|it| it.len() > 0) && size_bytes(admin_port) > Some(0)
-    });
+    let size = Some(batch.len() as u64);
+    await_that("the record is reported", || size_bytes(admin_port) == size);
     let [.., disk] = broker.served_disk().wrapper();
-    let is_stalled = || {
-        let metrics = get(admin_port, "/metrics").unwrap().1;
-        let age = "corelane_shard_report_age_seconds{shard=\"0\"} ";
-        let age = metrics.lines().find_map(|line| line.strip_prefix(age)).unwrap();
-        age.parse::<f64>().unwrap() >= 2.0
-    };
-    let stream = produce_while_paused(&broker, disk.parse().unwrap(), is_stalled);
+    // The size includes unwritten records, and the shard keeps reporting it.
+    let is_queued = || size_bytes(admin_port) > size;
+    let stream = produce_while_paused(&broker, disk.parse().unwrap(), is_queued);
     assert_delayed_in(admin_port, &stream, "append");
-    let node = json(admin_port, "/api/v1/node").unwrap();
-    assert!(node["threads"][0]["stalls"].as_u64() >= Some(1), "{node}");
 }
 
 #[test]

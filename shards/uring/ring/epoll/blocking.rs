@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 
 use api::Advice;
 use bytes::BytesMut;
-use rustix::fs::{self, AtFlags};
+use rustix::fs;
 
 use crate::error::{checked, retry};
 use crate::file::{OpenFile, file_offset};
@@ -35,11 +35,6 @@ pub(super) fn perform(operation: Operation) -> Outcome {
         Operation::WriteBack { file, position, length } => write_back(&file, position, length),
         Operation::Allocate { file, position, length } => file.allocate(position, length),
         Operation::Truncate { file, length } => file.truncate(length),
-        Operation::SyncDirectory(directory) => directory.sync_all(),
-        Operation::Remove { path, is_directory } => {
-            let flags = if is_directory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
-            retry(|| fs::unlinkat(fs::CWD, path.as_c_str(), flags))
-        }
         Operation::Close(descriptor) => {
             // SAFETY: `Operation::close` took the descriptor from its only owner.
             drop(unsafe { OwnedFd::from_raw_fd(descriptor) });

@@ -1,19 +1,21 @@
-//! The threads that wait for disks on behalf of one ring.
+//! The threads that wait for disks on behalf of one core.
 //!
 //! Each [`DiskQueue`] has its own threads, so a stalled disk cannot take those of another. They
-//! start on demand and exit when idle. The ring limits the number of jobs.
+//! start on demand and exit when idle. The caller limits the number of jobs.
 #![allow(clippy::disallowed_types)] // A lock is held only to push or pop a job.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
-use crate::ring::{DiskQueue, END_WAIT_MAX};
-
-/// Threads per queue: as many as the driver has syncs in flight there.
+/// How long a dropped ring or pool waits for the operations that are still running.
+pub(crate) const END_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Threads per queue, unless its jobs are sequential: the driver's limit of syncs in flight.
 const THREADS_MAX: usize = 4;
 /// A thread exits after so long without a job.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -21,8 +23,59 @@ const UNPOISONED: &str = "no job runs under the lock";
 
 type Job = Box<dyn FnOnce() + Send>;
 
-pub(super) struct DiskPool {
+/// Names file operations that may wait for each other. In a pool each has its own threads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DiskQueue {
+    /// Which of the ring's users started them.
+    pub owner: u16,
+    /// The caller's number for the disk; none for files on no known disk.
+    pub disk: Option<usize>,
+    /// What they do.
+    pub kind: QueueKind,
+}
+
+/// File operations that must not wait behind those of another kind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum QueueKind {
+    /// Syncs of files and directories.
+    #[default]
+    Syncs,
+    /// Reads, advice and queries for the free space.
+    Reads,
+    /// Writes, allocations and truncations, for which appends wait.
+    Writes,
+    /// Write-backs.
+    WriteBacks,
+    /// Calls that resolve or change a path. They run one at a time, in order.
+    Names,
+    /// Removals, which take as long as their files are large.
+    Removals,
+    /// The closing of descriptors, one at a time.
+    Closes,
+}
+
+thread_local! {
+    static IS_DISK_THREAD: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether the calling thread belongs to a [`DiskPool`], and so may wait.
+pub fn is_disk_thread() -> bool {
+    IS_DISK_THREAD.get()
+}
+
+/// Runs blocking calls. Dropping it waits briefly for the queued ones.
+#[derive(Debug)]
+pub struct DiskPool {
     groups: BTreeMap<DiskQueue, Arc<Group>>,
+    idle_timeout: Duration,
+    spawn: fn(Job) -> io::Result<()>,
+}
+
+/// One queue of a [`DiskPool`]. Any thread may submit to it, also after the pool is dropped.
+#[derive(Clone, Debug)]
+pub struct JobQueue {
+    group: Arc<Group>,
+    threads_max: usize,
     idle_timeout: Duration,
     spawn: fn(Job) -> io::Result<()>,
 }
@@ -43,6 +96,12 @@ struct State {
     is_closed: bool,
 }
 
+impl fmt::Debug for Group {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Group").finish_non_exhaustive()
+    }
+}
+
 impl Default for DiskPool {
     fn default() -> Self {
         Self { groups: BTreeMap::new(), idle_timeout: IDLE_TIMEOUT, spawn }
@@ -50,14 +109,32 @@ impl Default for DiskPool {
 }
 
 impl DiskPool {
-    /// Jobs of a queue start in order. If the queue has no thread and the process may start none,
+    /// See [`JobQueue::submit`].
+    pub fn submit(&mut self, queue: DiskQueue, job: Job) {
+        self.queue(queue).submit(job);
+    }
+
+    /// The queue with this name.
+    pub fn queue(&mut self, queue: DiskQueue) -> JobQueue {
+        let is_sequential = matches!(queue.kind, QueueKind::Names | QueueKind::Closes);
+        JobQueue {
+            group: Arc::clone(self.groups.entry(queue).or_default()),
+            threads_max: if is_sequential { 1 } else { THREADS_MAX },
+            idle_timeout: self.idle_timeout,
+            spawn: self.spawn,
+        }
+    }
+}
+
+impl JobQueue {
+    /// Jobs start in order. If the queue has no thread and the process may start none,
     /// the caller runs the job: an error would take a healthy log directory offline.
-    pub(super) fn submit(&mut self, queue: DiskQueue, job: Job) {
-        let group = self.groups.entry(queue).or_default();
+    pub fn submit(&self, job: Job) {
+        let group = &self.group;
         let mut state = group.lock();
         state.jobs.push_back(job);
         let has_idle_thread = state.jobs.len() <= state.idle_threads;
-        let needs_thread = !has_idle_thread && state.threads < THREADS_MAX;
+        let needs_thread = !has_idle_thread && state.threads < self.threads_max;
         state.threads += usize::from(needs_thread);
         drop(state);
         if has_idle_thread {
@@ -77,9 +154,10 @@ impl Drop for DiskPool {
         for (queue, group) in &self.groups {
             let mut state = group.lock();
             state.is_closed = true;
-            if queue.is_read {
-                state.jobs.clear();
-            }
+            // They are dropped without the lock, because closing a file submits a job.
+            let reads = (queue.kind == QueueKind::Reads).then(|| std::mem::take(&mut state.jobs));
+            drop(state);
+            drop(reads);
             group.has_work.notify_all();
         }
         let deadline = Instant::now() + END_WAIT_MAX;
@@ -96,6 +174,7 @@ impl Group {
     }
 
     fn work(&self, idle_timeout: Duration) {
+        IS_DISK_THREAD.set(true);
         while let Some(job) = self.next_job(idle_timeout) {
             job();
         }
@@ -167,7 +246,7 @@ mod tests {
         assert!((0..THREADS_MAX).all(|_| next() < THREADS_MAX));
         assert_eq!(pool.groups[&disk(0)].lock().threads, THREADS_MAX);
         let (other_owner, reads) =
-            (DiskQueue { owner: 1, ..disk(0) }, DiskQueue { is_read: true, ..disk(0) });
+            (DiskQueue { owner: 1, ..disk(0) }, DiskQueue { kind: QueueKind::Reads, ..disk(0) });
         for queue in [disk(1), other_owner, reads] {
             stall(&mut pool, queue, 1000, &log);
             assert_eq!(next(), 1000, "{queue:?}");

@@ -1,0 +1,181 @@
+//! The calls that may wait for a disk and have no ring operation. They run on disk threads.
+#![allow(clippy::disallowed_methods)] // This crate is what performs the effects.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::{FileEffect, FileOutcome, FileRef, IoError, IoErrorKind, IoResult, SocketId, Token};
+use uring::{JobQueue, OpenFile, QueueKind, io_error};
+
+use crate::shared::Shared;
+
+/// How long a call waits for the cores to close idle files, at first and from then on.
+const DESCRIPTOR_RETRIES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(10)];
+
+pub(super) type Job = Box<dyn FnOnce(&Shared) -> Done + Send>;
+
+/// The result of a job.
+pub(super) enum Done {
+    Outcome(Token, FileOutcome),
+    /// The effect continues with this job, in another queue of the same disk.
+    Then(QueueKind, Job),
+    /// The effect can be performed now.
+    Opened(FileEffect<Token>, io::Result<Opened>),
+    OpenedToSend(SocketId, FileRef, io::Result<Opened>),
+    /// A write or truncation has ended. The result counts the written bytes.
+    Changed(Token, FileRef, IoResult<u64>),
+    /// With the file that was replaced, which is still open.
+    Renamed(Token, IoResult<()>, Option<File>),
+}
+
+pub(super) struct Opened {
+    pub(super) handle: Arc<OpenFile>,
+    /// No other thread had opened it meanwhile.
+    pub(super) is_new: bool,
+    /// It is known to have neither content nor preallocated space.
+    pub(super) is_unallocated: bool,
+}
+
+/// How to open a file.
+pub(super) struct Open {
+    pub(super) create: bool,
+    pub(super) disk: Option<usize>,
+    pub(super) closes: JobQueue,
+}
+
+impl Open {
+    pub(super) fn perform(&self, file: &FileRef, shared: &Shared) -> io::Result<Opened> {
+        let (mut is_new, count) = (false, shared.open_count());
+        let handle = file.handle_or_open(|path| {
+            let mut open = with_descriptor(shared, || OpenFile::open(path, self.create, &count))?;
+            open.set_disk(self.disk, self.closes.clone());
+            open.read_nothing_ahead();
+            is_new = true;
+            io::Result::Ok(Arc::new(open) as _)
+        })?;
+        let handle: Arc<OpenFile> = handle.downcast().expect("only this driver opens files");
+        Ok(Opened { is_unallocated: self.create && handle.is_unallocated(), handle, is_new })
+    }
+}
+
+/// The first job of an effect on a path, the queue for it, and that path.
+pub(super) fn on_path(effect: FileEffect<Token>) -> (PathBuf, QueueKind, Job) {
+    let done = move |token, result| Done::Outcome(token, FileOutcome::Done(result));
+    let (path, job): (PathBuf, Job) = match effect {
+        FileEffect::SyncDirectory { token, directory } => {
+            (directory.clone(), Box::new(move |shared| sync_directory(token, directory, shared)))
+        }
+        FileEffect::Rename { token, from, to, files } => {
+            let path = from.clone();
+            let job = move |_: &Shared| {
+                // While it is open, the replaced file is not freed within the call.
+                let replaced = File::open(&to).ok();
+                let result = rename(&from, &to, &files).map_err(failed("rename", &from));
+                Done::Renamed(token, result, replaced)
+            };
+            (path, Box::new(job))
+        }
+        FileEffect::Remove { token, path, files } => {
+            let first = path.clone();
+            let remove = move |shared: &Shared| {
+                files.iter().for_each(FileRef::close);
+                let result = with_descriptor(shared, || uring::remove(&path));
+                done(token, result.map_err(failed("remove", &path)))
+            };
+            // It follows earlier opens and renames, but takes too long to run among them.
+            (first, Box::new(move |_| Done::Then(QueueKind::Removals, Box::new(remove))))
+        }
+        FileEffect::MakeDirectory { token, path } => {
+            let first = path.clone();
+            let job = move |_: &Shared| {
+                done(token, uring::make_directory(&path).map_err(failed("make directory", &path)))
+            };
+            (first, Box::new(job))
+        }
+        FileEffect::List { token, directory } => {
+            let path = directory.clone();
+            let job = move |shared: &Shared| {
+                let result = with_descriptor(shared, || uring::list(&directory));
+                let result = result.map_err(failed("list", &directory));
+                Done::Outcome(token, FileOutcome::Listed(result))
+            };
+            (path, Box::new(job))
+        }
+        FileEffect::Space { token, path } => {
+            let first = path.clone();
+            let job = move |_: &Shared| {
+                let result = uring::space(&path).map_err(failed("get the disk usage of", &path));
+                Done::Outcome(token, FileOutcome::Space(result))
+            };
+            return (first, QueueKind::Reads, Box::new(job));
+        }
+        other => unreachable!("{other:?} is about an open file"),
+    };
+    (path, QueueKind::Names, job)
+}
+
+/// A failed sync or write-back. Its pages are no longer dirty, even if only space was missing, so
+/// no machine may retry it.
+pub(super) fn lost(action: &'static str, path: &Path, error: &io::Error) -> IoError {
+    IoError { kind: IoErrorKind::Other, ..io_error(action, path.display(), error) }
+}
+
+fn failed(action: &'static str, path: &Path) -> impl Fn(io::Error) -> IoError {
+    move |error| io_error(action, path.display(), &error)
+}
+
+/// Opens the directory in its turn among the renames, and syncs it in another queue.
+fn sync_directory(token: Token, directory: PathBuf, shared: &Shared) -> Done {
+    let done = move |result| Done::Outcome(token, FileOutcome::Done(result));
+    match with_descriptor(shared, || File::open(&directory)) {
+        Ok(open) => {
+            let sync = move |_: &Shared| {
+                done(open.sync_all().map_err(|error| lost("sync", &directory, &error)))
+            };
+            Done::Then(QueueKind::Syncs, Box::new(sync))
+        }
+        Err(error) => done(Err(failed("sync", &directory)(error))),
+    }
+}
+
+fn rename(from: &Path, to: &Path, files: &[FileRef]) -> io::Result<()> {
+    std::fs::rename(from, to)?;
+    for file in files {
+        let path = file.path();
+        let Ok(below) = path.strip_prefix(from) else {
+            debug_assert!(false, "{path:?} is not under {from:?}");
+            continue;
+        };
+        // Joining an empty path would add a slash.
+        let moved = if below.as_os_str().is_empty() { to.to_owned() } else { to.join(below) };
+        file.set_path(moved);
+    }
+    Ok(())
+}
+
+/// Repeats `call` until the process has a descriptor for it: their lack is no fault of the disk.
+/// A core that runs a job itself, for lack of threads, cannot wait for its own files to close.
+fn with_descriptor<R>(shared: &Shared, call: impl Fn() -> io::Result<R>) -> io::Result<R> {
+    let mut delay = DESCRIPTOR_RETRIES[0];
+    loop {
+        match call() {
+            Err(error)
+                if io_error("", "", &error).kind == IoErrorKind::TooManyFiles
+                    && uring::is_disk_thread()
+                    && !shared.is_over() => {}
+            result => return result,
+        }
+        if delay == DESCRIPTOR_RETRIES[1] && shared.may_warn_of_descriptors() {
+            tracing::warn!(
+                "open file limit reached, delaying file operations; raise it with `ulimit -n` or \
+                 LimitNOFILE"
+            );
+        }
+        shared.want_descriptors();
+        std::thread::sleep(delay);
+        delay = DESCRIPTOR_RETRIES[1];
+    }
+}

@@ -1,0 +1,103 @@
+//! Keeps the effects on one file in order while some of them run on other threads.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use api::{FileEffect, IoResult, Token};
+
+use crate::purpose::Seat;
+
+/// A file with operations in flight.
+#[derive(Default)]
+pub(super) struct Busy {
+    /// The ring's reads, by operation.
+    pub(super) reads: Vec<(Token, Range<u64>)>,
+    /// It is being opened, written or resized, so every later effect waits.
+    pub(super) is_blocked: bool,
+    /// The first effect that has to wait, and all later ones.
+    behind: VecDeque<(Seat, FileEffect<Token>)>,
+    write_backs: u32,
+    /// Syncs that have succeeded beside a write-back. The kernel reports a write error to only one
+    /// of the two, so they share its result.
+    synced: Vec<(Seat, Token)>,
+}
+
+impl Busy {
+    /// Returns the effect if it may be performed now.
+    pub(super) fn admit(
+        &mut self,
+        seat: Seat,
+        effect: FileEffect<Token>,
+    ) -> Option<FileEffect<Token>> {
+        if self.behind.is_empty() && !self.holds(&effect) {
+            return Some(effect);
+        }
+        self.behind.push_back((seat, effect));
+        None
+    }
+
+    /// The oldest waiting effect, if it may be performed now.
+    pub(super) fn next_ready(&mut self) -> Option<(Seat, FileEffect<Token>)> {
+        let (_, effect) = self.behind.front()?;
+        if self.holds(effect) { None } else { self.behind.pop_front() }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.reads.is_empty() && !self.is_blocked && self.write_backs == 0
+    }
+
+    pub(super) fn on_write_back_started(&mut self) {
+        self.write_backs += 1;
+    }
+
+    /// Returns the syncs that end with this result.
+    pub(super) fn on_written_back(&mut self, result: &IoResult<()>) -> Vec<(Seat, Token)> {
+        self.write_backs -= 1;
+        let is_known = result.is_err() || self.write_backs == 0;
+        if is_known { std::mem::take(&mut self.synced) } else { Vec::new() }
+    }
+
+    /// Returns whether a successful sync must wait for [`Self::on_written_back`].
+    pub(super) fn defers_sync(&mut self, seat: Seat, token: Token) -> bool {
+        if self.write_backs > 0 {
+            self.synced.push((seat, token));
+        }
+        self.write_backs > 0
+    }
+
+    /// Whether the effect would overtake a change, or change what a read in flight returns.
+    fn holds(&self, effect: &FileEffect<Token>) -> bool {
+        if self.is_blocked {
+            return true;
+        }
+        let changed = match effect {
+            _ if self.reads.is_empty() => return false,
+            FileEffect::Write { position, parts, .. } => {
+                let bytes: u64 = parts.iter().map(|part| part.len() as u64).sum();
+                *position..*position + bytes
+            }
+            FileEffect::Truncate { length, .. } => *length..u64::MAX,
+            _ => return false,
+        };
+        self.reads.iter().any(|(_, read)| read.start < changed.end && changed.start < read.end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sync_beside_write_backs_ends_with_their_first_error_or_the_last_of_them() {
+        let sync = (0, Token::from_bits(1));
+        let failure = Err(uring::io_error("write back", "f", &std::io::Error::other("EIO")));
+        for (first, expected) in [(Ok(()), [vec![], vec![sync]]), (failure, [vec![sync], vec![]])] {
+            let mut busy = Busy::default();
+            assert!(!busy.defers_sync(sync.0, sync.1));
+            (0..2).for_each(|_| busy.on_write_back_started());
+            assert!(busy.defers_sync(sync.0, sync.1) && !busy.is_idle());
+            assert_eq!([first, Ok(())].map(|result| busy.on_written_back(&result)), expected);
+            assert!(busy.is_idle());
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Runs file operations on the ring or on disk threads, within the limits of [`DiskQueues`].
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use api::Token;
+use base::Instant;
+use uring::{Bell, DiskPool, DiskQueue, JobQueue, Operation, QueueKind, Ring};
+
+use super::jobs::{Done, Job};
+use crate::disk_queues::DiskQueues;
+use crate::purpose::Purpose;
+use crate::shared::Shared;
+
+pub(super) enum Work {
+    /// It completes with [`Purpose::File`] and this name.
+    Ring(Token, Operation),
+    /// Its result comes from [`Workers::next_done`].
+    Job(Job),
+}
+
+pub(super) struct Workers {
+    pub(super) queues: DiskQueues<Work>,
+    pool: DiskPool,
+    sender: Sender<(DiskQueue, Done)>,
+    results: Receiver<(DiskQueue, Done)>,
+    jobs_in_flight: usize,
+    /// Wakes the core.
+    bell: Arc<Bell>,
+    shared: Arc<Shared>,
+}
+
+impl Workers {
+    pub(super) fn new(queues: DiskQueues<Work>, shared: Arc<Shared>, thread: usize) -> Self {
+        let ((sender, results), bell) = (channel(), Arc::clone(shared.bell(thread)));
+        Self { queues, pool: DiskPool::default(), sender, results, jobs_in_flight: 0, bell, shared }
+    }
+
+    /// Starts the work as soon as its queue has room.
+    pub(super) fn submit(
+        &mut self,
+        queue: DiskQueue,
+        work: Work,
+        ring: &mut Ring<Purpose>,
+        now: Instant,
+    ) {
+        if let Some(work) = self.queues.admit(queue, work, now) {
+            self.start(queue, work, ring);
+        }
+    }
+
+    /// Work of this queue has ended.
+    pub(super) fn complete(&mut self, queue: DiskQueue, ring: &mut Ring<Purpose>, now: Instant) {
+        if let Some(work) = self.queues.complete(queue, now) {
+            self.start(queue, work, ring);
+        }
+    }
+
+    /// The result of a job. [`Self::complete`] must follow.
+    pub(super) fn next_done(&mut self) -> Option<(DiskQueue, Done)> {
+        if self.jobs_in_flight == 0 {
+            return None;
+        }
+        self.results.try_recv().ok().inspect(|_| self.jobs_in_flight -= 1)
+    }
+
+    /// Where the files that are opened in `queue` are closed.
+    pub(super) fn closes(&mut self, queue: DiskQueue) -> JobQueue {
+        self.pool.queue(DiskQueue { kind: QueueKind::Closes, ..queue })
+    }
+
+    fn start(&mut self, queue: DiskQueue, work: Work, ring: &mut Ring<Purpose>) {
+        match work {
+            Work::Ring(name, operation) => {
+                ring.start_in(queue, operation, Purpose::File(name));
+            }
+            Work::Job(job) => {
+                self.jobs_in_flight += 1;
+                let (sender, bell) = (self.sender.clone(), Arc::clone(&self.bell));
+                let shared = Arc::clone(&self.shared);
+                let run = move || {
+                    // The core may have ended meanwhile.
+                    let _ = sender.send((queue, job(&shared)));
+                    bell.ring();
+                };
+                self.pool.submit(queue, Box::new(run));
+            }
+        }
+    }
+}
