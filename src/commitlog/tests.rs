@@ -595,7 +595,7 @@ fn forty_mebibytes() -> LogConfig {
 fn a_rolled_segment_is_written_back_in_chunks_before_sealing() {
     let mut bench = Bench::create(forty_mebibytes());
     append_mebibytes(&mut bench, 40);
-    assert_eq!(write_backs(&bench), [], "the kernel does it, there is no hurry");
+    assert_eq!(write_backs(&bench), [], "the owner has requested none");
     let rolled = bench.log.size_bytes();
     append_mebibytes(&mut bench, 10);
     for portion in 0..rolled.div_ceil(2 * MIB) {
@@ -607,7 +607,7 @@ fn a_rolled_segment_is_written_back_in_chunks_before_sealing() {
     }
     append_mebibytes(&mut bench, 1);
     assert!(bench.log.recovery_point() > Offset(0), "it is sealed");
-    assert_eq!(write_backs(&bench), [], "and the next one is left to the kernel");
+    assert_eq!(write_backs(&bench), [], "the next segment waits for a request");
 }
 
 #[test]

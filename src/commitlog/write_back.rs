@@ -1,9 +1,8 @@
 //! Counts a log's dirty bytes and writes them back, without the guarantees of a sync.
 //!
-//! Write-back runs before a rolled segment is sealed, and when the log directory has too many dirty
-//! bytes. It proceeds in small chunks, one at a time, because the thread that writes pages back
-//! competes with the shards for a core: syncing a whole segment takes about 100 ms. Everything else
-//! is left to the kernel, which writes it after 30 s.
+//! Write-back runs when the log's owner requests it, and before a rolled segment is sealed. It
+//! proceeds in small chunks, one at a time, because the thread that writes pages back competes with
+//! the shards for a core, and a sync of another file waits for the chunks in the disk's queue.
 
 use api::FileEffect;
 use base::Offset;

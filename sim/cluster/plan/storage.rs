@@ -4,6 +4,7 @@ use base::Random;
 use fakeworld::FaultPlan;
 
 use super::{Focus, Plan};
+use crate::cluster::limits::pick;
 use crate::node::{NodeLimits, NodeSpec};
 use crate::terms::{FIRST_DIRECTORY, SECOND_DIRECTORY};
 
@@ -21,10 +22,14 @@ impl Plan {
             data_shards,
             cores: usize::from(data_shards).max(1),
         };
+        // With a tiny cap, even these small logs are written back as they grow.
+        let default = NodeLimits::default();
+        let caps = [1, 512 << 10, default.dirty_bytes_max];
+        let dirty_bytes_max = pick(&mut random.fork("write-back"), &caps);
         Self {
             members: data_shards.iter().copied().chain([0]).map(member).collect(),
             faults,
-            limits: NodeLimits::default(),
+            limits: NodeLimits { dirty_bytes_max, ..default },
             directories: &[FIRST_DIRECTORY, SECOND_DIRECTORY],
             settings,
             ..Self::draw(random, Focus::Storage)

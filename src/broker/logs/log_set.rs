@@ -283,7 +283,7 @@ impl LogSet {
             submit(cx, token, &mut self.new_effects);
         }
         self.unflushed.clear();
-        self.write_back.start_due(|token| {
+        self.write_back.start_due(cx.now.mono, |token| {
             let Some(log) = self.logs.get_mut(token) else { return false };
             log.write_back(&mut self.new_effects);
             submit(cx, token, &mut self.new_effects);

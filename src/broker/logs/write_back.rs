@@ -1,9 +1,12 @@
-//! Disk backpressure. Dirty bytes are capped per log directory: write-back starts at half the cap,
-//! and appends wait at the cap.
+//! Paces write-back, and applies disk backpressure (decision 0046).
+//!
+//! A log is written back as it grows, so that the disk gets a steady stream instead of bursts. If
+//! the disk falls behind, dirty bytes are capped per log directory: from half the cap on every
+//! dirty log is written back, and at the cap appends wait.
 
 use std::collections::VecDeque;
 
-use base::{SortedMap, SortedSet, Token};
+use base::{Duration, Instant, SortedMap, SortedSet, Token};
 
 use super::table::LogTable;
 
@@ -11,6 +14,13 @@ use super::table::LogTable;
 const DIRTY_BYTES_PER_SHARD_MIN: u64 = 32 << 20;
 /// Concurrent write-backs per directory. Few, so that the disk gets long sequential runs.
 const WRITE_BACKS_MAX: usize = 4;
+/// A log with this many dirty bytes is written back at once.
+const RUN_BYTES: u64 = 1 << 20;
+/// A slower log is written back at most this often.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// Fewer dirty bytes are not worth a request to the disk, unless the cap holds few such runs.
+const RUN_BYTES_MIN: u64 = 32 << 10;
+const RUNS_PER_CAP_MIN: u64 = 1024;
 
 /// The dirty-byte accounting of one shard.
 #[derive(Debug)]
@@ -18,6 +28,9 @@ pub(crate) struct WriteBack {
     disks: SortedMap<u16, Disk>,
     accounts: LogTable<Account>,
     dirty_bytes_max: u64,
+    run_bytes_min: u64,
+    /// The time of the last [`Self::start_due`], which ends every turn.
+    now: Instant,
     /// Whether any directory blocks producers. It keeps lookups off the fast path.
     has_backlog: bool,
 }
@@ -29,6 +42,8 @@ struct Disk {
     traffic_bytes: u64,
     /// Dirty logs, oldest first.
     dirty: VecDeque<Token>,
+    /// Logs whose write-back is due, oldest first.
+    due: VecDeque<Token>,
     in_flight: SortedSet<Token>,
     /// Logs whose queued appends wait for this disk, in arrival order.
     blocked: VecDeque<Token>,
@@ -39,6 +54,10 @@ struct Account {
     dirty_bytes: u64,
     /// Whether the log is in [`Disk::dirty`].
     is_listed: bool,
+    /// Whether the log is in [`Disk::due`].
+    is_due: bool,
+    /// When less than [`RUN_BYTES`] may be written back again.
+    next_at: Instant,
 }
 
 impl WriteBack {
@@ -48,6 +67,8 @@ impl WriteBack {
             disks: SortedMap::new(),
             accounts: LogTable::default(),
             dirty_bytes_max: share.max(DIRTY_BYTES_PER_SHARD_MIN),
+            run_bytes_min: (node_dirty_bytes_max / RUNS_PER_CAP_MIN).clamp(1, RUN_BYTES_MIN),
+            now: Instant::ZERO,
             has_backlog: false,
         }
     }
@@ -121,6 +142,13 @@ impl WriteBack {
         if bytes > 0 && !std::mem::replace(&mut account.is_listed, true) {
             disk.dirty.push_back(log);
         }
+        if bytes >= self.run_bytes_min
+            && (bytes >= RUN_BYTES || account.next_at <= self.now)
+            && !is_in_flight
+            && !std::mem::replace(&mut account.is_due, true)
+        {
+            disk.due.push_back(log);
+        }
         self.has_backlog |= disk.dirty_bytes >= self.dirty_bytes_max;
     }
 
@@ -128,19 +156,24 @@ impl WriteBack {
     pub(super) fn forget(&mut self, directory: u16, log: Token) {
         self.update(directory, log, 0, false);
         self.accounts.remove(log);
-        self.disks.entry(directory).or_default().dirty.retain(|other| *other != log);
+        let disk = self.disks.entry(directory).or_default();
+        disk.dirty.retain(|other| *other != log);
+        disk.due.retain(|other| *other != log);
     }
 
     /// Calls `start` for each log that is due. It returns whether a write-back is in flight.
-    pub(super) fn start_due(&mut self, mut start: impl FnMut(Token) -> bool) {
-        let threshold = self.dirty_bytes_max / 2;
-        for disk in self.disks.values_mut().filter(|disk| disk.dirty_bytes >= threshold) {
+    pub(super) fn start_due(&mut self, now: Instant, mut start: impl FnMut(Token) -> bool) {
+        self.now = now;
+        for disk in self.disks.values_mut() {
+            let is_urgent = disk.dirty_bytes >= self.dirty_bytes_max / 2;
+            let queue = if is_urgent { &mut disk.dirty } else { &mut disk.due };
             while disk.in_flight.len() < WRITE_BACKS_MAX
-                && let Some(log) = disk.dirty.pop_front()
+                && let Some(log) = queue.pop_front()
             {
                 let Some(account) = self.accounts.get_mut(log) else { continue };
-                account.is_listed = false;
+                *(if is_urgent { &mut account.is_listed } else { &mut account.is_due }) = false;
                 if start(log) {
+                    account.next_at = now + INTERVAL;
                     disk.in_flight.insert(log);
                 }
             }
@@ -181,22 +214,47 @@ mod tests {
         assert!(!disks.blocks_producers(0));
     }
 
+    fn started(disks: &mut WriteBack, now: Instant) -> Vec<usize> {
+        let mut started = Vec::new();
+        disks.start_due(now, |log| {
+            started.push(log.index());
+            true
+        });
+        started
+    }
+
     #[test]
     fn the_oldest_dirty_logs_are_written_back_a_few_at_a_time() {
-        let started = |disks: &mut WriteBack| {
-            let mut started = Vec::new();
-            disks.start_due(|log| {
-                started.push(log.index());
-                true
-            });
-            started
-        };
         let mut disks = WriteBack::new(1, MAX);
         (0..5).for_each(|index| disks.update(0, log(index), 1, false));
-        assert!(started(&mut disks).is_empty());
+        assert!(started(&mut disks, Instant::ZERO).is_empty());
         disks.update(0, log(5), MAX / 2, false);
-        assert_eq!(started(&mut disks), [0, 1, 2, 3]);
+        assert_eq!(started(&mut disks, Instant::ZERO), [0, 1, 2, 3]);
         disks.update(0, log(2), 0, false);
-        assert_eq!(started(&mut disks), [4]);
+        assert_eq!(started(&mut disks, Instant::ZERO), [4]);
+    }
+
+    #[test]
+    fn dirty_bytes_stay_below_half_a_second_of_appends_with_few_requests() {
+        for (logs, bytes_per_s) in [(12, 25_000_000), (600, 25_000_000), (12, 400_000_000)] {
+            let (mut disks, mut dirty) = (WriteBack::new(1, 2 << 30), vec![0; logs]);
+            let (mut requests, mut dirty_sum) = (0, 0);
+            // Ten seconds, in which a write-back takes no time.
+            for tick in 0..1000 {
+                let now = Instant::ZERO + Duration::from_millis(10 * tick);
+                for index in 0..logs {
+                    dirty[index] += bytes_per_s / 100 / logs as u64;
+                    disks.update(0, log(index as u64), dirty[index], false);
+                    for index in started(&mut disks, now) {
+                        assert!(dirty[index] >= RUN_BYTES_MIN);
+                        (dirty[index], requests) = (0, requests + 1);
+                        disks.update(0, log(index as u64), 0, false);
+                    }
+                }
+                dirty_sum += dirty.iter().sum::<u64>();
+            }
+            assert!(dirty_sum / 1000 < bytes_per_s / 2, "{logs} logs: {}", dirty_sum / 1000);
+            assert!(requests <= 10 * (2 * logs as u64 + bytes_per_s / RUN_BYTES), "{requests}");
+        }
     }
 }

@@ -300,7 +300,8 @@ impl Log {
     }
 
     fn continue_write_back(&mut self, out: &mut LogEffects) {
-        if self.state() == LogState::Open {
+        // A truncation would wait for it, and a renamed log may change owners.
+        if self.lifecycle.is_idle() {
             self.write_back.write_next_chunk(&self.segments, out);
         }
     }
