@@ -18,6 +18,9 @@ const CHANGES_MAX: usize = 4;
 /// The same for reads, which need no worker on most file systems, and for calls that take a path,
 /// which share one. It bounds how far opens can exceed the limit of open files.
 const LOOKUPS_MAX: usize = 16;
+/// The same for writes. They queue at their few threads, which would otherwise get new ones only
+/// once per turn.
+const WRITES_MAX: usize = 4096;
 /// How long a disk counts as slow after it was seen to be.
 const SLOW_FOR: Duration = Duration::from_secs(1);
 
@@ -60,8 +63,12 @@ impl<T> DiskQueues<T> {
     /// Returns the operation if it may start now.
     pub(crate) fn admit(&mut self, name: DiskQueue, operation: T, now: Instant) -> Option<T> {
         let queue = self.queues.entry(name).or_default();
-        let is_lookup = matches!(name.kind, QueueKind::Reads | QueueKind::Names);
-        if queue.in_flight == if is_lookup { LOOKUPS_MAX } else { CHANGES_MAX } {
+        let in_flight_max = match name.kind {
+            QueueKind::Reads | QueueKind::Names => LOOKUPS_MAX,
+            QueueKind::Writes => WRITES_MAX,
+            _ => CHANGES_MAX,
+        };
+        if queue.in_flight == in_flight_max {
             queue.waiting.push_back(operation);
             return None;
         }
@@ -129,6 +136,13 @@ mod tests {
         }
         assert_eq!([(); 3].map(|()| queues.complete(stalled, NOW)), [Some(4), Some(5), None]);
         assert_eq!([6, 7].map(|id| queues.admit(stalled, id, NOW)), [Some(6), None]);
+    }
+
+    #[test]
+    fn the_writes_of_many_logs_start_in_one_turn() {
+        let mut queues = DiskQueues::new(Vec::new());
+        let writes = queues.queue_of(0, Path::new("/a/t"), QueueKind::Writes);
+        assert!((0..600).all(|id| queues.admit(writes, id, NOW).is_some()));
     }
 
     #[test]

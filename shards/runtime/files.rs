@@ -330,7 +330,7 @@ impl Files {
         let kind = match operation {
             Operation::SyncData(_) => QueueKind::Syncs,
             Operation::WriteBack { .. } => QueueKind::WriteBacks,
-            Operation::Allocate { .. } | Operation::Truncate { .. } => QueueKind::Writes,
+            Operation::Allocate { .. } | Operation::Truncate { .. } => QueueKind::Resizes,
             Operation::Close(_) => QueueKind::Closes,
             _ => QueueKind::Reads,
         };

@@ -42,8 +42,10 @@ pub enum QueueKind {
     Syncs,
     /// Reads, advice and queries for the free space.
     Reads,
-    /// Writes, allocations and truncations, for which appends wait.
+    /// Writes.
     Writes,
+    /// Allocations and truncations, for which appends wait.
+    Resizes,
     /// Write-backs.
     WriteBacks,
     /// Calls that resolve or change a path. They run one at a time, in order.
