@@ -16,6 +16,7 @@ mod slab;
 pub mod sorted;
 mod time;
 mod timers;
+mod unexpected;
 pub mod varint;
 pub mod wire;
 
@@ -34,3 +35,4 @@ pub use slab::{Slab, Token};
 pub use sorted::{SortedMap, SortedSet};
 pub use time::{Duration, Instant, Now, millis};
 pub use timers::{TimerId, Timers};
+pub use unexpected::unexpected;
