@@ -19,7 +19,7 @@ pub enum Probe {
     /// restart the survivors.
     Liveness,
     /// `/readyz`: the node applies metadata. A broker is running, unfenced and has disk space; a
-    /// controller-only node knows the leader.
+    /// controller-only node is in contact with the leader.
     Readiness,
 }
 
@@ -49,10 +49,11 @@ impl Probe {
         let Some(image) = sample.node.image().filter(|_| sample.is_complete()) else {
             return Some("starting");
         };
-        let leader = sample.node.quorum.as_ref().and_then(|quorum| quorum.raft.as_ref()?.leader);
+        let raft = sample.node.quorum.as_ref().and_then(|quorum| quorum.raft.as_ref());
+        let has_leader = raft.is_some_and(|raft| raft.has_live_leader);
         let is_fenced = image.broker(sample.identity.node_id).is_none_or(|broker| broker.fenced);
         match sample.node.broker_state() {
-            None => leader.is_none().then_some("the quorum has no leader"),
+            None => (!has_leader).then_some("the quorum has no leader"),
             Some(BrokerState::Starting) => Some("starting"),
             Some(BrokerState::Recovery) => Some("recovering"),
             Some(BrokerState::Running) => is_fenced.then_some("fenced"),

@@ -37,7 +37,8 @@ fn image(fenced: bool) -> Image {
 fn quorum(fenced: bool, leader: Option<NodeId>) -> Option<Arc<QuorumReport>> {
     let raft = RaftReport {
         state: "follower",
-        leader,
+        leader: leader.or(Some(NodeId(2))),
+        has_live_leader: leader.is_some(),
         epoch: LeaderEpoch(3),
         vote: None,
         high_watermark: None,

@@ -33,6 +33,7 @@ pub(crate) fn raft(now: Now, node: NodeId, raft: &Raft) -> RaftReport {
     RaftReport {
         state,
         leader,
+        has_live_leader: raft.has_live_leader(),
         epoch: election.epoch,
         vote,
         high_watermark: raft.high_watermark(),

@@ -389,6 +389,16 @@ impl Raft {
         self.is_leader() && self.epoch == epoch
     }
 
+    /// Whether it leads, or follows a leader that has responded to a fetch. [`Raft::election`] also
+    /// names a leader that has died, until a majority begins another epoch.
+    pub fn has_live_leader(&self) -> bool {
+        match &self.role {
+            Role::Leader(_) => true,
+            Role::Follower(follower) => follower.has_live_leader(),
+            _ => false,
+        }
+    }
+
     /// Whether this replica votes.
     pub fn is_voter(&self) -> bool {
         self.voters.voters().contains(self.own.key)

@@ -31,6 +31,8 @@ pub struct RaftReport {
     pub state: &'static str,
     /// The leader, if one is known.
     pub leader: Option<NodeId>,
+    /// Whether this node leads, or has heard from the leader within the fetch timeout.
+    pub has_live_leader: bool,
     /// The current epoch.
     pub epoch: LeaderEpoch,
     /// Whom it voted for in this epoch.

@@ -207,7 +207,7 @@ impl RaftDriver {
         let appends = self.outputs.extract_if(.., |output| matches!(output, Output::Append(_)));
         let batch = |output| match output {
             Output::Append(batch) => batch,
-            other => unreachable!("{other:?} is not an append"),
+            other => base::unexpected(&other),
         };
         appends.map(batch).collect()
     }
@@ -285,7 +285,7 @@ impl RaftDriver {
     }
 
     pub(crate) fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
-        let has_leader = !self.is_running() || self.raft.election().leader != NodeId::NONE;
+        let has_leader = !self.is_running() || self.raft.has_live_leader();
         if let Some(duration) = self.leaderless.check(now.mono, has_leader) {
             tracing::warn!(
                 voters = ?metadata::ids_of(&self.raft.voters().ids()),

@@ -36,6 +36,8 @@ pub(crate) struct Follower {
     pub(super) fetch_until: Instant,
     /// Whether the leader has answered a Fetch.
     has_fetched: bool,
+    /// The fetch timeout has passed on a replica that cannot stand for election.
+    has_timed_out: bool,
     /// Whether the leader has let go, or cannot be reached.
     has_left: bool,
     /// Whether it is the latter: then it cannot vote either.
@@ -66,6 +68,7 @@ impl Follower {
             voted,
             fetch_until,
             has_fetched: false,
+            has_timed_out: false,
             has_left: false,
             is_gone: false,
             has_postponed: false,
@@ -80,6 +83,10 @@ impl Follower {
     /// Whether it would rather have another leader.
     pub(super) fn would_let_go(&self) -> bool {
         !self.has_fetched || self.has_left
+    }
+
+    pub(super) fn has_live_leader(&self) -> bool {
+        !self.would_let_go() && !self.has_timed_out
     }
 
     /// The leader has let go, or has gone: it is waited for only until `at`.
@@ -102,6 +109,7 @@ impl Follower {
 
     pub(super) fn heard_from_leader(&mut self, fetch_until: Instant) {
         self.has_fetched = true;
+        self.has_timed_out = false;
         self.has_left = false;
         self.is_gone = false;
         self.has_postponed = false;
@@ -127,6 +135,7 @@ impl Raft {
                 self.become_prospective(now, is_gone);
                 return true;
             }
+            role.has_timed_out = true;
             // It goes on asking: whoever answers knows the leader.
             role.fetch_until = now.mono + self.timing.fetch_timeout;
             self.fetch_from_anyone(now);

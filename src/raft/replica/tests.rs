@@ -322,6 +322,28 @@ fn each_role_grants_what_kafka_grants() {
 }
 
 #[test]
+fn a_leader_is_live_only_while_it_responds() {
+    assert!(One::leader().raft.has_live_leader());
+    for rig in [One::unattached(), One::follower(), One::left(), One::resigned()] {
+        assert!(!rig.raft.has_live_leader(), "{}", rig.role());
+    }
+    let mut rig = One::fetched();
+    assert!(rig.raft.has_live_leader());
+    let leader = rig.raft.election().leader;
+    // Without a majority no new epoch begins, so the silent leader stays known.
+    for _ in 0..10 {
+        rig.wait(3_000);
+        assert_eq!((rig.raft.election().leader, rig.raft.has_live_leader()), (leader, false));
+    }
+    let election = ElectionState { epoch: EPOCH, leader, ..ElectionState::NONE };
+    let mut observer = One::of(voter(4), SEED, 1, election);
+    observer.is_answered(3, fetched(None, FetchContent::Records(Bytes::new())));
+    assert!(observer.raft.has_live_leader());
+    observer.wait(3_000);
+    assert!(!observer.raft.has_live_leader());
+}
+
+#[test]
 fn a_larger_epoch_ends_every_role() {
     let roles: [Make; 8] = [
         One::unattached,
