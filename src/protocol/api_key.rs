@@ -40,8 +40,7 @@ const PRODUCE_ADVERTISED_FIRST: i16 = 0;
 impl ApiKey {
     /// The API with this number.
     pub fn from_code(code: i16) -> Option<ApiKey> {
-        let index = FACTS.binary_search_by_key(&code, |facts| facts.key.code()).ok()?;
-        Some(FACTS.get(index)?.key)
+        Some(FACTS.get(usize::try_from(code).ok()?)?.key)
     }
 
     /// Its number.
@@ -105,11 +104,8 @@ impl ApiKey {
     }
 
     fn facts(self) -> &'static Facts {
-        FACTS
-            .binary_search_by_key(&self, |facts| facts.key)
-            .ok()
-            .and_then(|index| FACTS.get(index))
-            .expect("every variant has a row: both are made from the same schema")
+        // Keys have no gaps, which a test checks.
+        FACTS.get(self as usize).expect("every variant has a row")
     }
 }
 
@@ -122,6 +118,15 @@ impl fmt::Display for ApiKey {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn facts_are_indexed_by_key() {
+        for (code, facts) in (0..).zip(FACTS) {
+            assert_eq!((facts.key.code(), ApiKey::from_code(code)), (code, Some(facts.key)));
+        }
+        assert_eq!(ApiKey::from_code(-1), None);
+        assert_eq!(ApiKey::from_code(FACTS.len() as i16), None);
+    }
 
     #[test]
     fn every_key_is_found_by_its_number() {

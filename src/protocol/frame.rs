@@ -7,8 +7,6 @@ use bytes::Bytes;
 
 use crate::{ApiKey, Request, RequestHeader, ResponseHeader};
 
-/// The bytes that stand before every frame and say how long it is.
-const LENGTH_BYTES: usize = 4;
 /// Array elements and tagged fields of one client request, all levels together. An element can be
 /// one byte on the wire and hundreds in memory, so the frame's length alone bounds too little.
 const CLIENT_ELEMENTS_MAX: usize = 200_000;
@@ -43,12 +41,12 @@ impl RequestFrame {
     /// If the header is not whole.
     pub fn decode(frame: Bytes) -> Result<Self, DecodeError> {
         let decoded = Cell::new(0);
-        let mut peek = Reader::new(frame.clone());
-        let (api_code, version) = (peek.i16()?, peek.i16()?);
+        let mut body = Reader::new(frame);
+        let (api_code, version) = (body.i16()?, body.i16()?);
         let api_key = ApiKey::from_code(api_code);
         let known = api_key.filter(|key| key.supports(version) || *key == ApiKey::ApiVersions);
         let Some(key) = known else {
-            let (correlation_id, client_id) = (peek.i32()?, None);
+            let (correlation_id, client_id) = (body.i32()?, None);
             let body = Reader::new(Bytes::new());
             return Ok(Self {
                 api_code,
@@ -60,7 +58,7 @@ impl RequestFrame {
                 decoded,
             });
         };
-        let mut body = Reader::new(frame);
+        body.rewind();
         let header = RequestHeader::decode(&mut body, key.request_header_version(version))?;
         body.limit_elements(CLIENT_ELEMENTS_MAX);
         let (correlation_id, client_id) = (header.correlation_id, header.client_id);
@@ -155,7 +153,7 @@ fn response_frame(
 ) -> Result<Encoded, EncodeError> {
     let header_version = api_key.response_header_version(version);
     let header = ResponseHeader { correlation_id, ..ResponseHeader::default() };
-    encode_frame(|writer| {
+    Writer::frame(&|writer| {
         header.encode(writer, header_version);
         body(writer);
     })
@@ -189,26 +187,10 @@ fn request_frame(
         client_id,
         ..RequestHeader::default()
     };
-    encode_frame(|writer| {
+    Writer::frame(&|writer| {
         header.encode(writer, api_key.request_header_version(version));
         body(writer);
     })
-}
-
-/// Measures first, so that the length can stand in front and the memory is exactly what is needed.
-fn encode_frame(write: impl Fn(&mut Writer)) -> Result<Encoded, EncodeError> {
-    let mut counter = Writer::counting();
-    write(&mut counter);
-    if let Some(error) = counter.error() {
-        return Err(error);
-    }
-    let length = i32::try_from(counter.len())
-        .map_err(|_| EncodeError::TooLong { field: "a frame", bytes: counter.len() })?;
-    let mut writer = Writer::with_capacity(LENGTH_BYTES + counter.buffered_bytes());
-    writer.i32(length);
-    write(&mut writer);
-    assert_eq!(writer.len(), LENGTH_BYTES + counter.len(), "a message was measured wrong");
-    writer.finish()
 }
 
 #[cfg(test)]
@@ -220,7 +202,7 @@ mod tests {
     };
 
     fn without_length(frame: Bytes) -> Bytes {
-        let (length, frame) = (frame.slice(..LENGTH_BYTES), frame.slice(LENGTH_BYTES..));
+        let (length, frame) = (frame.slice(..4), frame.slice(4..));
         assert_eq!(length.as_ref(), (frame.len() as u32).to_be_bytes());
         frame
     }

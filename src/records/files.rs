@@ -15,7 +15,8 @@
 
 use base::Uuid;
 use base::wire::{
-    DecodeError, EncodeError, Message, Reader, Records, Str, UNKNOWN_TAGS_END, UnknownTags, Writer,
+    DecodeError, Decoder, EncodeError, Message, Records, Str, Structure, UNKNOWN_TAGS_END,
+    UnknownTags, Writer,
 };
 use bytes::Bytes;
 

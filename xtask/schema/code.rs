@@ -52,7 +52,7 @@ pub(crate) fn rust_type(field: &Field) -> String {
     if is_error_code(field) { "ErrorCode".to_owned() } else { type_name(&field.of) }
 }
 
-pub(crate) fn type_name(of: &Type) -> String {
+fn type_name(of: &Type) -> String {
     match of {
         Type::Structure(name) => name.clone(),
         Type::Array(of) => format!("Vec<{}>", type_name(of)),

@@ -1,8 +1,6 @@
 use std::fmt::Write;
 
-use crate::code::{
-    When, default_value, differs_from_default, is_error_code, method, rust_type, type_name,
-};
+use crate::code::{When, default_value, differs_from_default, is_error_code, method, rust_type};
 use crate::model::{Field, Schema, Structure, Type, Versions};
 use crate::names::snake;
 
@@ -45,22 +43,6 @@ fn message(out: &mut String, schema: &Schema) {
         "impl Message for {name} {{
             const NAME: &'static str = \"{name}\";
             const VERSIONS: std::ops::RangeInclusive<i16> = {first}..={last};
-            fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {{
-                if !Self::VERSIONS.contains(&version) {{
-                    return Err(DecodeError::UnsupportedVersion {{ message: Self::NAME, version }});
-                }}
-                let mut message = Self::default();
-                message.read(reader, version)?;
-                Ok(message)
-            }}
-            fn encode(&self, writer: &mut Writer, version: i16) {{
-                if !Self::VERSIONS.contains(&version) {{
-                    return writer.fail(EncodeError::UnsupportedVersion {{
-                        message: Self::NAME, version
-                    }});
-                }}
-                self.put(writer, version);
-            }}
         }}"
     );
 }
@@ -74,12 +56,9 @@ impl Generator<'_> {
     fn write(&self, out: &mut String) {
         self.declaration(out);
         self.default(out);
-        let _ = writeln!(out, "impl {} {{", self.structure.name);
+        let _ = writeln!(out, "impl Structure for {} {{", self.structure.name);
         self.read(out);
         self.put(out);
-        if self.is_element() {
-            self.elements(out);
-        }
         out.push_str("}\n");
     }
 
@@ -110,12 +89,6 @@ impl Generator<'_> {
         let mut tagged: Vec<_> = fields.collect();
         tagged.sort_by_key(|field| field.tag);
         tagged
-    }
-
-    fn is_element(&self) -> bool {
-        let array = Type::Array(Box::new(Type::Structure(self.structure.name.clone())));
-        let structures = self.schema.structures();
-        structures.iter().any(|other| other.fields.iter().any(|field| field.of == array))
     }
 
     fn declaration(&self, out: &mut String) {
@@ -158,47 +131,44 @@ impl Generator<'_> {
         }
     }
 
-    /// Decodes in place into a default value. A function that owned the structure would drop it at
-    /// each of its exits, and that code is most of what the compiler would have to optimise.
     fn read(&self, out: &mut String) {
         out.push_str(
             "#[inline(never)]
-            fn read(&mut self, reader: &mut Reader, version: i16) -> Result<(), DecodeError> {\n",
+            fn read_fields(&mut self, decoder: &mut Decoder<'_>, version: i16) {\n",
         );
         self.head(out);
         for field in self.structure.fields.iter().filter(|field| field.tag.is_none()) {
             let statements = self.read_field(field, &self.flexible_of(field));
             let _ = writeln!(out, "{}", self.present(field).choose(&statements, ""));
         }
-        let tags = self.flexible().choose(&self.read_tags(), "");
-        let _ = writeln!(out, "{tags}\nOk(())\n}}");
+        let _ = writeln!(out, "{}\n}}", self.flexible().choose(&self.read_tags(), ""));
     }
 
     fn read_tags(&self) -> String {
         let mut arms = String::new();
         for field in self.tagged() {
             let tag = field.tag.unwrap_or_default();
-            let refuse = "return Err(DecodeError::TagNotInVersion { tag, version });";
+            let refuse =
+                format!("decoder.fail(DecodeError::TagNotInVersion {{ tag: {tag}, version }});");
             // A repeated tag replaces the earlier value.
             let statements = format!(
-                "{} = {};\n{}\nreader.tag_end(tag, start, end)?;",
+                "{} = {};\n{}\ndecoder.tag_end(tag);",
                 place(field),
                 default_value(field),
                 self.read_field(field, "true")
             );
-            let body = self.present(field).choose(&statements, refuse);
+            let body = self.present(field).choose(&statements, &refuse);
             let _ = writeln!(arms, "{tag} => {{ {body} }}");
         }
         if arms.is_empty() {
-            return "reader.unknown_tags(&mut self.unknown_tags)?;".to_owned();
+            return "decoder.unknown_tags(&mut self.unknown_tags);".to_owned();
         }
         format!(
-            "for _ in 0..reader.tag_count()? {{
-                let (tag, end) = reader.tag()?;
-                let start = reader.position();
-                match tag {{
+            "for _ in 0..decoder.tag_count() {{
+                let Some(tag) = decoder.tag() else {{ return }};
+                match tag.number {{
                     {arms}
-                    _ => reader.unknown_tag(&mut self.unknown_tags, tag, end)?,
+                    _ => decoder.unknown_tag(&mut self.unknown_tags, tag),
                 }}
             }}"
         )
@@ -207,62 +177,57 @@ impl Generator<'_> {
     /// Statements that read a field which has its default value.
     fn read_field(&self, field: &Field, flexible: &str) -> String {
         let (name, place) = (&field.name, place(field));
-        let assign = |value: &str| match field.is_option() {
-            true => format!("{place} = Some({value});"),
-            false => format!("{place} = {value};"),
-        };
-        let borrowed = match field.is_option() {
+        let value = match field.is_option() {
             true => format!("{place}.get_or_insert_default()"),
             false => format!("&mut {place}"),
         };
         let nullable = self.nullable(field);
+        let length = format!("{flexible}, \"{name}\"");
         match &field.of {
             Type::String => nullable.choose(
-                &format!("{place} = reader.nullable_string({flexible}, \"{name}\")?;"),
-                &assign(&format!("reader.string({flexible}, \"{name}\")?")),
+                &format!("decoder.nullable_string(&mut {place}, {length});"),
+                &format!("decoder.string({value}, {length});"),
             ),
             Type::Bytes => nullable.choose(
-                &format!("{place} = reader.nullable_bytes({flexible})?;"),
-                &assign(&format!("reader.bytes({flexible}, \"{name}\")?")),
+                &format!("decoder.nullable_bytes(&mut {place}, {flexible});"),
+                &format!("decoder.bytes({value}, {length});"),
             ),
             Type::Records => nullable.choose(
-                &format!("{place} = reader.nullable_bytes({flexible})?.map(Records::Bytes);"),
-                &assign(&format!("Records::Bytes(reader.bytes({flexible}, \"{name}\")?)")),
+                &format!("decoder.nullable_records(&mut {place}, {flexible});"),
+                &format!("decoder.records({value}, {length});"),
             ),
             Type::Array(of) => {
                 let elements = match of.as_ref() {
                     Type::Structure(of) => {
-                        format!("{of}::read_elements({borrowed}, reader, version, count)?;")
+                        format!("{of}::read_elements({value}, decoder, count, version);")
                     }
-                    Type::String => {
-                        assign(&format!("reader.string_elements(count, {flexible}, \"{name}\")?"))
-                    }
-                    scalar => assign(&format!("reader.{}_elements(count)?", method(scalar))),
+                    Type::String => format!("decoder.string_elements({value}, count, {length});"),
+                    scalar => format!("decoder.{}_elements({value}, count);", method(scalar)),
                 };
                 nullable.choose(
                     &format!(
-                        "match reader.nullable_array({flexible}, \"{name}\")? {{
+                        "match decoder.nullable_array({length}) {{
                             Some(count) => {{ {elements} }} None => {place} = None }}"
                     ),
-                    &format!("let count = reader.array({flexible}, \"{name}\")?; {elements}"),
+                    &format!("let count = decoder.array({length}); {elements}"),
                 )
             }
             Type::Structure(of) => {
-                let absent = match field.tag {
-                    Some(_) => "reader.unsigned_varint()? == 0",
-                    None => "reader.i8()? < 0",
-                };
-                let read = format!("{of}::read({borrowed}, reader, version)?;");
-                let read_nullable = format!("if {absent} {{ {place} = None; }} else {{ {read} }}");
-                nullable.choose(&read_nullable, &read)
+                let is_null = format!("decoder.is_null_structure({})", field.tag.is_some());
+                let read = format!("{of}::read_fields({value}, decoder, version);");
+                nullable
+                    .choose(&format!("if {is_null} {{ {place} = None; }} else {{ {read} }}"), &read)
             }
-            _ if is_error_code(field) => assign("ErrorCode(reader.i16()?)"),
-            scalar => assign(&format!("reader.{}()?", method(scalar))),
+            _ if is_error_code(field) => format!("decoder.i16(&mut {place}.0);"),
+            scalar => format!("decoder.{}({value});", method(scalar)),
         }
     }
 
     fn put(&self, out: &mut String) {
-        out.push_str("fn put(&self, writer: &mut Writer, version: i16) {\n");
+        out.push_str(
+            "#[inline(never)]
+            fn write_fields(&self, writer: &mut Writer, version: i16) {\n",
+        );
         self.head(out);
         for field in self.structure.fields.iter().filter(|field| field.tag.is_none()) {
             let value = self.put_field(field, &self.flexible_of(field), "writer");
@@ -283,18 +248,13 @@ impl Generator<'_> {
         }
         let name = &field.name;
         let differs = differs_from_default(field, &place(field));
-        format!(
-            "if {differs} {{
-                writer.fail(EncodeError::FieldNotInVersion {{ field: \"{name}\", version }}); }}"
-        )
+        format!("if {differs} {{ writer.fail_absent(\"{name}\", version); }}")
     }
 
     fn put_tags(&self) -> String {
         let tagged = self.tagged();
         if tagged.is_empty() {
-            return "writer.tag_count(0, &self.unknown_tags);\n\
-                    writer.unknown_tags(&self.unknown_tags, 0, UNKNOWN_TAGS_END);"
-                .to_owned();
+            return "writer.only_unknown_tags(&self.unknown_tags);".to_owned();
         }
         let mut out = "let mut known = 0;\n".to_owned();
         let mut body = String::new();
@@ -325,8 +285,9 @@ impl Generator<'_> {
             from = tag + 1;
         }
         format!(
-            "{out} writer.tag_count(known, &self.unknown_tags);\n{body}\
-             writer.unknown_tags(&self.unknown_tags, {from}, UNKNOWN_TAGS_END);"
+            "{out} if known == 0 && self.unknown_tags.0.is_empty() {{ return writer.i8(0); }}
+            writer.tag_count(known, &self.unknown_tags);\n{body}\
+            writer.unknown_tags(&self.unknown_tags, {from}, UNKNOWN_TAGS_END);"
         )
     }
 
@@ -357,21 +318,6 @@ impl Generator<'_> {
             self.nullable(field).choose(&null, &refuse)
         )
     }
-
-    fn elements(&self, out: &mut String) {
-        out.push_str(
-            "fn read_elements(
-                elements: &mut Vec<Self>, reader: &mut Reader, version: i16, count: usize,
-            ) -> Result<(), DecodeError> {
-                elements.reserve_exact(reader.capacity(count, size_of::<Self>()));
-                for _ in 0..count { elements.push_mut(Self::default()).read(reader, version)?; }
-                Ok(())
-            }
-            fn put_elements(elements: &[Self], writer: &mut Writer, version: i16) {
-                for element in elements { element.put(writer, version); }
-            }\n",
-        );
-    }
 }
 
 fn place(field: &Field) -> String {
@@ -384,13 +330,12 @@ fn put_value(field: &Field, flexible: &str, writer: &str, place: &str, borrowed:
         Type::String => format!("{writer}.string({borrowed}, {flexible}, \"{name}\");"),
         Type::Bytes => format!("{writer}.bytes({borrowed}, {flexible}, \"{name}\");"),
         Type::Records => format!("{writer}.records({borrowed}, {flexible}, \"{name}\");"),
-        Type::Structure(_) => format!("{place}.put({writer}, version);"),
+        Type::Structure(_) => format!("{place}.write_fields({writer}, version);"),
         Type::Array(of) => {
             let head = format!("{writer}.array({place}.len(), {flexible}, \"{name}\");");
             match of.as_ref() {
-                Type::Structure(_) => {
-                    let of = type_name(of);
-                    format!("{head} {of}::put_elements({borrowed}, {writer}, version);")
+                Type::Structure(of) => {
+                    format!("{head} {of}::write_elements({borrowed}, {writer}, version);")
                 }
                 Type::String => {
                     format!("{head} {writer}.string_elements({borrowed}, {flexible}, \"{name}\");")

@@ -41,7 +41,7 @@ pub fn generate_api_keys(files: &[SchemaFile]) -> String {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ApiKey {{ {variants} }}
-        const FACTS: &[Facts] = &[ {rows} ];
+        static FACTS: &[Facts] = &[ {rows} ];
         {links}"
     )
 }

@@ -2,10 +2,34 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
-use super::{DecodeError, EncodeError, Reader, Writer};
+use super::{DecodeError, Decoder, EncodeError, Reader, Writer};
+
+/// A message, or a structure within one, that is generated from a schema.
+pub trait Structure: Default {
+    /// Reads the fields of `version` into a default value.
+    fn read_fields(&mut self, decoder: &mut Decoder<'_>, version: i16);
+
+    /// Writes the fields of `version`.
+    fn write_fields(&self, writer: &mut Writer, version: i16);
+
+    /// Reads the `count` elements of an array into an empty vector.
+    fn read_elements(place: &mut Vec<Self>, decoder: &mut Decoder<'_>, count: usize, version: i16) {
+        place.reserve_exact(decoder.capacity(count, size_of::<Self>()));
+        while place.len() < count && !decoder.has_failed() {
+            place.push_mut(Self::default()).read_fields(decoder, version);
+        }
+    }
+
+    /// Writes the elements of an array.
+    fn write_elements(elements: &[Self], writer: &mut Writer, version: i16) {
+        for element in elements {
+            element.write_fields(writer, version);
+        }
+    }
+}
 
 /// A message that is generated from a schema.
-pub trait Message: Sized {
+pub trait Message: Structure {
     /// The name in the schema.
     const NAME: &'static str;
     /// The versions that exist.
@@ -13,10 +37,23 @@ pub trait Message: Sized {
 
     /// Reads it in `version`. Fields that the version does not have get their defaults. What
     /// follows it is left in the reader.
-    fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError>;
+    fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {
+        if !Self::VERSIONS.contains(&version) {
+            return Err(DecodeError::UnsupportedVersion { message: Self::NAME, version });
+        }
+        let (mut message, mut decoder) = (Self::default(), Decoder::new(reader));
+        message.read_fields(&mut decoder, version);
+        decoder.finish()?;
+        Ok(message)
+    }
 
     /// Writes it in `version`. An error is kept in the writer.
-    fn encode(&self, writer: &mut Writer, version: i16);
+    fn encode(&self, writer: &mut Writer, version: i16) {
+        if !Self::VERSIONS.contains(&version) {
+            return writer.fail(EncodeError::UnsupportedVersion { message: Self::NAME, version });
+        }
+        self.write_fields(writer, version);
+    }
 
     /// How many bytes it takes in `version`, without writing them.
     fn encoded_size(&self, version: i16) -> Result<usize, EncodeError> {

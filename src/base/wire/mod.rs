@@ -1,7 +1,7 @@
 //! Reading and writing what Kafka's message schemas describe, in memory.
 //!
 //! The code generated from the schemas (crates `protocol` and `records`) is written against
-//! [`Reader`] and [`Writer`]; everything is big-endian. A reader borrows nothing: strings and byte
+//! [`Decoder`] and [`Writer`]; everything is big-endian. A reader borrows nothing: strings and byte
 //! fields are slices of the frame that share its memory, so that record data is never copied. A
 //! writer yields a list of parts in which large record data stands by itself, uncopied, or as a gap
 //! that is filled from a file.
@@ -9,13 +9,15 @@
 //! The limits are those that Apache Kafka 4.4's generated readers enforce.
 #![deny(clippy::indexing_slicing)]
 
+mod decoder;
 mod error;
 mod message;
 mod reader;
 mod writer;
 
+pub use decoder::{Decoder, Tag};
 pub use error::{DecodeError, EncodeError};
-pub use message::Message;
+pub use message::{Message, Structure};
 pub use reader::Reader;
 pub use writer::{Encoded, Part, Writer};
 
@@ -57,6 +59,12 @@ pub enum Records {
         /// Tells the owner of the gap which one it is; never sent.
         slot: u32,
     },
+}
+
+impl Default for Records {
+    fn default() -> Self {
+        Records::Bytes(Bytes::new())
+    }
 }
 
 impl Records {

@@ -1,8 +1,6 @@
 use bytes::Bytes;
 
-use super::{
-    ARRAY_ELEMENTS_MAX, DecodeError, STRING_BYTES_MAX, Str, TAGGED_FIELDS_MAX, UnknownTags,
-};
+use super::{ARRAY_ELEMENTS_MAX, DecodeError, STRING_BYTES_MAX, Str, TAGGED_FIELDS_MAX};
 use crate::Uuid;
 use crate::varint::{self, BadVarint};
 
@@ -73,6 +71,11 @@ impl Reader {
     /// How many bytes were read.
     pub fn position(&self) -> usize {
         self.position
+    }
+
+    /// Returns to the start of the frame.
+    pub fn rewind(&mut self) {
+        self.position = 0;
     }
 
     /// Everything that was not read yet, sharing the frame's memory.
@@ -168,6 +171,9 @@ impl Reader {
         self.count_elements(length.div_ceil(STRING_BYTES_PER_ELEMENT))?;
         self.element_weight =
             if length > NAME_BYTES_MAX { length / NAME_BYTES_PER_ELEMENT } else { 1 };
+        if length == 0 {
+            return Ok(Some(Str::new()));
+        }
         let text = Str::try_from(self.take(length)?).unwrap_or_else(|_| {
             let bytes = self.frame.get(self.position - length..self.position).unwrap_or_default();
             String::from_utf8_lossy(bytes).into_owned().into()
@@ -275,33 +281,12 @@ impl Reader {
         Ok((tag, self.position + size))
     }
 
-    /// Checks that the tagged field that began at `start` was read to its `end`.
-    pub fn tag_end(&self, tag: u32, start: usize, end: usize) -> Result<(), DecodeError> {
-        if self.position == end {
-            return Ok(());
-        }
-        Err(DecodeError::TagSize { tag, size: end - start, used: self.position - start })
-    }
-
-    /// Keeps a tagged field that the schema does not know.
-    pub fn unknown_tag(
-        &mut self,
-        unknown: &mut UnknownTags,
-        tag: u32,
-        end: usize,
-    ) -> Result<(), DecodeError> {
-        let bytes = self.take(end - self.position)?;
-        unknown.0.push((tag, bytes));
-        Ok(())
-    }
-
-    /// The tagged fields of a structure whose schema knows none.
-    pub fn unknown_tags(&mut self, unknown: &mut UnknownTags) -> Result<(), DecodeError> {
-        for _ in 0..self.tag_count()? {
-            let (tag, end) = self.tag()?;
-            self.unknown_tag(unknown, tag, end)?;
-        }
-        Ok(())
+    /// Skips the next byte if it is zero, and returns whether it was.
+    #[inline]
+    pub(super) fn skip_zero(&mut self) -> bool {
+        let is_zero = self.frame.get(self.position) == Some(&0);
+        self.position += usize::from(is_zero);
+        is_zero
     }
 
     fn count_elements(&mut self, count: usize) -> Result<(), DecodeError> {

@@ -141,3 +141,30 @@ fn a_long_error_message_is_truncated_between_characters() {
         assert_eq!(&*read, "é".repeat(STRING_BYTES_MAX / 2));
     }
 }
+
+#[test]
+fn a_frame_is_the_same_whether_it_takes_one_pass_or_two() {
+    for padding in 240..260 {
+        let passes = std::cell::Cell::new(0);
+        let write = |writer: &mut Writer| {
+            passes.set(passes.get() + 1);
+            writer.put(&vec![7; padding]);
+            writer.records(&Records::Elsewhere { length: 9, slot: 3 }, true, "r");
+        };
+        let head = [&(padding as u32 + 10).to_be_bytes()[..], &vec![7; padding], &[10]].concat();
+        let expected_passes = if head.len() <= 256 { 1 } else { 2 };
+        let parts = vec![Part::Bytes(head.into()), Part::Gap { length: 9, slot: 3 }];
+        assert_eq!(Writer::frame(&write), Ok(Encoded { parts, length: padding + 14 }));
+        assert_eq!(passes.get(), expected_passes);
+    }
+}
+
+#[test]
+fn a_decoder_keeps_its_first_error_and_reads_no_further() {
+    let mut reader = reader(&[0xff, 0xff, 0, 0, 0, 5]);
+    let mut decoder = Decoder::new(&mut reader);
+    let (mut text, mut number) = (Str::new(), 1);
+    decoder.string(&mut text, false, "a");
+    decoder.i32(&mut number);
+    assert_eq!((number, decoder.finish()), (1, Err(DecodeError::Null { field: "a" })));
+}

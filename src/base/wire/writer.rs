@@ -5,6 +5,9 @@ use super::{
 };
 use crate::{Uuid, varint};
 
+/// Holds the usual produce, fetch and heartbeat frames for a few partitions.
+const ONE_PASS_BYTES_MAX: usize = 256;
+
 /// One piece of an encoded message.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Part {
@@ -60,23 +63,28 @@ impl Part {
 /// Writes the fields of a message, one after the other.
 ///
 /// The first error is kept and returned by [`Writer::finish`]; what is written after it is lost.
-/// A writer made by [`Writer::counting`] only measures.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Writer {
-    buffer: BytesMut,
-    parts: Vec<Part>,
-    counting: bool,
-    /// Bytes written so far, gaps included.
-    length: usize,
-    /// Those of them that are record data apart from the buffer.
-    length_apart: usize,
+    buffer: Vec<u8>,
+    /// Record data that stays out of the buffer, with the position at which it belongs.
+    apart: Vec<(usize, Part)>,
+    /// Once `buffered_bytes` exceeds this, the writer only measures.
+    buffered_bytes_max: usize,
+    buffered_bytes: usize,
+    apart_bytes: usize,
     error: Option<EncodeError>,
+}
+
+impl Default for Writer {
+    fn default() -> Self {
+        Self::with_capacity(0)
+    }
 }
 
 macro_rules! fixed_size {
     ($(#[$doc:meta])* $name:ident, $type:ty) => {
         $(#[$doc])*
-        #[inline]
+        #[inline(never)]
         pub fn $name(&mut self, value: $type) {
             self.put(&value.to_be_bytes());
         }
@@ -97,27 +105,67 @@ macro_rules! array_of {
 impl Writer {
     /// A writer whose buffer has room for `bytes` bytes and grows beyond.
     pub fn with_capacity(bytes: usize) -> Self {
-        Self { buffer: BytesMut::with_capacity(bytes), ..Self::default() }
+        Self {
+            buffer: Vec::with_capacity(bytes),
+            apart: Vec::new(),
+            buffered_bytes_max: usize::MAX,
+            buffered_bytes: 0,
+            apart_bytes: 0,
+            error: None,
+        }
     }
 
     /// A writer that keeps nothing and only measures.
     pub fn counting() -> Self {
-        Self { counting: true, ..Self::default() }
+        Self::up_to(0)
+    }
+
+    fn up_to(bytes: usize) -> Self {
+        Self { buffered_bytes_max: bytes, ..Self::with_capacity(bytes) }
+    }
+
+    /// What `write` writes, after its length as an int32.
+    ///
+    /// A small frame is written in one pass. For a larger one, that pass measures it and a second
+    /// one fills a buffer of exactly its size.
+    pub fn frame(write: &dyn Fn(&mut Writer)) -> Result<Encoded, EncodeError> {
+        let mut writer = Self::up_to(ONE_PASS_BYTES_MAX);
+        writer.i32(0);
+        write(&mut writer);
+        if let Some(error) = writer.error {
+            return Err(error);
+        }
+        let bytes = writer.len() - size_of::<i32>();
+        let length =
+            i32::try_from(bytes).map_err(|_| EncodeError::TooLong { field: "a frame", bytes })?;
+        if writer.is_measuring() {
+            let measured = writer.len();
+            writer = Self::with_capacity(writer.buffered_bytes);
+            writer.i32(0);
+            write(&mut writer);
+            assert_eq!(writer.len(), measured, "a message was measured wrong");
+        }
+        *writer.buffer.first_chunk_mut().expect("it starts with a length") = length.to_be_bytes();
+        writer.finish()
     }
 
     /// How many bytes were written, gaps included.
     pub fn len(&self) -> usize {
-        self.length
+        self.buffered_bytes + self.apart_bytes
     }
 
     /// Whether nothing was written.
     pub fn is_empty(&self) -> bool {
-        self.length == 0
+        self.len() == 0
     }
 
     /// How many of the written bytes stand in the buffer, and are not parts of their own.
     pub fn buffered_bytes(&self) -> usize {
-        self.length - self.length_apart
+        self.buffered_bytes
+    }
+
+    fn is_measuring(&self) -> bool {
+        self.buffered_bytes > self.buffered_bytes_max
     }
 
     /// Notes that the message cannot be written. Only the first error counts.
@@ -126,21 +174,35 @@ impl Writer {
         self.error.get_or_insert(error);
     }
 
+    /// Records that a field is set which `version` does not have.
+    #[cold]
+    pub fn fail_absent(&mut self, field: &'static str, version: i16) {
+        self.fail(EncodeError::FieldNotInVersion { field, version });
+    }
+
     /// What went wrong first, if anything.
     pub fn error(&self) -> Option<EncodeError> {
         self.error
     }
 
     /// What was written, or the first error.
-    pub fn finish(mut self) -> Result<Encoded, EncodeError> {
-        if !self.buffer.is_empty() {
-            // All of the buffer, which a part before would share.
-            self.parts.push(Part::Bytes(self.buffer.freeze()));
+    pub fn finish(self) -> Result<Encoded, EncodeError> {
+        if let Some(error) = self.error {
+            return Err(error);
         }
-        match self.error {
-            Some(error) => Err(error),
-            None => Ok(Encoded { parts: self.parts, length: self.length }),
+        let length = self.len();
+        let mut parts = Vec::with_capacity(2 * self.apart.len() + 1);
+        let (mut rest, mut taken) = (Bytes::from(self.buffer), 0);
+        for (position, part) in self.apart {
+            // Never empty: the length of the records precedes them.
+            parts.push(Part::Bytes(rest.split_to(position - taken)));
+            parts.push(part);
+            taken = position;
         }
+        if !rest.is_empty() {
+            parts.push(Part::Bytes(rest));
+        }
+        Ok(Encoded { parts, length })
     }
 
     /// What was written as one slice, or the first error.
@@ -148,8 +210,8 @@ impl Writer {
     /// # Panics
     /// If there is a gap.
     pub fn into_bytes(self) -> Result<Bytes, EncodeError> {
-        if self.parts.is_empty() && self.error.is_none() {
-            return Ok(self.buffer.freeze());
+        if self.apart.is_empty() && self.error.is_none() {
+            return Ok(self.buffer.into());
         }
         self.finish().map(Encoded::into_bytes)
     }
@@ -157,8 +219,8 @@ impl Writer {
     /// Bytes as they are, without a length.
     #[inline]
     pub fn put(&mut self, bytes: &[u8]) {
-        self.length += bytes.len();
-        if !self.counting {
+        self.buffered_bytes += bytes.len();
+        if !self.is_measuring() {
             self.buffer.extend_from_slice(bytes);
         }
     }
@@ -203,10 +265,18 @@ impl Writer {
     }
 
     /// An unsigned variable-length integer.
-    #[inline]
+    #[inline(never)]
     pub fn unsigned_varint(&mut self, value: u32) {
-        self.length += varint::unsigned_varint_bytes(value);
-        if !self.counting {
+        match u8::try_from(value) {
+            Ok(byte @ ..0x80) => self.put(&[byte]),
+            _ => self.long_varint(value),
+        }
+    }
+
+    #[inline(never)]
+    fn long_varint(&mut self, value: u32) {
+        self.buffered_bytes += varint::unsigned_varint_bytes(value);
+        if !self.is_measuring() {
             varint::write_unsigned_varint(value, &mut self.buffer);
         }
     }
@@ -268,11 +338,9 @@ impl Writer {
             Records::Elsewhere { length: 0, .. } => return,
             Records::Elsewhere { length, slot } => Part::Gap { length: *length, slot: *slot },
         };
-        self.length += value.len();
-        self.length_apart += value.len();
-        if !self.counting {
-            self.end_part();
-            self.parts.push(part);
+        self.apart_bytes += value.len();
+        if !self.is_measuring() {
+            self.apart.push((self.buffer.len(), part));
         }
     }
 
@@ -323,6 +391,15 @@ impl Writer {
         self.unsigned_varint(known + unknown.0.len() as u32);
     }
 
+    /// The tagged fields of a structure whose schema knows none.
+    pub fn only_unknown_tags(&mut self, unknown: &UnknownTags) {
+        if unknown.0.is_empty() {
+            return self.unsigned_varint(0);
+        }
+        self.tag_count(0, unknown);
+        self.unknown_tags(unknown, 0, UNKNOWN_TAGS_END);
+    }
+
     /// Unknown tagged fields with tags from `from` up to, not including, `to`: called between the
     /// known ones, the last time with [`UNKNOWN_TAGS_END`], it writes them all in ascending order.
     pub fn unknown_tags(&mut self, unknown: &UnknownTags, from: u32, to: u32) {
@@ -364,12 +441,6 @@ impl Writer {
                 }
             }
             _ => self.fail(EncodeError::TooLong { field, bytes: length }),
-        }
-    }
-
-    fn end_part(&mut self) {
-        if !self.buffer.is_empty() {
-            self.parts.push(Part::Bytes(self.buffer.split().freeze()));
         }
     }
 }
