@@ -3,6 +3,7 @@
 //! Depends on everything that decides, below it. Deliberately absent: whatever waits, and the
 //! decisions of the controller, which the quorum shard makes.
 
+mod background;
 mod cluster;
 mod context;
 mod coordinators;
@@ -19,6 +20,7 @@ mod refusals;
 mod replicas;
 mod replication;
 mod reporter;
+mod router;
 mod scheduler;
 mod setup;
 mod shard;

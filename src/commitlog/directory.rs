@@ -1,11 +1,10 @@
 //! The shared files of a log directory: the checkpoints and the clean shutdown marker. It also
 //! renames and removes log directories before any log opens.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use api::{FileEffect, FileOutcome, FileRef, IoError, IoErrorKind};
-use base::{Offset, TopicId, TopicPartition};
+use base::{Offset, SortedMap, TopicId, TopicPartition};
 
 use crate::atomic_file::AtomicFile;
 use crate::checkpoint_format;
@@ -91,13 +90,13 @@ pub struct FoundDirectory {
     /// The broker epoch at that shutdown, if known.
     pub broker_epoch: Option<i64>,
     /// The recovery points.
-    pub recovery_points: BTreeMap<TopicPartition, Offset>,
+    pub recovery_points: SortedMap<TopicPartition, Offset>,
     /// The log start offsets that are above their first segment's base offset.
-    pub log_start_offsets: BTreeMap<TopicPartition, Offset>,
+    pub log_start_offsets: SortedMap<TopicPartition, Offset>,
     /// The high watermarks.
-    pub high_watermarks: BTreeMap<TopicPartition, Offset>,
+    pub high_watermarks: SortedMap<TopicPartition, Offset>,
     /// The first dirty offsets.
-    pub first_dirty: BTreeMap<TopicPartition, Offset>,
+    pub first_dirty: SortedMap<TopicPartition, Offset>,
     /// The logs, each with the topic that its `partition.metadata` names, if it can be read.
     pub logs: Vec<(TopicPartition, Option<TopicId>)>,
     /// The future replicas.
@@ -138,9 +137,9 @@ pub struct Directory {
     pending_removal: Vec<PathBuf>,
     preparation: Preparation,
     future_search: FutureSearch,
-    writing: BTreeMap<CheckpointKind, AtomicFile>,
+    writing: SortedMap<CheckpointKind, AtomicFile>,
     /// The newest entries that arrived during a write of the checkpoint.
-    next: BTreeMap<CheckpointKind, Vec<(TopicPartition, Offset)>>,
+    next: SortedMap<CheckpointKind, Vec<(TopicPartition, Offset)>>,
     closing: Option<Closing>,
     has_failed: bool,
 }
@@ -194,8 +193,8 @@ impl Directory {
             pending_removal: Vec::new(),
             preparation: Preparation::Idle,
             future_search: FutureSearch::default(),
-            writing: BTreeMap::new(),
-            next: BTreeMap::new(),
+            writing: SortedMap::new(),
+            next: SortedMap::new(),
             closing: None,
             has_failed: false,
         }

@@ -296,7 +296,7 @@ impl Searcher {
                     None => Next::SegmentDeleted,
                 },
                 Search::Invalidated(Some(_)) => search.restart(segments),
-                other => unreachable!("{other:?} is not a timestamp search"),
+                other => base::unexpected(&other),
             };
             let is_paused = matches!(next, Next::ScanBatch);
             self.batch_queue.pop_front_if(|_| !is_paused);

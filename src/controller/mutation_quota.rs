@@ -133,7 +133,7 @@ fn knows_the_error(frame: &RequestFrame) -> bool {
         Some(ApiKey::CreateTopics) => 6,
         Some(ApiKey::DeleteTopics) => 5,
         Some(ApiKey::CreatePartitions) => 3,
-        other => unreachable!("{other:?} changes no partitions"),
+        other => base::unexpected(&other),
     };
     frame.version >= first
 }

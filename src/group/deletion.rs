@@ -17,7 +17,7 @@ impl GroupCoordinator {
             GroupRequest::DeleteOffsets(request) => {
                 self.remove_named(turn, request, &mut deletion.next)
             }
-            other => unreachable!("{other:?} deletes nothing"),
+            other => base::unexpected(&other),
         };
         if is_done {
             self.execute(turn, deletion.call, deletion.ticket);

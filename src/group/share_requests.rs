@@ -136,7 +136,7 @@ impl GroupCoordinator {
                     }
                 }
             }
-            other => unreachable!("{other:?} started no job"),
+            other => base::unexpected(&other),
         });
     }
 

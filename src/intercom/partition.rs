@@ -295,7 +295,7 @@ macro_rules! operations {
             fn output(output: OperationOutput) -> $output {
                 match output {
                     OperationOutput::$name(output) => output,
-                    other => unreachable!("{other:?} is the output of another operation"),
+                    other => base::unexpected(&other),
                 }
             }
         })*

@@ -207,7 +207,7 @@ impl Quorum {
                     self.post(effects);
                 }
             }
-            other => panic!("unexpected message from shard {shard}: {other:?}"),
+            other => base::unexpected(&other),
         }
     }
 
@@ -377,7 +377,7 @@ impl Quorum {
                 });
                 self.on_controller_response(now, purpose, response, effects);
             }
-            (to, reply) => unreachable!("{to:?} cannot receive {reply:?}"),
+            (to, _) => unreachable!("{to:?} cannot receive this reply"),
         }
     }
 

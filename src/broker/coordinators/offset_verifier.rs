@@ -26,7 +26,7 @@ impl Commit {
     fn transaction(&mut self) -> &mut OffsetTransaction {
         match &mut self.part.request.request {
             GroupRequest::TxnCommit(_, transaction) => transaction,
-            other => unreachable!("{other:?} needs no verification"),
+            other => base::unexpected(&other),
         }
     }
 

@@ -33,7 +33,7 @@ pub(super) fn apply<S: Default>(
             server.remove_listener(now, number, cx.effects)
         }
         ConnectionNotice::Closed(..) | ConnectionNotice::ListenerKnown(_) => {
-            unreachable!("{notice:?} is for the acceptor")
+            unreachable!("this notice is for the acceptor")
         }
     }
 }

@@ -96,7 +96,7 @@ struct AwaitingQuorum<F>(F);
 
 impl<F: FnOnce(&mut Exchange<'_>, QuorumReply)> Continuation for AwaitingQuorum<F> {
     fn on_reply(self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {
-        let Reply::Quorum(reply) = reply else { unreachable!("unexpected {reply:?}") };
+        let Reply::Quorum(reply) = reply else { base::unexpected(&reply) };
         (self.0)(exchange, *reply);
     }
 }

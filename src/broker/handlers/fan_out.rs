@@ -44,7 +44,7 @@ macro_rules! part {
             }
 
             fn outcomes(reply: Reply) -> Vec<$outcome> {
-                let Reply::$kind(outcomes) = reply else { unreachable!("unexpected {reply:?}") };
+                let Reply::$kind(outcomes) = reply else { base::unexpected(&reply) };
                 outcomes
             }
         }
@@ -77,7 +77,7 @@ impl<O: PartitionOperation> Part for (PartitionKey, O) {
     }
 
     fn outcomes(reply: Reply) -> Vec<Self::Outcome> {
-        let Reply::Partitions(results) = reply else { unreachable!("unexpected {reply:?}") };
+        let Reply::Partitions(results) = reply else { base::unexpected(&reply) };
         results.into_iter().map(|result| result.map(O::output)).collect()
     }
 
@@ -94,7 +94,7 @@ impl Part for AppendPartition {
     }
 
     fn outcomes(reply: Reply) -> Vec<Appended> {
-        let Reply::Append(result) = reply else { unreachable!("unexpected {reply:?}") };
+        let Reply::Append(result) = reply else { base::unexpected(&reply) };
         result.partitions
     }
 

@@ -1,8 +1,6 @@
 //! Joins the listing of a log directory with its checkpoints.
 
-use std::collections::BTreeMap;
-
-use base::{Map, Offset, TopicId, TopicPartition};
+use base::{Map, Offset, SortedMap, TopicId, TopicPartition};
 use commitlog::FoundDirectory;
 use intercom::{DiskSpace, FoundFuture, FoundLog, LogDirectory};
 
@@ -33,7 +31,7 @@ pub(super) fn inventory(found: &FoundDirectory) -> LogDirectory {
 }
 
 fn found_log(found: &FoundDirectory, name: &TopicPartition, topic_id: Option<TopicId>) -> FoundLog {
-    let entry = |checkpoint: &BTreeMap<TopicPartition, Offset>| checkpoint.get(name).copied();
+    let entry = |checkpoint: &SortedMap<TopicPartition, Offset>| checkpoint.get(name).copied();
     FoundLog {
         topic_id,
         recovery_point: entry(&found.recovery_points).unwrap_or_default(),

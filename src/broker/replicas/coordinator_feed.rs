@@ -105,6 +105,10 @@ impl CoordinatorFeed {
         }
     }
 
+    pub(super) fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
     pub(super) fn next_event(&mut self) -> Option<(PartitionKey, PartitionEvent)> {
         self.events.pop_front()
     }

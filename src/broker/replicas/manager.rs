@@ -113,7 +113,7 @@ impl ReplicaManager {
             Request::Unwatch(connection) => self.fetches.cancel(from.shard, connection),
             Request::Expire => self.expiry.expire(cx.now.mono, from),
             Request::LogSizes => cx.reply(from, Reply::LogSizes(self.storage.sizes())),
-            other => unreachable!("{other:?} is not a request to partitions"),
+            other => base::unexpected(&other),
         }
     }
 
@@ -167,6 +167,11 @@ impl ReplicaManager {
             || self.share_feed.has_changes()
     }
 
+    /// Whether there is something for the coordinators, transactions or share groups to take.
+    pub(crate) fn has_coordinator_work(&self) -> bool {
+        self.feed.has_events() || self.verifier.has_requests() || self.share_feed.has_changes()
+    }
+
     pub(crate) fn next_timer(&self) -> Option<Instant> {
         let timers = [
             self.storage.next_timer(),
@@ -175,6 +180,10 @@ impl ReplicaManager {
             self.verifier.next_timer(),
         ];
         Instant::earliest(timers)
+    }
+
+    pub(crate) fn has_events(&self) -> bool {
+        self.storage.has_events()
     }
 
     pub(crate) fn take_events(&mut self) -> Vec<ReplicaEvent> {

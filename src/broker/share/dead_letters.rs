@@ -184,7 +184,7 @@ impl DeadLetterWriter {
                 task.draft.originals().on_located(fetched.into_iter().flat_map(|it| it.parts));
                 self.runnable.push_back(token);
             }
-            other => unreachable!("unexpected reply to dead letters: {other:?}"),
+            other => base::unexpected(&other),
         }
     }
 

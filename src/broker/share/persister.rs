@@ -113,7 +113,7 @@ impl Persister {
 
     /// Takes the reply of a shard of this node.
     pub(crate) fn on_reply(&mut self, cx: &Context<'_>, id: Token, reply: Reply) {
-        let Reply::ShareState(responses) = reply else { unreachable!("unexpected {reply:?}") };
+        let Reply::ShareState(responses) = reply else { base::unexpected(&reply) };
         let batch = self.outbox.complete_local(id);
         assert_eq!(batch.len(), responses.len(), "every operation has a response");
         for (attempt, response) in batch.into_iter().zip(responses) {

@@ -112,7 +112,7 @@ impl MarkerChannel {
 
     /// Takes the reply of a shard of this node.
     pub(crate) fn on_reply(&mut self, now: Instant, id: Token, reply: Reply) {
-        let Reply::Partitions(results) = reply else { unreachable!("unexpected {reply:?}") };
+        let Reply::Partitions(results) = reply else { base::unexpected(&reply) };
         let batch = self.outbox.complete_local(id);
         assert_eq!(batch.len(), results.len(), "every marker has a result");
         for (routed, result) in batch.into_iter().zip(results) {

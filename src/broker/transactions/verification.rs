@@ -78,10 +78,10 @@ impl VerificationChannel {
 
     /// Takes the reply of a shard of this node.
     pub(crate) fn on_reply(&mut self, id: Token, reply: Reply) {
-        let Reply::Transaction(responses) = reply else { unreachable!("unexpected {reply:?}") };
+        let Reply::Transaction(responses) = reply else { base::unexpected(&reply) };
         let mut codes = responses.into_iter().flat_map(|response| match response {
             txn::Response::Partitions(codes) => codes,
-            other => unreachable!("unexpected response to AddPartitions: {other:?}"),
+            other => base::unexpected(&other),
         });
         let batch = self.outbox.complete_local(id);
         for duplicates in by_transaction(&batch).flat_map(by_partition) {

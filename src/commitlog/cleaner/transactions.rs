@@ -11,9 +11,7 @@
 //! An empty batch counts too: while one remains, a reader needs the marker, and an abort marker
 //! needs its index entry.
 
-use std::collections::BTreeMap;
-
-use base::{Map, Offset, ProducerId, Set};
+use base::{Map, Offset, ProducerId, Set, SortedMap};
 use records::{Batch, EndTransaction};
 
 use super::Corruption;
@@ -38,7 +36,7 @@ pub(crate) struct OpenTransactions {
     /// Every entry that starts below this offset is loaded.
     taken_to: Offset,
     /// Loaded entries that start after the scan position, by first and last offset.
-    ahead: BTreeMap<(Offset, Offset), AbortedTransaction>,
+    ahead: SortedMap<(Offset, Offset), AbortedTransaction>,
     /// Aborted transactions, and whether the scan has met one of their batches.
     aborted: Map<ProducerId, (AbortedTransaction, bool)>,
     /// Producers with a batch of a transaction that was not aborted.
@@ -54,7 +52,7 @@ impl OpenTransactions {
         Self {
             from: segment,
             taken_to: segment,
-            ahead: BTreeMap::new(),
+            ahead: SortedMap::new(),
             aborted: Map::default(),
             committed: Set::default(),
             deleted: Set::default(),

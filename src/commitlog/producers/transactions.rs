@@ -1,8 +1,6 @@
 //! The open and the recently ended transactions of a log, which determine its last stable offset.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base::{Offset, ProducerId};
+use base::{Offset, ProducerId, SortedMap, SortedSet};
 use bytes::Bytes;
 use records::{BatchHeader, EndTransaction};
 
@@ -11,9 +9,9 @@ use crate::aborted::AbortedTransaction;
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
     /// The first offset and producer of each open transaction.
-    open: BTreeSet<(Offset, ProducerId)>,
+    open: SortedSet<(Offset, ProducerId)>,
     /// The first offset of each ended transaction, by the offset of its unreplicated marker.
-    ended: BTreeMap<Offset, Offset>,
+    ended: SortedMap<Offset, Offset>,
 }
 
 impl Transactions {
@@ -74,7 +72,9 @@ impl Transactions {
     /// Those with earlier markers are forgotten.
     pub(super) fn first_unstable(&mut self, up_to: Offset) -> Option<Offset> {
         if !self.ended.is_empty() {
-            self.ended = self.ended.split_off(&up_to);
+            while self.ended.first_key_value().is_some_and(|(first, _)| *first < up_to) {
+                self.ended.pop_first();
+            }
         }
         let ended = self.ended.values().min().copied();
         let open = self.open.first().map(|(offset, _)| *offset);

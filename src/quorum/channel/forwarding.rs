@@ -53,7 +53,7 @@ pub(crate) fn start(
             };
             ControllerRequest::new(purpose, request)
         }
-        other => unreachable!("lifecycle requests are not queued: {other:?}"),
+        other => base::unexpected(&other),
     }
 }
 
@@ -115,7 +115,7 @@ pub(crate) fn timeout_reply(request: &QuorumRequest) -> QuorumReply {
             QuorumReply::Api(handlers::error_response(frame, error_code, error_code.message()))
         }
         QuorumRequest::CreateOwnTopics(_) => QuorumReply::Api(Err(error_code.message().to_owned())),
-        other => unreachable!("lifecycle requests are not queued: {other:?}"),
+        other => base::unexpected(&other),
     }
 }
 

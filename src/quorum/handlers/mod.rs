@@ -163,9 +163,7 @@ impl Handlers {
         request: PendingRequest,
     ) {
         active.append_staged(now, driver);
-        let QuorumRequest::Api(frame, caller) = &*request.body else {
-            unreachable!("{request:?} is not encoded")
-        };
+        let QuorumRequest::Api(frame, caller) = &*request.body else { base::unexpected(&request) };
         let mut cx = WriteContext {
             now,
             principal: caller.principal.clone(),

@@ -100,7 +100,7 @@ impl Loader {
                 store.load_from(next, effects);
                 return Ok(false);
             }
-            other => unreachable!("{other:?} is not part of loading"),
+            other => base::unexpected(&other),
         }
         self.outstanding -= 1;
         if self.outstanding == 0 {

@@ -106,7 +106,7 @@ impl InboundRequests {
             }
             Ok(ReplyBody::FetchSnapshot { id, position, content, .. }) => {
                 let SnapshotContent::UpTo(requested) = content else {
-                    unreachable!("raft does not read snapshots: {content:?}")
+                    unreachable!("raft does not read snapshots")
                 };
                 let bytes_max = self.snapshot_bytes_max.min(*requested);
                 store.read_snapshot_part(token, (*id, *position), bytes_max, effects);
@@ -132,7 +132,7 @@ impl InboundRequests {
                 Ok(bytes) => *content = SnapshotContent::Bytes(bytes),
                 Err(_) => reply.body = Err(Refusal::SnapshotNotFound),
             },
-            other => unreachable!("{other:?} has no payload"),
+            other => base::unexpected(&other),
         }
         self.respond(entry, &Ok(reply));
     }

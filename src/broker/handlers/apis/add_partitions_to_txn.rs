@@ -49,7 +49,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let routes: Vec<_> = transactions.iter().map(|it| route_valid(exchange, it, version)).collect();
     fan_out(exchange, transactions.into_iter().zip(routes), move |exchange, outcomes| {
         let results = outcomes.map(|(transaction, outcome)| {
-            let Response::Partitions(codes) = outcome else { unreachable!("got {outcome:?}") };
+            let Response::Partitions(codes) = outcome else { base::unexpected(&outcome) };
             let for_version = |code| fencing_error(code, version, PRODUCER_FENCED_FIRST_VERSION);
             result(transaction, codes.into_iter().map(for_version))
         });

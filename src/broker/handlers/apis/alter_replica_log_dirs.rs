@@ -82,7 +82,7 @@ fn target_of(exchange: &Exchange<'_>, path: &str) -> Target {
 
 impl Continuation for AlterReplicaLogDirs {
     fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {
-        let Reply::MoveReplicas(outcomes) = reply else { unreachable!("unexpected {reply:?}") };
+        let Reply::MoveReplicas(outcomes) = reply else { base::unexpected(&reply) };
         for (index, outcome) in outcomes {
             let (topic, row) = *self.rows.get(index).expect("the index is one of the request");
             self.results[topic].partitions[row].error_code = outcome;

@@ -93,7 +93,7 @@ fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSli
             GroupReply::ConsumerDescribe(group) => {
                 authorize(exchange.access(), *group, with_operations)
             }
-            other => unreachable!("ConsumerDescribe got {other:?}"),
+            other => base::unexpected(&other),
         }));
         let response = ConsumerGroupDescribeResponse { groups, ..Default::default() };
         rest.respond::<ConsumerGroupDescribeRequest>(exchange, &response);

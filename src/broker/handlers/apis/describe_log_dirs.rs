@@ -54,7 +54,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 
 impl Continuation for DescribeLogDirs {
     fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {
-        let Reply::LogSizes(sizes) = reply else { unreachable!("unexpected {reply:?}") };
+        let Reply::LogSizes(sizes) = reply else { base::unexpected(&reply) };
         self.sizes.extend(sizes);
         self.advance(exchange);
     }

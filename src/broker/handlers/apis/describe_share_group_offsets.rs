@@ -87,7 +87,7 @@ fn list_partitions(exchange: &mut Exchange<'_>, slice: Vec<RequestedGroup>, mut 
                 GroupReply::Share(ShareReply::Partitions(Err(code))) => {
                     groups[index].error_code = code
                 }
-                other => unreachable!("unexpected {other:?}"),
+                other => base::unexpected(&other),
             }
         }
         let unread = share_partitions(exchange, &groups);

@@ -49,7 +49,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 fn response(parts: impl IntoIterator<Item = Response>) -> DescribeTransactionsResponse {
     let states = parts.into_iter().flat_map(|part| match part {
         Response::Describe(states) => states,
-        other => unreachable!("unexpected {other:?}"),
+        other => base::unexpected(&other),
     });
     DescribeTransactionsResponse { transaction_states: states.collect(), ..Default::default() }
 }

@@ -25,12 +25,12 @@ pub(super) fn response<R: protocol::Request>(
     reply: Reply,
     version: i16,
 ) -> Result<R::Response, String> {
-    let Reply::Quorum(reply) = reply else { unreachable!("unexpected {reply:?}") };
+    let Reply::Quorum(reply) = reply else { base::unexpected(&reply) };
     let response = PeerResponse::of_frame(R::API_KEY, version, &frame_of(*reply)?);
     response.and_then(|response| response.decode::<R>()).map_err(|error| error.to_string())
 }
 
 fn frame_of(reply: QuorumReply) -> Result<Bytes, String> {
-    let QuorumReply::Api(response) = reply else { unreachable!("unexpected {reply:?}") };
+    let QuorumReply::Api(response) = reply else { base::unexpected(&reply) };
     response
 }

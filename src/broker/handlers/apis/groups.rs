@@ -30,7 +30,7 @@ macro_rules! replies_as {
     ($variant:ident, $replies:expr) => {
         $replies.map(|reply| match reply {
             GroupReply::$variant(reply) => reply,
-            other => unreachable!("{} got {other:?}", stringify!($variant)),
+            other => base::unexpected(&other),
         })
     };
 }
@@ -169,7 +169,7 @@ fn fetch_offsets_slice(
     let parts: Vec<_> = parts.collect();
     fan_out(exchange, parts, |exchange, outcomes| {
         let groups = outcomes.map(|(names_topics, reply)| {
-            let GroupReply::Fetch(mut group) = reply else { unreachable!("Fetch got {reply:?}") };
+            let GroupReply::Fetch(mut group) = reply else { base::unexpected(&reply) };
             if let Some(names_topics) = names_topics {
                 hide_denied_offsets(exchange, &mut group, names_topics);
             }

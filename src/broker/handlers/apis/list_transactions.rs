@@ -48,7 +48,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
                     response = ListTransactionsResponse { error_code, ..Default::default() };
                     break;
                 }
-                other => unreachable!("unexpected {other:?}"),
+                other => base::unexpected(&other),
             }
         }
         let access = exchange.access().quiet();

@@ -82,7 +82,7 @@ fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), De
         return Ok(());
     }
     send(exchange, frame, &group, ShareRequest::Heartbeat(request), |exchange, reply| {
-        let ShareReply::Heartbeat(response) = reply else { unreachable!("unexpected {reply:?}") };
+        let ShareReply::Heartbeat(response) = reply else { base::unexpected(&reply) };
         exchange.respond::<ShareGroupHeartbeatRequest>(&response);
     });
     Ok(())
@@ -115,7 +115,7 @@ fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSli
             GroupReply::Share(ShareReply::Describe(group)) => {
                 authorize(exchange.access(), *group, with_operations)
             }
-            other => unreachable!("unexpected {other:?}"),
+            other => base::unexpected(&other),
         }));
         let response = ShareGroupDescribeResponse { groups, ..Default::default() };
         rest.respond::<ShareGroupDescribeRequest>(exchange, &response);
@@ -147,9 +147,7 @@ fn alter_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<()
     });
     let denied: Vec<_> = denied.collect();
     send(exchange, frame, &group, ShareRequest::AlterOffsets(request), |exchange, reply| {
-        let ShareReply::AlterOffsets(mut response) = reply else {
-            unreachable!("unexpected {reply:?}")
-        };
+        let ShareReply::AlterOffsets(mut response) = reply else { base::unexpected(&reply) };
         if !response.error_code.is_error() {
             response.responses.extend(denied);
         }
@@ -173,9 +171,7 @@ fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(
     });
     let denied: Vec<_> = denied.collect();
     send(exchange, frame, &group, ShareRequest::DeleteOffsets(request), |exchange, reply| {
-        let ShareReply::DeleteOffsets(mut response) = reply else {
-            unreachable!("unexpected {reply:?}")
-        };
+        let ShareReply::DeleteOffsets(mut response) = reply else { base::unexpected(&reply) };
         if !response.error_code.is_error() {
             response.responses.extend(denied);
         }
@@ -194,7 +190,7 @@ fn send(
     let part = route_group(exchange, frame, group, GroupRequest::Share(request));
     fan_out(exchange, [((), part)], |exchange, outcomes| match outcomes.last() {
         Some(((), GroupReply::Share(reply))) => finish(exchange, reply),
-        other => unreachable!("unexpected {other:?}"),
+        other => base::unexpected(&other),
     });
 }
 

@@ -157,7 +157,7 @@ fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSli
     fan_out(exchange, parts, move |exchange, outcomes| {
         groups.extend(outcomes.map(|((), reply)| match reply {
             GroupReply::StreamsDescribe(group) => complete(exchange.access(), *group, details),
-            other => unreachable!("StreamsDescribe got {other:?}"),
+            other => base::unexpected(&other),
         }));
         let response = StreamsGroupDescribeResponse { groups, ..Default::default() };
         rest.respond::<StreamsGroupDescribeRequest>(exchange, &response);

@@ -43,7 +43,7 @@ pub(super) fn request_producer(
                 Err(code) => respond(exchange, Err(code)),
             });
         }
-        other => unreachable!("unexpected {other:?}"),
+        other => base::unexpected(&other),
     });
 }
 
@@ -57,9 +57,7 @@ pub(super) fn allocate_producer_id(
         return then(exchange, Ok(id));
     }
     exchange.send_to_quorum(QuorumRequest::AllocateProducerIds, |exchange, reply| {
-        let QuorumReply::AllocateProducerIds(block) = reply else {
-            unreachable!("unexpected {reply:?}")
-        };
+        let QuorumReply::AllocateProducerIds(block) = reply else { base::unexpected(&reply) };
         if let Ok(block) = block {
             exchange.caches.producer_ids = ProducerIds::of_block(block.first.0, block.length);
         }

@@ -84,7 +84,7 @@ fn response(
     reply: GroupReply,
     denied: Vec<OffsetCommitResponseTopic>,
 ) -> TxnOffsetCommitResponse {
-    let GroupReply::Commit(commit) = reply else { unreachable!("TxnOffsetCommit got {reply:?}") };
+    let GroupReply::Commit(commit) = reply else { base::unexpected(&reply) };
     let topics = denied.into_iter().chain(commit.topics).map(|topic| {
         let partitions = topic.partitions.iter().map(|it| TxnOffsetCommitResponsePartition {
             partition_index: it.partition_index,

@@ -56,7 +56,7 @@ pub(super) fn start(
 
 impl Continuation for FullFetch {
     fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, from: ShardId, reply: Reply) {
-        let Reply::Fetch(fetched) = reply else { unreachable!("unexpected {reply:?}") };
+        let Reply::Fetch(fetched) = reply else { base::unexpected(&reply) };
         self.awaited.retain(|owner| *owner != from);
         // Updates and replies use different lanes. An update that overtook the reply is newer.
         if !self.updated.contains(&from) {

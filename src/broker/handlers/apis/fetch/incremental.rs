@@ -78,7 +78,7 @@ impl Continuation for IncrementalFetch {
                 self.updated.push(from);
                 report
             }
-            other => unreachable!("unexpected {other:?}"),
+            other => base::unexpected(&other),
         };
         self.reports.retain(|(owner, _)| *owner != from);
         if !report.partitions.is_empty() {

@@ -39,7 +39,7 @@ impl Continuation for Takeover {
             }
             Reply::TakenSession(Err(NOT_FOUND)) => {}
             Reply::TakenSession(Err(error)) => self.error = error,
-            other => unreachable!("unexpected {other:?}"),
+            other => base::unexpected(&other),
         }
         self.replies_left -= 1;
         self.advance(exchange);

@@ -169,7 +169,7 @@ impl Delivery {
 
 impl Continuation for Delivery {
     fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, from: ShardId, reply: Reply) {
-        let Reply::SharePartitions(reply) = reply else { unreachable!("unexpected {reply:?}") };
+        let Reply::SharePartitions(reply) = reply else { base::unexpected(&reply) };
         match reply {
             ShareReply::Acknowledged(results) => {
                 self.unconfirmed -= 1;
