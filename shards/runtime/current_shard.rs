@@ -19,8 +19,9 @@ pub fn current_shard() -> Option<ShardId> {
 /// Calls into the state machine of `shard`.
 #[inline]
 pub(crate) fn as_shard<T>(shard: ShardId, call: impl FnOnce() -> T) -> T {
-    CURRENT.set(Some(shard));
+    // `LocalKey::set` would take the path that initialises the key.
+    CURRENT.with(|current| current.set(Some(shard)));
     let result = call();
-    CURRENT.set(None);
+    CURRENT.with(|current| current.set(None));
     result
 }

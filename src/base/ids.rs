@@ -81,8 +81,16 @@ impl ProducerEpoch {
 
 /// A 128-bit identifier, written as Kafka writes it: base64 for URLs, 22 characters, unpadded
 /// (`org.apache.kafka.common.Uuid`).
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Uuid(pub [u8; 16]);
+
+/// A derived implementation would hash a slice and its length.
+impl std::hash::Hash for Uuid {
+    #[inline]
+    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
+        state.write_u128(u128::from_le_bytes(self.0));
+    }
+}
 
 /// Names a topic for its whole life, unlike its name, which can be used again.
 pub type TopicId = Uuid;

@@ -12,7 +12,7 @@ pub struct TimerId {
 /// What is to happen at which time. Timers of one instant expire in the order they were set.
 #[derive(Clone, Debug)]
 pub struct Timers<T> {
-    /// Holds tokens, so that all users share the code of one tree (decision 0039).
+    /// Holds tokens, so that all users share the code of one map (decision 0039).
     queue: SortedMap<TimerId, Token>,
     values: Slab<T>,
     next_sequence: u64,

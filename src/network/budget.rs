@@ -158,7 +158,12 @@ impl Budget {
     }
 
     /// Grants the need of one queued connection, if there is room now.
+    #[inline]
     pub(crate) fn next_grant(&mut self) -> Option<Token> {
+        if self.waiters == 0 { None } else { self.grant_to_first_waiter() }
+    }
+
+    fn grant_to_first_waiter(&mut self) -> Option<Token> {
         let account = self.grantable()?;
         let (_, (connection, need)) = self.ledgers[account.index()].queue.pop_first()?;
         self.waiters -= 1;

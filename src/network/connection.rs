@@ -200,7 +200,25 @@ impl Connection {
     }
 
     /// Takes the next request if it may start. The caller takes over its claim.
+    #[inline]
     pub(crate) fn poll(
+        &mut self,
+        now: Instant,
+        own: Token,
+        (apis, frame_bytes_max): (&ApiTable, i32),
+        budget: &mut Budget,
+    ) -> Result<Poll, FrameError> {
+        // Most polls follow a response or a started request, and find nothing.
+        if self.frames.held_bytes() == 0 && matches!(self.admission, Admission::None) {
+            self.wants_bytes = true;
+            self.recount_read_ahead(budget);
+            return Ok(Poll::Pending);
+        }
+        self.poll_frames(now, own, (apis, frame_bytes_max), budget)
+    }
+
+    #[inline(never)]
+    fn poll_frames(
         &mut self,
         now: Instant,
         own: Token,

@@ -701,7 +701,9 @@ impl<S: Default> Server<S> {
             }
         }
         self.touched.clear();
-        self.ready.extend(self.next_turn.drain(..));
+        if !self.next_turn.is_empty() {
+            self.ready.extend(self.next_turn.drain(..));
+        }
         self.budget.end_of_turn();
         if self.budget.waiters() > 0 && !std::mem::replace(&mut self.has_stall_timer, true) {
             self.timers.set(now + STALL_CHECK_INTERVAL, Timer::StallCheck);

@@ -1,5 +1,7 @@
 //! A sequence stored as a vector of short vectors, so that an insertion moves few items.
 
+use std::cmp::Ordering;
+
 use super::cursor::{Borrowed, Cursor, Mutable, Owned};
 
 /// An insertion moves half of a leaf on average. A split also moves half of the leaves' headers,
@@ -29,11 +31,30 @@ impl<T> Leaves<T> {
         self.len
     }
 
-    /// The position of the first item that does not precede the target, or the end.
-    pub(super) fn partition_point(&self, precedes: impl Fn(&T) -> bool) -> Position {
-        let Some((_, others)) = self.leaves.split_last() else { return Position::default() };
-        let leaf = others.partition_point(|leaf| leaf.last().is_some_and(&precedes));
-        Position { leaf, index: self.leaves[leaf].partition_point(precedes) }
+    /// The position of the item that `compare` finds equal to the target, or else the position at
+    /// which the target belongs.
+    #[inline(always)]
+    pub(super) fn search(&self, compare: impl Fn(&T) -> Ordering) -> Result<Position, Position> {
+        let leaves: &[Vec<T>] = &self.leaves;
+        let (mut leaf, mut high) = (0, leaves.len().saturating_sub(1));
+        while leaf < high {
+            let middle = (leaf + high) / 2;
+            match &*leaves[middle] {
+                [.., last] if matches!(compare(last), Ordering::Less) => leaf = middle + 1,
+                _ => high = middle,
+            }
+        }
+        let items: &[T] = if leaf < leaves.len() { &leaves[leaf] } else { &[] };
+        let (mut index, mut high) = (0, items.len());
+        while index < high {
+            let middle = (index + high) / 2;
+            match compare(&items[middle]) {
+                Ordering::Less => index = middle + 1,
+                Ordering::Equal => return Ok(Position { leaf, index: middle }),
+                Ordering::Greater => high = middle,
+            }
+        }
+        Err(Position { leaf, index })
     }
 
     /// The gap after the last item.
@@ -52,10 +73,12 @@ impl<T> Leaves<T> {
         self.leaves.get(at.leaf)?.get(at.index)
     }
 
+    #[inline]
     pub(super) fn item(&self, at: Position) -> &T {
         &self.leaves[at.leaf][at.index]
     }
 
+    #[inline]
     pub(super) fn item_mut(&mut self, at: Position) -> &mut T {
         &mut self.leaves[at.leaf][at.index]
     }

@@ -221,11 +221,7 @@ impl<K: Ord, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let at = self.leaves.partition_point(|(stored, _)| stored.borrow() < key);
-        match self.leaves.get(at) {
-            Some((stored, _)) if stored.borrow() == key => Ok(at),
-            _ => Err(at),
-        }
+        self.leaves.search(|(stored, _)| stored.borrow().cmp(key))
     }
 }
 

@@ -8,11 +8,11 @@ use protocol::*;
 use crate::descriptor;
 use crate::descriptor::{ApiDescriptor, RequestError};
 
-pub const API_VERSIONS: ApiDescriptor =
+pub static API_VERSIONS: ApiDescriptor =
     descriptor!(ApiVersionsRequest, Local, Handshake, Anyone).used_by_nodes();
-pub const DESCRIBE_CLUSTER: ApiDescriptor =
+pub static DESCRIBE_CLUSTER: ApiDescriptor =
     descriptor!(DescribeClusterRequest, Local, Query, Anyone, describe_cluster_error);
-pub const DESCRIBE_CONTROLLERS: ApiDescriptor =
+pub static DESCRIBE_CONTROLLERS: ApiDescriptor =
     descriptor!(DescribeClusterRequest, Local, Query, [Alter on Cluster], describe_cluster_error);
 
 fn describe_cluster_error(
@@ -26,7 +26,7 @@ fn describe_cluster_error(
     }
 }
 
-pub const DESCRIBE_CONFIGS: ApiDescriptor = descriptor!(
+pub static DESCRIBE_CONFIGS: ApiDescriptor = descriptor!(
     DescribeConfigsRequest, Local, Query,
     [DescribeConfigs on Topic, DescribeConfigs on Group, DescribeConfigs on Cluster],
     describe_configs_error
@@ -49,7 +49,7 @@ fn describe_configs_error(
     DescribeConfigsResponse { results: results.collect(), ..Default::default() }
 }
 
-pub const ALTER_CONFIGS: ApiDescriptor = descriptor!(
+pub static ALTER_CONFIGS: ApiDescriptor = descriptor!(
     AlterConfigsRequest, Controller, Controller,
     [AlterConfigs on Topic, AlterConfigs on Group, AlterConfigs on Cluster],
     alter_configs_error
@@ -66,7 +66,7 @@ fn alter_configs_error(request: AlterConfigsRequest, error: &RequestError) -> Al
     AlterConfigsResponse { responses: responses.collect(), ..AlterConfigsResponse::default() }
 }
 
-pub const INCREMENTAL_ALTER_CONFIGS: ApiDescriptor = descriptor!(
+pub static INCREMENTAL_ALTER_CONFIGS: ApiDescriptor = descriptor!(
     IncrementalAlterConfigsRequest, Controller, Controller,
     [AlterConfigs on Topic, AlterConfigs on Group, AlterConfigs on Cluster],
     incremental_alter_configs_error
@@ -87,7 +87,7 @@ fn incremental_alter_configs_error(
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
 }
 
-pub const ALTER_CLIENT_QUOTAS: ApiDescriptor = descriptor!(
+pub static ALTER_CLIENT_QUOTAS: ApiDescriptor = descriptor!(
     AlterClientQuotasRequest, Controller, Controller,
     [AlterConfigs on Cluster],
     alter_client_quotas_error
@@ -113,7 +113,7 @@ fn alter_client_quotas_error(
     AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
 }
 
-pub const UPDATE_FEATURES: ApiDescriptor = descriptor!(
+pub static UPDATE_FEATURES: ApiDescriptor = descriptor!(
     UpdateFeaturesRequest, Controller, Controller,
     [Alter on Cluster],
     update_features_error
@@ -127,13 +127,13 @@ fn update_features_error(_: UpdateFeaturesRequest, error: &RequestError) -> Upda
     }
 }
 
-pub const DESCRIBE_QUORUM: ApiDescriptor =
+pub static DESCRIBE_QUORUM: ApiDescriptor =
     descriptor!(DescribeQuorumRequest, Controller, Controller, [Describe on Cluster]);
-pub const UNREGISTER_BROKER: ApiDescriptor =
+pub static UNREGISTER_BROKER: ApiDescriptor =
     descriptor!(UnregisterBrokerRequest, Controller, Controller, [Alter on Cluster]);
-pub const UNREGISTER_CONTROLLER: ApiDescriptor =
+pub static UNREGISTER_CONTROLLER: ApiDescriptor =
     descriptor!(UnregisterControllerRequest, Controller, Controller, [Alter on Cluster]);
-pub const ADD_RAFT_VOTER: ApiDescriptor =
+pub static ADD_RAFT_VOTER: ApiDescriptor =
     descriptor!(AddRaftVoterRequest, Controller, Controller, [Alter on Cluster]);
-pub const REMOVE_RAFT_VOTER: ApiDescriptor =
+pub static REMOVE_RAFT_VOTER: ApiDescriptor =
     descriptor!(RemoveRaftVoterRequest, Controller, Controller, [Alter on Cluster]);

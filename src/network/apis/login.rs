@@ -6,9 +6,9 @@ use protocol::*;
 use crate::descriptor;
 use crate::descriptor::ApiDescriptor;
 
-pub const SASL_HANDSHAKE: ApiDescriptor =
+pub static SASL_HANDSHAKE: ApiDescriptor =
     descriptor!(SaslHandshakeRequest, Local, Handshake, Anyone);
-pub const SASL_AUTHENTICATE: ApiDescriptor =
+pub static SASL_AUTHENTICATE: ApiDescriptor =
     descriptor!(SaslAuthenticateRequest, Local, Handshake, Anyone, |_, error| {
         let (error_code, error_message) = (error.code, error.message.clone());
         SaslAuthenticateResponse { error_code, error_message, ..Default::default() }

@@ -17,7 +17,7 @@ pub use topics::*;
 use crate::descriptor::ApiDescriptor;
 
 /// Every API of a controller listener.
-pub const CONTROLLER: &[&ApiDescriptor] = &[
+pub static CONTROLLER: &[&ApiDescriptor] = &[
     &CREATE_TOPICS,
     &DELETE_TOPICS,
     &CREATE_PARTITIONS,

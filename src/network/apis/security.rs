@@ -7,7 +7,7 @@ use protocol::*;
 use crate::descriptor;
 use crate::descriptor::{ApiDescriptor, RequestError};
 
-pub const DESCRIBE_ACLS: ApiDescriptor = descriptor!(
+pub static DESCRIBE_ACLS: ApiDescriptor = descriptor!(
     DescribeAclsRequest, Local, Controller,
     [Describe on Cluster],
     describe_acls_error
@@ -22,7 +22,7 @@ fn describe_acls_error(_: DescribeAclsRequest, error: &RequestError) -> Describe
     }
 }
 
-pub const CREATE_ACLS: ApiDescriptor =
+pub static CREATE_ACLS: ApiDescriptor =
     descriptor!(CreateAclsRequest, Controller, Controller, [Alter on Cluster], create_acls_error);
 
 fn create_acls_error(request: CreateAclsRequest, error: &RequestError) -> CreateAclsResponse {
@@ -34,7 +34,7 @@ fn create_acls_error(request: CreateAclsRequest, error: &RequestError) -> Create
     CreateAclsResponse { results: vec![result; request.creations.len()], ..Default::default() }
 }
 
-pub const DELETE_ACLS: ApiDescriptor =
+pub static DELETE_ACLS: ApiDescriptor =
     descriptor!(DeleteAclsRequest, Controller, Controller, [Alter on Cluster], delete_acls_error)
         .with_large_response();
 
@@ -47,7 +47,7 @@ fn delete_acls_error(request: DeleteAclsRequest, error: &RequestError) -> Delete
     DeleteAclsResponse { filter_results: vec![result; request.filters.len()], ..Default::default() }
 }
 
-pub const ALTER_USER_SCRAM_CREDENTIALS: ApiDescriptor = descriptor!(
+pub static ALTER_USER_SCRAM_CREDENTIALS: ApiDescriptor = descriptor!(
     AlterUserScramCredentialsRequest, Controller, Controller,
     [Alter on Cluster],
     alter_user_scram_credentials_error
@@ -69,9 +69,9 @@ fn alter_user_scram_credentials_error(
     AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
 }
 
-pub const CREATE_DELEGATION_TOKEN: ApiDescriptor =
+pub static CREATE_DELEGATION_TOKEN: ApiDescriptor =
     descriptor!(CreateDelegationTokenRequest, Controller, Controller, [CreateTokens on User]);
-pub const RENEW_DELEGATION_TOKEN: ApiDescriptor =
+pub static RENEW_DELEGATION_TOKEN: ApiDescriptor =
     descriptor!(RenewDelegationTokenRequest, Controller, Controller, Anyone);
-pub const EXPIRE_DELEGATION_TOKEN: ApiDescriptor =
+pub static EXPIRE_DELEGATION_TOKEN: ApiDescriptor =
     descriptor!(ExpireDelegationTokenRequest, Controller, Controller, Anyone);

@@ -10,7 +10,7 @@ use protocol::*;
 use crate::descriptor;
 use crate::descriptor::{ApiDescriptor, RequestError};
 
-pub const CREATE_TOPICS: ApiDescriptor = descriptor!(
+pub static CREATE_TOPICS: ApiDescriptor = descriptor!(
     CreateTopicsRequest, Controller, Controller,
     [Create on Topic, Create on Cluster],
     create_topics_error
@@ -26,7 +26,7 @@ fn create_topics_error(request: CreateTopicsRequest, error: &RequestError) -> Cr
     CreateTopicsResponse { topics: topics.collect(), ..CreateTopicsResponse::default() }
 }
 
-pub const DELETE_TOPICS: ApiDescriptor = descriptor!(
+pub static DELETE_TOPICS: ApiDescriptor = descriptor!(
     DeleteTopicsRequest, Controller, Controller,
     [Delete on Topic, Delete on Cluster],
     delete_topics_error
@@ -44,7 +44,7 @@ fn delete_topics_error(request: DeleteTopicsRequest, error: &RequestError) -> De
     DeleteTopicsResponse { responses: responses.collect(), ..DeleteTopicsResponse::default() }
 }
 
-pub const CREATE_PARTITIONS: ApiDescriptor = descriptor!(
+pub static CREATE_PARTITIONS: ApiDescriptor = descriptor!(
     CreatePartitionsRequest, Controller, Controller,
     [Alter on Topic],
     create_partitions_error
@@ -63,7 +63,7 @@ fn create_partitions_error(
     CreatePartitionsResponse { results: results.collect(), ..Default::default() }
 }
 
-pub const ELECT_LEADERS: ApiDescriptor = descriptor!(
+pub static ELECT_LEADERS: ApiDescriptor = descriptor!(
     ElectLeadersRequest, Controller, Controller,
     [Alter on Cluster],
     elect_leaders_error
@@ -91,7 +91,7 @@ fn elect_leaders_error(request: ElectLeadersRequest, error: &RequestError) -> El
     }
 }
 
-pub const ALTER_PARTITION_REASSIGNMENTS: ApiDescriptor = descriptor!(
+pub static ALTER_PARTITION_REASSIGNMENTS: ApiDescriptor = descriptor!(
     AlterPartitionReassignmentsRequest, Controller, Controller,
     [Alter on Cluster],
     alter_partition_reassignments_error
@@ -123,7 +123,7 @@ fn alter_partition_reassignments_error(
     }
 }
 
-pub const LIST_PARTITION_REASSIGNMENTS: ApiDescriptor = descriptor!(
+pub static LIST_PARTITION_REASSIGNMENTS: ApiDescriptor = descriptor!(
     ListPartitionReassignmentsRequest, Controller, Controller,
     [Describe on Cluster],
     list_partition_reassignments_error
