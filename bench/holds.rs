@@ -1,4 +1,4 @@
-//! How long requests of ten times the usual size hold a shard.
+//! How long large requests hold a shard.
 //!
 //! A probe repeats ApiVersions while a request runs. The hold is the most CPU time that the shard's
 //! thread uses during one probe, so other load on the machine hardly counts.
@@ -18,10 +18,8 @@ use records::{BatchBuilder, Compression, NewRecord};
 use crate::cluster::retry;
 use crate::servers::{Place, Server, Target};
 
-const TOPICS: usize = 1_000;
+/// Of each topic.
 const PARTITIONS: i32 = 10;
-const GROUPS: usize = 20_000;
-const USERS: usize = 10_000;
 /// How long the probes go on after a response, for the work that a request leaves behind.
 const AFTERMATH: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_micros(500);
@@ -57,16 +55,19 @@ macro_rules! measure {
 
 struct Sweep<'a> {
     client: Client,
+    /// The number of partitions, groups and users.
+    size: usize,
     /// A listener and the `schedstat` file of its thread: the data shard, then the quorum shard.
     shards: [(SocketAddr, PathBuf); 2],
     print: &'a mut dyn FnMut(&str),
 }
 
-/// Runs all requests on one node and passes a Markdown table to `print`, line by line.
+/// Runs all requests on one node, each for `size` partitions, groups or users, and passes a
+/// Markdown table to `print`, line by line.
 ///
 /// # Errors
 /// The node does not start, or a request fails.
-pub fn run(print: &mut dyn FnMut(&str)) -> Result<(), String> {
+pub fn run(size: usize, print: &mut dyn FnMut(&str)) -> Result<(), String> {
     let place = Place { folder: std::env::temp_dir(), pinned: false };
     let server = Server::start(Target::Corelane, &place, SETTINGS)?;
     let tasks = fs::read_dir(format!("/proc/{}/task", server.process().pid()));
@@ -81,10 +82,10 @@ pub fn run(print: &mut dyn FnMut(&str)) -> Result<(), String> {
         (server.controller_address(), thread("core-1\n")?),
     ];
     print("| Request | Data shard, ms | Quorum shard, ms |\n|---|--:|--:|");
-    let sweep = &mut Sweep { client: Client::connect(server.address())?, shards, print };
-    let topics = &names("topic", TOPICS);
+    let sweep = &mut Sweep { client: Client::connect(server.address())?, size, shards, print };
+    let topics = &names("topic", size.div_ceil(PARTITIONS as usize));
     // One request may have 10,000 records.
-    for part in topics.chunks(TOPICS * 9 / 10) {
+    for part in topics.chunks(900) {
         measure!(sweep, CreateTopicsRequest 7 { topics[topic in part] {
             name = topic.clone(); num_partitions = PARTITIONS; replication_factor = 1;
         } });
@@ -158,7 +159,7 @@ fn transactions(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
 }
 
 fn groups(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
-    let (groups, all) = (names("group", GROUPS), || 0..PARTITIONS);
+    let (groups, all) = (names("group", sweep.size), || 0..PARTITIONS);
     measure!(sweep, OffsetCommitRequest 9 { group_id = "g".into(); topics[topic in topics] {
         name = topic.clone(); partitions[it in all()] { partition_index = it; }
     } });
@@ -186,7 +187,7 @@ fn groups(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
 }
 
 fn administration(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
-    let (users, all) = (&names("User:user", USERS), || 0..PARTITIONS);
+    let (users, all) = (&names("User:user", sweep.size), || 0..PARTITIONS);
     measure!(sweep, DescribeConfigsRequest 4 { resources[topic in topics] {
         resource_type = 2; resource_name = topic.clone(); configuration_keys = None;
     } });

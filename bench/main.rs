@@ -42,8 +42,13 @@ enum Command {
     Compare(CompareOptions),
     /// Compare transactions on Corelane and Apache Kafka, in one run.
     Transactions(transactions::Options),
-    /// Measure how long requests of ten times the usual size hold a shard.
-    Holds,
+    /// Measure how long large requests hold a shard.
+    Holds {
+        /// The partitions, groups or users in each request.
+        #[arg(long, default_value_t = 2_000)]
+        #[arg(value_parser = clap::value_parser!(u16).range(1..=10_000))]
+        size: u16,
+    },
 }
 
 #[derive(Args)]
@@ -120,7 +125,7 @@ fn main() -> ExitCode {
         Command::Load(options) => load(&options),
         Command::Bare { port, data } => bare::serve(&data, port),
         Command::Compare(options) => compare(&options),
-        Command::Holds => holds::run(&mut |line| println!("{line}")),
+        Command::Holds { size } => holds::run(size.into(), &mut |line| println!("{line}")),
         Command::Transactions(options) => {
             transactions::run(&options, &mut |line| println!("{line}"))
         }

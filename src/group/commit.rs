@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::PartitionIndex;
+use base::{CompactSort, PartitionIndex};
 use coordinator::TransactionalProducer;
 use metadata::{Image, Topic};
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -17,7 +17,7 @@ use crate::group::{Group, GroupState};
 use crate::machine::{GroupCoordinator, GroupTurn};
 use crate::membership::any::AnyGroup;
 use crate::message::{OffsetTransaction, committed as partition_result, own};
-use crate::offsets::{OffsetAndMetadata, OffsetKey, TopicPartition};
+use crate::offsets::{OffsetAndMetadata, OffsetKey, TopicPartition, compare_partitions};
 use crate::record::{offset_commit, offset_tombstone};
 
 /// From this version on topics are named by their ids.
@@ -188,6 +188,9 @@ impl GroupCoordinator {
             self.groups.insert(group_id.clone(), Group::new(Some(turn.now.wall_ms)));
             self.visible.group_created(turn.position(), group_id.clone());
         }
+        // Sorted maps insert fastest in order. The sort is stable, so a repeated partition's last
+        // offset wins, as it does in the log.
+        accepted.compact_sort_by(|a, b| compare_partitions(&a.topic_partition, &b.topic_partition));
         self.counters.offset_commits += accepted.len() as u64;
         for Accepted { topic_partition, committed, .. } in accepted {
             let key = OffsetKey(group_id.clone(), topic_partition);

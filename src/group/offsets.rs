@@ -19,16 +19,20 @@ pub(crate) type GroupOffsets = SortedMap<TopicPartition, OffsetAndMetadata>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OffsetKey(pub(crate) Str, pub(crate) TopicPartition);
 
-/// The keys of one commit share their strings, which then need no comparison.
 impl Ord for OffsetKey {
     fn cmp(&self, other: &Self) -> Ordering {
-        let compare =
-            |a: &str, b: &str| if std::ptr::eq(a, b) { Ordering::Equal } else { a.cmp(b) };
-        let (Self(group, (topic, index)), Self(other_group, (other_topic, other_index))) =
-            (self, other);
-        let order = compare(group, other_group).then_with(|| compare(topic, other_topic));
-        order.then(index.cmp(other_index))
+        compare_names(&self.0, &other.0).then_with(|| compare_partitions(&self.1, &other.1))
     }
+}
+
+/// The order of [`TopicPartition`].
+pub(crate) fn compare_partitions(a: &TopicPartition, b: &TopicPartition) -> Ordering {
+    compare_names(&a.0, &b.0).then(a.1.cmp(&b.1))
+}
+
+/// The keys of one commit share their strings, which then need no comparison.
+fn compare_names(a: &str, b: &str) -> Ordering {
+    if std::ptr::eq(a, b) { Ordering::Equal } else { a.cmp(b) }
 }
 
 impl PartialOrd for OffsetKey {

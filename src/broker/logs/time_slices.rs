@@ -65,9 +65,9 @@ impl<const RUNNING_MAX: usize> SliceQueue<RUNNING_MAX> {
             budget -= slice;
             match work(log, &mut slice, self.0.len() > RUNNING_MAX) {
                 Slice::Suspended => suspended += 1,
-                Slice::Finished => self.remove(log),
+                Slice::Finished => drop(self.0.remove(suspended)),
                 Slice::Yielded => {
-                    self.remove(log);
+                    self.0.remove(suspended);
                     self.push(log);
                 }
             }

@@ -56,3 +56,12 @@ fn a_commit_whose_keys_exceed_a_batch_fails_as_a_whole() {
     assert_eq!(commit_codes(response), [ErrorCode::UNKNOWN_SERVER_ERROR; 100]);
     assert_eq!(world.end, 0);
 }
+
+#[test]
+fn the_last_offset_of_a_repeated_partition_is_committed() {
+    let mut world = world();
+    let offsets = Vec::from_iter((0..100).map(|offset| (TOPIC, 1 - offset % 2, i64::from(offset))));
+    world.ask(9, commit("g", "", -1, &offsets));
+    let none = ErrorCode::NONE;
+    assert_eq!(fetch(&mut world, 8, "g", None), [(0, 99, none), (1, 98, none)]);
+}
