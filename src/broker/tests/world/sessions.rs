@@ -263,7 +263,14 @@ fn a_session_with_topic_ids_reports_deletion_and_recreation() {
 /// The code is that of Kafka 4.4.0.
 #[test]
 fn a_session_that_continues_in_a_version_without_diverging_epochs_gets_an_error() {
-    let (mut world, mut consumer) = Consumer::start(11);
+    let mut world = World::new(11, 4, FaultPlan::calm());
+    world.create_topic("t", 1);
+    // The scripted controller assigns the first leader epoch at a restart.
+    world.stop();
+    world.start();
+    produced(&mut world, "t", 0, &["a"]);
+    let mut consumer = Consumer { id: 0, epoch: 0 };
+    consumer.id = consumer.call(&mut world, client::fetch("t", 0, 1, 0)).session_id;
     let mut request = client::fetch("t", 0, 5, 0);
     request.topics[0].partitions[0].last_fetched_epoch = 0;
     assert_eq!(rows(consumer.call(&mut world, request))[&0].diverging_epoch.end_offset, 1);
