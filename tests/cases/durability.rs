@@ -91,9 +91,10 @@ fn topics_groups_and_settings_survive_a_restart() {
 fn a_disk_that_is_full_acknowledges_nothing_more() {
     const DISK_MEGABYTES: u32 = 40;
     let mut broker = Broker::on_small_disk(&[], "data", DISK_MEGABYTES);
-    // What takes space at first and can go later.
+    // These files are deleted later. Their size leaves about 600 KB after the last batch that fits:
+    // more than the reserve, so that a write fails before a measurement finds the disk full.
     for number in 0..3 {
-        fs::write(filler(&broker, number), vec![0; 6 << 20]).expect("the disk has room yet");
+        fs::write(filler(&broker, number), vec![0; 5_964 << 10]).expect("the disk has room yet");
     }
     // A full disk triggers retention, and the records' timestamps are old.
     broker.client().create_topic("full", 1, &[("retention.ms", "-1")]);
