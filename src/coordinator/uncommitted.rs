@@ -7,7 +7,7 @@ use base::SortedMap;
 
 use crate::position::Position;
 
-/// More changes than this are dropped at once if all are committed. Fewer leave their allocations.
+/// More committed changes than this are dropped at once, if that leaves fewer than it drops.
 const BULK_CHANGES: usize = 128;
 
 /// An undo log. It lets a state machine whose maps hold the latest state serve reads from
@@ -38,10 +38,18 @@ impl<K: Ord + Clone, V> Uncommitted<K, V> {
 
     /// Everything up to `position` is committed.
     pub fn commit(&mut self, position: Position) {
-        if self.changes.len() > BULK_CHANGES
-            && self.changes.back().is_some_and(|it| it.0 <= position)
-        {
-            return *self = Self::default();
+        let bulk = BULK_CHANGES.max(self.changes.len() * 2 / 3);
+        if self.changes.get(bulk).is_some_and(|it| it.0 <= position) {
+            let mut later = Vec::new();
+            while let Some(&(at, _)) = self.changes.back()
+                && let Some((key, previous)) = self.undo_after(position)
+            {
+                later.push((at, key, previous));
+            }
+            *self = Self::default();
+            while let Some((at, key, previous)) = later.pop() {
+                self.record(at, key, previous);
+            }
         }
         while let Some((_, key)) = self.changes.pop_front_if(|(at, _)| *at <= position) {
             match self.previous.entry(key) {
@@ -77,5 +85,23 @@ impl<K: Ord + Clone, V> Uncommitted<K, V> {
     pub fn changed_from(&self, first: K) -> impl Iterator<Item = (&K, Option<&V>)> {
         let changed = self.previous.range(first..);
         changed.map(|(key, values)| (key, values.front().and_then(Option::as_ref)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bulk_commit_keeps_the_later_changes_in_order() {
+        let mut log = Uncommitted::default();
+        (0..1_000).for_each(|key| log.record(Position(1), key, None));
+        log.record(Position(2), 7, Some('a'));
+        log.record(Position(3), 7, Some('b'));
+        log.commit(Position(1));
+        assert!(log.changes.capacity() < BULK_CHANGES, "the changes were dropped at once");
+        assert_eq!(Vec::from_iter(log.changed_from(0)), [(&7, Some(&'a'))]);
+        assert_eq!(log.undo_after(Position(2)), Some((7, Some('b'))));
+        assert_eq!(log.undo_after(Position(2)), None);
     }
 }

@@ -1,23 +1,20 @@
-//! OffsetCommit, TxnOffsetCommit and OffsetDelete.
+//! OffsetCommit and TxnOffsetCommit, and the removal of one offset.
 
 use std::sync::Arc;
 
-use base::{CompactSort, PartitionIndex};
-use coordinator::TransactionalProducer;
+use base::PartitionIndex;
+use coordinator::{KeyValue, TransactionalProducer};
 use metadata::{Image, Topic};
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::offset_commit_response::OffsetCommitResponseTopic;
-use protocol::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
-use protocol::{
-    ErrorCode, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest,
-    OffsetDeleteResponse, Str,
-};
+use protocol::{ErrorCode, OffsetCommitRequest, OffsetCommitResponse, Str};
 
+use crate::backlog::{Job, OFFSET_WORK, OFFSETS_PER_SLICE};
 use crate::group::{Group, GroupState};
 use crate::machine::{GroupCoordinator, GroupTurn};
 use crate::membership::any::AnyGroup;
-use crate::message::{OffsetTransaction, committed as partition_result, own};
-use crate::offsets::{OffsetAndMetadata, OffsetKey, TopicPartition, compare_partitions};
+use crate::message::{GroupCall, GroupRequest, committed as partition_result, own};
+use crate::offsets::{OffsetAndMetadata, OffsetKey, TopicPartition};
 use crate::record::{offset_commit, offset_tombstone};
 
 /// From this version on topics are named by their ids.
@@ -28,7 +25,7 @@ const VERSION_MEMBER_EPOCHS: i16 = 9;
 const TXN_VERSION_TOPIC_IDS: i16 = 6;
 
 /// What distinguishes the APIs and versions that commit offsets.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 struct CommitOptions {
     uses_topic_ids: bool,
     knows_member_epochs: bool,
@@ -36,166 +33,159 @@ struct CommitOptions {
     verified: Result<(), ErrorCode>,
 }
 
-/// A valid offset of the request, and the index of its result.
-struct Accepted {
-    topic_partition: TopicPartition,
-    committed: OffsetAndMetadata,
-    index: (usize, usize),
+/// An OffsetCommit or TxnOffsetCommit whose offsets are being validated and encoded. Other requests
+/// that may write queue meanwhile, so it takes effect as if it had run in its first turn.
+#[derive(Debug)]
+pub(crate) struct Commit {
+    options: CommitOptions,
+    allowed: Result<(), ErrorCode>,
+    group_id: Str,
+    /// The results so far, which also tell where to continue.
+    topics: Vec<OffsetCommitResponseTopic>,
+    accepted: Vec<(TopicPartition, OffsetAndMetadata)>,
+    records: Vec<KeyValue>,
+    bytes: usize,
+}
+
+impl Commit {
+    /// Adds a valid offset to the write.
+    fn accept(
+        &mut self,
+        turn: &GroupTurn<'_>,
+        partition: TopicPartition,
+        value: OffsetAndMetadata,
+    ) -> Result<(), ErrorCode> {
+        // Every key repeats the group id. Encoding stops once the write is bound to fail.
+        if self.bytes <= turn.plain_bytes_max() {
+            let record = offset_commit(&self.group_id, &partition, &value);
+            let record = record.map_err(|_| ErrorCode::OFFSET_METADATA_TOO_LARGE)?;
+            self.bytes += record.key.len() + record.value.as_ref().map_or(0, |it| it.len());
+            self.records.push(record);
+            self.accepted.push((partition, value));
+        }
+        Ok(())
+    }
 }
 
 impl GroupCoordinator {
-    /// Handles OffsetCommit.
-    pub(crate) fn commit(
-        &mut self,
-        turn: &mut GroupTurn<'_>,
-        version: i16,
-        request: &OffsetCommitRequest,
-    ) -> OffsetCommitResponse {
-        let options = CommitOptions {
-            uses_topic_ids: version >= VERSION_TOPIC_IDS,
-            knows_member_epochs: version >= VERSION_MEMBER_EPOCHS,
-            producer: None,
-            verified: Ok(()),
-        };
-        self.commit_offsets(turn, request, options)
-    }
-
-    /// Handles TxnOffsetCommit. The offsets stay pending until the transaction's marker.
-    pub(crate) fn commit_transactional(
-        &mut self,
-        turn: &mut GroupTurn<'_>,
-        version: i16,
-        request: &OffsetCommitRequest,
-        transaction: &OffsetTransaction,
-    ) -> OffsetCommitResponse {
-        let options = CommitOptions {
-            uses_topic_ids: version >= TXN_VERSION_TOPIC_IDS,
-            knows_member_epochs: version >= TXN_VERSION_TOPIC_IDS,
-            producer: Some(TransactionalProducer {
-                id: transaction.producer_id,
-                epoch: transaction.producer_epoch,
-                guard: transaction.verification.unwrap_or_default(),
-            }),
-            verified: transaction.verification.map(|_| ()),
-        };
-        self.commit_offsets(turn, request, options)
-    }
-
-    fn commit_offsets(
-        &mut self,
-        turn: &mut GroupTurn<'_>,
-        request: &OffsetCommitRequest,
-        options: CommitOptions,
-    ) -> OffsetCommitResponse {
-        let expire_timestamp_ms = match request.retention_time_ms {
-            -1 => None,
-            retention_ms => Some(turn.now.wall_ms.saturating_add(retention_ms)),
+    /// Validates the member. The offsets of a TxnOffsetCommit will stay pending until its marker.
+    pub(crate) fn begin_commit(&mut self, turn: &GroupTurn<'_>, call: &GroupCall) -> Commit {
+        let request = commit_request(call);
+        let options = match &call.request {
+            GroupRequest::TxnCommit(_, transaction) => CommitOptions {
+                uses_topic_ids: call.version >= TXN_VERSION_TOPIC_IDS,
+                knows_member_epochs: call.version >= TXN_VERSION_TOPIC_IDS,
+                producer: Some(TransactionalProducer {
+                    id: transaction.producer_id,
+                    epoch: transaction.producer_epoch,
+                    guard: transaction.verification.unwrap_or_default(),
+                }),
+                verified: transaction.verification.map(|_| ()),
+            },
+            _ => CommitOptions {
+                uses_topic_ids: call.version >= VERSION_TOPIC_IDS,
+                knows_member_epochs: call.version >= VERSION_MEMBER_EPOCHS,
+                producer: None,
+                verified: Ok(()),
+            },
         };
         let allowed = options.verified.and_then(|()| match self.find(&request.group_id) {
             Some(group) => check_member_epoch(group, turn.metadata, request, options),
             None => self.may_commit(request, options),
         });
-        let mut topics = Vec::with_capacity(request.topics.len());
-        let mut accepted = Vec::new();
-        for requested in &request.topics {
-            let topic = find_topic(turn.metadata, options.uses_topic_ids, requested);
-            let name = topic.map(|topic| Str::from(&*topic.name)).unwrap_or_default();
-            let mut partitions = Vec::with_capacity(requested.partitions.len());
-            for partition in &requested.partitions {
-                let checked = match &topic {
-                    Ok(topic) => check_partition(topic, partition),
-                    Err(error) => Err(*error),
-                };
-                let checked = checked.and(allowed).and_then(|()| self.check_metadata(partition));
-                if let (Ok(()), Ok(topic)) = (checked, &topic) {
-                    let mut committed = read(topic, partition, turn.now.wall_ms);
-                    committed.expire_timestamp_ms = expire_timestamp_ms;
-                    accepted.push(Accepted {
-                        topic_partition: (name.clone(), partition.partition_index),
-                        committed,
-                        index: (topics.len(), partitions.len()),
-                    });
-                }
-                let error = checked.err().unwrap_or(ErrorCode::NONE);
-                partitions.push(partition_result(partition.partition_index, error));
-            }
-            topics.push(OffsetCommitResponseTopic {
-                name: requested.name.clone(),
-                topic_id: requested.topic_id,
-                partitions,
-                ..Default::default()
-            });
+        Commit {
+            options,
+            allowed,
+            group_id: own(&request.group_id),
+            topics: Vec::with_capacity(request.topics.len()),
+            accepted: Vec::new(),
+            records: Vec::new(),
+            bytes: 0,
         }
-        let group_id = own(&request.group_id);
-        let mut response = OffsetCommitResponse { topics, ..Default::default() };
-        if allowed.is_ok() && !accepted.is_empty() {
-            if options.producer.is_none() {
-                self.renew_session(turn.now.mono, &group_id, &request.member_id);
-            }
-            // Later, the sweep's tombstone would remove the new offset with the stale one.
-            for offset in &accepted {
-                self.remove_if_stale(turn, &group_id, &offset.topic_partition);
-            }
-            self.write_offsets(turn, options.producer, group_id, accepted, &mut response);
-        }
-        response
     }
 
-    /// Writes the accepted offsets atomically.
-    fn write_offsets(
+    /// Runs one slice. The last one writes all offsets atomically and returns the response.
+    pub(crate) fn run_commit(
         &mut self,
         turn: &mut GroupTurn<'_>,
-        producer: Option<TransactionalProducer>,
-        group_id: Str,
-        mut accepted: Vec<Accepted>,
-        response: &mut OffsetCommitResponse,
+        call: &GroupCall,
+        commit: &mut Commit,
+    ) -> Option<OffsetCommitResponse> {
+        let (request, mut room) = (commit_request(call), OFFSETS_PER_SLICE);
+        let first = commit.topics.len().saturating_sub(1);
+        for (index, requested) in request.topics.iter().enumerate().skip(first) {
+            if index == commit.topics.len() {
+                commit.topics.push(OffsetCommitResponseTopic {
+                    name: requested.name.clone(),
+                    topic_id: requested.topic_id,
+                    partitions: Vec::with_capacity(requested.partitions.len()),
+                    ..Default::default()
+                });
+            }
+            let rest = &requested.partitions[commit.topics[index].partitions.len()..];
+            let slice = &rest[..rest.len().min(room)];
+            self.check_offsets(turn, request, requested, slice, commit);
+            // A topic without partitions counts too.
+            room = room.checked_sub(rest.len().max(1))?;
+        }
+        if !commit.records.is_empty() {
+            if commit.options.producer.is_none() {
+                self.renew_session(turn.now.mono, &commit.group_id, &request.member_id);
+            }
+            self.write_offsets(turn, commit);
+        }
+        let topics = std::mem::take(&mut commit.topics);
+        Some(OffsetCommitResponse { topics, ..Default::default() })
+    }
+
+    /// Adds the results for some partitions of the commit's last topic.
+    fn check_offsets(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        request: &OffsetCommitRequest,
+        requested: &OffsetCommitRequestTopic,
+        partitions: &[OffsetCommitRequestPartition],
+        commit: &mut Commit,
     ) {
-        let mut set_error = |(topic, partition): (usize, usize), error: ErrorCode| {
-            response.topics[topic].partitions[partition].error_code = error;
-        };
-        let (mut records, mut bytes) = (Vec::with_capacity(accepted.len()), 0);
-        accepted.retain(|offset| {
-            // Every key repeats the group id. Encoding stops once the write is bound to fail.
-            if bytes > turn.plain_bytes_max() {
-                return true;
-            }
-            match offset_commit(&group_id, &offset.topic_partition, &offset.committed) {
-                Ok(record) => {
-                    bytes += record.key.len() + record.value.as_ref().map_or(0, |it| it.len());
-                    records.push(record);
-                    true
-                }
-                Err(_) => {
-                    set_error(offset.index, ErrorCode::OFFSET_METADATA_TOO_LARGE);
-                    false
-                }
-            }
-        });
+        turn.charge(partitions.len() * OFFSET_WORK);
+        let topic = find_topic(turn.metadata, commit.options.uses_topic_ids, requested);
+        let name = topic.map(|topic| Str::from(&*topic.name)).unwrap_or_default();
+        for partition in partitions {
+            let checked = topic.and_then(|topic| {
+                check_partition(topic, partition).and(commit.allowed)?;
+                self.check_metadata(partition)?;
+                let key = (name.clone(), partition.partition_index);
+                // Later, the sweep's tombstone would remove the new offset with the stale one.
+                self.remove_if_stale(turn, &commit.group_id, &key);
+                let value = read(topic, partition, turn.now.wall_ms, request.retention_time_ms);
+                commit.accept(turn, key, value)
+            });
+            let error = checked.err().unwrap_or(ErrorCode::NONE);
+            let results = &mut commit.topics.last_mut().expect("it was added").partitions;
+            results.push(partition_result(partition.partition_index, error));
+        }
+    }
+
+    fn write_offsets(&mut self, turn: &mut GroupTurn<'_>, commit: &mut Commit) {
+        let (producer, group) = (commit.options.producer, commit.group_id.clone());
         let written = match producer {
-            Some(producer) => turn.write_transactional(producer, &records),
-            None => turn.write(&records),
+            Some(producer) => turn.write_transactional(producer, &commit.records),
+            None => turn.write(&commit.records),
         };
         if written.is_err() {
-            for offset in accepted {
-                set_error(offset.index, ErrorCode::UNKNOWN_SERVER_ERROR);
+            let results = commit.topics.iter_mut().flat_map(|it| &mut it.partitions);
+            for result in results.filter(|it| !it.error_code.is_error()) {
+                result.error_code = ErrorCode::UNKNOWN_SERVER_ERROR;
             }
             return;
         }
-        if accepted.is_empty() {
-            return;
+        if !self.groups.contains_key(&group) && self.find(&group).is_none() {
+            self.groups.insert(group.clone(), Group::new(Some(turn.now.wall_ms)));
+            self.visible.group_created(turn.position(), group.clone());
         }
-        if !self.groups.contains_key(&group_id) && self.find(&group_id).is_none() {
-            self.groups.insert(group_id.clone(), Group::new(Some(turn.now.wall_ms)));
-            self.visible.group_created(turn.position(), group_id.clone());
-        }
-        // Sorted maps insert fastest in order. The sort is stable, so a repeated partition's last
-        // offset wins, as it does in the log.
-        accepted.compact_sort_by(|a, b| compare_partitions(&a.topic_partition, &b.topic_partition));
-        self.counters.offset_commits += accepted.len() as u64;
-        for Accepted { topic_partition, committed, .. } in accepted {
-            let key = OffsetKey(group_id.clone(), topic_partition);
-            self.offsets.put(Some(turn.position()), key, committed, producer.map(|it| it.id));
-        }
+        let offsets = std::mem::take(&mut commit.accepted).into_iter();
+        self.counters.offset_commits += offsets.len() as u64;
+        self.submit(turn, Job::Store { group, transaction: producer.map(|it| it.id), offsets });
     }
 
     /// Validates the member and generation of a commit.
@@ -242,81 +232,9 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Handles OffsetDelete. An error applies to the whole request.
-    pub(crate) fn delete_offsets(
-        &mut self,
-        turn: &mut GroupTurn<'_>,
-        image: &Image,
-        request: &OffsetDeleteRequest,
-    ) -> Result<OffsetDeleteResponse, ErrorCode> {
-        self.may_delete_offsets(&request.group_id)?;
-        let group_id = own(&request.group_id);
-        let mut topics = Vec::new();
-        for requested in &request.topics {
-            let check = self.check_deletion(image, &group_id, &requested.name);
-            let mut partitions = Vec::new();
-            for partition in &requested.partitions {
-                let error = check(partition.partition_index);
-                if !error.is_error() {
-                    self.delete_offset(
-                        turn,
-                        &group_id,
-                        &(requested.name.clone(), partition.partition_index),
-                    );
-                }
-                partitions.push(OffsetDeleteResponsePartition {
-                    partition_index: partition.partition_index,
-                    error_code: error,
-                    ..Default::default()
-                });
-            }
-            let name = requested.name.clone();
-            topics.push(OffsetDeleteResponseTopic { name, partitions, ..Default::default() });
-        }
-        Ok(OffsetDeleteResponse { topics, ..Default::default() })
-    }
-
-    /// Returns what OffsetDelete reports for each partition of a topic.
-    pub(crate) fn check_deletion<'a>(
-        &self,
-        image: &'a Image,
-        group_id: &str,
-        name: &str,
-    ) -> impl Fn(i32) -> ErrorCode + use<'a> {
-        let topic = image.topic_by_name(name);
-        let is_subscribed = topic.is_some() && self.is_subscribed(group_id, name);
-        move |index| match topic.and_then(|it| it.partition(PartitionIndex(index))) {
-            None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            Some(_) if is_subscribed => ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC,
-            Some(_) => ErrorCode::NONE,
-        }
-    }
-
-    /// Removes an offset that OffsetDelete names.
-    pub(crate) fn delete_offset(
-        &mut self,
-        turn: &mut GroupTurn<'_>,
-        group: &Str,
-        topic_partition: &TopicPartition,
-    ) {
-        let is_removed = self.remove_offset(turn, group, topic_partition);
-        self.counters.offset_deletions += u64::from(is_removed);
-    }
-
     pub(crate) fn is_subscribed(&self, group_id: &str, topic: &str) -> bool {
         self.groups.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
             || self.find(group_id).is_some_and(|group| group.consumes(topic))
-    }
-
-    pub(crate) fn may_delete_offsets(&self, group_id: &str) -> Result<(), ErrorCode> {
-        if let Some(group) = self.find(group_id) {
-            return group.has_offsets().then_some(()).ok_or(ErrorCode::GROUP_ID_NOT_FOUND);
-        }
-        let group = self.groups.get(group_id).ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;
-        if group.state != GroupState::Empty && !group.uses_consumer_protocol() {
-            return Err(ErrorCode::NON_EMPTY_GROUP);
-        }
-        Ok(())
     }
 
     /// Removes an offset if there is one. Returns whether it did.
@@ -338,6 +256,13 @@ impl GroupCoordinator {
         // The topic's name may be a slice of a request, and the undo log keeps the key.
         self.offsets.remove(Some(turn.position()), OffsetKey(key.0, (own(&key.1.0), key.1.1)));
         true
+    }
+}
+
+fn commit_request(call: &GroupCall) -> &OffsetCommitRequest {
+    match &call.request {
+        GroupRequest::Commit(request) | GroupRequest::TxnCommit(request, _) => request,
+        other => base::unexpected(&other),
     }
 }
 
@@ -398,13 +323,18 @@ fn check_partition(
     found.map(|_| ()).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
-fn read(topic: &Topic, partition: &OffsetCommitRequestPartition, now_ms: i64) -> OffsetAndMetadata {
+fn read(
+    topic: &Topic,
+    partition: &OffsetCommitRequestPartition,
+    now_ms: i64,
+    retention_ms: i64,
+) -> OffsetAndMetadata {
     OffsetAndMetadata {
         offset: partition.committed_offset,
         leader_epoch: partition.committed_leader_epoch,
         metadata: partition.committed_metadata.as_ref().map(own).unwrap_or_default(),
         commit_timestamp_ms: now_ms,
-        expire_timestamp_ms: None,
+        expire_timestamp_ms: (retention_ms != -1).then(|| now_ms.saturating_add(retention_ms)),
         topic_id: topic.id,
     }
 }

@@ -10,6 +10,7 @@
 
 mod admin;
 mod assignor;
+mod backlog;
 mod commit;
 mod config;
 mod consumer;

@@ -4,11 +4,12 @@ use base::{Instant, Random, SortedMap, SortedSet, TimerId, Timers, Token, millis
 use bytes::Bytes;
 use coordinator::{CoordinatorError, Marker, Position, Replayed, StateMachine, Turn};
 use metadata::Image;
-use protocol::{
-    ErrorCode, GroupMetadataValue, GroupRecord, OffsetCommitValue, OffsetDeleteResponse, Str,
-};
+use protocol::offset_delete_response::OffsetDeleteResponseTopic;
+use protocol::{ErrorCode, GroupMetadataValue, GroupRecord, OffsetCommitValue, Str};
 use telemetry::GroupCounters;
 
+use crate::backlog::{Backlog, Job};
+use crate::commit::Commit;
 use crate::config::GroupConfig;
 use crate::consumer::describe::describe;
 use crate::consumer::manager::ConsumerGroups;
@@ -44,17 +45,25 @@ pub(crate) enum Timer {
     Expiry,
 }
 
-/// A DeleteGroups or OffsetDelete request in progress.
+/// A request that writes and may take several turns.
 #[derive(Debug)]
-pub(crate) struct Deletion {
-    pub(crate) call: GroupCall,
-    pub(crate) ticket: Token,
-    /// The index of the next group, or of the next topic and its next partition.
-    pub(crate) next: (usize, usize),
-    pub(crate) continue_at: Instant,
+struct Running {
+    call: GroupCall,
+    ticket: Token,
+    progress: Progress,
+    continue_at: Instant,
 }
 
-impl Deletion {
+#[derive(Debug)]
+enum Progress {
+    Commit(Commit),
+    /// The index of the next group.
+    DeleteGroups(usize),
+    /// The results so far.
+    DeleteOffsets(Vec<OffsetDeleteResponseTopic>),
+}
+
+impl Running {
     fn fail(self, turn: &mut GroupTurn<'_>, error: CoordinatorError) {
         turn.respond_now(self.ticket, self.call.failure_response(error));
     }
@@ -76,7 +85,8 @@ pub struct GroupCoordinator {
     pub(crate) offsets: Offsets,
     pub(crate) visible: Visible,
     pub(crate) sweeper: Sweeper,
-    pub(crate) deletion: Option<Deletion>,
+    running: Option<Running>,
+    pub(crate) backlog: Backlog,
     pub(crate) timers: Timers<Timer>,
     /// Without the rebalances that the other group types count themselves.
     pub(crate) counters: GroupCounters,
@@ -97,7 +107,8 @@ impl GroupCoordinator {
             offsets: Offsets::default(),
             visible: Visible::default(),
             sweeper: Sweeper::default(),
-            deletion: None,
+            running: None,
+            backlog: Backlog::default(),
             timers: Timers::default(),
             counters: GroupCounters::default(),
         }
@@ -289,7 +300,27 @@ impl GroupCoordinator {
         if is_valid { Ok(()) } else { Err(ErrorCode::INVALID_GROUP_ID) }
     }
 
-    /// Handles a request whose group id is valid.
+    /// Runs one slice of a request. The last one responds.
+    fn run_request(&mut self, turn: &mut GroupTurn<'_>, mut running: Running) {
+        let response = match (&mut running.progress, &running.call.request) {
+            (Progress::Commit(commit), _) => {
+                self.run_commit(turn, &running.call, commit).map(GroupReply::Commit)
+            }
+            (Progress::DeleteOffsets(results), GroupRequest::DeleteOffsets(request)) => {
+                self.delete_offsets(turn, request, results).map(GroupReply::DeleteOffsets)
+            }
+            (Progress::DeleteGroups(next), GroupRequest::Delete(request)) => self
+                .empty_groups(turn, request, next)
+                .then(|| GroupReply::Delete(self.delete(turn, request, running.ticket))),
+            (_, other) => base::unexpected(&other),
+        };
+        match response {
+            Some(response) => self.share_jobs.respond(turn, running.ticket, response),
+            None => self.running = Some(Running { continue_at: turn.now.mono, ..running }),
+        }
+    }
+
+    /// Handles a request whose group id is valid, and that takes one turn.
     pub(crate) fn execute(&mut self, turn: &mut GroupTurn<'_>, call: GroupCall, ticket: Token) {
         let (image, version) = (turn.metadata, call.version);
         let response = match &call.request {
@@ -305,12 +336,10 @@ impl GroupCoordinator {
                 Ok(response) => GroupReply::Leave(response),
                 Err(error) => call.refuse(error),
             },
-            GroupRequest::Commit(request) => {
-                GroupReply::Commit(self.commit(turn, version, request))
-            }
-            GroupRequest::TxnCommit(request, transaction) => {
-                GroupReply::Commit(self.commit_transactional(turn, version, request, transaction))
-            }
+            GroupRequest::Commit(_)
+            | GroupRequest::TxnCommit(..)
+            | GroupRequest::Delete(_)
+            | GroupRequest::DeleteOffsets(_) => base::unexpected(&call),
             GroupRequest::Fetch { group, .. } if self.visible.is_in_doubt(&group.group_id) => {
                 call.failure_response(CoordinatorError::Loading)
             }
@@ -320,17 +349,10 @@ impl GroupCoordinator {
             GroupRequest::Fetch { group, require_stable } => {
                 GroupReply::Fetch(self.fetch(image, version, group, *require_stable))
             }
-            GroupRequest::DeleteOffsets(request) => {
-                let response = self.delete_offsets(turn, image, request);
-                GroupReply::DeleteOffsets(response.unwrap_or_else(|error_code| {
-                    OffsetDeleteResponse { error_code, ..Default::default() }
-                }))
-            }
             GroupRequest::List(request) => GroupReply::List(self.list(request)),
             GroupRequest::Describe(request) => {
                 GroupReply::Describe(self.describe(version, request))
             }
-            GroupRequest::Delete(request) => GroupReply::Delete(self.delete(turn, request, ticket)),
             GroupRequest::Share(request) => {
                 GroupReply::Share(self.handle_share(turn, &call, request, ticket))
             }
@@ -421,7 +443,8 @@ impl StateMachine for GroupCoordinator {
     }
 
     fn replay_marker(&mut self, marker: Marker, is_committed: bool) {
-        let keys = self.offsets.end_transaction(None, marker.producer_id, marker.is_commit);
+        let Marker { producer_id, is_commit, .. } = marker;
+        let keys = self.offsets.end_transaction(None, producer_id, is_commit, usize::MAX);
         if !is_committed {
             keys.into_iter().for_each(|key| self.visible.uncommitted_offset_loaded(key.0));
         }
@@ -441,7 +464,7 @@ impl StateMachine for GroupCoordinator {
     }
 
     fn on_marker(&mut self, turn: &mut GroupTurn<'_>, marker: Marker) {
-        self.offsets.end_transaction(Some(turn.position()), marker.producer_id, marker.is_commit);
+        self.submit(turn, Job::End(marker));
     }
 
     fn on_event(&mut self, turn: &mut GroupTurn<'_>, event: StateResponses) {
@@ -449,7 +472,7 @@ impl StateMachine for GroupCoordinator {
     }
 
     fn on_metadata_update(&mut self, turn: &mut GroupTurn<'_>, previous: &Image) {
-        if !self.offsets.is_empty() || !self.shares.latest().is_empty() {
+        if !self.offsets.is_empty() || self.is_busy() || !self.shares.latest().is_empty() {
             self.sweeper.on_metadata_update(turn.now.mono, turn.metadata, previous);
         }
         for groups in self.typed_mut() {
@@ -460,6 +483,7 @@ impl StateMachine for GroupCoordinator {
     fn on_commit(&mut self, _: &mut GroupTurn<'_>, position: Position) {
         self.visible.commit(position);
         self.sweeper.on_commit(position);
+        self.backlog.on_commit(position);
         self.offsets.commit(position);
         self.typed_mut().into_iter().for_each(|it| it.on_commit(position));
     }
@@ -467,10 +491,11 @@ impl StateMachine for GroupCoordinator {
     /// Classic membership is not rolled back, because members have seen it. A group that lost its
     /// assignment rebalances, which writes a new record.
     fn rollback(&mut self, turn: &mut GroupTurn<'_>, position: Position) {
+        self.backlog.on_rollback(position);
         self.offsets.rollback(position);
         self.sweeper.on_rollback(turn.now.mono, position);
-        if let Some(deletion) = self.deletion.take() {
-            deletion.fail(turn, CoordinatorError::TimedOut);
+        if let Some(running) = self.running.take() {
+            running.fail(turn, CoordinatorError::TimedOut);
         }
         self.share_jobs.rollback(turn, position);
         self.typed_mut().into_iter().for_each(|it| it.rollback(turn.now, turn.metadata, position));
@@ -502,27 +527,31 @@ impl StateMachine for GroupCoordinator {
     }
 
     fn is_busy(&self) -> bool {
-        self.deletion.is_some()
+        self.running.is_some() || !self.backlog.is_empty()
     }
 
     fn handle(&mut self, turn: &mut GroupTurn<'_>, call: GroupCall, ticket: Token) {
         if let Err(error) = Self::check_group_id(&call) {
             return turn.respond_now(ticket, call.refuse(error));
         }
-        match call.request {
-            GroupRequest::Delete(_) | GroupRequest::DeleteOffsets(_) => {
-                self.run_deletion(
-                    turn,
-                    Deletion { call, ticket, next: (0, 0), continue_at: turn.now.mono },
-                );
+        let progress = match call.request {
+            GroupRequest::Commit(_) | GroupRequest::TxnCommit(..) => {
+                Progress::Commit(self.begin_commit(turn, &call))
             }
-            _ => self.execute(turn, call, ticket),
-        }
+            GroupRequest::Delete(_) => Progress::DeleteGroups(0),
+            GroupRequest::DeleteOffsets(_) => Progress::DeleteOffsets(Vec::new()),
+            GroupRequest::Fetch { .. } if !self.backlog.is_empty() => {
+                return self.submit(turn, Job::Fetch(Box::new(call), ticket));
+            }
+            _ => return self.execute(turn, call, ticket),
+        };
+        self.run_request(turn, Running { call, ticket, progress, continue_at: turn.now.mono });
     }
 
     fn next_timer(&self) -> Option<Instant> {
         let typed = self.typed().into_iter().map(|it| it.next_timer());
-        let sliced = self.deletion.as_ref().map(|it| it.continue_at).or(self.sweeper.next_timer());
+        let running = self.running.as_ref().map(|it| it.continue_at);
+        let sliced = self.backlog.next_timer().or(running).or(self.sweeper.next_timer());
         typed.chain([self.timers.next_at(), self.share_jobs.next_timer(), sliced]).flatten().min()
     }
 
@@ -533,10 +562,14 @@ impl StateMachine for GroupCoordinator {
             turn.charge(GROUP_WORK);
             self.on_timeout(turn, kind);
         }
-        // Expiry must not delete a group that a request is deleting.
-        match self.deletion.take() {
-            Some(deletion) => self.run_deletion(turn, deletion),
-            None => self.sweep(turn),
+        if !self.backlog.is_empty() {
+            self.run_backlog(turn);
+        } else if let Some(running) = self.running.take() {
+            self.run_request(turn, running);
+        }
+        // A pass must not see a part of a change, or delete a group that a request is deleting.
+        if !self.is_busy() {
+            self.sweep(turn);
         }
         self.run_typed_timers(turn);
         self.share_jobs.on_timer(turn);
@@ -544,8 +577,9 @@ impl StateMachine for GroupCoordinator {
 
     fn on_unload(&mut self, turn: &mut GroupTurn<'_>) {
         self.share_jobs.on_unload(turn);
-        if let Some(deletion) = self.deletion.take() {
-            deletion.fail(turn, CoordinatorError::NotCoordinator);
+        self.backlog.on_unload(turn);
+        if let Some(running) = self.running.take() {
+            running.fail(turn, CoordinatorError::NotCoordinator);
         }
         while let Some(id) = self.groups.keys().next().cloned() {
             self.evict(turn, &id, ErrorCode::NOT_COORDINATOR);

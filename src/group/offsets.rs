@@ -21,13 +21,11 @@ pub(crate) struct OffsetKey(pub(crate) Str, pub(crate) TopicPartition);
 
 impl Ord for OffsetKey {
     fn cmp(&self, other: &Self) -> Ordering {
-        compare_names(&self.0, &other.0).then_with(|| compare_partitions(&self.1, &other.1))
+        let (Self(group, partition), Self(other_group, other_partition)) = (self, other);
+        compare_names(group, other_group)
+            .then_with(|| compare_names(&partition.0, &other_partition.0))
+            .then(partition.1.cmp(&other_partition.1))
     }
-}
-
-/// The order of [`TopicPartition`].
-pub(crate) fn compare_partitions(a: &TopicPartition, b: &TopicPartition) -> Ordering {
-    compare_names(&a.0, &b.0).then(a.1.cmp(&b.1))
 }
 
 /// The keys of one commit share their strings, which then need no comparison.
@@ -188,15 +186,16 @@ impl Offsets {
         self.set(at, key, None);
     }
 
-    /// Applies a marker. Returns the keys that the transaction had written.
+    /// Applies a marker to at most `keys_max` of the transaction's keys, and returns those.
     pub(crate) fn end_transaction(
         &mut self,
         at: Option<Position>,
         producer: ProducerId,
         is_commit: bool,
+        keys_max: usize,
     ) -> Vec<OffsetKey> {
         let entries = self.pending_by_producer.range((producer, first_key(&Str::new()))..);
-        let entries = entries.take_while(|(id, _)| *id == producer);
+        let entries = entries.take_while(|(id, _)| *id == producer).take(keys_max);
         let keys: Vec<OffsetKey> = entries.map(|(_, key)| key.clone()).collect();
         // Sorted maps remove fastest from the back, and insert fastest at the back.
         let removed = keys.iter().rev().map(|key| {

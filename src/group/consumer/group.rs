@@ -160,6 +160,7 @@ impl ConsumerGroup {
 
 impl GroupType for Consumer {
     const NAME: &'static str = "consumer";
+    const INDEXES_OWNERS: bool = true;
 
     type Unit = Partition;
     type Details = Details;

@@ -122,19 +122,24 @@ impl<P: Clone + Ord> Assignment<P> {
         if !input.has_resubscribed && (is_blocked || self.is_reconciled(input.target_epoch)) {
             return None;
         }
-        let mut target = input.target;
         // During a revocation, only an unsubscription takes further partitions away.
-        let (assigned, mut revoking): (Vec<_>, Vec<_>) =
-            self.assigned.iter().cloned().partition(|(it, _)| {
-                (is_blocked || seek(&mut target, |own| own, it).is_some())
-                    && (input.is_subscribed)(it)
-            });
+        let select = |is_kept: bool| {
+            let (mut target, mut selected) = (input.target, Vec::new());
+            for entry @ (it, _) in &self.assigned {
+                let is_wanted = is_blocked || seek(&mut target, |own| own, it).is_some();
+                if is_kept == (is_wanted && (input.is_subscribed)(it)) {
+                    selected.push(entry.clone());
+                }
+            }
+            selected
+        };
+        let mut revoking = select(false);
         if is_blocked {
             revoking.extend_from_slice(&self.revoking);
             revoking.compact_sort();
         }
         let next = if still_owns(&revoking) {
-            Self { state: MemberState::Unrevoked, assigned, revoking, ..*self }
+            Self { state: MemberState::Unrevoked, assigned: select(true), revoking, ..*self }
         } else {
             self.advance(input)
         };
@@ -143,7 +148,8 @@ impl<P: Clone + Ord> Assignment<P> {
 
     /// Moves to the target epoch with every partition of the target that no other member owns.
     fn advance(&self, input: &Reconciliation<'_, P>) -> Self {
-        let (mut state, mut assigned) = (MemberState::Stable, Vec::new());
+        let (mut state, mut assigned) =
+            (MemberState::Stable, Vec::with_capacity(input.target.len()));
         let mut current = &self.assigned[..];
         for partition in input.target.iter().filter(|it| (input.is_subscribed)(it)) {
             if let Some(kept) = seek(&mut current, |(it, _)| it, partition) {

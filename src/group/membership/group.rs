@@ -30,6 +30,8 @@ pub(crate) trait GroupType: Clone + Debug + Default + 'static {
     /// Whether the group commits offsets. If so, it expires with them, and while it is empty it
     /// converts from and to a classic group.
     const HAS_OFFSETS: bool = true;
+    /// Whether the type uses [`Roster::has_owner`], which costs a map entry for each owned unit.
+    const INDEXES_OWNERS: bool = false;
 
     /// What is assigned.
     type Unit: Clone + Debug + Ord + Hash;
@@ -106,7 +108,8 @@ pub(crate) struct Group<K: GroupType> {
 
 impl<K: GroupType> Default for Group<K> {
     fn default() -> Self {
-        Self { epoch: None, target_epoch: None, roster: Roster::default(), own: K::default() }
+        let roster = Roster::new(K::INDEXES_OWNERS);
+        Self { epoch: None, target_epoch: None, roster, own: K::default() }
     }
 }
 

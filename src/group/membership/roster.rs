@@ -29,18 +29,16 @@ pub(crate) struct Roster<D, P> {
     members: SortedMap<Str, Member<D, P>>,
     static_members: SortedMap<Str, Str>,
     targets: SortedMap<Str, Arc<[P]>>,
-    /// The number of owners. It exceeds one in share groups and part-way through a compacted log.
-    owners: base::Map<P, u32>,
-}
-
-impl<D, P> Default for Roster<D, P> {
-    fn default() -> Self {
-        let (members, static_members, targets, owners) = Default::default();
-        Self { members, static_members, targets, owners }
-    }
+    /// The number of owners, if it is indexed. It exceeds one part-way through a compacted log.
+    owners: Option<base::Map<P, u32>>,
 }
 
 impl<D, P: Clone + Ord + Hash> Roster<D, P> {
+    pub(crate) fn new(indexes_owners: bool) -> Self {
+        let (members, static_members, targets) = Default::default();
+        Self { members, static_members, targets, owners: indexes_owners.then(base::Map::default) }
+    }
+
     pub(crate) fn members(&self) -> &SortedMap<Str, Member<D, P>> {
         &self.members
     }
@@ -78,7 +76,7 @@ impl<D, P: Clone + Ord + Hash> Roster<D, P> {
     }
 
     pub(crate) fn has_owner(&self, partition: &P) -> bool {
-        self.owners.contains_key(partition)
+        self.owners.as_ref().expect("the group type indexes owners").contains_key(partition)
     }
 
     /// Adds or updates a member. Returns its previous details.
@@ -110,17 +108,18 @@ impl<D, P: Clone + Ord + Hash> Roster<D, P> {
 
     pub(crate) fn set_assignment(&mut self, id: &str, assignment: Arc<Assignment<P>>) {
         let Some(member) = self.members.get_mut(id) else { return };
-        self.owners.reserve(assignment.assigned.len().saturating_sub(self.owners.len()));
-        member.assignment.changes_to(&assignment, |partition, is_added| {
+        let previous = std::mem::replace(&mut member.assignment, assignment);
+        let Some(owners) = &mut self.owners else { return };
+        owners.reserve(member.assignment.assigned.len().saturating_sub(owners.len()));
+        previous.changes_to(&member.assignment, |partition, is_added| {
             if is_added {
-                *self.owners.entry(partition.clone()).or_default() += 1;
-            } else if let Some((partition, count @ 2..)) = self.owners.remove_entry(partition) {
-                self.owners.insert(partition, count - 1);
+                *owners.entry(partition.clone()).or_default() += 1;
+            } else if let Some((partition, count @ 2..)) = owners.remove_entry(partition) {
+                owners.insert(partition, count - 1);
             }
         });
-        member.assignment = assignment;
-        if self.owners.is_empty() {
-            self.owners.shrink_to_fit();
+        if owners.is_empty() {
+            owners.shrink_to_fit();
         }
     }
 

@@ -8,6 +8,7 @@ use protocol::Str;
 use twox_hash::XxHash3_64;
 
 use super::task::{Role, Task};
+use super::task_counts::TaskCounts;
 use super::topology::Topology;
 use crate::membership::assignment::Assignment;
 use crate::membership::counts::Topics;
@@ -62,8 +63,10 @@ pub(crate) struct Streams {
     topology: Option<Arc<Topology>>,
     topics: Topics,
     members: usize,
-    /// By process and subtopology, and then by partition: in how many roles members own the task.
-    holders: SortedMap<(Str, Str), SortedMap<i32, u32>>,
+    /// The tasks that members own as active ones.
+    active: TaskCounts,
+    /// The tasks that the members of each process own, in any role.
+    by_process: SortedMap<Str, TaskCounts>,
     /// The sum of a hash of each endpoint with its tasks.
     endpoints_hash: u64,
 }
@@ -73,16 +76,23 @@ impl Streams {
         self.topology.as_ref()
     }
 
-    /// In how many roles the members of a process own a task.
-    pub(super) fn holders(&self, task: &Task, process_id: &Str) -> usize {
-        let counts = self.holders.get(&(process_id.clone(), task.subtopology.clone()));
-        counts.and_then(|it| it.get(&task.partition)).map_or(0, |count| *count as usize)
+    pub(super) fn active_tasks(&self) -> &TaskCounts {
+        &self.active
+    }
+
+    pub(super) fn tasks_of_process(&self, process_id: &str) -> Option<&TaskCounts> {
+        self.by_process.get(process_id)
     }
 
     /// Zero if no member has an endpoint.
     pub(super) fn endpoints_hash(&self) -> u64 {
         self.endpoints_hash
     }
+}
+
+/// Splits sorted tasks by role and subtopology.
+fn runs(tasks: &[(Task, i32)]) -> impl Iterator<Item = &[(Task, i32)]> {
+    tasks.chunk_by(|(a, _), (b, _)| a.role == b.role && a.subtopology == b.subtopology)
 }
 
 impl GroupType for Streams {
@@ -117,27 +127,24 @@ impl GroupType for Streams {
     }
 
     fn index_assignment(&mut self, details: &Details, tasks: &Assignment<Task>, is_added: bool) {
-        let lists = [&tasks.assigned, &tasks.revoking].into_iter();
-        for run in lists.flat_map(|it| it.chunk_by(|a, b| a.0.subtopology == b.0.subtopology)) {
-            let key = (details.process_id.clone(), run[0].0.subtopology.clone());
-            let counts = self.holders.entry(key.clone()).or_default();
-            for (task, _) in run {
-                if is_added {
-                    *counts.entry(task.partition).or_default() += 1;
-                } else if let Some(count @ 2..) = counts.remove(&task.partition) {
-                    counts.insert(task.partition, count - 1);
-                }
-            }
-            if counts.is_empty() {
-                self.holders.remove(&key);
+        let of_process = self.by_process.entry(details.process_id.clone()).or_default();
+        for run in runs(&tasks.assigned).chain(runs(&tasks.revoking)) {
+            of_process.update(run, is_added);
+            if run[0].0.role == Role::Active {
+                self.active.update(run, is_added);
             }
         }
+        if of_process.is_empty() {
+            self.by_process.remove(&details.process_id);
+        }
         if let Some((host, port)) = &details.endpoint {
-            let seed = XxHash3_64::oneshot_with_seed((*port).into(), host.as_bytes());
-            let hash = tasks.assigned.iter().fold(seed, |seed, (task, _)| {
-                let position = u64::from(task.partition.cast_unsigned()) << 2 | task.role as u64;
-                XxHash3_64::oneshot_with_seed(seed ^ position, task.subtopology.as_bytes())
-            });
+            let mut hash = XxHash3_64::oneshot_with_seed((*port).into(), host.as_bytes());
+            for run in runs(&tasks.assigned) {
+                let mut bytes = vec![run[0].0.role as u8];
+                run.iter().for_each(|it| bytes.extend_from_slice(&it.0.partition.to_le_bytes()));
+                hash = XxHash3_64::oneshot_with_seed(hash, run[0].0.subtopology.as_bytes());
+                hash = XxHash3_64::oneshot_with_seed(hash, &bytes);
+            }
             let term = if is_added { hash } else { hash.wrapping_neg() };
             self.endpoints_hash = self.endpoints_hash.wrapping_add(term);
         }

@@ -18,4 +18,5 @@ pub(crate) mod record;
 pub(crate) mod request;
 pub(crate) mod status;
 pub(crate) mod task;
+mod task_counts;
 pub(crate) mod topology;

@@ -3,10 +3,14 @@
 //! A task is active on one member of the group, and a process has it in one role. A member changes
 //! a task's role in a single step, so that the client keeps the task's state.
 
+use std::borrow::Cow;
+use std::cell::RefCell;
+
 use base::CompactSort;
 
 use super::group::StreamsGroup;
 use super::task::{ROLES, Role, Task};
+use super::task_counts::counter;
 use crate::membership::assignment::{Assignment, MemberState, Reconciliation};
 
 /// The next assignment of a member, if it can make progress.
@@ -24,12 +28,18 @@ pub(super) fn reconcile(
     // A replica stays until it is promoted.
     let replicas = &current.assigned[current.assigned.partition_point(is_active)..];
     let replicas = replicas.iter().map(|(task, _)| task.clone());
-    let mut extended: Vec<Task> = replicas.filter(|it| is_targeted(it, Role::Active)).collect();
-    extended.extend_from_slice(target);
-    extended.compact_sort();
+    let mut extended: Cow<'_, [Task]> =
+        replicas.filter(|it| is_targeted(it, Role::Active)).collect();
+    if extended.is_empty() {
+        extended = Cow::Borrowed(target);
+    } else {
+        extended.to_mut().extend_from_slice(target);
+        extended.to_mut().compact_sort();
+    }
+    let owners = RefCell::new((counter(Some(group.own().active_tasks())), held_nearby(group, id)));
     let has_owner = |task: &Task| {
-        task.role == Role::Active && group.roster().has_owner(task)
-            || is_held_nearby(group, id, task)
+        let (active, is_held_nearby) = &mut *owners.borrow_mut();
+        task.role == Role::Active && active(task) > 0 || is_held_nearby(task)
     };
     let mut next = current.reconcile(&Reconciliation {
         target_epoch: group.target_epoch(),
@@ -43,8 +53,10 @@ pub(super) fn reconcile(
     let revoked = next.revoking.iter().map(|(task, _)| task).filter(|it| it.role == Role::Active);
     let demoted = revoked.filter(|it| is_targeted(it, Role::Standby));
     let demoted: Vec<_> = demoted.map(|it| (it.in_role(Role::Standby), 0)).collect();
-    next.assigned.extend(demoted);
-    next.assigned.compact_sort();
+    if !demoted.is_empty() {
+        next.assigned.extend(demoted);
+        next.assigned.compact_sort();
+    }
     let replicas = next.assigned.split_off(next.assigned.partition_point(is_active));
     let is_promoted = |task: &Task| {
         let active = task.in_role(Role::Active);
@@ -62,16 +74,21 @@ pub(super) fn reconcile(
 pub(super) fn without_conflicts(group: &StreamsGroup, id: &str) -> Option<Assignment<Task>> {
     let current = &group.members().get(id)?.assignment;
     let mut next = Assignment { state: MemberState::Unreleased, ..(**current).clone() };
-    next.assigned.retain(|(task, _)| !is_held_nearby(group, id, task));
+    let mut is_held_nearby = held_nearby(group, id);
+    next.assigned.retain(|(task, _)| !is_held_nearby(task));
     (next.assigned.len() < current.assigned.len()).then_some(next)
 }
 
-/// Whether another member of the same process owns the task, in any role.
-fn is_held_nearby(group: &StreamsGroup, id: &str, task: &Task) -> bool {
+/// Returns a test of whether another member of the same process owns a task, in any role.
+fn held_nearby(group: &StreamsGroup, id: &str) -> impl FnMut(&Task) -> bool {
     let member = &group.members()[id];
-    let holders = group.own().holders(task, &member.details.process_id);
-    let own = ROLES.iter().filter_map(|role| member.assignment.owned_since(&task.in_role(*role)));
-    holders > 0 && holders > own.count()
+    let mut count = counter(group.own().tasks_of_process(&member.details.process_id));
+    move |task| {
+        let own =
+            ROLES.iter().filter_map(|role| member.assignment.owned_since(&task.in_role(*role)));
+        let holders = count(task);
+        holders > 0 && holders > own.count()
+    }
 }
 
 fn is_active((task, _): &(Task, i32)) -> bool {

@@ -51,7 +51,8 @@ pub(crate) fn by_role<'a, T>(
 
 /// The reverse of [`by_role`]. The result is sorted and distinct.
 pub(crate) fn from_roles<T>(lists: [&[T]; 3], entry: impl Fn(&T) -> (&Str, &[i32])) -> Vec<Task> {
-    let mut tasks = Vec::new();
+    let count = lists.into_iter().flatten().map(|it| entry(it).1.len()).sum();
+    let mut tasks = Vec::with_capacity(count);
     for (role, list) in ROLES.into_iter().zip(lists) {
         for (subtopology, partitions) in list.iter().map(&entry) {
             tasks.extend(partitions.iter().map(|it| Task::new(role, subtopology, *it)));

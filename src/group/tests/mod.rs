@@ -1,6 +1,7 @@
 //! Tests of the group state machine, run on the coordinator runtime.
 
 mod consumer;
+mod large_commits;
 mod properties;
 mod repetitions;
 mod report;
