@@ -1,9 +1,11 @@
 //! What every component of a data shard gets while it handles one event.
 
+use std::cell::Cell;
+
 use api::{Effect, Effects};
 use base::{Now, PartitionIndex, ShardId, Token, TopicId};
 use intercom::{Message, PartitionKey, Published, QuorumRequest, Reply, Request};
-use metadata::Image;
+use metadata::{Image, Topic};
 use protocol::ErrorCode;
 
 use crate::files::Files;
@@ -22,12 +24,15 @@ pub(crate) struct Context<'a> {
     pub(crate) view: Option<&'a Published>,
     /// The image of `view`.
     pub(crate) image: Option<&'a Image>,
+    /// The topic that was found last. Requests list their partitions by topic.
+    pub(crate) last_topic: Cell<Option<&'a Topic>>,
 }
 
-impl Context<'_> {
+impl<'a> Context<'a> {
     /// The same context with a shorter lifetime.
     pub(crate) fn reborrow(&mut self) -> Context<'_> {
-        Context { effects: self.effects, mail: self.mail, files: self.files, ..*self }
+        let last_topic = Cell::new(None);
+        Context { effects: self.effects, mail: self.mail, files: self.files, last_topic, ..*self }
     }
 
     /// Sends a request to a shard, which may be this one.
@@ -55,8 +60,8 @@ impl Context<'_> {
         topic: &str,
         partition: PartitionIndex,
     ) -> Result<(PartitionKey, ShardId), ErrorCode> {
-        let topic = self.image.and_then(|image| image.topic_id(topic));
-        self.locate_by_id(topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?, partition)
+        let topic = self.topic_by_name(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+        self.locate_by_id(topic.id, partition)
     }
 
     /// [`Context::locate`] by topic id.
@@ -66,7 +71,7 @@ impl Context<'_> {
         partition: PartitionIndex,
     ) -> Result<(PartitionKey, ShardId), ErrorCode> {
         let view = self.view.ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
-        let found = view.image.topic(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+        let found = self.topic(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
         let found = found.partition(partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         // The owner checks leadership, so that an offline replica reports a storage error.
         if !found.has_replica(self.setup.node) {
@@ -78,7 +83,21 @@ impl Context<'_> {
     }
 
     pub(crate) fn topic_name(&self, id: TopicId) -> Option<&str> {
-        self.image?.topic_name(id).map(|name| &**name)
+        self.topic(id).map(|topic| &*topic.name)
+    }
+
+    pub(crate) fn topic_by_name(&self, name: &str) -> Option<&'a Topic> {
+        if self.last_topic.get().is_none_or(|it| *it.name != *name) {
+            self.last_topic.set(Some(self.image?.topic_by_name(name)?));
+        }
+        self.last_topic.get()
+    }
+
+    fn topic(&self, id: TopicId) -> Option<&'a Topic> {
+        if self.last_topic.get().is_none_or(|it| it.id != id) {
+            self.last_topic.set(Some(self.image?.topic(id)?));
+        }
+        self.last_topic.get()
     }
 
     /// The partitions of a topic that this broker leads.
@@ -90,7 +109,7 @@ impl Context<'_> {
 
     /// The number of partitions of a topic; 0 if it does not exist.
     pub(crate) fn partition_count(&self, topic: &str) -> i32 {
-        let topic = self.image.and_then(|image| image.topic_by_name(topic));
-        topic.map_or(0, |topic| i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX))
+        self.topic_by_name(topic)
+            .map_or(0, |topic| i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX))
     }
 }

@@ -84,7 +84,7 @@ impl Fixture {
     pub(crate) fn cx(&mut self) -> Context<'_> {
         let Self { setup, view, effects, now, mail, files } = self;
         let (view, image) = (Some(&*view), Some(&*view.image));
-        Context { now: *now, effects, mail, files, setup, view, image }
+        Context { now: *now, effects, mail, files, setup, view, image, last_topic: None.into() }
     }
 
     pub(crate) fn advance(&mut self, duration: Duration) {

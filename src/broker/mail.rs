@@ -7,7 +7,7 @@ use base::{ShardId, Token};
 use intercom::{Message, Reply, Request};
 
 /// A step on more partitions or request elements than this takes milliseconds.
-const LARGE_STEP_ITEMS: usize = 1024;
+pub(crate) const LARGE_STEP_ITEMS: usize = 1024;
 
 /// Where the reply to a request goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -45,7 +45,7 @@ impl Shard {
     ) -> (&'a mut Router, Context<'a>) {
         let Self { setup, view, mail, files, router, .. } = self;
         let (view, image) = (view.as_ref(), view.as_ref().map(|view| &*view.image));
-        (router, Context { now, effects, mail, files, setup, view, image })
+        (router, Context { now, effects, mail, files, setup, view, image, last_topic: None.into() })
     }
 }
 

@@ -4,8 +4,10 @@ mod filter;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
 use acl::{CLUSTER_NAME, Resource, code};
-use base::{Random, SortedMap, SortedSet, Uuid};
+use base::{CompactSort, Random, SortedMap, SortedSet, Uuid};
 use metadata::{Acl, Image};
 use protocol::create_acls_request::AclCreation;
 use protocol::create_acls_response::AclCreationResult;
@@ -67,31 +69,39 @@ impl AclRequest for DeleteAclsRequest {
     }
 }
 
-/// The matching ACLs, grouped by resource pattern.
-pub fn describe_acls(image: &Image, request: &DescribeAclsRequest) -> DescribeAclsResponse {
+/// The ACLs that match the filter of a DescribeAcls request, sorted by resource pattern.
+pub fn find_acls(image: &Image, request: &DescribeAclsRequest) -> Vec<Arc<Acl>> {
     let filter = describe_filter(request);
-    let mut by_pattern: SortedMap<_, Vec<_>> = SortedMap::new();
-    for acl in image.acls().values().filter(|acl| filter.matches(acl)) {
-        let pattern = (acl.resource_type, &*acl.resource_name, acl.pattern_type);
-        by_pattern.entry(pattern).or_default().push(AclDescription {
-            principal: (*acl.principal).into(),
-            host: (*acl.host).into(),
-            operation: acl.operation,
-            permission_type: acl.permission_type,
-            ..Default::default()
-        });
-    }
-    let resources = by_pattern.into_iter().map(|((resource_type, name, pattern_type), acls)| {
-        let resource_name = name.into();
+    let matching = image.acls().values().filter(|acl| filter.matches(acl));
+    let mut matching: Vec<_> = matching.map(|acl| (pattern(acl), acl)).collect();
+    matching.compact_sort_by(|left, right| left.0.cmp(&right.0));
+    matching.into_iter().map(|(_, acl)| Arc::clone(acl)).collect()
+}
+
+/// The response that lists the result of [`find_acls`].
+pub fn describe_acls(acls: &[Arc<Acl>]) -> DescribeAclsResponse {
+    let description = |acl: &Arc<Acl>| AclDescription {
+        principal: (*acl.principal).into(),
+        host: (*acl.host).into(),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+        ..Default::default()
+    };
+    let resources = acls.chunk_by(|left, right| pattern(left) == pattern(right)).map(|acls| {
+        let (resource_type, name, pattern_type) = pattern(&acls[0]);
         DescribeAclsResource {
             resource_type,
-            resource_name,
+            resource_name: name.into(),
             pattern_type,
-            acls,
+            acls: acls.iter().map(description).collect(),
             ..Default::default()
         }
     });
     DescribeAclsResponse { resources: resources.collect(), ..Default::default() }
+}
+
+fn pattern(acl: &Acl) -> (i8, &str, i8) {
+    (acl.resource_type, &acl.resource_name, acl.pattern_type)
 }
 
 /// Creates the valid ACLs. One that exists already succeeds without a record.

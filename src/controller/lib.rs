@@ -40,7 +40,7 @@ mod topics;
 #[cfg(test)]
 mod tests;
 
-pub use acls::{AclRequest, NO_AUTHORIZER, create_acls, delete_acls, describe_acls};
+pub use acls::{AclRequest, NO_AUTHORIZER, create_acls, delete_acls, describe_acls, find_acls};
 pub use activation::{Activation, activation_records};
 pub use alter_partition::alter_partition;
 pub use authorization::{Denied, PerResource, may_create_topic};

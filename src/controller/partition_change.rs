@@ -85,6 +85,20 @@ impl Assignment {
     }
 }
 
+/// What a topic's configs mean for the changes of its partitions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ElectionRules {
+    may_be_unclean: bool,
+    min_isr: usize,
+}
+
+impl ElectionRules {
+    pub(crate) fn of(params: &Params, image: &Image, topic: &Topic) -> Self {
+        let settings = params.topic_settings(image, topic);
+        Self { may_be_unclean: settings.has_unclean_election(), min_isr: settings.min_isr() }
+    }
+}
+
 /// One change of one partition.
 #[derive(Clone, Debug)]
 pub(crate) struct PartitionChange<'a> {
@@ -126,8 +140,17 @@ impl<'a> PartitionChange<'a> {
         index: PartitionIndex,
         partition: &'a Partition,
     ) -> Self {
-        let settings = params.topic_settings(image, topic);
-        let may_be_unclean = settings.has_unclean_election();
+        Self::with_rules(ElectionRules::of(params, image, topic), image, topic, index, partition)
+    }
+
+    /// The same for a caller that changes many partitions of one topic.
+    pub(crate) fn with_rules(
+        ElectionRules { may_be_unclean, min_isr }: ElectionRules,
+        image: &'a Image,
+        topic: &'a Topic,
+        index: PartitionIndex,
+        partition: &'a Partition,
+    ) -> Self {
         Self {
             image,
             topic,
@@ -142,7 +165,7 @@ impl<'a> PartitionChange<'a> {
             has_lost_its_log: false,
             directory: None,
             election: if may_be_unclean { Election::Unclean } else { Election::Online },
-            min_isr: settings.min_isr(),
+            min_isr,
         }
     }
 

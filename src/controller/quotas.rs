@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::Ipv6Addr;
 
-use base::{CompactSort, Map, SortedMap};
+use base::{CompactSort, Map};
 use metadata::{Image, QuotaEntity, Quotas, VersionedRecord};
 use protocol::alter_client_quotas_request::{EntryData as Asked, OpData};
 use protocol::alter_client_quotas_response::{EntityData, EntryData as Answered};
@@ -50,32 +50,31 @@ pub fn alter_client_quotas(
     image: &Image,
     request: &AlterClientQuotasRequest,
 ) -> Proposal<AlterClientQuotasResponse> {
-    let mut records = Vec::new();
-    let mut results: Vec<(Entity, Result<(), ApiError>)> = Vec::new();
-    let mut places: Map<Entity, usize> = Map::default();
-    for asked in &request.entries {
-        let entity = Entity::of(asked);
-        let named_before = places.get(&entity).copied();
-        let result = if named_before.is_some() || names_key_twice(&asked.ops) {
+    let entities: Vec<Entity<'_>> = request.entries.iter().map(Entity::of).collect();
+    let mut records = Vec::with_capacity(entities.len().min(RECORDS_PER_REQUEST_MAX));
+    let mut entries: Vec<Answered> = Vec::with_capacity(entities.len());
+    let mut places = Map::with_capacity_and_hasher(entities.len(), Default::default());
+    for (asked, entity) in request.entries.iter().zip(&entities) {
+        let (place, records_before) =
+            (*places.entry(entity).or_insert(entries.len()), records.len());
+        let result = if place < entries.len() || names_key_twice(&asked.ops) {
             refuse(format!("The request repeats {entity} or one of its quotas."))
         } else {
-            alter(image, &entity, &asked.ops).map(|more| records.extend(more))
+            alter(image, entity, &asked.ops, &mut records)
         };
-        match named_before.and_then(|position| results.get_mut(position)) {
-            Some((_, before)) => *before = result,
-            None => {
-                places.insert(entity.clone(), results.len());
-                results.push((entity, result));
-            }
+        if result.is_err() {
+            records.truncate(records_before);
+        }
+        match entries.get_mut(place) {
+            Some(first) => *first = entity.answered(result),
+            None => entries.push(entity.answered(result)),
         }
     }
     if records.len() > RECORDS_PER_REQUEST_MAX {
         records.clear();
-        for (_, result) in &mut results {
-            *result = Err(ApiError::plain(ErrorCode::POLICY_VIOLATION));
-        }
+        let error = code_and_message(Err(ApiError::plain(ErrorCode::POLICY_VIOLATION)));
+        entries.iter_mut().for_each(|it| (it.error_code, it.error_message) = error.clone());
     }
-    let entries = results.into_iter().map(|(entity, result)| entity.answered(result)).collect();
     let response = AlterClientQuotasResponse { entries, ..Default::default() };
     if request.validate_only {
         return Proposal::nothing(response);
@@ -85,21 +84,22 @@ pub fn alter_client_quotas(
 }
 
 /// Whom an entry names: each type once, the last mention counting.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Entity(Vec<(Str, Option<Str>)>);
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Entity<'a>(Vec<(&'a Str, &'a Option<Str>)>);
 
-impl Entity {
-    fn of(asked: &Asked) -> Self {
-        let parts = asked.entity.iter().map(|part| {
-            let rank = ENTITY_TYPES.iter().position(|known| **known == *part.entity_type);
-            ((rank, &part.entity_type), &part.entity_name)
+impl<'a> Entity<'a> {
+    fn of(asked: &'a Asked) -> Self {
+        let parts = asked.entity.iter().rev().map(|part| (&part.entity_type, &part.entity_name));
+        let mut parts: Vec<_> = parts.collect();
+        parts.compact_sort_by_key(|&(entity_type, _)| {
+            (ENTITY_TYPES.iter().position(|known| **known == **entity_type), entity_type)
         });
-        let parts = parts.collect::<SortedMap<_, _>>().into_iter();
-        Self(parts.map(|((_, entity_type), name)| (entity_type.clone(), name.clone())).collect())
+        parts.dedup_by_key(|(entity_type, _)| *entity_type);
+        Self(parts)
     }
 
     fn name_of(&self, entity_type: &str) -> Option<Option<&str>> {
-        let found = self.0.iter().find(|(one, _)| **one == *entity_type);
+        let found = self.0.iter().find(|(one, _)| ***one == *entity_type);
         found.map(|(_, name)| name.as_deref())
     }
 
@@ -108,7 +108,7 @@ impl Entity {
         if self.0.is_empty() {
             return refuse("A quota needs an entity.".to_owned());
         }
-        for (entity_type, name) in &self.0 {
+        for &(entity_type, name) in &self.0 {
             if !ENTITY_TYPES.contains(&&**entity_type) {
                 return refuse(format!("'{entity_type}' is not a quota entity type."));
             }
@@ -131,24 +131,24 @@ impl Entity {
     fn in_image(&self) -> QuotaEntity {
         let parts = self.0.iter();
         let mut parts: Vec<_> = parts
-            .map(|(entity_type, name)| ((&**entity_type).into(), name.as_deref().map(Into::into)))
+            .map(|&(entity_type, name)| ((&**entity_type).into(), name.as_deref().map(Into::into)))
             .collect();
         parts.compact_sort();
         QuotaEntity(parts)
     }
 
-    fn answered(self, result: Result<(), ApiError>) -> Answered {
+    fn answered(&self, result: Result<(), ApiError>) -> Answered {
         let (error_code, error_message) = code_and_message(result);
-        let entity = self.0.into_iter().map(|(entity_type, entity_name)| EntityData {
-            entity_type,
-            entity_name,
+        let entity = self.0.iter().map(|&(entity_type, entity_name)| EntityData {
+            entity_type: entity_type.clone(),
+            entity_name: entity_name.clone(),
             ..EntityData::default()
         });
         Answered { error_code, error_message, entity: entity.collect(), ..Answered::default() }
     }
 }
 
-impl fmt::Display for Entity {
+impl fmt::Display for Entity<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts = self.0.iter().map(|(entity_type, name)| {
             format!("{entity_type}={}", name.as_deref().unwrap_or("<default>"))
@@ -160,13 +160,13 @@ impl fmt::Display for Entity {
 
 fn alter(
     image: &Image,
-    entity: &Entity,
+    entity: &Entity<'_>,
     operations: &[OpData],
-) -> Result<Vec<VersionedRecord>, ApiError> {
+    records: &mut Vec<VersionedRecord>,
+) -> Result<(), ApiError> {
     let limits = entity.limits()?;
     let none = Quotas::new();
     let current = image.quotas().get(&entity.in_image()).map_or(&none, |quotas| &**quotas);
-    let mut records = Vec::new();
     for operation in operations {
         let (key, set) = (&*operation.key, current.get(&*operation.key));
         let changes = if operation.remove {
@@ -185,10 +185,10 @@ fn alter(
             }));
         }
     }
-    Ok(records)
+    Ok(())
 }
 
-fn recorded((entity_type, entity_name): &(Str, Option<Str>)) -> RecordedEntity {
+fn recorded(&(entity_type, entity_name): &(&Str, &Option<Str>)) -> RecordedEntity {
     RecordedEntity {
         entity_type: entity_type.clone(),
         entity_name: entity_name.clone(),
@@ -219,6 +219,9 @@ fn check(limits: &[(&str, Limit)], key: &str, value: f64) -> Result<(), ApiError
 }
 
 fn names_key_twice(operations: &[OpData]) -> bool {
+    if operations.len() < 2 {
+        return false;
+    }
     let mut keys: Vec<&str> = operations.iter().map(|operation| &*operation.key).collect();
     keys.compact_sort();
     !keys.is_sorted_by(|left, right| left < right)

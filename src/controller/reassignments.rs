@@ -21,7 +21,7 @@ use protocol::{
 use crate::assignment::check_manual;
 use crate::outcome::code_and_message;
 use crate::params::{Params, RECORDS_PER_REQUEST_MAX};
-use crate::partition_change::{Election, PartitionChange};
+use crate::partition_change::{Election, ElectionRules, PartitionChange};
 use crate::{ApiError, Proposal};
 
 /// What AlterPartitionReassignments leads to.
@@ -33,8 +33,13 @@ pub fn alter_partition_reassignments(
     let may_resize = request.allow_replication_factor_change;
     let mut records = Vec::new();
     let responses = request.topics.iter().map(|topic| {
+        let name = &topic.name;
+        let found = image.topic_by_name(name).map(|it| (it, ElectionRules::of(params, image, it)));
         let partitions = topic.partitions.iter().map(|asked| {
-            let result = alter(params, image, &topic.name, asked, may_resize, &mut records);
+            let result = match found {
+                Some((topic, rules)) => alter(rules, image, topic, asked, may_resize, &mut records),
+                None => Err(unknown(format!("There is no topic '{name}'."))),
+            };
             let (error_code, error_message) = code_and_message(result);
             ReassignablePartitionResponse {
                 partition_index: asked.partition_index,
@@ -104,18 +109,19 @@ pub fn list_partition_reassignments(
     }
 }
 
+fn unknown(message: String) -> ApiError {
+    ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message)
+}
+
 fn alter(
-    params: &Params,
+    rules: ElectionRules,
     image: &Image,
-    name: &str,
+    topic: &Topic,
     asked: &ReassignablePartition,
     may_resize: bool,
     records: &mut Vec<VersionedRecord>,
 ) -> Result<(), ApiError> {
-    let unknown = |what: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, what);
-    let index = PartitionIndex(asked.partition_index);
-    let topic =
-        image.topic_by_name(name).ok_or_else(|| unknown(format!("There is no topic '{name}'.")))?;
+    let (name, index) = (&topic.name, PartitionIndex(asked.partition_index));
     let partition = topic
         .partition(index)
         .ok_or_else(|| unknown(format!("There is no partition {name}-{index}.")))?;
@@ -123,7 +129,7 @@ fn alter(
         return Err(ApiError::silent(ErrorCode::UNKNOWN_SERVER_ERROR));
     }
     let Some(replicas) = &asked.replicas else {
-        records.extend(cancel(params, image, topic, index, partition)?.versioned());
+        records.extend(cancel(rules, image, topic, index, partition)?.versioned());
         return Ok(());
     };
     let replicas = nodes_of(replicas);
@@ -135,7 +141,7 @@ fn alter(
             format!("The request forbids going from {current} to {} replica(s).", replicas.len());
         return Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message));
     }
-    let mut change = PartitionChange::new(params, image, topic, index, partition);
+    let mut change = PartitionChange::with_rules(rules, image, topic, index, partition);
     change.election = Election::Online;
     change.assignment.move_to(&replicas);
     records.extend(change.versioned());
@@ -144,7 +150,7 @@ fn alter(
 
 /// Goes back to the replicas of before a reassignment (`PartitionReassignmentRevert`).
 fn cancel<'a>(
-    params: &Params,
+    rules: ElectionRules,
     image: &'a Image,
     topic: &'a Topic,
     index: PartitionIndex,
@@ -155,7 +161,7 @@ fn cancel<'a>(
     }
     let refuse =
         |message: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
-    let mut change = PartitionChange::new(params, image, topic, index, partition);
+    let mut change = PartitionChange::with_rules(rules, image, topic, index, partition);
     let stays = |node: &NodeId| !partition.adding_replicas.contains(node);
     change.assignment.replicas.retain(stays);
     change.assignment.removing.clear();

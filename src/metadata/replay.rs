@@ -361,11 +361,18 @@ impl Image {
     }
 
     fn replay_client_quota(&mut self, record: &ClientQuotaRecord) -> Result<(), ReplayError> {
-        let mut parts: Vec<_> = record
-            .entity
-            .iter()
-            .map(|part| (Arc::from(&*part.entity_type), part.entity_name.as_deref().map(Arc::from)))
-            .collect();
+        // Most entities have the same types and keys. Sharing those keeps them in the CPU's cache.
+        let sample = self.quotas.iter().next();
+        let shared = |name: &str| {
+            let types = sample.iter().flat_map(|(entity, _)| entity.0.iter().map(|it| &it.0));
+            let mut known = types.chain(sample.iter().flat_map(|(_, quotas)| quotas.keys()));
+            known.find(|it| ***it == *name).map_or_else(|| Arc::from(name), Arc::clone)
+        };
+        let key = shared(&record.key);
+        let parts = record.entity.iter();
+        let parts =
+            parts.map(|it| (shared(&it.entity_type), it.entity_name.as_deref().map(Arc::from)));
+        let mut parts: Vec<_> = parts.collect();
         parts.compact_sort();
         let entity = QuotaEntity(parts);
         let mut quotas = self.quotas.remove(&entity).unwrap_or_default();
@@ -373,7 +380,7 @@ impl Image {
         if record.remove {
             changed.remove(&*record.key);
         } else {
-            changed.insert(Arc::from(&*record.key), record.value);
+            changed.insert(key, record.value);
         }
         if !quotas.is_empty() {
             self.quotas.insert(entity, quotas);

@@ -145,6 +145,20 @@ impl Timeline {
         Ok(())
     }
 
+    /// Applies a batch that the caller has replayed on a clone of [`Self::applied`]. The batch
+    /// neither begins nor ends a transaction.
+    ///
+    /// # Panics
+    /// If another batch was applied since the clone was taken, or if it does not follow the last.
+    pub fn apply_replayed(&mut self, mut image: Image, provenance: Provenance) {
+        let Version { end_offset, image: applied, transaction } = self.latest().clone();
+        assert_eq!(image.provenance, applied.provenance, "the batch was replayed on another image");
+        assert!(provenance.last_offset >= end_offset, "batch {provenance:?} after {end_offset}");
+        image.set_provenance(provenance);
+        let end_offset = provenance.last_offset.plus(1);
+        self.uncommitted.push_back(Version { end_offset, image, transaction });
+    }
+
     /// Skips records that change no image: control records of the quorum.
     pub fn skip_to(&mut self, end_offset: Offset) {
         let mut version = self.latest().clone();

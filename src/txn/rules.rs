@@ -2,7 +2,7 @@
 //!
 //! Clients treat unexpected error codes as fatal, so the codes and their precedence are Kafka's.
 
-use base::{ProducerEpoch, TopicPartition};
+use base::ProducerEpoch;
 use metadata::Image;
 use protocol::ErrorCode;
 
@@ -219,12 +219,12 @@ pub(crate) fn may_be_stale_rejection(
 /// partition must not receive records yet.
 fn check_partitions(request: &AddPartitions, image: &Image) -> Result<(), ErrorCode> {
     let is_explicit = !request.verify_only && request.client_version < TransactionVersion::V2;
-    let is_acceptable = |TopicPartition { topic, partition }: &TopicPartition| {
-        image.topic_id(topic).is_some_and(|id| image.partition(id, *partition).is_some())
+    let are_acceptable = request.partitions.chunk_by(|a, b| a.topic == b.topic).all(|partitions| {
+        let (name, mut indexes) = (&*partitions[0].topic, partitions.iter().map(|it| it.partition));
+        image.topic_by_name(name).is_some_and(|topic| indexes.all(|it| topic.partition(it).is_some()))
             // AddOffsetsToTxn precedes the FindCoordinator request that creates this topic.
-            || (is_explicit && &**topic == OFFSETS_TOPIC)
-    };
-    let are_acceptable = request.partitions.iter().all(is_acceptable);
+            || (is_explicit && name == OFFSETS_TOPIC)
+    });
     if are_acceptable { Ok(()) } else { Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) }
 }
 

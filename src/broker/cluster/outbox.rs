@@ -36,7 +36,7 @@ pub(crate) enum Route {
 impl Route {
     pub(crate) fn to(cx: &Context<'_>, topic: &str, partition: PartitionIndex) -> Self {
         let Some(view) = cx.view else { return Self::Leaderless };
-        let Some(topic) = view.image.topic_by_name(topic) else { return Self::Unknown };
+        let Some(topic) = cx.topic_by_name(topic) else { return Self::Unknown };
         let Some(state) = topic.partition(partition) else { return Self::Unknown };
         let key = PartitionKey { topic: topic.id, partition };
         let destination = match state.leader {

@@ -15,6 +15,7 @@ mod pending;
 mod replica_polls;
 mod share_sessions;
 mod slices;
+mod stages;
 #[cfg(test)]
 mod tests;
 mod topic_creator;

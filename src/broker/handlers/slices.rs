@@ -6,17 +6,15 @@
 use std::vec::IntoIter;
 
 use api::Part;
-use base::Duration;
 use bytes::Bytes;
 use network::{ErrorCodes, RequestContext};
 use protocol::{EncodeError, Encoded, Reader, Writer, encode_response};
 
 use super::exchange::{Continuation, Exchange};
+use super::stages::TURN_PAUSE;
 
 /// The usual length of a slice.
 pub(super) const ENTRIES_PER_SLICE: usize = 256;
-/// Any pause ends the turn.
-const SLICE_PAUSE: Duration = Duration::from_micros(1);
 const LENGTH_PREFIX_BYTES: usize = size_of::<i32>();
 
 /// Handles a slice. It ends with [`Slices::respond`], at once or after a fan-out.
@@ -55,9 +53,9 @@ impl<T: 'static, S: 'static> Slices<T, S> {
         }
         exchange.count_errors::<R>(response);
         let RequestContext { correlation_id, version, .. } = *exchange.request();
-        let empty = R::Response::default();
-        let frames = [&empty, response].map(|it| encode_response::<R>(correlation_id, version, it));
-        self.add(exchange, frames);
+        let encode = |it: &R::Response| encode_response::<R>(correlation_id, version, it);
+        let empty = self.results.frame.is_none().then(|| encode(&R::Response::default()));
+        self.add(exchange, (empty, encode(response)));
     }
 
     fn add(mut self: Box<Self>, exchange: &mut Exchange<'_>, frames: Frames) {
@@ -78,34 +76,37 @@ impl<T: 'static, S: 'static> Continuation for Slices<T, S> {
     }
 }
 
-/// A response without results, and one with those of a slice.
-type Frames = [Result<Encoded, EncodeError>; 2];
+/// For the first slice a response without results, and the response with those of the slice.
+type Frames = (Option<Result<Encoded, EncodeError>>, Result<Encoded, EncodeError>);
 
 /// The array of results, without its length.
 #[derive(Default)]
 struct Results {
     count: usize,
     encoded: Vec<Bytes>,
+    frame: Option<EmptyFrame>,
 }
 
 impl Results {
     /// Returns whether the request waits for its next slice. Otherwise it has ended.
     fn add(&mut self, exchange: &mut Exchange<'_>, frames: Frames, is_last: bool) -> bool {
         let RequestContext { api, version, .. } = *exchange.request();
-        let frame = match frames {
-            [Ok(empty), Ok(slice)] => {
-                let frame = EmptyFrame::new(&empty.into_bytes(), api.key.is_flexible(version));
-                self.push(&frame, &slice.into_bytes());
-                frame
+        match (frames.0.transpose(), frames.1) {
+            (Ok(empty), Ok(slice)) => {
+                if let Some(empty) = empty {
+                    let is_flexible = api.key.is_flexible(version);
+                    self.frame = Some(EmptyFrame::new(&empty.into_bytes(), is_flexible));
+                }
+                self.push(&slice.into_bytes());
             }
-            [Err(error), _] | [_, Err(error)] => {
+            (Err(error), _) | (_, Err(error)) => {
                 exchange.close(Some(&error.to_string()));
                 return false;
             }
-        };
+        }
         if !is_last {
-            exchange.set_timer(exchange.cx.now.mono + SLICE_PAUSE);
-        } else if let Some(parts) = std::mem::take(self).into_parts(frame) {
+            exchange.set_timer(exchange.cx.now.mono + TURN_PAUSE);
+        } else if let Some(parts) = std::mem::take(self).into_parts() {
             exchange.respond_in_parts(parts.into_iter().map(Part::Bytes).collect());
         } else {
             exchange.close(Some(&format!("the {} response exceeds the frame size", api.key)));
@@ -113,13 +114,15 @@ impl Results {
         !is_last
     }
 
-    fn push(&mut self, empty: &EmptyFrame, frame: &Bytes) {
+    fn push(&mut self, frame: &Bytes) {
+        let empty = self.frame.as_ref().expect("the first slice sets it");
         let mut array = Reader::new(frame.slice(empty.head.len()..frame.len() - empty.tail.len()));
         self.count += array.array(empty.is_flexible, "Results").expect("it was just encoded");
         self.encoded.push(array.rest());
     }
 
-    fn into_parts(self, EmptyFrame { head, tail, is_flexible }: EmptyFrame) -> Option<Vec<Bytes>> {
+    fn into_parts(self) -> Option<Vec<Bytes>> {
+        let EmptyFrame { head, tail, is_flexible } = self.frame?;
         let mut start = Writer::with_capacity(head.len());
         start.put(&head[LENGTH_PREFIX_BYTES..]);
         start.array(self.count, is_flexible, "Results");

@@ -79,7 +79,16 @@ impl TestShard {
 
     pub(crate) fn cx(&mut self) -> Context<'_> {
         let Self { now, mail, setup, effects, files, .. } = self;
-        Context { now: *now, effects, mail, files, setup, view: None, image: None }
+        Context {
+            now: *now,
+            effects,
+            mail,
+            files,
+            setup,
+            view: None,
+            image: None,
+            last_topic: None.into(),
+        }
     }
 
     /// Performs the submitted file effects.

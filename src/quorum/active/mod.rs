@@ -12,10 +12,14 @@ use metadata::{Image, VersionedRecord};
 use protocol::{ControllerRegistrationRequest, NoOpRecord};
 
 use crate::raft_driver::RaftDriver;
+use crate::raft_driver::prepared::PreparedBatch;
 use crate::request::{PendingRequest, Requester, ResponseFrame};
 use commit_queue::CommitQueue;
 use heartbeats::Heartbeats;
 use periodic::{Schedule, Task};
+
+/// An admin request with more records is staged, and one turn then prepares this many.
+pub(crate) const RECORDS_PER_TURN: usize = 1024;
 
 /// The only writer of metadata records.
 #[derive(Debug)]
@@ -23,7 +27,7 @@ pub(crate) struct ActiveController {
     /// The end offset of the activation records.
     activation_end: Offset,
     /// Decided on the applied image, so no other record may be decided before these are appended.
-    staged: Option<(PendingRequest, Proposal<Bytes>)>,
+    staged: Option<(PendingRequest, PreparedBatch, Bytes)>,
     /// Whether a turn has passed since they were staged.
     has_paused: bool,
     commit_queue: CommitQueue,
@@ -100,10 +104,16 @@ impl ActiveController {
         self.commit_queue.push(end_offset, request, result.map(|proposal| proposal.response));
     }
 
-    /// Like [`Self::submit`], but appends two turns later, so that others are served between.
-    pub(crate) fn stage(&mut self, request: PendingRequest, proposal: Proposal<Bytes>) {
+    /// Like [`Self::submit`], but prepares the records in later turns, and appends them in the last.
+    pub(crate) fn stage(
+        &mut self,
+        driver: &RaftDriver,
+        request: PendingRequest,
+        Proposal { records, response }: Proposal<Bytes>,
+    ) {
         assert!(self.staged.is_none(), "the request was decided without the staged records");
-        (self.staged, self.has_paused) = (Some((request, proposal)), false);
+        let batch = PreparedBatch::new(driver.timeline().applied(), records);
+        (self.staged, self.has_paused) = (Some((request, batch, response)), false);
     }
 
     pub(crate) fn has_staged(&self) -> bool {
@@ -112,9 +122,10 @@ impl ActiveController {
 
     /// Must precede every decision.
     pub(crate) fn append_staged(&mut self, now: Now, driver: &mut RaftDriver) {
-        let Some((request, Proposal { records, response })) = self.staged.take() else { return };
+        let Some((request, batch, response)) = self.staged.take() else { return };
         // Without the leadership, the request waits for the end of the epoch.
-        let end = if driver.is_leader() { driver.append(now, &records) } else { Offset(i64::MAX) };
+        let end =
+            if driver.is_leader() { driver.append_prepared(now, batch) } else { Offset(i64::MAX) };
         self.commit_queue.push(end, request, Ok(response));
     }
 
@@ -153,7 +164,7 @@ impl ActiveController {
 
     /// Ends the epoch. Returns the uncommitted requests and discards their responses.
     pub(crate) fn into_uncommitted(self) -> impl Iterator<Item = PendingRequest> {
-        self.commit_queue.into_requests().chain(self.staged.map(|(request, _)| request))
+        self.commit_queue.into_requests().chain(self.staged.map(|(request, ..)| request))
     }
 
     pub(crate) fn next_timer(&self) -> Option<Instant> {
@@ -166,7 +177,9 @@ impl ActiveController {
         params: &Params,
         driver: &mut RaftDriver,
     ) {
-        if self.has_staged() && !std::mem::replace(&mut self.has_paused, true) {
+        if let Some((_, batch, _)) = &mut self.staged
+            && !(std::mem::replace(&mut self.has_paused, true) && batch.advance(RECORDS_PER_TURN))
+        {
             return;
         }
         self.append_staged(now, driver);

@@ -20,7 +20,7 @@ use intercom::QuorumRequest;
 use network::{ApiDescriptor, RequestContext};
 use protocol::{ErrorCode, RequestFrame};
 
-use crate::active::ActiveController;
+use crate::active::{ActiveController, RECORDS_PER_TURN};
 use crate::envelope::{self, Forwarded};
 use crate::params::QuorumParams;
 use crate::raft_driver::RaftDriver;
@@ -30,9 +30,6 @@ use context::{LocalContext, WriteContext};
 use table::Handler;
 
 pub(crate) use table::descriptors;
-
-/// An admin request with more records is decided and appended in separate turns.
-const RECORDS_PER_TURN: usize = 1024;
 
 /// Where a request goes when it arrives.
 #[derive(Debug)]
@@ -185,7 +182,7 @@ impl Handlers {
         match dispatch(&mut cx, frame) {
             Ok(Outcome::Raft(change)) => driver.on_request(now, request.from, change),
             Ok(Outcome::Proposal(it)) if it.records.len() > RECORDS_PER_TURN && is_admin(frame) => {
-                active.stage(request, it);
+                active.stage(driver, request, it);
             }
             Ok(Outcome::Proposal(proposal)) => active.submit(now, driver, request, Ok(proposal)),
             Err(message) => active.submit(now, driver, request, Err(message)),

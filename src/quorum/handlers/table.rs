@@ -256,7 +256,8 @@ fn describe_acls(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFra
     if !cx.access().is_enforced() {
         return no_authorizer::<DescribeAclsRequest>(cx, frame);
     }
-    encode::<DescribeAclsRequest>(frame, &controller::describe_acls(cx.image, &decode_acls(frame)?))
+    let acls = controller::find_acls(cx.image, &decode_acls(frame)?);
+    encode::<DescribeAclsRequest>(frame, &controller::describe_acls(&acls))
 }
 
 fn create_acls(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {

@@ -7,6 +7,7 @@
 pub(crate) mod inbound;
 mod leaderless;
 pub(crate) mod peers;
+pub(crate) mod prepared;
 mod settings;
 pub(crate) mod wire;
 
@@ -182,10 +183,7 @@ impl RaftDriver {
         if records.is_empty() {
             return self.timeline.end_offset();
         }
-        let encode = |record: &VersionedRecord| {
-            record.encode().expect("the controller sets only fields of the record's version")
-        };
-        let values: Vec<Bytes> = records.iter().map(encode).collect();
+        let values: Vec<Bytes> = records.iter().map(prepared::encode).collect();
         let appended = self.raft.append(now, &values, &mut self.outputs);
         let batch = Batch {
             base_offset: appended.expect("only the leader appends"),
@@ -197,6 +195,29 @@ impl RaftDriver {
         let unclean = records.iter().filter(|it| report::is_unclean_election(image, &it.record));
         self.unclean_elections += unclean.count() as u64;
         self.timeline.apply(&batch).expect("the controller proposes valid records");
+        for batch in self.take_appends() {
+            self.store.append(now, &batch);
+        }
+        self.timeline.end_offset()
+    }
+
+    /// Finishes the preparation of a batch, and then does what [`Self::append`] does.
+    pub(crate) fn append_prepared(
+        &mut self,
+        now: Now,
+        mut batch: prepared::PreparedBatch,
+    ) -> Offset {
+        batch.advance(usize::MAX);
+        self.append(now, &[]);
+        let appended = self.raft.append(now, &batch.values, &mut self.outputs);
+        let base_offset = appended.expect("only the leader appends");
+        let provenance = metadata::Provenance {
+            last_offset: base_offset.plus(batch.values.len() as i64 - 1),
+            last_epoch: self.raft.election().epoch.0,
+            last_timestamp_ms: now.wall_ms,
+        };
+        self.unclean_elections += batch.unclean_elections;
+        self.timeline.apply_replayed(batch.image, provenance);
         for batch in self.take_appends() {
             self.store.append(now, &batch);
         }

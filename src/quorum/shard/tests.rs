@@ -77,7 +77,9 @@ fn a_large_write_is_appended_in_a_later_turn_and_before_any_other_decision() {
     quorum.step(NOW, set_quotas(2_000), &mut effects);
     let before = quorum.driver.raft().end_offset();
     quorum.step(NOW, set_quotas(3), &mut effects);
-    for _ in 0..2 {
+    // A pause, and two slices.
+    for _ in 0..3 {
+        assert_eq!(quorum.driver.raft().end_offset(), before);
         assert_eq!(quorum.driver.timeline().applied().quotas().len(), 0);
         assert_eq!(
             quorum.active.as_ref().and_then(ActiveController::next_timer),
@@ -87,6 +89,8 @@ fn a_large_write_is_appended_in_a_later_turn_and_before_any_other_decision() {
     }
     assert_eq!(quorum.driver.timeline().applied().quotas().len(), 2_000);
     assert_eq!(quorum.driver.raft().end_offset(), before.plus(2_000), "the second is a no-op");
+    let provenance = quorum.driver.timeline().applied().provenance();
+    assert_eq!(provenance.last_offset, before.plus(1_999));
 }
 
 #[test]

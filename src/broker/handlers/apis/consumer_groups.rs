@@ -12,7 +12,9 @@ use protocol::{
 };
 
 use super::Api;
-use super::group_lists::{Details, GroupList, GroupSlices, for_each_slice};
+use super::group_lists::{
+    Described, Details, GroupSlices, describe_each, for_each_slice, may_describe,
+};
 use super::groups::route_group;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fan_out::fan_out;
@@ -73,31 +75,24 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
 }
 
 fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSlices>) {
-    let GroupList { frame, details, .. } = &rest.state;
-    let (mut groups, mut parts) = (Vec::new(), Vec::new());
-    for id in &ids {
-        match exchange.access().check(Operation::Describe, Resource::Group, id) {
-            Err(code) => groups.push(failed(id.clone(), code, None)),
-            Ok(()) if id.is_empty() => {
-                groups.push(failed(id.clone(), ErrorCode::INVALID_GROUP_ID, None))
-            }
-            Ok(()) => {
-                let request = GroupRequest::ConsumerDescribe(id.clone());
-                parts.push(((), route_group(exchange, frame, id, request)));
-            }
+    describe_each(exchange, ids, rest, may_describe, GroupRequest::ConsumerDescribe, finish_slice);
+}
+
+fn finish_slice(
+    exchange: &mut Exchange<'_>,
+    (refused, replies): Described<'_>,
+    rest: Box<GroupSlices>,
+) {
+    let details = rest.state.details;
+    let mut groups = Vec::from_iter(refused.into_iter().map(|(id, code)| failed(id, code, None)));
+    groups.extend(replies.map(|reply| match reply {
+        GroupReply::ConsumerDescribe(group) => {
+            authorize(exchange.access(), *group, details.authorized_operations)
         }
-    }
-    let with_operations = details.authorized_operations;
-    fan_out(exchange, parts, move |exchange, outcomes| {
-        groups.extend(outcomes.map(|((), reply)| match reply {
-            GroupReply::ConsumerDescribe(group) => {
-                authorize(exchange.access(), *group, with_operations)
-            }
-            other => base::unexpected(&other),
-        }));
-        let response = ConsumerGroupDescribeResponse { groups, ..Default::default() };
-        rest.respond::<ConsumerGroupDescribeRequest>(exchange, &response);
-    });
+        other => base::unexpected(&other),
+    }));
+    let response = ConsumerGroupDescribeResponse { groups, ..Default::default() };
+    rest.respond::<ConsumerGroupDescribeRequest>(exchange, &response);
 }
 
 /// Withholds a group whose assignments name a topic that the client may not describe.

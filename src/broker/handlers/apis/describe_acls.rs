@@ -5,6 +5,7 @@ use protocol::{DecodeError, DescribeAclsRequest, ErrorCode, RequestFrame};
 
 use super::Api;
 use crate::handlers::exchange::Exchange;
+use crate::handlers::stages::next_stage;
 
 pub(super) const API: Api = Api { descriptor: network::apis::DESCRIBE_ACLS, handle };
 
@@ -13,7 +14,17 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     request.check_codes()?;
     if exchange.access().is_enforced() {
         let image = exchange.cx.image.expect("there is an image before there are connections");
-        exchange.respond::<DescribeAclsRequest>(&controller::describe_acls(image, &request));
+        let acls = controller::find_acls(image, &request);
+        next_stage(
+            exchange,
+            acls.len(),
+            Box::new(move |exchange| {
+                let response = controller::describe_acls(&acls);
+                let respond =
+                    move |it: &mut Exchange<'_>| it.respond::<DescribeAclsRequest>(&response);
+                next_stage(exchange, acls.len(), Box::new(respond));
+            }),
+        );
     } else {
         exchange.fail(frame, ErrorCode::SECURITY_DISABLED, Some(NO_AUTHORIZER));
     }

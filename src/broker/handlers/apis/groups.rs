@@ -260,7 +260,7 @@ fn delete_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSlice
     });
 }
 
-fn send_then(
+pub(super) fn send_then(
     exchange: &mut Exchange<'_>,
     parts: impl IntoIterator<Item = GroupRoute>,
     finish: impl FnOnce(&mut Exchange<'_>, &mut dyn Iterator<Item = GroupReply>) + 'static,

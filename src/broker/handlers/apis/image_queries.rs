@@ -11,12 +11,13 @@ use protocol::{
 
 use super::Api;
 use crate::handlers::exchange::Exchange;
+use crate::handlers::stages::next_stage;
 
 pub(super) const CLIENT_QUOTAS: Api = Api {
     descriptor: descriptor!(
         DescribeClientQuotasRequest, Local, Controller, [DescribeConfigs on Cluster]
     ),
-    handle: |exchange, frame| query(exchange, frame, Image::describe_client_quotas),
+    handle: describe_client_quotas,
 };
 
 pub(super) const SCRAM_CREDENTIALS: Api = Api {
@@ -32,6 +33,18 @@ pub(super) const CONFIG_RESOURCES: Api = Api {
         query(exchange, frame, |image, request| image.list_config_resources(request, frame.version))
     },
 };
+
+fn describe_client_quotas(
+    exchange: &mut Exchange<'_>,
+    frame: &RequestFrame,
+) -> Result<(), DecodeError> {
+    let image = exchange.cx.image.expect("there is an image before there are connections");
+    let response = image.describe_client_quotas(&frame.body()?);
+    let entries = response.entries.as_ref().map_or(0, Vec::len);
+    let respond = move |it: &mut Exchange<'_>| it.respond::<DescribeClientQuotasRequest>(&response);
+    next_stage(exchange, entries, Box::new(respond));
+    Ok(())
+}
 
 fn query<R: ErrorCodes>(
     exchange: &mut Exchange<'_>,

@@ -1,6 +1,9 @@
 //! The share coordinator's APIs, which other brokers call: InitializeShareGroupState,
 //! ReadShareGroupState, WriteShareGroupState, DeleteShareGroupState and ReadShareGroupStateSummary.
 
+use std::vec::IntoIter;
+
+use base::{PartitionIndex, TopicId};
 use intercom::CoordinatorRequest;
 use network::{ErrorCodes, RequestError, descriptor};
 use protocol::{
@@ -8,12 +11,18 @@ use protocol::{
     ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, RequestFrame,
     WriteShareGroupStateRequest,
 };
-use share_state::{Request, SHARE_STATE_TOPIC, StateApi};
+use share_state::{Request, Response, SHARE_STATE_TOPIC, StateApi};
 
 use super::Api;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fan_out::{Route, fan_out};
+use crate::handlers::stages::next_stage;
 use crate::share::state_partition;
+
+/// A slice waits for the commit of the previous one, so it is larger than most requests.
+const OPERATIONS_PER_SLICE: usize = 2_048;
+
+type Rows = Vec<((TopicId, PartitionIndex), Response)>;
 
 macro_rules! api {
     ($request:ty) => {
@@ -38,10 +47,30 @@ fn handle<R: StateApi + ErrorCodes>(
 ) -> Result<(), DecodeError> {
     let request: R = frame.body()?;
     let operations = if request.is_incomplete() { Vec::new() } else { request.into_operations() };
-    let part = |it: Request| ((it.key.topic, it.key.partition), route(exchange, it));
-    let parts: Vec<_> = operations.into_iter().map(part).collect();
-    fan_out(exchange, parts, |exchange, rows| exchange.respond::<R>(&R::from_rows(rows.collect())));
+    let respond = |exchange: &mut Exchange<'_>, rows| exchange.respond::<R>(&R::from_rows(rows));
+    run_slice(exchange, operations.into_iter(), Vec::new(), respond);
     Ok(())
+}
+
+fn run_slice(
+    exchange: &mut Exchange<'_>,
+    mut operations: IntoIter<Request>,
+    mut rows: Rows,
+    respond: fn(&mut Exchange<'_>, Rows),
+) {
+    let part = |it: Request| ((it.key.topic, it.key.partition), route(exchange, it));
+    let parts: Vec<_> = operations.by_ref().take(OPERATIONS_PER_SLICE).map(part).collect();
+    fan_out(exchange, parts, move |exchange, outcomes| {
+        rows.extend(outcomes);
+        next_stage(
+            exchange,
+            rows.len(),
+            Box::new(move |exchange| match operations.len() {
+                0 => respond(exchange, rows),
+                _ => run_slice(exchange, operations, rows, respond),
+            }),
+        );
+    });
 }
 
 fn route(exchange: &Exchange<'_>, request: Request) -> Route<CoordinatorRequest<Request>> {

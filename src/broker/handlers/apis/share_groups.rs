@@ -19,7 +19,7 @@ use protocol::{
 };
 
 use super::Api;
-use super::group_lists::{Details, GroupList, GroupSlices, for_each_slice};
+use super::group_lists::{Described, Details, GroupSlices, describe_each, for_each_slice};
 use super::groups::route_group;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fan_out::fan_out;
@@ -97,29 +97,31 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
 }
 
 fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSlices>) {
-    let GroupList { frame, details, .. } = &rest.state;
-    let (mut groups, mut parts) = (Vec::new(), Vec::new());
-    for id in &ids {
-        match check_group(exchange, Operation::Describe, id) {
-            Err(code) => groups.push(failed(id.clone(), code)),
-            Ok(()) if id.is_empty() => groups.push(failed(id.clone(), ErrorCode::INVALID_GROUP_ID)),
-            Ok(()) => {
-                let request = GroupRequest::Share(ShareRequest::Describe(id.clone()));
-                parts.push(((), route_group(exchange, frame, id, request)));
-            }
+    describe_each(
+        exchange,
+        ids,
+        rest,
+        |exchange, id| check_group(exchange, Operation::Describe, id),
+        |id| GroupRequest::Share(ShareRequest::Describe(id)),
+        finish_slice,
+    );
+}
+
+fn finish_slice(
+    exchange: &mut Exchange<'_>,
+    (refused, replies): Described<'_>,
+    rest: Box<GroupSlices>,
+) {
+    let details = rest.state.details;
+    let mut groups = Vec::from_iter(refused.into_iter().map(|(id, code)| failed(id, code)));
+    groups.extend(replies.map(|reply| match reply {
+        GroupReply::Share(ShareReply::Describe(group)) => {
+            authorize(exchange.access(), *group, details.authorized_operations)
         }
-    }
-    let with_operations = details.authorized_operations;
-    fan_out(exchange, parts, move |exchange, outcomes| {
-        groups.extend(outcomes.map(|((), reply)| match reply {
-            GroupReply::Share(ShareReply::Describe(group)) => {
-                authorize(exchange.access(), *group, with_operations)
-            }
-            other => base::unexpected(&other),
-        }));
-        let response = ShareGroupDescribeResponse { groups, ..Default::default() };
-        rest.respond::<ShareGroupDescribeRequest>(exchange, &response);
-    });
+        other => base::unexpected(&other),
+    }));
+    let response = ShareGroupDescribeResponse { groups, ..Default::default() };
+    rest.respond::<ShareGroupDescribeRequest>(exchange, &response);
 }
 
 fn alter_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {

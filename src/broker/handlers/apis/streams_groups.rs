@@ -14,7 +14,9 @@ use protocol::{
 };
 
 use super::Api;
-use super::group_lists::{Details, GroupList, GroupSlices, for_each_slice};
+use super::group_lists::{
+    Described, Details, GroupSlices, describe_each, for_each_slice, may_describe,
+};
 use super::groups::route_group;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fan_out::fan_out;
@@ -139,29 +141,22 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
 }
 
 fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSlices>) {
-    let GroupList { frame, details, .. } = &rest.state;
-    let (mut groups, mut parts) = (Vec::new(), Vec::new());
-    for id in &ids {
-        match exchange.access().check(Operation::Describe, Resource::Group, id) {
-            Err(code) => groups.push(failed(id.clone(), code, None)),
-            Ok(()) if id.is_empty() => {
-                groups.push(failed(id.clone(), ErrorCode::INVALID_GROUP_ID, None));
-            }
-            Ok(()) => {
-                let request = GroupRequest::StreamsDescribe(id.clone());
-                parts.push(((), route_group(exchange, frame, id, request)));
-            }
-        }
-    }
-    let details = *details;
-    fan_out(exchange, parts, move |exchange, outcomes| {
-        groups.extend(outcomes.map(|((), reply)| match reply {
-            GroupReply::StreamsDescribe(group) => complete(exchange.access(), *group, details),
-            other => base::unexpected(&other),
-        }));
-        let response = StreamsGroupDescribeResponse { groups, ..Default::default() };
-        rest.respond::<StreamsGroupDescribeRequest>(exchange, &response);
-    });
+    describe_each(exchange, ids, rest, may_describe, GroupRequest::StreamsDescribe, finish_slice);
+}
+
+fn finish_slice(
+    exchange: &mut Exchange<'_>,
+    (refused, replies): Described<'_>,
+    rest: Box<GroupSlices>,
+) {
+    let details = rest.state.details;
+    let mut groups = Vec::from_iter(refused.into_iter().map(|(id, code)| failed(id, code, None)));
+    groups.extend(replies.map(|reply| match reply {
+        GroupReply::StreamsDescribe(group) => complete(exchange.access(), *group, details),
+        other => base::unexpected(&other),
+    }));
+    let response = StreamsGroupDescribeResponse { groups, ..Default::default() };
+    rest.respond::<StreamsGroupDescribeRequest>(exchange, &response);
 }
 
 /// Adds the optional fields, or withholds a group with a topic that the client may not describe.

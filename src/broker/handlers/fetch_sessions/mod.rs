@@ -272,7 +272,8 @@ impl Sessions {
             return NO_SESSION;
         }
         let id = self.free_id();
-        let (mut session, next_epoch) = (Session::default(), following(INITIAL_EPOCH));
+        let (mut session, next_epoch) =
+            (Session::with_capacity(partitions.len()), following(INITIAL_EPOCH));
         for (key, position, sent) in partitions {
             session.update(key, position, sent);
         }

@@ -112,6 +112,12 @@ struct Owner {
 
 /// Partitions.
 impl Session {
+    pub(super) fn with_capacity(partitions: usize) -> Self {
+        let mut session = Self::default();
+        session.entries.reserve(partitions);
+        session
+    }
+
     pub(super) fn weight(&self) -> usize {
         self.weight
     }

@@ -182,6 +182,11 @@ impl World {
         self.call(7, &CreateTopicsRequest::default());
     }
 
+    /// Applies a metadata record, which the shards see with the next [`Self::publish`].
+    pub(crate) fn replay(&mut self, record: impl Into<protocol::MetadataRecord>) {
+        replay(&self.cluster, record);
+    }
+
     /// Applies a metadata record and lets every shard see it.
     pub(crate) fn publish(&mut self, record: impl Into<protocol::MetadataRecord>) {
         replay(&self.cluster, record);
@@ -333,6 +338,9 @@ impl World {
         let cluster = Arc::clone(&self.cluster);
         let has_choice = self.directories.len() > 1;
         let mut script = Script::new(self.shards, cluster, has_choice, random.fork("quorum"));
+        let settings = self.settings.lines().filter_map(|line| line.split_once('='));
+        let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        script.authorizer = acl::Authorizer::new(&settings).expect("valid settings");
         set_up(&mut script);
         seats.push(Seat { core: 0, machine: Box::new(script) });
         self.fake.start(self.node, seats);

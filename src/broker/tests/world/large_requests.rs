@@ -1,9 +1,15 @@
 //! Requests and metadata changes that concern many partitions of one shard take several turns.
 
+use base::Uuid;
 use fakeworld::FaultPlan;
+use protocol::client_quota_record::EntityData;
 use protocol::produce_request::PartitionProduceData;
 use protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
-use protocol::{ErrorCode, FetchRequest, ProduceRequest, WriteTxnMarkersRequest};
+use protocol::{
+    AccessControlEntryRecord, ClientQuotaRecord, DescribeAclsRequest, DescribeClientQuotasRequest,
+    ErrorCode, FeatureLevelRecord, FetchRequest, ProduceRequest, ReadShareGroupStateSummaryRequest,
+    ShareFetchRequest, Str, WriteTxnMarkersRequest,
+};
 
 use crate::client::{self, World};
 use crate::turns::Turn;
@@ -27,6 +33,15 @@ fn assert_sliced(world: &mut World, partitions: i32, work: fn(&Turn) -> usize) {
     let effects = Vec::from_iter(world.take_turns().iter().map(work));
     let (total, most) = (effects.iter().sum::<usize>(), *effects.iter().max().expect("a turn"));
     assert!(most < partitions as usize && total >= partitions as usize, "{most} of {total}");
+}
+
+/// The number of steps from the last request to its response, if a turn lies between any two.
+fn stages(world: &mut World) -> usize {
+    let turns = world.take_turns();
+    let routed = turns.iter().rposition(|turn| turn.has_received).expect("it has arrived");
+    let between = turns[routed..].iter().position(|turn| turn.has_sent).expect("it was answered");
+    assert_eq!(between % 2, 0);
+    between / 2 + 1
 }
 
 fn produce_to_all(value: &str) -> ProduceRequest {
@@ -54,10 +69,7 @@ fn appends_markers_and_reads_of_many_partitions_take_several_turns() {
     let from = Vec::from_iter((0..PARTITIONS).map(|index| (index, 0)));
     let response = world.call::<FetchRequest>(12, &client::fetch_all("t", &from, 0));
     assert_eq!(client::values(&response.responses[0].partitions[7]), ["large"]);
-    let turns = world.take_turns();
-    let routed = turns.iter().rposition(|turn| turn.has_received).expect("it has arrived");
-    let answered = turns.iter().position(|turn| turn.has_sent).expect("it was answered");
-    assert_eq!(answered - routed, 4, "routing, reading and responding leave a turn between them");
+    assert_eq!(stages(&mut world), 4, "routing, reading, the session and the response");
 
     // A coordinator sends the markers of one transaction in many requests at once.
     let sockets = Vec::from_iter((0..PARTITIONS).step_by(100).map(|it| (it, world.connected())));
@@ -74,6 +86,74 @@ fn appends_markers_and_reads_of_many_partitions_take_several_turns() {
         assert!(rows.all(|row| row.error_code == ErrorCode::NONE));
     }
     assert_sliced(&mut world, PARTITIONS, |turn| turn.segment_writes);
+}
+
+#[test]
+fn long_lists_of_acls_and_quotas_are_built_and_encoded_in_separate_turns() {
+    let settings = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+                    super.users=User:ANONYMOUS\n";
+    let mut world = World::with_settings(1, FaultPlan::calm(), &["/data"], settings);
+    for index in 0..1_100_u16 {
+        let name = Str::from(format!("User:{}", index / 2));
+        world.replay(AccessControlEntryRecord {
+            id: Uuid((u128::from(index) + 1).to_le_bytes()),
+            resource_type: 2,
+            resource_name: name.clone(),
+            pattern_type: 3,
+            principal: name,
+            host: "*".into(),
+            operation: 3 + (index % 2) as i8,
+            permission_type: 3,
+            ..Default::default()
+        });
+        let entity_name = Some(index.to_string().into());
+        let entity =
+            vec![EntityData { entity_type: "user".into(), entity_name, ..Default::default() }];
+        let key = "producer_byte_rate".into();
+        world.replay(ClientQuotaRecord { entity, key, value: 1e6, ..Default::default() });
+    }
+    world.publish(protocol::NoOpRecord::default());
+    let any = DescribeAclsRequest {
+        resource_type_filter: 1,
+        resource_name_filter: None,
+        pattern_type_filter: 1,
+        principal_filter: None,
+        host_filter: None,
+        operation: 1,
+        permission_type: 1,
+        ..Default::default()
+    };
+    let resources = world.call(3, &any).resources;
+    assert_eq!(Vec::from_iter(resources.iter().map(|it| it.acls.len())), [2; 550]);
+    assert_eq!(stages(&mut world), 3);
+    let entries = world.call(1, &DescribeClientQuotasRequest::default()).entries;
+    assert_eq!((entries.map(|it| it.len()), stages(&mut world)), (Some(1_100), 2));
+}
+
+#[test]
+fn share_requests_for_many_partitions_take_several_turns() {
+    let mut world = world_with_topic(1);
+    let mut summary =
+        ReadShareGroupStateSummaryRequest { group_id: "g".into(), ..Default::default() };
+    let topic = summary.topics.push_mut(Default::default());
+    topic.topic_id = Uuid([9; 16]);
+    (0..5_000).for_each(|it| topic.partitions.push_mut(Default::default()).partition = it);
+    let results = world.call(0, &summary).results;
+    assert!(results[0].partitions.iter().map(|it| it.partition).eq(0..5_000));
+    assert_eq!(stages(&mut world), 4, "three slices and the response");
+
+    let level =
+        FeatureLevelRecord { name: "share.version".into(), feature_level: 1, ..Default::default() };
+    world.publish(level);
+    world.pause();
+    let (group_id, member_id) = (Some("g".into()), Some("m".into()));
+    let mut fetch = ShareFetchRequest { group_id, member_id, ..Default::default() };
+    let topic = fetch.topics.push_mut(Default::default());
+    topic.topic_id = Uuid([9; 16]);
+    (0..PARTITIONS)
+        .for_each(|it| topic.partitions.push_mut(Default::default()).partition_index = it);
+    assert_eq!(world.call(1, &fetch).responses[0].partitions.len(), PARTITIONS as usize);
+    assert_eq!(stages(&mut world), 3, "routing, building the response and encoding it");
 }
 
 #[test]

@@ -29,6 +29,7 @@ pub(crate) type Cluster = Arc<Mutex<Image>>;
 pub(crate) struct Script {
     cluster: Cluster,
     placement: Placement,
+    pub(crate) authorizer: acl::Authorizer,
     /// The image that last lacked a topic that was there before.
     last_deleted: Offset,
     /// Up to which image each data shard has given back the names of what was deleted.
@@ -65,6 +66,7 @@ impl Script {
         Self {
             cluster,
             placement,
+            authorizer: Default::default(),
             last_deleted,
             settled,
             waiting,
@@ -80,11 +82,13 @@ impl Script {
 
     fn publish(&self, effects: &mut Effects<Message>) {
         let image = Arc::new(self.cluster.lock().expect("no panic").clone());
+        let mut authorizer = self.authorizer.clone();
+        authorizer.update(image.acls());
         for to in (0..self.heard_by).map(ShardId) {
             let published = Published {
                 is_obsolete: false,
                 image: Arc::clone(&image),
-                authorizer: Default::default(),
+                authorizer: authorizer.clone(),
                 placement: self.placement.clone(),
                 kraft_version: 1,
                 leader: NodeId(1),

@@ -2,13 +2,15 @@
 
 use base::{ShardId, SortedMap};
 use intercom::{FetchMode, FetchParams, FetchPartition, Fetched, Reply, Request, Watch};
+use protocol::FetchRequest;
 
 use super::response::{Response, apply_max_bytes};
-use super::{TOPIC_ID_FIRST_VERSION, Wait, locate};
+use super::{TOPIC_ID_FIRST_VERSION, Wait, locate, positions_of};
 use crate::handlers::exchange::{Continuation, Exchange};
 use crate::handlers::fetch_sessions::{
     FetchContext, FetchKey, FetchPosition, NO_SESSION, Priority, Route,
 };
+use crate::handlers::stages::next_stage;
 
 /// One partition of the request, and where it is.
 #[derive(Debug)]
@@ -41,15 +43,17 @@ struct FullFetch {
 pub(super) fn start(
     exchange: &mut Exchange<'_>,
     context: FetchContext,
-    positions: impl Iterator<Item = (FetchKey, FetchPosition)>,
+    request: &FetchRequest,
     mode: FetchMode,
     wait: Wait,
 ) {
-    let entries = positions.map(|(key, position)| {
+    let mut entries = Vec::with_capacity(request.topics.iter().map(|it| it.partitions.len()).sum());
+    let by_id = exchange.request().version >= TOPIC_ID_FIRST_VERSION;
+    for (key, position) in positions_of(request, by_id) {
         let route = locate(exchange, &mode, &key);
-        Entry { key, position, route, fetched: None }
-    });
-    let (entries, awaited, updated) = (entries.collect(), Vec::new(), Vec::new());
+        entries.push(Entry { key, position, route, fetched: None });
+    }
+    let (awaited, updated) = (Vec::new(), Vec::new());
     let fetch = FullFetch { context, entries, mode, wait, is_reread: false, awaited, updated };
     Box::new(fetch).send(exchange, |_| true);
 }
@@ -123,7 +127,7 @@ impl FullFetch {
             exchange.send(owner, Request::Fetch(params));
         }
         if self.awaited.is_empty() {
-            return (*self).finish(exchange);
+            return self.finish(exchange);
         }
         exchange.wait(self);
     }
@@ -142,7 +146,7 @@ impl FullFetch {
         let fetched = self.entries.iter().filter_map(|entry| entry.fetched.as_ref());
         let bytes: u64 = fetched.map(|fetched| u64::from(fetched.bytes_available)).sum();
         if bytes >= u64::from(self.wait.bytes_min) {
-            return (*self).finish(exchange);
+            return self.finish(exchange);
         }
         exchange.ensure_timer(self.wait.until);
         if self.updated.is_empty() {
@@ -152,13 +156,18 @@ impl FullFetch {
         self.send(exchange, |owner| updated.contains(&owner));
     }
 
-    fn finish(mut self, exchange: &mut Exchange<'_>) {
+    fn finish(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
         if self.mode.follower.is_none() && !exchange.admit_fetch() {
             return Response::new(NO_SESSION, false).send(exchange, false);
         }
         let results = self.entries.iter_mut().filter_map(|entry| entry.fetched.as_mut());
         apply_max_bytes(results, self.mode.bytes_max);
-        let mut response = Response::new(self.create_session(exchange), self.mode.read_committed);
+        let (session, partitions) = (self.create_session(exchange), self.entries.len());
+        next_stage(exchange, partitions, Box::new(move |it| self.respond(it, session)));
+    }
+
+    fn respond(self, exchange: &mut Exchange<'_>, session: i32) {
+        let mut response = Response::new(session, self.mode.read_committed);
         for entry in self.entries {
             response.add(&entry.key, entry.fetched.expect("every owner has replied"));
         }

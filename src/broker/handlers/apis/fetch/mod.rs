@@ -78,7 +78,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let wait = Wait { bytes_min: if until > now { bytes_min } else { 0 }, until };
     match opened {
         Ok(FetchContext::Incremental { id }) => incremental::start(exchange, id, mode, wait),
-        Ok(context) => full::start(exchange, context, positions_of(&request, by_id), mode, wait),
+        Ok(context) => full::start(exchange, context, &request, mode, wait),
         Err(SessionError::NotFound) => takeover::start(exchange, frame, id, epoch),
         Err(error) => exchange.fail(frame, error.code(), None),
     }

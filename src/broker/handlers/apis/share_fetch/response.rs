@@ -13,6 +13,7 @@ use telemetry::TopicCounters;
 
 use crate::handlers::exchange::Exchange;
 use crate::handlers::leader_hints;
+use crate::handlers::stages::next_stage;
 use crate::share::GroupSettings;
 
 #[derive(Debug)]
@@ -56,12 +57,18 @@ impl Response {
         let settings =
             GroupSettings::read(&exchange.cx.setup.config.simple, exchange.cx.image, group);
         let lock_ms = i32::try_from(settings.limits.lock_duration.as_millis()).unwrap_or(i32::MAX);
-        self.count_failures(exchange);
-        if self.is_fetch {
-            self.send_fetch(exchange, lock_ms);
-        } else {
-            self.send_acknowledge(exchange, lock_ms);
-        }
+        next_stage(
+            exchange,
+            self.rows.len(),
+            Box::new(move |exchange| {
+                self.count_failures(exchange);
+                if self.is_fetch {
+                    self.send_fetch(exchange, lock_ms);
+                } else {
+                    self.send_acknowledge(exchange, lock_ms);
+                }
+            }),
+        );
     }
 
     fn count_failures(&self, exchange: &mut Exchange<'_>) {
@@ -77,7 +84,7 @@ impl Response {
 
     fn send_fetch(self, exchange: &mut Exchange<'_>, acquisition_lock_timeout_ms: i32) {
         let mut body = ShareFetchResponse { acquisition_lock_timeout_ms, ..Default::default() };
-        let mut gaps = Vec::new();
+        let (mut gaps, partitions) = (Vec::new(), self.rows.len());
         for (key, row) in self.rows {
             let data = fetch_data(key, row, &mut gaps);
             if let Some(Records::Elsewhere { length, .. }) = data.records {
@@ -94,7 +101,9 @@ impl Response {
             }
         }
         leader_hints::add_to_share_fetch(exchange, &mut body);
-        exchange.respond_with_gaps::<ShareFetchRequest>(&body, gaps);
+        let respond =
+            move |it: &mut Exchange<'_>| it.respond_with_gaps::<ShareFetchRequest>(&body, gaps);
+        next_stage(exchange, partitions, Box::new(respond));
     }
 
     fn send_acknowledge(self, exchange: &mut Exchange<'_>, acquisition_lock_timeout_ms: i32) {
