@@ -27,6 +27,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("corelane.shards", "1"),
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
     ("super.users", "User:ANONYMOUS"),
+    ("group.streams.initial.rebalance.delay.ms", "0"),
 ];
 
 /// Sets fields with `field = value;`, and fills arrays with `field[item in items] { fields }`.
@@ -49,13 +50,13 @@ macro_rules! measure {
     ($sweep:ident, $request:ident $version:literal { $($fields:tt)* }) => {{
         let request = &mut $request::default();
         set!(request, $($fields)*);
-        $sweep.measure($version, request)?
+        $sweep.measure($version, request)?;
     }};
 }
 
 struct Sweep<'a> {
     client: Client,
-    /// The number of partitions, groups and users.
+    /// The number of partitions, groups, tasks and users.
     size: usize,
     /// A listener and the `schedstat` file of its thread: the data shard, then the quorum shard.
     shards: [(SocketAddr, PathBuf); 2],
@@ -94,6 +95,7 @@ pub fn run(size: usize, print: &mut dyn FnMut(&str)) -> Result<(), String> {
     partitions(sweep, topics, &server.data())?;
     transactions(sweep, topics)?;
     groups(sweep, topics)?;
+    streams(sweep, &topics[0])?;
     administration(sweep, topics)
 }
 
@@ -186,6 +188,35 @@ fn groups(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
     Ok(())
 }
 
+/// One member gets all tasks, takes them into a new epoch, and leaves.
+fn streams(sweep: &mut Sweep<'_>, topic: &Str) -> Result<(), String> {
+    let mut beat = StreamsGroupHeartbeatRequest::default();
+    (beat.group_id, beat.member_id) = ("streams".into(), "m".into());
+    let (mut join, none) = (beat.clone(), || Some(Vec::new()));
+    (join.active_tasks, join.standby_tasks, join.warmup_tasks) = (none(), none(), none());
+    (join.process_id, join.rebalance_timeout_ms) = (Some("p".into()), 60_000);
+    join.user_endpoint.insert(Default::default()).host = "localhost".into();
+    let topology = join.topology.insert(Default::default());
+    set!(topology, subtopologies[id in names("part", sweep.size.div_ceil(PARTITIONS as usize))] {
+        subtopology_id = id; source_topics = vec![topic.clone()];
+    });
+    beat.member_epoch = sweep.measure(0, &join)?.member_epoch;
+    // The first heartbeat after a change starts the assignment, and the second one gets it.
+    for rack in ["a", "a", "b", "b"] {
+        beat.rack_id = Some(rack.into());
+        beat.member_epoch = sweep.measure(0, &beat)?.member_epoch;
+    }
+    let group_ids = vec![beat.group_id.clone()];
+    let described =
+        sweep.measure(0, &StreamsGroupDescribeRequest { group_ids, ..Default::default() })?;
+    let tasks = described.groups.iter().flat_map(|it| &it.members);
+    let tasks = tasks.flat_map(|it| &it.assignment.active_tasks).map(|it| it.partitions.len());
+    if tasks.sum::<usize>() < sweep.size {
+        return Err("the streams member did not get its tasks".to_owned());
+    }
+    sweep.measure(0, &StreamsGroupHeartbeatRequest { member_epoch: -1, ..beat }).map(drop)
+}
+
 fn administration(sweep: &mut Sweep<'_>, topics: &[Str]) -> Result<(), String> {
     let (users, all) = (&names("User:user", sweep.size), || 0..PARTITIONS);
     measure!(sweep, DescribeConfigsRequest 4 { resources[topic in topics] {
@@ -225,7 +256,7 @@ impl Sweep<'_> {
         &mut self,
         version: i16,
         request: &R,
-    ) -> Result<(), String> {
+    ) -> Result<R::Response, String> {
         let (in_flight, frame) = self.client.encode(version, request)?;
         let (is_done, client) = (&AtomicBool::new(false), &mut self.client);
         let (response, [data, quorum]) = thread::scope(|scope| {
@@ -237,12 +268,13 @@ impl Sweep<'_> {
             (response, probes.map(|it| it.join().expect("a probe does not panic")))
         });
         // A refused request would be fast for the wrong reason.
-        let text = format!("{:?}", response?);
+        let response = response?;
+        let text = format!("{response:?}");
         if let Some(rest) = text.split("error_code: ").skip(1).find(|it| !it.starts_with("NONE")) {
             return Err(format!("{} failed with {rest:.200}", R::API_KEY));
         }
         (self.print)(&format!("| {} v{version} | {:.1} | {:.1} |", R::API_KEY, data?, quorum?));
-        Ok(())
+        Ok(response)
     }
 }
 
