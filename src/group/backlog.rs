@@ -1,4 +1,4 @@
-//! Applies offset commits and transaction markers to the offsets in memory, in slices.
+//! The offset commits and transaction markers that are being applied in slices.
 //!
 //! Nothing sees a change in part: while the backlog has work, requests that may write queue in the
 //! runtime, OffsetFetch queues here, and deletions and background passes do not run.
@@ -7,12 +7,11 @@ use std::collections::VecDeque;
 use std::vec::IntoIter;
 
 use base::{Instant, ProducerId, Token};
-use coordinator::{CoordinatorError, Marker, Position};
+use coordinator::{CoordinatorError, Marker, Position, StateMachine, Turn};
 use protocol::Str;
 
-use crate::machine::{GroupCoordinator, GroupTurn};
-use crate::message::GroupCall;
-use crate::offsets::{OffsetAndMetadata, OffsetKey, TopicPartition};
+use crate::message::{GroupCall, GroupReply};
+use crate::offsets::{OffsetAndMetadata, TopicPartition};
 
 /// The work of validating and encoding an offset, or of applying it.
 pub(crate) const OFFSET_WORK: usize = 4;
@@ -35,9 +34,9 @@ pub(crate) enum Job {
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     /// With the position at which each was added.
-    jobs: VecDeque<(Position, Job)>,
-    committed: Position,
-    continue_at: Instant,
+    pub(crate) jobs: VecDeque<(Position, Job)>,
+    pub(crate) committed: Position,
+    pub(crate) continue_at: Instant,
 }
 
 impl Backlog {
@@ -57,51 +56,13 @@ impl Backlog {
         self.jobs.retain(|(at, job)| *at <= position || !matches!(job, Job::Store { .. }));
     }
 
-    pub(crate) fn on_unload(&mut self, turn: &mut GroupTurn<'_>) {
+    pub(crate) fn on_unload(
+        &mut self,
+        turn: &mut Turn<'_, impl StateMachine<Response = GroupReply>>,
+    ) {
         for (_, job) in self.jobs.drain(..) {
             if let Job::Fetch(call, ticket) = job {
                 turn.respond_now(ticket, call.failure_response(CoordinatorError::NotCoordinator));
-            }
-        }
-    }
-}
-
-impl GroupCoordinator {
-    /// Runs the job's first slice at once, unless earlier jobs wait.
-    pub(crate) fn submit(&mut self, turn: &mut GroupTurn<'_>, job: Job) {
-        self.backlog.jobs.push_back((turn.position(), job));
-        if self.backlog.jobs.len() == 1 {
-            self.run_backlog(turn);
-        }
-    }
-
-    /// Runs one slice.
-    pub(crate) fn run_backlog(&mut self, turn: &mut GroupTurn<'_>) {
-        self.backlog.continue_at = turn.now.mono;
-        let end = turn.work() + OFFSETS_PER_SLICE * OFFSET_WORK;
-        while let room @ 1.. = end.saturating_sub(turn.work()) / OFFSET_WORK
-            && let Some((position, job)) = self.backlog.jobs.front_mut()
-        {
-            // What is committed already cannot be rolled back, and needs no undo log.
-            let at = Some(*position).filter(|it| *it > self.backlog.committed);
-            let (count, is_done) = match job {
-                Job::Store { group, transaction, offsets } => {
-                    let count = offsets.len().min(room);
-                    for (partition, value) in offsets.take(count) {
-                        let key = OffsetKey(group.clone(), partition);
-                        self.offsets.put(at, key, value, *transaction);
-                    }
-                    (count, offsets.len() == 0)
-                }
-                Job::End(Marker { producer_id, is_commit, .. }) => {
-                    let keys = self.offsets.end_transaction(at, *producer_id, *is_commit, room);
-                    (keys.len(), keys.len() < room)
-                }
-                Job::Fetch(..) => (1, true),
-            };
-            turn.charge(count * OFFSET_WORK);
-            if is_done && let Some((_, Job::Fetch(call, ticket))) = self.backlog.jobs.pop_front() {
-                self.execute(turn, *call, ticket);
             }
         }
     }

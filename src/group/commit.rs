@@ -3,19 +3,20 @@
 use std::sync::Arc;
 
 use base::PartitionIndex;
-use coordinator::{KeyValue, TransactionalProducer};
+use coordinator::TransactionalProducer;
 use metadata::{Image, Topic};
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::offset_commit_response::OffsetCommitResponseTopic;
 use protocol::{ErrorCode, OffsetCommitRequest, OffsetCommitResponse, Str};
 
 use crate::backlog::{Job, OFFSET_WORK, OFFSETS_PER_SLICE};
+use crate::commit_progress::{Commit, CommitOptions};
 use crate::group::{Group, GroupState};
 use crate::machine::{GroupCoordinator, GroupTurn};
 use crate::membership::any::AnyGroup;
 use crate::message::{GroupCall, GroupRequest, committed as partition_result, own};
 use crate::offsets::{OffsetAndMetadata, OffsetKey, TopicPartition};
-use crate::record::{offset_commit, offset_tombstone};
+use crate::record::offset_tombstone;
 
 /// From this version on topics are named by their ids.
 pub(crate) const VERSION_TOPIC_IDS: i16 = 10;
@@ -23,49 +24,6 @@ pub(crate) const VERSION_TOPIC_IDS: i16 = 10;
 const VERSION_MEMBER_EPOCHS: i16 = 9;
 /// The TxnOffsetCommit version that has both of the above.
 const TXN_VERSION_TOPIC_IDS: i16 = 6;
-
-/// What distinguishes the APIs and versions that commit offsets.
-#[derive(Clone, Copy, Debug)]
-struct CommitOptions {
-    uses_topic_ids: bool,
-    knows_member_epochs: bool,
-    producer: Option<TransactionalProducer>,
-    verified: Result<(), ErrorCode>,
-}
-
-/// An OffsetCommit or TxnOffsetCommit whose offsets are being validated and encoded. Other requests
-/// that may write queue meanwhile, so it takes effect as if it had run in its first turn.
-#[derive(Debug)]
-pub(crate) struct Commit {
-    options: CommitOptions,
-    allowed: Result<(), ErrorCode>,
-    group_id: Str,
-    /// The results so far, which also tell where to continue.
-    topics: Vec<OffsetCommitResponseTopic>,
-    accepted: Vec<(TopicPartition, OffsetAndMetadata)>,
-    records: Vec<KeyValue>,
-    bytes: usize,
-}
-
-impl Commit {
-    /// Adds a valid offset to the write.
-    fn accept(
-        &mut self,
-        turn: &GroupTurn<'_>,
-        partition: TopicPartition,
-        value: OffsetAndMetadata,
-    ) -> Result<(), ErrorCode> {
-        // Every key repeats the group id. Encoding stops once the write is bound to fail.
-        if self.bytes <= turn.plain_bytes_max() {
-            let record = offset_commit(&self.group_id, &partition, &value);
-            let record = record.map_err(|_| ErrorCode::OFFSET_METADATA_TOO_LARGE)?;
-            self.bytes += record.key.len() + record.value.as_ref().map_or(0, |it| it.len());
-            self.records.push(record);
-            self.accepted.push((partition, value));
-        }
-        Ok(())
-    }
-}
 
 impl GroupCoordinator {
     /// Validates the member. The offsets of a TxnOffsetCommit will stay pending until its marker.
@@ -158,7 +116,7 @@ impl GroupCoordinator {
                 // Later, the sweep's tombstone would remove the new offset with the stale one.
                 self.remove_if_stale(turn, &commit.group_id, &key);
                 let value = read(topic, partition, turn.now.wall_ms, request.retention_time_ms);
-                commit.accept(turn, key, value)
+                commit.accept(turn.plain_bytes_max(), key, value)
             });
             let error = checked.err().unwrap_or(ErrorCode::NONE);
             let results = &mut commit.topics.last_mut().expect("it was added").partitions;

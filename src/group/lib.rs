@@ -9,9 +9,11 @@
 //! of requests, and the delivery of records to share groups.
 
 mod admin;
+mod apply;
 mod assignor;
 mod backlog;
 mod commit;
+mod commit_progress;
 mod config;
 mod consumer;
 mod deletion;

@@ -9,7 +9,7 @@ use protocol::{ErrorCode, GroupMetadataValue, GroupRecord, OffsetCommitValue, St
 use telemetry::GroupCounters;
 
 use crate::backlog::{Backlog, Job};
-use crate::commit::Commit;
+use crate::commit_progress::Commit;
 use crate::config::GroupConfig;
 use crate::consumer::describe::describe;
 use crate::consumer::manager::ConsumerGroups;

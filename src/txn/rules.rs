@@ -221,7 +221,8 @@ fn check_partitions(request: &AddPartitions, image: &Image) -> Result<(), ErrorC
     let is_explicit = !request.verify_only && request.client_version < TransactionVersion::V2;
     let are_acceptable = request.partitions.chunk_by(|a, b| a.topic == b.topic).all(|partitions| {
         let (name, mut indexes) = (&*partitions[0].topic, partitions.iter().map(|it| it.partition));
-        image.topic_by_name(name).is_some_and(|topic| indexes.all(|it| topic.partition(it).is_some()))
+        let topic = image.topic_by_name(name);
+        topic.is_some_and(|topic| indexes.all(|it| topic.partition(it).is_some()))
             // AddOffsetsToTxn precedes the FindCoordinator request that creates this topic.
             || (is_explicit && name == OFFSETS_TOPIC)
     });

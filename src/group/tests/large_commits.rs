@@ -39,7 +39,8 @@ fn turn(world: &mut World) {
     world.coordinator.on_timer(world.now());
     let work = world.coordinator.take_work();
     world.pump();
-    let written = (world.end - end) as usize;
+    let was_rejected = world.append_error.is_some() && !world.responses.is_empty();
+    let written = if was_rejected { COUNT } else { (world.end - end) as usize };
     assert!(work <= written * RECORD_WORK + 2 * OFFSETS_PER_SLICE * OFFSET_WORK, "{work}");
     assert!(stored(world) <= before + OFFSETS_PER_SLICE + 1);
 }

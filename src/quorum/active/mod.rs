@@ -104,7 +104,7 @@ impl ActiveController {
         self.commit_queue.push(end_offset, request, result.map(|proposal| proposal.response));
     }
 
-    /// Like [`Self::submit`], but prepares the records in later turns, and appends them in the last.
+    /// Like [`Self::submit`], but prepares the records over several turns first.
     pub(crate) fn stage(
         &mut self,
         driver: &RaftDriver,

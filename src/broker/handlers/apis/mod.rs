@@ -21,6 +21,7 @@ mod end_txn;
 mod fetch;
 mod find_coordinator;
 mod forwarded;
+mod group_descriptions;
 mod group_lists;
 mod groups;
 mod image_queries;

@@ -19,7 +19,8 @@ use protocol::{
 };
 
 use super::Api;
-use super::group_lists::{Described, Details, GroupSlices, describe_each, for_each_slice};
+use super::group_descriptions::{Described, describe_each};
+use super::group_lists::{Details, GroupSlices, for_each_slice};
 use super::groups::route_group;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fan_out::fan_out;
