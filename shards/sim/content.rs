@@ -51,6 +51,11 @@ impl Content {
         &self.current
     }
 
+    /// The bytes that are certain to survive a power loss.
+    pub(crate) fn durable_bytes(&self) -> &[u8] {
+        &self.durable
+    }
+
     /// Disk space that it takes.
     pub(crate) fn space_bytes(&self) -> u64 {
         self.allocated.max(self.current.len() as u64)

@@ -128,6 +128,20 @@ impl Disk {
         files
     }
 
+    /// The files that a power loss would leave if it kept nothing unsynced, for checkers.
+    pub fn durable_files(&self) -> Vec<(PathBuf, &[u8])> {
+        let (mut files, mut unvisited) = (Vec::new(), vec![(PathBuf::from("/"), ROOT)]);
+        while let Some((path, inode)) = unvisited.pop() {
+            match &self.nodes[&inode] {
+                Node::File { content, .. } => files.push((path, content.durable_bytes())),
+                Node::Directory { durable, .. } => {
+                    unvisited.extend(durable.iter().map(|(name, child)| (path.join(name), *child)));
+                }
+            }
+        }
+        files
+    }
+
     /// Sets how many bytes the disk has, for a disk that fills up.
     pub fn set_capacity_bytes(&mut self, capacity_bytes: u64) {
         self.capacity_bytes = capacity_bytes;

@@ -2,6 +2,7 @@
 //! the storage workload, and ends with its checks of progress.
 
 use fakeworld::Crash::{Machine, Process};
+use fakeworld::Planted;
 use sim::cluster::storage::Library::{Java, Librdkafka};
 use sim::cluster::storage::ProducerKind::{Idempotent, LeaderOnly, Plain, Transactional};
 use sim::cluster::storage::Step::{
@@ -341,4 +342,31 @@ fn a_coordinator_below_its_minimum_isr_rejects_a_write_at_once() {
 fn a_retry_is_recognised_after_70_000_other_producers() {
     let first_write = Produce(PLAIN, vec![small(0)]);
     check(setup(Plain), [create(&[0], &[]), first_write, Step::ExpectDeduplication(70_000)]);
+}
+
+/// Two partitions share each fetcher, and their syncs end at different times.
+fn overlapping_syncs() -> (Setup, Vec<Step>) {
+    let producers = vec![(0, Idempotent(Java)), (1, Idempotent(Java))];
+    let create = |topic| Step::Admin(topic, Admin::Create(vec![0, 1, 2], Vec::new()));
+    let mut steps = vec![create(0), create(1), SlowSyncs(1, 20), SlowSyncs(2, 150)];
+    for key in 0..20 {
+        steps.extend([Produce(usize::from(key % 2), vec![large(key)]), Sleep(7)]);
+    }
+    steps.push(Flush);
+    steps.extend((0..3).map(|node| Crash(node, Machine)));
+    (Setup { producers, is_synced: true, ..Setup::default() }, steps)
+}
+
+#[test]
+fn records_fetched_beside_a_sync_survive_a_power_loss_on_all_brokers() {
+    let (setup, steps) = overlapping_syncs();
+    check(setup, steps);
+}
+
+#[test]
+fn an_acknowledgement_of_an_unsynced_record_is_found() {
+    let (setup, steps) = overlapping_syncs();
+    let options = Options { planted: Some(Planted::SkipSync), ..Options::default() };
+    let violation = run_script(setup, steps, options).outcome.unwrap_err().to_string();
+    assert!(violation.starts_with("unsynced record"), "{violation}");
 }

@@ -30,6 +30,8 @@ pub(super) struct Ledger {
     pub(super) admins_failed: usize,
     /// The batches of transactions whose commit was acknowledged.
     pub(super) committed: BTreeSet<BatchId>,
+    /// The topics and entries that the current event has acknowledged.
+    pub(super) newly_acknowledged: Vec<(usize, usize)>,
     /// Whether a partition of a coordinator had an unclean election.
     pub(super) has_lost_coordinator_state: bool,
     pub(super) probe_response: Option<Bytes>,
@@ -139,7 +141,10 @@ impl Ledger {
         let mut is_stored = false;
         for (topic_id, model) in &mut self.topics[topic].models {
             let is_current = Some(*topic_id) == current;
-            is_stored |= is_current && model.on_acknowledged(id, offset)?;
+            if is_current && let Some(entry) = model.on_acknowledged(id, offset)? {
+                self.newly_acknowledged.push((topic, entry));
+                is_stored = true;
+            }
             is_stored |= (!is_current || model.unclean_epoch.is_some()) && model.has_batch(id);
         }
         ensure(is_stored, || format!("lost record: {id:?} is not in the log up to offset {offset}"))

@@ -11,9 +11,11 @@
 //! | `producer`, `admin`, `inspector` | the clients |
 //! | `observer`, `ledger` | collect the brokers' appends and metadata |
 //! | `model`, `view` | the expected log, and its comparison with a replica |
+//! | `durability` | checks that acknowledged batches are synced on the ISR |
 
 mod admin;
 mod draw;
+mod durability;
 mod inspector;
 mod ledger;
 mod model;

@@ -248,8 +248,12 @@ impl Model {
     }
 
     /// A producer with `acks=all` considers a batch delivered. It knows the batch's offset, or else
-    /// the offset of a later batch.
-    pub(super) fn on_acknowledged(&mut self, id: BatchId, offset: i64) -> Result<bool, Violation> {
+    /// the offset of a later batch. Returns its entry, if it has one.
+    pub(super) fn on_acknowledged(
+        &mut self,
+        id: BatchId,
+        offset: i64,
+    ) -> Result<Option<usize>, Violation> {
         let is_at_offset = |index: &usize| {
             let batch = &self.entries[*index].batch;
             batch.base() == offset && batch.id.is_some_and(|it| it.producer == id.producer)
@@ -262,13 +266,13 @@ impl Model {
         let current = self.leader.map_or(&[][..], |leader| &self.replicas[leader].path);
         // If several leaders appended it at this offset, any of them may have responded.
         let survivor = copies.iter().find(|index| current.binary_search(index).is_ok());
-        let Some(&index) = survivor.or(copies.first()) else { return Ok(false) };
+        let Some(&index) = survivor.or(copies.first()) else { return Ok(None) };
         self.acknowledged.insert(index);
         // A leader that has not appended yet is checked when it does.
         if self.head.is_some_and(|head| self.entries[head].batch.epoch() >= self.leader_epoch) {
             self.check_acknowledged()?;
         }
-        Ok(true)
+        Ok(Some(index))
     }
 
     fn append(

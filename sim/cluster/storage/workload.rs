@@ -7,6 +7,7 @@ use base::Duration;
 use fakeworld::Crash;
 use node::Message;
 
+use super::durability;
 use super::ledger::{Depth, Ledger};
 use super::observer::Observer;
 use super::script::{BROKERS, Setup, TOPICS};
@@ -86,6 +87,8 @@ impl Workload<Message> for Storage {
             }
             _ => {}
         }
-        Ok(())
+        let acknowledged = std::mem::take(&mut self.clients.ledger.newly_acknowledged);
+        let mut synced = acknowledged.into_iter().filter(|_| self.setup.is_synced);
+        synced.try_for_each(|entry| durability::check(&env.world, &self.clients.ledger, entry))
     }
 }

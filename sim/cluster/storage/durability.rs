@@ -1,0 +1,63 @@
+//! With `flush.messages=1`, a batch that is acknowledged with `acks=all` is synced on every member
+//! of the ISR. This reads the disks, so it needs no power loss at the right moment.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use fakeworld::World;
+use node::Message;
+use records::Batches;
+
+use super::ledger::Ledger;
+use super::model::Content;
+use super::script::{TOPICS, nodes};
+use crate::history::{Violation, ensure};
+
+/// Checks an entry of a topic's model whose acknowledgement has just arrived. A replica that has
+/// joined the ISR since the leader sent it needed the batch in order to join.
+pub(super) fn check(
+    world: &World<Message>,
+    ledger: &Ledger,
+    (topic, index): (usize, usize),
+) -> Result<(), Violation> {
+    let Some((partition, model)) = ledger.partition(topic).zip(ledger.model(topic)) else {
+        return Ok(());
+    };
+    let (batch, rules) = (&model.entries[index].batch, ledger.rules(topic, world.now()));
+    if model.unclean_epoch.is_some_and(|epoch| batch.epoch() < epoch)
+        || model.is_deletable(index, batch.base(), rules)
+    {
+        return Ok(());
+    }
+    for node in nodes(&partition.isr) {
+        let disk = world.peek_disk(node);
+        let mut durable = disk.durable_files().into_iter();
+        let is_synced =
+            durable.any(|(path, it)| is_segment_of(&path, topic) && contains(it, batch));
+        let is_compacted = || {
+            let mut segments = disk.files().into_iter().filter(|path| is_segment_of(path, topic));
+            rules.policy.was_compacted
+                && !segments.any(|path| disk.peek(&path).is_some_and(|it| contains(it, batch)))
+        };
+        ensure(is_synced || is_compacted(), || {
+            let (id, offset, name) = (batch.id, batch.base(), TOPICS[topic]);
+            format!(
+                "unsynced record: n{node} can lose the acknowledged {id:?} at {offset} of {name}"
+            )
+        })?;
+    }
+    Ok(())
+}
+
+/// Includes segments and directories with the suffix of a compaction, a move or a deletion.
+fn is_segment_of(path: &Path, topic: usize) -> bool {
+    let mut names = path.iter().rev().map(|name| name.to_string_lossy());
+    names.next().is_some_and(|file| file.contains(".log"))
+        && names.next().is_some_and(|directory| directory.starts_with(TOPICS[topic]))
+}
+
+fn contains(segment: &[u8], batch: &Content) -> bool {
+    let mut batches = Batches::new(Bytes::copy_from_slice(segment)).map_while(Result::ok);
+    batches
+        .any(|it| it.header().crc == batch.header.crc && it.header().base_offset.0 == batch.base())
+}
