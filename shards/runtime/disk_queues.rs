@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
 use base::{Duration, Instant, SortedMap};
-use uring::{DiskQueue, QueueKind};
+use uring::{DiskQueue, QueueKind, SYNCS_MAX};
 
 use crate::purpose::Seat;
 
@@ -66,6 +66,7 @@ impl<T> DiskQueues<T> {
         let in_flight_max = match name.kind {
             QueueKind::Reads | QueueKind::Names => LOOKUPS_MAX,
             QueueKind::Writes => WRITES_MAX,
+            QueueKind::Syncs => SYNCS_MAX,
             _ => CHANGES_MAX,
         };
         if queue.in_flight == in_flight_max {
@@ -103,15 +104,14 @@ impl<T> DiskQueues<T> {
         limit: Duration,
         now: Instant,
     ) -> Option<(Duration, Option<usize>)> {
-        let mut longest = None;
-        for (name, queue) in self.queues.iter().filter(|(_, queue)| queue.in_flight > 0) {
-            let waited = now.since(queue.progressed_at);
-            if waited >= limit && name.kind != QueueKind::Removals {
-                self.slow_until[name.disk.unwrap_or(self.disks.len())] = now + SLOW_FOR;
-                longest = longest.max(Some((waited, name.disk)));
-            }
-        }
-        longest
+        let busy = self.queues.iter().filter(|(_, queue)| queue.in_flight > 0);
+        let slow: Vec<_> = busy
+            .filter(|(name, _)| name.kind != QueueKind::Removals)
+            .map(|(name, queue)| (now.since(queue.progressed_at), name.disk))
+            .filter(|(waited, _)| *waited >= limit)
+            .collect();
+        slow.iter().for_each(|(_, disk)| self.mark_slow(*disk, now));
+        slow.into_iter().max()
     }
 }
 
@@ -126,15 +126,16 @@ mod tests {
         use QueueKind::{Reads, Syncs, Writes};
         let mut queues = DiskQueues::new(vec!["/a".into(), "/ab".into()]);
         let stalled = queues.queue_of(0, Path::new("/a/t-0/0.log"), Syncs);
-        let started: Vec<_> = (0..6).filter_map(|id| queues.admit(stalled, id, NOW)).collect();
-        assert_eq!(started, [0, 1, 2, 3]);
+        let started = (0..SYNCS_MAX + 2).filter_map(|id| queues.admit(stalled, id, NOW));
+        assert!(started.eq(0..SYNCS_MAX));
         for (seat, path, kind) in
             [(0, "/ab/t-1", Syncs), (1, "/a/m", Syncs), (0, "/a/t", Reads), (0, "/a/t", Writes)]
         {
             let queue = queues.queue_of(seat, Path::new(path), kind);
             assert_eq!(queues.admit(queue, 9, NOW), Some(9), "{path}");
         }
-        assert_eq!([(); 3].map(|()| queues.complete(stalled, NOW)), [Some(4), Some(5), None]);
+        let next = [(); 3].map(|()| queues.complete(stalled, NOW));
+        assert_eq!(next, [Some(SYNCS_MAX), Some(SYNCS_MAX + 1), None]);
         assert_eq!([6, 7].map(|id| queues.admit(stalled, id, NOW)), [Some(6), None]);
     }
 

@@ -78,6 +78,8 @@ pub(crate) struct Files {
     open_count: OpenCount,
     open_files_max: usize,
     slow_disk: Duration,
+    /// When the last inline write returned.
+    write_ended_at: Instant,
     check_at: Instant,
     warn_at: Instant,
     clock: Clock,
@@ -112,6 +114,7 @@ impl Files {
             open_count: shared.open_count(),
             open_files_max: shared.open_files_max(),
             slow_disk: settings.slow_disk,
+            write_ended_at: Instant::ZERO,
             check_at: Instant::ZERO,
             warn_at: Instant::ZERO,
             clock: shared.clock(),
@@ -231,11 +234,12 @@ impl Files {
             let write = Box::new(move || open.write(&parts, position));
             return self.change((seat, token), (file, disk), WRITE, write, tools);
         }
-        let started = self.clock.mono();
+        // This can include other work of the turn. A false sign only costs a second of handovers.
+        let started = self.write_ended_at.max(tools.now);
         let result = open.write(&parts, position);
-        let ended = self.clock.mono();
-        if ended.since(started).as_nanos() * 5 >= self.slow_disk.as_nanos() {
-            self.workers.queues.mark_slow(disk, ended);
+        self.write_ended_at = self.clock.mono();
+        if self.write_ended_at.since(started).as_nanos() * 5 >= self.slow_disk.as_nanos() {
+            self.workers.queues.mark_slow(disk, self.write_ended_at);
         }
         let result = result.map_err(|error| io_error(WRITE, file.path().display(), &error));
         tools.done(seat, token, result.map(|bytes| self.counters.file_written_bytes.add(bytes)));

@@ -31,7 +31,7 @@ pub use directory::{FileLock, list, list_names, make_directory, remove, space};
 pub use error::io_error;
 pub use file::{OpenCount, OpenFile, Residency, page_start};
 pub use operation::{Completion, Operation, OperationId};
-pub use pool::{DiskPool, DiskQueue, JobQueue, QueueKind, is_disk_thread};
+pub use pool::{DiskPool, DiskQueue, JobQueue, QueueKind, SYNCS_MAX, is_disk_thread};
 pub use probe::{Missing, Probe, probe, raise_open_files_limit};
 pub use ring::{Backend, Ring, RingHandle, Wait};
 pub use signal::{Signals, Waited};

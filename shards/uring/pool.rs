@@ -15,7 +15,9 @@ use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
 /// How long a dropped ring or pool waits for the operations that are still running.
 pub(crate) const END_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Threads per queue, unless its jobs are sequential: the driver's limit of syncs in flight.
+/// Syncs that run at once in one queue. Concurrent syncs share journal commits and cache flushes.
+pub const SYNCS_MAX: usize = 16;
+/// Threads of any other queue, unless its jobs are sequential.
 const THREADS_MAX: usize = 4;
 /// A thread exits after so long without a job.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -118,10 +120,13 @@ impl DiskPool {
 
     /// The queue with this name.
     pub fn queue(&mut self, queue: DiskQueue) -> JobQueue {
-        let is_sequential = matches!(queue.kind, QueueKind::Names | QueueKind::Closes);
         JobQueue {
             group: Arc::clone(self.groups.entry(queue).or_default()),
-            threads_max: if is_sequential { 1 } else { THREADS_MAX },
+            threads_max: match queue.kind {
+                QueueKind::Names | QueueKind::Closes => 1,
+                QueueKind::Syncs => SYNCS_MAX,
+                _ => THREADS_MAX,
+            },
             idle_timeout: self.idle_timeout,
             spawn: self.spawn,
         }
@@ -245,8 +250,8 @@ mod tests {
         let (mut pool, (log, started)) = (DiskPool::default(), channel());
         let next = || started.recv_timeout(TIMEOUT).unwrap();
         let mut stalled: Vec<_> = (0..100).map(|id| stall(&mut pool, disk(0), id, &log)).collect();
-        assert!((0..THREADS_MAX).all(|_| next() < THREADS_MAX));
-        assert_eq!(pool.groups[&disk(0)].lock().threads, THREADS_MAX);
+        assert!((0..SYNCS_MAX).all(|_| next() < SYNCS_MAX));
+        assert_eq!(pool.groups[&disk(0)].lock().threads, SYNCS_MAX);
         let (other_owner, reads) =
             (DiskQueue { owner: 1, ..disk(0) }, DiskQueue { kind: QueueKind::Reads, ..disk(0) });
         for queue in [disk(1), other_owner, reads] {
@@ -254,9 +259,9 @@ mod tests {
             assert_eq!(next(), 1000, "{queue:?}");
         }
         stalled.remove(0);
-        assert_eq!(next(), THREADS_MAX, "the oldest job takes the free thread");
+        assert_eq!(next(), SYNCS_MAX, "the oldest job takes the free thread");
         drop(stalled);
-        assert_eq!((THREADS_MAX + 1..100).map(|_| next()).max(), Some(99));
+        assert_eq!((SYNCS_MAX + 1..100).map(|_| next()).max(), Some(99));
     }
 
     #[test]
