@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use blackbox::connection::produce_result;
 use blackbox::wire::Batch;
-use blackbox::{Broker, NodeClient, Target, await_that, signal, target};
+use blackbox::{Broker, Cluster, NodeClient, Target, await_that, signal, target};
 use client::requests;
 use protocol::{DescribeLogDirsRequest, ErrorCode};
 
@@ -111,4 +111,48 @@ fn a_stalled_disk_delays_neither_another_disk_nor_heartbeats() {
         let mut entries = fs::read_dir(broker.on_disk("data")).expect("a listing").flatten();
         !entries.any(|it| it.file_name().to_string_lossy().starts_with(&format!("{deleted}-0")))
     });
+}
+
+#[test]
+fn a_follower_with_a_stalled_disk_replicates_the_partitions_of_its_other_disk() {
+    if target() == Target::Kafka {
+        return;
+    }
+    let settings = [
+        ("corelane.shards", "1"),
+        ("log.dirs", "{folder}/data,{folder}/second"),
+        ("metadata.log.dir", "{folder}/metadata"),
+        ("min.insync.replicas", "2"),
+    ];
+    let mut cluster = Cluster::prepare_combined(2, &settings);
+    cluster.node(2).mount_served_disk(FAULTFS, DISK_BYTES);
+    cluster.start_all();
+    let (mut client, topics) = (NodeClient::new(cluster.node(1).port()), ["a", "b"]);
+    for topic in topics {
+        cluster.client().create_assigned_topic(topic, &[&[1, 2]], &[("retention.ms", "-1")]);
+        assert_eq!(produce(&mut client, topic), 0);
+    }
+    let (mut producer, follower) = (cluster.node(1).connection(), cluster.node(2));
+    let is_healthy = |topic: &&str| follower.path(&format!("second/{topic}-0")).exists();
+    let (healthy, stalled): (Vec<_>, Vec<_>) = topics.into_iter().partition(is_healthy);
+    let (&[healthy], &[stalled]) = (&healthy[..], &stalled[..]) else {
+        panic!("each directory has one log: {healthy:?}, {stalled:?}");
+    };
+
+    let [.., disk] = follower.served_disk().wrapper();
+    let paused = Paused::new(disk.parse().unwrap());
+    let append = producer.send(8, &requests::produce(stalled, 0, -1, batch())).unwrap();
+    let segments = ["data", "second"]
+        .map(|directory| cluster.node(1).path(&format!("{directory}/{stalled}-0/{:020}.log", 0)));
+    await_that("the leader has written the batch", || {
+        segments.iter().flat_map(fs::metadata).any(|file| file.len() == 2 * batch().len() as u64)
+    });
+    for end in 1..25 {
+        assert_eq!(client.produce(healthy, 0, &batch()), Some((ErrorCode::NONE, end)));
+    }
+    assert_eq!(client.bounds(stalled, 0), Some((0, 1)), "the append is not acknowledged");
+    drop(paused);
+
+    assert_eq!(produce_result(&producer.receive(append).unwrap()), (ErrorCode::NONE, 1));
+    assert_eq!(produce(&mut client, stalled), 2);
 }

@@ -1,12 +1,13 @@
 //! Fetches the partitions that this shard follows (`ReplicaFetcherThread`).
 //!
 //! Each leader has one connection, one fetch session and one Fetch in flight. A fetch offset
-//! acknowledges everything below it, so the next Fetch waits until the previous records are as
-//! durable as their topics require.
+//! acknowledges everything below it, so a partition is fetched again only when its records are as
+//! durable as its topic requires. The others wait for it only briefly (decision 0047).
 
 use std::collections::VecDeque;
 
 use base::{Duration, Instant, Map, NodeId, Offset, PartitionIndex, SortedMap, SortedSet, millis};
+use bytes::Bytes;
 use config::SimpleSettings;
 use intercom::PartitionKey;
 use network::{PeerError, PeerResponse};
@@ -26,6 +27,11 @@ use crate::throttle::{Quota, Throttle};
 const IDLE_BACKOFF: Duration = Duration::from_millis(50);
 /// The first backoff after an error that newer metadata resolves. It doubles with each repetition.
 const METADATA_BACKOFF_MIN: Duration = Duration::from_millis(5);
+/// How long after a response the next Fetch waits for partitions that are not durable yet.
+const FLUSH_WAIT_MAX: Duration = Duration::from_millis(2);
+/// A Fetch that waits at the leader delays the acknowledgement of the partitions that it omits. It
+/// may wait for the time since the last append, divided by this.
+const ACK_DELAY_DIVISOR: u32 = 8;
 
 /// The fetch state of every leader that this shard follows.
 #[derive(Debug)]
@@ -57,8 +63,14 @@ struct Leader {
     session: FetchSession,
     /// Partitions of the last response that wait for a later turn.
     unprocessed: VecDeque<(PartitionKey, PartitionData)>,
-    /// Partitions of the last response that are not durable yet.
+    /// Partitions whose fetched records are not durable yet.
     flushing: Vec<PartitionKey>,
+    /// When the next Fetch is sent without them.
+    flush_deadline: Instant,
+    /// When a partition of a response was last applied.
+    appended_at: Instant,
+    /// Whether the last Fetch was sent without them.
+    is_overlapping: bool,
     backoff_until: Instant,
     /// The partition that starts the next request. It rotates so that none starves.
     first: Option<PartitionKey>,
@@ -147,7 +159,7 @@ impl ReplicaFetcher {
         if self.has_unprocessed {
             return Some(Instant::ZERO);
         }
-        self.leaders.values().filter(|it| it.is_idle()).map(|it| it.backoff_until).min()
+        self.leaders.values().filter(|it| it.is_idle()).map(Leader::next_fetch_at).min()
     }
 
     /// Sends a Fetch to every leader that is ready for one.
@@ -160,7 +172,11 @@ impl ReplicaFetcher {
         let now = cx.now.mono;
         for (&broker, leader) in &mut self.leaders {
             leader.flushing.retain(|key| logs.is_busy(*key));
-            if !leader.is_idle() || leader.backoff_until > now {
+            if !leader.is_idle() || leader.next_fetch_at() > now {
+                continue;
+            }
+            leader.is_overlapping = !leader.flushing.is_empty();
+            if leader.is_overlapping && !leader.may_overlap(now) {
                 continue;
             }
             // The log of an unregistered process would be credited to another incarnation.
@@ -170,10 +186,16 @@ impl ReplicaFetcher {
             };
             let Some(update) = leader.next_request(now, &mut self.throttle, logs) else {
                 let retry_at = leader.delayed.first().map_or(Instant::FAR_FUTURE, |(at, _)| *at);
-                leader.backoff_until = retry_at.min(now + IDLE_BACKOFF);
+                if !leader.is_overlapping {
+                    leader.backoff_until = retry_at.min(now + IDLE_BACKOFF);
+                }
                 continue;
             };
-            let fetch = wire::fetch_request(cx.setup, broker_epoch, update);
+            let mut fetch = wire::fetch_request(cx.setup, broker_epoch, update);
+            if leader.is_overlapping {
+                let wait_ms = (now.since(leader.appended_at) / ACK_DELAY_DIVISOR).as_millis();
+                fetch.max_wait_ms = fetch.max_wait_ms.min(wait_ms.try_into().unwrap_or(i32::MAX));
+            }
             leader.in_flight = Some(client.send(cx, Channel::Fetcher, broker, fetch, self.timeout));
         }
     }
@@ -249,6 +271,7 @@ impl ReplicaFetcher {
     ) -> Option<FetchResponse> {
         let leader = self.leaders.get_mut(&broker)?;
         leader.in_flight.take_if(|in_flight| *in_flight == id)?;
+        leader.flush_deadline = now + FLUSH_WAIT_MAX;
         match result.map(|response| response.decode::<FetchRequest>()) {
             Ok(Ok(response)) if !response.error_code.is_error() => {
                 leader.session.on_response(response.session_id);
@@ -290,10 +313,15 @@ impl ReplicaFetcher {
         }
         let last_backoff = self.metadata_backoffs.remove(&key).unwrap_or_default();
         leader.flushing.push(key);
+        leader.appended_at = cx.now.mono;
         leader.stale.insert(key);
         match data.error_code {
             ErrorCode::NONE => {
-                let data = wire::leader_data(data);
+                let mut data = wire::leader_data(data);
+                if leader.is_overlapping {
+                    // Otherwise each partition of a stalled disk could pin a whole response.
+                    data.records = Bytes::copy_from_slice(&data.records);
+                }
                 self.throttle.record(cx.now.mono, key, data.records.len());
                 let Err(error) = logs.on_fetched(cx, key, position, &data) else { return };
                 let topic = cx.topic_name(key.topic).unwrap_or_default();
@@ -343,7 +371,23 @@ impl ReplicaFetcher {
 
 impl Leader {
     fn is_idle(&self) -> bool {
-        self.in_flight.is_none() && self.flushing.is_empty() && self.unprocessed.is_empty()
+        self.in_flight.is_none() && self.unprocessed.is_empty()
+    }
+
+    fn next_fetch_at(&self) -> Instant {
+        match self.flushing.is_empty() {
+            true => self.backoff_until,
+            false => self.backoff_until.max(self.flush_deadline),
+        }
+    }
+
+    /// Restarts the wait for flushing partitions, and returns whether there is any other to fetch.
+    /// Omitting all of them would end the session.
+    #[cold]
+    fn may_overlap(&mut self, now: Instant) -> bool {
+        self.flush_deadline = now + FLUSH_WAIT_MAX;
+        let followed = self.flushing.iter().filter(|key| self.partitions.contains_key(key));
+        followed.count() < self.partitions.len()
     }
 
     /// Adds a partition that is not fetched before `until`, or removes it.
@@ -414,9 +458,9 @@ mod tests {
     }
 
     impl FollowerLogs for Logs {
-        fn position(&self, _: PartitionKey) -> Option<FetchPosition> {
+        fn position(&self, wanted: PartitionKey) -> Option<FetchPosition> {
             self.visits.set(self.visits.get() + 1);
-            Some(position(0))
+            (!self.is_flushing || wanted != key(0)).then(|| position(0))
         }
 
         fn is_open(&self, _: PartitionKey) -> bool {
@@ -472,6 +516,10 @@ mod tests {
             Self { fixture, network: Network::new(), fetcher, logs: Logs::default(), session_id: 0 }
         }
 
+        fn now(&mut self) -> Instant {
+            self.fixture.cx().now.mono
+        }
+
         fn turn(&mut self) -> Vec<SentRequest> {
             let (cx, client) = (&mut self.fixture.cx(), &mut self.network.client);
             self.fetcher.process_responses(cx, client, &mut self.logs);
@@ -481,8 +529,11 @@ mod tests {
 
         /// Responds to the next Fetch with this code for partition 0.
         fn serve_fetch(&mut self, error_code: ErrorCode) -> FetchRequest {
+            self.serve(vec![PartitionData { error_code, ..Default::default() }])
+        }
+
+        fn serve(&mut self, partitions: Vec<PartitionData>) -> FetchRequest {
             let sent = self.turn().remove(0);
-            let partitions = vec![PartitionData { error_code, ..Default::default() }];
             let topic =
                 FetchableTopicResponse { topic_id: TOPIC, partitions, ..Default::default() };
             let response = FetchResponse {
@@ -512,6 +563,38 @@ mod tests {
         let request: FetchRequest = harness.turn()[0].body();
         let order: Vec<i32> = request.topics[0].partitions.iter().map(|it| it.partition).collect();
         assert_eq!(order, [1, 2, 0]);
+    }
+
+    #[test]
+    fn a_partition_that_is_slow_to_flush_leaves_the_session_until_it_is_durable() {
+        let mut harness = Harness { session_id: 7, ..Harness::new(2) };
+        harness.serve_fetch(ErrorCode::NONE);
+        // The session, the longest wait, and the partitions that the request lists and forgets.
+        let next = |harness: &mut Harness| {
+            let it = harness.serve(Vec::new());
+            (it.session_id, it.max_wait_ms, it.topics.len(), it.forgotten_topics_data.len())
+        };
+        for (ms, expected) in [(2, (7, 0, 0, 1)), (78, (7, 10, 0, 0)), (9_000, (7, 500, 0, 0))] {
+            assert!(harness.turn().is_empty());
+            assert_eq!(harness.fetcher.next_timer(), Some(harness.now() + FLUSH_WAIT_MAX));
+            harness.fixture.advance(Duration::from_millis(ms));
+            assert_eq!(next(&mut harness), expected, "after {ms} ms");
+        }
+        harness.logs.is_flushing = false;
+        assert_eq!(next(&mut harness), (7, 500, 1, 0));
+    }
+
+    #[test]
+    fn the_session_outlasts_a_flush_of_all_its_partitions() {
+        let mut harness = Harness { session_id: 7, ..Harness::new(1) };
+        harness.serve_fetch(ErrorCode::NONE);
+        for _ in 0..3 {
+            assert!(harness.turn().is_empty());
+            assert!(harness.fetcher.next_timer() > Some(harness.now()));
+            harness.fixture.advance(FLUSH_WAIT_MAX);
+        }
+        harness.logs.is_flushing = false;
+        assert_eq!(harness.serve(Vec::new()).session_epoch, 1);
     }
 
     #[test]
