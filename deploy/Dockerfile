@@ -21,7 +21,7 @@ FROM ${BASE_IMAGE}
 # The certificates are for OAuth providers, and curl is for health checks.
 # Group 0 owns the volume because OpenShift runs images under an arbitrary user of that group.
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends ca-certificates curl libssl3 \
+    && apt-get install --yes --no-install-recommends ca-certificates curl libssl3 libzstd1 \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --uid 1000 --user-group --no-create-home --shell /usr/sbin/nologin corelane \
     && install -d -o 1000 -g 0 -m 0770 /var/lib/kafka/data

@@ -2,9 +2,8 @@
 
 use api::Event;
 use base::Instant;
+use broker_core::logs::ReplicaEvent;
 use intercom::{Message, Reply, Request};
-
-use crate::logs::ReplicaEvent;
 
 /// When the coordinators, transactions, share groups and a shard's housekeeping need a visit.
 ///

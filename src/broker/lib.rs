@@ -1,35 +1,23 @@
-//! A data shard as a machine: connections, partitions, and every API of a broker.
+//! A data shard as a machine: its connections, its routing, and the Produce and Fetch APIs.
 //!
-//! Depends on everything that decides, below it. Deliberately absent: whatever waits, and the
-//! decisions of the controller, which the quorum shard makes.
+//! The replicas are in `broker_core` and the other components in `broker_services`. `broker_apis`
+//! adds the remaining APIs. Nothing here waits, and the quorum shard makes the controller's
+//! decisions.
+
+#![allow(
+    missing_docs,
+    missing_debug_implementations,
+    reason = "public only for the other crates of the broker"
+)]
 
 mod background;
-mod cluster;
-mod context;
-mod coordinators;
-mod files;
-#[cfg(test)]
-mod fixture;
-mod handlers;
-mod ignored_configs;
-mod log_dirs;
-mod logs;
-mod mail;
-mod producer_ids;
-mod refusals;
-mod replicas;
-mod replication;
+pub mod handlers;
+pub mod producer_ids;
 mod reporter;
 mod router;
 mod scheduler;
-mod setup;
 mod shard;
-mod share;
-mod throttle;
 mod topic_traffic;
-mod topics;
-mod transactions;
 
-pub use handlers::api_descriptors;
-pub use setup::{LogDirectorySetup, Setup};
+pub use broker_core::setup::{LogDirectorySetup, Setup};
 pub use shard::Shard;

@@ -8,16 +8,16 @@ use std::sync::Arc;
 
 use api::Effect;
 use base::Instant;
+use broker_core::context::Context;
+use broker_core::replicas::ReplicaManager;
+use broker_core::setup::Setup;
+use broker_services::cluster::Lifecycle;
+use broker_services::coordinators::{Coordinators, GroupCursor, ShareCursor};
+use broker_services::log_dirs::{LogDirManager, LogDirs};
+use broker_services::share::{DeadLetterWriter, SharePartitions};
 use telemetry::{DataReport, LogDirReport, Schedule};
 
-use crate::cluster::Lifecycle;
-use crate::context::Context;
-use crate::coordinators::{Coordinators, GroupCursor, ShareCursor};
 use crate::handlers::Handlers;
-use crate::log_dirs::{LogDirManager, LogDirs};
-use crate::replicas::ReplicaManager;
-use crate::setup::Setup;
-use crate::share::{DeadLetterWriter, SharePartitions};
 
 /// The components that a report describes.
 pub(crate) struct Sources<'a> {

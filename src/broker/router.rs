@@ -7,6 +7,26 @@ use std::sync::Arc;
 
 use api::{Event, FileOutcome};
 use base::{Instant, Offset, Random, ShardId, SortedSet, Token, Uuid};
+use broker_core::context::Context;
+use broker_core::files::FileStep;
+use broker_core::inter_broker::InterBrokerClient;
+use broker_core::logs::{NewLog, ReplicaEvent, StoredLog};
+use broker_core::mail::Requester;
+use broker_core::replicas::{APPENDS_PER_TURN, ReplicaManager};
+use broker_core::replication::{
+    AlterPartitionManager, IsrOutcome, LogStartPoller, ReplicaFetcher, Resignations,
+};
+use broker_core::setup::Setup;
+use broker_core::throttle::{Quota, Side};
+use broker_core::topics::SHARE_TOPIC;
+use broker_services::cluster::{
+    Acceptor, AssignedReplica, DeletionTracker, DirectoryAssignments, DynamicConfig, Lifecycle,
+    MetadataPublisher, ReplicaChange,
+};
+use broker_services::coordinators::{Coordinators, MarkerCommand};
+use broker_services::log_dirs::{LogDirEvent, LogDirManager, LogDirs};
+use broker_services::share::{DeadLetterWriter, EndOffsets, Persister, SharePartitions};
+use broker_services::transactions::{Handovers, MarkerChannel, Origin, VerificationChannel};
 use intercom::{
     CheckpointReport, ConnectionNotice, LogDirectory, Message, Published, QuorumReply, Reply,
     Request, WantedDirectory,
@@ -15,28 +35,10 @@ use metadata::Image;
 use protocol::AlterPartitionResponse;
 
 use crate::background::Background;
-use crate::cluster::{
-    Acceptor, AssignedReplica, DeletionTracker, DirectoryAssignments, DynamicConfig,
-    InterBrokerClient, Lifecycle, MetadataPublisher, ReplicaChange,
-};
-use crate::context::Context;
-use crate::coordinators::{Coordinators, MarkerCommand};
-use crate::files::FileStep;
+use crate::handlers::apis::ApiTable;
 use crate::handlers::{Handlers, NodeState, new_topic};
-use crate::log_dirs::{LogDirEvent, LogDirManager, LogDirs};
-use crate::logs::{NewLog, ReplicaEvent, StoredLog};
-use crate::mail::Requester;
-use crate::replicas::{APPENDS_PER_TURN, ReplicaManager};
-use crate::replication::{
-    AlterPartitionManager, IsrOutcome, LogStartPoller, ReplicaFetcher, Resignations,
-};
 use crate::reporter::{Reporter, Sources};
 use crate::scheduler::{Scheduler, Task};
-use crate::setup::Setup;
-use crate::share::{DeadLetterWriter, EndOffsets, Persister, SharePartitions};
-use crate::throttle::{Quota, Side};
-use crate::topics::SHARE_TOPIC;
-use crate::transactions::{Handovers, MarkerChannel, Origin, VerificationChannel};
 
 /// The ids of the requests for checkpoints that truncations and deletions wait for.
 const TRUNCATION_CHECKPOINT: Token = Token::from_bits(0);
@@ -76,9 +78,9 @@ pub(super) struct Router {
 
 /// Events of the driver.
 impl Router {
-    pub(super) fn new(setup: &Setup, random: Random) -> Self {
+    pub(super) fn new(setup: &Setup, apis: &'static ApiTable, random: Random) -> Self {
         Self {
-            handlers: Handlers::new(setup, &random),
+            handlers: Handlers::new(setup, apis, &random),
             replicas: ReplicaManager::new(setup, &random.fork("groups")),
             shares: SharePartitions::default(),
             coordinators: Coordinators::new(setup, random.fork("groups")),

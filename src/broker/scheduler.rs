@@ -109,7 +109,7 @@ impl Scheduler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::Fixture;
+    use broker_core::fixture::Fixture;
 
     #[test]
     fn tasks_repeat_at_their_default_intervals() {

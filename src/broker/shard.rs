@@ -2,13 +2,14 @@
 
 use api::{Effect, Effects, Event, Machine, SocketId};
 use base::{Duration, Instant, Now, Random};
+use broker_core::context::Context;
+use broker_core::files::Files;
+use broker_core::mail::Mail;
+use broker_core::setup::Setup;
 use intercom::{Message, Published};
 
-use crate::context::Context;
-use crate::files::Files;
-use crate::mail::Mail;
+use crate::handlers::apis::ApiTable;
 use crate::router::Router;
-use crate::setup::Setup;
 
 /// A data shard: client connections, replicas and coordinators on one core.
 #[derive(Debug)]
@@ -26,14 +27,14 @@ pub struct Shard {
 
 impl Shard {
     /// Creates a shard. It starts when it receives the first metadata image.
-    pub fn new(setup: Setup, random: Random) -> Self {
+    pub fn new(setup: Setup, apis: &'static ApiTable, random: Random) -> Self {
         Self {
             view: None,
             mail: Mail::new(setup.shard),
             files: Files::default(),
             wake_at: Instant::FAR_FUTURE,
             has_turn_work: false,
-            router: Router::new(&setup, random),
+            router: Router::new(&setup, apis, random),
             setup,
         }
     }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use api::Machine;
 use base::{Duration, LogLevels, Random, ShardId, Uuid};
 use broker::{Setup, Shard};
+use broker_apis::APIS;
 use config::{BrokerConfig, Value};
 use quorum::{Quorum, QuorumParams};
 
@@ -94,7 +95,7 @@ pub fn machines(plan: &NodePlan) -> Result<Vec<NodeMachine>, String> {
     for shard in (0..plan.data_shards).map(ShardId) {
         let setup = setup(plan, shard, quorum);
         let random = random.fork(&format!("data {shard}"));
-        let build: Build = Box::new(move || Box::new(Shard::new(setup, random)));
+        let build: Build = Box::new(move || Box::new(Shard::new(setup, &APIS, random)));
         machines.push(NodeMachine { shard, role: Role::Data, build });
     }
     let params = QuorumParams {

@@ -3,6 +3,8 @@
 //! A logger name is a prefix of a module path. Operators keep these names in their configuration,
 //! so a module also responds to the released names of its log statements, listed in `loggers.txt`.
 
+use std::borrow::Cow;
+
 use base::{LogLevel, LogLevels};
 use tracing::Metadata;
 use tracing_subscriber::filter::{FilterFn, LevelFilter};
@@ -17,8 +19,16 @@ pub(crate) fn filter(levels: &LogLevels) -> Filter {
     let most_verbose = levels.iter().map(|(_, level)| to_filter(level)).max();
     let levels = levels.clone();
     let predicate: Predicate =
-        Box::new(move |event| *event.level() <= level_of(&levels, ALIASES, event.target()));
+        Box::new(move |event| *event.level() <= level_of(&levels, ALIASES, &name(event.target())));
     FilterFn::new(predicate).with_max_level_hint(most_verbose.unwrap_or(LevelFilter::OFF))
+}
+
+/// The logger name of a module. The crates `broker_*` are parts of the logger `broker`.
+pub(crate) fn name(module: &str) -> Cow<'_, str> {
+    match module.strip_prefix("broker_") {
+        Some(part) => format!("broker{}", part.find("::").map_or("", |at| &part[at..])).into(),
+        None => module.into(),
+    }
 }
 
 /// Each name of the module matches its longest logger. Of those, the one with the most path
@@ -97,6 +107,17 @@ mod tests {
     }
 
     #[test]
+    fn the_crates_of_the_broker_share_its_logger() {
+        let filter = filter(&levels(&[("broker::logs", Debug), ("broker::strays", Debug)]));
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
+            assert!(tracing::enabled!(target: "broker_core::logs::manager", Level::DEBUG));
+            assert!(tracing::enabled!(target: "broker_services::log_dirs::strays", Level::DEBUG));
+            assert!(!tracing::enabled!(target: "broker_core::replicas", Level::DEBUG));
+        });
+        assert_eq!(name("broker_core"), "broker");
+    }
+
+    #[test]
     fn every_released_name_points_to_a_module_that_logs() {
         let stale: Vec<_> = aliases(ALIASES).filter(|(_, module)| !logs(module)).collect();
         assert!(stale.is_empty(), "update src/server/loggers.txt: {stale:?}");
@@ -106,10 +127,13 @@ mod tests {
     fn logs(module: &str) -> bool {
         let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
         let path = module.replace("corelane::", "server::").replace("::", "/");
-        let files = ["src", "shards"]
-            .map(|top| [".rs", "/mod.rs"].map(|end| format!("{root}/{top}/{path}{end}")));
+        let parts = ["broker_core/", "broker_services/"].map(|it| path.replacen("broker/", it, 1));
+        let paths = parts.iter().chain([&path]).map(|path| format!("src/{path}"));
+        let files = paths
+            .chain([format!("shards/{path}")])
+            .flat_map(|path| [".rs", "/mod.rs"].map(|end| format!("{root}/{path}{end}")));
         let macros = ["error!(", "warn!(", "info!(", "debug!(", "trace!("];
-        let mut sources = files.iter().flatten().flat_map(std::fs::read_to_string);
+        let mut sources = files.flat_map(std::fs::read_to_string);
         sources.any(|source| macros.iter().any(|name| source.contains(name)))
     }
 }

@@ -4,8 +4,10 @@ use std::io::{IsTerminal, Write};
 use std::sync::OnceLock;
 
 use base::{LogLevel, LogLevels};
-use tracing::Subscriber;
+use tracing::{Event, Subscriber};
+use tracing_subscriber::fmt::format::{JsonFields, Writer};
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -107,9 +109,28 @@ fn lines<S: Subscriber + for<'a> LookupSpan<'a>>(
     // Reporting a failed write would write to standard error again, and panic.
     let layer = fmt::layer().with_writer(writer).log_internal_errors(false);
     if is_json {
-        layer.json().boxed()
+        layer.json().event_format(JsonLine).boxed()
     } else {
         layer.with_ansi(std::io::stderr().is_terminal()).with_target(false).boxed()
+    }
+}
+
+/// The library's JSON format, with the [logger name](loggers::name) as the target.
+struct JsonLine;
+
+impl<S: Subscriber + for<'a> LookupSpan<'a>> FormatEvent<S, JsonFields> for JsonLine {
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, JsonFields>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> std::fmt::Result {
+        let mut line = String::new();
+        let format = fmt::format().json().with_target(false);
+        format.format_event(context, Writer::new(&mut line), event)?;
+        let members = line.strip_suffix("}\n").ok_or(std::fmt::Error)?;
+        // A module path needs no escaping.
+        writeln!(writer, r#"{members},"target":"{}"}}"#, loggers::name(event.metadata().target()))
     }
 }
 
@@ -201,6 +222,19 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_json_record_has_the_logger_name_as_its_target() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let writer = BoxMakeWriter::new(std::sync::Arc::new(file.reopen().unwrap()));
+        let subscriber = tracing_subscriber::registry().with(lines(true, writer));
+        tracing::subscriber::with_default(subscriber, || {
+            tracing::info!(target: "broker_services::cluster::lifecycle", target = 1, "}}");
+        });
+        let line = std::io::read_to_string(file.reopen().unwrap()).unwrap();
+        let end = r#""fields":{"message":"}","target":1},"target":"broker::cluster::lifecycle"}"#;
+        assert!(line.ends_with(&format!("{end}\n")), "{line}");
+    }
+
     /// Each can be altered by its name.
     #[test]
     #[allow(clippy::disallowed_methods)] // The tree is read and nothing else.
@@ -217,12 +251,13 @@ mod tests {
                     loggers.push(match &*name {
                         "server" => "corelane".to_owned(),
                         "acl" => base::AUDIT_LOGGER.to_owned(),
-                        _ => name,
+                        _ => loggers::name(&name).into_owned(),
                     });
                 }
             }
         }
         loggers.sort();
+        loggers.dedup();
         assert_eq!(loggers, LOGGERS);
     }
 }

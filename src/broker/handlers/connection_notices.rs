@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use base::{ShardId, Token};
+use broker_core::context::Context;
+use broker_core::setup::Setup;
 use intercom::{ConnectionNotice, Request};
 use network::Server;
-
-use crate::context::Context;
-use crate::setup::Setup;
 
 /// Handles a notice that is not for the acceptor.
 pub(super) fn apply<S: Default>(

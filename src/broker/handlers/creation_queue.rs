@@ -7,9 +7,8 @@ use std::collections::VecDeque;
 
 use acl::Caller;
 use base::{Duration, Instant, SortedMap, SortedSet};
+use broker_core::topics;
 use protocol::create_topics_request::CreatableTopic;
-
-use crate::topics;
 
 /// Topics that are queued or in flight. Internal topics are accepted beyond it.
 const PENDING_TOPICS_MAX: usize = 1_000;
@@ -49,7 +48,7 @@ pub(crate) struct CreationQueue {
 
 impl CreationQueue {
     /// Queues a topic, unless it is pending already or the queue is full.
-    pub(crate) fn enqueue(&mut self, now: Instant, requester: &Requester, topic: &str) {
+    pub(super) fn enqueue(&mut self, now: Instant, requester: &Requester, topic: &str) {
         let is_full = self.pending.len() >= PENDING_TOPICS_MAX && !topics::is_internal(topic);
         if is_full || !self.pending.insert(topic.to_owned()) {
             return;

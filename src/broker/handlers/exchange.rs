@@ -7,6 +7,9 @@ use std::fmt::Debug;
 use acl::{Access, AuditLog, Caller, Operation, Resource};
 use api::{FileEffect, Part, SocketEffect, SocketId, Space, TlsListener, TlsUpdate, TlsUpdateMode};
 use base::{Duration, Instant, ShardId, SortedSet, Token, TopicId};
+use broker_core::context::Context;
+use broker_core::files::FileStep;
+use broker_core::refusals::Refusals;
 use bytes::Bytes;
 use config::{BrokerConfig, Layers};
 use intercom::{Fetched, LogDirectory, QuorumReply, QuorumRequest, Reply, Request};
@@ -21,39 +24,36 @@ use super::pending::PendingRequests;
 use super::replica_polls::ReplicaPolls;
 use super::share_sessions::ShareSessions;
 use super::topic_creator::TopicCreator;
-use crate::context::Context;
-use crate::files::FileStep;
 use crate::producer_ids::ProducerIds;
-use crate::refusals::Refusals;
 use crate::topic_traffic::TopicTraffic;
 
 /// What handlers read of the node's state besides the metadata.
 #[derive(Clone, Copy)]
-pub(crate) struct NodeState<'a> {
+pub struct NodeState<'a> {
     /// The static configuration with its dynamic overrides.
-    pub(crate) config: &'a Layers,
+    pub config: &'a Layers,
     /// The log directories; empty until they are loaded.
-    pub(crate) directories: &'a [LogDirectory],
-    pub(crate) is_stopping: bool,
+    pub directories: &'a [LogDirectory],
+    pub is_stopping: bool,
 }
 
 /// State that handlers keep between requests.
 #[derive(Debug)]
-pub(super) struct Caches {
+pub struct Caches {
     pub(super) audit: AuditLog,
     pub(super) sessions: Sessions,
-    pub(super) producer_ids: ProducerIds,
+    pub producer_ids: ProducerIds,
     /// Batches that reached no owner, by connection and by a hash of their partition.
     pub(super) refusals: RefCell<Refusals<SocketId, u64>>,
     pub(super) replica_polls: ReplicaPolls,
-    pub(super) share_sessions: ShareSessions,
-    pub(super) topic_creator: TopicCreator,
+    pub share_sessions: ShareSessions,
+    pub topic_creator: TopicCreator,
     pub(super) topic_traffic: TopicTraffic,
 }
 
 /// The rest of a handler that waits. Each event consumes it; to wait again, it passes itself to
 /// [`Exchange::wait`]. It implements the events that it has asked for.
-pub(super) trait Continuation {
+pub trait Continuation {
     /// A shard has replied to [`Exchange::send`].
     fn on_reply(self: Box<Self>, _: &mut Exchange<'_>, _: ShardId, _: Reply) {
         unreachable!("{} sent no request", type_name::<Self>());
@@ -102,10 +102,10 @@ impl<F: FnOnce(&mut Exchange<'_>, QuorumReply)> Continuation for AwaitingQuorum<
 }
 
 /// One pending request. Its handler ends by responding, closing the connection, or waiting.
-pub(super) struct Exchange<'a> {
-    pub(super) cx: Context<'a>,
-    pub(super) node: NodeState<'a>,
-    pub(super) caches: &'a mut Caches,
+pub struct Exchange<'a> {
+    pub cx: Context<'a>,
+    pub node: NodeState<'a>,
+    pub caches: &'a mut Caches,
     requests: &'a mut PendingRequests<Box<dyn Continuation>>,
     id: Token,
 }
@@ -128,12 +128,12 @@ impl<'a> Exchange<'a> {
 
     /// # Panics
     /// After the response.
-    pub(super) fn request(&self) -> &RequestContext {
+    pub fn request(&self) -> &RequestContext {
         self.requests.server().context(self.id).expect("the request is pending")
     }
 
     /// The client's permissions.
-    pub(super) fn access(&self) -> Access<'_> {
+    pub fn access(&self) -> Access<'_> {
         let view = self.cx.view.expect("there is an image before there are connections");
         let RequestContext { client, api, .. } = self.request();
         let access = Access::new(&view.authorizer, &client.principal, client.address.ip());
@@ -146,7 +146,7 @@ impl<'a> Exchange<'a> {
 
     /// Authorizes an operation on a topic that the request names by `id`, or by `name` if the id is
     /// zero. An unknown id fails here, because another shard's image might already resolve it.
-    pub(super) fn check_topic(
+    pub fn check_topic(
         &self,
         operation: Operation,
         name: &str,
@@ -159,23 +159,23 @@ impl<'a> Exchange<'a> {
         self.access().check(operation, Resource::Topic, name.ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?)
     }
 
-    pub(super) fn caller(&self) -> Caller {
+    pub fn caller(&self) -> Caller {
         self.request().client.caller()
     }
 
-    pub(super) fn listener(&self) -> &str {
+    pub fn listener(&self) -> &str {
         &self.request().client.listener
     }
 
-    pub(super) fn config(&self) -> &'a BrokerConfig {
+    pub fn config(&self) -> &'a BrokerConfig {
         self.node.config.current()
     }
 
-    pub(super) fn is_offline(&self, directory: usize) -> bool {
+    pub fn is_offline(&self, directory: usize) -> bool {
         self.node.directories.get(directory).is_none_or(|it| it.offline.is_some())
     }
 
-    pub(super) fn is_cordoned(&self, directory: usize) -> bool {
+    pub fn is_cordoned(&self, directory: usize) -> bool {
         let path = self.cx.setup.log_directories[directory].path.to_str();
         path.is_some_and(|path| self.config().is_cordoned(path))
     }
@@ -183,22 +183,22 @@ impl<'a> Exchange<'a> {
 
 /// Waiting.
 impl Exchange<'_> {
-    pub(super) fn wait(&mut self, continuation: Box<dyn Continuation>) {
+    pub fn wait(&mut self, continuation: Box<dyn Continuation>) {
         self.requests.wait(self.id, continuation);
     }
 
     /// Sends a part of the request to a shard.
-    pub(super) fn send(&mut self, to: ShardId, body: Request) {
+    pub fn send(&mut self, to: ShardId, body: Request) {
         self.requests.send(&mut self.cx, self.id, to, body);
     }
 
     /// Charges the request for elements that are not in its frame, such as a session's partitions.
-    pub(super) fn count_partitions(&mut self, count: usize) {
+    pub fn count_partitions(&mut self, count: usize) {
         self.requests.count_partitions(self.id, count);
     }
 
     /// Sends a request to the quorum shard and waits for the reply.
-    pub(super) fn send_to_quorum(
+    pub fn send_to_quorum(
         &mut self,
         request: QuorumRequest,
         on_reply: impl FnOnce(&mut Exchange<'_>, QuorumReply) + 'static,
@@ -208,18 +208,18 @@ impl Exchange<'_> {
     }
 
     /// Replaces the request's timer.
-    pub(super) fn set_timer(&mut self, at: Instant) {
+    pub fn set_timer(&mut self, at: Instant) {
         self.requests.set_timer(self.id, at);
     }
 
     /// Sets the request's timer unless it has one.
-    pub(super) fn ensure_timer(&mut self, at: Instant) {
+    pub fn ensure_timer(&mut self, at: Instant) {
         self.requests.ensure_timer(self.cx.now.mono, self.id, at);
     }
 
     /// Applies a request's `timeout_ms`. It bounds the wait for followers exactly. A request that
     /// waits only for this node's disk gets at least the default deadline.
-    pub(super) fn set_timeout(&mut self, timeout_ms: i32, awaits_followers: bool) {
+    pub fn set_timeout(&mut self, timeout_ms: i32, awaits_followers: bool) {
         let at = self.cx.now.mono + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
         if awaits_followers && self.cx.image.is_some_and(|image| image.brokers().len() > 1) {
             self.set_timer(at);
@@ -233,24 +233,24 @@ impl Exchange<'_> {
         self.requests.expire(&mut self.cx, self.id)
     }
 
-    pub(super) fn await_metadata(&mut self) {
+    pub fn await_metadata(&mut self) {
         self.requests.await_metadata(self.id);
     }
 
     /// Has the driver read the listeners' stores and check that they may replace the current ones.
-    pub(super) fn validate_tls(&mut self, listeners: Vec<TlsListener>) {
+    pub fn validate_tls(&mut self, listeners: Vec<TlsListener>) {
         let update = Box::new(TlsUpdate { listeners, mode: TlsUpdateMode::Validate });
         self.cx.effects.socket(SocketEffect::ConfigureTls { token: self.id, update });
     }
 
-    pub(super) fn measure_disk_space(&mut self, directory: u16) {
+    pub fn measure_disk_space(&mut self, directory: u16) {
         let path = self.cx.setup.log_directories[usize::from(directory)].path.clone();
         let effect = FileEffect::Space { token: self.id, path };
         self.cx.files.file(self.cx.effects, effect, |id| FileStep::Space(id, directory));
     }
 
     /// Creates topics in the background, with the permissions and the quota of `caller`.
-    pub(super) fn auto_create<'t>(
+    pub fn auto_create<'t>(
         &mut self,
         caller: Caller,
         client_id: Option<&str>,
@@ -265,7 +265,7 @@ impl Exchange<'_> {
 
     /// Creates topics with their own settings in the background, as the client. After a failure a
     /// topic is skipped for `backoff`.
-    pub(super) fn create_topics(
+    pub fn create_topics(
         &mut self,
         client_id: Option<&str>,
         topics: &[CreatableTopic],
@@ -283,12 +283,12 @@ impl Exchange<'_> {
 
 /// Responding.
 impl Exchange<'_> {
-    pub(super) fn respond<R: ErrorCodes>(&mut self, response: &R::Response) {
+    pub fn respond<R: ErrorCodes>(&mut self, response: &R::Response) {
         self.respond_with_gaps::<R>(response, Vec::new());
     }
 
     /// Responds, with `gaps[n]` in place of the response's `Records::Elsewhere` slot `n`.
-    pub(super) fn respond_with_gaps<R: ErrorCodes>(
+    pub fn respond_with_gaps<R: ErrorCodes>(
         &mut self,
         response: &R::Response,
         gaps: Vec<Vec<Part>>,
@@ -323,17 +323,17 @@ impl Exchange<'_> {
     }
 
     /// Counts the errors in one slice of a response for [`Self::respond_in_parts`].
-    pub(super) fn count_errors<R: ErrorCodes>(&mut self, slice: &R::Response) {
+    pub fn count_errors<R: ErrorCodes>(&mut self, slice: &R::Response) {
         self.requests.server_mut().count_errors::<R>(self.id, slice);
     }
 
     /// Sends a length-prefixed response whose first part includes the throttle time.
-    pub(super) fn respond_in_parts(&mut self, parts: Vec<Part>) {
+    pub fn respond_in_parts(&mut self, parts: Vec<Part>) {
         self.requests.respond(&mut self.cx, self.id, parts);
     }
 
     /// Counts traffic for the topic with this id, or with this name if the id is zero.
-    pub(super) fn count_traffic(&mut self, name: &str, id: TopicId, counters: TopicCounters) {
+    pub fn count_traffic(&mut self, name: &str, id: TopicId, counters: TopicCounters) {
         if self.cx.setup.report_interval.is_some() {
             let by_name = self.cx.image.filter(|_| id.is_zero()).and_then(|it| it.topic_id(name));
             self.caches.topic_traffic.add(self.cx.image, by_name.unwrap_or(id), counters);
@@ -341,7 +341,7 @@ impl Exchange<'_> {
     }
 
     /// Counts a request once for each topic, however often `topics` repeats it.
-    pub(super) fn count_per_topic(
+    pub fn count_per_topic(
         &mut self,
         topics: impl Iterator<Item = TopicId>,
         counters: TopicCounters,
@@ -354,23 +354,23 @@ impl Exchange<'_> {
     }
 
     /// Makes a Fetch subject to quotas, and returns the limit on its records.
-    pub(super) fn consumer_bytes_max(&mut self) -> u32 {
+    pub fn consumer_bytes_max(&mut self) -> u32 {
         self.requests.server_mut().start_consumer_fetch(self.id).unwrap_or(u32::MAX)
     }
 
     /// Whether a consumer is within its quota. If not, its response is to have no partitions.
-    pub(super) fn admit_fetch(&mut self) -> bool {
+    pub fn admit_fetch(&mut self) -> bool {
         self.requests.server_mut().admit_fetch(self.cx.now.mono, self.id)
     }
 
     /// Fails the whole request with its API's error response.
-    pub(super) fn fail(&mut self, frame: &RequestFrame, code: ErrorCode, message: Option<&str>) {
+    pub fn fail(&mut self, frame: &RequestFrame, code: ErrorCode, message: Option<&str>) {
         self.respond_encoded(self.request().api.error_response(frame, code, message));
     }
 
     /// Fails the whole request and returns true unless the client has the permission.
     #[must_use]
-    pub(super) fn denies(
+    pub fn denies(
         &mut self,
         frame: &RequestFrame,
         operation: Operation,
@@ -382,7 +382,7 @@ impl Exchange<'_> {
     }
 
     /// Sends a length-prefixed response and applies its throttle time, or closes the connection.
-    pub(super) fn respond_encoded(&mut self, response: Result<Bytes, String>) {
+    pub fn respond_encoded(&mut self, response: Result<Bytes, String>) {
         match response {
             Ok(frame) => self.requests.respond_throttled(&mut self.cx, self.id, frame),
             Err(reason) => self.close(Some(&reason)),
@@ -395,11 +395,11 @@ impl Exchange<'_> {
     }
 
     /// Closes the connection instead of responding, and logs the reason if there is one.
-    pub(super) fn close(&mut self, reason: Option<&str>) {
+    pub fn close(&mut self, reason: Option<&str>) {
         self.requests.close(&mut self.cx, self.id, reason);
     }
 
-    pub(super) fn set_response_version(&mut self, version: i16) {
+    pub fn set_response_version(&mut self, version: i16) {
         self.requests.server_mut().set_response_version(self.id, version);
     }
 }

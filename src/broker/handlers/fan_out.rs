@@ -18,7 +18,7 @@ use crate::handlers::exchange::{Continuation, Exchange};
 const EXPIRY_GRACE: Duration = Duration::from_millis(200);
 
 /// The part of a request that concerns one partition.
-pub(super) trait Part: Sized + 'static {
+pub trait Part: Sized + 'static {
     type Outcome: 'static;
 
     /// The message that carries one owner's parts.
@@ -104,10 +104,10 @@ impl Part for AppendPartition {
 }
 
 /// A part with its owner, or its outcome if it failed on the home shard.
-pub(super) type Route<P> = Result<(ShardId, P), <P as Part>::Outcome>;
+pub type Route<P> = Result<(ShardId, P), <P as Part>::Outcome>;
 
 /// Sends labelled parts to their owners. `finish` gets the outcomes in the same order.
-pub(super) fn fan_out<L: 'static, P: Part>(
+pub fn fan_out<L: 'static, P: Part>(
     exchange: &mut Exchange<'_>,
     parts: impl IntoIterator<Item = (L, Route<P>)>,
     finish: impl FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static,
@@ -122,7 +122,7 @@ pub(super) fn fan_out<L: 'static, P: Part>(
 
 /// [`fan_out`] for partitions that are grouped by topic. `route_partition` returns a partition's
 /// index and route.
-pub(super) fn fan_out_topics<N: 'static, Q, P: Part>(
+pub fn fan_out_topics<N: 'static, Q, P: Part>(
     exchange: &mut Exchange<'_>,
     topics: impl IntoIterator<Item = (N, Vec<Q>)>,
     route_partition: impl Fn(&Exchange<'_>, &N, Q) -> (i32, Route<P>),
@@ -148,7 +148,7 @@ pub(super) fn fan_out_topics<N: 'static, Q, P: Part>(
 pub(super) type Outcomes<L, T> = Map<IntoIter<(L, Slot<T>)>, fn((L, Slot<T>)) -> (L, T)>;
 
 /// Outcomes grouped by topic, in request order.
-pub(super) struct TopicOutcomes<N, T> {
+pub struct TopicOutcomes<N, T> {
     /// The topics, and how many partitions each has.
     names: Vec<(N, usize)>,
     /// The partitions of all topics, by index.
@@ -157,7 +157,7 @@ pub(super) struct TopicOutcomes<N, T> {
 
 impl<N, T> TopicOutcomes<N, T> {
     /// Builds the topics of the response.
-    pub(super) fn into_topics<R, Topic>(
+    pub fn into_topics<R, Topic>(
         mut self,
         mut row: impl FnMut(i32, T) -> R,
         topic: impl Fn(N, Vec<R>) -> Topic,
@@ -171,7 +171,7 @@ impl<N, T> TopicOutcomes<N, T> {
 }
 
 /// The state of one part.
-pub(super) enum Slot<T> {
+pub enum Slot<T> {
     Sent(ShardId),
     Done(T),
 }

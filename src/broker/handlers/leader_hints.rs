@@ -50,7 +50,7 @@ pub(super) fn add_to_fetch(exchange: &Exchange<'_>, response: &mut FetchResponse
 }
 
 /// Adds hints to the partitions that failed with `NOT_LEADER_OR_FOLLOWER`.
-pub(super) fn add_to_share_fetch(exchange: &Exchange<'_>, response: &mut ShareFetchResponse) {
+pub fn add_to_share_fetch(exchange: &Exchange<'_>, response: &mut ShareFetchResponse) {
     let Some(mut hints) = Hints::new(exchange, 0) else { return };
     for topic in &mut response.responses {
         for row in &mut topic.partitions {
@@ -67,10 +67,7 @@ pub(super) fn add_to_share_fetch(exchange: &Exchange<'_>, response: &mut ShareFe
 }
 
 /// Adds hints to the partitions that failed with `NOT_LEADER_OR_FOLLOWER`.
-pub(super) fn add_to_share_acknowledge(
-    exchange: &Exchange<'_>,
-    response: &mut ShareAcknowledgeResponse,
-) {
+pub fn add_to_share_acknowledge(exchange: &Exchange<'_>, response: &mut ShareAcknowledgeResponse) {
     let Some(mut hints) = Hints::new(exchange, 0) else { return };
     for topic in &mut response.responses {
         for row in &mut topic.partitions {

@@ -3,32 +3,32 @@
 //! A handler reads metadata and sends messages. It cannot reach a partition or a coordinator, even
 //! on its own shard.
 
-mod apis;
+pub mod apis;
 mod connection_notices;
 mod creation_errors;
 mod creation_queue;
-mod exchange;
-mod fan_out;
+pub mod exchange;
+pub mod fan_out;
 mod fetch_sessions;
-mod leader_hints;
+pub mod leader_hints;
 mod pending;
 mod replica_polls;
-mod share_sessions;
-mod slices;
-mod stages;
-#[cfg(test)]
-mod tests;
+pub mod share_sessions;
+pub mod stages;
 mod topic_creator;
 
-pub use apis::descriptors as api_descriptors;
-pub(crate) use exchange::NodeState;
+pub use exchange::NodeState;
 pub(crate) use topic_creator::new_topic;
 
 use std::any::Any;
 use std::net::SocketAddr;
 
 use api::{SocketId, Space};
+use apis::ApiTable;
 use base::{Instant, Random, ShardId, Token};
+use broker_core::context::Context;
+use broker_core::mail::Requester;
+use broker_core::setup::Setup;
 use bytes::Bytes;
 use exchange::{Caches, Continuation, Exchange};
 use fetch_sessions::{SessionError, Sessions};
@@ -40,24 +40,22 @@ use protocol::create_topics_request::CreatableTopic;
 use quota::{ClientQuotas, CoreTime, Window};
 use telemetry::ServerReport;
 
-use crate::context::Context;
-use crate::mail::Requester;
-use crate::setup::Setup;
 use crate::topic_traffic::TopicTraffic;
 
 /// Starts a handler for each admitted request and resumes it when what it waits for arrives.
 #[derive(Debug)]
-pub(crate) struct Handlers {
+pub struct Handlers {
+    apis: &'static ApiTable,
     requests: PendingRequests<Box<dyn Continuation>>,
     caches: Caches,
 }
 
 /// Connections.
 impl Handlers {
-    pub(crate) fn new(setup: &Setup, random: &Random) -> Self {
+    pub fn new(setup: &Setup, apis: &'static ApiTable, random: &Random) -> Self {
         let mut requests = PendingRequests::new(ServerSettings {
             role: Role::Broker,
-            apis: apis::descriptors(),
+            apis: apis.descriptors(),
             listeners: setup.listeners.iter().map(|listener| listener.name.clone()).collect(),
             memory_bytes: setup.memory_bytes,
             request_bytes_max: setup.config.simple.socket_request_max_bytes,
@@ -83,16 +81,10 @@ impl Handlers {
             topic_creator: Default::default(),
             topic_traffic: Default::default(),
         };
-        Self { requests, caches }
+        Self { apis, requests, caches }
     }
 
-    pub(crate) fn opened(
-        &mut self,
-        now: Instant,
-        socket: SocketId,
-        listener: u16,
-        peer: SocketAddr,
-    ) {
+    pub fn opened(&mut self, now: Instant, socket: SocketId, listener: u16, peer: SocketAddr) {
         self.requests.server_mut().opened(now, socket, listener, peer);
     }
 
@@ -115,7 +107,7 @@ impl Handlers {
         self.requests.server_mut().secured(socket, user);
     }
 
-    pub(crate) fn received(&mut self, now: Instant, socket: SocketId, bytes: Bytes) {
+    pub fn received(&mut self, now: Instant, socket: SocketId, bytes: Bytes) {
         self.requests.server_mut().received(now, socket, bytes);
     }
 
@@ -139,7 +131,7 @@ impl Handlers {
     }
 
     /// Sends the responses of this turn.
-    pub(crate) fn end_of_turn(&mut self, cx: &mut Context<'_>) {
+    pub fn end_of_turn(&mut self, cx: &mut Context<'_>) {
         self.requests.server_mut().authenticate(cx.now, cx.image, cx.effects);
         connection_notices::report_usage(cx, self.requests.server_mut());
         self.requests.server_mut().end_of_turn(cx.now.mono, cx.effects);
@@ -190,9 +182,10 @@ impl Handlers {
 /// Requests.
 impl Handlers {
     /// Runs the handler of the next admitted request. Returns false if there is none.
-    pub(crate) fn start_next(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) -> bool {
+    pub fn start_next(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) -> bool {
         let next = self.requests.server_mut().next_request(cx.now.mono, cx.effects);
         let Some((id, frame)) = next else { return false };
+        let apis = self.apis;
         let exchange = &mut self.exchange(cx, node, id);
         let api = exchange.request().api;
         let key = api.key;
@@ -203,7 +196,7 @@ impl Handlers {
         {
             // The controller authorizes forwarded requests, by ACLs that may be newer.
             exchange.respond_encoded(api.denial(&frame));
-        } else if let Err(error) = apis::handler(key)(exchange, &frame) {
+        } else if let Err(error) = apis.handler(key)(exchange, &frame) {
             exchange.close(Some(&format!("{key} version {}: {error}", frame.version)));
         }
         let elements = frame.decoded_elements();
@@ -213,7 +206,7 @@ impl Handlers {
     }
 
     /// A shard has replied to its part of request `id`.
-    pub(crate) fn on_reply(
+    pub fn on_reply(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeState<'_>,
@@ -360,7 +353,7 @@ impl Handlers {
         self.requests.next_timer(now)
     }
 
-    pub(crate) fn on_time(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) {
+    pub fn on_time(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) {
         self.requests.server_mut().on_time(cx.now.mono, cx.effects);
         while let Some((id, continuation)) = self.requests.next_timed_out(cx) {
             continuation.on_timeout(&mut self.exchange(cx, node, id));
@@ -374,5 +367,32 @@ impl Handlers {
         id: Token,
     ) -> Exchange<'a> {
         Exchange::new(cx.reborrow(), node, &mut self.caches, &mut self.requests, id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base::Duration;
+    use broker_core::fixture::Fixture;
+
+    use super::apis::fetch;
+    use super::*;
+
+    #[test]
+    fn a_long_poll_that_involves_no_shard_is_checked_for_holding_memory() {
+        static APIS: ApiTable = ApiTable { handled: &[fetch::API], forward: fetch::API.handle };
+        let mut fixture = Fixture::new("");
+        let mut handlers = Handlers::new(&fixture.setup, &APIS, &Random::new(1));
+        let socket = SocketId(Token::from_bits(1));
+        handlers.opened(Instant::ZERO, socket, 0, ([127, 0, 0, 1], 1).into());
+        let cx = &mut fixture.cx();
+        let (now, request) = (cx.now.mono, protocol::FetchRequest::default());
+        let frame = protocol::encode_request(1, None, 12, &request).expect("encodes");
+        handlers.received(now, socket, frame.into_bytes());
+        let requests = &mut handlers.requests;
+        let (id, _) = requests.server_mut().next_request(now, cx.effects).expect("is admitted");
+        assert!(requests.server_mut().next_request(now, cx.effects).is_none());
+        requests.ensure_timer(now, id, now + Duration::from_secs(60));
+        assert_eq!(requests.next_timer(now), Some(now + Duration::from_millis(500)));
     }
 }

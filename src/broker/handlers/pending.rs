@@ -7,11 +7,10 @@ use std::collections::VecDeque;
 
 use api::{Part, SocketId};
 use base::{Duration, Instant, Map, ShardId, TimerId, Timers, Token};
+use broker_core::context::Context;
 use bytes::Bytes;
 use intercom::{AppendResult, Progress, Reply, Request};
 use network::{Class, Routing, Server, ServerSettings};
-
-use crate::context::Context;
 
 /// How long a request waits for other shards unless it names a longer timeout. Clients give up
 /// after the same time by default (`request.timeout.ms`).

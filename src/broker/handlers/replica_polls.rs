@@ -56,7 +56,7 @@ impl ReplicaPolls {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{Fixture, TOPIC, key};
+    use broker_core::fixture::{Fixture, TOPIC, key};
 
     #[test]
     fn only_a_new_leadership_with_followers_shortens_the_wait() {

@@ -5,20 +5,19 @@
 
 use api::SocketId;
 use base::{Map, ShardId, SortedMap, SortedSet, Token};
+use broker_core::context::Context;
 use intercom::{PartitionKey, Request, ShareAction, ShareMember};
 use protocol::ErrorCode;
 
-use crate::context::Context;
-
 /// The epoch of the request that opens a session.
-pub(super) const INITIAL_EPOCH: i32 = 0;
+pub const INITIAL_EPOCH: i32 = 0;
 /// The epoch of the request that closes it.
-pub(super) const FINAL_EPOCH: i32 = -1;
+pub const FINAL_EPOCH: i32 = -1;
 /// Partitions in all sessions of a shard. They need not exist, so nothing else bounds them.
 const PARTITIONS_MAX: usize = 1 << 20;
 
 #[derive(Debug, Default)]
-pub(super) struct ShareSessions {
+pub struct ShareSessions {
     sessions: SortedMap<ShareMember, Session>,
     by_connection: Map<SocketId, SortedSet<ShareMember>>,
     partition_count: usize,
@@ -50,7 +49,7 @@ impl ShareSessions {
     }
 
     /// Opens an empty session. A member whose session is replaced keeps its locks.
-    pub(super) fn open(
+    pub fn open(
         &mut self,
         cx: &mut Context<'_>,
         member: &ShareMember,
@@ -70,7 +69,7 @@ impl ShareSessions {
     }
 
     /// Checks and counts the epoch of a request within a session.
-    pub(super) fn resume(&mut self, member: &ShareMember, epoch: i32) -> Result<(), ErrorCode> {
+    pub fn resume(&mut self, member: &ShareMember, epoch: i32) -> Result<(), ErrorCode> {
         if epoch == INITIAL_EPOCH {
             return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
         }
@@ -84,7 +83,7 @@ impl ShareSessions {
 
     /// Changes the partitions of a session and returns them, each fetch starting with another.
     /// A session that exceeds the limit is closed.
-    pub(super) fn update(
+    pub fn update(
         &mut self,
         cx: &mut Context<'_>,
         member: &ShareMember,
@@ -108,7 +107,7 @@ impl ShareSessions {
         Ok(partitions)
     }
 
-    pub(super) fn close(&mut self, cx: &mut Context<'_>, member: &ShareMember) {
+    pub fn close(&mut self, cx: &mut Context<'_>, member: &ShareMember) {
         let Some(session) = self.sessions.remove(member) else { return };
         self.partition_count -= session.partitions.len();
         if let Some(members) = self.by_connection.get_mut(&session.connection) {

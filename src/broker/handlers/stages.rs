@@ -1,19 +1,19 @@
 //! Splits the work of a handler on a large request into stages that run in separate turns.
 
 use base::{Duration, ShardId};
+use broker_core::mail::LARGE_STEP_ITEMS;
 use intercom::{Fetched, Reply};
 
 use super::exchange::{Continuation, Exchange};
-use crate::mail::LARGE_STEP_ITEMS;
 
 /// Any pause ends the turn.
-pub(super) const TURN_PAUSE: Duration = Duration::from_micros(1);
+pub const TURN_PAUSE: Duration = Duration::from_micros(1);
 
 type Stage = Box<dyn FnOnce(&mut Exchange<'_>)>;
 
 /// Runs a stage on this many partitions or entries: at once if they are few, and otherwise after a
 /// turn that serves what has arrived meanwhile. Replies of shards are ignored from now on.
-pub(super) fn next_stage(exchange: &mut Exchange<'_>, items: usize, stage: Stage) {
+pub fn next_stage(exchange: &mut Exchange<'_>, items: usize, stage: Stage) {
     if items > LARGE_STEP_ITEMS {
         Box::new(Pause { turns: 2, stage }).on_timeout(exchange);
     } else {

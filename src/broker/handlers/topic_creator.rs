@@ -3,6 +3,8 @@
 
 use acl::Caller;
 use base::{Duration, Instant};
+use broker_core::context::Context;
+use broker_core::topics::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
 use bytes::Bytes;
 use config::BrokerConfig;
 use intercom::QuorumRequest;
@@ -13,8 +15,6 @@ use protocol::{ApiKey, CreateTopicsRequest, ErrorCode, Message as _, RequestFram
 
 use super::creation_errors::CreationErrors;
 use super::creation_queue::{Batch, CreationQueue, Requester};
-use crate::context::Context;
-use crate::topics::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
 
 /// `timeout_ms` of the requests.
 const TIMEOUT_MS: i32 = 30_000;
@@ -23,7 +23,7 @@ const VERSION: i16 = *CreateTopicsRequest::VERSIONS.end();
 
 /// Creates topics in the background, with one request in flight.
 #[derive(Debug, Default)]
-pub(super) struct TopicCreator {
+pub struct TopicCreator {
     queue: CreationQueue,
     errors: CreationErrors,
 }
@@ -74,12 +74,12 @@ impl TopicCreator {
     }
 
     /// Why the controller recently refused to create `topic`.
-    pub(super) fn error(&self, now: Instant, topic: &str) -> Option<&str> {
+    pub fn error(&self, now: Instant, topic: &str) -> Option<&str> {
         self.errors.get(now, topic).map(|(_, message)| message)
     }
 
     /// Whether the last request failed to create `topic`.
-    pub(super) fn has_failed(&self, topic: &str) -> bool {
+    pub fn has_failed(&self, topic: &str) -> bool {
         self.queue.has_failed(topic)
     }
 

@@ -12,7 +12,7 @@ use protocol::{ApiKey, ErrorCode, Listener, Message, RequestFrame, RequestHeader
 /// Every descriptor with the listeners that serve it.
 fn apis() -> Vec<(&'static ApiDescriptor, &'static str)> {
     let mut all: Vec<_> =
-        broker::api_descriptors().into_iter().map(|api| (api, "broker")).collect();
+        broker_apis::APIS.descriptors().into_iter().map(|api| (api, "broker")).collect();
     for &api in network::apis::CONTROLLER {
         match all.iter_mut().find(|(it, _)| {
             (it.key, it.authorization) == (api.key, api.authorization) && it.routing == api.routing

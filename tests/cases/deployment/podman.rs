@@ -22,7 +22,7 @@ const BUILD_TIMEOUT: Duration = Duration::from_secs(3600);
 /// What the image `rust` provides. The toolchain and the crates are mounted from this machine.
 const BUILD_IMAGE: &str = "FROM localhost/base
 RUN apt-get update
-RUN apt-get install --yes --no-install-recommends gcc libc6-dev libssl-dev pkg-config
+RUN apt-get install --yes --no-install-recommends gcc libc6-dev libssl-dev libzstd-dev pkg-config
 ENV PATH=/toolchain/bin:/usr/sbin:/usr/bin:/sbin:/bin CARGO_HOME=/cargo CARGO_NET_OFFLINE=true
 ";
 

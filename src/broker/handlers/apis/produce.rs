@@ -7,6 +7,8 @@ use std::sync::Arc;
 use acl::Operation::Write;
 use acl::Resource::TransactionalId;
 use base::{PartitionIndex, Set, TopicId};
+use broker_core::refusals::Sequenced;
+use broker_core::topics::is_internal;
 use intercom::{AppendPartition, Appended, Transaction};
 use network::{RequestError, descriptor};
 use protocol::produce_response::{
@@ -22,8 +24,6 @@ use super::Api;
 use crate::handlers::exchange::Exchange;
 use crate::handlers::fan_out::{TopicOutcomes, fan_out_topics};
 use crate::handlers::leader_hints;
-use crate::refusals::Sequenced;
-use crate::topics::is_internal;
 
 /// A client with this id may write to internal topics (`AdminUtils.ADMIN_CLIENT_ID`).
 const ADMIN_CLIENT_ID: &str = "__admin_client";
@@ -38,7 +38,7 @@ const TRANSACTION_V2_FIRST_VERSION: i16 = 12;
 /// The first version that names topics by id (KIP-516).
 const TOPIC_ID_FIRST_VERSION: i16 = 13;
 
-pub(super) const API: Api = Api {
+pub const API: Api = Api {
     descriptor: descriptor!(
         ProduceRequest, Partitions, Produce,
         [Write on Topic, Write on TransactionalId], error_response

@@ -9,11 +9,10 @@ use std::collections::BinaryHeap;
 
 use api::SocketId;
 use base::{Duration, Instant, Map, Random, ShardId, SortedMap, Token};
+use broker_core::context::Context;
 use intercom::{Request, SentOffsets};
 use metadata::{Image, TopicChange};
 use protocol::ErrorCode;
-
-use crate::context::Context;
 
 /// The epoch of a request that wants no session (`FetchMetadata.FINAL_EPOCH`).
 pub(crate) const FINAL_EPOCH: i32 = -1;
@@ -370,7 +369,7 @@ mod tests {
 
     /// Routes to shard 0, and returns its changes as slot and fetch offset.
     fn changes(session: &mut Session) -> Vec<(u64, Option<i64>)> {
-        session.route(|key| Ok((crate::fixture::key(key.partition), ShardId(0))));
+        session.route(|key| Ok((broker_core::fixture::key(key.partition), ShardId(0))));
         let changes = session.take_changes(ShardId(0)).into_iter();
         changes.map(|(slot, it)| (slot.0, it.map(|it| it.part.offset.0))).collect()
     }
@@ -428,7 +427,7 @@ mod tests {
     #[test]
     fn other_acls_or_another_client_authorize_every_partition_again() {
         let ((mut sessions, id), mode) =
-            (with_session(1), crate::logs::testing::fetch_params(0).mode);
+            (with_session(1), broker_core::logs::testing::fetch_params(0).mode);
         let session = sessions.get(id).unwrap();
         let begin = |session: &mut Session, user, version| {
             let (principal, address) = (base::Principal::user(user), [127, 0, 0, 1].into());

@@ -330,6 +330,7 @@ impl World {
             let setup = setup(shard, self.shards, self.directories, self.calls_max, self.settings);
             let machine = Shard::new(
                 Setup { report_interval: self.report_interval, ..setup },
+                &broker_apis::APIS,
                 random.fork(&shard.to_string()),
             );
             let machine = Recorded::new(machine, &self.turns);

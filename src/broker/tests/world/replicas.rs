@@ -319,7 +319,11 @@ impl Brokers {
         let id = NodeId(i32::try_from(node).expect("few") + 1);
         let random = Random::new(self.random.next_u64());
         let report_interval = self.report_interval;
-        let shard = Shard::new(Setup { report_interval, ..setup(node, id, self.settings) }, random);
+        let shard = Shard::new(
+            Setup { report_interval, ..setup(node, id, self.settings) },
+            &broker_apis::APIS,
+            random,
+        );
         let mut placement = Placement::new(1);
         TOPICS.iter().for_each(|(topic, _)| placement.place(*topic, 1));
         let cluster = Arc::clone(&self.cluster);

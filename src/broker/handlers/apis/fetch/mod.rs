@@ -41,7 +41,7 @@ struct Wait {
     until: Instant,
 }
 
-pub(super) const API: Api = Api {
+pub const API: Api = Api {
     descriptor: descriptor!(FetchRequest, Partitions, Fetch, [Read on Topic], error_response)
         .used_by_nodes(),
     handle,

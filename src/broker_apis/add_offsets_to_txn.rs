@@ -1,0 +1,55 @@
+//! AddOffsetsToTxn: adds a group's partition of the offsets topic to a transaction.
+
+use acl::Operation::{Read, Write};
+use acl::Resource::{Group, TransactionalId};
+use base::{PartitionIndex, TopicPartition};
+use broker::handlers::apis::Api;
+use broker::handlers::exchange::Exchange;
+use broker::handlers::fan_out::fan_out;
+use broker_core::topics::OFFSETS_TOPIC;
+use network::descriptor;
+use protocol::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, DecodeError, RequestFrame};
+use txn::{AddPartitions, Producer, Request, Response, TransactionVersion};
+
+use crate::transactions::{fencing_error, route};
+
+const PRODUCER_FENCED_FIRST_VERSION: i16 = 2;
+
+pub(crate) const API: Api = Api {
+    descriptor: descriptor!(
+        AddOffsetsToTxnRequest, Coordinator, Group, [Write on TransactionalId, Read on Group]
+    ),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: AddOffsetsToTxnRequest = frame.body()?;
+    if exchange.denies(frame, Write, TransactionalId, &request.transactional_id)
+        || exchange.denies(frame, Read, Group, &request.group_id)
+    {
+        return Ok(());
+    }
+    let partitions = match exchange.cx.partition_count(OFFSETS_TOPIC) {
+        // The client's next FindCoordinator creates the topic.
+        0 => exchange.config().simple.offsets_topic_num_partitions,
+        count => count,
+    };
+    let partition = PartitionIndex(group::coordinator_partition(&request.group_id, partitions));
+    let add = AddPartitions {
+        transactional_id: request.transactional_id.clone(),
+        producer: Producer::new(request.producer_id, request.producer_epoch),
+        partitions: vec![TopicPartition { topic: OFFSETS_TOPIC.into(), partition }],
+        verify_only: false,
+        client_version: TransactionVersion::V0,
+    };
+    let route = route(exchange, &request.transactional_id, Request::AddPartitions(add));
+    fan_out(exchange, [(frame.version, route)], |exchange, mut outcomes| {
+        let Some((version, Response::Partitions(codes))) = outcomes.next() else {
+            unreachable!("the coordinator responds with a code for each partition")
+        };
+        let error_code = fencing_error(codes[0], version, PRODUCER_FENCED_FIRST_VERSION);
+        let response = AddOffsetsToTxnResponse { error_code, ..Default::default() };
+        exchange.respond::<AddOffsetsToTxnRequest>(&response);
+    });
+    Ok(())
+}

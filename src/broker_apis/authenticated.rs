@@ -1,0 +1,14 @@
+//! SASL requests on a connection that expects none. `network::Server` answers all others.
+
+use broker::handlers::apis::Api;
+use broker::handlers::exchange::Exchange;
+use network::apis;
+use protocol::{DecodeError, RequestFrame};
+
+pub(crate) const HANDSHAKE: Api = Api { descriptor: apis::SASL_HANDSHAKE, handle };
+pub(crate) const AUTHENTICATE: Api = Api { descriptor: apis::SASL_AUTHENTICATE, handle };
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    exchange.respond_encoded(apis::unexpected_sasl_request(frame));
+    Ok(())
+}

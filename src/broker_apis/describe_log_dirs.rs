@@ -1,0 +1,125 @@
+//! DescribeLogDirs: the sizes of the logs, by directory.
+
+use api::Space;
+use base::{CompactSort, PartitionIndex, ShardId, SortedMap, SortedSet};
+use broker::handlers::apis::Api;
+use broker::handlers::exchange::{Continuation, Exchange};
+use intercom::{LogSize, Reply, Request};
+use network::descriptor;
+use protocol::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use protocol::{
+    DecodeError, DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode, RequestFrame, Str,
+};
+
+#[derive(Debug)]
+struct DescribeLogDirs {
+    /// The requested partitions by topic; `None` for all.
+    requested: Option<SortedMap<Str, SortedSet<i32>>>,
+    sizes: Vec<LogSize>,
+    spaces: SortedMap<u16, Space>,
+    outstanding: usize,
+}
+
+pub(crate) const API: Api = Api {
+    descriptor: descriptor!(DescribeLogDirsRequest, Partitions, Query, [Describe on Cluster])
+        .with_large_response(),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: DescribeLogDirsRequest = frame.body()?;
+    let requested = request.topics.map(|topics| {
+        let entry = |topic: protocol::describe_log_dirs_request::DescribableLogDirTopic| {
+            (topic.topic, topic.partitions.into_iter().collect())
+        };
+        topics.into_iter().map(entry).collect()
+    });
+    let shards = exchange.cx.setup.data_shards;
+    let directories = exchange.cx.setup.log_directories.len();
+    let outstanding = usize::from(shards) + directories;
+    let waiting =
+        DescribeLogDirs { requested, sizes: Vec::new(), spaces: SortedMap::new(), outstanding };
+    exchange.wait(Box::new(waiting));
+    for to in (0..shards).map(ShardId) {
+        exchange.send(to, Request::LogSizes);
+    }
+    for index in 0..directories {
+        exchange.measure_disk_space(u16::try_from(index).expect("directories are few"));
+    }
+    Ok(())
+}
+
+impl Continuation for DescribeLogDirs {
+    fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {
+        let Reply::LogSizes(sizes) = reply else { base::unexpected(&reply) };
+        self.sizes.extend(sizes);
+        self.advance(exchange);
+    }
+
+    fn on_disk_space(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        directory: u16,
+        space: Option<Space>,
+    ) {
+        self.spaces.extend(space.map(|space| (directory, space)));
+        self.advance(exchange);
+    }
+}
+
+impl DescribeLogDirs {
+    fn advance(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
+        self.outstanding -= 1;
+        if self.outstanding > 0 {
+            return exchange.wait(self);
+        }
+        let directories = 0..exchange.cx.setup.log_directories.len();
+        let results = directories.map(|index| result(exchange, &self, index)).collect();
+        let response = DescribeLogDirsResponse { results, ..Default::default() };
+        exchange.respond::<DescribeLogDirsRequest>(&response);
+    }
+}
+
+fn result(exchange: &Exchange<'_>, state: &DescribeLogDirs, index: usize) -> DescribeLogDirsResult {
+    let log_dir = exchange.cx.setup.log_directories[index].path.display().to_string().into();
+    if exchange.is_offline(index) {
+        let error_code = ErrorCode::KAFKA_STORAGE_ERROR;
+        return DescribeLogDirsResult { error_code, log_dir, ..Default::default() };
+    }
+    let here = state.sizes.iter().filter(|size| usize::from(size.directory) == index);
+    let mut topics: SortedMap<Str, Vec<DescribeLogDirsPartition>> = SortedMap::new();
+    for size in here {
+        let Some(name) = exchange.cx.topic_name(size.key.topic).map(Str::from) else { continue };
+        let PartitionIndex(partition_index) = size.key.partition;
+        let requested = state.requested.as_ref().is_none_or(|requested| {
+            requested.get(&name).is_some_and(|partitions| partitions.contains(&partition_index))
+        });
+        if requested {
+            topics.entry(name).or_default().push(DescribeLogDirsPartition {
+                partition_index,
+                partition_size: i64::try_from(size.size_bytes).unwrap_or(i64::MAX),
+                offset_lag: size.offset_lag,
+                is_future_key: size.is_future,
+                ..Default::default()
+            });
+        }
+    }
+    let topics = topics.into_iter().map(|(name, mut partitions)| {
+        partitions.compact_sort_by_key(|partition| partition.partition_index);
+        DescribeLogDirsTopic { name, partitions, ..Default::default() }
+    });
+    let version = exchange.cx.view.map(|view| view.image.metadata_version());
+    let can_be_cordoned = version.is_some_and(|version| version.has_cordoned_directories());
+    let space = u16::try_from(index).ok().and_then(|index| state.spaces.get(&index));
+    let bytes = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+    DescribeLogDirsResult {
+        log_dir,
+        topics: topics.collect(),
+        total_bytes: space.map_or(-1, |space| bytes(space.total_bytes)),
+        usable_bytes: space.map_or(-1, |space| bytes(space.usable_bytes)),
+        is_cordoned: exchange.is_cordoned(index) && can_be_cordoned,
+        ..Default::default()
+    }
+}

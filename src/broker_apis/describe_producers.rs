@@ -1,0 +1,105 @@
+//! DescribeProducers: the producer state of partitions (KIP-664).
+
+use acl::Operation::Read;
+use acl::Resource::Topic;
+use base::{PartitionIndex, SortedMap, SortedSet};
+use broker::handlers::apis::Api;
+use broker::handlers::exchange::Exchange;
+use broker::handlers::fan_out::fan_out_topics;
+use intercom::{ActiveProducer, DescribeProducers};
+use network::{RequestError, descriptor};
+use protocol::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
+use protocol::{
+    DecodeError, DescribeProducersRequest, DescribeProducersResponse, ErrorCode, RequestFrame, Str,
+};
+
+pub(crate) const API: Api = Api {
+    descriptor: descriptor!(
+        DescribeProducersRequest, Partitions, Query, [Read on Topic], error_response
+    )
+    .with_large_response(),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: DescribeProducersRequest = frame.body()?;
+    // A partition is described once: each repeat would list all of its producers again.
+    let mut seen: SortedMap<Str, SortedSet<i32>> = SortedMap::new();
+    let topics = request.topics.into_iter().map(|mut topic| {
+        let seen = seen.entry(topic.name.clone()).or_default();
+        topic.partition_indexes.retain(|index| seen.insert(*index));
+        let error = topic_error(exchange, &topic.name);
+        ((topic.name, error), topic.partition_indexes)
+    });
+    let topics: Vec<_> = topics.collect();
+    fan_out_topics(
+        exchange,
+        topics,
+        |exchange, (name, error), index| {
+            let route = error.as_ref().map_or_else(
+                || exchange.cx.locate(name, PartitionIndex(index)),
+                |(code, _)| Err(*code),
+            );
+            let part = route.map(|(key, owner)| (owner, (key, DescribeProducers)));
+            (index, part.map_err(Err))
+        },
+        |exchange, outcomes| {
+            let topics = outcomes.into_topics(row, |(name, error), mut partitions| {
+                let message = error.map(|(_, message)| Str::from(message));
+                for partition in &mut partitions {
+                    partition.error_message = message.clone();
+                }
+                TopicResponse { name, partitions, ..Default::default() }
+            });
+            let response = DescribeProducersResponse { topics, ..Default::default() };
+            exchange.respond::<DescribeProducersRequest>(&response);
+        },
+    );
+    Ok(())
+}
+
+/// The error of all partitions of an invalid, unauthorized or unknown topic.
+fn topic_error(exchange: &Exchange<'_>, name: &str) -> Option<(ErrorCode, String)> {
+    if let Some(message) = metadata::topic_name_error(name) {
+        return Some((ErrorCode::INVALID_TOPIC_EXCEPTION, message));
+    }
+    if let Err(code) = exchange.access().check(Read, Topic, name) {
+        return Some((code, code.message().to_owned()));
+    }
+    let image = exchange.cx.image;
+    let is_known = image.is_some_and(|image| image.topic_id(name).is_some());
+    let code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+    (!is_known).then(|| (code, code.message().to_owned()))
+}
+
+fn row(partition_index: i32, result: Result<Vec<ActiveProducer>, ErrorCode>) -> PartitionResponse {
+    PartitionResponse {
+        partition_index,
+        active_producers: result.iter().flatten().map(state).collect(),
+        error_code: result.err().unwrap_or(ErrorCode::NONE),
+        ..Default::default()
+    }
+}
+
+fn state(producer: &ActiveProducer) -> ProducerState {
+    ProducerState {
+        producer_id: producer.producer_id.0,
+        producer_epoch: i32::from(producer.producer_epoch.0),
+        last_sequence: producer.last_sequence,
+        last_timestamp: producer.last_timestamp,
+        coordinator_epoch: producer.coordinator_epoch,
+        current_txn_start_offset: producer.transaction_start.map_or(-1, |offset| offset.0),
+        ..Default::default()
+    }
+}
+
+fn error_response(
+    request: DescribeProducersRequest,
+    error: &RequestError,
+) -> DescribeProducersResponse {
+    let topics = request.topics.into_iter().map(|topic| {
+        let rows = topic.partition_indexes.iter().map(|it| row(*it, Err(error.code)));
+        TopicResponse { name: topic.name, partitions: rows.collect(), ..Default::default() }
+    });
+    DescribeProducersResponse { topics: topics.collect(), ..Default::default() }
+}

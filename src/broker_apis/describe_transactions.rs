@@ -1,0 +1,62 @@
+//! DescribeTransactions: the coordinator's state of transactional ids (KIP-664).
+
+use acl::Operation::Describe;
+use acl::Resource::{Topic, TransactionalId};
+use broker::handlers::apis::Api;
+use broker::handlers::exchange::Exchange;
+use broker::handlers::fan_out::fan_out;
+use broker_core::topics::TRANSACTIONS_TOPIC;
+use network::{RequestError, descriptor};
+use protocol::{
+    DecodeError, DescribeTransactionsRequest, DescribeTransactionsResponse, RequestFrame,
+};
+use txn::{Request, Response};
+
+use crate::transactions::route_to;
+
+pub(crate) const API: Api = Api {
+    descriptor: descriptor!(
+        DescribeTransactionsRequest, Coordinator, Query,
+        [Describe on TransactionalId, Describe on Topic], error_response
+    )
+    .with_large_response(),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: DescribeTransactionsRequest = frame.body()?;
+    let (allowed, denied): (Vec<_>, _) = request
+        .transactional_ids
+        .into_iter()
+        .partition(|id| exchange.access().allows(Describe, TransactionalId, id));
+    let partitions = exchange.cx.partition_count(TRANSACTIONS_TOPIC).max(1);
+    let parts: Vec<_> = group::by_partition(&allowed, partitions)
+        .into_iter()
+        .map(|(index, ids)| ((), route_to(exchange, index, Request::Describe(ids))))
+        .chain([((), Err(Request::Describe(denied).error_response(TransactionalId.error())))])
+        .collect();
+    fan_out(exchange, parts, |exchange, outcomes| {
+        let (mut response, access) =
+            (response(outcomes.map(|((), it)| it)), exchange.access().quiet());
+        for state in &mut response.transaction_states {
+            state.topics.retain(|it| access.allows(Describe, Topic, &it.topic));
+        }
+        exchange.respond::<DescribeTransactionsRequest>(&response);
+    });
+    Ok(())
+}
+
+fn response(parts: impl IntoIterator<Item = Response>) -> DescribeTransactionsResponse {
+    let states = parts.into_iter().flat_map(|part| match part {
+        Response::Describe(states) => states,
+        other => base::unexpected(&other),
+    });
+    DescribeTransactionsResponse { transaction_states: states.collect(), ..Default::default() }
+}
+
+fn error_response(
+    request: DescribeTransactionsRequest,
+    error: &RequestError,
+) -> DescribeTransactionsResponse {
+    response([Request::Describe(request.transactional_ids).error_response(error.code)])
+}

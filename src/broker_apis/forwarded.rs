@@ -1,0 +1,35 @@
+//! Forwarding to the active controller, through this node's quorum shard.
+
+use broker::handlers::exchange::Exchange;
+use bytes::Bytes;
+use intercom::{QuorumReply, QuorumRequest, Reply, Request};
+use network::PeerResponse;
+use protocol::{DecodeError, RequestFrame};
+
+/// Forwards the request and its response without decoding either.
+pub(crate) fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request = QuorumRequest::Api(frame.clone(), exchange.caller());
+    exchange.send_to_quorum(request, |exchange, reply| exchange.respond_encoded(frame_of(reply)));
+    Ok(())
+}
+
+/// Forwards a part of a request. [`response`] decodes the reply.
+pub(crate) fn send(exchange: &mut Exchange<'_>, part: RequestFrame) {
+    let request = QuorumRequest::Api(part, exchange.caller());
+    exchange.send(exchange.cx.setup.quorum, Request::Quorum(Box::new(request)));
+}
+
+/// The controller's response, or the reason to close the connection.
+pub(crate) fn response<R: protocol::Request>(
+    reply: Reply,
+    version: i16,
+) -> Result<R::Response, String> {
+    let Reply::Quorum(reply) = reply else { base::unexpected(&reply) };
+    let response = PeerResponse::of_frame(R::API_KEY, version, &frame_of(*reply)?);
+    response.and_then(|response| response.decode::<R>()).map_err(|error| error.to_string())
+}
+
+fn frame_of(reply: QuorumReply) -> Result<Bytes, String> {
+    let QuorumReply::Api(response) = reply else { base::unexpected(&reply) };
+    response
+}

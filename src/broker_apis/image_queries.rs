@@ -1,0 +1,64 @@
+//! APIs that only read the metadata image.
+
+use broker::handlers::apis::Api;
+use broker::handlers::exchange::Exchange;
+use broker::handlers::stages::next_stage;
+use metadata::Image;
+use network::{ErrorCodes, RequestError, descriptor};
+use protocol::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
+use protocol::{
+    DecodeError, DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest as ScramRequest,
+    DescribeUserScramCredentialsResponse as ScramResponse, ListConfigResourcesRequest,
+    RequestFrame,
+};
+
+pub(crate) const CLIENT_QUOTAS: Api = Api {
+    descriptor: descriptor!(
+        DescribeClientQuotasRequest, Local, Controller, [DescribeConfigs on Cluster]
+    ),
+    handle: describe_client_quotas,
+};
+
+pub(crate) const SCRAM_CREDENTIALS: Api = Api {
+    descriptor: descriptor!(ScramRequest, Local, Controller, [Describe on Cluster], scram_error),
+    handle: |exchange, frame| query(exchange, frame, Image::describe_scram_credentials),
+};
+
+pub(crate) const CONFIG_RESOURCES: Api = Api {
+    descriptor: descriptor!(
+        ListConfigResourcesRequest, Local, Controller, [DescribeConfigs on Cluster]
+    ),
+    handle: |exchange, frame| {
+        query(exchange, frame, |image, request| image.list_config_resources(request, frame.version))
+    },
+};
+
+fn describe_client_quotas(
+    exchange: &mut Exchange<'_>,
+    frame: &RequestFrame,
+) -> Result<(), DecodeError> {
+    let image = exchange.cx.image.expect("there is an image before there are connections");
+    let response = image.describe_client_quotas(&frame.body()?);
+    let entries = response.entries.as_ref().map_or(0, Vec::len);
+    let respond = move |it: &mut Exchange<'_>| it.respond::<DescribeClientQuotasRequest>(&response);
+    next_stage(exchange, entries, Box::new(respond));
+    Ok(())
+}
+
+fn query<R: ErrorCodes>(
+    exchange: &mut Exchange<'_>,
+    frame: &RequestFrame,
+    response: impl FnOnce(&Image, &R) -> R::Response,
+) -> Result<(), DecodeError> {
+    let image = exchange.cx.image.expect("there is an image before there are connections");
+    exchange.respond::<R>(&response(image, &frame.body()?));
+    Ok(())
+}
+
+fn scram_error(request: ScramRequest, error: &RequestError) -> ScramResponse {
+    let error_code = error.code;
+    let results = request.users.into_iter().flatten().map(|user| {
+        DescribeUserScramCredentialsResult { user: user.name, error_code, ..Default::default() }
+    });
+    ScramResponse { error_code, results: results.collect(), ..Default::default() }
+}

@@ -1,0 +1,119 @@
+//! ListOffsets: each partition's owner searches its log.
+
+use acl::Operation::{ClusterAction, Describe};
+use acl::Resource::Topic;
+use base::{LeaderEpoch, PartitionIndex};
+use broker::handlers::apis::Api;
+use broker::handlers::exchange::Exchange;
+use broker::handlers::fan_out::fan_out_topics;
+use intercom::{FoundOffset, ListOffset};
+use network::{RequestError, descriptor};
+use protocol::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use protocol::{DecodeError, ErrorCode, ListOffsetsRequest, ListOffsetsResponse, RequestFrame};
+
+/// `isolation_level` of a consumer that reads only what was committed.
+const READ_COMMITTED: i8 = 1;
+
+/// The lowest special timestamp that each version knows, from the newest version down
+/// (KIP-734, KIP-405, KIP-1005, KIP-1023).
+const LOWEST_TIMESTAMP: [(i16, i64); 5] = [(11, -6), (9, -5), (8, -4), (7, -3), (0, -2)];
+
+/// The first version whose response has the leader epoch (KIP-320).
+const LEADER_EPOCH_FIRST_VERSION: i16 = 4;
+/// The first version whose clients know `OFFSET_NOT_AVAILABLE` (KIP-207).
+const NOT_AVAILABLE_FIRST_VERSION: i16 = 5;
+
+pub(crate) const API: Api = Api {
+    descriptor: descriptor!(
+        ListOffsetsRequest, Partitions, Query,
+        [Describe on Topic, ClusterAction on Cluster], error_response
+    )
+    .used_by_nodes(),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: ListOffsetsRequest = frame.body()?;
+    let version = frame.version;
+    let read_committed = request.isolation_level == READ_COMMITTED;
+    let is_follower = request.replica_id >= 0;
+    let is_broker = is_follower && exchange.access().quiet().allows_cluster(ClusterAction);
+    let topics = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
+    fan_out_topics(
+        exchange,
+        topics,
+        |exchange, topic, partition| {
+            let known = match is_broker || exchange.access().allows(Describe, Topic, topic) {
+                true => is_known(partition.timestamp, version),
+                false => Err(Topic.error()),
+            };
+            let index = PartitionIndex(partition.partition_index);
+            let route = known.and_then(|()| exchange.cx.locate(topic, index));
+            let part = route.map(|(key, owner)| {
+                let leader_epoch = LeaderEpoch(partition.current_leader_epoch);
+                let timestamp = partition.timestamp;
+                let part = ListOffset { leader_epoch, timestamp, read_committed, is_follower };
+                (owner, (key, part))
+            });
+            (partition.partition_index, part.map_err(Err))
+        },
+        move |exchange, outcomes| {
+            let topics = outcomes.into_topics(
+                |index, found| row(version, index, found),
+                |name, partitions| ListOffsetsTopicResponse {
+                    name,
+                    partitions,
+                    ..Default::default()
+                },
+            );
+            let response = ListOffsetsResponse { topics, ..Default::default() };
+            exchange.respond::<ListOffsetsRequest>(&response);
+        },
+    );
+    Ok(())
+}
+
+fn row(
+    version: i16,
+    partition_index: i32,
+    result: Result<FoundOffset, ErrorCode>,
+) -> ListOffsetsPartitionResponse {
+    let found = result.unwrap_or(FoundOffset::NONE);
+    let is_unknown = version < NOT_AVAILABLE_FIRST_VERSION;
+    let mut row = ListOffsetsPartitionResponse {
+        partition_index,
+        error_code: match result.err().unwrap_or(ErrorCode::NONE) {
+            ErrorCode::OFFSET_NOT_AVAILABLE if is_unknown => ErrorCode::LEADER_NOT_AVAILABLE,
+            error => error,
+        },
+        offset: found.offset.0,
+        timestamp: found.timestamp,
+        ..Default::default()
+    };
+    if version >= LEADER_EPOCH_FIRST_VERSION {
+        row.leader_epoch = found.leader_epoch.0;
+    }
+    row
+}
+
+/// Whether the version of the request knows the timestamp.
+fn is_known(timestamp: i64, version: i16) -> Result<(), ErrorCode> {
+    let lowest = LOWEST_TIMESTAMP.iter().find(|(first, _)| version >= *first);
+    let lowest = lowest.map_or(-2, |(_, lowest)| *lowest);
+    if timestamp >= lowest { Ok(()) } else { Err(ErrorCode::UNSUPPORTED_VERSION) }
+}
+
+fn error_response(request: ListOffsetsRequest, error: &RequestError) -> ListOffsetsResponse {
+    let topics = request.topics.into_iter().map(|topic| {
+        let rows = topic
+            .partitions
+            .iter()
+            .map(|it| row(error.version, it.partition_index, Err(error.code)));
+        ListOffsetsTopicResponse {
+            name: topic.name,
+            partitions: rows.collect(),
+            ..Default::default()
+        }
+    });
+    ListOffsetsResponse { topics: topics.collect(), ..Default::default() }
+}

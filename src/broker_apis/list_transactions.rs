@@ -1,0 +1,61 @@
+//! ListTransactions: the transactional ids that this broker coordinates (KIP-664).
+
+use acl::Operation::Describe;
+use acl::Resource::TransactionalId;
+use broker::handlers::apis::Api;
+use broker::handlers::exchange::Exchange;
+use broker::handlers::fan_out::fan_out;
+use broker_core::topics::TRANSACTIONS_TOPIC;
+use network::descriptor;
+use protocol::{
+    DecodeError, ErrorCode, ListTransactionsRequest, ListTransactionsResponse, RequestFrame,
+};
+use txn::{ListFilter, Request, Response};
+
+use crate::transactions::route_to;
+
+pub(crate) const API: Api = Api {
+    descriptor: descriptor!(
+        ListTransactionsRequest, Coordinator, Query, [Describe on TransactionalId]
+    )
+    .with_large_response(),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: ListTransactionsRequest = frame.body()?;
+    let filter = match ListFilter::new(&request) {
+        Ok(filter) => filter,
+        Err(code) => {
+            exchange.fail(frame, code, None);
+            return Ok(());
+        }
+    };
+    let unknown_state_filters = txn::unknown_states(&request);
+    let parts: Vec<_> = exchange
+        .cx
+        .led_partitions(TRANSACTIONS_TOPIC)
+        .map(|index| ((), route_to(exchange, index.0, Request::List(filter.clone()))))
+        .collect();
+    fan_out(exchange, parts, |exchange, outcomes| {
+        let mut response = ListTransactionsResponse { unknown_state_filters, ..Default::default() };
+        for ((), outcome) in outcomes {
+            match outcome {
+                Response::List(Ok(states)) => response.transaction_states.extend(states),
+                Response::List(Err(_)) => {
+                    // The only code on which clients retry a listing.
+                    let error_code = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
+                    response = ListTransactionsResponse { error_code, ..Default::default() };
+                    break;
+                }
+                other => base::unexpected(&other),
+            }
+        }
+        let access = exchange.access().quiet();
+        response
+            .transaction_states
+            .retain(|it| access.allows(Describe, TransactionalId, &it.transactional_id));
+        exchange.respond::<ListTransactionsRequest>(&response);
+    });
+    Ok(())
+}

@@ -1,0 +1,80 @@
+//! The topic permissions of the APIs that commit, delete and fetch a group's offsets.
+
+use acl::Operation::{Describe, Read};
+use acl::Resource::Topic;
+use broker::handlers::exchange::Exchange;
+use protocol::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
+use protocol::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
+use protocol::offset_fetch_response::{OffsetFetchResponseGroup, OffsetFetchResponsePartitions};
+use protocol::{OffsetCommitRequest, OffsetDeleteRequest};
+
+/// Removes the topics that the client may not read, and returns their results.
+pub(crate) fn take_denied_commits(
+    exchange: &Exchange<'_>,
+    request: &mut OffsetCommitRequest,
+) -> Vec<OffsetCommitResponseTopic> {
+    let mut denied = Vec::new();
+    request.topics.retain(|topic| {
+        let Err(error_code) = exchange.check_topic(Read, &topic.name, topic.topic_id) else {
+            return true;
+        };
+        let partitions = topic.partitions.iter().map(|it| OffsetCommitResponsePartition {
+            partition_index: it.partition_index,
+            error_code,
+            ..Default::default()
+        });
+        denied.push(OffsetCommitResponseTopic {
+            name: topic.name.clone(),
+            topic_id: topic.topic_id,
+            partitions: partitions.collect(),
+            ..Default::default()
+        });
+        false
+    });
+    denied
+}
+
+/// [`take_denied_commits`] for OffsetDelete.
+pub(crate) fn take_denied_deletions(
+    exchange: &Exchange<'_>,
+    request: &mut OffsetDeleteRequest,
+) -> Vec<OffsetDeleteResponseTopic> {
+    let access = exchange.access();
+    let denied = request.topics.extract_if(.., |topic| !access.allows(Read, Topic, &topic.name));
+    let results = denied.map(|topic| {
+        let partitions = topic.partitions.iter().map(|it| OffsetDeleteResponsePartition {
+            partition_index: it.partition_index,
+            error_code: Topic.error(),
+            ..Default::default()
+        });
+        let partitions = partitions.collect();
+        OffsetDeleteResponseTopic { name: topic.name, partitions, ..Default::default() }
+    });
+    results.collect()
+}
+
+/// Hides the offsets of topics that the client may not describe. Topics that the request named get
+/// an error; a request for all offsets omits them.
+pub(crate) fn hide_denied_offsets(
+    exchange: &Exchange<'_>,
+    group: &mut OffsetFetchResponseGroup,
+    names_topics: bool,
+) {
+    if !names_topics {
+        let access = exchange.access().quiet();
+        return group.topics.retain(|topic| access.allows(Describe, Topic, &topic.name));
+    }
+    for topic in &mut group.topics {
+        let Err(error_code) = exchange.check_topic(Describe, &topic.name, topic.topic_id) else {
+            continue;
+        };
+        for partition in &mut topic.partitions {
+            *partition = OffsetFetchResponsePartitions {
+                partition_index: partition.partition_index,
+                committed_offset: -1,
+                error_code,
+                ..Default::default()
+            };
+        }
+    }
+}

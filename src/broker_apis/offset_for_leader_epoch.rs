@@ -1,0 +1,77 @@
+//! OffsetForLeaderEpoch: where an epoch ends in a partition's log (KIP-320).
+
+use acl::Operation::{ClusterAction, Describe};
+use acl::Resource::Topic;
+use base::{LeaderEpoch, PartitionIndex};
+use broker::handlers::apis::Api;
+use broker::handlers::exchange::Exchange;
+use broker::handlers::fan_out::fan_out_topics;
+use intercom::{EpochEnd, FindEpochEnd};
+use network::{RequestError, descriptor};
+use protocol::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
+use protocol::{
+    DecodeError, ErrorCode, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, RequestFrame,
+};
+
+pub(crate) const API: Api = Api {
+    descriptor: descriptor!(
+        OffsetForLeaderEpochRequest, Partitions, Query,
+        [Describe on Topic, ClusterAction on Cluster], error_response
+    )
+    .used_by_nodes(),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: OffsetForLeaderEpochRequest = frame.body()?;
+    let is_broker = exchange.access().quiet().allows_cluster(ClusterAction);
+    let topics = request.topics.into_iter().map(|topic| (topic.topic, topic.partitions));
+    fan_out_topics(
+        exchange,
+        topics,
+        |exchange, topic, requested| {
+            let route = match is_broker || exchange.access().allows(Describe, Topic, topic) {
+                true => exchange.cx.locate(topic, PartitionIndex(requested.partition)),
+                false => Err(Topic.error()),
+            };
+            let current_epoch = LeaderEpoch(requested.current_leader_epoch);
+            let epoch = LeaderEpoch(requested.leader_epoch);
+            let part =
+                route.map(|(key, owner)| (owner, (key, FindEpochEnd { current_epoch, epoch })));
+            (requested.partition, part.map_err(Err))
+        },
+        |exchange, outcomes| {
+            let topics = outcomes.into_topics(row, |topic, partitions| {
+                OffsetForLeaderTopicResult { topic, partitions, ..Default::default() }
+            });
+            let response = OffsetForLeaderEpochResponse { topics, ..Default::default() };
+            exchange.respond::<OffsetForLeaderEpochRequest>(&response);
+        },
+    );
+    Ok(())
+}
+
+fn row(partition: i32, result: Result<EpochEnd, ErrorCode>) -> EpochEndOffset {
+    EpochEndOffset {
+        partition,
+        error_code: result.err().unwrap_or(ErrorCode::NONE),
+        leader_epoch: result.map_or(-1, |end| end.epoch.0),
+        end_offset: result.map_or(-1, |end| end.end_offset.0),
+        ..Default::default()
+    }
+}
+
+fn error_response(
+    request: OffsetForLeaderEpochRequest,
+    error: &RequestError,
+) -> OffsetForLeaderEpochResponse {
+    let topics = request.topics.into_iter().map(|topic| {
+        let rows = topic.partitions.iter().map(|it| row(it.partition, Err(error.code)));
+        OffsetForLeaderTopicResult {
+            topic: topic.topic,
+            partitions: rows.collect(),
+            ..Default::default()
+        }
+    });
+    OffsetForLeaderEpochResponse { topics: topics.collect(), ..Default::default() }
+}

@@ -1,0 +1,86 @@
+//! The share coordinator's APIs, which other brokers call: InitializeShareGroupState,
+//! ReadShareGroupState, WriteShareGroupState, DeleteShareGroupState and ReadShareGroupStateSummary.
+
+use std::vec::IntoIter;
+
+use base::{PartitionIndex, TopicId};
+use broker::handlers::apis::Api;
+use broker::handlers::exchange::Exchange;
+use broker::handlers::fan_out::{Route, fan_out};
+use broker::handlers::stages::next_stage;
+use broker_services::share::state_partition;
+use intercom::CoordinatorRequest;
+use network::{ErrorCodes, RequestError, descriptor};
+use protocol::{
+    DecodeError, DeleteShareGroupStateRequest, ErrorCode, InitializeShareGroupStateRequest,
+    ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, RequestFrame,
+    WriteShareGroupStateRequest,
+};
+use share_state::{Request, Response, SHARE_STATE_TOPIC, StateApi};
+
+/// A slice waits for the commit of the previous one, so it is larger than most requests.
+const OPERATIONS_PER_SLICE: usize = 2_048;
+
+type Rows = Vec<((TopicId, PartitionIndex), Response)>;
+
+macro_rules! api {
+    ($request:ty) => {
+        Api {
+            descriptor: descriptor!(
+                $request, Coordinator, ShareState, [ClusterAction on Cluster], error_response
+            ),
+            handle: handle::<$request>,
+        }
+    };
+}
+
+pub(crate) const INITIALIZE: Api = api!(InitializeShareGroupStateRequest);
+pub(crate) const READ: Api = api!(ReadShareGroupStateRequest);
+pub(crate) const WRITE: Api = api!(WriteShareGroupStateRequest);
+pub(crate) const DELETE: Api = api!(DeleteShareGroupStateRequest);
+pub(crate) const SUMMARY: Api = api!(ReadShareGroupStateSummaryRequest);
+
+fn handle<R: StateApi + ErrorCodes>(
+    exchange: &mut Exchange<'_>,
+    frame: &RequestFrame,
+) -> Result<(), DecodeError> {
+    let request: R = frame.body()?;
+    let operations = if request.is_incomplete() { Vec::new() } else { request.into_operations() };
+    let respond = |exchange: &mut Exchange<'_>, rows| exchange.respond::<R>(&R::from_rows(rows));
+    run_slice(exchange, operations.into_iter(), Vec::new(), respond);
+    Ok(())
+}
+
+fn run_slice(
+    exchange: &mut Exchange<'_>,
+    mut operations: IntoIter<Request>,
+    mut rows: Rows,
+    respond: fn(&mut Exchange<'_>, Rows),
+) {
+    let part = |it: Request| ((it.key.topic, it.key.partition), route(exchange, it));
+    let parts: Vec<_> = operations.by_ref().take(OPERATIONS_PER_SLICE).map(part).collect();
+    fan_out(exchange, parts, move |exchange, outcomes| {
+        rows.extend(outcomes);
+        next_stage(
+            exchange,
+            rows.len(),
+            Box::new(move |exchange| match operations.len() {
+                0 => respond(exchange, rows),
+                _ => run_slice(exchange, operations, rows, respond),
+            }),
+        );
+    });
+}
+
+fn route(exchange: &Exchange<'_>, request: Request) -> Route<CoordinatorRequest<Request>> {
+    let index = state_partition(&exchange.cx, &request.key);
+    match index.map(|index| exchange.cx.locate(SHARE_STATE_TOPIC, index)) {
+        Some(Ok((key, owner))) => Ok((owner, CoordinatorRequest { key, request })),
+        _ => Err(Err(ErrorCode::NOT_COORDINATOR.into())),
+    }
+}
+
+fn error_response<R: StateApi>(request: R, error: &RequestError) -> R::Response {
+    let row = |it: Request| ((it.key.topic, it.key.partition), Err(error.code.into()));
+    R::from_rows(request.into_operations().into_iter().map(row).collect())
+}

@@ -1,0 +1,153 @@
+//! Serves a request that is a long list of independent entries as a series of short lists.
+//!
+//! A handler routes, answers and encodes one slice at a time, in separate turns. Only the encoded
+//! results are kept. The response must end with the array of these results.
+
+use std::vec::IntoIter;
+
+use api::Part;
+use broker::handlers::exchange::{Continuation, Exchange};
+use broker::handlers::stages::TURN_PAUSE;
+use bytes::Bytes;
+use network::{ErrorCodes, RequestContext};
+use protocol::{EncodeError, Encoded, Reader, Writer, encode_response};
+
+/// The usual length of a slice.
+pub(crate) const ENTRIES_PER_SLICE: usize = 256;
+const LENGTH_PREFIX_BYTES: usize = size_of::<i32>();
+
+/// Handles a slice. It ends with [`Slices::respond`], at once or after a fan-out.
+type Handle<T, S> = fn(&mut Exchange<'_>, Vec<T>, Box<Slices<T, S>>);
+
+/// The rest of a request whose entries are `T`.
+pub(crate) struct Slices<T, S> {
+    /// What the handler keeps between slices.
+    pub(crate) state: S,
+    handle: Handle<T, S>,
+    remaining: IntoIter<T>,
+    slice_len: usize,
+    results: Results,
+}
+
+impl<T: 'static, S: 'static> Slices<T, S> {
+    pub(crate) fn start(
+        exchange: &mut Exchange<'_>,
+        entries: Vec<T>,
+        slice_len: usize,
+        state: S,
+        handle: Handle<T, S>,
+    ) {
+        let (remaining, results) = (entries.into_iter(), Results::default());
+        Box::new(Self { state, handle, remaining, slice_len, results }).handle_next(exchange);
+    }
+
+    /// Takes the response to the current slice, and sends all results after the last.
+    pub(crate) fn respond<R: ErrorCodes<Response: Default>>(
+        self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        response: &R::Response,
+    ) {
+        if self.remaining.len() == 0 && self.results.encoded.is_empty() {
+            return exchange.respond::<R>(response);
+        }
+        exchange.count_errors::<R>(response);
+        let RequestContext { correlation_id, version, .. } = *exchange.request();
+        let encode = |it: &R::Response| encode_response::<R>(correlation_id, version, it);
+        let empty = self.results.frame.is_none().then(|| encode(&R::Response::default()));
+        self.add(exchange, (empty, encode(response)));
+    }
+
+    fn add(mut self: Box<Self>, exchange: &mut Exchange<'_>, frames: Frames) {
+        if self.results.add(exchange, frames, self.remaining.len() == 0) {
+            exchange.wait(self);
+        }
+    }
+
+    fn handle_next(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
+        let slice = self.remaining.by_ref().take(self.slice_len).collect();
+        (self.handle)(exchange, slice, self);
+    }
+}
+
+impl<T: 'static, S: 'static> Continuation for Slices<T, S> {
+    fn on_timeout(self: Box<Self>, exchange: &mut Exchange<'_>) {
+        self.handle_next(exchange);
+    }
+}
+
+/// For the first slice a response without results, and the response with those of the slice.
+type Frames = (Option<Result<Encoded, EncodeError>>, Result<Encoded, EncodeError>);
+
+/// The array of results, without its length.
+#[derive(Default)]
+struct Results {
+    count: usize,
+    encoded: Vec<Bytes>,
+    frame: Option<EmptyFrame>,
+}
+
+impl Results {
+    /// Returns whether the request waits for its next slice. Otherwise it has ended.
+    fn add(&mut self, exchange: &mut Exchange<'_>, frames: Frames, is_last: bool) -> bool {
+        let RequestContext { api, version, .. } = *exchange.request();
+        match (frames.0.transpose(), frames.1) {
+            (Ok(empty), Ok(slice)) => {
+                if let Some(empty) = empty {
+                    let is_flexible = api.key.is_flexible(version);
+                    self.frame = Some(EmptyFrame::new(&empty.into_bytes(), is_flexible));
+                }
+                self.push(&slice.into_bytes());
+            }
+            (Err(error), _) | (_, Err(error)) => {
+                exchange.close(Some(&error.to_string()));
+                return false;
+            }
+        }
+        if !is_last {
+            exchange.set_timer(exchange.cx.now.mono + TURN_PAUSE);
+        } else if let Some(parts) = std::mem::take(self).into_parts() {
+            exchange.respond_in_parts(parts.into_iter().map(Part::Bytes).collect());
+        } else {
+            exchange.close(Some(&format!("the {} response exceeds the frame size", api.key)));
+        }
+        !is_last
+    }
+
+    fn push(&mut self, frame: &Bytes) {
+        let empty = self.frame.as_ref().expect("the first slice sets it");
+        let mut array = Reader::new(frame.slice(empty.head.len()..frame.len() - empty.tail.len()));
+        self.count += array.array(empty.is_flexible, "Results").expect("it was just encoded");
+        self.encoded.push(array.rest());
+    }
+
+    fn into_parts(self) -> Option<Vec<Bytes>> {
+        let EmptyFrame { head, tail, is_flexible } = self.frame?;
+        let mut start = Writer::with_capacity(head.len());
+        start.put(&head[LENGTH_PREFIX_BYTES..]);
+        start.array(self.count, is_flexible, "Results");
+        let start = start.into_bytes().ok()?;
+        let bytes: usize = self.encoded.iter().map(Bytes::len).sum();
+        let length = i32::try_from(start.len() + bytes + tail.len()).ok()?;
+        // The server writes the throttle time into the first part.
+        let first = Bytes::from([&length.to_be_bytes()[..], &start].concat());
+        let parts = [first].into_iter().chain(self.encoded).chain([tail]);
+        Some(parts.filter(|part| !part.is_empty()).collect())
+    }
+}
+
+/// What precedes and follows the array in a frame.
+struct EmptyFrame {
+    head: Bytes,
+    tail: Bytes,
+    is_flexible: bool,
+}
+
+impl EmptyFrame {
+    fn new(frame: &Bytes, is_flexible: bool) -> Self {
+        let mut array = Writer::counting();
+        array.array(0, is_flexible, "Results");
+        // A flexible version ends with the number of its tagged fields.
+        let end = frame.len() - usize::from(is_flexible);
+        Self { head: frame.slice(..end - array.len()), tail: frame.slice(end..), is_flexible }
+    }
+}

@@ -1,0 +1,108 @@
+//! TxnOffsetCommit. The group coordinator handles it as an offset commit with a transaction.
+
+use acl::Operation::{Read, Write};
+use acl::Resource::{Group, TransactionalId};
+use base::{ProducerEpoch, ProducerId};
+use broker::handlers::apis::Api;
+use broker::handlers::exchange::Exchange;
+use group::{GroupReply, GroupRequest, OffsetTransaction};
+use network::descriptor;
+use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use protocol::offset_commit_response::OffsetCommitResponseTopic;
+use protocol::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use protocol::{
+    DecodeError, ErrorCode, OffsetCommitRequest, RequestFrame, TxnOffsetCommitRequest,
+    TxnOffsetCommitResponse,
+};
+
+use crate::groups::{error_reply, route_group, send_to_coordinators};
+use crate::offset_access::take_denied_commits;
+
+pub(crate) const API: Api = Api {
+    descriptor: descriptor!(
+        TxnOffsetCommitRequest, Coordinator, Group,
+        [Write on TransactionalId, Read on Group, Read on Topic],
+        |request, error| {
+            let (commit, _) = split(request);
+            response(error.version, error_reply(GroupRequest::Commit(commit), error), Vec::new())
+        }
+    ),
+    handle,
+};
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    let request: TxnOffsetCommitRequest = frame.body()?;
+    if exchange.denies(frame, Write, TransactionalId, &request.transactional_id)
+        || exchange.denies(frame, Read, Group, &request.group_id)
+    {
+        return Ok(());
+    }
+    let group = request.group_id.clone();
+    let (mut commit, transaction) = split(request);
+    let denied = take_denied_commits(exchange, &mut commit);
+    let part = route_group(exchange, frame, &group, GroupRequest::TxnCommit(commit, transaction));
+    send_to_coordinators::<TxnOffsetCommitRequest>(exchange, [part], |version, replies| {
+        response(version, replies.next().expect("each part has a reply"), denied)
+    });
+    Ok(())
+}
+
+fn split(request: TxnOffsetCommitRequest) -> (OffsetCommitRequest, Box<OffsetTransaction>) {
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.into_iter().map(|it| OffsetCommitRequestPartition {
+            partition_index: it.partition_index,
+            committed_offset: it.committed_offset,
+            committed_leader_epoch: it.committed_leader_epoch,
+            committed_metadata: it.committed_metadata,
+            ..Default::default()
+        });
+        let (name, topic_id, partitions) = (topic.name, topic.topic_id, partitions.collect());
+        OffsetCommitRequestTopic { name, topic_id, partitions, ..Default::default() }
+    });
+    let commit = OffsetCommitRequest {
+        group_id: request.group_id,
+        generation_id_or_member_epoch: request.generation_id_or_member_epoch,
+        member_id: request.member_id,
+        group_instance_id: request.group_instance_id,
+        topics: topics.collect(),
+        ..Default::default()
+    };
+    let transaction = OffsetTransaction {
+        transactional_id: request.transactional_id,
+        producer_id: ProducerId(request.producer_id),
+        producer_epoch: ProducerEpoch(request.producer_epoch),
+        // The coordinator's shard replaces this with the result of the verification.
+        verification: Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+    };
+    (commit, Box::new(transaction))
+}
+
+fn response(
+    version: i16,
+    reply: GroupReply,
+    denied: Vec<OffsetCommitResponseTopic>,
+) -> TxnOffsetCommitResponse {
+    let GroupReply::Commit(commit) = reply else { base::unexpected(&reply) };
+    let topics = denied.into_iter().chain(commit.topics).map(|topic| {
+        let partitions = topic.partitions.iter().map(|it| TxnOffsetCommitResponsePartition {
+            partition_index: it.partition_index,
+            error_code: error_for_version(it.error_code, version),
+            ..Default::default()
+        });
+        let (name, topic_id, partitions) = (topic.name, topic.topic_id, partitions.collect());
+        TxnOffsetCommitResponseTopic { name, topic_id, partitions, ..Default::default() }
+    });
+    TxnOffsetCommitResponse { topics: topics.collect(), ..Default::default() }
+}
+
+/// Replaces the codes that clients of this version do not expect.
+fn error_for_version(error: ErrorCode, version: i16) -> ErrorCode {
+    match (error, version) {
+        (ErrorCode::PRODUCER_FENCED, _) => ErrorCode::INVALID_PRODUCER_EPOCH,
+        (ErrorCode::TRANSACTION_ABORTABLE, ..4) => ErrorCode::INVALID_TXN_STATE,
+        (ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, ..2) => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        _ => error,
+    }
+}

@@ -1,0 +1,87 @@
+//! WriteTxnMarkers: each partition's owner appends a commit or abort marker and replicates it.
+
+use base::{PartitionIndex, ProducerEpoch, ProducerId, SortedMap};
+use broker::handlers::apis::Api;
+use broker::handlers::exchange::Exchange;
+use broker::handlers::fan_out::fan_out_topics;
+use intercom::WriteMarker;
+use network::{RequestError, descriptor};
+use protocol::write_txn_markers_response::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+};
+use protocol::{
+    DecodeError, ErrorCode, RequestFrame, Str, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+
+pub(crate) const API: Api = Api {
+    descriptor: descriptor!(
+        WriteTxnMarkersRequest, Partitions, Marker,
+        [Alter on Cluster, ClusterAction on Cluster], error_response
+    ),
+    handle,
+};
+
+/// A marker and a topic, with one `T` for each partition.
+type Topic<T> = ((WriteMarker, Str), Vec<T>);
+
+fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
+    fan_out_topics(
+        exchange,
+        topics(frame.body()?),
+        |exchange, (marker, topic), index| {
+            let route = exchange.cx.locate(topic, PartitionIndex(index));
+            // Kafka's code for any partition without a local replica.
+            let route = route.map_err(|_| Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+            (index, route.map(|(key, owner)| (owner, (key, *marker))))
+        },
+        |exchange, outcomes| {
+            let topics = outcomes.into_topics(row, |topic, rows| (topic, rows));
+            exchange.respond::<WriteTxnMarkersRequest>(&response(topics));
+        },
+    );
+    Ok(())
+}
+
+fn topics(request: WriteTxnMarkersRequest) -> impl Iterator<Item = Topic<i32>> {
+    request.markers.into_iter().flat_map(|entry| {
+        let marker = WriteMarker {
+            producer_id: ProducerId(entry.producer_id),
+            producer_epoch: ProducerEpoch(entry.producer_epoch),
+            coordinator_epoch: entry.coordinator_epoch,
+            is_commit: entry.transaction_result,
+            transaction_version: entry.transaction_version,
+        };
+        entry.topics.into_iter().map(move |topic| ((marker, topic.name), topic.partition_indexes))
+    })
+}
+
+fn row(partition_index: i32, result: Result<(), ErrorCode>) -> WritableTxnMarkerPartitionResult {
+    let error_code = result.err().unwrap_or(ErrorCode::NONE);
+    WritableTxnMarkerPartitionResult { partition_index, error_code, ..Default::default() }
+}
+
+/// Coordinators look results up by producer id, so the markers of one producer share an entry.
+fn response(
+    topics: impl IntoIterator<Item = Topic<WritableTxnMarkerPartitionResult>>,
+) -> WriteTxnMarkersResponse {
+    let mut by_producer: SortedMap<i64, Vec<_>> = SortedMap::new();
+    for ((marker, name), partitions) in topics {
+        let topic = WritableTxnMarkerTopicResult { name, partitions, ..Default::default() };
+        by_producer.entry(marker.producer_id.0).or_default().push(topic);
+    }
+    let markers = by_producer.into_iter().map(|(producer_id, topics)| WritableTxnMarkerResult {
+        producer_id,
+        topics,
+        ..Default::default()
+    });
+    WriteTxnMarkersResponse { markers: markers.collect(), ..Default::default() }
+}
+
+fn error_response(
+    request: WriteTxnMarkersRequest,
+    error: &RequestError,
+) -> WriteTxnMarkersResponse {
+    response(topics(request).map(|(topic, indexes)| {
+        (topic, indexes.into_iter().map(|index| row(index, Err(error.code))).collect())
+    }))
+}

@@ -1,0 +1,303 @@
+//! The shard's client for requests to other brokers.
+//!
+//! A broker processes the requests of a connection in order, so each [`Channel`] has its own
+//! connections and nothing queues behind another channel's long poll. A connection is opened on
+//! first use, to the inter-broker listener in the latest metadata.
+
+use std::collections::VecDeque;
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use api::{CloseReason, IoResult, SocketId};
+use base::{Duration, HostPort, Instant, NodeId, Random, Token};
+use bytes::Bytes;
+use network::{PeerError, PeerEvent, PeerRequest, PeerResponse, PeerSettings, Peers};
+use protocol::Str;
+
+use crate::context::Context;
+
+/// The purpose of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Channel {
+    /// Replica fetches and their offset lookups.
+    Fetcher,
+    /// WriteTxnMarkers.
+    Markers,
+    /// AddPartitionsToTxn, which may wait for markers.
+    Verification,
+    /// The five APIs of the share coordinator.
+    ShareState,
+    /// Produce requests to dead-letter topics.
+    DeadLetters,
+    /// ListOffsets, for the lag of share partitions.
+    EndOffsets,
+    /// Probes of a previous transaction coordinator.
+    Handover,
+    /// ListOffsets, for followers on a full disk.
+    LogStarts,
+}
+
+impl Channel {
+    const ALL: [Self; 8] = [
+        Self::Fetcher,
+        Self::Markers,
+        Self::Verification,
+        Self::ShareState,
+        Self::DeadLetters,
+        Self::EndOffsets,
+        Self::Handover,
+        Self::LogStarts,
+    ];
+
+    /// Connections per broker. A transaction request waits for replication; with several
+    /// connections, the next one need not wait for it.
+    fn connections_max(self) -> u8 {
+        match self {
+            Self::Fetcher | Self::EndOffsets | Self::Handover | Self::LogStarts => 1,
+            Self::Markers | Self::Verification | Self::DeadLetters => 4,
+            // A request has only one group.
+            Self::ShareState => 8,
+        }
+    }
+
+    /// The receiver recognises cluster traffic by this id.
+    fn client_id(self, node: NodeId) -> Str {
+        match self {
+            Self::Fetcher | Self::LogStarts => format!("broker-{node}-fetcher").into(),
+            Self::Markers | Self::Verification | Self::Handover => {
+                format!("broker-{node}-txn").into()
+            }
+            Self::ShareState => format!("broker-{node}-share").into(),
+            Self::DeadLetters => format!("broker-{node}-dlq").into(),
+            Self::EndOffsets => format!("share-lag-{node}").into(),
+        }
+    }
+}
+
+/// Identifies a request. Ids are never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RequestId(u64);
+
+/// The outcome of a request. Every request has exactly one, by its timeout at the latest.
+#[derive(Debug)]
+pub struct Completion {
+    pub id: RequestId,
+    pub broker: NodeId,
+    pub result: Result<PeerResponse, PeerError>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Connection {
+    channel: Channel,
+    broker: NodeId,
+    index: u8,
+}
+
+/// All outgoing connections of a data shard.
+#[derive(Debug)]
+pub struct InterBrokerClient {
+    peers: Peers<Connection, RequestId>,
+    client_ids: [Str; Channel::ALL.len()],
+    completions: [VecDeque<Completion>; Channel::ALL.len()],
+    next_id: u64,
+    is_closed: bool,
+}
+
+impl InterBrokerClient {
+    pub fn new(node: NodeId, random: Random) -> Self {
+        Self {
+            peers: Peers::new(Str::default(), PeerSettings::default(), random),
+            client_ids: Channel::ALL.map(|channel| channel.client_id(node)),
+            completions: Default::default(),
+            next_id: 0,
+            is_closed: false,
+        }
+    }
+
+    pub fn with_sasl(mut self, sasl: &sasl::NodeSasl) -> Self {
+        self.peers.set_sasl(sasl.inter_broker.clone());
+        self
+    }
+
+    /// Uses TLS if the inter-broker listener does.
+    pub fn with_tls(mut self, config: &config::BrokerConfig) -> Self {
+        self.peers.set_tls(config::outbound_tls(&config.inter_broker_listener));
+        self
+    }
+
+    /// Whether a request would be sent without queueing behind another.
+    pub fn has_idle_connection(&self, channel: Channel, broker: NodeId) -> bool {
+        self.idle_connection(channel, broker).is_some()
+    }
+
+    /// Sends a request in the highest version that both brokers support.
+    pub fn send<R: protocol::Request + Debug + 'static>(
+        &mut self,
+        cx: &mut Context<'_>,
+        channel: Channel,
+        broker: NodeId,
+        request: R,
+        timeout: Duration,
+    ) -> RequestId {
+        self.send_boxed(cx, channel, broker, PeerRequest::new(request), timeout)
+    }
+
+    /// [`Self::send`] for a request of any API.
+    pub fn send_boxed(
+        &mut self,
+        cx: &mut Context<'_>,
+        channel: Channel,
+        broker: NodeId,
+        request: PeerRequest,
+        timeout: Duration,
+    ) -> RequestId {
+        let first = Connection { channel, broker, index: 0 };
+        let connection = self.idle_connection(channel, broker).unwrap_or(first);
+        let (listener, _) = &cx.setup.config.inter_broker_listener;
+        let endpoint = cx.image.and_then(|image| image.broker(broker)?.endpoint(listener));
+        if let Some(endpoint) = endpoint.filter(|_| !self.is_closed) {
+            let address = HostPort::new(Arc::clone(&endpoint.host), endpoint.port);
+            self.peers.set_address(connection, address, cx.effects);
+            self.peers.set_client_id(connection, &self.client_ids[channel as usize]);
+        }
+        let id = RequestId(self.next_id);
+        self.next_id += 1;
+        self.peers.send(cx.now.mono, connection, (id, request), timeout, cx.effects);
+        id
+    }
+
+    /// The oldest completion of a channel. The channel's user drains these in every turn.
+    pub fn poll(&mut self, channel: Channel) -> Option<Completion> {
+        while let Some(event) = self.peers.next_event() {
+            let (Connection { channel, broker, .. }, id, result) = match event {
+                PeerEvent::Response { peer, token, response } => (peer, token, Ok(response)),
+                PeerEvent::Failed { peer, token, error } => (peer, token, Err(error)),
+                _ => continue,
+            };
+            self.completions[channel as usize].push_back(Completion { id, broker, result });
+        }
+        self.completions[channel as usize].pop_front()
+    }
+
+    /// Whether a completion may be waiting. A request can fail within [`Self::send`].
+    pub fn has_completions(&self) -> bool {
+        self.peers.has_events() || self.completions.iter().any(|queue| !queue.is_empty())
+    }
+
+    /// Closes a channel to one broker and fails its requests.
+    pub fn disconnect(&mut self, cx: &mut Context<'_>, channel: Channel, broker: NodeId) {
+        self.peers.retain(|it| (it.channel, it.broker) != (channel, broker), cx.effects);
+    }
+
+    /// Fails the coordinator requests to fenced brokers, so that they reach the new leaders without
+    /// waiting for a timeout.
+    pub fn on_metadata(&mut self, cx: &mut Context<'_>) {
+        let Some(image) = cx.image else { return };
+        let is_alive = |id| image.broker(id).is_some_and(|broker| !broker.fenced);
+        self.peers.retain(|it| it.channel == Channel::Fetcher || is_alive(it.broker), cx.effects);
+    }
+
+    /// Closes every connection and fails every request, including later ones.
+    pub fn close(&mut self, cx: &mut Context<'_>) {
+        self.is_closed = true;
+        self.peers.close(cx.effects);
+    }
+
+    /// Whether the socket is one of this client's connections.
+    pub fn owns(&self, socket: SocketId) -> bool {
+        self.peers.owns(socket)
+    }
+
+    pub fn on_connected(&mut self, cx: &mut Context<'_>, token: Token, result: IoResult<SocketId>) {
+        self.peers.on_connected(cx.now.mono, token, result, cx.effects);
+    }
+
+    pub fn on_received(&mut self, cx: &mut Context<'_>, socket: SocketId, bytes: Bytes) {
+        self.peers.on_received(cx.now.mono, socket, bytes, cx.effects);
+    }
+
+    pub fn on_closed(&mut self, cx: &mut Context<'_>, socket: SocketId, why: &CloseReason) {
+        self.peers.on_closed(cx.now.mono, socket, why, cx.effects);
+    }
+
+    pub fn next_timer(&self) -> Option<Instant> {
+        self.peers.next_timer()
+    }
+
+    pub fn on_time(&mut self, cx: &mut Context<'_>) {
+        self.peers.on_time(cx.now.mono, cx.effects);
+    }
+
+    fn idle_connection(&self, channel: Channel, broker: NodeId) -> Option<Connection> {
+        let mut all =
+            (0..channel.connections_max()).map(|index| Connection { channel, broker, index });
+        all.find(|connection| self.peers.pending(*connection) == 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{AddPartitionsToTxnRequest, FetchRequest, WriteTxnMarkersRequest};
+
+    use super::*;
+    use crate::fixture::{Fixture, Network};
+
+    const TIMEOUT: Duration = Duration::from_secs(1);
+
+    fn send<R: protocol::Request + Debug + Default + 'static>(
+        fixture: &mut Fixture,
+        network: &mut Network,
+        channel: Channel,
+    ) {
+        network.client.send(&mut fixture.cx(), channel, NodeId(2), R::default(), TIMEOUT);
+    }
+
+    #[test]
+    fn markers_do_not_queue_behind_fetches_or_verifications() {
+        let (fixture, network) = (&mut Fixture::new(""), &mut Network::new());
+        fixture.register_broker(2);
+        send::<FetchRequest>(fixture, network, Channel::Fetcher);
+        while network.client.has_idle_connection(Channel::Verification, NodeId(2)) {
+            send::<AddPartitionsToTxnRequest>(fixture, network, Channel::Verification);
+        }
+        let parked = network.requests(fixture);
+        send::<WriteTxnMarkersRequest>(fixture, network, Channel::Markers);
+        let sent = network.only_request(fixture);
+        assert_eq!(sent.frame.client_id.as_deref(), Some("broker-1-txn"));
+        assert_eq!(parked.iter().filter(|other| other.socket != sent.socket).count(), 5);
+    }
+
+    #[test]
+    fn requests_fail_when_their_broker_leaves_or_the_client_is_closed() {
+        let (fixture, network) = (&mut Fixture::new(""), &mut Network::new());
+        fixture.register_broker(2);
+        send::<WriteTxnMarkersRequest>(fixture, network, Channel::Markers);
+        network.client.on_metadata(&mut fixture.cx());
+        assert!(network.client.poll(Channel::Markers).is_none());
+        network.client.on_metadata(&mut Fixture::new("").cx());
+        assert!(network.client.poll(Channel::Markers).is_some_and(|it| it.result.is_err()));
+        network.client.close(&mut fixture.cx());
+        send::<WriteTxnMarkersRequest>(fixture, network, Channel::Markers);
+        assert!(network.client.poll(Channel::Markers).is_some_and(|it| it.result.is_err()));
+    }
+
+    #[test]
+    fn a_request_fails_at_once_without_an_address_and_otherwise_by_its_timeout() {
+        let (mut fixture, mut network) = (Fixture::new(""), Network::new());
+        fixture.register_broker(2);
+        let ids = [2, 3].map(|broker| {
+            let (cx, request) = (&mut fixture.cx(), FetchRequest::default());
+            network.client.send(cx, Channel::Fetcher, NodeId(broker), request, TIMEOUT)
+        });
+        assert!(network.client.has_completions());
+        let sent = network.only_request(&mut fixture);
+        assert_eq!((sent.broker, sent.frame.client_id.as_deref()), (2, Some("broker-1-fetcher")));
+        fixture.advance(TIMEOUT);
+        network.client.on_time(&mut fixture.cx());
+        let completions = std::iter::from_fn(|| network.client.poll(Channel::Fetcher));
+        assert_eq!(
+            completions.map(|it| (it.id, it.result.err())).collect::<Vec<_>>(),
+            [(ids[1], Some(PeerError::Unknown)), (ids[0], Some(PeerError::TimedOut))]
+        );
+    }
+}

@@ -1,0 +1,102 @@
+//! A topic's configuration, in the form that its partitions use.
+
+use base::{Duration, millis};
+use commitlog::LogConfig;
+use config::{BrokerConfig, TopicConfig};
+use records::{Compression, ProduceRules, TimestampType};
+
+/// Shared by the partitions of one topic.
+#[derive(Clone, Debug)]
+pub struct PartitionConfig {
+    pub(crate) log: LogConfig,
+    /// `max.message.bytes`.
+    pub(crate) batch_bytes_max: usize,
+    /// `max.decompressed.message.bytes`.
+    pub(crate) decompressed_record_bytes_max: usize,
+    /// Whether `cleanup.policy` has `compact`.
+    pub(crate) compacted: bool,
+    /// `message.timestamp.type`.
+    pub(crate) timestamp_type: TimestampType,
+    /// `message.timestamp.before.max.ms`.
+    pub(crate) timestamp_before_max_ms: i64,
+    /// `message.timestamp.after.max.ms`.
+    pub(crate) timestamp_after_max_ms: i64,
+    /// `compression.type`; `None` keeps the producer's codec.
+    pub(crate) compression: Option<Compression>,
+    /// `min.insync.replicas`.
+    pub(crate) isr_min: usize,
+    /// `flush.messages`.
+    pub(crate) flush_messages: i64,
+    /// `flush.ms`; `None` leaves flushing to the kernel.
+    pub(crate) flush_after: Option<Duration>,
+}
+
+impl PartitionConfig {
+    pub fn new(config: &TopicConfig, broker: &BrokerConfig) -> Self {
+        let log = LogConfig {
+            segment_bytes: unsigned(config.segment_bytes),
+            // The active segment is never compacted (`LogConfig.maxSegmentMs`).
+            segment_ms: match config.compact {
+                true => config.segment_ms.min(config.max_compaction_lag_ms),
+                false => config.segment_ms,
+            },
+            segment_jitter_ms: config.segment_jitter_ms,
+            segment_index_bytes: unsigned(config.segment_index_bytes),
+            index_interval_bytes: unsigned(config.index_interval_bytes),
+            file_delete_delay: millis(config.file_delete_delay_ms),
+            retention_ms: (config.retention_ms >= 0).then_some(config.retention_ms),
+            retention_bytes: u64::try_from(config.retention_bytes).ok(),
+            delete_by_retention: config.delete,
+            compact: config.compact,
+            delete_retention_ms: config.delete_retention_ms,
+            min_cleanable_dirty_ratio: config.min_cleanable_dirty_ratio,
+            min_compaction_lag_ms: config.min_compaction_lag_ms,
+            max_compaction_lag_ms: config.max_compaction_lag_ms,
+            producer_id_expiration_ms: i64::from(broker.simple.producer_id_expiration_ms),
+        };
+        Self {
+            log,
+            batch_bytes_max: config.max_message_bytes.max(0) as usize,
+            decompressed_record_bytes_max: config.max_decompressed_message_bytes.max(0) as usize,
+            compacted: config.compact,
+            timestamp_type: match config.timestamp_type {
+                config::TimestampType::CreateTime => TimestampType::CreateTime,
+                config::TimestampType::LogAppendTime => TimestampType::LogAppendTime,
+            },
+            timestamp_before_max_ms: config.timestamp_before_max_ms,
+            timestamp_after_max_ms: config.timestamp_after_max_ms,
+            compression: compression_of(config),
+            isr_min: usize::try_from(config.min_insync_replicas).unwrap_or(0),
+            flush_messages: config.flush_messages,
+            flush_after: (config.flush_ms != i64::MAX).then(|| millis(config.flush_ms)),
+        }
+    }
+
+    /// The validation rules for a batch that is produced at `now_ms`.
+    pub(crate) fn produce(&self, now_ms: i64) -> ProduceRules {
+        ProduceRules {
+            batch_bytes_max: self.batch_bytes_max,
+            decompressed_record_bytes_max: self.decompressed_record_bytes_max,
+            key_required: self.compacted,
+            timestamp_type: self.timestamp_type,
+            timestamp_before_max_ms: self.timestamp_before_max_ms,
+            timestamp_after_max_ms: self.timestamp_after_max_ms,
+            now_ms,
+        }
+    }
+}
+
+fn compression_of(config: &TopicConfig) -> Option<Compression> {
+    match config.compression {
+        config::Compression::Producer => None,
+        config::Compression::Uncompressed => Some(Compression::None),
+        config::Compression::Gzip => Some(Compression::Gzip { level: config.gzip_level }),
+        config::Compression::Snappy => Some(Compression::Snappy),
+        config::Compression::Lz4 => Some(Compression::Lz4),
+        config::Compression::Zstd => Some(Compression::Zstd { level: config.zstd_level }),
+    }
+}
+
+fn unsigned(value: i32) -> u32 {
+    u32::try_from(value).unwrap_or(0)
+}

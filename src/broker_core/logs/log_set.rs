@@ -1,0 +1,425 @@
+//! The logs of a shard and their I/O: file effects, timers, and one write per log and turn.
+
+use std::collections::VecDeque;
+use std::ops::{Index, IndexMut};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use api::FileEffect;
+use base::{Instant, Map, Now, Slab, SortedSet, Timers, Token, TopicPartition};
+use commitlog::{Log, LogEffects, LogEvent, LogParams, LogState};
+use intercom::{DiskSpace, PartitionKey};
+
+use super::cache_flush::CacheFlush;
+use super::config::PartitionConfig;
+use super::creations::Creations;
+use super::managed_log::{ManagedLog, StoredLog};
+use super::write_back::WriteBack;
+use crate::context::Context;
+use crate::files::{FileStep, ReplicaStep};
+
+/// Partitions of one shard.
+const PARTITIONS_MAX: usize = 1 << 20;
+/// Future replicas, and deleted logs that wait for `file.delete.delay.ms`. No move starts beyond.
+const EXTRA_LOGS_MAX: usize = 1 << 16;
+/// Timers that run in one turn. Each may remove or sync files.
+const TIMERS_PER_TURN: usize = 64;
+/// Logs that stop waiting for the disk in one turn. Each then has a write.
+const RESUMED_PER_TURN: usize = 256;
+
+/// The log of a partition that is assigned to this shard.
+#[derive(Debug)]
+pub struct NewLog {
+    pub key: PartitionKey,
+    pub name: TopicPartition,
+    /// The index of its log directory.
+    pub directory: u16,
+    /// The partition's own directory.
+    pub path: PathBuf,
+    pub config: Arc<PartitionConfig>,
+    pub stored: StoredLog,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Timer {
+    /// Requested by the log itself.
+    Log(Token),
+    /// `flush.ms` has passed.
+    Flush(Token),
+}
+
+/// All logs of a shard. A partition's token stays the same when its log moves.
+#[derive(Debug)]
+pub struct LogSet {
+    logs: Slab<ManagedLog>,
+    /// Excludes future replicas and deleted logs.
+    current: Map<PartitionKey, Token>,
+    /// Current logs that are opening, truncating or paused.
+    loading: SortedSet<Token>,
+    /// Logs to flush at the end of the turn.
+    unflushed: Vec<Token>,
+    write_back: WriteBack,
+    /// Whether [`Self::resume_blocked`] has stopped at its limit.
+    may_resume_more: bool,
+    /// The log directories that are short of space.
+    short: Map<u16, DiskSpace>,
+    cache_flush: Option<CacheFlush>,
+    creations: Creations<LogEffects>,
+    timers: Timers<Timer>,
+    /// The earliest [`Timer::Log`] of each log.
+    deadlines: Map<Token, Instant>,
+    events: VecDeque<(Token, LogEvent)>,
+    /// Scratch buffers, empty between calls.
+    new_effects: LogEffects,
+    new_events: Vec<LogEvent>,
+}
+
+impl Index<Token> for LogSet {
+    type Output = ManagedLog;
+
+    fn index(&self, token: Token) -> &ManagedLog {
+        self.logs.get(token).expect("a log in use exists")
+    }
+}
+
+impl IndexMut<Token> for LogSet {
+    fn index_mut(&mut self, token: Token) -> &mut ManagedLog {
+        self.logs.get_mut(token).expect("a log in use exists")
+    }
+}
+
+/// Membership.
+impl LogSet {
+    pub(super) fn new(write_back: WriteBack, cache_flush: Option<CacheFlush>) -> Self {
+        Self {
+            logs: Slab::new(PARTITIONS_MAX + EXTRA_LOGS_MAX),
+            current: Map::default(),
+            loading: SortedSet::new(),
+            unflushed: Vec::new(),
+            write_back,
+            may_resume_more: false,
+            short: Map::default(),
+            cache_flush,
+            creations: Creations::default(),
+            timers: Timers::default(),
+            deadlines: Map::default(),
+            events: VecDeque::new(),
+            new_effects: Vec::new(),
+            new_events: Vec::new(),
+        }
+    }
+
+    /// Starts to open or create the current log of a partition.
+    pub(crate) fn open(&mut self, cx: &mut Context<'_>, new: NewLog) -> Token {
+        let NewLog { key, name, directory, path, config, stored } = new;
+        let params = LogParams {
+            directory: path,
+            partition: name,
+            topic_id: key.topic,
+            renames_strays: true,
+            config: config.log.clone(),
+        };
+        let mut creation = LogEffects::new();
+        let token = self.insert(cx, |effects| {
+            let log = match stored {
+                StoredLog::Existing(checkpoints, _) => Log::open(params, checkpoints, effects),
+                StoredLog::Absent => Log::create(params, &mut creation),
+                StoredLog::Offline => Log::offline(params),
+            };
+            ManagedLog::new(log, key, directory, config, stored)
+        });
+        if !creation.is_empty()
+            && let Some(mut effects) = self.creations.admit(directory, token, creation)
+        {
+            submit(cx, token, &mut effects);
+        }
+        self.current.insert(key, token);
+        self.set_loading(token, self[token].state() == LogState::Opening);
+        token
+    }
+
+    /// The current log of a partition.
+    pub fn find(&self, key: PartitionKey) -> Option<Token> {
+        self.current.get(&key).copied()
+    }
+
+    pub(crate) fn get(&self, token: Token) -> Option<&ManagedLog> {
+        self.logs.get(token)
+    }
+
+    pub(crate) fn is_current(&self, token: Token) -> bool {
+        self.get(token).is_some_and(|log| self.find(log.key()) == Some(token))
+    }
+
+    pub fn is_any_loading(&self) -> bool {
+        !self.loading.is_empty()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Token, &ManagedLog)> {
+        self.logs.iter()
+    }
+
+    pub(super) fn current(&self) -> impl Iterator<Item = Token> {
+        self.current.values().copied()
+    }
+
+    pub(super) fn loading(&self) -> impl Iterator<Item = &ManagedLog> {
+        self.loading.iter().filter_map(|token| self.get(*token))
+    }
+
+    pub(super) fn set_loading(&mut self, token: Token, is_loading: bool) {
+        if is_loading {
+            self.loading.insert(token);
+        } else {
+            self.loading.remove(&token);
+        }
+    }
+
+    /// Visits the current logs among `count` slots. Returns where the scan continues, if it does.
+    pub(super) fn scan(
+        &mut self,
+        from: usize,
+        count: usize,
+        mut visit: impl FnMut(&mut Self, Token),
+    ) -> Option<usize> {
+        let end = from.saturating_add(count).min(self.logs.places());
+        for slot in from..end {
+            if let Some((token, _)) = self.logs.at(slot)
+                && self.is_current(token)
+            {
+                visit(self, token);
+            }
+        }
+        (end < self.logs.places()).then_some(end)
+    }
+
+    pub(super) fn has_room_for_future(&self) -> bool {
+        self.logs.len() < self.current.len() + EXTRA_LOGS_MAX
+    }
+
+    /// Adds a log without making it current.
+    pub(super) fn insert(
+        &mut self,
+        cx: &mut Context<'_>,
+        open: impl FnOnce(&mut LogEffects) -> ManagedLog,
+    ) -> Token {
+        let mut log = open(&mut self.new_effects);
+        log.set_space(self.space(log.directory()));
+        let token = self.logs.must_insert(log, "logs are bounded");
+        submit(cx, token, &mut self.new_effects);
+        token
+    }
+
+    /// The log is no longer the current one of its partition.
+    pub(super) fn retire(&mut self, token: Token) {
+        self.current.remove(&self[token].key());
+        self.loading.remove(&token);
+    }
+
+    /// Queues [`LogEvent::Deleted`] for a log that will not report it itself.
+    pub(super) fn discard(&mut self, token: Token) {
+        self.events.push_back((token, LogEvent::Deleted));
+    }
+
+    pub(super) fn remove(&mut self, token: Token) {
+        if let Some(log) = self.logs.remove(token) {
+            self.write_back.update(log.directory(), token, 0, false);
+        }
+    }
+
+    /// Gives a partition the files of its future replica, and schedules the old ones for deletion.
+    pub(super) fn promote(&mut self, cx: &mut Context<'_>, source: Token, future: Token) {
+        for token in [source, future] {
+            self.write_back.forget(self[token].directory(), token);
+            self.deadlines.remove(&token);
+        }
+        let mut old = self.logs.remove(future).expect("the future replica exists");
+        self.run(cx, source, |log, now, effects, _| {
+            log.swap_files(&mut old);
+            log.promote(now, &mut old, effects);
+        });
+        old.delete_renamed(cx.now);
+        let old = self.logs.must_insert(old, "its slot was just freed");
+        self.set_timer(old);
+        self.set_timer(source);
+    }
+}
+
+/// I/O.
+impl LogSet {
+    /// Runs an operation of a log, submits its file effects and queues its events.
+    pub(crate) fn run<R>(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        operation: impl FnOnce(&mut ManagedLog, Now, &mut LogEffects, &mut Vec<LogEvent>) -> R,
+    ) -> R {
+        let log = self.logs.get_mut(token).expect("a log in use exists");
+        let result = operation(log, cx.now, &mut self.new_effects, &mut self.new_events);
+        submit(cx, token, &mut self.new_effects);
+        if !self.new_events.is_empty() {
+            self.events.extend(self.new_events.drain(..).map(|event| (token, event)));
+        }
+        result
+    }
+
+    /// Flushes the log at the end of the turn.
+    pub(crate) fn schedule_flush(&mut self, token: Token) {
+        if self.unflushed.last() != Some(&token) {
+            self.unflushed.push(token);
+        }
+    }
+
+    /// Issues one write per scheduled log, and the syncs and write-backs that are due.
+    pub(crate) fn flush(&mut self, cx: &mut Context<'_>) {
+        for index in 0..self.unflushed.len() {
+            let token = self.unflushed[index];
+            let Some(log) = self.logs.get_mut(token) else { continue };
+            if let Some(delay) = log.flush(cx.now, &mut self.new_effects) {
+                self.timers.set(cx.now.mono + delay, Timer::Flush(token));
+            }
+            self.set_timer(token);
+            self.count_dirty_bytes(token);
+            submit(cx, token, &mut self.new_effects);
+        }
+        self.unflushed.clear();
+        self.write_back.start_due(cx.now.mono, |token| {
+            let Some(log) = self.logs.get_mut(token) else { return false };
+            log.write_back(&mut self.new_effects);
+            submit(cx, token, &mut self.new_effects);
+            log.is_writing_back()
+        });
+        self.creations.advance(
+            |token| self.logs.get(token).is_some_and(|log| !log.has_opened() && log.is_loading()),
+            |token, mut effects| submit(cx, token, &mut effects),
+        );
+        if let Some(flush) = &mut self.cache_flush
+            && let Some(file) = flush.poll(self.write_back.traffic_bytes(flush.directory()))
+        {
+            let token = ReplicaStep::CacheFlush(flush.directory());
+            cx.files.file(cx.effects, FileEffect::Sync { token, file }, FileStep::Replica);
+        }
+    }
+
+    /// Starts no further creation. Returns the logs whose creation is in progress.
+    pub(super) fn stop_creations(&mut self) -> Vec<Token> {
+        let (mut running, cancelled) = self.creations.stop();
+        // They have no files, so they leave nothing to recover.
+        cancelled.into_iter().for_each(|token| self.set_loading(token, false));
+        running.retain(|token| self.is_current(*token));
+        running.retain(|it| self[*it].state() == LogState::Opening && !self[*it].waits_for_space());
+        running
+    }
+
+    pub(super) fn on_cache_flushed(&mut self) {
+        self.cache_flush.iter_mut().for_each(CacheFlush::on_flushed);
+    }
+
+    pub(super) fn needs_flush(&self) -> bool {
+        !self.unflushed.is_empty() || self.may_resume_more
+    }
+
+    pub(super) fn next_event(&mut self) -> Option<(Token, LogEvent)> {
+        self.events.pop_front()
+    }
+
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        self.timers.next_at()
+    }
+
+    pub(super) fn on_time(&mut self, cx: &mut Context<'_>) {
+        for _ in 0..TIMERS_PER_TURN {
+            let Some(timer) = self.timers.expired(cx.now.mono) else { break };
+            match timer {
+                Timer::Log(token) => {
+                    self.deadlines.remove(&token);
+                    if self.get(token).is_some() {
+                        self.run(cx, token, |log, now, effects, events| {
+                            log.on_timer(now, effects, events);
+                        });
+                        self.schedule_flush(token);
+                    }
+                }
+                Timer::Flush(token) if self.get(token).is_some() => {
+                    self.run(cx, token, |log, _, effects, _| log.on_flush_timer(effects));
+                }
+                Timer::Flush(_) => {}
+            }
+        }
+    }
+
+    fn set_timer(&mut self, token: Token) {
+        let Some(at) = self[token].next_timer() else { return };
+        if self.deadlines.get(&token).is_none_or(|set| at < *set) {
+            self.deadlines.insert(token, at);
+            self.timers.set(at, Timer::Log(token));
+        }
+    }
+}
+
+/// Backpressure.
+impl LogSet {
+    pub(crate) fn write_back(&self) -> &WriteBack {
+        &self.write_back
+    }
+
+    pub fn space(&self, directory: u16) -> DiskSpace {
+        self.short.get(&directory).copied().unwrap_or_default()
+    }
+
+    /// Returns whether that is a change.
+    pub(super) fn set_space(&mut self, directory: u16, space: DiskSpace) -> bool {
+        let old = match space {
+            DiskSpace::Available => self.short.remove(&directory),
+            _ => self.short.insert(directory, space),
+        };
+        if old.unwrap_or_default() == space {
+            return false;
+        }
+        let affected = self.iter().filter(|(_, log)| log.directory() == directory);
+        for token in affected.map(|(token, _)| token).collect::<Vec<Token>>() {
+            self[token].set_space(space);
+            self.set_timer(token);
+        }
+        true
+    }
+
+    pub(crate) fn count_dirty_bytes(&mut self, token: Token) {
+        let Some(log) = self.logs.get(token) else { return };
+        self.write_back.update(log.directory(), token, log.dirty_bytes(), log.is_writing_back());
+    }
+
+    /// Registers the log for [`Self::resume_blocked`].
+    pub(crate) fn wait_for_disk(&mut self, token: Token) {
+        self.write_back.block(self[token].directory(), token);
+    }
+
+    pub(crate) fn cancel_disk_wait(&mut self, token: Token) {
+        self.write_back.unblock(self[token].directory(), token);
+    }
+
+    /// Calls `resume` at most once for each waiting log, while its directory has room.
+    pub(crate) fn resume_blocked(&mut self, mut resume: impl FnMut(&mut Self, Token)) {
+        self.may_resume_more = false;
+        if !self.write_back.has_backlog() {
+            return;
+        }
+        for index in 0..self.unflushed.len() {
+            self.count_dirty_bytes(self.unflushed[index]);
+        }
+        for (directory, count) in self.write_back.blocked_counts() {
+            for index in 1..=count.min(RESUMED_PER_TURN) {
+                let Some(token) = self.write_back.next_unblocked(directory) else { break };
+                resume(self, token);
+                self.may_resume_more |= index == RESUMED_PER_TURN;
+            }
+        }
+        self.write_back.refresh_backlog();
+    }
+}
+
+fn submit(cx: &mut Context<'_>, token: Token, effects: &mut LogEffects) {
+    for effect in effects.drain(..) {
+        cx.files.file(cx.effects, effect, |step| FileStep::Replica(ReplicaStep::Log(token, step)));
+    }
+}

@@ -1,0 +1,643 @@
+//! The life cycle of a shard's logs (`LogManager`). An I/O error in one log takes its whole log
+//! directory offline (`LogDirFailureChannel`).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use api::{FileOutcome, IoError, IoErrorKind};
+use base::{Instant, Map, Offset, Random, SortedSet, Token, Uuid};
+use commitlog::{Case, Cases, FoundTimestamp, LogEvent, LogState, Ticket};
+use intercom::{DiskSpace, LogPosition, LogSize, PartitionKey};
+use network::LogRateLimiter;
+use protocol::ErrorCode;
+use replica::Restart;
+
+use super::cache_flush::CacheFlush;
+use super::cleaner::Cleaner;
+use super::config::PartitionConfig;
+use super::future_replica::{FutureReplicas, MoveEvent};
+use super::log_set::LogSet;
+use super::managed_log::ManagedLog;
+use super::retention::Retention;
+use super::time_slices::{SEARCHES_MAX, Slice, SliceQueue};
+use super::truncations::{Truncation, Truncations};
+use super::write_back::WriteBack;
+use crate::context::Context;
+use crate::files::ReplicaStep;
+use crate::setup::Setup;
+
+/// A change of a log that concerns the requests to its partition.
+#[derive(Clone, Copy, Debug)]
+pub enum LogUpdate {
+    Opened,
+    /// Opening waits for disk space.
+    OpenDelayed,
+    /// More is written or synced.
+    Flushed,
+    /// A future replica allows more appends to be acknowledged.
+    AckLimitRaised,
+    /// The disk is full, and the appends from this offset on were rolled back.
+    RolledBack(Offset),
+    /// An offset lookup has finished.
+    Located(Ticket),
+    /// A timestamp search has finished.
+    Searched(Ticket, Result<Option<FoundTimestamp>, ErrorCode>),
+    Truncated,
+    /// Retention has advanced the log start offset.
+    StartMoved,
+    /// Requests wait while a future replica replaces the log.
+    Paused,
+    Resumed,
+    Closing,
+    Closed,
+    Deleted,
+    Offline,
+}
+
+/// A change that concerns the rest of the shard. Log directories are given by index.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReplicaEvent {
+    /// A deleted log was renamed, or a log that delayed checkpoints is no longer loading.
+    NameReleased,
+    /// The partition's directory belonged to another topic. The log must be created again.
+    Stray(PartitionKey),
+    /// A log has opened in this log directory.
+    Opened(PartitionKey, u16),
+    /// The controller must assign the replica to this log directory.
+    AssignDirectory(PartitionKey, u16),
+    /// A future replica has replaced a log. Checkpoints are due.
+    Moved,
+    /// Truncations wait for checkpoints. [`LogManager::on_checkpointed`] must follow.
+    CheckpointNeeded,
+    /// A log was compacted. Checkpoints are due soon.
+    Cleaned,
+    /// The disk had no space for records from the leader.
+    FollowerAppendFailed(PartitionKey),
+    /// A follower's fetch position may have changed for another reason than an append.
+    FollowerChanged(PartitionKey),
+    /// Every log has closed or failed to close.
+    AllClosed,
+    /// A write to this log directory did not fit.
+    NoSpace(u16),
+    /// A log directory has failed, with the error message.
+    DirectoryFailed(u16, String),
+}
+
+/// Owns the logs and their background work. After each call, drain [`LogManager::next_update`].
+#[derive(Debug)]
+pub struct LogManager {
+    logs: LogSet,
+    cleaner: Cleaner,
+    retention: Retention,
+    futures: FutureReplicas,
+    truncations: Truncations,
+    /// Logs with timestamp searches that have a batch to decompress, as a queue and as a set.
+    searches: SliceQueue<SEARCHES_MAX>,
+    searching: SortedSet<Token>,
+    /// Deleted logs that are not renamed yet, with the metadata offset of the deletion.
+    deleting: Map<Token, Offset>,
+    deletion_order: SortedSet<(Offset, Token)>,
+    /// Logs that the shutdown waits for.
+    closing: SortedSet<Token>,
+    offline_directories: SortedSet<u16>,
+    /// Log directories that need recovery at the next start.
+    unclean_directories: SortedSet<u16>,
+    /// Recovered logs that are not reported yet.
+    recovered: u32,
+    disk_full_warnings: LogRateLimiter,
+    updates: VecDeque<(Token, LogUpdate)>,
+    events: Vec<ReplicaEvent>,
+}
+
+/// Commands.
+impl LogManager {
+    pub(crate) fn new(setup: &Setup, random: &Random) -> Self {
+        Self {
+            logs: LogSet::new(
+                WriteBack::new(setup.data_shards, setup.dirty_bytes_max),
+                CacheFlush::of(setup),
+            ),
+            cleaner: Cleaner::new(&setup.config, setup.data_shards, random.fork("cleaning")),
+            retention: Retention::default(),
+            futures: FutureReplicas::new(random.fork("moves")),
+            truncations: Truncations::default(),
+            searches: SliceQueue::default(),
+            searching: SortedSet::new(),
+            deleting: Map::default(),
+            deletion_order: SortedSet::new(),
+            closing: SortedSet::new(),
+            offline_directories: SortedSet::new(),
+            unclean_directories: SortedSet::new(),
+            recovered: 0,
+            disk_full_warnings: LogRateLimiter::default(),
+            updates: VecDeque::new(),
+            events: Vec::new(),
+        }
+    }
+
+    pub(crate) fn logs(&self) -> &LogSet {
+        &self.logs
+    }
+
+    pub(crate) fn logs_mut(&mut self) -> &mut LogSet {
+        &mut self.logs
+    }
+
+    /// The moves between log directories, with the logs that they work on.
+    pub(crate) fn moves(&mut self) -> (&mut FutureReplicas, &mut LogSet) {
+        (&mut self.futures, &mut self.logs)
+    }
+
+    pub(crate) fn set_config(&mut self, key: PartitionKey, config: &Arc<PartitionConfig>) {
+        let Some(token) = self.logs.find(key) else { return };
+        for token in [token].into_iter().chain(self.futures.future_of(token)) {
+            self.logs[token].reconfigure(Arc::clone(config));
+            // A lower `flush.messages` can make a sync due.
+            self.logs.schedule_flush(token);
+        }
+    }
+
+    /// Truncates a follower's log. [`LogUpdate::Truncated`] follows, unless nothing changes.
+    pub(crate) fn truncate(&mut self, cx: &mut Context<'_>, token: Token, restart: Restart) {
+        let (offset, fully) = match restart {
+            Restart::GoOn => return,
+            Restart::Cut(offset) => (offset, false),
+            Restart::Anew(offset) => (offset, true),
+        };
+        // A future replica would keep the truncated records.
+        self.futures.restart(cx, &mut self.logs, token);
+        self.logs.set_loading(token, true);
+        let (partition, log_end) = (self.logs[token].partition(), self.logs[token].end_offset());
+        tracing::info!(%partition, %log_end, %offset, fully, "truncating to the leader's log");
+        let truncation = Truncation { token, offset, fully };
+        if !self.logs[token].start_truncation(offset) {
+            truncation.run(cx, &mut self.logs);
+        } else if self.truncations.defer(truncation) {
+            self.events.push(ReplicaEvent::CheckpointNeeded);
+        }
+    }
+
+    /// The checkpoints that [`ReplicaEvent::CheckpointNeeded`] asked for are written.
+    pub(crate) fn on_checkpointed(&mut self, cx: &mut Context<'_>) {
+        if self.truncations.on_checkpointed(cx, &mut self.logs) {
+            self.events.push(ReplicaEvent::CheckpointNeeded);
+        }
+    }
+
+    /// Deletes a log and its future replica, as the metadata at `offset` demands.
+    pub(crate) fn delete(&mut self, cx: &mut Context<'_>, token: Token, offset: Offset, id: Uuid) {
+        self.logs.retire(token);
+        let source = (self.logs[token].state() != LogState::Failed).then_some(token);
+        let future = self.futures.on_source_deleted(cx, &mut self.logs, token);
+        for log in source.into_iter().chain(future) {
+            self.deleting.insert(log, offset);
+            self.deletion_order.insert((offset, log));
+        }
+        self.logs.run(cx, token, |log, _, effects, _| log.delete(id, effects));
+        self.updates.push_back((token, LogUpdate::Deleted));
+    }
+
+    /// Closes every log, once moves are stopped. [`ReplicaEvent::AllClosed`] also waits until
+    /// deleted logs are renamed: the next start would take them for strays.
+    pub(crate) fn close_all(&mut self, cx: &mut Context<'_>) {
+        let mut open = Vec::new();
+        self.closing = self.logs.stop_creations().into_iter().collect();
+        for token in self.logs.current() {
+            if self.futures.is_renaming(token) {
+                // It is closed at `MoveEvent::Finished`.
+                self.closing.insert(token);
+                continue;
+            }
+            let future = self.futures.future_of(token);
+            open.extend([token].into_iter().chain(future).filter(|it| self.logs[*it].is_open()));
+            let opening = future.filter(|it| self.logs[*it].state() == LogState::Opening);
+            self.unclean_directories.extend(opening.map(|it| self.logs[it].directory()));
+        }
+        let state = |token: &Token| self.logs.get(*token).map(|log| log.state());
+        let deleting = self.deleting.keys().filter(|it| state(it) == Some(LogState::Deleting));
+        self.closing.extend(deleting.chain(&open));
+        if self.closing.is_empty() {
+            self.events.push(ReplicaEvent::AllClosed);
+        }
+        open.into_iter().for_each(|token| self.close(cx, token));
+    }
+
+    /// Closes a log that has just opened, if the shutdown has waited for its creation.
+    pub(crate) fn close_if_awaited(&mut self, cx: &mut Context<'_>, token: Token) {
+        if self.closing.contains(&token) {
+            self.close(cx, token);
+        }
+    }
+
+    /// Takes all logs of a log directory offline.
+    pub(crate) fn fail_directory(&mut self, cx: &mut Context<'_>, directory: u16) {
+        if !self.offline_directories.insert(directory) {
+            return;
+        }
+        let affected = self.logs.iter().filter(|(_, log)| log.directory() == directory);
+        for token in affected.map(|(token, _)| token).collect::<Vec<Token>>() {
+            self.logs[token].fail();
+            self.take_offline(cx, token);
+        }
+    }
+
+    /// Takes the state of a log directory, which decides whether its followers fetch.
+    pub(crate) fn set_space(&mut self, directory: u16, space: DiskSpace) {
+        if self.logs.set_space(directory, space) {
+            let affected = self.logs.iter().filter(|(_, log)| log.directory() == directory);
+            self.events.extend(affected.map(|(_, log)| ReplicaEvent::FollowerChanged(log.key())));
+        }
+    }
+
+    pub(crate) fn apply_retention(&mut self) {
+        self.retention.expire_segments();
+    }
+
+    pub(crate) fn expire_producers(&mut self) {
+        self.retention.expire_producers();
+    }
+
+    pub(crate) fn start_cleaning(&mut self) {
+        self.cleaner.start(&self.logs);
+    }
+}
+
+/// Queries.
+impl LogManager {
+    /// The metadata offset of the oldest deletion whose log is not renamed yet.
+    pub fn oldest_pending_deletion(&self) -> Option<Offset> {
+        self.deletion_order.first().map(|(offset, _)| *offset)
+    }
+
+    /// The log directory of a partition whose log is open and not moving.
+    pub fn settled_directory(&self, key: PartitionKey) -> Option<u16> {
+        let token = self.logs.find(key).filter(|token| !self.futures.is_moving(*token))?;
+        self.logs[token].is_open().then(|| self.logs[token].directory())
+    }
+
+    /// The offsets to checkpoint.
+    pub fn positions(&self) -> Vec<LogPosition> {
+        let all = self.logs.current().chain(self.futures.pairs().map(|(_, future)| future));
+        all.filter_map(|token| self.logs[token].position()).collect()
+    }
+
+    pub(crate) fn sizes(&self) -> Vec<LogSize> {
+        let size = |log: &ManagedLog, offset_lag, is_future| LogSize {
+            key: log.key(),
+            directory: log.directory(),
+            size_bytes: log.size_bytes(),
+            offset_lag,
+            is_future,
+        };
+        let futures = self.futures.pairs().map(|(source, future)| {
+            let (source, future) = (&self.logs[source], &self.logs[future]);
+            let lag = match source.state() {
+                LogState::Failed => -1,
+                _ => source.end_offset().0 - future.end_offset().0,
+            };
+            size(future, lag, true)
+        });
+        self.logs.current().map(|token| size(&self.logs[token], 0, false)).chain(futures).collect()
+    }
+
+    pub fn logs_per_directory(&self, directories: usize) -> Vec<usize> {
+        let mut counts = vec![0; directories];
+        for (_, log) in self.logs.iter() {
+            if let Some(count) = counts.get_mut(usize::from(log.directory())) {
+                *count += 1;
+            }
+        }
+        counts
+    }
+
+    /// The log directories that must not get a clean-shutdown marker.
+    pub fn unclosed_directories(&self) -> Vec<u16> {
+        let mut all = self.unclean_directories.clone();
+        all.extend(self.logs.loading().filter(|log| !log.is_paused()).map(ManagedLog::directory));
+        all.into_iter().collect()
+    }
+
+    /// Whether the next turn has work even if no event arrives.
+    pub(crate) fn has_work(&self) -> bool {
+        let can_search = |token| self.logs.get(token).is_none_or(|log| !log.is_reading_batch());
+        self.logs.needs_flush()
+            || self.searches.running().any(can_search)
+            || self.cleaner.is_scanning()
+            || self.retention.is_scanning()
+    }
+
+    pub(crate) fn next_timer(&self) -> Option<Instant> {
+        self.logs.next_timer().into_iter().chain(self.futures.next_timer()).min()
+    }
+}
+
+/// Events.
+impl LogManager {
+    pub(crate) fn on_file(&mut self, cx: &mut Context<'_>, step: ReplicaStep, done: FileOutcome) {
+        match step {
+            ReplicaStep::Log(token, step) if self.logs.get(token).is_some() => {
+                self.logs.run(cx, token, |log, now, effects, events| {
+                    log.on_file(now, step, done, effects, events);
+                });
+                if self.logs[token].batches_to_search() > 0 && self.searching.insert(token) {
+                    self.searches.push(token);
+                }
+                self.logs.schedule_flush(token);
+                self.futures.wake(token);
+            }
+            ReplicaStep::Log(..) => {}
+            ReplicaStep::CacheFlush(directory) => match done.done() {
+                Err(error) if error.kind == IoErrorKind::Other => {
+                    self.on_directory_error(cx, directory, error.to_string());
+                }
+                // A file that cannot be opened says nothing about the records.
+                _ => self.logs.on_cache_flushed(),
+            },
+            ReplicaStep::Move { source, future, step } => {
+                self.futures.on_file(cx, &mut self.logs, (source, future), step, done);
+            }
+        }
+    }
+
+    pub(crate) fn on_time(&mut self, cx: &mut Context<'_>) {
+        if !self.closing.is_empty() {
+            self.cleaner.cancel_scan();
+        }
+        self.cleaner.advance(cx, &mut self.logs, |token| self.futures.is_moving(token));
+        self.retention.advance(cx, &mut self.logs);
+        self.logs.on_time(cx);
+        self.futures.on_time(cx.now.mono);
+    }
+
+    /// Gives timestamp searches their slice of the turn.
+    pub(crate) fn advance_searches(&mut self, cx: &mut Context<'_>) {
+        self.searches.run(|token, budget, is_contended| {
+            if self.logs.get(token).is_some() {
+                self.logs.run(cx, token, |log, _, effects, events| {
+                    log.scan_batches(budget, is_contended, effects, events);
+                });
+            }
+            match self.logs.get(token).filter(|log| log.batches_to_search() > 0) {
+                Some(log) if log.holds_batch() => Slice::Suspended,
+                Some(_) => Slice::Yielded,
+                None => {
+                    self.searching.remove(&token);
+                    Slice::Finished
+                }
+            }
+        });
+    }
+
+    /// Processes queued events until one concerns a partition. That update's log still exists.
+    pub(crate) fn next_update(&mut self, cx: &mut Context<'_>) -> Option<(Token, LogUpdate)> {
+        loop {
+            if let Some(update) = self.updates.pop_front() {
+                return Some(update);
+            }
+            if let Some((token, event)) = self.futures.next_event() {
+                self.on_move_event(cx, token, event);
+                continue;
+            }
+            let (token, event) = self.logs.next_event()?;
+            self.futures.wake(token);
+            if self.futures.is_future(token) {
+                self.futures.on_future_event(cx, &mut self.logs, token, event);
+            } else if self.logs.get(token).is_some()
+                && let Some(update) = self.on_log_event(cx, token, event)
+            {
+                return Some((token, update));
+            }
+        }
+    }
+
+    /// Queues an event for the shard.
+    pub(crate) fn report(&mut self, event: ReplicaEvent) {
+        self.events.push(event);
+    }
+
+    pub(crate) fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
+    pub(crate) fn take_events(&mut self) -> Vec<ReplicaEvent> {
+        std::mem::take(&mut self.events)
+    }
+
+    fn on_log_event(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        event: LogEvent,
+    ) -> Option<LogUpdate> {
+        let log = &self.logs[token];
+        let (partition, directory) = (log.partition(), log.directory());
+        match event {
+            LogEvent::Written { .. } | LogEvent::Synced { .. } => return Some(LogUpdate::Flushed),
+            LogEvent::Opened { cases, .. } => self.on_opened(token, cases),
+            LogEvent::RolledBack { from, cause, .. } => {
+                if let Some(suppressed) = self.disk_full_warnings.allow(cx.now.mono, directory) {
+                    tracing::warn!(%partition, %cause, suppressed, "disk full, rejecting appends");
+                }
+                self.events.push(ReplicaEvent::NoSpace(directory));
+                return Some(LogUpdate::RolledBack(from));
+            }
+            LogEvent::Located { ticket } => return Some(LogUpdate::Located(ticket)),
+            LogEvent::TimestampFound { ticket, found } => {
+                return Some(LogUpdate::Searched(ticket, Ok(found)));
+            }
+            LogEvent::SearchFailed { ticket, is_corrupt: true } => {
+                return Some(LogUpdate::Searched(ticket, Err(ErrorCode::CORRUPT_MESSAGE)));
+            }
+            LogEvent::SearchFailed { ticket, is_corrupt: false } => {
+                return Some(LogUpdate::Searched(ticket, Err(ErrorCode::LEADER_NOT_AVAILABLE)));
+            }
+            LogEvent::Truncated { .. } if log.is_truncating() => {
+                self.logs[token].on_truncated();
+                self.logs.set_loading(token, false);
+                return Some(LogUpdate::Truncated);
+            }
+            LogEvent::Renamed => self.release_name(token),
+            LogEvent::Moved => self.futures.on_source_renamed(cx, &mut self.logs, token),
+            LogEvent::Cleaned { moved: true } => {
+                self.events.push(ReplicaEvent::Cleaned);
+                self.start_cleaning();
+            }
+            LogEvent::Closed { .. } => {
+                self.on_closed(token);
+                return Some(LogUpdate::Closed);
+            }
+            LogEvent::Deleted => self.logs.remove(token),
+            LogEvent::NoSpace { cause } => {
+                self.on_open_delayed(cx.now.mono, token, &cause);
+                return Some(LogUpdate::OpenDelayed);
+            }
+            LogEvent::NotClosed { cause } => {
+                tracing::warn!(%partition, %cause, "cannot close log, the next start recovers it");
+                self.unclean_directories.insert(directory);
+                self.take_offline(cx, token);
+            }
+            LogEvent::Failed { cause } => self.on_disk_error(cx, token, cause.to_string()),
+            LogEvent::Stray => self.on_stray(cx, token),
+            LogEvent::Unreadable { message: error } => {
+                tracing::error!(%partition, "the log is offline: {error}");
+                // The log needs recovery after the operator has repaired it.
+                self.unclean_directories.insert(directory);
+                self.take_offline(cx, token);
+            }
+            LogEvent::LogStartAdvanced { .. } => return Some(LogUpdate::StartMoved),
+            LogEvent::Truncated { .. } | LogEvent::Cleaned { .. } => {}
+        }
+        None
+    }
+
+    fn on_move_event(&mut self, cx: &mut Context<'_>, token: Token, event: MoveEvent) {
+        match event {
+            MoveEvent::AckLimitRaised => self.updates.push_back((token, LogUpdate::AckLimitRaised)),
+            MoveEvent::Paused => self.updates.push_back((token, LogUpdate::Paused)),
+            MoveEvent::Resumed => {
+                self.updates.push_back((token, LogUpdate::Resumed));
+                self.events.push(ReplicaEvent::NameReleased);
+            }
+            MoveEvent::Assign(directory) => {
+                self.events.push(ReplicaEvent::AssignDirectory(self.logs[token].key(), directory));
+            }
+            MoveEvent::Promoted => self.events.push(ReplicaEvent::Moved),
+            MoveEvent::Finished if self.closing.contains(&token) => self.close(cx, token),
+            MoveEvent::Finished => {}
+            MoveEvent::Closed => self.on_closed(token),
+            MoveEvent::NeedsRecovery => {
+                self.unclean_directories.insert(self.logs[token].directory());
+            }
+            MoveEvent::DiskError(error) => self.on_disk_error(cx, token, error),
+            MoveEvent::Offline => self.take_offline(cx, token),
+        }
+    }
+
+    fn on_opened(&mut self, token: Token, cases: Cases) {
+        self.logs.set_loading(token, false);
+        self.recovered += u32::from(cases.contains(Case::Unflushed));
+        if !self.logs.is_any_loading() && self.recovered > 0 {
+            let logs = std::mem::take(&mut self.recovered);
+            tracing::info!(logs, "recovered unflushed segments after an unclean shutdown");
+        }
+        let log = &mut self.logs[token];
+        log.on_opened();
+        self.events.push(ReplicaEvent::Opened(log.key(), log.directory()));
+        self.updates.push_back((token, LogUpdate::Opened));
+    }
+
+    fn on_open_delayed(&mut self, now: Instant, token: Token, cause: &IoError) {
+        let (partition, directory) = (self.logs[token].partition(), self.logs[token].directory());
+        if let Some(suppressed) = self.disk_full_warnings.allow(now, directory) {
+            tracing::warn!(%partition, %cause, suppressed, "disk full, will retry opening the log");
+        }
+        self.events.push(ReplicaEvent::NoSpace(directory));
+        self.on_closed(token);
+    }
+
+    fn on_stray(&mut self, cx: &mut Context<'_>, token: Token) {
+        self.logs.retire(token);
+        self.take_offline(cx, token);
+        self.events.push(ReplicaEvent::Stray(self.logs[token].key()));
+    }
+
+    fn on_disk_error(&mut self, cx: &mut Context<'_>, token: Token, error: String) {
+        let (partition, directory) = (self.logs[token].partition(), self.logs[token].directory());
+        tracing::error!(%partition, "the log is offline: {error}");
+        self.take_offline(cx, token);
+        self.on_directory_error(cx, directory, error);
+    }
+
+    fn on_directory_error(&mut self, cx: &mut Context<'_>, directory: u16, error: String) {
+        if !self.offline_directories.contains(&directory) {
+            self.fail_directory(cx, directory);
+            self.events.push(ReplicaEvent::DirectoryFailed(directory, error));
+        }
+    }
+
+    fn take_offline(&mut self, cx: &mut Context<'_>, token: Token) {
+        if self.futures.is_promoting(token) {
+            // The future replica is complete and takes over.
+            return;
+        }
+        self.futures.on_offline(cx, &mut self.logs, token);
+        self.logs.set_loading(token, false);
+        self.logs.count_dirty_bytes(token);
+        self.release_name(token);
+        self.updates.push_back((token, LogUpdate::Offline));
+        if !self.logs.is_current(token) {
+            // A later start deletes the remaining files.
+            self.logs.discard(token);
+        }
+    }
+
+    fn close(&mut self, cx: &mut Context<'_>, token: Token) {
+        self.logs.run(cx, token, |log, now, effects, events| {
+            log.flush_turn(now, effects);
+            log.close(now, effects, events);
+        });
+        self.updates.push_back((token, LogUpdate::Closing));
+    }
+
+    fn release_name(&mut self, token: Token) {
+        if let Some(offset) = self.deleting.remove(&token) {
+            self.deletion_order.remove(&(offset, token));
+        }
+        self.events.push(ReplicaEvent::NameReleased);
+        self.on_closed(token);
+    }
+
+    fn on_closed(&mut self, token: Token) {
+        if self.closing.remove(&token) && self.closing.is_empty() {
+            self.events.push(ReplicaEvent::AllClosed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::logs::testing::{TestLogs, config, key, new_log};
+
+    #[test]
+    fn one_io_error_takes_the_directory_offline_and_is_reported_once() {
+        let mut test = TestLogs::new();
+        let tokens = [0, 1].map(|index| test.open(index, config(&[])));
+        test.shard.error = Some(IoErrorKind::Other);
+        test.commit(tokens[0]);
+        assert_eq!(tokens.map(|it| test.manager.logs[it].state()), [LogState::Failed; 2]);
+        let mut events = test.manager.take_events();
+        events.retain(|event| matches!(event, ReplicaEvent::DirectoryFailed(0, _)));
+        assert_eq!(events.len(), 1);
+    }
+
+    #[test]
+    fn a_shutdown_finishes_running_creations_and_cancels_the_others() {
+        let mut test = TestLogs::new();
+        let open = |it| test.manager.logs.open(&mut test.shard.cx(), new_log(it, config(&[])));
+        let mut tokens: Vec<_> = (0..20).map(open).collect();
+        test.manager.close_all(&mut test.shard.cx());
+        test.settle();
+        assert!(!test.manager.take_events().contains(&ReplicaEvent::AllClosed));
+        tokens.retain(|it| test.manager.logs[*it].is_open());
+        assert_eq!(tokens.len(), 16);
+        tokens.iter().for_each(|it| test.manager.close_if_awaited(&mut test.shard.cx(), *it));
+        test.settle();
+        assert!(test.manager.take_events().contains(&ReplicaEvent::AllClosed));
+        assert!(test.manager.unclosed_directories().is_empty());
+    }
+
+    #[test]
+    fn a_shutdown_waits_until_deleted_logs_are_renamed() {
+        let mut test = TestLogs::new();
+        let token = test.open(0, config(&[]));
+        test.manager.delete(&mut test.shard.cx(), token, Offset(7), Uuid([2; 16]));
+        test.manager.close_all(&mut test.shard.cx());
+        assert_eq!(test.manager.take_events(), [ReplicaEvent::Opened(key(0), 0)]);
+        assert_eq!(test.manager.oldest_pending_deletion(), Some(Offset(7)));
+        test.settle();
+        let expected = [ReplicaEvent::NameReleased, ReplicaEvent::AllClosed];
+        assert_eq!(test.manager.take_events(), expected);
+        assert_eq!(test.manager.oldest_pending_deletion(), None);
+    }
+}

@@ -1,0 +1,29 @@
+//! The logs of one shard: opening, flushing, cleaning, moving, closing and deleting them.
+//!
+//! [`LogManager`] runs their life cycle and reports [`LogUpdate`]s. [`LogSet`] holds the logs and
+//! is what other components borrow to read and append. Nothing here knows of leaders or requests.
+
+mod batches;
+mod cache_flush;
+mod cleaner;
+mod config;
+mod creations;
+mod future_replica;
+mod log_set;
+mod managed_log;
+mod manager;
+mod retention;
+mod table;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+mod time_slices;
+mod truncations;
+mod write_back;
+
+pub use self::config::PartitionConfig;
+pub(crate) use batches::{Batches, InvalidBatches};
+pub use log_set::{LogSet, NewLog};
+pub use managed_log::{ManagedLog, StoredLog};
+pub use manager::{LogManager, LogUpdate, ReplicaEvent};
+pub(crate) use table::LogTable;
+pub(crate) use time_slices::{BYTES_PER_TURN, Slice, SliceQueue, VALIDATIONS_MAX};

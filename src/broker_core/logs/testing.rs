@@ -1,0 +1,304 @@
+//! Fixtures for the unit tests of logs and replicas. File I/O completes when the test says so.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use api::{Effect, Effects, FileEffect, FileOutcome, IoError, IoErrorKind};
+use base::{
+    Instant, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, Random, ShardId, SortedMap, Token,
+    TopicPartition, Uuid,
+};
+use bytes::Bytes;
+use config::BrokerConfig;
+use intercom::{
+    AppendPartition, AppendRequest, FetchMode, FetchParams, FetchPartition, FetchSource, Message,
+    OperationOutput, PartitionKey, Reply,
+};
+use protocol::ErrorCode;
+use records::{Batch, BatchBuilder, Compression, MaxTimestamp, NewRecord, Stamp};
+
+pub(crate) use super::time_slices::{BYTES_PER_SLICE, SEARCHES_MAX};
+use super::{Batches, LogManager, LogUpdate, NewLog, PartitionConfig, StoredLog};
+use crate::context::Context;
+use crate::files::{FileStep, Files, ReplicaStep};
+use crate::mail::{Mail, Requester};
+use crate::setup::{LogDirectorySetup, Setup};
+
+pub(crate) const ME: ShardId = ShardId(0);
+pub(crate) const DIRTY_BYTES_MAX: u64 = 32 << 20;
+
+pub(crate) type Completions = Vec<(ReplicaStep, FileOutcome)>;
+
+/// What a [`Context`] borrows, and a disk in memory. It is broker 1, with two log directories.
+pub struct TestShard {
+    pub(crate) now: Now,
+    pub(crate) mail: Mail,
+    /// Fails the next round of I/O.
+    pub(crate) error: Option<IoErrorKind>,
+    /// While set, write-backs are collected here instead of completing.
+    pub(crate) stalled: Option<Completions>,
+    setup: Setup,
+    effects: Effects<Message>,
+    files: Files,
+    disk: SortedMap<PathBuf, Vec<u8>>,
+}
+
+impl TestShard {
+    pub fn new() -> Self {
+        let directory = |id: u8| LogDirectorySetup {
+            path: format!("/{id}").into(),
+            id: Uuid([id; 16]),
+            offline: None,
+        };
+        let setup = Setup {
+            sasl: Default::default(),
+            shard: ME,
+            data_shards: 1,
+            quorum: ShardId(1),
+            memory_bytes: 128 << 20,
+            node: NodeId(1),
+            cluster_id: "c".into(),
+            log_directories: [0, 1].map(directory).into(),
+            dirty_bytes_max: DIRTY_BYTES_MAX,
+            calls_max: 1 << 10,
+            report_interval: None,
+            listeners: Vec::new().into(),
+            config: Arc::new(broker_config()),
+        };
+        Self {
+            now: Now { mono: Instant::ZERO, wall_ms: 1_000 },
+            mail: Mail::new(ME),
+            error: None,
+            stalled: None,
+            setup,
+            effects: Effects::new(),
+            files: Files::default(),
+            disk: SortedMap::new(),
+        }
+    }
+
+    pub fn cx(&mut self) -> Context<'_> {
+        let Self { now, mail, setup, effects, files, .. } = self;
+        Context {
+            now: *now,
+            effects,
+            mail,
+            files,
+            setup,
+            view: None,
+            image: None,
+            last_topic: None.into(),
+        }
+    }
+
+    /// Performs the submitted file effects.
+    pub fn perform_io(&mut self) -> Completions {
+        let (mut completions, error) = (Vec::new(), self.error.take());
+        for effect in self.effects.drain().collect::<Vec<_>>() {
+            let Effect::File(effect) = effect else { continue };
+            let outcome = error.map_or_else(|| self.perform(&effect), failure);
+            let is_write_back = matches!(effect, FileEffect::WriteBack { .. });
+            let list = self.stalled.as_mut().filter(|_| is_write_back).unwrap_or(&mut completions);
+            let _ = effect.map(|token| match self.files.done(token) {
+                FileStep::Replica(step) => list.push((step, outcome)),
+                other => panic!("{other:?}"),
+            });
+        }
+        completions
+    }
+
+    /// The next reply, with the number of its [`requester`].
+    pub fn reply(&mut self) -> Option<(u64, Reply)> {
+        self.mail.next_local().map(|message| match message {
+            Message::Reply { id, body } => (id.to_bits(), body),
+            other => panic!("{other:?}"),
+        })
+    }
+
+    /// The requester, error and base offset of each reply to an append.
+    pub(crate) fn appended(&mut self) -> Vec<(u64, ErrorCode, i64)> {
+        let replies = std::iter::from_fn(|| self.reply()).map(|(id, reply)| match reply {
+            Reply::Append(it) => (id, it.partitions[0].error, it.partitions[0].base_offset.0),
+            other => panic!("{other:?}"),
+        });
+        replies.collect()
+    }
+
+    /// The next reply, which must be to partition operations.
+    pub(crate) fn outputs(&mut self) -> Vec<Result<OperationOutput, ErrorCode>> {
+        match self.reply() {
+            Some((_, Reply::Partitions(outputs))) => outputs,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn perform(&mut self, effect: &FileEffect<Token>) -> FileOutcome {
+        match effect {
+            FileEffect::List { .. } => FileOutcome::Listed(Ok(Vec::new())),
+            FileEffect::Write { file, position, parts, .. } => {
+                let content = self.disk.entry(file.path().to_path_buf()).or_default();
+                content.resize(*position as usize, 0);
+                parts.iter().for_each(|part| content.extend_from_slice(part));
+                FileOutcome::Done(Ok(()))
+            }
+            FileEffect::Read { file, position, length, .. } => {
+                let content = self.disk.get(&*file.path());
+                let rest = content.and_then(|it| it.get(*position as usize..)).unwrap_or_default();
+                let read = &rest[..rest.len().min(*length as usize)];
+                FileOutcome::Read(Ok(Bytes::copy_from_slice(read)))
+            }
+            _ => FileOutcome::Done(Ok(())),
+        }
+    }
+}
+
+/// A log manager without replicas.
+pub(crate) struct TestLogs {
+    pub(crate) shard: TestShard,
+    pub(crate) manager: LogManager,
+    pub(crate) updates: Vec<LogUpdate>,
+}
+
+impl TestLogs {
+    pub(crate) fn new() -> Self {
+        let shard = TestShard::new();
+        Self { manager: LogManager::new(&shard.setup, &Random::new(1)), shard, updates: Vec::new() }
+    }
+
+    pub(crate) fn open(&mut self, index: i32, config: PartitionConfig) -> Token {
+        let token = self.manager.logs_mut().open(&mut self.shard.cx(), new_log(index, config));
+        self.settle();
+        token
+    }
+
+    /// Writes one record and moves the high watermark past it.
+    pub(crate) fn commit(&mut self, token: Token) {
+        let logs = self.manager.logs_mut();
+        let end = logs[token].end_offset();
+        let parsed = Batches::parse(&stamped(&batch(b"value"), end.0, 0), end).unwrap();
+        logs[token].append(self.shard.now, &parsed.batches).unwrap();
+        logs[token].set_high_watermark(end.plus(1));
+        logs.schedule_flush(token);
+        self.settle();
+    }
+
+    pub(crate) fn flush(&mut self) {
+        let (moves, logs) = self.manager.moves();
+        moves.advance(&mut self.shard.cx(), logs, |_| false);
+        logs.flush(&mut self.shard.cx());
+        self.collect_updates();
+    }
+
+    /// Completes the I/O in flight, but not what follows from it. Returns whether there was any.
+    pub(crate) fn complete_io(&mut self) -> bool {
+        let completions = self.shard.perform_io();
+        let had_io = !completions.is_empty();
+        for (step, outcome) in completions {
+            self.manager.on_file(&mut self.shard.cx(), step, outcome);
+            self.collect_updates();
+        }
+        had_io
+    }
+
+    /// Runs turns until nothing is left to do.
+    pub(crate) fn settle(&mut self) {
+        self.flush();
+        while self.complete_io() || self.manager.moves().0.can_advance() {
+            self.flush();
+        }
+    }
+
+    fn collect_updates(&mut self) {
+        while let Some((_, update)) = self.manager.next_update(&mut self.shard.cx()) {
+            self.updates.push(update);
+        }
+    }
+}
+
+pub fn key(index: i32) -> PartitionKey {
+    PartitionKey { topic: Uuid([1; 16]), partition: PartitionIndex(index) }
+}
+
+pub fn requester(number: u64) -> Requester {
+    Requester { shard: ME, id: Token::from_bits(number) }
+}
+
+pub fn config(overrides: &[(&str, &str)]) -> PartitionConfig {
+    let pairs = overrides.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+    let broker = broker_config();
+    PartitionConfig::new(&broker.topic_config(&pairs.collect()).unwrap(), &broker)
+}
+
+pub fn new_log(index: i32, config: PartitionConfig) -> NewLog {
+    NewLog {
+        key: key(index),
+        name: TopicPartition { topic: Arc::from("t"), partition: PartitionIndex(index) },
+        directory: 0,
+        path: format!("/0/t-{index}").into(),
+        config: Arc::new(config),
+        stored: StoredLog::Absent,
+    }
+}
+
+/// The metadata of a partition whose replicas are all in sync.
+pub fn state(replicas: &[i32], leader: i32, leader_epoch: i32) -> metadata::Partition {
+    let (replicas, isr) = (replicas.to_vec(), replicas.to_vec());
+    let record =
+        protocol::PartitionRecord { replicas, isr, leader, leader_epoch, ..Default::default() };
+    metadata::Partition::of_record(&record)
+}
+
+pub fn batch(value: &[u8]) -> Bytes {
+    let mut builder = BatchBuilder::new(Offset(0), Compression::None);
+    builder.append(&NewRecord { value: Some(value), ..NewRecord::default() });
+    builder.build().bytes().clone()
+}
+
+/// The batch as a leader stores it.
+pub(crate) fn stamped(batch: &Bytes, offset: i64, epoch: i32) -> Bytes {
+    let batch = Batch::read(batch).unwrap().unwrap();
+    let (base_offset, leader_epoch) = (Offset(offset), LeaderEpoch(epoch));
+    let stamp = Stamp { base_offset, leader_epoch, max_timestamp: MaxTimestamp::Keep };
+    [&batch.stamp(&stamp)[..], &batch.record_bytes()].concat().into()
+}
+
+pub fn append_request(index: i32, records: Bytes) -> AppendRequest {
+    let part = AppendPartition { key: key(index), records, needs_all: true, transaction: None };
+    AppendRequest { partitions: vec![part] }
+}
+
+/// A consumer's fetch from the start of the first `partitions` partitions.
+pub fn fetch_params(partitions: i32) -> FetchParams {
+    let part = |index| FetchPartition {
+        key: key(index),
+        offset: Offset(0),
+        bytes_max: 1 << 20,
+        leader_epoch: LeaderEpoch::NONE,
+        last_epoch: LeaderEpoch::NONE,
+        log_start: Offset(0),
+        high_watermark: Offset(i64::MAX),
+    };
+    FetchParams {
+        partitions: (0..partitions).map(part).collect(),
+        mode: FetchMode {
+            bytes_max: 1 << 20,
+            read_committed: false,
+            follower: None,
+            source: FetchSource::AnyReplica,
+        },
+        is_reread: false,
+        watch: None,
+    }
+}
+
+fn broker_config() -> BrokerConfig {
+    let text = "process.roles=broker\nnode.id=1\nlisteners=PLAINTEXT://:9092\n\
+                controller.listener.names=C\ncontroller.quorum.voters=7@c:9093\n\
+                listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:PLAINTEXT\n";
+    BrokerConfig::parse(text.as_bytes()).unwrap()
+}
+
+fn failure(kind: IoErrorKind) -> FileOutcome {
+    let (subject, cause) = ("a file".to_owned(), "injected".to_owned());
+    FileOutcome::Done(Err(IoError { kind, action: "write", subject, cause }))
+}

@@ -1,0 +1,250 @@
+//! The follower's side of replication: it appends the leader's batches unchanged, and decides where
+//! to truncate a log that has diverged (`ReplicaFetcherThread`).
+
+use base::{LeaderEpoch, Map, Now, Offset, Token};
+use bytes::Bytes;
+use commitlog::LogState;
+use intercom::DiskSpace;
+use records::{BatchHeader, StoredBatch};
+use replica::{EpochEnd, Restart};
+
+use super::partition::Partition;
+use crate::context::Context;
+use crate::logs::{Batches, InvalidBatches, LogSet, LogTable, ManagedLog};
+
+/// What a follower sends in a fetch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FetchPosition {
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) offset: Offset,
+    /// The epoch of the last record below `offset`, or −1.
+    pub(crate) last_epoch: LeaderEpoch,
+    pub(crate) log_start: Offset,
+    pub(crate) high_watermark: Offset,
+}
+
+/// One partition of the leader's response.
+#[derive(Debug)]
+pub struct LeaderData {
+    pub(crate) records: Bytes,
+    pub(crate) high_watermark: Offset,
+    pub(crate) log_start: Offset,
+    /// The last common epoch and its end offset on the leader, if the logs have diverged.
+    pub(crate) diverging: Option<(LeaderEpoch, Offset)>,
+}
+
+/// What the followed partitions have received and not yet applied.
+#[derive(Debug, Default)]
+pub(super) struct Followers {
+    leader_starts: LogTable<Offset>,
+    /// The leader epoch in which the log was last truncated to where it diverges.
+    reconciled: LogTable<Option<LeaderEpoch>>,
+    /// Records to append after a full truncation, with the epoch in which they were fetched.
+    first_batches: Map<Token, (LeaderEpoch, Bytes)>,
+}
+
+impl Followers {
+    /// Applies a fetch response. Returns the truncation that it demands, if any.
+    pub(super) fn apply(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partition: &mut Partition,
+        token: Token,
+        data: &LeaderData,
+    ) -> Result<Option<Restart>, InvalidBatches> {
+        let (start, log_end) = (logs[token].log_start_offset(), logs[token].end_offset());
+        if let Some((epoch, end)) = data.diverging {
+            let leader = EpochEnd { epoch, end };
+            let (epoch, end) = logs[token].end_offset_for_epoch(epoch);
+            let offset = replica::cut_by_epochs(leader, EpochEnd { epoch, end }, log_end);
+            *self.reconciled.get_or_default(token) = Some(partition.leader_epoch());
+            return Ok(Some(Restart::Cut(offset)));
+        }
+        // The leader cannot check an empty log without epochs, whose start offset may come from a
+        // history that an unclean election has discarded. As a leader this replica would spread it.
+        // It is out of sync, so it loses nothing by restarting where the leader does.
+        let is_unchecked = start == log_end
+            && logs[token].latest_leader_epoch().is_none()
+            && self.reconciled.get(token) != Some(&Some(partition.leader_epoch()));
+        if is_unchecked && (0..start.0).contains(&data.log_start.0) && data.high_watermark > start {
+            return Ok(Some(Restart::Anew(data.log_start)));
+        }
+        *self.leader_starts.get_or_default(token) = data.log_start;
+        match append(cx.now, logs, token, partition.leader_epoch(), &data.records) {
+            // After DeleteRecords the leader's log can start within a batch. An empty follower
+            // restarts at that batch (`Partition.appendRecordsToFollowerOrFutureReplica`). So does
+            // one that has diverged below the leader's start, where the epochs no longer tell.
+            Err(error @ InvalidBatches::BelowLogEnd) if log_end <= start.max(data.log_start) => {
+                let first = StoredBatch::read(&data.records).ok().flatten().map(|it| it.batch);
+                let first = first.filter(|it| it.header().next_offset() > log_end).ok_or(error)?;
+                self.first_batches.insert(token, (partition.leader_epoch(), data.records.clone()));
+                return Ok(Some(Restart::Anew(first.header().base_offset)));
+            }
+            result => result?,
+        }
+        partition.count_replicated(data.records.len());
+        partition.follow_high_watermark(&mut logs[token], data.high_watermark);
+        self.advance_log_start(cx, logs, token);
+        Ok(None)
+    }
+
+    /// Adopts the leader's log start offset once the log is written that far.
+    pub(super) fn advance_log_start(&self, cx: &mut Context<'_>, logs: &mut LogSet, token: Token) {
+        let log = &logs[token];
+        if let Some(&start) = self.leader_starts.get(token)
+            && log.log_start_offset() < start
+            && start <= log.written_end_offset()
+        {
+            logs.run(cx, token, |log, now, effects, _| log.delete_records(now, start, effects))
+                .expect("the offset is within the log");
+        }
+    }
+
+    pub(super) fn on_truncated(
+        &mut self,
+        now: Now,
+        logs: &mut LogSet,
+        partition: &Partition,
+        token: Token,
+    ) {
+        let first = self.first_batches.remove(&token);
+        if first.is_none() {
+            // It may be that of a previous leader, and above the offsets that are now reused.
+            self.leader_starts.remove(token);
+        }
+        if let Some((epoch, records)) = first
+            && partition.is_follower()
+            && partition.leader_epoch() == epoch
+            && let Err(error) = append(now, logs, token, epoch, &records)
+        {
+            let partition = logs[token].partition();
+            tracing::warn!(%partition, %error, "cannot append after truncation, fetching again");
+        }
+    }
+
+    pub(super) fn forget(&mut self, token: Token) {
+        self.leader_starts.remove(token);
+        self.reconciled.remove(token);
+        self.first_batches.remove(&token);
+    }
+}
+
+/// The position of the next fetch, or `None` while the log cannot take records. A fetch
+/// acknowledges everything below its offset, so it also waits for the flush policy.
+pub(super) fn fetch_position(
+    logs: &LogSet,
+    partition: &Partition,
+    token: Token,
+) -> Option<FetchPosition> {
+    let log = &logs[token];
+    let is_ready = may_fetch(logs, partition, token)
+        && partition.is_follower()
+        && !log.is_paused()
+        && !is_flushing(log, partition)
+        && !logs.write_back().blocks_follower(log.directory(), partition.is_in_sync());
+    is_ready.then(|| FetchPosition {
+        leader_epoch: partition.leader_epoch(),
+        offset: log.end_offset(),
+        last_epoch: log.latest_leader_epoch().unwrap_or(LeaderEpoch::NONE),
+        log_start: log.log_start_offset(),
+        high_watermark: log.high_watermark(),
+    })
+}
+
+/// On a full disk a follower fetches while it is in sync, so that producers do not wait until it
+/// has left the ISR, or if a coordinator needs it. Any other would rejoin, or make the high
+/// watermark wait for it.
+pub(super) fn may_fetch(logs: &LogSet, partition: &Partition, token: Token) -> bool {
+    let log = &logs[token];
+    log.is_open()
+        && match logs.space(log.directory()) {
+            DiskSpace::Available | DiskSpace::Low => true,
+            DiskSpace::Full => partition.is_in_sync() || partition.is_needed_in_isr(),
+            DiskSpace::Exhausted => false,
+        }
+}
+
+/// Whether a follower holds records, and does not fetch for lack of space.
+pub(super) fn is_suspended(logs: &LogSet, partition: &Partition, token: Token) -> bool {
+    let log = &logs[token];
+    partition.is_follower()
+        && log.is_open()
+        && !log.is_loading()
+        && !may_fetch(logs, partition, token)
+        && log.log_start_offset() < log.end_offset()
+}
+
+/// Advances a suspended follower's log start offset, or returns the truncation that does so.
+pub(super) fn delete_below(
+    cx: &mut Context<'_>,
+    logs: &mut LogSet,
+    token: Token,
+    leader_start: Offset,
+) -> Restart {
+    let log = &logs[token];
+    if leader_start >= log.end_offset() {
+        return Restart::Anew(leader_start);
+    }
+    // The records above the high watermark may diverge from the leader's.
+    let start = leader_start.min(log.high_watermark()).min(log.written_end_offset());
+    logs.run(cx, token, |log, now, effects, _| log.delete_records(now, start, effects))
+        .expect("the offset is within the log");
+    logs.schedule_flush(token);
+    Restart::GoOn
+}
+
+/// Whether a follower is still storing fetched records, or truncating.
+pub(super) fn is_flushing(log: &ManagedLog, partition: &Partition) -> bool {
+    partition.is_follower()
+        && matches!(log.state(), LogState::Open | LogState::Opening)
+        && (log.stored_end() != log.end_offset() || log.is_truncating())
+}
+
+fn append(
+    now: Now,
+    logs: &mut LogSet,
+    token: Token,
+    fetch_epoch: LeaderEpoch,
+    records: &Bytes,
+) -> Result<(), InvalidBatches> {
+    let log = &mut logs[token];
+    let end = log.end_offset();
+    let batches = Batches::parse(records, end)?.batches;
+    let epochs = batches.iter().map(|batch| BatchHeader::read(&batch.header).leader_epoch);
+    let Some(epoch) = epochs.max() else { return Ok(()) };
+    if epoch > fetch_epoch {
+        // The leader was deposed and its log changed while it sent the response (KAFKA-18723).
+        let error = format!("a batch has leader epoch {epoch}, later than that of the fetch");
+        return Err(InvalidBatches::Corrupt(error));
+    }
+    log.append_copied(now, &batches).map_err(|it| InvalidBatches::Corrupt(it.to_string()))?;
+    log.count_appended(end);
+    logs.schedule_flush(token);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::logs::testing::{TestLogs, batch, config, stamped, state};
+
+    #[test]
+    fn a_follower_rejects_later_epochs_and_fetches_again_once_records_are_stored() {
+        let (mut test, mut partition) = (TestLogs::new(), Partition::default());
+        let token = test.open(0, config(&[]));
+        let (cx, logs) = (&mut test.shard.cx(), test.manager.logs_mut());
+        partition.update(cx, &mut logs[token], &state(&[1, 2], 2, 3));
+        for (epoch, expected) in [(4, None), (3, Some(None))] {
+            let records = stamped(&batch(b"value"), 0, epoch);
+            let (high_watermark, log_start) = (Offset(9), Offset(0));
+            let data = LeaderData { records, high_watermark, log_start, diverging: None };
+            let result = Followers::default().apply(cx, logs, &mut partition, token, &data);
+            assert_eq!(result.ok(), expected, "epoch {epoch}");
+        }
+        assert_eq!(fetch_position(logs, &partition, token), None);
+        test.settle();
+        let position = fetch_position(test.manager.logs(), &partition, token).unwrap();
+        assert_eq!((position.offset, position.high_watermark), (Offset(1), Offset(1)));
+    }
+}

@@ -1,0 +1,972 @@
+//! Routes requests, metadata changes and log updates to the components that handle them.
+
+mod following;
+
+use std::sync::Arc;
+
+use api::FileOutcome;
+use base::{
+    Instant, LeaderEpoch, NodeId, Now, Offset, ProducerEpoch, ProducerId, Random, SortedMap, Token,
+    TopicId, Uuid,
+};
+use bytes::Bytes;
+use commitlog::{Checkpoints, Read, ReadRequest};
+use intercom::{
+    AppendRequest, Appended, DiskSpace, FetchParams, FetchPartition, Follower, Operation,
+    PartitionKey, Reply, Request,
+};
+use protocol::ErrorCode;
+use records::{Batch, MaxTimestamp};
+use replica::{Change, Refusal};
+use telemetry::{DataReport, TopicCounters};
+
+use super::acks::{Milestone, Slot, Waiter};
+use super::append::{Appender, ClientBatch};
+use super::append_backlog::AppendBacklog;
+use super::census::Census;
+use super::coordinator_feed::{CoordinatorFeed, CoordinatorLog, LoadRead, PartitionEvent};
+use super::deferred::{Blocker, Deferred, Retry};
+use super::expiry::Expiry;
+use super::fetch_purgatory::FetchPurgatory;
+use super::follower::Followers;
+use super::guards::{VerificationGuard, Writer};
+use super::isr::IsrChanges;
+use super::operations::{Operations, Slice, delete_records};
+use super::partitions::Partitions;
+use super::produce_purgatory::{PartState, ProducePurgatory};
+use super::read::Reader;
+use super::share_feed::{ShareFeed, ShareLogs};
+use super::subscriptions::{SubscriptionId, Subscriptions};
+use super::verifier::{Verification, Verifier};
+use crate::context::Context;
+use crate::files::ReplicaStep;
+use crate::logs::{LogManager, LogSet, LogUpdate, NewLog, PartitionConfig, ReplicaEvent};
+use crate::mail::Requester;
+use crate::setup::Setup;
+use crate::throttle::Quota;
+use crate::topics::OFFSETS_TOPIC;
+
+/// The partitions of a shard. Every method applies the log updates that it causes before it
+/// returns.
+#[derive(Debug)]
+pub struct ReplicaManager {
+    storage: LogManager,
+    partitions: Partitions,
+    backlog: AppendBacklog,
+    verifier: Verifier,
+    appender: Appender,
+    reader: Reader,
+    operations: Operations,
+    produces: ProducePurgatory,
+    fetches: FetchPurgatory,
+    subscriptions: Subscriptions,
+    deferred: Deferred,
+    expiry: Expiry,
+    isr_changes: IsrChanges,
+    followers: Followers,
+    feed: CoordinatorFeed,
+    share_feed: ShareFeed,
+    census: Census,
+    /// Scratch buffers, empty between calls.
+    positions: Vec<FetchPartition>,
+    completed: Vec<(Waiter, Appended)>,
+}
+
+/// The shard's event loop.
+impl ReplicaManager {
+    pub fn new(setup: &Setup, random: &Random) -> Self {
+        Self {
+            storage: LogManager::new(setup, random),
+            partitions: Partitions::default(),
+            backlog: AppendBacklog::default(),
+            verifier: Verifier::default(),
+            appender: Appender::default(),
+            reader: Reader::default(),
+            operations: Operations::default(),
+            produces: ProducePurgatory::default(),
+            fetches: FetchPurgatory::default(),
+            subscriptions: Subscriptions::default(),
+            deferred: Deferred::default(),
+            expiry: Expiry::default(),
+            isr_changes: IsrChanges::default(),
+            followers: Followers::default(),
+            feed: CoordinatorFeed::default(),
+            share_feed: ShareFeed::default(),
+            census: Census::default(),
+            positions: Vec::new(),
+            completed: Vec::new(),
+        }
+    }
+
+    pub fn handle_request(&mut self, cx: &mut Context<'_>, from: Requester, body: Request) {
+        match body {
+            Request::Append(request) => self.append(cx, from, request),
+            Request::Fetch(params) => self.fetch(cx, from, params),
+            Request::Session(fetch) => {
+                let id = self.subscriptions.update(cx, &mut self.partitions, from, fetch);
+                self.serve_session(cx, id);
+            }
+            Request::CloseSession(session) => {
+                self.subscriptions.close(cx, &mut self.partitions, from.shard, session);
+            }
+            Request::Partitions(operations) => self.execute(cx, from, operations),
+            Request::Unwatch(connection) => self.fetches.cancel(from.shard, connection),
+            Request::Expire => self.expiry.expire(cx.now.mono, from),
+            Request::LogSizes => cx.reply(from, Reply::LogSizes(self.storage.sizes())),
+            other => base::unexpected(&other),
+        }
+    }
+
+    pub fn on_file(&mut self, cx: &mut Context<'_>, step: ReplicaStep, done: FileOutcome) {
+        self.storage.on_file(cx, step, done);
+        self.apply_log_updates(cx);
+    }
+
+    pub fn on_time(&mut self, cx: &mut Context<'_>) {
+        self.fetches.expire(cx.now.mono);
+        let slice = self.operations.next_slice();
+        self.run_operations(cx, slice);
+        self.storage.on_time(cx);
+        self.apply_log_updates(cx);
+        self.verifier.on_time(cx, &mut self.produces);
+        self.sweep(cx);
+    }
+
+    /// Runs background work, writes the turn's appends and completes delayed fetches.
+    pub fn end_of_turn(&mut self, cx: &mut Context<'_>) {
+        self.advance_moves(cx);
+        self.operations.end_of_turn();
+        if !self.backlog.is_empty() {
+            let count = self.backlog.take_slice_len();
+            self.append_from_backlog(cx, count);
+        }
+        let logs = self.storage.logs_mut();
+        self.appender.end_of_turn(cx, logs, &mut self.partitions, &mut self.produces);
+        self.storage.advance_searches(cx);
+        self.apply_log_updates(cx);
+        let logs = self.storage.logs_mut();
+        logs.flush(cx);
+        self.fetches.complete_woken(cx, |cx, fetch, params| {
+            let read = self.reader.read(cx, logs, &self.partitions, params);
+            read.map_err(|on| self.deferred.add(cx, on, Retry::DelayedFetch(fetch))).ok()
+        });
+        while let Some(id) = self.subscriptions.next_woken() {
+            self.serve_session(cx, id);
+        }
+    }
+
+    /// Whether the next turn has work even if no event arrives.
+    pub fn has_work(&self) -> bool {
+        self.appender.has_work()
+            || !self.backlog.is_empty()
+            || self.storage.has_work()
+            || self.operations.has_backlog()
+            || self.verifier.has_requests()
+            || self.fetches.has_woken()
+            || self.subscriptions.has_woken()
+            || self.share_feed.has_changes()
+    }
+
+    /// Whether there is something for the coordinators, transactions or share groups to take.
+    pub fn has_coordinator_work(&self) -> bool {
+        self.feed.has_events() || self.verifier.has_requests() || self.share_feed.has_changes()
+    }
+
+    pub fn next_timer(&self) -> Option<Instant> {
+        let timers = [
+            self.storage.next_timer(),
+            self.fetches.next_deadline(),
+            self.expiry.next_sweep(),
+            self.verifier.next_timer(),
+        ];
+        Instant::earliest(timers)
+    }
+
+    pub fn has_events(&self) -> bool {
+        self.storage.has_events()
+    }
+
+    pub fn take_events(&mut self) -> Vec<ReplicaEvent> {
+        self.storage.take_events()
+    }
+
+    pub fn parked_requests(&self) -> usize {
+        self.produces.len()
+            + self.operations.parked()
+            + self.deferred.len()
+            + self.subscriptions.blocked()
+    }
+
+    /// Adds the next slice of replicas to a report. Returns true after the last.
+    pub fn report(
+        &mut self,
+        report: &mut DataReport,
+        count_traffic: impl FnMut(TopicId, TopicCounters),
+    ) -> bool {
+        self.census.advance(self.storage.logs(), &mut self.partitions, report, count_traffic)
+    }
+
+    #[cfg(test)]
+    pub(super) fn appender(&self) -> &Appender {
+        &self.appender
+    }
+
+    #[cfg(test)]
+    pub(super) fn subscriptions(&self) -> &Subscriptions {
+        &self.subscriptions
+    }
+}
+
+/// Requests.
+impl ReplicaManager {
+    fn append(&mut self, cx: &mut Context<'_>, from: Requester, append: AppendRequest) {
+        let Some(request) = self.produces.park(cx, from, &append) else { return };
+        self.expiry.schedule(cx.now.mono);
+        let count = append.partitions.len();
+        cx.mail.count_step(from.shard, count);
+        for (index, part) in append.partitions.into_iter().enumerate() {
+            let batch = ClientBatch { part, slot: Slot { request, index }, guard: None };
+            if let Some(batch) = self.backlog.admit(batch, count) {
+                self.verify_and_append(cx, batch);
+            }
+        }
+    }
+
+    #[cold]
+    fn append_from_backlog(&mut self, cx: &mut Context<'_>, count: usize) {
+        for _ in 0..count {
+            let Some(batch) = self.backlog.pop() else { break };
+            self.verify_and_append(cx, batch);
+        }
+    }
+
+    #[inline]
+    fn verify_and_append(&mut self, cx: &mut Context<'_>, batch: ClientBatch) {
+        let (logs, produces) = (self.storage.logs(), &mut self.produces);
+        let leader = self.partitions.leader(logs, batch.part.key);
+        let guards = self.partitions.guards_mut();
+        if let Ok(token) = leader.map_err(|error| produces.reject(cx, batch.slot, error))
+            && let Some(batch) = self.verifier.admit(cx, logs, guards, produces, token, batch)
+        {
+            self.append_batch(cx, token, batch);
+        }
+    }
+
+    fn append_batch(&mut self, cx: &mut Context<'_>, token: Token, batch: ClientBatch) {
+        let (logs, slot) = (self.storage.logs_mut(), batch.slot);
+        let (partitions, refusals) = (&mut self.partitions, self.produces.refusals());
+        let state = self.appender.append(cx.now, logs, partitions, refusals, token, batch);
+        self.produces.update(cx, slot, state);
+    }
+
+    fn fetch(&mut self, cx: &mut Context<'_>, from: Requester, mut params: FetchParams) {
+        if let Some(on) = self.first_loading(params.partitions.iter().map(|part| part.key)) {
+            return self.deferred.add(cx, on, Retry::Fetch(from, params));
+        }
+        cx.mail.count_step(from.shard, params.partitions.len());
+        if let Some(watch) = params.watch {
+            self.fetches.cancel(from.shard, watch.connection);
+        }
+        if let Some(follower) = params.mode.follower
+            && !std::mem::replace(&mut params.is_reread, true)
+        {
+            self.record_progress(cx, follower, &params.partitions);
+        }
+        let data = match self.reader.read(cx, self.storage.logs_mut(), &self.partitions, &params) {
+            Ok(data) => data,
+            Err(on) => return self.deferred.add(cx, on, Retry::Fetch(from, params)),
+        };
+        cx.reply(from, Reply::Fetch(data.partitions));
+        if let Some(watch) = params.watch.filter(|watch| data.bytes_available < watch.bytes_min) {
+            let logs = params.partitions.iter().filter_map(|it| self.logs().find(it.key)).collect();
+            self.fetches.park(from.shard, watch, params, logs, data.bytes_available);
+        }
+    }
+
+    fn serve_session(&mut self, cx: &mut Context<'_>, id: SubscriptionId) {
+        if let Some(on) = self.first_loading(self.subscriptions.active(id).map(|part| part.key)) {
+            return self.subscriptions.block(id, on);
+        }
+        if let Some(follower) = self.subscriptions.take_arrival(cx.now.mono, id) {
+            let mut positions = std::mem::take(&mut self.positions);
+            positions.extend(self.subscriptions.active(id));
+            self.record_progress(cx, follower, &positions);
+            positions.clear();
+            self.positions = positions;
+            // A deletion in an idle partition may wait for a broker that is fenced by now.
+            self.operations.deleting().into_iter().for_each(|it| self.check_followers(cx, it));
+        }
+        let logs = self.storage.logs_mut();
+        self.subscriptions.report(cx, &mut self.reader, logs, &self.partitions, id);
+    }
+
+    fn wake_fetches(&mut self, token: Token) {
+        self.share_feed.wake(token);
+        self.fetches.wake_log(token);
+        self.subscriptions.wake_log(&mut self.partitions, token);
+    }
+
+    fn execute(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: Requester,
+        operations: Vec<(PartitionKey, Operation)>,
+    ) {
+        if let Some(on) = self.first_loading(operations.iter().map(|(key, _)| *key)) {
+            return self.deferred.add(cx, on, Retry::Operations(from, operations));
+        }
+        let slice = self.operations.add(cx, from, operations);
+        self.run_operations(cx, slice);
+    }
+
+    fn run_operations(&mut self, cx: &mut Context<'_>, slice: Slice) {
+        for part in slice {
+            if let (_, key, Operation::DeleteRecords(_)) = part
+                && let Some(token) = self.logs().find(key)
+            {
+                self.wake_fetches(token);
+            }
+            self.operations.run(cx, self.storage.logs_mut(), &mut self.partitions, part);
+        }
+    }
+
+    fn first_loading(&self, keys: impl Iterator<Item = PartitionKey>) -> Option<(Token, Blocker)> {
+        let logs = Some(self.logs()).filter(|logs| logs.is_any_loading())?;
+        let token = keys.filter_map(|key| logs.find(key)).find(|it| logs[*it].is_loading())?;
+        Some((token, Blocker::Loading))
+    }
+
+    fn retry(&mut self, cx: &mut Context<'_>, token: Token, is_gone: impl Fn(Blocker) -> bool) {
+        for id in self.subscriptions.unblock(token, &is_gone) {
+            self.serve_session(cx, id);
+        }
+        for retry in self.deferred.take(token, is_gone) {
+            match retry {
+                Retry::Fetch(from, params) => self.fetch(cx, from, params),
+                Retry::Operations(from, operations) => self.execute(cx, from, operations),
+                Retry::DelayedFetch(fetch) => self.fetches.wake(fetch),
+                Retry::CoordinatorLoad => self.feed.publish(token, PartitionEvent::Ready),
+            }
+        }
+    }
+
+    fn sweep(&mut self, cx: &mut Context<'_>) {
+        let Some(expired) = self.expiry.take_due(cx.now.mono) else { return };
+        // A follower that a deletion waits for may have stopped fetching.
+        self.operations.deleting().into_iter().for_each(|it| self.check_followers(cx, it));
+        let (parked, logs) = (self.parked_requests(), self.storage.logs());
+        self.produces.sweep(cx, &expired, &mut self.expiry, |token, end| {
+            if self.partitions.get(token).is_none_or(|it| it.stored_end(&logs[token]) >= end) {
+                return Some(Milestone::Stored);
+            }
+            (logs[token].written_end_offset() >= end).then_some(Milestone::Written)
+        });
+        self.operations.expire(cx, &expired);
+        self.deferred.expire(cx, &expired);
+        self.subscriptions.expire(cx, &expired);
+        if self.parked_requests() < parked {
+            let is_waiting = |waiter| match waiter {
+                Waiter::Produce(slot) => self.produces.contains(slot),
+                Waiter::Marker(slot) => self.operations.contains(slot),
+                Waiter::Coordinator { .. } | Waiter::MarkerListener { .. } => true,
+            };
+            self.partitions.values_mut().for_each(|it| it.retain_waiters(is_waiting));
+        }
+    }
+}
+
+/// Log updates.
+impl ReplicaManager {
+    fn apply_log_updates(&mut self, cx: &mut Context<'_>) {
+        while let Some((token, update)) = self.storage.next_update(cx) {
+            if self.partitions.get(token).is_some() {
+                self.notify_sessions(token, update);
+                self.share_feed.on_update(token, update);
+                self.on_log_update(cx, token, update);
+            }
+        }
+    }
+
+    /// Fetch sessions do not poll their partitions, neither on a leader nor on a follower.
+    fn notify_sessions(&mut self, token: Token, update: LogUpdate) {
+        if matches!(update, LogUpdate::Flushed | LogUpdate::Located(_) | LogUpdate::Searched(..)) {
+            return;
+        }
+        self.subscriptions.wake_log(&mut self.partitions, token);
+        if self.partitions[token].is_follower() {
+            self.storage.report(ReplicaEvent::FollowerChanged(self.logs()[token].key()));
+        }
+    }
+
+    fn on_log_update(&mut self, cx: &mut Context<'_>, token: Token, update: LogUpdate) {
+        let (logs, partition) = (self.storage.logs_mut(), &mut self.partitions[token]);
+        match update {
+            LogUpdate::Flushed => {
+                if partition.is_follower() {
+                    self.followers.advance_log_start(cx, logs, token);
+                }
+                // Followers read uncommitted records, and a follower may write committed ones.
+                if partition.is_replicated() {
+                    self.wake_fetches(token);
+                }
+                self.advance(cx, token);
+            }
+            LogUpdate::AckLimitRaised => self.advance(cx, token),
+            LogUpdate::Opened => {
+                partition.on_opened(&mut logs[token]);
+                self.resume(cx, token);
+                self.storage.close_if_awaited(cx, token);
+            }
+            LogUpdate::OpenDelayed => {
+                self.reject_queued(cx, token);
+                self.retry(cx, token, |_| true);
+            }
+            LogUpdate::RolledBack(from) => self.on_rolled_back(cx, token, from),
+            LogUpdate::Located(ticket) => {
+                self.retry(cx, token, |it| it == Blocker::Lookup(ticket));
+                self.retry(cx, token, |it| it == Blocker::Busy);
+            }
+            LogUpdate::Searched(ticket, result) => {
+                self.operations.on_searched(cx, &logs[token], partition, (token, ticket), result);
+            }
+            LogUpdate::Truncated => {
+                partition.reset_epoch_start(&logs[token]);
+                self.followers.on_truncated(cx.now, logs, partition, token);
+                // A truncation drops the log's searches.
+                self.operations.fail_searches(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                self.resume(cx, token);
+            }
+            LogUpdate::StartMoved => {}
+            LogUpdate::Paused => self.appender.suspend(logs, token),
+            LogUpdate::Resumed => {
+                self.feed.publish(token, PartitionEvent::Ready);
+                self.resume(cx, token);
+            }
+            LogUpdate::Closing => {
+                self.feed.resign(token);
+                self.reject_queued(cx, token);
+            }
+            LogUpdate::Closed => self.fail_writes(cx, token, ErrorCode::KAFKA_STORAGE_ERROR),
+            LogUpdate::Deleted => self.stop(cx, token, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+            LogUpdate::Offline => self.stop(cx, token, ErrorCode::KAFKA_STORAGE_ERROR),
+        }
+    }
+
+    fn on_rolled_back(&mut self, cx: &mut Context<'_>, token: Token, from: Offset) {
+        if self.partitions[token].is_follower() {
+            self.storage.report(ReplicaEvent::FollowerAppendFailed(self.logs()[token].key()));
+        }
+        self.fail_appends(cx, token, from, ErrorCode::KAFKA_STORAGE_ERROR);
+        self.partitions[token].on_rolled_back(&mut self.storage.logs_mut()[token]);
+        self.start_epoch(cx, token);
+        // A coordinator undoes all its pending appends when one fails. If an earlier one stays in
+        // the log, awaiting a sync or a future replica, it must reload instead.
+        if self.partitions[token].has_unstored_coordinator_appends() {
+            self.feed.resign(token);
+            self.feed.update(token, &self.storage.logs()[token], &self.partitions[token]);
+        }
+    }
+
+    /// Serves what has waited for a loading log. Leadership may have changed meanwhile.
+    fn resume(&mut self, cx: &mut Context<'_>, token: Token) {
+        self.start_epoch(cx, token);
+        let logs = self.storage.logs_mut();
+        self.feed.update(token, &logs[token], &self.partitions[token]);
+        self.appender.resume(cx, logs, &mut self.partitions, &mut self.produces, token);
+        self.retry(cx, token, |_| true);
+        self.wake_fetches(token);
+    }
+
+    /// Records the leader epoch in the log. Returns false unless this broker can lead now.
+    fn start_epoch(&mut self, cx: &mut Context<'_>, token: Token) -> bool {
+        let (logs, partition) = (self.storage.logs_mut(), &self.partitions[token]);
+        let can_lead = partition.is_leader() && logs[token].is_open() && !logs[token].is_loading();
+        if can_lead {
+            logs.run(cx, token, |log, now, effects, _| {
+                log.assign_leader_epoch(now, partition.leader_epoch(), effects);
+            });
+            self.advance(cx, token);
+        }
+        can_lead
+    }
+
+    /// Fails everything that waits for a deleted or offline log.
+    fn stop(&mut self, cx: &mut Context<'_>, token: Token, search_error: ErrorCode) {
+        self.feed.resign(token);
+        self.fail_writes(cx, token, ErrorCode::KAFKA_STORAGE_ERROR);
+        self.reject_queued(cx, token);
+        self.operations.fail_searches(cx, token, search_error);
+        self.retry(cx, token, |_| true);
+        self.wake_fetches(token);
+        self.followers.forget(token);
+        if !self.logs().is_current(token) {
+            self.census.on_removed(&mut self.partitions[token]);
+            self.partitions.remove(token);
+        }
+    }
+
+    /// Advances the high watermark and completes what has waited for it.
+    fn advance(&mut self, cx: &mut Context<'_>, token: Token) {
+        let log = &mut self.storage.logs_mut()[token];
+        let reached = |waiter, milestone| {
+            if let Waiter::Produce(slot) = waiter {
+                self.produces.mark(cx.now.mono, slot, milestone);
+            }
+        };
+        let has_moved = self.partitions[token].advance(cx, log, &mut self.completed, reached);
+        let high_watermark = log.high_watermark();
+        self.deliver_completed(cx, token);
+        if has_moved {
+            self.feed.publish(token, PartitionEvent::HighWatermark(high_watermark));
+            self.wake_fetches(token);
+        }
+    }
+
+    fn fail_writes(&mut self, cx: &mut Context<'_>, token: Token, error: ErrorCode) {
+        self.fail_appends(cx, token, Offset(0), error);
+        self.operations.fail_deletions(cx, token);
+    }
+
+    fn fail_appends(&mut self, cx: &mut Context<'_>, token: Token, from: Offset, error: ErrorCode) {
+        self.partitions[token].fail_appends(from, error, &mut self.completed);
+        self.deliver_completed(cx, token);
+    }
+
+    fn deliver_completed(&mut self, cx: &mut Context<'_>, token: Token) {
+        for (waiter, appended) in self.completed.drain(..) {
+            let result = if appended.error.is_error() { Err(appended.error) } else { Ok(()) };
+            match waiter {
+                Waiter::Produce(slot) => self.produces.update(cx, slot, PartState::Done(appended)),
+                Waiter::Marker(slot) => self.operations.complete_marker(cx, slot, result),
+                Waiter::MarkerListener { producer_id, committed } if result.is_ok() => {
+                    let offset = appended.base_offset;
+                    let event = PartitionEvent::MarkerWritten { producer_id, committed, offset };
+                    self.feed.publish(token, event);
+                }
+                Waiter::MarkerListener { .. } => {}
+                Waiter::Coordinator { tag, last_offset } => {
+                    let result = result.map(|()| last_offset);
+                    self.feed.publish(token, PartitionEvent::Appended { tag, result });
+                }
+            }
+        }
+    }
+
+    fn reject_queued(&mut self, cx: &mut Context<'_>, token: Token) {
+        let logs = self.storage.logs_mut();
+        let error = self.partitions.leader(logs, logs[token].key()).err();
+        self.partitions.guards_mut().on_resigned(token);
+        for slot in [self.appender.discard(logs, token), self.verifier.discard(token)].concat() {
+            self.produces.reject(cx, slot, error.unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        }
+    }
+}
+
+/// Metadata changes.
+impl ReplicaManager {
+    /// Adds a partition and starts to open or create its log.
+    pub fn add_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        log: NewLog,
+        state: &metadata::Partition,
+    ) {
+        let logs = self.storage.logs_mut();
+        let token = logs.open(cx, log);
+        self.partitions.add(token).update(cx, &mut logs[token], state);
+    }
+
+    /// Applies a change of the leader, the replicas or the ISR.
+    pub fn update_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        state: &metadata::Partition,
+    ) {
+        let Some(token) = self.logs().find(key) else { return };
+        self.share_feed.wake(token);
+        self.subscriptions.wake_log(&mut self.partitions, token);
+        let (log, partition) = (&mut self.storage.logs_mut()[token], &mut self.partitions[token]);
+        let before = (partition.leader_epoch(), log.high_watermark());
+        partition.update(cx, log, state);
+        if before != (partition.leader_epoch(), log.high_watermark()) {
+            self.fetches.wake_log(token);
+        }
+        if !partition.is_leader() {
+            self.feed.resign(token);
+            if partition.is_follower() {
+                self.fail_writes(cx, token, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            }
+            return self.reject_queued(cx, token);
+        }
+        if self.start_epoch(cx, token) {
+            self.propose_isr(cx, token);
+        }
+        self.feed.update(token, &self.storage.logs()[token], &self.partitions[token]);
+    }
+
+    /// Deletes a replica, as the metadata at `offset` demands. `id` makes its new name unique.
+    pub fn delete_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        offset: Offset,
+        id: Uuid,
+    ) {
+        let Some(token) = self.logs().find(key) else { return };
+        self.storage.delete(cx, token, offset, id);
+        self.apply_log_updates(cx);
+    }
+
+    pub fn set_config(&mut self, key: PartitionKey, config: &Arc<PartitionConfig>) {
+        self.storage.set_config(key, config);
+    }
+
+    pub fn contains(&self, key: PartitionKey) -> bool {
+        self.logs().find(key).is_some()
+    }
+}
+
+/// Logs and log directories.
+impl ReplicaManager {
+    pub fn log_manager(&self) -> &LogManager {
+        &self.storage
+    }
+
+    pub fn logs(&self) -> &LogSet {
+        self.storage.logs()
+    }
+
+    pub fn share_logs(&mut self) -> ShareLogs<'_> {
+        let (logs, feed) = (self.storage.logs_mut(), &mut self.share_feed);
+        ShareLogs { logs, partitions: &self.partitions, feed }
+    }
+
+    /// Whether any partition would restart from its checkpointed high watermark.
+    pub fn needs_high_watermarks(&self) -> bool {
+        self.partitions.iter().any(|(_, partition)| partition.is_replicated())
+    }
+
+    pub fn apply_retention(&mut self) {
+        self.storage.apply_retention();
+    }
+
+    pub fn expire_producers(&mut self) {
+        self.storage.expire_producers();
+    }
+
+    /// The checkpoints that [`ReplicaEvent::CheckpointNeeded`] asked for are written.
+    pub fn on_checkpointed(&mut self, cx: &mut Context<'_>) {
+        self.storage.on_checkpointed(cx);
+        self.apply_log_updates(cx);
+    }
+
+    pub fn start_cleaning(&mut self) {
+        self.storage.start_cleaning();
+    }
+
+    pub fn set_space(&mut self, directory: u16, space: DiskSpace) {
+        self.storage.set_space(directory, space);
+    }
+
+    pub fn fail_directory(&mut self, cx: &mut Context<'_>, directory: u16) {
+        self.storage.fail_directory(cx, directory);
+        self.apply_log_updates(cx);
+    }
+
+    /// Closes every log. [`ReplicaEvent::AllClosed`] follows.
+    pub fn close_all(&mut self, cx: &mut Context<'_>) {
+        self.append_from_backlog(cx, usize::MAX);
+        let (moves, logs) = self.storage.moves();
+        moves.stop(logs);
+        self.apply_log_updates(cx);
+        self.storage.close_all(cx);
+        self.apply_log_updates(cx);
+    }
+
+    /// AlterReplicaLogDirs for one replica. `may_start` is false while a directory is offline.
+    pub fn move_replica(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        target: u16,
+        may_start: bool,
+    ) -> ErrorCode {
+        let (moves, logs) = self.storage.moves();
+        let result = moves.request(cx, logs, key, target, may_start);
+        self.apply_log_updates(cx);
+        result.err().unwrap_or(ErrorCode::NONE)
+    }
+
+    /// Resumes the move whose future replica was found at startup.
+    pub fn resume_move(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        target: u16,
+        future: (&str, Checkpoints),
+        is_assigned: bool,
+    ) {
+        let (moves, logs) = self.storage.moves();
+        moves.recover(cx, logs, key, target, future, is_assigned);
+    }
+
+    /// The controller has assigned a replica to the log directory with this id.
+    pub fn directory_assigned(&mut self, cx: &mut Context<'_>, key: PartitionKey, id: Uuid) {
+        let (moves, logs) = self.storage.moves();
+        moves.on_assigned(cx, logs, key, id);
+        self.apply_log_updates(cx);
+    }
+
+    pub fn set_move_rate(&mut self, bytes_per_second: Option<u64>) {
+        self.storage.moves().0.set_rate(bytes_per_second);
+    }
+
+    fn advance_moves(&mut self, cx: &mut Context<'_>) {
+        let mut can_advance = !self.storage.moves().0.is_empty();
+        while can_advance {
+            let (moves, logs) = self.storage.moves();
+            moves.advance(cx, logs, |token| {
+                self.partitions.get(token).is_some_and(|it| it.has_unstored_appends())
+            });
+            self.apply_log_updates(cx);
+            can_advance = self.storage.moves().0.can_advance();
+        }
+    }
+}
+
+/// Replication as the leader.
+impl ReplicaManager {
+    /// Limits what is sent to followers outside the ISR.
+    pub fn set_leader_quota(&mut self, now: Now, quota: Quota) {
+        self.reader.set_quota(now.mono, quota);
+    }
+
+    /// Checks every partition for lagging followers.
+    pub fn shrink_isrs(&mut self, cx: &mut Context<'_>) {
+        let led = self.partitions.iter().filter(|(_, partition)| partition.followers().is_some());
+        for token in led.map(|(token, _)| token).collect::<Vec<Token>>() {
+            self.check_followers(cx, token);
+        }
+    }
+
+    pub fn has_isr_changes(&self) -> bool {
+        !self.isr_changes.is_empty()
+    }
+
+    pub fn take_isr_changes(&mut self) -> SortedMap<PartitionKey, Change> {
+        self.isr_changes.take()
+    }
+
+    /// Proposes changes again that the controller may not have received.
+    pub fn retry_isr_changes(&mut self, cx: &Context<'_>, keys: &[PartitionKey]) {
+        for key in keys {
+            if let Some(token) = self.logs().find(*key) {
+                self.propose_isr(cx, token);
+            }
+        }
+    }
+
+    pub fn isr_change_accepted(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        epochs: (LeaderEpoch, i32),
+        isr: &[NodeId],
+    ) {
+        let Some(token) = self.logs().find(key) else { return };
+        if self.partitions[token].followers().is_some() {
+            self.partitions[token].on_isr_accepted(epochs, isr);
+            self.advance(cx, token);
+        }
+    }
+
+    pub fn isr_change_rejected(&mut self, key: PartitionKey, epoch: i32, refusal: Refusal) {
+        let Some(token) = self.logs().find(key) else { return };
+        if let Some(leader) = self.partitions[token].followers_mut() {
+            leader.refused(epoch, refusal);
+        }
+    }
+
+    fn record_progress(&mut self, cx: &mut Context<'_>, by: Follower, parts: &[FetchPartition]) {
+        for part in parts {
+            let Ok(token) = self.partitions.leader(self.logs(), part.key) else { continue };
+            let (log, partition) = (&self.storage.logs()[token], &mut self.partitions[token]);
+            let before = partition.followers().and_then(|it| it.position_of(by.node));
+            if !self.isr_changes.on_follower_fetch(cx, log, partition, by, part) {
+                continue;
+            }
+            if before.is_some_and(|(end, start)| part.offset < end || part.log_start < start) {
+                // A late request from a closed connection. The follower's session corrects it.
+                self.subscriptions.wake_log(&mut self.partitions, token);
+            }
+            self.check_followers(cx, token);
+        }
+    }
+
+    fn propose_isr(&mut self, cx: &Context<'_>, token: Token) {
+        let log = &self.storage.logs()[token];
+        self.isr_changes.propose(cx.now.mono, log, &mut self.partitions[token]);
+    }
+
+    fn check_followers(&mut self, cx: &mut Context<'_>, token: Token) {
+        self.propose_isr(cx, token);
+        self.advance(cx, token);
+        let log = &self.storage.logs()[token];
+        self.operations.complete_deletions(cx, log, &self.partitions[token], token);
+    }
+}
+
+/// The port for coordinators.
+impl ReplicaManager {
+    pub fn next_partition_event(&mut self) -> Option<(PartitionKey, PartitionEvent)> {
+        self.feed.next_event()
+    }
+
+    pub fn is_partition_loading(&self, key: PartitionKey) -> bool {
+        let loading = self.first_loading([key].into_iter());
+        loading.is_some_and(|(token, _)| self.partitions[token].is_leader())
+    }
+
+    pub fn coordinator_log(&self, key: PartitionKey) -> Option<CoordinatorLog> {
+        let token = self.logs().find(key).filter(|token| self.feed.is_elected(*token))?;
+        let log = &self.logs()[token];
+        let config = log.config();
+        Some(CoordinatorLog {
+            start: log.log_start_offset(),
+            high_watermark: log.high_watermark(),
+            loadable_end: self.partitions[token].loadable_end(log),
+            end: log.end_offset(),
+            is_paused: log.is_paused(),
+            batch_bytes_max: config.batch_bytes_max.min(config.log.segment_bytes as usize),
+        })
+    }
+
+    pub fn read_for_load(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        offset: Offset,
+        bytes_max: u32,
+    ) -> LoadRead {
+        let logs = self.storage.logs_mut();
+        let Some(token) = logs.find(key) else { return LoadRead::Failed("log deleted".into()) };
+        let up_to = self.partitions[token].loadable_end(&logs[token]);
+        let request = ReadRequest { offset, up_to, bytes_max, at_least_one: true };
+        let blocker = match logs.run(cx, token, |log, _, effects, _| log.read(request, effects)) {
+            Ok(Read::Plan(plan)) if plan.bytes == 0 => return LoadRead::Parts(Vec::new()),
+            Ok(Read::Plan(plan)) => return LoadRead::Parts(plan.parts),
+            Ok(Read::Locating(ticket)) => Blocker::Lookup(ticket),
+            Ok(Read::Busy) => Blocker::Busy,
+            Err(error) => return LoadRead::Failed(format!("{error:?}")),
+        };
+        self.deferred.add(cx, (token, blocker), Retry::CoordinatorLoad);
+        LoadRead::Pending
+    }
+
+    /// Deletes the records of a coordinator's log below `before`, without waiting for followers.
+    pub fn prune(&mut self, cx: &mut Context<'_>, key: PartitionKey, before: Offset) {
+        let logs = self.storage.logs_mut();
+        let Ok(token) = self.partitions.leader(logs, key) else { return };
+        if before > logs[token].log_start_offset()
+            && let Err(error) = delete_records(cx, logs, token, before)
+        {
+            tracing::warn!(partition = %logs[token].partition(), %error, "cannot prune the log");
+        }
+        self.apply_log_updates(cx);
+    }
+
+    /// Appends a batch that this shard has built. [`PartitionEvent::Appended`] follows a success.
+    pub fn append_as_coordinator(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        batch: &Bytes,
+        tag: u64,
+    ) -> Result<(), ErrorCode> {
+        let logs = self.storage.logs_mut();
+        let token = self.partitions.leader(logs, key)?;
+        // Brokers share their connections to these coordinators, so a request that waits delays
+        // those for healthy ones. A group's write waits for the ISR, as in Kafka.
+        let is_shared = &*logs[token].partition().topic != OFFSETS_TOPIC;
+        if is_shared && self.partitions[token].is_under_min_isr(&logs[token]) {
+            return Err(ErrorCode::NOT_ENOUGH_REPLICAS);
+        }
+        if logs.space(logs[token].directory()) == DiskSpace::Exhausted {
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+        logs.schedule_flush(token);
+        let log = &mut logs[token];
+        let batch = Batch::read(batch).ok().flatten().expect("this shard built the batch");
+        let writer = Writer::of(token, batch.header());
+        if batch.header().is_transactional() {
+            // A marker may have arrived since the coordinator checked its guard.
+            let guards = self.partitions.guards();
+            guards.check(log, writer, 0, guards.current(writer))?;
+        }
+        let last_offset = log.end_offset().plus(batch.header().last_offset_delta.into());
+        let waiter = Waiter::Coordinator { tag, last_offset };
+        self.partitions[token].append(cx.now, log, (&batch, MaxTimestamp::Keep), waiter, false)?;
+        self.partitions.guards_mut().release(writer);
+        Ok(())
+    }
+}
+
+/// Transaction verification (KIP-890).
+impl ReplicaManager {
+    pub fn set_verification_enabled(&mut self, is_enabled: bool) {
+        self.partitions.guards_mut().set_enabled(is_enabled);
+    }
+
+    /// The requests for transaction coordinators that produced batches wait for.
+    pub fn take_verifications(&mut self) -> Vec<Verification> {
+        self.verifier.take_requests(self.storage.logs())
+    }
+
+    /// Takes the error code of AddPartitionsToTxn. A late result is ignored.
+    pub fn verification_completed(&mut self, cx: &mut Context<'_>, id: Token, error: ErrorCode) {
+        let (logs, guards) = (self.storage.logs(), self.partitions.guards_mut());
+        let verified = self.verifier.complete(cx, logs, guards, &mut self.produces, (id, error));
+        if let Some((token, batches)) = verified {
+            batches.into_iter().for_each(|batch| self.append_batch(cx, token, batch));
+        }
+    }
+
+    /// For a coordinator's transactional write: returns a guard if it needs verification.
+    pub fn begin_verification(
+        &mut self,
+        cx: &Context<'_>,
+        key: PartitionKey,
+        producer_id: ProducerId,
+        epoch: ProducerEpoch,
+        is_v2: bool,
+    ) -> Result<Option<VerificationGuard>, ErrorCode> {
+        let logs = self.storage.logs();
+        let writer = Writer { log: self.partitions.leader(logs, key)?, producer_id, epoch };
+        self.partitions.guards_mut().begin(cx.now.mono, &logs[writer.log], writer, 0, is_v2)
+    }
+
+    /// Drops the guard of a producer that the transaction coordinator has rejected.
+    pub fn cancel_verification(
+        &mut self,
+        key: PartitionKey,
+        producer_id: ProducerId,
+        epoch: ProducerEpoch,
+    ) {
+        if let Ok(log) = self.partitions.leader(self.logs(), key) {
+            self.partitions.guards_mut().release(Writer { log, producer_id, epoch });
+        }
+    }
+
+    /// Checks that the transaction has not ended since [`Self::begin_verification`].
+    pub fn check_verification(
+        &self,
+        key: PartitionKey,
+        producer_id: ProducerId,
+        epoch: ProducerEpoch,
+        guard: Option<VerificationGuard>,
+    ) -> Result<(), ErrorCode> {
+        let writer = Writer { log: self.partitions.leader(self.logs(), key)?, producer_id, epoch };
+        self.partitions.guards().check(&self.logs()[writer.log], writer, 0, guard)
+    }
+}

@@ -1,0 +1,41 @@
+//! The partitions that this shard owns, and the requests that they serve.
+//!
+//! [`ReplicaManager`] routes requests and log updates between the components of this module. A
+//! partition is identified by the token of its log in [`crate::logs::LogSet`].
+
+mod acks;
+mod append;
+mod append_backlog;
+mod census;
+mod coordinator_feed;
+mod deferred;
+mod expiry;
+mod fetch_purgatory;
+mod follower;
+mod guards;
+mod isr;
+mod manager;
+mod markers;
+mod operation_purgatory;
+mod operations;
+mod partition;
+mod partitions;
+mod produce_purgatory;
+mod read;
+mod share_feed;
+mod subscriptions;
+#[cfg(test)]
+mod tests;
+mod validation;
+mod verifier;
+
+pub use append_backlog::APPENDS_PER_TURN;
+pub use coordinator_feed::{CoordinatorLog, LoadRead, PartitionEvent};
+pub(crate) use follower::{FetchPosition, LeaderData};
+pub use guards::VerificationGuard;
+pub use manager::ReplicaManager;
+pub use share_feed::ShareLogs;
+pub use verifier::Verification;
+
+/// Requests that each purgatory holds. The home shards' memory budgets keep the number far lower.
+const PARKED_MAX: usize = 1 << 24;

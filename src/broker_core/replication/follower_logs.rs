@@ -1,0 +1,78 @@
+//! What the replica fetcher needs from the local replicas.
+
+use base::Offset;
+use intercom::PartitionKey;
+
+use crate::context::Context;
+use crate::replicas::{FetchPosition, LeaderData, ReplicaManager};
+
+/// The logs of the partitions that this shard follows.
+pub trait FollowerLogs {
+    /// Where to fetch from; none while the log cannot take records.
+    fn position(&self, key: PartitionKey) -> Option<FetchPosition>;
+
+    /// Whether the log is open and has space. The fetcher is told when that changes.
+    fn is_open(&self, key: PartitionKey) -> bool;
+
+    /// Whether an append or truncation is not yet as durable as the topic requires.
+    fn is_busy(&self, key: PartitionKey) -> bool;
+
+    /// Whether the log has reached the leader's high watermark.
+    fn is_caught_up(&self, key: PartitionKey) -> bool;
+
+    /// Applies the leader's response to a fetch from `position`.
+    fn on_fetched(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        position: FetchPosition,
+        data: &LeaderData,
+    ) -> Result<(), String>;
+
+    /// `position` is outside the leader's log, whose start and end offsets are `range`.
+    fn on_out_of_range(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        position: FetchPosition,
+        range: (Offset, Offset),
+    );
+}
+
+impl FollowerLogs for ReplicaManager {
+    fn position(&self, key: PartitionKey) -> Option<FetchPosition> {
+        self.fetch_position(key)
+    }
+
+    fn is_open(&self, key: PartitionKey) -> bool {
+        self.may_fetch(key)
+    }
+
+    fn is_busy(&self, key: PartitionKey) -> bool {
+        self.is_flushing(key)
+    }
+
+    fn is_caught_up(&self, key: PartitionKey) -> bool {
+        self.has_caught_up(key)
+    }
+
+    fn on_fetched(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        position: FetchPosition,
+        data: &LeaderData,
+    ) -> Result<(), String> {
+        self.append_from_leader(cx, key, position, data)
+    }
+
+    fn on_out_of_range(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: PartitionKey,
+        position: FetchPosition,
+        range: (Offset, Offset),
+    ) {
+        self.handle_out_of_range(cx, key, position, range);
+    }
+}

@@ -1,0 +1,14 @@
+//! The requests that replication sends: fetches to leaders and ISR changes to the controller.
+
+mod alter_partition;
+mod fetch_session;
+mod fetcher;
+mod follower_logs;
+mod log_starts;
+mod resignations;
+mod wire;
+
+pub use alter_partition::{AlterPartitionManager, IsrOutcome};
+pub use fetcher::ReplicaFetcher;
+pub use log_starts::LogStartPoller;
+pub use resignations::Resignations;

@@ -1,0 +1,68 @@
+//! The fixed parameters of a data shard.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use base::{Duration, NodeId, ShardId, Uuid};
+use config::BrokerConfig;
+use intercom::ListenerSetup;
+
+/// One of the node's log directories.
+#[derive(Clone, Debug)]
+pub struct LogDirectorySetup {
+    /// Its entry in `log.dirs`.
+    pub path: PathBuf,
+    /// Its id, from its `meta.properties`.
+    pub id: Uuid,
+    /// The error if it was unreadable at startup. Its id is then `DirectoryId.LOST`.
+    pub offline: Option<String>,
+}
+
+/// The fixed parameters of a data shard.
+#[derive(Clone, Debug)]
+pub struct Setup {
+    /// This shard's id. Data shards are `0..data_shards`.
+    pub shard: ShardId,
+    /// How many data shards the node has.
+    pub data_shards: u16,
+    /// The quorum shard.
+    pub quorum: ShardId,
+    /// This shard's part of the node's memory budget for requests and responses.
+    pub memory_bytes: usize,
+    /// The node.
+    pub node: NodeId,
+    /// Its cluster.
+    pub cluster_id: Arc<str>,
+    /// Its configuration.
+    pub config: Arc<BrokerConfig>,
+    /// How connections are authenticated.
+    pub sasl: sasl::NodeSasl,
+    /// Its log directories, in the order of `log.dirs`.
+    pub log_directories: Arc<[LogDirectorySetup]>,
+    /// The node's limit on dirty bytes per log directory. Without it, a slow disk would fill the
+    /// page cache until the kernel's dirty limit stalls a core's writes to every disk.
+    pub dirty_bytes_max: u64,
+    /// Scales the limit on requests that wait at the group coordinators of one shard.
+    pub calls_max: usize,
+    /// The broker's listeners. The primary shard binds them.
+    pub listeners: Arc<[ListenerSetup]>,
+    /// How often it publishes its report. None if nobody reads reports.
+    pub report_interval: Option<Duration>,
+}
+
+impl Setup {
+    /// The data shard that accepts connections, registers the broker and writes the checkpoints.
+    pub const PRIMARY: ShardId = ShardId(0);
+    /// The production value of [`Setup::calls_max`].
+    pub const CALLS_MAX: usize = 1 << 16;
+
+    /// Whether this is the [primary](Self::PRIMARY) shard.
+    pub fn is_primary(&self) -> bool {
+        self.shard == Self::PRIMARY
+    }
+
+    pub fn other_data_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+        let own = self.shard;
+        (0..self.data_shards).map(ShardId).filter(move |shard| *shard != own)
+    }
+}

@@ -1,0 +1,36 @@
+//! Names of topics, and the topics that the broker itself keeps something in.
+
+pub use metadata::is_internal_topic as is_internal;
+
+/// The name in the folder of the metadata log, which is no partition of the broker's.
+pub const METADATA_TOPIC: &str = "__cluster_metadata";
+/// Committed offsets and groups.
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// Transactions.
+pub const TRANSACTIONS_TOPIC: &str = txn::TRANSACTION_STATE_TOPIC;
+/// Share groups.
+pub const SHARE_TOPIC: &str = share_state::SHARE_STATE_TOPIC;
+
+/// Whether a topic may have this name (`Topic.isValid`).
+pub fn is_valid_name(name: &str) -> bool {
+    metadata::topic_name_error(name).is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_kafkas() {
+        let longest = "a".repeat(metadata::TOPIC_NAME_LENGTH_MAX);
+        for valid in ["a", "a.b_c-9", "...", longest.as_str()] {
+            assert!(is_valid_name(valid), "{valid}");
+        }
+        let too_long = "a".repeat(metadata::TOPIC_NAME_LENGTH_MAX + 1);
+        for invalid in ["", ".", "..", "a b", "a/b", "ä", too_long.as_str()] {
+            assert!(!is_valid_name(invalid), "{invalid}");
+        }
+        assert!([OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_TOPIC].into_iter().all(is_internal));
+        assert!(is_internal("__consumer_offsets") && !is_internal("orders"));
+    }
+}

@@ -1,0 +1,237 @@
+//! Admits new connections within the limits and hands each to the least loaded data shard.
+
+use std::net::{IpAddr, SocketAddr};
+
+use api::{Effect, IoResult, SocketEffect, SocketId};
+use base::{Instant, ShardId, Token};
+use broker_core::context::Context;
+use broker_core::setup::Setup;
+use intercom::{ConnectionNotice, Endpoint, Message, Request};
+use network::ConnectionGate;
+use quota::ConnectionConfig;
+
+use super::listeners::{Listeners, number_of};
+
+/// Connections that are held until the broker is running. Further ones are closed.
+const HELD_CONNECTIONS_MAX: usize = 1 << 10;
+
+#[derive(Debug)]
+enum State {
+    /// The broker is not running yet. Each connection is held with the token of its listener.
+    Holding(Vec<(Token, SocketId, SocketAddr)>),
+    Open,
+    Closed,
+}
+
+/// The primary shard's acceptor listens. Those of the other shards only report their load.
+#[derive(Debug)]
+pub struct Acceptor {
+    state: State,
+    /// Present while the acceptor is listening.
+    config: Option<ConnectionConfig>,
+    listeners: Listeners,
+    gate: ConnectionGate,
+    /// The connection count of each data shard.
+    loads: Vec<u32>,
+}
+
+impl Acceptor {
+    pub fn new(setup: &Setup) -> Self {
+        Self {
+            state: State::Holding(Vec::new()),
+            config: None,
+            listeners: Listeners::new(setup),
+            gate: ConnectionGate::default(),
+            loads: vec![0; usize::from(setup.data_shards)],
+        }
+    }
+
+    /// Binds every listener, if this is the primary shard.
+    pub fn listen(&mut self, cx: &mut Context<'_>) {
+        if cx.setup.is_primary() {
+            let config = self.config.insert(ConnectionConfig::new(&cx.setup.config));
+            config.update(cx.image.expect("the metadata is loaded"));
+            self.reconfigure(cx);
+        }
+    }
+
+    /// Applies changes of the listeners and the connection limits.
+    pub fn on_metadata(&mut self, cx: &mut Context<'_>) {
+        if self.config.as_mut().zip(cx.image).is_some_and(|(config, image)| config.update(image)) {
+            self.reconfigure(cx);
+        }
+    }
+
+    fn reconfigure(&mut self, cx: &mut Context<'_>) {
+        let Some(config) = &self.config else { return };
+        self.listeners.reconcile(cx, config.current());
+        self.gate.configure(cx.now.mono, config.limits(self.listeners.names()), cx.effects);
+        self.hand_over(cx);
+    }
+
+    /// A shard can serve a new listener.
+    pub fn on_listener_known(&mut self, cx: &mut Context<'_>, listener: u16) {
+        self.listeners.on_known(cx, listener);
+    }
+
+    pub fn on_resolved(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        result: IoResult<Vec<SocketAddr>>,
+    ) {
+        if token != network::HOST_LOOKUP {
+            return self.listeners.on_resolved(cx, number_of(token), result);
+        }
+        self.gate.on_resolved(cx.now.mono, result);
+        self.hand_over(cx);
+    }
+
+    /// Takes the result of a bind. Returns the endpoints when the last listener is bound.
+    pub fn on_listening(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        result: IoResult<SocketAddr>,
+    ) -> Option<Vec<Endpoint>> {
+        self.listeners.on_listening(cx, number_of(token), result)
+    }
+
+    /// Starts handing over connections, beginning with the held ones.
+    pub fn open(&mut self, cx: &mut Context<'_>) {
+        if let State::Holding(held) = std::mem::replace(&mut self.state, State::Open) {
+            for (token, socket, peer) in held {
+                self.on_accepted(cx, token, socket, peer);
+            }
+        }
+    }
+
+    /// Takes a new connection of the listener `token`.
+    pub fn on_accepted(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: Token,
+        socket: SocketId,
+        peer: SocketAddr,
+    ) {
+        match &mut self.state {
+            State::Holding(held) if held.len() < HELD_CONNECTIONS_MAX => {
+                held.push((token, socket, peer));
+            }
+            State::Holding(_) | State::Closed => {
+                cx.effects.socket(SocketEffect::Close { socket, flush: false });
+            }
+            State::Open => {
+                self.gate.accepted(cx.now.mono, number_of(token), socket, peer, cx.effects);
+                self.hand_over(cx);
+            }
+        }
+    }
+
+    /// A connection has closed on any shard.
+    pub fn on_closed(&mut self, cx: &mut Context<'_>, listener: u16, address: IpAddr) {
+        self.gate.release(listener, address);
+        self.hand_over(cx);
+    }
+
+    fn hand_over(&mut self, cx: &mut Context<'_>) {
+        while let Some((listener, socket)) = self.gate.next_admitted(cx.now.mono, cx.effects) {
+            let least = (0..).map(ShardId).zip(&mut self.loads).min_by_key(|(_, load)| **load);
+            let (to, load) = least.expect("a broker has a data shard");
+            *load += 1;
+            cx.effects.socket(SocketEffect::HandOver { socket, to, listener });
+        }
+        if let Some((count, protected)) = self.gate.take_evictions(cx.now.mono) {
+            let most = (0..).map(ShardId).zip(&self.loads).max_by_key(|(_, load)| **load);
+            let (to, _) = most.expect("a broker has a data shard");
+            let shards_left = cx.setup.data_shards - 1;
+            let notice = ConnectionNotice::Evict { count, protected, shards_left };
+            cx.request(to, Token::NONE, Request::Connections(notice));
+        }
+    }
+
+    /// Reports this shard's connection count to the primary shard.
+    pub fn report_load(&mut self, cx: &mut Context<'_>, connections: usize) {
+        let connections = u32::try_from(connections).unwrap_or(u32::MAX);
+        if cx.setup.is_primary() {
+            self.on_load(Setup::PRIMARY, connections);
+        } else {
+            let message = Message::Load { connections };
+            cx.effects.push(Effect::Post { to: Setup::PRIMARY, message });
+        }
+    }
+
+    /// Records a shard's connection count.
+    pub fn on_load(&mut self, shard: ShardId, connections: u32) {
+        self.loads[usize::from(shard.0)] = connections;
+    }
+
+    /// Closes the listeners. Connections that were already accepted are still handed over.
+    pub fn stop_listening(&mut self, cx: &mut Context<'_>) {
+        if self.config.take().is_some() {
+            self.listeners.stop(cx);
+        }
+    }
+
+    /// Rejects connections from now on, including those that wait for a limit.
+    pub fn close(&mut self, cx: &mut Context<'_>) {
+        self.state = State::Closed;
+        self.gate.configure(cx.now.mono, Default::default(), cx.effects);
+    }
+
+    pub fn next_timer(&self) -> Option<Instant> {
+        Instant::earliest([self.listeners.next_timer(), self.gate.next_timer()])
+    }
+
+    pub fn on_time(&mut self, cx: &mut Context<'_>) {
+        self.listeners.on_time(cx);
+        if self.gate.next_timer().is_some_and(|at| at <= cx.now.mono) {
+            self.hand_over(cx);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use broker_core::fixture::Fixture;
+
+    const LISTENER: Token = Token::from_bits(0);
+
+    #[test]
+    fn early_connections_are_held_up_to_a_limit_and_then_balanced() {
+        let mut fixture = Fixture::new("");
+        let mut acceptor = Acceptor::new(&fixture.setup);
+        acceptor.listen(&mut fixture.cx());
+        fixture.effects.drain();
+        let peer = ([127, 0, 0, 1], 1).into();
+        for bits in 0..=HELD_CONNECTIONS_MAX as u64 {
+            acceptor.on_accepted(
+                &mut fixture.cx(),
+                LISTENER,
+                SocketId(Token::from_bits(bits)),
+                peer,
+            );
+        }
+        assert!(matches!(fixture.effects.as_slice(), [Effect::Socket(SocketEffect::Close { .. })]));
+        acceptor.on_load(ShardId(1), 24);
+        acceptor.open(&mut fixture.cx());
+        let mut counts = [0, 0];
+        for effect in fixture.effects.drain() {
+            if let Effect::Socket(SocketEffect::HandOver { to, .. }) = effect {
+                counts[usize::from(to.0)] += 1;
+            }
+        }
+        assert_eq!(counts, [524, 500]);
+    }
+
+    #[test]
+    fn the_bound_port_is_advertised() {
+        let mut fixture = Fixture::new("");
+        let mut acceptor = Acceptor::new(&fixture.setup);
+        acceptor.listen(&mut fixture.cx());
+        let bound = Ok(([127, 0, 0, 1], 4711).into());
+        let endpoints = acceptor.on_listening(&mut fixture.cx(), LISTENER, bound);
+        assert_eq!(endpoints.expect("the only listener is bound")[0].port, 4711);
+    }
+}

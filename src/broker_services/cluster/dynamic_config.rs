@@ -1,0 +1,113 @@
+//! The broker's configuration with the dynamic overrides in the metadata (`DynamicBrokerConfig`).
+
+use std::sync::Arc;
+
+use base::NodeId;
+use base::{SortedMap, SortedSet};
+use broker_core::logs::PartitionConfig;
+use broker_core::setup::Setup;
+use config::{BrokerConfig, Layers, Pairs};
+use metadata::{Image, Resource, ResourceType};
+
+const MOVE_RATE_KEY: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+
+/// The configuration in effect on one shard.
+#[derive(Debug)]
+pub struct DynamicConfig {
+    layers: Layers,
+    move_rate: Option<u64>,
+    /// Why overrides are ignored. Each reason is logged once.
+    warnings: SortedSet<String>,
+}
+
+impl DynamicConfig {
+    pub fn new(setup: &Setup) -> Self {
+        let layers = Layers::new(BrokerConfig::clone(&setup.config));
+        Self { layers, move_rate: None, warnings: SortedSet::new() }
+    }
+
+    pub fn layers(&self) -> &Layers {
+        &self.layers
+    }
+
+    pub fn current(&self) -> &BrokerConfig {
+        self.layers.current()
+    }
+
+    /// This shard's share of the bytes per second that may be copied between log directories.
+    pub fn move_rate(&self) -> Option<u64> {
+        self.move_rate
+    }
+
+    /// Whether the overrides for `node` differ between two images.
+    pub fn differs(node: NodeId, old: &Image, new: &Image) -> bool {
+        [Resource::all_brokers(), resource_of(node)]
+            .iter()
+            .any(|it| old.configs(it) != new.configs(it))
+    }
+
+    /// Reloads the cluster-wide and per-broker overrides.
+    pub fn reload(&mut self, setup: &Setup, image: &Image) {
+        let cluster = overrides(image, &Resource::all_brokers());
+        let own = overrides(image, &resource_of(setup.node));
+        let rate = own.get(MOVE_RATE_KEY).or_else(|| cluster.get(MOVE_RATE_KEY));
+        let rate = rate.and_then(|it| it.parse::<u64>().ok()).filter(|it| *it < i64::MAX as u64);
+        self.move_rate = rate.map(|rate| (rate / u64::from(setup.data_shards)).max(1));
+
+        let invalid = self.layers.alter(cluster, own);
+        let unsupported = self.layers.altered_in_vain().into_iter();
+        let unsupported = unsupported.map(|name| match name.starts_with("listener.name.") {
+            true => format!("{name} has no effect on an open listener"),
+            false => format!("{name} has no effect"),
+        });
+        let warnings: SortedSet<String> = invalid.into_iter().chain(unsupported).collect();
+        if setup.is_primary() {
+            for reason in warnings.difference(&self.warnings) {
+                tracing::warn!(?reason, "ignoring dynamic broker config");
+            }
+        }
+        self.warnings = warnings;
+    }
+
+    /// A topic's overrides on top of the broker's defaults. An invalid one is ignored.
+    pub(crate) fn topic(&self, image: &Image, topic: &str) -> Arc<PartitionConfig> {
+        let broker = self.current();
+        let (config, errors) =
+            broker.stored_topic_config(&overrides(image, &Resource::topic(topic)));
+        for error in errors {
+            tracing::error!(topic, ?error, "ignoring invalid topic config");
+        }
+        Arc::new(PartitionConfig::new(&config, broker))
+    }
+}
+
+fn resource_of(node: NodeId) -> Resource {
+    Resource::new(ResourceType::Broker, node.to_string())
+}
+
+fn overrides(image: &Image, resource: &Resource) -> Pairs {
+    let configs = image.configs(resource).into_iter().flat_map(|configs| configs.iter());
+    configs.map(|(name, value)| (name.to_string(), value.to_string())).collect::<SortedMap<_, _>>()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use broker_core::fixture::Fixture;
+
+    #[test]
+    fn the_move_rate_prefers_this_brokers_override_and_is_split_among_shards() {
+        let mut fixture = Fixture::new("");
+        let mut config = DynamicConfig::new(&fixture.setup);
+        for (broker, value, expected) in [
+            ("2", "10", None),
+            ("", "1000", Some(500)),
+            ("1", "1", Some(1)),
+            ("1", "9223372036854775807", None),
+        ] {
+            fixture.set_broker_config(broker, MOVE_RATE_KEY, value);
+            config.reload(&fixture.setup, &fixture.view.image);
+            assert_eq!(config.move_rate(), expected);
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! The broker as a member of its cluster: lifecycle, listeners, metadata and outgoing connections.
+
+mod acceptor;
+mod assignments;
+mod deletions;
+mod dynamic_config;
+mod lifecycle;
+mod listeners;
+mod outbox;
+mod publisher;
+
+pub use acceptor::Acceptor;
+pub use assignments::DirectoryAssignments;
+pub use deletions::DeletionTracker;
+pub use dynamic_config::DynamicConfig;
+pub use lifecycle::Lifecycle;
+pub use outbox::{BATCH_ITEMS_MAX, Destination, Item, Outbox, Route};
+#[cfg(test)]
+pub(crate) use outbox::{LOCAL_REQUESTS_MAX, REQUEST_TIMEOUT};
+pub use publisher::{AssignedReplica, MetadataPublisher, ReplicaChange, is_registered};

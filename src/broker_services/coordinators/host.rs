@@ -1,0 +1,497 @@
+//! Runs one coordinator on each partition of an internal topic that this shard leads.
+
+use std::collections::VecDeque;
+use std::iter::Zip;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::vec::IntoIter;
+
+use base::{
+    Duration, Instant, LeaderEpoch, Now, Random, SortedMap, SortedSet, TimerId, Timers, Token,
+    TopicPartition,
+};
+use broker_core::mail::Requester;
+use broker_core::replicas::PartitionEvent;
+use bytes::Bytes;
+use coordinator::{
+    Coordinator, CoordinatorError, Output, Phase, RECORD_WORK, StateMachine, WriteConfig,
+};
+use intercom::{CoordinatorRequest, PartitionKey};
+use metadata::Image;
+use telemetry::CoordinatorCounts;
+
+use super::loader::{Loader, Progress};
+use super::log::Logs;
+use super::routing::Router;
+
+/// How often a load checks whether the appends of an earlier leader epoch have been written.
+const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The delay before a failed load starts again.
+const LOAD_BACKOFF: Duration = Duration::from_secs(30);
+/// How long a request waits for its partition's log to open, or for [`Host::release`].
+const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// After this much work, the remaining parts of a request wait for the next turn, and so do the
+/// timers of further coordinators.
+pub(super) const WORK_PER_TURN: usize = 1_000 * RECORD_WORK;
+/// The work of a part besides what its coordinator counts.
+pub(super) const PART_WORK: usize = 8;
+/// Converts the bytes that a load replays to records.
+const TYPICAL_RECORD_BYTES: usize = 100;
+
+/// The parts of a request that have not been dispatched, with their tickets.
+type Parts<R> = Zip<IntoIter<Token>, IntoIter<CoordinatorRequest<R>>>;
+
+/// A state machine that a [`Host`] can run.
+pub(super) trait Hosted: StateMachine<Metadata = Image> {
+    /// The topic that stores its records.
+    const TOPIC: &str;
+    type Config;
+    /// Totals that outlive a coordinator.
+    type Counters: Copy + Default;
+
+    /// An empty state machine and the settings for its writes.
+    fn create(config: &Self::Config, random: Random) -> (Self, WriteConfig);
+
+    /// Logs anything in the loaded state that needs the operator's attention.
+    fn report_load(&self, _partition: &TopicPartition) {}
+
+    /// Adds what it has counted since its creation.
+    fn add_counters(&self, _totals: &mut Self::Counters) {}
+}
+
+/// Something for the host's parent to deliver.
+pub(super) enum HostOutput<M: StateMachine> {
+    /// The responses to all parts of a request.
+    Reply(Requester, Vec<M::Response>),
+    /// An action of the coordinator on this partition.
+    Action(PartitionKey, M::Action),
+    /// The coordinator on this partition is gone. Its actions must be cancelled.
+    Unloaded(PartitionKey),
+}
+
+/// The coordinators of one type on this shard.
+pub(super) struct Host<M: Hosted> {
+    config: M::Config,
+    random: Random,
+    image: Arc<Image>,
+    partitions: SortedMap<PartitionKey, Instance<M>>,
+    router: Router<M::Response>,
+    held: SortedSet<PartitionKey>,
+    /// Requests for partitions that are held or still opening, with their deadlines, oldest first.
+    waiting: VecDeque<(Instant, Token, CoordinatorRequest<M::Request>)>,
+    /// Requests that were too large for one turn. They take turns, and the router bounds them.
+    backlog: VecDeque<Parts<M::Request>>,
+    timers: Timers<PartitionKey>,
+    /// The partitions whose coordinators had input since the last flush.
+    dirty: Vec<PartitionKey>,
+    last_tag: u64,
+    outputs: VecDeque<HostOutput<M>>,
+    /// The counters of the coordinators that were unloaded.
+    retired: M::Counters,
+}
+
+/// The coordinator of one partition.
+struct Instance<M: Hosted> {
+    name: TopicPartition,
+    coordinator: Coordinator<M>,
+    /// Marks its reads and appends. A result with another tag is stale: it belongs to an earlier
+    /// coordinator or to an append that was already rolled back.
+    tag: u64,
+    loader: Option<Loader>,
+    /// When a waiting load continues, or a failed one restarts.
+    load_at: Option<Instant>,
+    timer: Option<(Instant, TimerId)>,
+    is_dirty: bool,
+}
+
+impl<M: Hosted> Host<M> {
+    /// A host at which up to `pending_max` request parts may wait.
+    pub(super) fn new(config: M::Config, random: Random, pending_max: usize) -> Self {
+        Self {
+            config,
+            random,
+            image: Arc::default(),
+            partitions: SortedMap::new(),
+            router: Router::new(pending_max),
+            held: SortedSet::new(),
+            waiting: VecDeque::new(),
+            backlog: VecDeque::new(),
+            timers: Timers::default(),
+            dirty: Vec::new(),
+            last_tag: 0,
+            outputs: VecDeque::new(),
+            retired: M::Counters::default(),
+        }
+    }
+
+    pub(super) fn pending_requests(&self) -> usize {
+        self.router.pending()
+    }
+
+    /// The totals of all coordinators that it has run.
+    pub(super) fn counters(&self) -> M::Counters {
+        let mut totals = self.retired;
+        self.partitions.values().for_each(|it| it.coordinator.machine().add_counters(&mut totals));
+        totals
+    }
+
+    pub(super) fn counts(&self) -> CoordinatorCounts {
+        let mut counts = CoordinatorCounts::default();
+        for instance in self.partitions.values() {
+            match instance.coordinator.phase() {
+                Phase::Active => counts.active += 1,
+                Phase::Unloaded if instance.load_at.is_some() => counts.failed += 1,
+                // The next flush reloads a coordinator that has unloaded itself.
+                Phase::Loading | Phase::Unloaded => counts.loading += 1,
+            }
+        }
+        counts
+    }
+
+    /// The loaded state machines in order of their partitions, from `first` on.
+    pub(super) fn active(
+        &self,
+        first: Option<PartitionKey>,
+    ) -> impl Iterator<Item = (PartitionKey, &M)> {
+        let all = self
+            .partitions
+            .range((first.map_or(Bound::Unbounded, Bound::Included), Bound::Unbounded));
+        let active = all.filter(|(_, instance)| instance.coordinator.phase() == Phase::Active);
+        active.map(|(key, instance)| (*key, instance.coordinator.machine()))
+    }
+
+    /// Passes each part to its coordinator. Exactly one [`HostOutput::Reply`] follows.
+    pub(super) fn handle(
+        &mut self,
+        now: Now,
+        logs: &impl Logs,
+        requester: Requester,
+        parts: Vec<CoordinatorRequest<M::Request>>,
+    ) {
+        let Some(request) = self.router.admit(requester, parts.len()) else {
+            let error = CoordinatorError::NotCoordinator;
+            let responses = parts.iter().map(|part| M::error_response(&part.request, error));
+            return self.outputs.push_back(HostOutput::Reply(requester, responses.collect()));
+        };
+        let tickets = Vec::from_iter((0..parts.len()).map(|it| self.router.ticket(request, it)));
+        self.dispatch_parts(now, logs, tickets.into_iter().zip(parts));
+    }
+
+    /// Makes a partition's requests wait. Its coordinator loads and runs meanwhile.
+    pub(super) fn hold(&mut self, key: PartitionKey) {
+        self.held.insert(key);
+    }
+
+    pub(super) fn release(&mut self, now: Now, logs: &impl Logs, key: PartitionKey) {
+        self.held.remove(&key);
+        self.dispatch_waiting(now, logs, key);
+    }
+
+    /// Ignores the events of other topics.
+    pub(super) fn on_partition_event(
+        &mut self,
+        now: Now,
+        logs: &mut impl Logs,
+        key: PartitionKey,
+        event: &PartitionEvent,
+    ) {
+        let fresh_tag = self.next_tag();
+        let Some(instance) = self.touch(key) else {
+            if let PartitionEvent::Elected { name, epoch } = event
+                && &*name.topic == M::TOPIC
+            {
+                self.load(now, logs, key, name.clone(), *epoch);
+            }
+            return;
+        };
+        match *event {
+            PartitionEvent::Elected { epoch, .. } => instance.coordinator.set_epoch(epoch),
+            PartitionEvent::Resigned => self.unload(now, key),
+            PartitionEvent::Appended { tag, result } if tag == instance.tag => {
+                instance.coordinator.on_appended(now, result.map_err(|error| error.0));
+                if result.is_err() {
+                    instance.tag = fresh_tag;
+                }
+            }
+            PartitionEvent::Appended { .. } => {}
+            PartitionEvent::MarkerWritten { producer_id, committed: is_commit, offset } => {
+                let marker = coordinator::Marker { offset, producer_id, is_commit };
+                instance.coordinator.on_marker(now, marker);
+            }
+            PartitionEvent::HighWatermark(end) => instance.coordinator.on_high_watermark(now, end),
+            PartitionEvent::Ready => drop(instance.continue_load(now, logs, key)),
+        }
+    }
+
+    /// Delivers the result of an action, unless its coordinator was unloaded in this turn.
+    pub(super) fn on_event(&mut self, now: Now, key: PartitionKey, event: M::Event) {
+        let is_stale =
+            self.outputs.iter().any(|it| matches!(it, HostOutput::Unloaded(it) if *it == key));
+        if let Some(instance) = self.touch(key).filter(|_| !is_stale) {
+            instance.coordinator.on_event(now, event);
+        }
+    }
+
+    /// Completes a [`Logs::read_file`]. A timer replays it, because many can complete in one turn.
+    pub(super) fn on_file_read(
+        &mut self,
+        now: Now,
+        key: PartitionKey,
+        tag: u64,
+        result: &Result<Bytes, String>,
+    ) {
+        let Some(instance) = self.touch(key).filter(|it| it.tag == tag) else { return };
+        let Some(loader) = &mut instance.loader else { return };
+        match result {
+            Ok(bytes) => {
+                loader.on_file_read(bytes);
+                instance.load_at = Some(now.mono);
+            }
+            Err(error) => instance.fail_load(now, error),
+        }
+    }
+
+    pub(super) fn update_metadata(&mut self, now: Now, image: &Arc<Image>) {
+        self.image = Arc::clone(image);
+        for (key, instance) in &mut self.partitions {
+            instance.coordinator.update_metadata(now, Arc::clone(image));
+            if !std::mem::replace(&mut instance.is_dirty, true) {
+                self.dirty.push(*key);
+            }
+        }
+    }
+
+    /// When the host needs its next turn; `now` if it has unflushed work.
+    pub(super) fn next_timer(&self, now: Instant) -> Option<Instant> {
+        if !self.dirty.is_empty() || !self.outputs.is_empty() || !self.backlog.is_empty() {
+            return Some(now);
+        }
+        let waiting = self.waiting.front().map(|(deadline, ..)| *deadline);
+        self.timers.next_at().into_iter().chain(waiting).min()
+    }
+
+    pub(super) fn on_time(&mut self, now: Now, logs: &mut impl Logs) {
+        let mut work = 0;
+        while work < WORK_PER_TURN
+            && let Some(key) = self.timers.expired(now.mono)
+        {
+            let instance = self.touch(key).expect("an unload cancels the timer");
+            instance.timer = None;
+            instance.coordinator.take_work();
+            instance.coordinator.on_timer(now);
+            work += instance.coordinator.take_work();
+            if instance.load_at.take_if(|at| *at <= now.mono).is_some() {
+                work += instance.continue_load(now, logs, key);
+            }
+        }
+        if let Some(parts) = self.backlog.pop_front() {
+            self.dispatch_parts(now, logs, parts);
+        }
+        while let Some((deadline, ticket, part)) =
+            self.waiting.pop_front_if(|(deadline, ..)| *deadline <= now.mono)
+        {
+            self.dispatch(now, logs, deadline, ticket, part);
+        }
+    }
+
+    /// Appends what the coordinators wrote in this turn and collects their outputs.
+    pub(super) fn flush(&mut self, now: Now, logs: &mut impl Logs) {
+        while let Some(key) = self.dirty.pop() {
+            let Some(instance) = self.partitions.get_mut(&key) else { continue };
+            instance.is_dirty = false;
+            let log = logs.state(key);
+            // Every new image makes the coordinators dirty, so a changed limit arrives here.
+            log.inspect(|log| instance.coordinator.set_batch_bytes_max(log.batch_bytes_max));
+            if log.is_some_and(|log| !log.is_paused) {
+                instance.coordinator.flush(now, |append| {
+                    logs.append(key, append, instance.tag).map_err(|error| error.0)
+                });
+            }
+            if instance.coordinator.phase() == Phase::Unloaded && instance.load_at.is_none() {
+                let (name, epoch) = (instance.name.clone(), instance.coordinator.epoch());
+                tracing::info!(partition = %name, "reloading coordinator");
+                self.unload(now, key);
+                self.load(now, logs, key, name, epoch);
+            } else {
+                instance.schedule(&mut self.timers, key);
+                self.collect_outputs(key);
+            }
+        }
+    }
+
+    pub(super) fn next_output(&mut self) -> Option<HostOutput<M>> {
+        self.outputs.pop_front()
+    }
+
+    fn dispatch_parts(&mut self, now: Now, logs: &impl Logs, mut parts: Parts<M::Request>) {
+        let mut work = 0;
+        while work < WORK_PER_TURN
+            && let Some((ticket, part)) = parts.next()
+        {
+            work += PART_WORK + self.dispatch(now, logs, now.mono + WAIT_TIMEOUT, ticket, part);
+        }
+        if parts.len() > 0 {
+            self.backlog.push_back(parts);
+        }
+    }
+
+    /// Returns the coordinator's work.
+    fn dispatch(
+        &mut self,
+        now: Now,
+        logs: &impl Logs,
+        deadline: Instant,
+        ticket: Token,
+        part: CoordinatorRequest<M::Request>,
+    ) -> usize {
+        let is_held = self.held.contains(&part.key);
+        let error = if !is_held && let Some(instance) = self.touch(part.key) {
+            instance.coordinator.take_work();
+            instance.coordinator.handle(now, part.request, ticket);
+            return instance.coordinator.take_work();
+        } else if !is_held && !logs.is_opening(part.key) {
+            CoordinatorError::NotCoordinator
+        } else if now.mono < deadline {
+            self.waiting.push_back((deadline, ticket, part));
+            return 0;
+        } else {
+            CoordinatorError::Loading
+        };
+        self.respond(ticket, M::error_response(&part.request, error));
+        0
+    }
+
+    fn load(
+        &mut self,
+        now: Now,
+        logs: &mut impl Logs,
+        key: PartitionKey,
+        name: TopicPartition,
+        epoch: LeaderEpoch,
+    ) {
+        // A new seed keeps a reloaded coordinator from issuing the same ids again.
+        let (machine, write) = M::create(&self.config, Random::new(self.random.next_u64()));
+        let tag = self.next_tag();
+        let mut instance = Instance {
+            name,
+            coordinator: Coordinator::new(machine, write, epoch, Arc::clone(&self.image)),
+            tag,
+            loader: Some(Loader::new(key, tag)),
+            load_at: None,
+            timer: None,
+            is_dirty: false,
+        };
+        instance.continue_load(now, logs, key);
+        self.partitions.insert(key, instance);
+        self.touch(key);
+        self.dispatch_waiting(now, logs, key);
+    }
+
+    fn dispatch_waiting(&mut self, now: Now, logs: &impl Logs, key: PartitionKey) {
+        for (deadline, ticket, part) in std::mem::take(&mut self.waiting) {
+            if part.key == key {
+                self.dispatch(now, logs, deadline, ticket, part);
+            } else {
+                self.waiting.push_back((deadline, ticket, part));
+            }
+        }
+    }
+
+    fn unload(&mut self, now: Now, key: PartitionKey) {
+        let Some(instance) = self.partitions.get_mut(&key) else { return };
+        tracing::debug!(partition = %instance.name, "unloading coordinator");
+        instance.coordinator.unload(now);
+        instance.coordinator.machine().add_counters(&mut self.retired);
+        if let Some((_, timer)) = instance.timer {
+            self.timers.cancel(timer);
+        }
+        self.collect_outputs(key);
+        self.partitions.remove(&key);
+        self.outputs.push_back(HostOutput::Unloaded(key));
+    }
+
+    fn collect_outputs(&mut self, key: PartitionKey) {
+        while let Some(instance) = self.partitions.get_mut(&key)
+            && let Some(output) = instance.coordinator.next_output()
+        {
+            match output {
+                Output::Response { ticket, response } => self.respond(ticket, response),
+                Output::Action(action) => self.outputs.push_back(HostOutput::Action(key, action)),
+            }
+        }
+    }
+
+    fn respond(&mut self, ticket: Token, response: M::Response) {
+        if let Some((requester, responses)) = self.router.complete(ticket, response) {
+            self.outputs.push_back(HostOutput::Reply(requester, responses));
+        }
+    }
+
+    /// Returns a partition's coordinator and marks it for the next flush.
+    fn touch(&mut self, key: PartitionKey) -> Option<&mut Instance<M>> {
+        let instance = self.partitions.get_mut(&key)?;
+        if !std::mem::replace(&mut instance.is_dirty, true) {
+            self.dirty.push(key);
+        }
+        Some(instance)
+    }
+
+    fn next_tag(&mut self) -> u64 {
+        self.last_tag += 1;
+        self.last_tag
+    }
+}
+
+impl<M: Hosted> Instance<M> {
+    /// Returns the work done.
+    fn continue_load(&mut self, now: Now, logs: &mut impl Logs, key: PartitionKey) -> usize {
+        let (Some(loader), Some(log)) = (&mut self.loader, logs.state(key)) else { return 0 };
+        self.load_at = None;
+        self.coordinator.set_batch_bytes_max(log.batch_bytes_max);
+        self.coordinator.on_high_watermark(now, log.high_watermark);
+        let mut bytes = 0;
+        let replay = |chunk: Bytes| {
+            bytes += chunk.len();
+            self.coordinator.load(chunk).map_err(|error| error.to_string())
+        };
+        match loader.advance(logs, &log, replay) {
+            Ok(Progress::Paused) => self.load_at = Some(now.mono),
+            Ok(Progress::Reading) => {}
+            Ok(Progress::AwaitingWrites) => self.load_at = Some(now.mono + LOAD_POLL_INTERVAL),
+            Ok(Progress::Done) => {
+                self.loader = None;
+                self.coordinator.finish_loading(now);
+                self.coordinator.machine().report_load(&self.name);
+                let epoch = self.coordinator.epoch().0;
+                tracing::debug!(partition = %self.name, epoch, "loaded coordinator");
+            }
+            Err(error) => self.fail_load(now, &error),
+        }
+        bytes / TYPICAL_RECORD_BYTES * RECORD_WORK
+    }
+
+    fn fail_load(&mut self, now: Now, error: &str) {
+        tracing::error!(partition = %self.name, error, "failed to load coordinator");
+        self.loader = None;
+        self.load_at = Some(now.mono + LOAD_BACKOFF);
+        self.coordinator.unload(now);
+    }
+
+    /// Never postpones the timer. One that fires too early is simply set again.
+    fn schedule(&mut self, timers: &mut Timers<PartitionKey>, key: PartitionKey) {
+        if let Some(at) = self.load_at.or(self.coordinator.next_timer())
+            && self.timer.is_none_or(|(set, _)| at < set)
+            && let Some((_, later)) = self.timer.replace((at, timers.set(at, key)))
+        {
+            timers.cancel(later);
+        }
+    }
+}
+
+impl<M: Hosted> std::fmt::Debug for Host<M> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let coordinators = self.partitions.values().map(|it| (&it.name, &it.coordinator));
+        formatter.debug_map().entries(coordinators).finish()
+    }
+}

@@ -1,0 +1,90 @@
+//! Reads a partition from start to end, one chunk at a time.
+
+use std::collections::VecDeque;
+
+use api::Part;
+use base::Offset;
+use broker_core::replicas::{CoordinatorLog, LoadRead};
+use bytes::{Bytes, BytesMut};
+use intercom::PartitionKey;
+
+use super::log::Logs;
+
+/// The size of a chunk: what one turn can replay without delaying other work.
+const CHUNK_BYTES: u32 = 256 << 10;
+
+/// How far [`Loader::advance`] got.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// A file read or an index lookup is in flight.
+    Reading,
+    /// A chunk was replayed, and the next one needs another turn.
+    Paused,
+    /// Appends from an earlier leader epoch are still being written. They belong to the state.
+    AwaitingWrites,
+    Done,
+}
+
+/// The progress of one load.
+#[derive(Debug)]
+pub(super) struct Loader {
+    key: PartitionKey,
+    tag: u64,
+    next_offset: Offset,
+    /// The unread parts of the current chunk.
+    parts: VecDeque<Part>,
+    chunk: BytesMut,
+    is_reading_file: bool,
+}
+
+impl Loader {
+    pub(super) fn new(key: PartitionKey, tag: u64) -> Self {
+        let (parts, chunk) = Default::default();
+        Self { key, tag, next_offset: Offset(0), parts, chunk, is_reading_file: false }
+    }
+
+    pub(super) fn on_file_read(&mut self, bytes: &[u8]) {
+        self.is_reading_file = false;
+        self.chunk.extend_from_slice(bytes);
+    }
+
+    /// Reads without waiting, until about one chunk is replayed. `replay` gets each chunk and
+    /// returns the offset after it.
+    pub(super) fn advance(
+        &mut self,
+        logs: &mut impl Logs,
+        log: &CoordinatorLog,
+        mut replay: impl FnMut(Bytes) -> Result<Offset, String>,
+    ) -> Result<Progress, String> {
+        let at_end =
+            if log.loadable_end < log.end { Progress::AwaitingWrites } else { Progress::Done };
+        let mut replayed_bytes = 0;
+        while !self.is_reading_file {
+            match self.parts.pop_front() {
+                Some(Part::Bytes(bytes)) => self.chunk.extend_from_slice(&bytes),
+                Some(Part::File(slice)) => {
+                    self.is_reading_file = true;
+                    logs.read_file(self.key, slice, self.tag);
+                }
+                None if self.chunk.is_empty() => {
+                    match logs.read(self.key, self.next_offset.max(log.start), CHUNK_BYTES) {
+                        LoadRead::Parts(parts) if parts.is_empty() => return Ok(at_end),
+                        LoadRead::Parts(parts) => self.parts = parts.into(),
+                        LoadRead::Pending => break,
+                        LoadRead::Failed(error) => return Err(error),
+                    }
+                }
+                None if replayed_bytes > CHUNK_BYTES as usize / 2 => return Ok(Progress::Paused),
+                None => {
+                    replayed_bytes += self.chunk.len();
+                    let next = replay(std::mem::take(&mut self.chunk).freeze())?;
+                    if next <= self.next_offset {
+                        return Ok(at_end);
+                    }
+                    self.next_offset = next;
+                }
+            }
+        }
+        Ok(Progress::Reading)
+    }
+}

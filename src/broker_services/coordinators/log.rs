@@ -1,0 +1,62 @@
+//! The coordinators' access to their partitions.
+
+use api::{FileEffect, FileSlice};
+use base::Offset;
+use broker_core::context::Context;
+use broker_core::files::FileStep;
+use broker_core::replicas::{CoordinatorLog, LoadRead, ReplicaManager, VerificationGuard};
+use coordinator::Append;
+use intercom::PartitionKey;
+use protocol::ErrorCode;
+
+/// What a host needs from the replicas. A `tag` comes back with the operation's result.
+pub(super) trait Logs {
+    /// The offsets of a partition that this shard leads.
+    fn state(&self, key: PartitionKey) -> Option<CoordinatorLog>;
+
+    /// Whether the partition's log is still being opened or truncated.
+    fn is_opening(&self, key: PartitionKey) -> bool;
+
+    /// Locates batches from offset `from` on.
+    fn read(&mut self, key: PartitionKey, from: Offset, bytes_max: u32) -> LoadRead;
+
+    /// Starts reading a slice that [`Self::read`] returned.
+    fn read_file(&mut self, key: PartitionKey, slice: FileSlice, tag: u64);
+
+    /// Starts an append.
+    fn append(&mut self, key: PartitionKey, append: &Append, tag: u64) -> Result<(), ErrorCode>;
+}
+
+/// The logs of this shard's replicas.
+pub(super) struct ReplicaLogs<'a, 'b> {
+    pub(super) cx: &'a mut Context<'b>,
+    pub(super) replicas: &'a mut ReplicaManager,
+}
+
+impl Logs for ReplicaLogs<'_, '_> {
+    fn state(&self, key: PartitionKey) -> Option<CoordinatorLog> {
+        self.replicas.coordinator_log(key)
+    }
+
+    fn is_opening(&self, key: PartitionKey) -> bool {
+        self.replicas.is_partition_loading(key)
+    }
+
+    fn read(&mut self, key: PartitionKey, from: Offset, bytes_max: u32) -> LoadRead {
+        self.replicas.read_for_load(self.cx, key, from, bytes_max)
+    }
+
+    fn read_file(&mut self, key: PartitionKey, slice: FileSlice, tag: u64) {
+        let FileSlice { file, position, length } = slice;
+        let effect = FileEffect::Read { token: tag, file, position, length };
+        self.cx.files.file(self.cx.effects, effect, |tag| FileStep::Load(key, tag));
+    }
+
+    fn append(&mut self, key: PartitionKey, append: &Append, tag: u64) -> Result<(), ErrorCode> {
+        if let Some(producer) = append.producer {
+            let guard = producer.guard.map(VerificationGuard);
+            self.replicas.check_verification(key, producer.id, producer.epoch, guard)?;
+        }
+        self.replicas.append_as_coordinator(self.cx, key, &append.batch, tag)
+    }
+}

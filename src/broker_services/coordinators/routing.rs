@@ -1,0 +1,61 @@
+//! Routes responses back to the shard that sent the request.
+//!
+//! One request from a shard can address several coordinators. Each part gets a ticket, and the
+//! reply leaves when every part has its response.
+
+use base::{Slab, Token};
+use broker_core::mail::Requester;
+
+/// The requests that wait for coordinators with responses of type `R`.
+#[derive(Debug)]
+pub(super) struct Router<R> {
+    requests: Slab<Pending<R>>,
+    /// The request and the index of each part.
+    tickets: Slab<(Token, usize)>,
+    tickets_max: usize,
+}
+
+#[derive(Debug)]
+struct Pending<R> {
+    requester: Requester,
+    responses: Vec<Option<R>>,
+    missing: usize,
+}
+
+impl<R> Router<R> {
+    pub(super) fn new(tickets_max: usize) -> Self {
+        Self { requests: Slab::new(tickets_max), tickets: Slab::new(tickets_max), tickets_max }
+    }
+
+    pub(super) fn pending(&self) -> usize {
+        self.requests.len()
+    }
+
+    /// Registers a request, whose parts then each take a [`Self::ticket`]. Returns `None` if there
+    /// are no parts or too many.
+    pub(super) fn admit(&mut self, requester: Requester, parts: usize) -> Option<Token> {
+        if parts == 0 || self.tickets.len() + parts > self.tickets_max {
+            return None;
+        }
+        let responses = (0..parts).map(|_| None).collect();
+        self.requests.insert(Pending { requester, responses, missing: parts }).ok()
+    }
+
+    pub(super) fn ticket(&mut self, request: Token, index: usize) -> Token {
+        self.tickets.must_insert((request, index), "admission has checked the limit")
+    }
+
+    /// Records a response. After the last one, returns all of them in request order.
+    pub(super) fn complete(&mut self, ticket: Token, response: R) -> Option<(Requester, Vec<R>)> {
+        let (request, index) = self.tickets.remove(ticket).expect("a ticket gets one response");
+        let pending = self.requests.get_mut(request).expect("a request outlives its tickets");
+        pending.responses[index] = Some(response);
+        pending.missing -= 1;
+        if pending.missing > 0 {
+            return None;
+        }
+        let Pending { requester, responses, .. } = self.requests.remove(request)?;
+        // Unlike `flatten`, this reuses the allocation.
+        Some((requester, responses.into_iter().map_while(|response| response).collect()))
+    }
+}

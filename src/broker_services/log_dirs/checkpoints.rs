@@ -1,0 +1,211 @@
+//! Merges the log positions of all shards and decides when the checkpoint files are rewritten.
+//!
+//! A *round* rewrites every checkpoint of every online directory. Reports that arrive during a
+//! round share the next one; otherwise a slow disk would never become idle. A round that does not
+//! fit on a disk completes no request, because the old files would be wrong after a truncation.
+
+use base::{Duration, Instant, Offset, ShardId, SortedMap, SortedSet, TopicPartition};
+use broker_core::mail::Requester;
+use commitlog::CheckpointKind;
+use intercom::{CheckpointReport, LogPosition};
+
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug)]
+struct Request {
+    requester: Requester,
+    /// The offset to reply with.
+    settled: Offset,
+    is_awaited: bool,
+}
+
+/// The latest report of every shard, and the shards that wait for a round.
+#[derive(Debug, Default)]
+pub(super) struct CheckpointRounds {
+    shards: usize,
+    /// None for a shard that stopped before it opened its logs.
+    positions: SortedMap<ShardId, Option<Vec<LogPosition>>>,
+    /// The requests that the current round completes.
+    current: Vec<Request>,
+    next: Vec<Request>,
+    /// While awaited requests remain from refused rounds: when the first was refused.
+    refused_since: Option<Instant>,
+    retry_at: Option<Instant>,
+    is_round_due: bool,
+    closed_shards: usize,
+    /// Directories with a log that was not closed cleanly.
+    unclean: SortedSet<u16>,
+}
+
+impl CheckpointRounds {
+    pub(super) fn new(shards: u16) -> Self {
+        Self { shards: shards.into(), ..Self::default() }
+    }
+
+    pub(super) fn on_report(&mut self, requester: Requester, report: CheckpointReport) {
+        self.positions.insert(requester.shard, report.positions);
+        self.unclean.extend(report.unclean_directories);
+        match report.is_final {
+            true => self.closed_shards += 1,
+            false => self.next.push(Request {
+                requester,
+                settled: report.settled,
+                is_awaited: report.is_awaited,
+            }),
+        }
+        if self.positions.values().any(Option::is_none) {
+            // The files on disk are more complete. The next start recovers as after a crash.
+            self.current.append(&mut self.next);
+        } else if self.is_final() || (!report.is_final && self.has_all_reports()) {
+            self.is_round_due = true;
+        }
+    }
+
+    /// Whether every shard has closed its logs.
+    pub(super) fn is_final(&self) -> bool {
+        self.closed_shards == self.shards
+    }
+
+    /// Whether the directory gets the clean shutdown marker in this round.
+    pub(super) fn is_cleanly_closed(&self, directory: u16) -> bool {
+        self.is_final() && !self.unclean.contains(&directory)
+    }
+
+    /// Starts a round if one is due.
+    pub(super) fn begin_round(&mut self) -> bool {
+        if self.is_round_due {
+            self.current.append(&mut self.next);
+        }
+        std::mem::take(&mut self.is_round_due)
+    }
+
+    /// No write is in progress. Returns the requests that are complete.
+    pub(super) fn end_round(&mut self) -> Vec<(Requester, Offset)> {
+        if !self.has_all_reports() || self.current.is_empty() {
+            return Vec::new();
+        }
+        (self.refused_since, self.retry_at) = (None, None);
+        self.current.drain(..).map(|it| (it.requester, it.settled)).collect()
+    }
+
+    /// A file of the current round did not fit. Returns how long awaited requests have waited.
+    pub(super) fn on_refused(&mut self, now: Instant) -> Duration {
+        self.next.extend(self.current.drain(..).filter(|request| request.is_awaited));
+        if self.next.iter().any(|request| request.is_awaited) {
+            self.retry_at = Some(now + RETRY_BACKOFF);
+            self.refused_since.get_or_insert(now);
+        }
+        self.refused_since.map_or(Duration::ZERO, |since| now.since(since))
+    }
+
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        self.retry_at
+    }
+
+    /// Returns whether a refused round is due again.
+    pub(super) fn on_time(&mut self, now: Instant) -> bool {
+        let is_due = self.retry_at.take_if(|at| *at <= now).is_some() && self.closed_shards == 0;
+        self.is_round_due |= is_due;
+        is_due
+    }
+
+    /// The content of one checkpoint file.
+    pub(super) fn entries(
+        &self,
+        directory: u16,
+        kind: CheckpointKind,
+    ) -> Vec<(TopicPartition, Offset)> {
+        let logs = self.positions.values().flatten().flatten();
+        logs.filter(|log| log.directory == directory).filter_map(|log| entry(kind, log)).collect()
+    }
+
+    fn has_all_reports(&self) -> bool {
+        self.positions.len() == self.shards
+    }
+}
+
+/// Kafka omits a log start offset that equals the first segment's base offset. Here only 0 is
+/// omitted, because a crash can undo the deletion of a segment.
+fn entry(kind: CheckpointKind, position: &LogPosition) -> Option<(TopicPartition, Offset)> {
+    let offset = match kind {
+        CheckpointKind::RecoveryPoint => position.recovery_point,
+        CheckpointKind::LogStartOffset if position.log_start_offset.0 == 0 => return None,
+        CheckpointKind::LogStartOffset => position.log_start_offset,
+        CheckpointKind::Replication => position.high_watermark,
+        CheckpointKind::Cleaner => position.first_dirty?,
+    };
+    Some((position.partition.clone(), offset))
+}
+
+#[cfg(test)]
+mod tests {
+    use base::Token;
+
+    use super::*;
+
+    fn from(shard: u16) -> Requester {
+        Requester { shard: ShardId(shard), id: Token::NONE }
+    }
+
+    fn report(settled: i64, is_final: bool) -> CheckpointReport {
+        let (settled, positions) = (Offset(settled), Some(Vec::new()));
+        CheckpointReport {
+            settled,
+            positions,
+            is_awaited: false,
+            is_final,
+            unclean_directories: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_report_is_acknowledged_by_a_round_that_began_after_it() {
+        let mut rounds = CheckpointRounds::new(2);
+        rounds.on_report(from(0), report(1, false));
+        assert!(!rounds.begin_round(), "the logs of shard 1 would be dropped");
+        rounds.on_report(from(1), report(2, false));
+        assert!(rounds.begin_round());
+        rounds.on_report(from(0), report(3, false));
+        assert_eq!(rounds.end_round(), [(from(0), Offset(1)), (from(1), Offset(2))]);
+        assert!(rounds.begin_round());
+        assert_eq!(rounds.end_round(), [(from(0), Offset(3))]);
+        assert!(!rounds.begin_round());
+    }
+
+    #[test]
+    fn a_refused_round_completes_nothing_and_is_repeated_for_awaited_requests() {
+        let (mut rounds, mut now) = (CheckpointRounds::new(1), Instant::ZERO);
+        rounds.on_report(from(0), report(1, false));
+        assert!(rounds.begin_round());
+        assert_eq!((rounds.on_refused(now), rounds.next_timer()), (Duration::ZERO, None));
+        rounds.on_report(from(0), CheckpointReport { is_awaited: true, ..report(2, false) });
+        for attempt in 0..3 {
+            assert!(rounds.end_round().is_empty() && rounds.begin_round());
+            assert_eq!(rounds.on_refused(now), RETRY_BACKOFF * attempt);
+            assert!(rounds.end_round().is_empty() && !rounds.begin_round() && !rounds.on_time(now));
+            now = now + RETRY_BACKOFF;
+            assert!(rounds.on_time(now));
+        }
+        assert!(rounds.begin_round());
+        assert_eq!(rounds.end_round(), [(from(0), Offset(2))]);
+    }
+
+    #[test]
+    fn a_clean_shutdown_needs_every_log_of_the_directory() {
+        let mut rounds = CheckpointRounds::new(2);
+        let unclean = CheckpointReport { unclean_directories: vec![1], ..report(0, true) };
+        rounds.on_report(from(0), unclean);
+        assert!(!rounds.is_cleanly_closed(0));
+        rounds.on_report(from(1), report(0, true));
+        assert!(rounds.begin_round() && rounds.is_cleanly_closed(0));
+        assert!(!rounds.is_cleanly_closed(1));
+    }
+
+    #[test]
+    fn nothing_is_written_if_a_shard_never_opened_its_logs() {
+        let mut rounds = CheckpointRounds::new(2);
+        rounds.on_report(from(0), CheckpointReport { positions: None, ..report(0, true) });
+        rounds.on_report(from(1), report(0, true));
+        assert!(rounds.is_final() && !rounds.begin_round());
+    }
+}

@@ -1,0 +1,42 @@
+//! Joins the listing of a log directory with its checkpoints.
+
+use base::{Map, Offset, SortedMap, TopicId, TopicPartition};
+use broker_core::topics::METADATA_TOPIC;
+use commitlog::FoundDirectory;
+use intercom::{DiskSpace, FoundFuture, FoundLog, LogDirectory};
+
+/// The logs of a directory, each with its checkpointed offsets.
+pub(super) fn inventory(found: &FoundDirectory) -> LogDirectory {
+    let logs = found.logs.iter().map(|(name, id)| (name.clone(), found_log(found, name, *id)));
+    let logs: Map<TopicPartition, FoundLog> = logs.collect();
+    let futures = found.futures.iter().map(|future| {
+        let mut log = found_log(found, &future.partition, future.topic_id);
+        log.is_provisional = true;
+        if !found.clean_shutdown {
+            // The entry may belong to an earlier log of this name that has moved away.
+            log.recovery_point = Offset(0);
+        }
+        FoundFuture { partition: future.partition.clone(), name: future.name.clone(), log }
+    });
+    let missing = found.recovery_points.iter().filter(|(name, _)| !logs.contains_key(*name));
+    LogDirectory {
+        space: DiskSpace::default(),
+        offline: None,
+        clean_shutdown: found.clean_shutdown.then(|| found.broker_epoch.unwrap_or(-1)),
+        missing: missing.map(|(name, offset)| (name.clone(), *offset)).collect(),
+        logs,
+        futures: futures.collect(),
+    }
+}
+
+fn found_log(found: &FoundDirectory, name: &TopicPartition, topic_id: Option<TopicId>) -> FoundLog {
+    let entry = |checkpoint: &SortedMap<TopicPartition, Offset>| checkpoint.get(name).copied();
+    FoundLog {
+        topic_id,
+        recovery_point: entry(&found.recovery_points).unwrap_or_default(),
+        log_start_offset: entry(&found.log_start_offsets).unwrap_or_default(),
+        first_dirty: entry(&found.first_dirty),
+        high_watermark: entry(&found.high_watermarks).unwrap_or_default(),
+        is_provisional: topic_id.is_none() && &*name.topic != METADATA_TOPIC,
+    }
+}

@@ -1,0 +1,471 @@
+//! Loads the log directories, writes their checkpoints, and publishes which are offline or full.
+//!
+//! The node keeps running while one directory is online, unless the one with the metadata log has
+//! failed (`ReplicaManager.handleLogDirFailure`).
+
+use std::sync::Arc;
+
+use api::{Effect, FileEffect, FileOutcome};
+use base::{Duration, Instant, Random, ShardId, SortedMap, SortedSet};
+use broker_core::context::Context;
+use broker_core::files::{FileStep, ReserveStep};
+use broker_core::mail::Requester;
+use broker_core::setup::Setup;
+use commitlog::{CheckpointKind, Directory, DirectoryEvent, DirectoryStep};
+use intercom::{CheckpointReport, DiskSpace, LogDirectory, Message, Reply};
+
+use super::checkpoints::CheckpointRounds;
+use super::inventory::inventory;
+use super::reserve::Reserve;
+use super::strays::{self, Replicas};
+
+/// How long a full directory may hold up the truncations and deletions of the others.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What the manager reports to its own shard.
+#[derive(Debug)]
+pub enum LogDirEvent {
+    /// The directories are loaded, or one has changed. The other shards get [`Message::Found`].
+    Updated(Arc<[LogDirectory]>),
+    /// Every shard has closed its logs and the final checkpoints are durable.
+    Closed,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Listing,
+    /// Checking which of a partition's several logs are marked as copies.
+    FindingCopies,
+    /// Renaming strays. No log may be opened or created before that is durable.
+    Renaming {
+        keeps_deleted: bool,
+    },
+    Loaded,
+    /// Loading failed, or the node was stopped first.
+    Aborted,
+}
+
+/// The owner of the directories' top-level files. Only the primary shard's manager is used.
+#[derive(Debug)]
+pub struct LogDirManager {
+    stage: Stage,
+    directories: Vec<Directory>,
+    found: Vec<LogDirectory>,
+    /// The directories whose listing or copy marks are being read.
+    reading: SortedSet<u16>,
+    rounds: CheckpointRounds,
+    /// Of the online directories. They are watched from the start of the process, because the
+    /// metadata log may need their space to open.
+    reserves: SortedMap<u16, Reserve>,
+    /// Full directories whose partitions can be handed over only by fencing the broker.
+    fencing: SortedSet<u16>,
+    /// Recorded in the clean shutdown marker.
+    broker_epoch: i64,
+    random: Random,
+}
+
+impl LogDirManager {
+    pub fn new(setup: &Setup, random: Random) -> Self {
+        let reserve_bytes = u64::try_from(setup.config.simple.corelane_log_dir_reserve_bytes).ok();
+        let watched = (0..).zip(setup.log_directories.iter());
+        let watched = watched.filter(|(_, it)| setup.is_primary() && it.offline.is_none());
+        let reserves =
+            watched.map(|(index, it)| (index, Reserve::new(it.path.clone(), reserve_bytes)));
+        Self {
+            stage: Stage::Listing,
+            reserves: reserves.collect::<SortedMap<_, _>>(),
+            fencing: SortedSet::new(),
+            directories: Vec::new(),
+            found: Vec::new(),
+            reading: SortedSet::new(),
+            rounds: CheckpointRounds::new(setup.data_shards),
+            broker_epoch: -1,
+            random,
+        }
+    }
+
+    /// Starts loading. The metadata must be loaded first, because it decides what is a stray.
+    pub fn load(&mut self, cx: &mut Context<'_>) {
+        for (index, setup) in (0..).zip(cx.setup.log_directories.iter()) {
+            self.found.push(LogDirectory::default());
+            if let Some(error) = &setup.offline {
+                self.directories.push(Directory::offline(setup.path.clone()));
+                self.set_offline(cx, index, error);
+            } else {
+                let opened = with_files(cx, index, |out| Directory::open(setup.path.clone(), out));
+                self.directories.push(opened);
+                self.reading.insert(index);
+            }
+        }
+        self.abort_if_all_offline(cx);
+    }
+
+    /// The node is stopping: loading does not continue.
+    pub fn begin_shutdown(&mut self, broker_epoch: i64) {
+        self.broker_epoch = broker_epoch;
+        self.reserves.clear();
+        if self.stage != Stage::Loaded {
+            self.stage = Stage::Aborted;
+        }
+    }
+
+    pub fn on_file(
+        &mut self,
+        cx: &mut Context<'_>,
+        index: u16,
+        step: DirectoryStep,
+        outcome: FileOutcome,
+    ) -> Vec<LogDirEvent> {
+        let (directory, mut results) = (&mut self.directories[usize::from(index)], Vec::new());
+        with_files(cx, index, |out| directory.on_file(step, outcome, out, &mut results));
+        let mut events = Vec::new();
+        for result in results {
+            let was_reading = self.reading.remove(&index);
+            let found = &mut self.found[usize::from(index)];
+            match result {
+                DirectoryEvent::Opened(listing) => *found = inventory(&listing),
+                DirectoryEvent::FuturesFound(copies) => {
+                    for copy in copies {
+                        found.logs.get_mut(&copy).expect("it was listed").is_provisional = true;
+                    }
+                }
+                DirectoryEvent::Failed { cause } if was_reading && self.stage == Stage::Listing => {
+                    self.set_offline(cx, index, &cause.to_string());
+                    self.abort_if_all_offline(cx);
+                }
+                DirectoryEvent::Failed { cause } => {
+                    events.extend(self.on_failure(cx, index, &cause.to_string()));
+                }
+                DirectoryEvent::CheckpointRefused => {
+                    events.extend(self.on_no_space(cx, index));
+                    let has_timed_out = self.rounds.on_refused(cx.now.mono) >= CHECKPOINT_TIMEOUT;
+                    if has_timed_out && self.is_dispensable(cx.setup, index) {
+                        events.extend(self.on_failure(cx, index, "it is too full for checkpoints"));
+                    }
+                }
+                DirectoryEvent::CheckpointWritten(_) | DirectoryEvent::Closed => {}
+            }
+        }
+        events.extend(self.advance_loading(cx));
+        events.extend(self.advance_checkpoints(cx));
+        events
+    }
+
+    /// Takes a directory offline after an I/O error on any shard.
+    pub fn on_failure(
+        &mut self,
+        cx: &mut Context<'_>,
+        index: u16,
+        error: &str,
+    ) -> Option<LogDirEvent> {
+        if self.found[usize::from(index)].offline.is_some() {
+            return None;
+        }
+        self.set_offline(cx, index, error);
+        if holds_metadata(cx.setup, index) {
+            let path = &cx.setup.log_directories[usize::from(index)].path;
+            self.stage = Stage::Aborted;
+            cx.fail(format!(
+                "The directory of the metadata log, {}, has failed: {error}. Repair or replace \
+                 the disk and restart the node.",
+                path.display()
+            ));
+        } else {
+            self.abort_if_all_offline(cx);
+        }
+        (self.stage == Stage::Loaded).then(|| self.publish(cx))
+    }
+
+    /// Takes a shard's log positions. Unless the report is final, the shard gets a reply when they
+    /// are durable.
+    pub fn on_report(
+        &mut self,
+        cx: &mut Context<'_>,
+        requester: Requester,
+        report: CheckpointReport,
+    ) -> Option<LogDirEvent> {
+        self.rounds.on_report(requester, report);
+        self.advance_checkpoints(cx)
+    }
+
+    fn advance_loading(&mut self, cx: &mut Context<'_>) -> Option<LogDirEvent> {
+        let replicas = Replicas::new(cx.image?, cx.setup.node);
+        while self.reading.is_empty() {
+            match self.stage {
+                Stage::Listing => self.find_futures(cx, replicas),
+                Stage::FindingCopies => self.rename_strays(cx, replicas),
+                Stage::Renaming { keeps_deleted } if self.is_idle() => {
+                    return Some(self.finish_loading(cx, keeps_deleted));
+                }
+                Stage::Renaming { .. } | Stage::Loaded | Stage::Aborted => break,
+            }
+        }
+        None
+    }
+
+    fn find_futures(&mut self, cx: &mut Context<'_>, replicas: Replicas<'_>) {
+        self.stage = Stage::FindingCopies;
+        for (index, directory) in (0..).zip(&mut self.directories) {
+            let logs = strays::possible_copies(replicas, &self.found, usize::from(index));
+            if !logs.is_empty() {
+                self.reading.insert(index);
+                with_files(cx, index, |out| directory.find_futures(logs, out));
+            }
+        }
+    }
+
+    fn rename_strays(&mut self, cx: &mut Context<'_>, replicas: Replicas<'_>) {
+        match strays::plan(replicas, &cx.setup.log_directories, &mut self.found, &mut self.random) {
+            Ok(plan) => {
+                self.stage = Stage::Renaming { keeps_deleted: plan.keeps_deleted };
+                let directories = (0..).zip(&mut self.directories);
+                for ((index, directory), renamings) in directories.zip(plan.renamings) {
+                    with_files(cx, index, |out| directory.prepare(renamings, out));
+                }
+            }
+            Err(message) => {
+                self.stage = Stage::Aborted;
+                cx.fail(message);
+            }
+        }
+    }
+
+    fn finish_loading(&mut self, cx: &mut Context<'_>, keeps_deleted: bool) -> LogDirEvent {
+        self.stage = Stage::Loaded;
+        if keeps_deleted {
+            tracing::info!("keeping any deleted logs because a log is missing or offline");
+        } else {
+            for (index, directory) in (0..).zip(&mut self.directories) {
+                with_files(cx, index, |out| directory.remove_deleted(out));
+            }
+        }
+        self.publish(cx)
+    }
+
+    fn advance_checkpoints(&mut self, cx: &mut Context<'_>) -> Option<LogDirEvent> {
+        while self.is_idle() {
+            for (requester, settled) in self.rounds.end_round() {
+                cx.reply(requester, Reply::Checkpointed(settled));
+            }
+            if !self.rounds.begin_round() {
+                return self.rounds.is_final().then_some(LogDirEvent::Closed);
+            }
+            self.write_checkpoints(cx);
+        }
+        None
+    }
+
+    fn write_checkpoints(&mut self, cx: &mut Context<'_>) {
+        use CheckpointKind::*;
+        let directories = (0..).zip(&mut self.directories).zip(&self.found);
+        for ((index, directory), _) in directories.filter(|(_, found)| found.offline.is_none()) {
+            with_files(cx, index, |out| {
+                for kind in [RecoveryPoint, LogStartOffset, Replication, Cleaner] {
+                    directory.write_checkpoint(kind, self.rounds.entries(index, kind), out);
+                }
+                if self.rounds.is_cleanly_closed(index) {
+                    directory.close(self.broker_epoch, out);
+                }
+            });
+        }
+    }
+
+    /// The message includes the logs every time: it may replace one that was never delivered.
+    fn publish(&mut self, cx: &mut Context<'_>) -> LogDirEvent {
+        for (index, found) in (0..).zip(&mut self.found) {
+            found.space = self.reserves.get(&index).map(Reserve::state).unwrap_or_default();
+        }
+        let all: Arc<[LogDirectory]> = self.found.as_slice().into();
+        for to in (0..cx.setup.data_shards).map(ShardId).filter(|it| *it != Setup::PRIMARY) {
+            cx.effects.push(Effect::Post { to, message: Message::Found(Arc::clone(&all)) });
+        }
+        LogDirEvent::Updated(all)
+    }
+
+    fn set_offline(&mut self, cx: &Context<'_>, index: u16, error: &str) {
+        let directory = cx.setup.log_directories[usize::from(index)].path.display();
+        tracing::error!(%directory, %error, "log directory is offline");
+        self.found[usize::from(index)].offline = Some(error.to_owned());
+        self.reserves.remove(&index);
+        self.fencing.remove(&index);
+    }
+
+    fn abort_if_all_offline(&mut self, cx: &mut Context<'_>) {
+        if self.found.iter().all(|directory| directory.offline.is_some()) {
+            self.stage = Stage::Aborted;
+            let message = "Every log directory is offline; the errors above say why. Repair or \
+                           replace the disks in log.dirs and restart the node.";
+            cx.fail(message.to_owned());
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.directories.iter().all(Directory::is_idle)
+    }
+}
+
+/// Disk space.
+impl LogDirManager {
+    pub fn next_timer(&self) -> Option<Instant> {
+        self.reserves.values().filter_map(Reserve::next_timer).chain(self.rounds.next_timer()).min()
+    }
+
+    pub fn on_time(&mut self, cx: &mut Context<'_>) -> Option<LogDirEvent> {
+        for (index, reserve) in &mut self.reserves {
+            if let Some(effect) = reserve.poll(cx.now.mono) {
+                cx.files.file(cx.effects, effect, |step| FileStep::Reserve(*index, step));
+            }
+        }
+        self.rounds.on_time(cx.now.mono).then(|| self.advance_checkpoints(cx)).flatten()
+    }
+
+    pub fn on_reserve_file(
+        &mut self,
+        cx: &mut Context<'_>,
+        index: u16,
+        done: (ReserveStep, FileOutcome),
+    ) -> Option<LogDirEvent> {
+        let reserve = self.reserves.get_mut(&index)?;
+        let before = reserve.state();
+        if let Some(effect) = reserve.on_file(cx.now.mono, done, self.stage == Stage::Loaded) {
+            cx.files.file(cx.effects, effect, |step| FileStep::Reserve(index, step));
+        }
+        self.on_space(cx, index, before)
+    }
+
+    /// A write of any shard did not fit.
+    pub fn on_no_space(&mut self, cx: &mut Context<'_>, index: u16) -> Option<LogDirEvent> {
+        let reserve = self.reserves.get_mut(&index)?;
+        let before = reserve.state();
+        reserve.on_no_space(cx.now.mono);
+        self.on_space(cx, index, before)
+    }
+
+    /// The controller is Kafka or an older release. Where Kafka would lose only this directory, it
+    /// goes offline. Where Kafka would exit, the broker is fenced until there is space.
+    pub fn on_resignation_unsupported(
+        &mut self,
+        cx: &mut Context<'_>,
+        index: u16,
+    ) -> Option<LogDirEvent> {
+        if !self.is_full(index) {
+            return None;
+        }
+        if self.is_dispensable(cx.setup, index) {
+            let error = "it is full, and the controller cannot move its partitions otherwise";
+            return self.on_failure(cx, index, error);
+        }
+        if self.fencing.insert(index) {
+            let directory = cx.setup.log_directories[usize::from(index)].path.display();
+            tracing::warn!(%directory, "requesting to be fenced until the log directory has space");
+        }
+        None
+    }
+
+    /// Whether the node would keep working without this directory.
+    fn is_dispensable(&self, setup: &Setup, index: u16) -> bool {
+        let mut others = self.reserves.iter().filter(|(other, _)| **other != index);
+        others.any(|(_, it)| !it.state().is_full()) && !holds_metadata(setup, index)
+    }
+
+    pub fn is_full(&self, index: u16) -> bool {
+        self.reserves.get(&index).is_some_and(|reserve| reserve.state().is_full())
+    }
+
+    pub fn wants_fence(&self) -> bool {
+        !self.fencing.is_empty()
+    }
+
+    fn on_space(
+        &mut self,
+        cx: &mut Context<'_>,
+        index: u16,
+        old: DiskSpace,
+    ) -> Option<LogDirEvent> {
+        let new = Some(self.reserves[&index].state()).filter(|new| *new != old)?;
+        let directory = cx.setup.log_directories[usize::from(index)].path.display();
+        match new {
+            DiskSpace::Available | DiskSpace::Low if !old.is_full() => {}
+            DiskSpace::Available | DiskSpace::Low => {
+                self.fencing.remove(&index);
+                tracing::info!(%directory, "log directory has space again");
+            }
+            DiskSpace::Full => tracing::warn!(
+                %directory,
+                free_bytes_to_return = self.reserves[&index].return_bytes(),
+                "log directory is full: refusing records and handing its partitions over"
+            ),
+            DiskSpace::Exhausted => {
+                tracing::warn!(%directory, "log directory is full and has used up its reserve");
+            }
+        }
+        (self.stage == Stage::Loaded).then(|| self.publish(cx))
+    }
+}
+
+fn holds_metadata(setup: &Setup, index: u16) -> bool {
+    let path = &setup.log_directories[usize::from(index)].path;
+    path.as_os_str() == setup.config.metadata_log_dir.as_str()
+}
+
+/// Runs an operation of a directory and submits its file effects.
+fn with_files<R>(
+    cx: &mut Context<'_>,
+    index: u16,
+    operation: impl FnOnce(&mut Vec<FileEffect<DirectoryStep>>) -> R,
+) -> R {
+    let mut effects = Vec::new();
+    let result = operation(&mut effects);
+    for effect in effects {
+        cx.files.file(cx.effects, effect, |step| FileStep::Directory(index, step));
+    }
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use broker_core::fixture::Fixture;
+
+    #[test]
+    fn without_resignations_a_full_directory_goes_offline_only_if_kafka_would_keep_running() {
+        // The full directories, of which the last is reported, and whether it fences the broker.
+        for (settings, full, is_fenced) in [
+            ("", &[1][..], false),
+            ("", &[0], true),
+            ("metadata.log.dir=/m", &[0], false),
+            ("metadata.log.dir=/m", &[0, 1], true),
+        ] {
+            let mut fixture = Fixture::new(settings);
+            let mut manager = LogDirManager::new(&fixture.setup, Random::new(1));
+            manager.load(&mut fixture.cx());
+            let reported = *full.last().unwrap();
+            manager.on_resignation_unsupported(&mut fixture.cx(), reported);
+            assert!(!manager.wants_fence(), "it has space");
+            full.iter().for_each(|index| drop(manager.on_no_space(&mut fixture.cx(), *index)));
+            manager.on_resignation_unsupported(&mut fixture.cx(), reported);
+            let is_offline = manager.found[usize::from(reported)].offline.is_some();
+            assert_eq!((manager.wants_fence(), is_offline), (is_fenced, !is_fenced), "{full:?}");
+        }
+    }
+
+    #[test]
+    fn a_failure_is_fatal_only_in_the_metadata_directory_or_the_last_one() {
+        for (settings, failures, expected) in [
+            ("", &[1, 1][..], false),
+            ("", &[0], true),
+            ("metadata.log.dir=/m", &[0], false),
+            ("metadata.log.dir=/m", &[0, 1], true),
+        ] {
+            let mut fixture = Fixture::new(settings);
+            let mut manager = LogDirManager::new(&fixture.setup, Random::new(1));
+            manager.load(&mut fixture.cx());
+            for index in failures {
+                let event = manager.on_failure(&mut fixture.cx(), *index, "I/O error");
+                assert!(event.is_none(), "nothing is published while loading");
+            }
+            let is_fatal = fixture.effects.drain().any(|it| matches!(it, Effect::Fail { .. }));
+            assert_eq!(is_fatal, expected, "{settings} {failures:?}");
+        }
+    }
+}

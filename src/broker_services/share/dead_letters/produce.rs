@@ -1,0 +1,90 @@
+//! How batches of dead letters become appends on this node and Produce requests to others.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use base::{CompactSort, Set, Token};
+use broker_core::inter_broker::Channel;
+use bytes::Bytes;
+use intercom::{AppendPartition, AppendRequest, PartitionKey, Request};
+use network::{PeerRequest, PeerResponse};
+use protocol::produce_request::{PartitionProduceData, TopicProduceData};
+use protocol::{ErrorCode, ProduceRequest, Records};
+
+use crate::cluster::{Destination, Item};
+
+/// A request takes no further batch beyond this size.
+const REQUEST_BYTES_MAX: usize = 1 << 20;
+/// `timeout_ms` of a request.
+const PRODUCE_TIMEOUT_MS: i32 = 30_000;
+
+/// The batch of one task.
+#[derive(Debug)]
+pub(super) struct Append {
+    pub(super) task: Token,
+    pub(super) topic: Arc<str>,
+    pub(super) key: PartitionKey,
+    pub(super) records: Bytes,
+}
+
+impl Item for Append {
+    const CHANNEL: Channel = Channel::DeadLetters;
+    /// The error code of each item.
+    type Response = Vec<ErrorCode>;
+
+    /// A request has one batch for each partition.
+    fn take_batch(queue: &mut VecDeque<Self>, _: Destination) -> Vec<Self> {
+        let (mut partitions, mut bytes) = (Set::default(), 0);
+        let fits = |append: &&Self| {
+            bytes += append.records.len();
+            bytes <= REQUEST_BYTES_MAX && partitions.insert(append.key)
+        };
+        let count = queue.iter().take_while(fits).count().max(1);
+        queue.drain(..count).collect()
+    }
+
+    fn local_request(batch: &mut [Self]) -> Request {
+        let partitions = batch.iter().map(|append| AppendPartition {
+            key: append.key,
+            records: append.records.clone(),
+            needs_all: true,
+            transaction: None,
+        });
+        Request::Append(AppendRequest { partitions: partitions.collect() })
+    }
+
+    fn remote_request(batch: &mut [Self]) -> PeerRequest {
+        batch.compact_sort_by_key(|append| append.key);
+        let partition = |append: &Self| PartitionProduceData {
+            index: append.key.partition.0,
+            records: Some(Records::Bytes(append.records.clone())),
+            ..Default::default()
+        };
+        let topics =
+            batch.chunk_by(|a, b| a.key.topic == b.key.topic).map(|all| TopicProduceData {
+                name: (*all[0].topic).into(),
+                topic_id: all[0].key.topic,
+                partition_data: all.iter().map(partition).collect(),
+                ..Default::default()
+            });
+        PeerRequest::new(ProduceRequest {
+            acks: -1,
+            timeout_ms: PRODUCE_TIMEOUT_MS,
+            topic_data: topics.collect(),
+            ..Default::default()
+        })
+    }
+
+    /// The negotiated version names topics either by id or by name.
+    fn decode(batch: &[Self], response: &PeerResponse) -> Result<Vec<ErrorCode>, String> {
+        let response = response.decode::<ProduceRequest>().map_err(|error| error.to_string())?;
+        let code = |Self { topic, key, .. }: &Self| {
+            let topics = response.responses.iter();
+            let topics = topics.filter(|it| it.topic_id == key.topic || *it.name == **topic);
+            let mut rows = topics.flat_map(|it| &it.partition_responses);
+            let row = rows.find(|row| row.index == key.partition.0);
+            row.map_or(ErrorCode::NETWORK_EXCEPTION, |row| row.error_code)
+        };
+        Ok(batch.iter().map(code).collect())
+    }
+}

@@ -1,0 +1,69 @@
+//! Requests whose acknowledgements wait for writes to the share coordinator.
+
+use base::Map;
+use broker_core::context::Context;
+use broker_core::mail::Requester;
+use intercom::{AcknowledgeFailure, PartitionKey, Reply, ShareReply};
+use protocol::ErrorCode;
+
+/// A partition's result; `None` while its write is pending.
+pub(super) type Outcome = Option<Result<(), AcknowledgeFailure>>;
+
+/// One partition of a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slot {
+    pub(super) requester: Requester,
+    pub(super) index: usize,
+}
+
+#[derive(Debug)]
+struct Pending {
+    outcomes: Vec<(PartitionKey, Outcome)>,
+    missing: usize,
+}
+
+/// The home shards' memory budgets bound the number of requests.
+#[derive(Debug, Default)]
+pub(super) struct Confirmations {
+    pending: Map<Requester, Pending>,
+}
+
+impl Confirmations {
+    pub(super) fn len(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// Replies as soon as every partition has its outcome.
+    pub(super) fn add(
+        &mut self,
+        cx: &mut Context<'_>,
+        requester: Requester,
+        outcomes: Vec<(PartitionKey, Outcome)>,
+    ) {
+        match outcomes.iter().filter(|(_, outcome)| outcome.is_none()).count() {
+            0 => reply(cx, requester, outcomes),
+            missing => drop(self.pending.insert(requester, Pending { outcomes, missing })),
+        }
+    }
+
+    pub(super) fn complete(&mut self, cx: &mut Context<'_>, slot: Slot, error: Option<ErrorCode>) {
+        let Some(pending) = self.pending.get_mut(&slot.requester) else { return };
+        let result = error.map_or(Ok(()), |code| Err(AcknowledgeFailure::Error(code)));
+        pending.outcomes[slot.index].1 = Some(result);
+        pending.missing -= 1;
+        if pending.missing == 0 {
+            self.end(cx, slot.requester);
+        }
+    }
+
+    /// Replies now. Returns whether the request was pending.
+    pub(super) fn end(&mut self, cx: &mut Context<'_>, requester: Requester) -> bool {
+        self.pending.remove(&requester).map(|it| reply(cx, requester, it.outcomes)).is_some()
+    }
+}
+
+fn reply(cx: &mut Context<'_>, requester: Requester, outcomes: Vec<(PartitionKey, Outcome)>) {
+    let timed_out = Err(AcknowledgeFailure::Error(ErrorCode::REQUEST_TIMED_OUT));
+    let results = outcomes.into_iter().map(|(key, outcome)| (key, outcome.unwrap_or(timed_out)));
+    cx.reply(requester, Reply::SharePartitions(ShareReply::Acknowledged(results.collect())));
+}

@@ -1,0 +1,101 @@
+//! Share partitions on real replicas.
+
+use base::{Offset, Random};
+use broker_core::logs::testing::{
+    TestShard, append_request, batch, config, key, new_log, requester, state,
+};
+use broker_core::replicas::ReplicaManager;
+use intercom::Request;
+use share_state::{State, StateBatch};
+
+use super::*;
+
+const ARCHIVING: i8 = 3;
+
+fn settle(shard: &mut TestShard, replicas: &mut ReplicaManager) {
+    replicas.end_of_turn(&mut shard.cx());
+    while let Some(completions) = Some(shard.perform_io()).filter(|it| !it.is_empty()) {
+        for (step, outcome) in completions {
+            replicas.on_file(&mut shard.cx(), step, outcome);
+        }
+    }
+}
+
+#[test]
+fn a_restored_dead_letter_waits_for_a_current_high_watermark() {
+    let (shard, mut shares) = (&mut TestShard::new(), SharePartitions::default());
+    let replicas = &mut ReplicaManager::new(shard.cx().setup, &Random::new(1));
+    replicas.add_partition(&mut shard.cx(), new_log(0, config(&[])), &state(&[1, 2], 1, 0));
+    settle(shard, replicas);
+    let append = Request::Append(append_request(0, batch(b"value")));
+    replicas.handle_request(&mut shard.cx(), requester(1), append);
+    settle(shard, replicas);
+    for (leader, epoch) in [(2, 1), (1, 2)] {
+        replicas.update_partition(&mut shard.cx(), key(0), &state(&[1, 2], leader, epoch));
+    }
+
+    let group = Arc::from("g");
+    let settings = &mut shares.group(&shard.cx(), &group).settings;
+    settings.limits.has_dead_letter_topic = true;
+    let id = shares.add(&shard.cx(), &mut replicas.share_logs(), &group, key(0)).unwrap();
+    let (first_offset, last_offset) = (Offset(0), Offset(0));
+    let batches = vec![StateBatch {
+        first_offset,
+        last_offset,
+        delivery_state: ARCHIVING,
+        delivery_count: 1,
+    }];
+    let stored = State { start_offset: Offset(0), batches, ..State::default() };
+    shares.on_response(&mut shard.cx(), id.to_bits(), Ok(stored));
+
+    let (persister, writer) = (&mut Persister::default(), &mut DeadLetterWriter::default());
+    for (in_sync, submitted) in [(&[1, 2][..], 0), (&[1], 1)] {
+        replicas.update_partition(&mut shard.cx(), key(0), &state(in_sync, 1, 2));
+        settle(shard, replicas);
+        shares.end_of_turn(&mut shard.cx(), &mut replicas.share_logs(), persister, writer);
+        assert_eq!(writer.pending(), submitted);
+    }
+}
+
+#[test]
+fn a_report_counts_the_partitions_beyond_its_limit() {
+    for (count, omitted) in [(LISTED_MAX - 1, 0), (LISTED_MAX, 0), (LISTED_MAX + 3, 3)] {
+        let (shard, mut shares) = (&mut TestShard::new(), SharePartitions::default());
+        let replicas = &mut ReplicaManager::new(shard.cx().setup, &Random::new(1));
+        replicas.add_partition(&mut shard.cx(), new_log(0, config(&[])), &state(&[1], 1, 0));
+        settle(shard, replicas);
+        for group in (0..count).map(|index| Arc::from(index.to_string())) {
+            shares.group(&shard.cx(), &group);
+            shares.add(&shard.cx(), &mut replicas.share_logs(), &group, key(0)).unwrap();
+        }
+
+        let (mut report, mut from) = (DataReport::default(), 0);
+        while let Some(next) = shares.list(from, &mut report) {
+            from = next;
+        }
+        assert_eq!(report.led_share_partitions.len(), count - omitted);
+        assert_eq!(report.led_share_partitions_omitted, omitted as u64);
+    }
+}
+
+#[test]
+fn a_fetch_loads_a_limited_number_of_partitions_per_visit() {
+    let (shard, mut shares) = (&mut TestShard::new(), SharePartitions::default());
+    let replicas = &mut ReplicaManager::new(shard.cx().setup, &Random::new(1));
+    let (indexes, config) = (0..=ADDITIONS_PER_VISIT as i32, config(&[]));
+    for index in indexes.clone() {
+        replicas.add_partition(&mut shard.cx(), new_log(index, config.clone()), &state(&[1], 1, 0));
+    }
+    while replicas.logs().is_any_loading() {
+        settle(shard, replicas);
+    }
+    let member = ShareMember { group: "g".into(), id: "m".into() };
+    let demand = ShareDemand { partitions: indexes.map(key).collect(), bytes_min: 1 };
+    let budget =
+        Budget { records: 1, bytes: 1, batch_size: 1, is_record_limit: false, has_records: false };
+    for (loaded, watches) in [(ADDITIONS_PER_VISIT, 0), (ADDITIONS_PER_VISIT + 1, 1)] {
+        shares.acquire(&mut shard.cx(), &mut replicas.share_logs(), &member, &demand, budget);
+        shares.watch(&mut shard.cx(), requester(1), &member, &demand);
+        assert_eq!((shares.entries.len(), shares.watches.len()), (loaded, watches));
+    }
+}

@@ -1,0 +1,60 @@
+//! `corelane`: the command line, the system that a node stands on, and its start.
+//!
+//! This is the one crate under `src/` that touches the system: it reads the configuration, formats,
+//! checks and locks data directories, sets up log lines, and puts the machines of [`node`] on
+//! pinned threads of the [`runtime`]. Apart from that it shows people the metadata in their files.
+
+mod admin_listener;
+mod check;
+mod cli;
+mod configuration;
+mod container;
+mod dev;
+mod directories;
+mod format;
+mod io_settings;
+mod layout;
+mod listeners;
+mod log_queue;
+mod loggers;
+mod manuals;
+mod memory;
+mod output;
+mod panic;
+mod providers;
+mod shell;
+mod start;
+mod systemd;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+
+/// Runs the command that the process's arguments name.
+pub fn run() -> ExitCode {
+    host::allocator::configure();
+    panic::install_hook();
+    let cli = cli::Cli::parse();
+    let result = match cli.command {
+        cli::Command::Dev(options) => dev::run(&options),
+        cli::Command::Start(options) => start::run(&options),
+        cli::Command::Check(options) => match &options.file {
+            Some(file) => check::run(file, &options.settings, &options.client_certificate),
+            None => return check::cluster::run(&options.cluster),
+        },
+        cli::Command::Container(options) => container::run(&options),
+        cli::Command::Format(options) => format::run(&options),
+        cli::Command::RandomUuid => format::random_uuid(),
+        cli::Command::MetadataShell(options) => shell::run(&options),
+        cli::Command::Bench(options) => loadgen::command::run(&options),
+        cli::Command::Completions { shell } => manuals::completions(shell),
+        cli::Command::ManPages { directory } => manuals::man_pages(&directory),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(message) => {
+            output::error(&message);
+            ExitCode::FAILURE
+        }
+    }
+}
