@@ -78,8 +78,6 @@ pub(crate) struct Files {
     open_count: OpenCount,
     open_files_max: usize,
     slow_disk: Duration,
-    /// When the last inline write returned.
-    write_ended_at: Instant,
     check_at: Instant,
     warn_at: Instant,
     clock: Clock,
@@ -114,7 +112,6 @@ impl Files {
             open_count: shared.open_count(),
             open_files_max: shared.open_files_max(),
             slow_disk: settings.slow_disk,
-            write_ended_at: Instant::ZERO,
             check_at: Instant::ZERO,
             warn_at: Instant::ZERO,
             clock: shared.clock(),
@@ -234,12 +231,11 @@ impl Files {
             let write = Box::new(move || open.write(&parts, position));
             return self.change((seat, token), (file, disk), WRITE, write, tools);
         }
-        // This can include other work of the turn. A false sign only costs a second of handovers.
-        let started = self.write_ended_at.max(tools.now);
+        let started = self.clock.mono();
         let result = open.write(&parts, position);
-        self.write_ended_at = self.clock.mono();
-        if self.write_ended_at.since(started).as_nanos() * 5 >= self.slow_disk.as_nanos() {
-            self.workers.queues.mark_slow(disk, self.write_ended_at);
+        let ended = self.clock.mono();
+        if ended.since(started).as_nanos() * 5 >= self.slow_disk.as_nanos() {
+            self.workers.queues.mark_slow(disk, ended);
         }
         let result = result.map_err(|error| io_error(WRITE, file.path().display(), &error));
         tools.done(seat, token, result.map(|bytes| self.counters.file_written_bytes.add(bytes)));

@@ -44,6 +44,12 @@ impl Backlog {
         self.jobs.is_empty()
     }
 
+    /// Whether an OffsetFetch must queue. If it queued behind other fetches too, they could keep
+    /// writes waiting for ever.
+    pub(crate) fn has_changes(&self) -> bool {
+        self.jobs.iter().any(|(_, job)| !matches!(job, Job::Fetch(..)))
+    }
+
     pub(crate) fn next_timer(&self) -> Option<Instant> {
         (!self.is_empty()).then_some(self.continue_at)
     }

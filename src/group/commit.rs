@@ -59,6 +59,7 @@ impl GroupCoordinator {
             accepted: Vec::new(),
             records: Vec::new(),
             bytes: 0,
+            bytes_max: turn.plain_bytes_max(),
         }
     }
 
@@ -116,7 +117,7 @@ impl GroupCoordinator {
                 // Later, the sweep's tombstone would remove the new offset with the stale one.
                 self.remove_if_stale(turn, &commit.group_id, &key);
                 let value = read(topic, partition, turn.now.wall_ms, request.retention_time_ms);
-                commit.accept(turn.plain_bytes_max(), key, value)
+                commit.accept(key, value)
             });
             let error = checked.err().unwrap_or(ErrorCode::NONE);
             let results = &mut commit.topics.last_mut().expect("it was added").partitions;
@@ -126,11 +127,12 @@ impl GroupCoordinator {
 
     fn write_offsets(&mut self, turn: &mut GroupTurn<'_>, commit: &mut Commit) {
         let (producer, group) = (commit.options.producer, commit.group_id.clone());
-        let written = match producer {
-            Some(producer) => turn.write_transactional(producer, &commit.records),
-            None => turn.write(&commit.records),
+        let is_written = match producer {
+            _ if commit.is_too_large() => false,
+            Some(producer) => turn.write_transactional(producer, &commit.records).is_ok(),
+            None => turn.write(&commit.records).is_ok(),
         };
-        if written.is_err() {
+        if !is_written {
             let results = commit.topics.iter_mut().flat_map(|it| &mut it.partitions);
             for result in results.filter(|it| !it.error_code.is_error()) {
                 result.error_code = ErrorCode::UNKNOWN_SERVER_ERROR;

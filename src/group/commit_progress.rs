@@ -28,18 +28,23 @@ pub(crate) struct Commit {
     pub(crate) accepted: Vec<(TopicPartition, OffsetAndMetadata)>,
     pub(crate) records: Vec<KeyValue>,
     pub(crate) bytes: usize,
+    /// The limit of the first turn. A later, higher one must not admit a partly encoded commit.
+    pub(crate) bytes_max: usize,
 }
 
 impl Commit {
+    pub(crate) fn is_too_large(&self) -> bool {
+        self.bytes > self.bytes_max
+    }
+
     /// Adds a valid offset to the write.
     pub(crate) fn accept(
         &mut self,
-        bytes_max: usize,
         partition: TopicPartition,
         value: OffsetAndMetadata,
     ) -> Result<(), ErrorCode> {
         // Every key repeats the group id. Encoding stops once the write is bound to fail.
-        if self.bytes <= bytes_max {
+        if !self.is_too_large() {
             let record = offset_commit(&self.group_id, &partition, &value);
             let record = record.map_err(|_| ErrorCode::OFFSET_METADATA_TOO_LARGE)?;
             self.bytes += record.key.len() + record.value.as_ref().map_or(0, |it| it.len());

@@ -540,7 +540,7 @@ impl StateMachine for GroupCoordinator {
             }
             GroupRequest::Delete(_) => Progress::DeleteGroups(0),
             GroupRequest::DeleteOffsets(_) => Progress::DeleteOffsets(Vec::new()),
-            GroupRequest::Fetch { .. } if !self.backlog.is_empty() => {
+            GroupRequest::Fetch { .. } if self.backlog.has_changes() => {
                 return self.submit(turn, Job::Fetch(Box::new(call), ticket));
             }
             _ => return self.execute(turn, call, ticket),

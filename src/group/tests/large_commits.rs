@@ -144,3 +144,27 @@ fn waiting_requests_fail_when_the_coordinator_unloads() {
     let GroupReply::Fetch(group) = world.response(read) else { panic!() };
     assert_eq!((group.error_code, stored(&world)), (ErrorCode::NOT_COORDINATOR, COUNT));
 }
+
+#[test]
+fn a_limit_that_rises_between_slices_admits_no_part_of_a_commit() {
+    let mut world = wide();
+    world.coordinator.set_batch_bytes_max(1_000);
+    let ticket = world.send(9, GroupRequest::Commit(request(5)));
+    world.coordinator.set_batch_bytes_max(1 << 20);
+    world.pass(0);
+    assert_eq!(commit_codes(world.response(ticket)), [ErrorCode::UNKNOWN_SERVER_ERROR; COUNT]);
+    assert_eq!(stored(&world), 0);
+}
+
+#[test]
+fn a_stream_of_fetches_does_not_keep_a_write_waiting() {
+    let mut world = wide();
+    write(&mut world, 9, GroupRequest::Commit(request(5)));
+    let later = world.send(9, commit("g", "", -1, &[(TOPIC, LAST, 6)]));
+    for _ in 0..20 {
+        (0..3).for_each(|_| _ = send_fetch(&mut world));
+        world.coordinator.on_timer(world.now());
+        world.pump();
+    }
+    assert_eq!(commit_codes(world.response(later)), [NONE]);
+}
