@@ -186,8 +186,11 @@ impl ReplicaFetcher {
             };
             let Some(update) = leader.next_request(now, &mut self.throttle, logs) else {
                 let retry_at = leader.delayed.first().map_or(Instant::FAR_FUTURE, |(at, _)| *at);
-                if !leader.is_overlapping {
-                    leader.backoff_until = retry_at.min(now + IDLE_BACKOFF);
+                let retry_at = retry_at.min(now + IDLE_BACKOFF);
+                match leader.is_overlapping {
+                    // The end of the flushes lifts this wait.
+                    true => leader.flush_deadline = retry_at,
+                    false => leader.backoff_until = retry_at,
                 }
                 continue;
             };
