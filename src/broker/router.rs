@@ -101,7 +101,7 @@ impl Router {
             acceptor: Acceptor::new(setup),
             publisher: MetadataPublisher::new(setup),
             config: DynamicConfig::new(setup),
-            deletions: DeletionTracker::new(),
+            deletions: DeletionTracker::default(),
             assignments: DirectoryAssignments::default(),
             log_dirs: LogDirs::new(setup),
             log_dir_manager: LogDirManager::new(setup, random.fork("strays")),

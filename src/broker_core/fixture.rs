@@ -1,5 +1,8 @@
 //! A context, metadata and remote brokers for unit tests of a shard's components.
 
+#![allow(clippy::new_without_default, clippy::unwrap_used, reason = "only tests use it")]
+#![cfg_attr(not(test), allow(dead_code, unused_imports, reason = "other crates use a part"))]
+
 use std::sync::Arc;
 
 use api::{Effect, Effects, Part, SocketEffect, SocketId};

@@ -1,5 +1,8 @@
 //! Fixtures for the unit tests of logs and replicas. File I/O completes when the test says so.
 
+#![allow(clippy::new_without_default, clippy::unwrap_used, reason = "only tests use it")]
+#![cfg_attr(not(test), allow(dead_code, unused_imports, reason = "other crates use a part"))]
+
 use std::path::PathBuf;
 use std::sync::Arc;
 

@@ -24,8 +24,8 @@ pub struct DeletionTracker {
     reported: Offset,
 }
 
-impl DeletionTracker {
-    pub fn new() -> Self {
+impl Default for DeletionTracker {
+    fn default() -> Self {
         Self {
             last_deleted: Offset(-1),
             requested: None,
@@ -34,7 +34,9 @@ impl DeletionTracker {
             reported: Offset(-1),
         }
     }
+}
 
+impl DeletionTracker {
     /// Whether this process has rewritten the checkpoints. Those found at startup may list logs
     /// that no longer exist, so no log is created before then.
     pub fn has_fresh_checkpoints(&self) -> bool {
@@ -84,7 +86,7 @@ mod tests {
 
     #[test]
     fn a_deletion_settles_after_the_rename_and_a_checkpoint() {
-        let (mut fixture, mut tracker) = (Fixture::new(""), DeletionTracker::new());
+        let (mut fixture, mut tracker) = (Fixture::new(""), DeletionTracker::default());
         let cx = &mut fixture.cx();
         assert!(!tracker.advance(cx, Offset(3), true));
         assert!(tracker.advance(cx, Offset(3), false));
