@@ -48,6 +48,9 @@ enum Command {
         #[arg(long, default_value_t = 2_000)]
         #[arg(value_parser = clap::value_parser!(u16).range(1..=10_000))]
         size: u16,
+        /// Send group requests near the limit of 200,000 elements instead.
+        #[arg(long, conflicts_with = "size")]
+        limit: bool,
     },
 }
 
@@ -125,7 +128,8 @@ fn main() -> ExitCode {
         Command::Load(options) => load(&options),
         Command::Bare { port, data } => bare::serve(&data, port),
         Command::Compare(options) => compare(&options),
-        Command::Holds { size } => holds::run(size.into(), &mut |line| println!("{line}")),
+        Command::Holds { limit: true, .. } => holds::run_at_limit(&mut |line| println!("{line}")),
+        Command::Holds { size, .. } => holds::run(size.into(), &mut |line| println!("{line}")),
         Command::Transactions(options) => {
             transactions::run(&options, &mut |line| println!("{line}"))
         }
