@@ -67,6 +67,7 @@ impl Index {
             entries.everyone.retain(|entry| !removed_ids.contains(&entry.id));
             entries.named.retain(|entry| !removed_ids.contains(&entry.id));
         });
+        let mut unsorted = Vec::new();
         for (acl, change) in removed.iter().map(|it| (it, -1)).chain(added.iter().map(|it| (it, 1)))
         {
             let Some(patterns) = self.0.get_mut(acl.resource_type as usize) else { continue };
@@ -75,10 +76,12 @@ impl Index {
             }
             if change > 0 {
                 let entries = patterns.names_mut(acl).entry(Arc::clone(&acl.resource_name));
-                Arc::make_mut(entries.or_default()).push(acl);
+                if !Arc::make_mut(entries.or_default()).push(acl) {
+                    unsorted.push(*acl);
+                }
             }
         }
-        self.for_each_pattern(added, |entries| {
+        self.for_each_pattern(&unsorted, |entries| {
             entries.named.compact_sort_by(|a, b| a.name.cmp(&b.name))
         });
     }
@@ -153,8 +156,8 @@ impl Patterns {
 }
 
 impl Entries {
-    /// The caller restores the order.
-    fn push(&mut self, acl: &Acl) {
+    /// Returns false if the caller has to restore the order.
+    fn push(&mut self, acl: &Acl) -> bool {
         let (kind, name) = acl.principal.split_once(':').unwrap_or(("", ""));
         let is_allow = acl.permission_type == code::ALLOW;
         let entry = Entry {
@@ -165,11 +168,13 @@ impl Entries {
             is_allow,
             operations: covered_operations(acl.operation, is_allow),
         };
-        if (kind, name) == (Principal::USER, WILDCARD) {
-            self.everyone.push(entry);
-        } else {
-            self.named.push(entry);
-        }
+        let is_everyone = (kind, name) == (Principal::USER, WILDCARD);
+        let list = if is_everyone { &mut self.everyone } else { &mut self.named };
+        let is_in_order = list.last().is_none_or(|last| last.name <= entry.name);
+        // Most patterns have one entry.
+        list.reserve_exact(usize::from(list.is_empty()));
+        list.push(entry);
+        is_in_order
     }
 
     fn position(&self, name: &str) -> usize {

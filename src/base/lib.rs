@@ -21,7 +21,7 @@ pub mod varint;
 pub mod wire;
 
 pub use address::HostPort;
-pub use compact::CompactSort;
+pub use compact::{CompactSort, order_of};
 pub use double::java_double;
 pub use ids::{
     LeaderEpoch, NodeId, NotAUuid, Offset, PartitionIndex, ProducerEpoch, ProducerId, ShardId,

@@ -1,15 +1,24 @@
 //! Forwarding to the active controller, through this node's quorum shard.
 
 use broker::handlers::exchange::Exchange;
+use broker::handlers::stages::next_stage;
 use bytes::Bytes;
 use intercom::{QuorumReply, QuorumRequest, Reply, Request};
 use network::PeerResponse;
 use protocol::{DecodeError, RequestFrame};
 
+/// About the size of a short entry in a response.
+const ENTRY_BYTES: usize = 8;
+
 /// Forwards the request and its response without decoding either.
 pub(crate) fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request = QuorumRequest::Api(frame.clone(), exchange.caller());
-    exchange.send_to_quorum(request, |exchange, reply| exchange.respond_encoded(frame_of(reply)));
+    exchange.send_to_quorum(request, |exchange, reply| {
+        // Counting its errors decodes it, and the image with its changes has just arrived.
+        let response = frame_of(reply);
+        let entries = response.as_ref().map_or(0, |frame| frame.len() / ENTRY_BYTES);
+        next_stage(exchange, entries, Box::new(|it| it.respond_encoded(response)));
+    });
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use base::PartitionIndex;
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
 use broker::handlers::fan_out::{Route, fan_out};
+use broker::handlers::stages::next_stage;
 use broker_core::topics::OFFSETS_TOPIC;
 use group::{GroupCall, GroupReply, GroupRequest};
 use intercom::CoordinatorRequest;
@@ -102,8 +103,10 @@ fn fetch_offsets_error(
     error: &RequestError,
 ) -> protocol::OffsetFetchResponse {
     let groups = group::split_offset_fetch(request, error.version).into_iter();
-    let replies = groups
-        .map(|group| error_reply(GroupRequest::Fetch { group, require_stable: false }, error));
+    let replies = groups.map(|mut group| {
+        group::remove_repeated_partitions(&mut group);
+        error_reply(GroupRequest::Fetch { group, require_stable: false }, error)
+    });
     group::join_offset_fetch(error.version, replies_as!(Fetch, replies).collect())
 }
 
@@ -146,9 +149,12 @@ fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(
 fn fetch_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: OffsetFetchRequest = frame.body()?;
     let state = (frame.clone(), request.require_stable);
-    // Old versions, whose response has another form, name one group.
-    let groups = group::split_offset_fetch(request, frame.version);
-    Slices::start(exchange, groups, ENTRIES_PER_SLICE, state, fetch_offsets_slice);
+    let start = |exchange: &mut Exchange<'_>| {
+        // Old versions, whose response has another form, name one group.
+        let groups = group::split_offset_fetch(request, state.0.version);
+        Slices::start(exchange, groups, ENTRIES_PER_SLICE, state, fetch_offsets_slice);
+    };
+    next_stage(exchange, frame.decoded_elements(), Box::new(start));
     Ok(())
 }
 
@@ -158,7 +164,8 @@ fn fetch_offsets_slice(
     rest: Box<Slices<OffsetFetchRequestGroup, (RequestFrame, bool)>>,
 ) {
     let (ref frame, require_stable) = rest.state;
-    let parts = groups.into_iter().map(|group| {
+    let parts = groups.into_iter().map(|mut group| {
+        group::remove_repeated_partitions(&mut group);
         let (name, names_topics) = (group.group_id.clone(), group.topics.is_some());
         let request = GroupRequest::Fetch { group, require_stable };
         match exchange.access().check(Operation::Describe, Resource::Group, &name) {
@@ -166,9 +173,11 @@ fn fetch_offsets_slice(
             Err(code) => (None, Err(group_call(exchange, frame, request).refuse(code))),
         }
     });
-    let parts: Vec<_> = parts.collect();
-    fan_out(exchange, parts, |exchange, outcomes| {
-        let groups = outcomes.map(|(names_topics, reply)| {
+    let (names_topics, parts): (Vec<_>, Vec<_>) = parts.unzip();
+    send_then(exchange, parts, |exchange, replies| {
+        let mut entries = 0;
+        let groups = replies.zip(names_topics).map(|(reply, names_topics)| {
+            entries += reply.entries();
             let GroupReply::Fetch(mut group) = reply else { base::unexpected(&reply) };
             if let Some(names_topics) = names_topics {
                 hide_denied_offsets(exchange, &mut group, names_topics);
@@ -176,7 +185,10 @@ fn fetch_offsets_slice(
             group
         });
         let response = group::join_offset_fetch(exchange.request().version, groups.collect());
-        rest.respond::<OffsetFetchRequest>(exchange, &response);
+        let respond = move |exchange: &mut Exchange<'_>| {
+            rest.respond::<OffsetFetchRequest>(exchange, &response)
+        };
+        next_stage(exchange, entries, Box::new(respond));
     });
 }
 
@@ -260,6 +272,7 @@ fn delete_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSlice
     });
 }
 
+/// Sends the parts. Large replies reach `finish` in a later turn than the one that built them.
 pub(crate) fn send_then(
     exchange: &mut Exchange<'_>,
     parts: impl IntoIterator<Item = GroupRoute>,
@@ -267,7 +280,9 @@ pub(crate) fn send_then(
 ) {
     let parts = parts.into_iter().map(|part| ((), part));
     fan_out(exchange, parts, |exchange, outcomes| {
-        finish(exchange, &mut outcomes.map(|((), reply)| reply));
+        let replies = Vec::from_iter(outcomes.map(|((), reply)| reply));
+        let entries = replies.iter().map(GroupReply::entries).sum();
+        next_stage(exchange, entries, Box::new(|it| finish(it, &mut replies.into_iter())));
     });
 }
 

@@ -3,8 +3,8 @@
 
 use base::{CompactSort, NodeId, PartitionIndex, Uuid};
 use metadata::{
-    DIRECTORY_UNASSIGNED, Image, LEADER_UNCHANGED, LeaderRecovery, Partition, Topic,
-    VersionedRecord, ids_of,
+    DIRECTORY_UNASSIGNED, Image, LEADER_UNCHANGED, LeaderRecovery, MetadataVersion, Partition,
+    Topic, VersionedRecord, ids_of,
 };
 use protocol::PartitionChangeRecord;
 
@@ -85,17 +85,24 @@ impl Assignment {
     }
 }
 
-/// What a topic's configs mean for the changes of its partitions.
+/// What the features and a topic's configs mean for the changes of its partitions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ElectionRules {
     may_be_unclean: bool,
     min_isr: usize,
+    has_elr: bool,
+    version: MetadataVersion,
 }
 
 impl ElectionRules {
     pub(crate) fn of(params: &Params, image: &Image, topic: &Topic) -> Self {
         let settings = params.topic_settings(image, topic);
-        Self { may_be_unclean: settings.has_unclean_election(), min_isr: settings.min_isr() }
+        Self {
+            may_be_unclean: settings.has_unclean_election(),
+            min_isr: settings.min_isr(),
+            has_elr: image.has_elr(),
+            version: image.metadata_version(),
+        }
     }
 }
 
@@ -126,8 +133,7 @@ pub(crate) struct PartitionChange<'a> {
     pub(crate) directory: Option<(NodeId, Uuid)>,
     /// How a leader is chosen.
     pub(crate) election: Election,
-    /// How many in-sync replicas are enough.
-    min_isr: usize,
+    rules: ElectionRules,
 }
 
 impl<'a> PartitionChange<'a> {
@@ -145,7 +151,7 @@ impl<'a> PartitionChange<'a> {
 
     /// The same for a caller that changes many partitions of one topic.
     pub(crate) fn with_rules(
-        ElectionRules { may_be_unclean, min_isr }: ElectionRules,
+        rules: ElectionRules,
         image: &'a Image,
         topic: &'a Topic,
         index: PartitionIndex,
@@ -164,14 +170,14 @@ impl<'a> PartitionChange<'a> {
             has_died: false,
             has_lost_its_log: false,
             directory: None,
-            election: if may_be_unclean { Election::Unclean } else { Election::Online },
-            min_isr,
+            election: if rules.may_be_unclean { Election::Unclean } else { Election::Online },
+            rules,
         }
     }
 
     /// The record of the change, unless nothing changes.
     pub(crate) fn record(mut self) -> Option<PartitionChangeRecord> {
-        let (image, partition) = (self.image, self.partition);
+        let (rules, partition) = (self.rules, self.partition);
         if let Some((assignment, isr)) = self.assignment.completed(&self.isr) {
             (self.assignment, self.isr) = (assignment, isr);
         }
@@ -203,16 +209,16 @@ impl<'a> PartitionChange<'a> {
             record.eligible_leader_replicas = Some(ids_of(&elr));
         }
         // Without eligible replicas the last member of the ISR stays in it, so that it is known.
-        if self.isr != partition.isr && (!self.isr.is_empty() || image.has_elr()) {
+        if self.isr != partition.isr && (!self.isr.is_empty() || rules.has_elr) {
             record.isr = Some(ids_of(&self.isr));
         }
         let shrinks = record.isr.is_some()
-            && image.metadata_version().bumps_epoch_on_isr_shrink()
+            && rules.version.bumps_epoch_on_isr_shrink()
             && partition.isr.iter().any(|replica| !self.isr.contains(replica));
         if record.leader == LEADER_UNCHANGED && (takes_away || shrinks) {
             record.leader = partition.leader.0;
         }
-        if image.has_elr() {
+        if rules.has_elr {
             let before = &partition.last_known_elr;
             let after = match record.leader {
                 LEADER_UNCHANGED => self.known_copy(before),
@@ -241,7 +247,7 @@ impl<'a> PartitionChange<'a> {
 
     /// The same in the version that the log has.
     pub(crate) fn versioned(self) -> Option<VersionedRecord> {
-        let version = self.image.metadata_version().partition_change_record();
+        let version = self.rules.version.partition_change_record();
         self.record().map(|record| versioned(record, version))
     }
 
@@ -255,7 +261,7 @@ impl<'a> PartitionChange<'a> {
             _ => partition.directory_of(*replica).unwrap_or_else(|| new_directory(*replica)),
         };
         let directories: Vec<Uuid> = replicas.iter().map(directory_of).collect();
-        if self.image.metadata_version().has_directories() && directories != partition.directories {
+        if self.rules.version.has_directories() && directories != partition.directories {
             record.directories = Some(directories);
         }
         let changed = |new: &[NodeId], old: &[NodeId]| (new != old).then(|| ids_of(new));
@@ -269,7 +275,7 @@ impl<'a> PartitionChange<'a> {
     /// deletes its log, and has nothing when it is one again.
     fn eligible(&self) -> Vec<NodeId> {
         let partition = self.partition;
-        if !self.image.has_elr() || self.isr.len() >= self.min_isr {
+        if !self.rules.has_elr || self.isr.len() >= self.rules.min_isr {
             return Vec::new();
         }
         let mut eligible: Vec<NodeId> =
@@ -345,7 +351,7 @@ impl<'a> PartitionChange<'a> {
         }
         // Everyone who has everything is gone, and who led last is known: better than anyone else.
         if let (true, true, true, [last]) = (
-            self.image.has_elr(),
+            self.rules.has_elr,
             self.isr.is_empty(),
             elr.is_empty(),
             &self.known_copy(&partition.last_known_elr)[..],
@@ -419,7 +425,7 @@ mod tests {
             change.leaving = case.unclean.map(NodeId);
             change.has_died = case.unclean.is_some();
             change.election = election;
-            change.min_isr = 2;
+            change.rules.min_isr = 2;
             let record = change.record();
             let said = record.map(|record| {
                 let elr = record.eligible_leader_replicas;

@@ -211,7 +211,7 @@ fn check(limits: &[(&str, Limit)], key: &str, value: f64) -> Result<(), ApiError
         Limit::Double => Ok(()),
         Limit::Int if value > f64::from(i32::MAX) => too_large("an INT"),
         Limit::Long if value > LONG_END => too_large("a LONG"),
-        Limit::Int | Limit::Long if value % 1.0 > FRACTION_MAX => {
+        Limit::Int | Limit::Long if value - (value as u64) as f64 > FRACTION_MAX => {
             refuse(format!("{key} takes whole numbers."))
         }
         Limit::Int | Limit::Long => Ok(()),

@@ -24,20 +24,31 @@ use crate::params::{Params, RECORDS_PER_REQUEST_MAX};
 use crate::partition_change::{Election, ElectionRules, PartitionChange};
 use crate::{ApiError, Proposal};
 
-/// What AlterPartitionReassignments leads to.
+/// Decides up to `partitions_max` more partitions of AlterPartitionReassignments, and adds their
+/// records and results to `proposal`, which starts empty. Returns whether it is complete. Every
+/// call needs the same image.
 pub fn alter_partition_reassignments(
     params: &Params,
     image: &Image,
     request: &AlterPartitionReassignmentsRequest,
-) -> Proposal<AlterPartitionReassignmentsResponse> {
-    let may_resize = request.allow_replication_factor_change;
-    let mut records = Vec::new();
-    let responses = request.topics.iter().map(|topic| {
+    Proposal { records, response }: &mut Proposal<AlterPartitionReassignmentsResponse>,
+    partitions_max: usize,
+) -> bool {
+    let (may_resize, mut room) = (request.allow_replication_factor_change, partitions_max);
+    (response.allow_replication_factor_change, response.error_message) = (may_resize, None);
+    let first = response.responses.len().saturating_sub(1);
+    for (index, topic) in request.topics.iter().enumerate().skip(first) {
         let name = &topic.name;
+        if index == response.responses.len() {
+            let added = ReassignableTopicResponse { name: name.clone(), ..Default::default() };
+            response.responses.push(added);
+        }
+        let results = &mut response.responses[index].partitions;
+        let rest = &topic.partitions[results.len()..];
         let found = image.topic_by_name(name).map(|it| (it, ElectionRules::of(params, image, it)));
-        let partitions = topic.partitions.iter().map(|asked| {
+        results.extend(rest.iter().take(room).map(|asked| {
             let result = match found {
-                Some((topic, rules)) => alter(rules, image, topic, asked, may_resize, &mut records),
+                Some((topic, rules)) => alter(rules, image, topic, asked, may_resize, records),
                 None => Err(unknown(format!("There is no topic '{name}'."))),
             };
             let (error_code, error_message) = code_and_message(result);
@@ -47,20 +58,14 @@ pub fn alter_partition_reassignments(
                 error_message,
                 ..ReassignablePartitionResponse::default()
             }
-        });
-        ReassignableTopicResponse {
-            name: topic.name.clone(),
-            partitions: partitions.collect(),
-            ..ReassignableTopicResponse::default()
-        }
-    });
-    let response = AlterPartitionReassignmentsResponse {
-        allow_replication_factor_change: may_resize,
-        error_message: None,
-        responses: responses.collect(),
-        ..AlterPartitionReassignmentsResponse::default()
-    };
-    Proposal::new(records, response)
+        }));
+        // A topic without partitions counts too.
+        let Some(left) = room.checked_sub(rest.len().max(usize::from(index > first))) else {
+            return false;
+        };
+        room = left;
+    }
+    true
 }
 
 /// What ListPartitionReassignments answers: the partitions that are being moved, of some topics or

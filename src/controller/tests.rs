@@ -838,7 +838,7 @@ fn reassign(
         allow_replication_factor_change: false,
         ..AlterPartitionReassignmentsRequest::default()
     };
-    let proposal = alter_partition_reassignments(&params(), image, &request);
+    let proposal = decide_reassignments(image, &request);
     let result = proposal.response.responses[0].partitions[0].clone();
     let message = result.error_message.map(|message| message.to_string());
     (result.error_code, message, proposal.records)
@@ -893,7 +893,7 @@ fn one_request_changes_so_many_partitions_and_no_more() {
         ..Default::default()
     };
     let request = AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() };
-    let proposal = alter_partition_reassignments(&params(), &image, &request);
+    let proposal = decide_reassignments(&image, &request);
     assert_eq!(proposal.records.len(), RECORDS_PER_REQUEST_MAX);
     let last = proposal.response.responses[0].partitions.last().expect("each has an answer");
     assert_eq!(last.error_code, ErrorCode::UNKNOWN_SERVER_ERROR);
@@ -1194,4 +1194,20 @@ fn groups_and_client_metrics_are_configured_by_the_rules_of_kafka() {
     let (code, message, _) = alter(&image, 16, "c", &[("metrics", 2, Some("a.b"))]);
     let expected = "cannot append: metrics is not a list";
     assert_eq!((code, message.as_deref()), (invalid, Some(expected)));
+}
+
+/// Decides the request whole, and checks that slices of one partition give the same result.
+fn decide_reassignments(
+    image: &Image,
+    request: &protocol::AlterPartitionReassignmentsRequest,
+) -> Proposal<protocol::AlterPartitionReassignmentsResponse> {
+    let [mut whole, mut sliced] = [(); 2].map(|()| Proposal::nothing(Default::default()));
+    assert!(alter_partition_reassignments(&params(), image, request, &mut whole, usize::MAX));
+    let mut slices = 1;
+    while !alter_partition_reassignments(&params(), image, request, &mut sliced, 1) {
+        slices += 1;
+    }
+    let partitions: usize = request.topics.iter().map(|it| it.partitions.len()).sum();
+    assert_eq!((&sliced, slices), (&whole, partitions));
+    whole
 }

@@ -143,7 +143,7 @@ impl<M: StateMachine> Turn<'_, M> {
     ///
     /// # Errors
     /// If they exceed the batch size limit. Nothing is written.
-    pub fn write(&mut self, records: &[KeyValue]) -> Result<(), BatchTooLarge> {
+    pub fn write(&mut self, records: &[impl AsRef<KeyValue>]) -> Result<(), BatchTooLarge> {
         self.charge(records.len() * RECORD_WORK);
         self.writer.write(self.now, None, records)
     }
@@ -155,7 +155,7 @@ impl<M: StateMachine> Turn<'_, M> {
     pub fn write_transactional(
         &mut self,
         producer: TransactionalProducer,
-        records: &[KeyValue],
+        records: &[impl AsRef<KeyValue>],
     ) -> Result<(), BatchTooLarge> {
         self.charge(records.len() * RECORD_WORK);
         self.writer.write(self.now, Some(producer), records)

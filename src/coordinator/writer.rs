@@ -52,6 +52,12 @@ pub struct KeyValue {
     pub value: Option<Bytes>,
 }
 
+impl AsRef<Self> for KeyValue {
+    fn as_ref(&self) -> &Self {
+        self
+    }
+}
+
 /// The records of an atomic write do not fit into one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the records exceed the batch size limit")]
@@ -173,13 +179,13 @@ impl Writer {
         &mut self,
         now: Now,
         producer: Option<TransactionalProducer>,
-        records: &[KeyValue],
+        records: &[impl AsRef<KeyValue>],
     ) -> Result<(), BatchTooLarge> {
         if records.is_empty() {
             return Ok(());
         }
         let new_records = || {
-            records.iter().map(|record| NewRecord {
+            records.iter().map(AsRef::as_ref).map(|record| NewRecord {
                 timestamp: now.wall_ms,
                 key: Some(&record.key),
                 value: record.value.as_deref(),
@@ -188,7 +194,8 @@ impl Writer {
         };
         let (start, limit) = (self.written, self.config.batch_bytes_max);
         let size = |it: &KeyValue| it.key.len() + it.value.as_ref().map_or(0, Bytes::len);
-        let charge: usize = records.iter().map(|it| size(it) + RECORD_OVERHEAD_BYTES).sum();
+        let charge: usize =
+            records.iter().map(|it| size(it.as_ref()) + RECORD_OVERHEAD_BYTES).sum();
         let end = Position(start.0 + charge as u64);
         if let Some((_, open)) = &mut self.open
             && producer.is_none()

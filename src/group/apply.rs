@@ -3,6 +3,7 @@
 use coordinator::Marker;
 
 use crate::backlog::{Job, OFFSET_WORK, OFFSETS_PER_SLICE};
+use crate::commit_progress::AcceptedOffset;
 use crate::machine::{GroupCoordinator, GroupTurn};
 use crate::offsets::OffsetKey;
 
@@ -22,12 +23,12 @@ impl GroupCoordinator {
         while let room @ 1.. = end.saturating_sub(turn.work()) / OFFSET_WORK
             && let Some((position, job)) = self.backlog.jobs.front_mut()
         {
-            // What is committed already cannot be rolled back, and needs no undo log.
+            // A committed write cannot be rolled back, so it needs no undo log.
             let at = Some(*position).filter(|it| *it > self.backlog.committed);
             let (count, is_done) = match job {
                 Job::Store { group, transaction, offsets } => {
                     let count = offsets.len().min(room);
-                    for (partition, value) in offsets.take(count) {
+                    for AcceptedOffset { partition, value, .. } in offsets.take(count) {
                         let key = OffsetKey(group.clone(), partition);
                         self.offsets.put(at, key, value, *transaction);
                     }

@@ -10,8 +10,8 @@ use base::{Instant, ProducerId, Token};
 use coordinator::{CoordinatorError, Marker, Position, StateMachine, Turn};
 use protocol::Str;
 
+use crate::commit_progress::AcceptedOffset;
 use crate::message::{GroupCall, GroupReply};
-use crate::offsets::{OffsetAndMetadata, TopicPartition};
 
 /// The work of validating and encoding an offset, or of applying it.
 pub(crate) const OFFSET_WORK: usize = 4;
@@ -24,7 +24,7 @@ pub(crate) enum Job {
     Store {
         group: Str,
         transaction: Option<ProducerId>,
-        offsets: IntoIter<(TopicPartition, OffsetAndMetadata)>,
+        offsets: IntoIter<AcceptedOffset>,
     },
     End(Marker),
     Fetch(Box<GroupCall>, Token),

@@ -57,7 +57,6 @@ impl GroupCoordinator {
             group_id: own(&request.group_id),
             topics: Vec::with_capacity(request.topics.len()),
             accepted: Vec::new(),
-            records: Vec::new(),
             bytes: 0,
             bytes_max: turn.plain_bytes_max(),
         }
@@ -87,7 +86,7 @@ impl GroupCoordinator {
             // A topic without partitions counts too.
             room = room.checked_sub(rest.len().max(1))?;
         }
-        if !commit.records.is_empty() {
+        if !commit.accepted.is_empty() {
             if commit.options.producer.is_none() {
                 self.renew_session(turn.now.mono, &commit.group_id, &request.member_id);
             }
@@ -129,8 +128,8 @@ impl GroupCoordinator {
         let (producer, group) = (commit.options.producer, commit.group_id.clone());
         let is_written = match producer {
             _ if commit.is_too_large() => false,
-            Some(producer) => turn.write_transactional(producer, &commit.records).is_ok(),
-            None => turn.write(&commit.records).is_ok(),
+            Some(producer) => turn.write_transactional(producer, &commit.accepted).is_ok(),
+            None => turn.write(&commit.accepted).is_ok(),
         };
         if !is_written {
             let results = commit.topics.iter_mut().flat_map(|it| &mut it.partitions);

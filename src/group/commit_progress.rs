@@ -23,13 +23,26 @@ pub(crate) struct Commit {
     pub(crate) options: CommitOptions,
     pub(crate) allowed: Result<(), ErrorCode>,
     pub(crate) group_id: Str,
-    /// The results so far, which also tell where to continue.
+    /// The results so far, whose number is also the position of the next slice.
     pub(crate) topics: Vec<OffsetCommitResponseTopic>,
-    pub(crate) accepted: Vec<(TopicPartition, OffsetAndMetadata)>,
-    pub(crate) records: Vec<KeyValue>,
+    pub(crate) accepted: Vec<AcceptedOffset>,
     pub(crate) bytes: usize,
     /// The limit of the first turn. A later, higher one must not admit a partly encoded commit.
     pub(crate) bytes_max: usize,
+}
+
+/// A valid offset with its record.
+#[derive(Debug)]
+pub(crate) struct AcceptedOffset {
+    pub(crate) partition: TopicPartition,
+    pub(crate) value: OffsetAndMetadata,
+    record: KeyValue,
+}
+
+impl AsRef<KeyValue> for AcceptedOffset {
+    fn as_ref(&self) -> &KeyValue {
+        &self.record
+    }
 }
 
 impl Commit {
@@ -48,8 +61,7 @@ impl Commit {
             let record = offset_commit(&self.group_id, &partition, &value);
             let record = record.map_err(|_| ErrorCode::OFFSET_METADATA_TOO_LARGE)?;
             self.bytes += record.key.len() + record.value.as_ref().map_or(0, |it| it.len());
-            self.records.push(record);
-            self.accepted.push((partition, value));
+            self.accepted.push(AcceptedOffset { partition, value, record });
         }
         Ok(())
     }

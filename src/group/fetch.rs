@@ -10,7 +10,7 @@ use protocol::{ErrorCode, Str};
 
 use crate::commit::VERSION_TOPIC_IDS;
 use crate::machine::GroupCoordinator;
-use crate::message::{no_offset, own};
+use crate::message::no_offset;
 use crate::offsets::{OffsetAndMetadata, Offsets, TopicPartition, VisibleOffsets};
 use crate::sweeper::Sweeper;
 
@@ -67,17 +67,18 @@ impl Fetch<'_> {
         let by_id = self.version >= VERSION_TOPIC_IDS;
         let name = match by_id {
             true => self.image.topic_name(requested.topic_id).map(|name| Str::from(&**name)),
-            false => Some(own(&requested.name)),
+            false => Some(requested.name.clone()),
         };
         let topic_id = if by_id { requested.topic_id } else { Uuid::ZERO };
-        let partition = |index: &i32| match &name {
+        let mut key = name.map(|name| (name, 0));
+        let partition = |index: &i32| match &mut key {
             None => no_offset(*index, ErrorCode::UNKNOWN_TOPIC_ID),
-            Some(name) => {
-                let key = (name.clone(), *index);
-                let committed = self.committed.get(&key).filter(|it| {
-                    !it.is_of_other_topic(topic_id) && !self.sweeper.is_stale(name, it)
+            Some(key) => {
+                key.1 = *index;
+                let committed = self.committed.get(key).filter(|it| {
+                    !it.is_of_other_topic(topic_id) && !self.sweeper.is_stale(&key.0, it)
                 });
-                self.partition(&key, committed)
+                self.partition(key, committed)
             }
         };
         OffsetFetchResponseTopics {

@@ -6,6 +6,9 @@ use coordinator::Position;
 use protocol::join_group_response::JoinGroupResponseMember;
 use protocol::{ConsumerProtocolSubscription, ErrorCode, Message, Reader, Str};
 
+use crate::counts::Counts;
+use crate::partitions::sorted_names;
+
 /// The protocol type of consumers, whose subscriptions the coordinator can parse.
 pub(crate) const CONSUMER_PROTOCOL: &str = "consumer";
 
@@ -51,7 +54,7 @@ pub(crate) struct Member {
     pub(crate) client_host: Str,
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) session_timeout_ms: i32,
-    /// Distinct protocol names with their metadata, in order of preference.
+    /// Protocol names with their metadata, in order of preference. Of equal names the first counts.
     pub(crate) protocols: Vec<(Str, Bytes)>,
     pub(crate) assignment: Bytes,
     /// Whether it awaits its first generation. A new member can time out during its JoinGroup.
@@ -66,6 +69,10 @@ impl Member {
     pub(crate) fn metadata(&self, protocol: &str) -> Bytes {
         let own = self.protocols.iter().find(|(name, _)| name == protocol);
         own.map(|(_, metadata)| metadata.clone()).unwrap_or_default()
+    }
+
+    fn protocol_names(&self) -> impl Iterator<Item = &Str> {
+        self.protocols.iter().map(|(name, _)| name)
     }
 
     /// Whether a pending JoinGroup or SyncGroup keeps its session alive.
@@ -98,10 +105,11 @@ pub(crate) struct Group {
     pub(crate) new_member_added: bool,
     pub(crate) join_timer: Option<TimerId>,
     pub(crate) sync_timer: Option<TimerId>,
-    /// The subscribed topics, if the subscriptions can be parsed.
-    pub(crate) subscribed: Option<SortedSet<Str>>,
+    /// The subscribed topics, if the subscriptions can be parsed. They are slices of the members'
+    /// metadata at the start of the generation.
+    pub(crate) subscribed: Option<Counts<Str>>,
     /// How many members support each protocol.
-    support: SortedMap<Str, usize>,
+    support: Counts<Str>,
     joined: usize,
 }
 
@@ -124,7 +132,7 @@ impl Group {
             join_timer: None,
             sync_timer: None,
             subscribed: None,
-            support: SortedMap::new(),
+            support: Counts::default(),
             joined: 0,
         }
     }
@@ -194,9 +202,8 @@ impl Group {
     /// Gives a static member a new id. It keeps its assignment and leadership.
     pub(crate) fn replace_static(&mut self, instance_id: &Str, old: &str, new: &Str) {
         let mut member = self.members.remove(old).expect("a static member is a member");
-        self.count(&member, false);
+        self.joined -= usize::from(member.awaiting_join.is_some());
         (member.awaiting_join, member.awaiting_sync, member.is_new) = (None, None, false);
-        self.count(&member, true);
         if self.pending_sync.remove(old) {
             self.pending_sync.insert(new.clone());
         }
@@ -207,15 +214,19 @@ impl Group {
         self.members.insert(new.clone(), member);
     }
 
-    /// Changes a member and updates the counts.
-    pub(crate) fn update(&mut self, id: &str, change: impl FnOnce(&mut Member)) {
-        let Some(mut member) = self.members.get(id).cloned() else { return };
-        self.count(&member, false);
-        change(&mut member);
-        self.count(&member, true);
-        if let Some(entry) = self.members.get_mut(id) {
-            *entry = member;
+    /// Takes over what a member's new JoinGroup request sets.
+    pub(crate) fn update(&mut self, id: &str, new: Member) {
+        let Some(member) = self.members.get_mut(id) else { return };
+        self.joined += usize::from(new.awaiting_join.is_some());
+        self.joined -= usize::from(member.awaiting_join.is_some());
+        if member.protocol_names().ne(new.protocol_names()) {
+            self.support.update_all(&sorted_names(member.protocol_names()), false);
+            self.support.update_all(&sorted_names(new.protocol_names()), true);
         }
+        member.protocols = new.protocols;
+        member.rebalance_timeout_ms = new.rebalance_timeout_ms;
+        member.session_timeout_ms = new.session_timeout_ms;
+        member.awaiting_join = new.awaiting_join;
     }
 
     /// Takes the ticket and version of a member's pending JoinGroup.
@@ -226,17 +237,10 @@ impl Group {
     }
 
     fn count(&mut self, member: &Member, enters: bool) {
-        let change = |count: usize| if enters { count + 1 } else { count - 1 };
         if member.awaiting_join.is_some() {
-            self.joined = change(self.joined);
+            self.joined = if enters { self.joined + 1 } else { self.joined - 1 };
         }
-        for (name, _) in &member.protocols {
-            let count = self.support.entry(name.clone()).or_default();
-            *count = change(*count);
-            if *count == 0 {
-                self.support.remove(name);
-            }
-        }
+        self.support.update_all(&sorted_names(member.protocol_names()), enters);
     }
 
     /// Whether a member with these protocols may join.
@@ -245,7 +249,7 @@ impl Group {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
         let everyone = self.members.len();
-        let known_to_all = |name: &Str| self.support.get(name).copied().unwrap_or(0) == everyone;
+        let known_to_all = |name: &Str| self.support.of(name) == everyone;
         self.protocol_type.as_ref().is_some_and(|own| own == protocol_type)
             && protocols.iter().any(|(name, _)| known_to_all(name))
     }
@@ -255,8 +259,8 @@ impl Group {
         let everyone = self.members.len();
         let mut votes: SortedMap<&Str, usize> = SortedMap::new();
         for member in self.members.values() {
-            let mut names = member.protocols.iter().map(|(name, _)| name);
-            if let Some(name) = names.find(|name| self.support.get(*name) == Some(&everyone)) {
+            let mut names = member.protocol_names();
+            if let Some(name) = names.find(|name| self.support.of(*name) == everyone) {
                 *votes.entry(name).or_default() += 1;
             }
         }
@@ -325,26 +329,30 @@ impl Group {
 
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed {
-            Some(topics) => topics.contains(topic),
+            Some(topics) => topics.of(topic) > 0,
             None => self.uses_consumer_protocol(),
         }
     }
 
     /// The topics in the members' subscriptions, which every version writes first.
-    pub(crate) fn read_subscriptions(&self) -> Option<SortedSet<Str>> {
+    pub(crate) fn read_subscriptions(&self) -> Option<Counts<Str>> {
         if !self.uses_consumer_protocol() {
             return None;
         }
         if self.members.is_empty() {
-            return Some(SortedSet::new());
+            return Some(Counts::default());
         }
         let protocol = self.protocol_name.as_ref()?;
-        let mut topics = SortedSet::new();
+        let (mut topics, mut previous) = (Counts::default(), Vec::new());
         for member in self.members.values() {
             let mut reader = Reader::new(member.metadata(protocol));
             reader.i16().ok()?;
             let subscription = ConsumerProtocolSubscription::decode(&mut reader, 0).ok()?;
-            topics.extend(subscription.topics.iter().map(|topic| Str::from(&**topic)));
+            // Members usually have the same topics.
+            if subscription.topics != previous {
+                topics.update_all(&sorted_names(subscription.topics.iter()), true);
+                previous = subscription.topics;
+            }
         }
         Some(topics)
     }

@@ -1,6 +1,6 @@
 //! JoinGroup.
 
-use base::{SortedSet, Token};
+use base::Token;
 use bytes::Bytes;
 use protocol::{ErrorCode, JoinGroupRequest, JoinGroupResponse, Str};
 
@@ -202,13 +202,7 @@ impl GroupCoordinator {
             let response = join_error(id.clone(), ErrorCode::REBALANCE_IN_PROGRESS);
             turn.respond_now(ticket, GroupReply::Join(response));
         }
-        let new = join.as_member;
-        group.update(id, |member| {
-            member.protocols = new.protocols;
-            member.rebalance_timeout_ms = new.rebalance_timeout_ms;
-            member.session_timeout_ms = new.session_timeout_ms;
-            member.awaiting_join = new.awaiting_join;
-        });
+        group.update(id, join.as_member);
     }
 
     /// A static member rejoins without its member id. It replaces and fences the old one.
@@ -316,14 +310,9 @@ fn check(
 }
 
 fn read(call: &GroupCall, request: &JoinGroupRequest, ticket: Token) -> Join {
-    let mut protocols: Vec<(Str, Bytes)> = Vec::new();
-    let mut names = SortedSet::new();
-    for protocol in &request.protocols {
-        if names.insert(&*protocol.name) {
-            let metadata = Bytes::copy_from_slice(&protocol.metadata);
-            protocols.push((own(&protocol.name), metadata));
-        }
-    }
+    let protocols = request.protocols.iter();
+    let protocols =
+        protocols.map(|it| (own(&it.name), Bytes::copy_from_slice(&it.metadata))).collect();
     let rebalance_timeout_ms = match request.rebalance_timeout_ms {
         // Version 0 has one timeout for both.
         _ if call.version == 0 => request.session_timeout_ms,

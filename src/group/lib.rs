@@ -16,6 +16,7 @@ mod commit;
 mod commit_progress;
 mod config;
 mod consumer;
+mod counts;
 mod deletion;
 mod dispatch;
 mod expiry;
@@ -53,7 +54,10 @@ pub use message::{
     GroupCall, GroupReply, GroupRequest, OffsetTransaction, ShareReply, ShareRequest,
     StateRequests, StateResponses, StreamsHeartbeatReply,
 };
-pub use placement::{by_partition, coordinator_partition, join_offset_fetch, split_offset_fetch};
+pub use placement::{
+    by_partition, coordinator_partition, join_offset_fetch, remove_repeated_partitions,
+    split_offset_fetch,
+};
 pub use report::ReportPosition;
 pub use streams::config::StreamsConfig;
 pub use streams::status::{StreamsStatus, abbreviate};

@@ -320,7 +320,17 @@ impl GroupCoordinator {
         }
     }
 
-    /// Handles a request whose group id is valid, and that takes one turn.
+    fn start_request(
+        &mut self,
+        turn: &mut GroupTurn<'_>,
+        call: GroupCall,
+        ticket: Token,
+        progress: Progress,
+    ) {
+        self.run_request(turn, Running { call, ticket, progress, continue_at: turn.now.mono });
+    }
+
+    /// Handles a request whose group id is valid, or its first slice.
     pub(crate) fn execute(&mut self, turn: &mut GroupTurn<'_>, call: GroupCall, ticket: Token) {
         let (image, version) = (turn.metadata, call.version);
         let response = match &call.request {
@@ -336,10 +346,16 @@ impl GroupCoordinator {
                 Ok(response) => GroupReply::Leave(response),
                 Err(error) => call.refuse(error),
             },
-            GroupRequest::Commit(_)
-            | GroupRequest::TxnCommit(..)
-            | GroupRequest::Delete(_)
-            | GroupRequest::DeleteOffsets(_) => base::unexpected(&call),
+            GroupRequest::Commit(_) | GroupRequest::TxnCommit(..) => {
+                let progress = Progress::Commit(self.begin_commit(turn, &call));
+                return self.start_request(turn, call, ticket, progress);
+            }
+            GroupRequest::Delete(_) => {
+                return self.start_request(turn, call, ticket, Progress::DeleteGroups(0));
+            }
+            GroupRequest::DeleteOffsets(_) => {
+                return self.start_request(turn, call, ticket, Progress::DeleteOffsets(Vec::new()));
+            }
             GroupRequest::Fetch { group, .. } if self.visible.is_in_doubt(&group.group_id) => {
                 call.failure_response(CoordinatorError::Loading)
             }
@@ -534,18 +550,10 @@ impl StateMachine for GroupCoordinator {
         if let Err(error) = Self::check_group_id(&call) {
             return turn.respond_now(ticket, call.refuse(error));
         }
-        let progress = match call.request {
-            GroupRequest::Commit(_) | GroupRequest::TxnCommit(..) => {
-                Progress::Commit(self.begin_commit(turn, &call))
-            }
-            GroupRequest::Delete(_) => Progress::DeleteGroups(0),
-            GroupRequest::DeleteOffsets(_) => Progress::DeleteOffsets(Vec::new()),
-            GroupRequest::Fetch { .. } if self.backlog.has_changes() => {
-                return self.submit(turn, Job::Fetch(Box::new(call), ticket));
-            }
-            _ => return self.execute(turn, call, ticket),
-        };
-        self.run_request(turn, Running { call, ticket, progress, continue_at: turn.now.mono });
+        if matches!(call.request, GroupRequest::Fetch { .. }) && self.backlog.has_changes() {
+            return self.submit(turn, Job::Fetch(Box::new(call), ticket));
+        }
+        self.execute(turn, call, ticket);
     }
 
     fn next_timer(&self) -> Option<Instant> {

@@ -230,9 +230,12 @@ impl GroupCall {
 }
 
 impl GroupReply {
-    /// The groups, members, topics and offsets in the response to a read: a measure of its work.
-    pub(crate) fn entries(&self) -> usize {
+    /// The groups, members, topics and offsets that a response lists: a measure of its work.
+    pub fn entries(&self) -> usize {
         match self {
+            Self::Commit(all) => all.topics.iter().map(|it| 1 + it.partitions.len()).sum(),
+            Self::DeleteOffsets(all) => all.topics.iter().map(|it| 1 + it.partitions.len()).sum(),
+            Self::Leave(all) => all.members.len(),
             Self::Fetch(group) => group.topics.iter().map(|it| 1 + it.partitions.len()).sum(),
             Self::List(list) => list.groups.len(),
             Self::Describe(all) => all.groups.iter().map(|it| 4 + it.members.len()).sum(),

@@ -10,6 +10,8 @@ use base::{CompactSort, ProducerId, SortedMap, SortedSet, Uuid};
 use coordinator::{Position, Uncommitted};
 use protocol::Str;
 
+use crate::partitions::compare_names;
+
 /// A topic name and a partition index.
 pub(crate) type TopicPartition = (Str, i32);
 /// The offsets of one group.
@@ -26,11 +28,6 @@ impl Ord for OffsetKey {
             .then_with(|| compare_names(&partition.0, &other_partition.0))
             .then(partition.1.cmp(&other_partition.1))
     }
-}
-
-/// The keys of one commit share their strings, which then need no comparison.
-fn compare_names(a: &str, b: &str) -> Ordering {
-    if std::ptr::eq(a, b) { Ordering::Equal } else { a.cmp(b) }
 }
 
 impl PartialOrd for OffsetKey {

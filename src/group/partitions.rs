@@ -1,13 +1,36 @@
 //! Sorted lists of topic names and partitions, and their form in messages.
 
-use base::CompactSort;
+use std::cmp::Ordering;
+
+use base::{CompactSort, order_of};
 use protocol::Str;
 
 use crate::assignor::{Partition, TopicNames};
+use crate::message::own;
 
 /// Sorts and copies names, so that they do not keep a request's frame alive.
 pub(crate) fn topic_names(names: &[Str]) -> TopicNames {
-    sorted(names.iter().map(|name| &**name)).into_iter().map(Str::from).collect()
+    sorted_names(names.iter()).into_iter().map(own).collect()
+}
+
+/// The distinct names in order.
+pub(crate) fn sorted_names<'a>(names: impl Iterator<Item = &'a Str>) -> Vec<&'a Str> {
+    let names = Vec::from_iter(names);
+    let order = order_of(&Vec::from_iter(names.iter().map(|name| &name.as_bytes()[..])));
+    order.into_iter().filter(|(index, first)| index == first).map(|it| names[it.0]).collect()
+}
+
+/// For each name, the index of its first occurrence.
+pub(crate) fn first_indexes(names: &[&[u8]]) -> Vec<usize> {
+    let mut firsts = vec![0; names.len()];
+    order_of(names).into_iter().for_each(|(index, first)| firsts[index] = first);
+    firsts
+}
+
+/// The keys of one commit or assignment share their strings, which then need no comparison.
+#[inline]
+pub(crate) fn compare_names(a: &str, b: &str) -> Ordering {
+    if std::ptr::eq(a, b) { Ordering::Equal } else { a.cmp(b) }
 }
 
 /// The distinct items in order.

@@ -9,7 +9,7 @@ use protocol::offset_fetch_response::{
 };
 use protocol::{OffsetFetchRequest, OffsetFetchResponse, Str};
 
-use crate::partitions::sorted;
+use crate::partitions::first_indexes;
 
 /// From this version on a request asks for several groups.
 const VERSION_GROUPS: i16 = 8;
@@ -48,7 +48,7 @@ pub fn split_offset_fetch(
     version: i16,
 ) -> Vec<OffsetFetchRequestGroup> {
     if version >= VERSION_GROUPS {
-        return without_repetitions(request.groups);
+        return merge_groups(request.groups);
     }
     let topics = request.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
@@ -59,41 +59,57 @@ pub fn split_offset_fetch(
         topics.collect()
     });
     let group_id = request.group_id;
-    without_repetitions(vec![OffsetFetchRequestGroup { group_id, topics, ..Default::default() }])
+    vec![OffsetFetchRequestGroup { group_id, topics, ..Default::default() }]
 }
 
-/// Leaves a group at most one entry for all its offsets, and one that names each partition once.
-fn without_repetitions(groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchRequestGroup> {
-    let mut merged = merge_groups(groups);
-    for topics in merged.iter_mut().filter_map(|group| group.topics.as_mut()) {
-        let mut seen: SortedMap<_, base::SortedSet<i32>> = SortedMap::new();
-        topics.retain_mut(|topic| {
-            let seen = seen.entry((topic.name.clone(), topic.topic_id)).or_default();
-            let is_first = seen.is_empty();
-            topic.partition_indexes.retain(|index| seen.insert(*index));
-            is_first || !topic.partition_indexes.is_empty()
-        });
-    }
-    merged
-}
-
-fn merge_groups(groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchRequestGroup> {
-    // Repetitions are rare, and sorting finds them faster than the map does.
-    if groups.len() < 2 || sorted(groups.iter().map(|it| &*it.group_id)).len() == groups.len() {
+/// Leaves a group at most one entry for all its offsets, and one that names topics.
+fn merge_groups(mut groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchRequestGroup> {
+    let firsts =
+        first_indexes(&Vec::from_iter(groups.iter().map(|it| &it.group_id.as_bytes()[..])));
+    if firsts.iter().enumerate().all(|(index, first)| index == *first) {
         return groups;
     }
-    let mut merged: Vec<OffsetFetchRequestGroup> = Vec::new();
-    let mut indexes = SortedMap::new();
-    for group in groups {
-        let key = (group.group_id.clone(), group.topics.is_some());
-        let index = *indexes.entry(key).or_insert(merged.len());
-        match merged.get_mut(index).map(|first| &mut first.topics) {
-            Some(Some(topics)) => topics.extend(group.topics.into_iter().flatten()),
-            Some(None) => {}
-            None => merged.push(group),
+    // For each id, its first entry for all offsets and its first one with topics.
+    let mut kept = vec![[None; 2]; groups.len()];
+    let mut is_kept = Vec::with_capacity(groups.len());
+    for (index, first) in firsts.into_iter().enumerate() {
+        let target = *kept[first][usize::from(groups[index].topics.is_some())].get_or_insert(index);
+        is_kept.push(target == index);
+        if target != index
+            && let Some(topics) = groups[index].topics.take()
+        {
+            groups[target].topics.get_or_insert_default().extend(topics);
         }
     }
-    merged
+    let mut is_kept = is_kept.into_iter();
+    groups.retain(|_| is_kept.next() == Some(true));
+    groups
+}
+
+/// Leaves the first mention of each partition in an entry of [`split_offset_fetch`].
+pub fn remove_repeated_partitions(group: &mut OffsetFetchRequestGroup) {
+    let Some(topics) = &mut group.topics else { return };
+    if topics.is_sorted_by(|a, b| (&a.name, a.topic_id) < (&b.name, b.topic_id))
+        && topics.iter().all(|it| it.partition_indexes.is_sorted_by(|a, b| a < b))
+    {
+        return;
+    }
+    // A version has either names or ids, so one of these is constant.
+    let by_name = first_indexes(&Vec::from_iter(topics.iter().map(|it| &it.name.as_bytes()[..])));
+    let by_id = first_indexes(&Vec::from_iter(topics.iter().map(|it| &it.topic_id.0[..])));
+    let mut firsts = by_name.into_iter().zip(by_id).map(|(name, id)| name.max(id)).enumerate();
+    let mut partitions = Vec::new();
+    for (topic, (_, first)) in topics.iter().zip(firsts.clone()) {
+        let topic_key = (first as u32).to_be_bytes();
+        partitions.extend(topic.partition_indexes.iter().map(|it| [topic_key, it.to_be_bytes()]));
+    }
+    let partitions = first_indexes(&Vec::from_iter(partitions.iter().map(|it| it.as_flattened())));
+    let mut is_first = partitions.into_iter().enumerate().map(|(index, first)| index == first);
+    topics.retain_mut(|topic| {
+        topic.partition_indexes.retain(|_| is_first.next() == Some(true));
+        let is_first_entry = firsts.next().is_some_and(|(index, first)| index == first);
+        is_first_entry || !topic.partition_indexes.is_empty()
+    });
 }
 
 /// Merges the groups' responses, given in the order of [`split_offset_fetch`].

@@ -43,7 +43,7 @@ pub use security::{Acl, DelegationToken, QuotaEntity, Quotas, ScramCredential, S
 pub use shared_map::{Change, SharedMap};
 pub use snapshot::ImageRecords;
 pub use support::Unsupported;
-pub use timeline::{Batch, ReplayFailure, Timeline};
+pub use timeline::{Batch, Draft, ReplayFailure, Timeline};
 pub use topic::{
     DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, LEADER_UNCHANGED, LeaderRecovery,
     Partition, Topic, ids_of, nodes_of,

@@ -52,6 +52,47 @@ struct Transaction {
     before: Image,
 }
 
+/// A batch that is being replayed and has no offset yet. Dropping it has no effect.
+#[derive(Debug)]
+pub struct Draft {
+    image: Image,
+    transaction: Option<Transaction>,
+    /// The record that began the transaction, if it is in this batch.
+    transaction_index: Option<i64>,
+    records: i64,
+}
+
+impl Draft {
+    /// The image with the records so far.
+    pub fn image(&self) -> &Image {
+        &self.image
+    }
+
+    /// Adds a record.
+    ///
+    /// # Errors
+    /// If it cannot be replayed.
+    pub fn replay(&mut self, record: &Record) -> Result<(), ReplayError> {
+        match record {
+            Record::BeginTransaction(_) => {
+                let before = self.image.clone();
+                self.transaction = Some(Transaction { start: Offset(-1), before });
+                self.transaction_index = Some(self.records);
+            }
+            Record::EndTransaction(_) => self.transaction = None,
+            Record::AbortTransaction(_) => {
+                if let Some(Transaction { mut before, .. }) = self.transaction.take() {
+                    before.set_provenance(self.image.provenance);
+                    self.image = before;
+                }
+            }
+            other => self.image.replay(other)?,
+        }
+        self.records += 1;
+        Ok(())
+    }
+}
+
 /// The state of a controller, or of a broker's loader, over time.
 ///
 /// A leader applies records before they are committed, so that the next request sees them; whoever
@@ -112,50 +153,45 @@ impl Timeline {
     /// # Panics
     /// If the batch does not follow what was applied before.
     pub fn apply(&mut self, batch: &Batch<'_>) -> Result<(), ReplayFailure> {
-        let end = self.end_offset();
-        assert!(batch.base_offset >= end, "batch {} after {end}", batch.base_offset);
-        let mut version = self.latest().clone();
-        let mut offset = batch.base_offset;
+        let mut draft = self.draft();
         for record in batch.records {
-            match &record.record {
-                Record::BeginTransaction(_) => {
-                    let before = version.image.clone();
-                    version.transaction = Some(Transaction { start: offset, before });
-                }
-                Record::EndTransaction(_) => version.transaction = None,
-                Record::AbortTransaction(_) => {
-                    if let Some(transaction) = version.transaction.take() {
-                        version.image = transaction.before;
-                    }
-                }
-                other => {
-                    let replayed = version.image.replay(other);
-                    replayed.map_err(|error| ReplayFailure { offset, error })?;
-                }
-            }
-            offset = offset.plus(1);
+            let offset = batch.base_offset.plus(draft.records);
+            draft.replay(&record.record).map_err(|error| ReplayFailure { offset, error })?;
         }
-        version.end_offset = offset;
-        version.image.set_provenance(Provenance {
-            last_offset: offset.plus(-1),
-            last_epoch: batch.epoch,
-            last_timestamp_ms: batch.timestamp_ms,
-        });
-        self.uncommitted.push_back(version);
+        self.apply_draft(draft, batch.base_offset, batch.epoch, batch.timestamp_ms);
         Ok(())
     }
 
-    /// Applies a batch that the caller has replayed on a clone of [`Self::applied`]. The batch
-    /// neither begins nor ends a transaction.
+    /// Starts the next batch.
+    pub fn draft(&self) -> Draft {
+        let Version { image, transaction, .. } = self.latest().clone();
+        Draft { image, transaction, transaction_index: None, records: 0 }
+    }
+
+    /// Applies the batch whose records were replayed on `draft`.
     ///
     /// # Panics
-    /// If another batch was applied since the clone was taken, or if it does not follow the last.
-    pub fn apply_replayed(&mut self, mut image: Image, provenance: Provenance) {
-        let Version { end_offset, image: applied, transaction } = self.latest().clone();
-        assert_eq!(image.provenance, applied.provenance, "the batch was replayed on another image");
-        assert!(provenance.last_offset >= end_offset, "batch {provenance:?} after {end_offset}");
-        image.set_provenance(provenance);
-        let end_offset = provenance.last_offset.plus(1);
+    /// If another batch was applied since the draft began, or if it does not follow the last.
+    pub fn apply_draft(
+        &mut self,
+        draft: Draft,
+        base_offset: Offset,
+        epoch: i32,
+        timestamp_ms: i64,
+    ) {
+        let Draft { mut image, mut transaction, transaction_index, records } = draft;
+        let end = self.end_offset();
+        assert!(base_offset >= end, "batch {base_offset} after {end}");
+        assert_eq!(image.provenance, self.applied().provenance, "the draft is of another image");
+        if let (Some(transaction), Some(index)) = (&mut transaction, transaction_index) {
+            transaction.start = base_offset.plus(index);
+        }
+        let end_offset = base_offset.plus(records);
+        image.set_provenance(Provenance {
+            last_offset: end_offset.plus(-1),
+            last_epoch: epoch,
+            last_timestamp_ms: timestamp_ms,
+        });
         self.uncommitted.push_back(Version { end_offset, image, transaction });
     }
 

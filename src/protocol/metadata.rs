@@ -42,21 +42,12 @@ impl VersionedRecord {
     /// # Errors
     /// If the version cannot carry the record.
     pub fn encode(&self) -> Result<Bytes, EncodeError> {
-        let mut counter = Writer::counting();
-        self.write(&mut counter);
-        if let Some(error) = counter.error() {
-            return Err(error);
-        }
-        let mut writer = Writer::with_capacity(counter.len());
-        self.write(&mut writer);
-        writer.into_bytes()
-    }
-
-    fn write(&self, writer: &mut Writer) {
+        let mut writer = Writer::default();
         writer.unsigned_varint(FRAME_VERSION);
         writer.unsigned_varint(u32::from(self.record.kind().unsigned_abs()));
         writer.unsigned_varint(u32::from(self.version.unsigned_abs()));
-        self.record.encode_body(writer, self.version);
+        self.record.encode_body(&mut writer, self.version);
+        writer.into_bytes()
     }
 }
 

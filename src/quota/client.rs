@@ -72,7 +72,7 @@ impl ClientQuotas {
 
     /// Takes the quotas of an image.
     pub fn update(&mut self, quotas: &QuotaTable) {
-        self.rules.iter_mut().for_each(|rules| rules.update(quotas));
+        Rules::update_all(&mut self.rules, quotas);
         if self.is_empty() {
             self.meters = Meters::default();
         }

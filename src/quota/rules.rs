@@ -67,21 +67,31 @@ impl Rules {
 
     /// Takes the quotas of an image. It visits only the entities that have changed.
     pub fn update(&mut self, quotas: &QuotaTable) {
-        let previous = std::mem::replace(&mut self.source, quotas.clone());
+        Self::update_all(std::slice::from_mut(self), quotas);
+    }
+
+    /// The same in one pass, for rules that are always updated together.
+    pub(crate) fn update_all(all: &mut [Self], quotas: &QuotaTable) {
+        let previous = all[0].source.clone();
         for change in quotas.changes_since(&previous) {
-            let (entity, old, new) = match change {
-                Change::Added(key, new) => (key, None, Some(new)),
-                Change::Changed { key, old, new } => (key, Some(old), Some(new)),
-                Change::Removed(key, old) => (key, Some(old), None),
-            };
-            match new.and_then(|values| values.get(self.key)) {
-                Some(value) => {
-                    let user = self.index.get_or_insert_default().entry(entity, "user");
-                    *user.entry(entity, "client-id") = Some(*value);
-                }
-                None if old.is_some_and(|old| old.contains_key(self.key)) => self.remove(entity),
-                None => {}
+            all.iter_mut().for_each(|rules| rules.apply(&change));
+        }
+        all.iter_mut().for_each(|rules| rules.source = quotas.clone());
+    }
+
+    fn apply(&mut self, change: &Change<'_, QuotaEntity, Arc<Quotas>>) {
+        let (entity, old, new) = match *change {
+            Change::Added(key, new) => (key, None, Some(new)),
+            Change::Changed { key, old, new } => (key, Some(old), Some(new)),
+            Change::Removed(key, old) => (key, Some(old), None),
+        };
+        match new.and_then(|values| values.get(self.key)) {
+            Some(value) => {
+                let user = self.index.get_or_insert_default().entry(entity, "user");
+                *user.entry(entity, "client-id") = Some(*value);
             }
+            None if old.is_some_and(|old| old.contains_key(self.key)) => self.remove(entity),
+            None => {}
         }
     }
 

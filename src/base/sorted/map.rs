@@ -176,6 +176,15 @@ impl<K: Ord, V> SortedMap<K, V> {
         }
     }
 
+    /// Adds an entry without a search.
+    ///
+    /// # Panics
+    /// Unless its key is greater than all others.
+    pub fn push(&mut self, key: K, value: V) {
+        assert!(self.last_key_value().is_none_or(|(last, _)| *last < key), "keys must ascend");
+        self.leaves.insert(self.leaves.end(), (key, value));
+    }
+
     /// Removes a key, and returns its value.
     pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where

@@ -62,9 +62,9 @@ pub trait Message: Structure {
         counter.error().map_or(Ok(counter.len()), Err)
     }
 
-    /// The message in `version` as one slice, after `prefix`, in memory of exactly that size.
+    /// The message in `version` as one slice, after `prefix`.
     fn to_bytes_after(&self, prefix: &[u8], version: i16) -> Result<Bytes, EncodeError> {
-        let mut writer = Writer::with_capacity(prefix.len() + self.encoded_size(version)?);
+        let mut writer = Writer::default();
         writer.put(prefix);
         self.encode(&mut writer, version);
         writer.into_bytes()

@@ -88,9 +88,8 @@ fn large_records_are_parts_and_files_are_gaps() {
         writer
     };
     let counted = write(Writer::counting());
-    let written = write(Writer::with_capacity(counted.buffered_bytes()));
+    let written = write(Writer::default());
     assert_eq!(counted.len(), written.len());
-    assert_eq!(counted.buffered_bytes(), written.buffered_bytes());
     let encoded = written.finish().expect("no error");
     assert_eq!(encoded.length, counted.len());
     let [Part::Bytes(_), Part::Bytes(apart), Part::Bytes(_), gap, Part::Bytes(tail)] =

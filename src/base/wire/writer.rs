@@ -7,6 +7,8 @@ use crate::{Uuid, varint};
 
 /// Holds the usual produce, fetch and heartbeat frames for a few partitions.
 const ONE_PASS_BYTES_MAX: usize = 256;
+/// Holds the usual key or value of a record.
+const INITIAL_BYTES: usize = 64;
 
 /// One piece of an encoded message.
 #[derive(Clone, Debug, PartialEq)]
@@ -77,7 +79,7 @@ pub struct Writer {
 
 impl Default for Writer {
     fn default() -> Self {
-        Self::with_capacity(0)
+        Self::with_capacity(INITIAL_BYTES)
     }
 }
 
@@ -159,11 +161,6 @@ impl Writer {
         self.len() == 0
     }
 
-    /// How many of the written bytes stand in the buffer, and are not parts of their own.
-    pub fn buffered_bytes(&self) -> usize {
-        self.buffered_bytes
-    }
-
     fn is_measuring(&self) -> bool {
         self.buffered_bytes > self.buffered_bytes_max
     }
@@ -209,8 +206,10 @@ impl Writer {
     ///
     /// # Panics
     /// If there is a gap.
-    pub fn into_bytes(self) -> Result<Bytes, EncodeError> {
+    pub fn into_bytes(mut self) -> Result<Bytes, EncodeError> {
         if self.apart.is_empty() && self.error.is_none() {
+            // `Bytes` would need another allocation to remember spare capacity.
+            self.buffer.shrink_to_fit();
             return Ok(self.buffer.into());
         }
         self.finish().map(Encoded::into_bytes)

@@ -29,11 +29,16 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// How long a marker fails before a warning is logged, and the least time between such warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
+/// How many markers of a transaction are routed when it ends, and of the remainders in each turn.
+/// It equals what a shard writes per turn from its backlog. New arrivals would be written on top.
+const ROUTES_PER_TURN: usize = 256;
+
 /// The marker writes of this shard's transaction coordinators.
 #[derive(Debug, Default)]
 pub struct MarkerChannel {
     transactions: Map<u64, Transaction>,
     next_transaction: u64,
+    unrouted: VecDeque<Marker>,
     outbox: Outbox<RoutedMarker>,
     retries: Timers<Marker>,
     /// Whether markers of abandoned transactions may still be queued.
@@ -77,7 +82,12 @@ impl MarkerChannel {
         let action = Arc::new(action);
         for index in 0..unwritten {
             let action = Arc::clone(&action);
-            self.route(cx, Marker { transaction, action, index, backoff: BACKOFF_MIN });
+            let marker = Marker { transaction, action, index, backoff: BACKOFF_MIN };
+            if index < ROUTES_PER_TURN {
+                self.route(cx, marker);
+            } else {
+                self.unrouted.push_back(marker);
+            }
         }
     }
 
@@ -95,13 +105,17 @@ impl MarkerChannel {
 
     /// The number of markers that are queued, in flight or waiting for a retry.
     pub fn pending(&self) -> usize {
-        self.outbox.len() + self.retries.len()
+        self.unrouted.len() + self.outbox.len() + self.retries.len()
     }
 
     /// Sends the queued markers.
     pub fn flush(&mut self, cx: &mut Context<'_>, client: &mut InterBrokerClient) {
         if std::mem::take(&mut self.has_abandoned) {
             self.reroute_queued(cx);
+        }
+        for _ in 0..ROUTES_PER_TURN {
+            let Some(marker) = self.unrouted.pop_front() else { break };
+            self.route(cx, marker);
         }
         self.outbox.flush(cx, client);
     }
@@ -145,7 +159,7 @@ impl MarkerChannel {
     }
 
     pub fn next_timer(&self, now: Instant) -> Option<Instant> {
-        if !self.completed.is_empty() {
+        if !self.completed.is_empty() || !self.unrouted.is_empty() {
             return Some(now);
         }
         self.retries.next_at().into_iter().chain(self.outbox.next_timer(now)).min()

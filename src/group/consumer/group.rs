@@ -9,9 +9,10 @@ use metadata::{Image, Topic};
 use protocol::Str;
 
 use crate::assignor::{Assignor, Computation, Partition, Subscriber, TopicNames};
+use crate::counts::{Counts, Topics};
 use crate::membership::assignment::{Assignment, Reconciliation};
-use crate::membership::counts::{Counts, Topics};
 use crate::membership::group::{self, Group, GroupType};
+use crate::partitions::sorted_names;
 
 pub(crate) type ConsumerGroup = Group<Consumer>;
 pub(crate) type Change = group::Change<Consumer>;
@@ -207,9 +208,8 @@ impl GroupType for Consumer {
         if let Some(classic) = classic {
             let count = self.classic_members;
             self.classic_members = if is_added { count + 1 } else { count - 1 };
-            for (name, _) in &classic.protocols {
-                self.classic_protocols.update(name, is_added);
-            }
+            let names = sorted_names(classic.protocols.iter().map(|(name, _)| name));
+            self.classic_protocols.update_all(&names, is_added);
         }
     }
 

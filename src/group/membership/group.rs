@@ -9,10 +9,10 @@ use metadata::Topic;
 use protocol::{ErrorCode, Str};
 
 use super::assignment::{Assignment, JOIN_EPOCH, STATIC_LEAVE_EPOCH};
-use super::counts::Topics;
 use super::error::HeartbeatError;
 use super::roster::{self, Roster};
 use super::store::Replicated;
+use crate::counts::Topics;
 
 /// The epoch of a new group and of its empty target assignment.
 const INITIAL_EPOCH: i32 = 1;
@@ -52,7 +52,12 @@ pub(crate) trait GroupType: Clone + Debug + Default + 'static {
     /// A member's details are added or removed. Parts of them may be replaced with shared values.
     fn index_member(&mut self, details: &mut Arc<Self::Details>, is_added: bool);
 
-    /// A member's assignment is added or removed. Both happen when its details change.
+    /// Whether [`Self::index_assignment`] distinguishes these details.
+    fn changes_index(_old: &Self::Details, _new: &Self::Details) -> bool {
+        false
+    }
+
+    /// A member's assignment is added or removed. Its state and epoch must not matter.
     fn index_assignment(&mut self, _: &Self::Details, _: &Assignment<Self::Unit>, _: bool) {}
 
     /// The input of the metadata hash.
@@ -219,10 +224,26 @@ impl<K: GroupType> Group<K> {
 
     fn put_member(&mut self, id: &Str, instance_id: Option<Str>, mut details: Arc<K::Details>) {
         self.own.index_member(&mut details, true);
-        self.index_assignment(id, false);
+        let reindexes =
+            self.members().get(id).is_none_or(|it| K::changes_index(&it.details, &details));
+        if reindexes {
+            self.index_assignment(id, false);
+        }
         if let Some(mut previous) = self.roster.put(id, instance_id, details) {
             self.own.index_member(&mut previous, false);
         }
+        if reindexes {
+            self.index_assignment(id, true);
+        }
+    }
+
+    fn set_assignment(&mut self, id: &str, next: Arc<Assignment<K::Unit>>) {
+        let current = self.members().get(id).map(|it| &it.assignment);
+        if current.is_some_and(|it| it.assigned == next.assigned && it.revoking == next.revoking) {
+            return self.roster.set_assignment(id, next);
+        }
+        self.index_assignment(id, false);
+        self.roster.set_assignment(id, next);
         self.index_assignment(id, true);
     }
 
@@ -267,9 +288,7 @@ impl<K: GroupType> Replicated for Group<K> {
                 if assignment.is_some() && !self.members().contains_key(id) {
                     self.put_member(id, None, Arc::default());
                 }
-                self.index_assignment(id, false);
-                self.roster.set_assignment(id, assignment.clone().unwrap_or_default());
-                self.index_assignment(id, true);
+                self.set_assignment(id, assignment.clone().unwrap_or_default());
             }
             Change::Own(change) => self.own.apply(change),
         }

@@ -7,7 +7,6 @@
 pub(crate) mod any;
 pub(crate) mod assignment;
 pub(crate) mod config;
-pub(crate) mod counts;
 pub(crate) mod error;
 pub(crate) mod group;
 pub(crate) mod groups;

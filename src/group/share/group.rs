@@ -7,8 +7,8 @@ use protocol::Str;
 
 use super::state::StatePartitions;
 use crate::assignor::{Partition, TopicNames};
+use crate::counts::{Counts, Topics};
 use crate::membership::assignment::Assignment;
-use crate::membership::counts::{Counts, Topics};
 use crate::membership::group::{self, Group, GroupType};
 
 pub(crate) type ShareGroup = Group<Share>;

@@ -13,7 +13,7 @@ use crate::assignor::Partition;
 use crate::message::{GroupReply, StateRequests, StateResponses};
 
 /// How many operations of a job are in flight.
-const OPERATIONS_MAX: usize = 2_048;
+const OPERATIONS_MAX: usize = 512;
 /// How long a client waits for its jobs. They continue afterwards.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(25);
 

@@ -10,8 +10,8 @@ use twox_hash::XxHash3_64;
 use super::task::{Role, Task};
 use super::task_counts::TaskCounts;
 use super::topology::Topology;
+use crate::counts::Topics;
 use crate::membership::assignment::Assignment;
-use crate::membership::counts::Topics;
 use crate::membership::group::{self, Group, GroupType};
 
 /// The state of a group whose topics are missing or have the wrong partition counts.
@@ -92,7 +92,7 @@ impl Streams {
 
 /// Splits sorted tasks by role and subtopology.
 fn runs(tasks: &[(Task, i32)]) -> impl Iterator<Item = &[(Task, i32)]> {
-    tasks.chunk_by(|(a, _), (b, _)| a.role == b.role && a.subtopology == b.subtopology)
+    tasks.chunk_by(|(a, _), (b, _)| a.is_alike(b))
 }
 
 impl GroupType for Streams {
@@ -126,6 +126,10 @@ impl GroupType for Streams {
         self.members = if is_added { self.members + 1 } else { self.members - 1 };
     }
 
+    fn changes_index(old: &Details, new: &Details) -> bool {
+        old.process_id != new.process_id || old.endpoint != new.endpoint
+    }
+
     fn index_assignment(&mut self, details: &Details, tasks: &Assignment<Task>, is_added: bool) {
         let of_process = self.by_process.entry(details.process_id.clone()).or_default();
         for run in runs(&tasks.assigned).chain(runs(&tasks.revoking)) {
@@ -140,8 +144,10 @@ impl GroupType for Streams {
         if let Some((host, port)) = &details.endpoint {
             let mut hash = XxHash3_64::oneshot_with_seed((*port).into(), host.as_bytes());
             for run in runs(&tasks.assigned) {
-                let mut bytes = vec![run[0].0.role as u8];
-                run.iter().for_each(|it| bytes.extend_from_slice(&it.0.partition.to_le_bytes()));
+                let mut bytes = vec![run[0].0.role as u8; 1 + size_of::<i32>() * run.len()];
+                for (place, (task, _)) in bytes[1..].as_chunks_mut().0.iter_mut().zip(run) {
+                    *place = task.partition.to_le_bytes();
+                }
                 hash = XxHash3_64::oneshot_with_seed(hash, run[0].0.subtopology.as_bytes());
                 hash = XxHash3_64::oneshot_with_seed(hash, &bytes);
             }

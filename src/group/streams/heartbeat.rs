@@ -124,8 +124,7 @@ fn admit(
         run.iter().all(|task| (0..count).contains(&task.partition) || is_owned(task))
     };
     let reported = reported.as_deref().unwrap_or_default();
-    if layout.is_ready() && !reported.chunk_by(|a, b| a.subtopology == b.subtopology).all(are_known)
-    {
+    if layout.is_ready() && !reported.chunk_by(Task::is_alike).all(are_known) {
         return Err(invalid("the member reports a task that the topology does not have"));
     }
     Ok(Admission { replaces, topology, layout })

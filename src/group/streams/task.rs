@@ -1,7 +1,12 @@
 //! The unit of assignment in a streams group.
 
+use std::cmp::Ordering;
+use std::hash::{Hash, Hasher};
+
 use base::CompactSort;
 use protocol::Str;
+
+use crate::partitions::compare_names;
 
 /// What a member does with a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -18,7 +23,7 @@ pub(crate) enum Role {
 pub(super) const ROLES: [Role; 3] = [Role::Active, Role::Standby, Role::Warmup];
 
 /// One partition of a subtopology's input, in one role.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, Eq)]
 pub(crate) struct Task {
     pub(crate) role: Role,
     pub(crate) subtopology: Str,
@@ -33,6 +38,39 @@ impl Task {
     pub(super) fn in_role(&self, role: Role) -> Self {
         Self { role, ..self.clone() }
     }
+
+    /// Whether only their partitions can differ.
+    pub(super) fn is_alike(&self, other: &Self) -> bool {
+        self.role == other.role && compare_names(&self.subtopology, &other.subtopology).is_eq()
+    }
+}
+
+impl Ord for Task {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let subtopologies = || compare_names(&self.subtopology, &other.subtopology);
+        self.role
+            .cmp(&other.role)
+            .then_with(subtopologies)
+            .then(self.partition.cmp(&other.partition))
+    }
+}
+
+impl PartialOrd for Task {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Task {
+    fn eq(&self, other: &Self) -> bool {
+        self.partition == other.partition && self.is_alike(other)
+    }
+}
+
+impl Hash for Task {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.role, &self.subtopology, self.partition).hash(state);
+    }
 }
 
 /// Splits sorted tasks into one list per role, with an `entry` for each subtopology.
@@ -42,7 +80,7 @@ pub(crate) fn by_role<'a, T>(
 ) -> [Vec<T>; 3] {
     let (mut tasks, mut lists) = (tasks.into_iter().peekable(), [(); 3].map(|()| Vec::new()));
     while let Some(&first) = tasks.peek() {
-        let is_alike = |it: &&Task| it.role == first.role && it.subtopology == first.subtopology;
+        let is_alike = |it: &&Task| it.is_alike(first);
         let partitions = std::iter::from_fn(|| tasks.next_if(is_alike)).map(|it| it.partition);
         lists[first.role as usize].push(entry(first.subtopology.clone(), partitions.collect()));
     }

@@ -4,6 +4,7 @@ use base::SortedMap;
 use protocol::Str;
 
 use super::task::Task;
+use crate::partitions::compare_names;
 
 /// The partitions of each subtopology, sorted and with repetitions.
 #[derive(Clone, Debug, Default)]
@@ -39,7 +40,7 @@ impl TaskCounts {
 pub(super) fn counter(counts: Option<&TaskCounts>) -> impl FnMut(&Task) -> usize {
     let (mut subtopology, mut list): (Option<Str>, &[i32]) = (None, &[]);
     move |task| {
-        if subtopology.as_ref() != Some(&task.subtopology) {
+        if subtopology.as_ref().is_none_or(|it| compare_names(it, &task.subtopology).is_ne()) {
             list = counts.and_then(|it| it.0.get(&task.subtopology)).map_or(&[], |it| it);
             subtopology = Some(task.subtopology.clone());
         }

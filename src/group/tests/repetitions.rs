@@ -14,6 +14,12 @@ fn entry(group: &str, topics: Option<&[&[i32]]>) -> OffsetFetchRequestGroup {
     OffsetFetchRequestGroup { group_id: group.into(), topics, ..Default::default() }
 }
 
+fn split_and_reduce(request: OffsetFetchRequest, version: i16) -> Vec<OffsetFetchRequestGroup> {
+    let mut groups = split_offset_fetch(request, version);
+    groups.iter_mut().for_each(crate::remove_repeated_partitions);
+    groups
+}
+
 #[test]
 fn offset_fetch_reads_a_repeated_group_or_partition_once() {
     let entries = [
@@ -23,7 +29,7 @@ fn offset_fetch_reads_a_repeated_group_or_partition_once() {
         entry("a", Some(&[&[0, 2]])),
     ];
     let groups = entries.iter().cycle().take(4_000).cloned().collect();
-    let split = split_offset_fetch(OffsetFetchRequest { groups, ..Default::default() }, 8);
+    let split = split_and_reduce(OffsetFetchRequest { groups, ..Default::default() }, 8);
     assert!(
         split == [entry("b", None), entry("a", Some(&[&[1, 0], &[2]])), entry("b", Some(&[&[0]]))]
     );
@@ -32,7 +38,7 @@ fn offset_fetch_reads_a_repeated_group_or_partition_once() {
     let topic = OffsetFetchRequestTopic { name, partition_indexes, ..Default::default() };
     let topics = Some(vec![topic; 100]);
     let request = OffsetFetchRequest { group_id: "a".into(), topics, ..Default::default() };
-    assert!(split_offset_fetch(request, 7) == [entry("a", Some(&[&[3]]))]);
+    assert!(split_and_reduce(request, 7) == [entry("a", Some(&[&[3]]))]);
 }
 
 #[test]

@@ -377,6 +377,6 @@ pub(crate) fn shown(coordinator: &Coordinator<GroupCoordinator>, group: &str) ->
         group.protocol_type,
         group.protocol_name,
         group.leader,
-        group.subscribed
+        group.subscribed.as_ref().map(|it| Vec::from_iter(it.keys()))
     ))
 }

@@ -1,25 +1,65 @@
 //! The state that exists only on the active controller, and only for one leader epoch.
 
 mod commit_queue;
+pub(crate) mod decision;
 pub(crate) mod heartbeats;
 mod periodic;
 
 use base::{Instant, NodeId, Now, Offset, Uuid, millis};
-use bytes::Bytes;
 use config::BrokerConfig;
 use controller::{Activation, MutationQuotas, Params, Proposal};
-use metadata::{Image, VersionedRecord};
+use metadata::{Draft, Image, VersionedRecord};
 use protocol::{ControllerRegistrationRequest, NoOpRecord};
 
 use crate::raft_driver::RaftDriver;
 use crate::raft_driver::prepared::PreparedBatch;
 use crate::request::{PendingRequest, Requester, ResponseFrame};
 use commit_queue::CommitQueue;
+use decision::{Decision, Encoded};
 use heartbeats::Heartbeats;
 use periodic::{Schedule, Task};
 
-/// An admin request with more records is staged, and one turn then prepares this many.
+/// An admin request with more records or elements is staged. One turn prepares this many records.
 pub(crate) const RECORDS_PER_TURN: usize = 1024;
+
+/// What is left to do for a staged request.
+#[derive(Debug)]
+enum Stage {
+    /// The draft has the image that the decision is based on.
+    Decide(Decision, Draft),
+    Prepare(PreparedBatch, ResponseFrame),
+}
+
+impl Stage {
+    /// Runs one step of the decision.
+    fn step(self) -> Self {
+        let Self::Decide(Decision::Pending(_, step), draft) = self else { return self };
+        match step() {
+            pending @ Decision::Pending(..) => Self::Decide(pending, draft),
+            done => {
+                let (batch, response) = Self::Decide(done, draft).into_batch();
+                Self::Prepare(batch, response)
+            }
+        }
+    }
+
+    fn into_batch(self) -> (PreparedBatch, ResponseFrame) {
+        match self {
+            Self::Decide(decision, draft) => {
+                let (records, response) = split(decision.finish());
+                (PreparedBatch::new(draft, records), response)
+            }
+            Self::Prepare(batch, response) => (batch, response),
+        }
+    }
+}
+
+fn split(result: Encoded) -> (Vec<VersionedRecord>, ResponseFrame) {
+    match result {
+        Ok(Proposal { records, response }) => (records, Ok(response)),
+        Err(message) => (Vec::new(), Err(message)),
+    }
+}
 
 /// The only writer of metadata records.
 #[derive(Debug)]
@@ -27,8 +67,8 @@ pub(crate) struct ActiveController {
     /// The end offset of the activation records.
     activation_end: Offset,
     /// Decided on the applied image, so no other record may be decided before these are appended.
-    staged: Option<(PendingRequest, PreparedBatch, Bytes)>,
-    /// Whether a turn has passed since they were staged.
+    staged: Option<(PendingRequest, Stage)>,
+    /// Whether a turn has passed since that stage began.
     has_paused: bool,
     commit_queue: CommitQueue,
     heartbeats: Heartbeats,
@@ -59,9 +99,9 @@ impl ActiveController {
                 _ => 1,
             },
         });
-        driver.append(now, &records);
+        driver.append(now, records);
         let proposal = controller::register_controller(driver.timeline().applied(), registration);
-        let activation_end = driver.append(now, &proposal.records);
+        let activation_end = driver.append(now, proposal.records);
         let timeout = millis(config.simple.broker_session_timeout_ms);
         let heartbeats =
             Heartbeats::new(now.mono, timeout, driver.timeline().applied(), local_broker);
@@ -96,24 +136,24 @@ impl ActiveController {
         now: Now,
         driver: &mut RaftDriver,
         request: PendingRequest,
-        result: Result<Proposal<Bytes>, String>,
+        result: Encoded,
     ) {
         assert!(self.staged.is_none(), "the request was decided without the staged records");
-        let records = result.as_ref().map_or(&[][..], |proposal| &proposal.records);
-        let end_offset = driver.append(now, records);
-        self.commit_queue.push(end_offset, request, result.map(|proposal| proposal.response));
+        let (records, response) = split(result);
+        self.commit_queue.push(driver.append(now, records), request, response);
     }
 
-    /// Like [`Self::submit`], but prepares the records over several turns first.
+    /// Like [`Self::submit`], but finishes the decision and prepares the records in later turns.
     pub(crate) fn stage(
         &mut self,
         driver: &RaftDriver,
         request: PendingRequest,
-        Proposal { records, response }: Proposal<Bytes>,
+        decision: Decision,
     ) {
         assert!(self.staged.is_none(), "the request was decided without the staged records");
-        let batch = PreparedBatch::new(driver.timeline().applied(), records);
-        (self.staged, self.has_paused) = (Some((request, batch, response)), false);
+        assert!(matches!(decision, Decision::Pending(..)), "it has no step left");
+        let stage = Stage::Decide(decision, driver.timeline().draft());
+        (self.staged, self.has_paused) = (Some((request, stage)), false);
     }
 
     pub(crate) fn has_staged(&self) -> bool {
@@ -122,11 +162,12 @@ impl ActiveController {
 
     /// Must precede every decision.
     pub(crate) fn append_staged(&mut self, now: Now, driver: &mut RaftDriver) {
-        let Some((request, batch, response)) = self.staged.take() else { return };
+        let Some((request, stage)) = self.staged.take() else { return };
+        let (batch, response) = stage.into_batch();
         // Without the leadership, the request waits for the end of the epoch.
         let end =
             if driver.is_leader() { driver.append_prepared(now, batch) } else { Offset(i64::MAX) };
-        self.commit_queue.push(end, request, Ok(response));
+        self.commit_queue.push(end, request, response);
     }
 
     /// Fences the broker with this id and epoch, and lets its successor register.
@@ -140,7 +181,7 @@ impl ActiveController {
         self.append_staged(now, driver);
         let records =
             self.heartbeats.fence_exited_broker(params, driver.timeline().applied(), broker);
-        driver.append(now, &records);
+        driver.append(now, records);
     }
 
     pub(crate) fn pop_committed(
@@ -177,9 +218,7 @@ impl ActiveController {
         params: &Params,
         driver: &mut RaftDriver,
     ) {
-        if let Some((_, batch, _)) = &mut self.staged
-            && !(std::mem::replace(&mut self.has_paused, true) && batch.advance(RECORDS_PER_TURN))
-        {
+        if !self.advance_staged() {
             return;
         }
         self.append_staged(now, driver);
@@ -190,10 +229,25 @@ impl ActiveController {
             let mut has_more = false;
             if !driver.is_disk_full() {
                 let proposal = self.run(now, task, params, driver.timeline().applied());
-                driver.append(now, &proposal.records);
+                driver.append(now, proposal.records);
                 has_more = proposal.response;
             }
             self.schedule.reschedule(now.mono, task, has_more);
+        }
+    }
+
+    /// Does one turn's work on the staged request. Returns whether only its append is left.
+    fn advance_staged(&mut self) -> bool {
+        match &mut self.staged {
+            None => true,
+            // This turn serves what has arrived during the previous stage.
+            Some(_) if !std::mem::replace(&mut self.has_paused, true) => false,
+            Some((_, Stage::Prepare(batch, _))) => batch.advance(RECORDS_PER_TURN),
+            Some((_, Stage::Decide(..))) => {
+                self.staged = self.staged.take().map(|(request, it)| (request, it.step()));
+                self.has_paused = false;
+                false
+            }
         }
     }
 

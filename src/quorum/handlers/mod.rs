@@ -14,12 +14,12 @@ use std::sync::Arc;
 
 use acl::{Access, AuditLog, Authorizer, Caller};
 use base::{LogLevels, Now, Random};
-use bytes::Bytes;
 use controller::{Params, Proposal, Route};
 use intercom::QuorumRequest;
 use network::{ApiDescriptor, RequestContext};
 use protocol::{ErrorCode, RequestFrame};
 
+use crate::active::decision::Decision;
 use crate::active::{ActiveController, RECORDS_PER_TURN};
 use crate::envelope::{self, Forwarded};
 use crate::params::QuorumParams;
@@ -181,10 +181,12 @@ impl Handlers {
         };
         match dispatch(&mut cx, frame) {
             Ok(Outcome::Raft(change)) => driver.on_request(now, request.from, change),
-            Ok(Outcome::Proposal(it)) if it.records.len() > RECORDS_PER_TURN && is_admin(frame) => {
-                active.stage(driver, request, it);
-            }
-            Ok(Outcome::Proposal(proposal)) => active.submit(now, driver, request, Ok(proposal)),
+            Ok(Outcome::Decision(decision)) => match decision.run_up_to(RECORDS_PER_TURN) {
+                large @ Decision::Pending(..) if is_admin(frame) => {
+                    active.stage(driver, request, large)
+                }
+                other => active.submit(now, driver, request, other.finish()),
+            },
             Err(message) => active.submit(now, driver, request, Err(message)),
         }
     }
@@ -196,7 +198,7 @@ fn is_admin(frame: &RequestFrame) -> bool {
 }
 
 enum Outcome {
-    Proposal(Proposal<Bytes>),
+    Decision(Decision),
     /// A voter change, which raft carries out.
     Raft(RaftRequest),
 }
@@ -205,23 +207,23 @@ fn dispatch(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> Result<Outcome, 
     match table::find(frame)? {
         // A direct request was checked when it arrived.
         (api, _) if cx.route == Route::Forwarded && !api.admits(cx.access()) => {
-            api.denial(frame).map(Proposal::nothing).map(Outcome::Proposal)
+            api.denial(frame).map(Decision::respond).map(Outcome::Decision)
         }
         (_, Handler::WriteAcls { write, .. }) if cx.authorizer.is_enforced() => {
-            write(cx, frame).map(Outcome::Proposal)
+            write(cx, frame).map(Outcome::Decision)
         }
         (
             _,
             Handler::Node(handle)
             | Handler::Read(handle)
             | Handler::WriteAcls { disabled: handle, .. },
-        ) => handle(&mut cx.local(), frame).map(Proposal::nothing).map(Outcome::Proposal),
+        ) => handle(&mut cx.local(), frame).map(Decision::respond).map(Outcome::Decision),
         (
             _,
             Handler::Write(handle)
             | Handler::WriteTokens(handle)
             | Handler::WriteOrNode { write: handle, .. },
-        ) => handle(cx, frame).map(Outcome::Proposal),
+        ) => handle(cx, frame).map(Outcome::Decision),
         (api, Handler::Raft(codec)) if api.is_forwarded() => {
             // Reject a malformed request here, where the error cannot close a broker's connection.
             let _ = (codec.decode_request)(frame)?;
@@ -246,18 +248,23 @@ fn dispatch_envelope(cx: &mut WriteContext<'_>, outer: &RequestFrame) -> Result<
             dispatch(cx, &frame)
         }
     };
-    Ok(match outcome {
-        Ok(Outcome::Proposal(Proposal { records, response })) => {
-            Outcome::Proposal(Proposal::new(records, envelope::wrap_response(outer, &response)?))
-        }
+    let decision = match outcome {
         Ok(Outcome::Raft(request)) => {
-            Outcome::Raft(RaftRequest { envelope: Some(Box::new(outer.clone())), ..request })
+            let envelope = Some(Box::new(outer.clone()));
+            return Ok(Outcome::Raft(RaftRequest { envelope, ..request }));
+        }
+        Ok(Outcome::Decision(decision)) => decision,
+        Err(error) => Decision::Done(Err(error)),
+    };
+    let outer = outer.clone();
+    Ok(Outcome::Decision(decision.map(move |result| match result {
+        Ok(Proposal { records, response }) => {
+            Ok(Proposal::new(records, envelope::wrap_response(&outer, &response)?))
         }
         // The fault is the client's, so the broker keeps its connection.
         Err(error) => {
             tracing::warn!(error, "invalid forwarded request");
-            let response = envelope::error_response(outer, ErrorCode::INVALID_REQUEST)?;
-            Outcome::Proposal(Proposal::nothing(response))
+            envelope::error_response(&outer, ErrorCode::INVALID_REQUEST).map(Proposal::nothing)
         }
-    })
+    })))
 }

@@ -2,7 +2,6 @@
 
 use acl::Access;
 use base::{Random, Uuid};
-use bytes::Bytes;
 use controller::{
     AclRequest, ApiError, MutationQuota, OwnConfig, Params, PerResource, Proposal, QuorumVersion,
     Route, Tokens,
@@ -16,6 +15,8 @@ use protocol::{
 
 use super::context::{LocalContext, WriteContext};
 use super::describe;
+use crate::active::RECORDS_PER_TURN;
+use crate::active::decision::Decision;
 use crate::raft_driver::wire::{self, Codec};
 use crate::request::{ResponseFrame, codec_error, decode, encode};
 use Handler::{Envelope, Node, Raft, Read, Write, WriteAcls, WriteOrNode, WriteTokens};
@@ -23,8 +24,8 @@ use Handler::{Envelope, Node, Raft, Read, Write, WriteAcls, WriteOrNode, WriteTo
 type Entry = (&'static ApiDescriptor, Handler);
 type LocalFn = fn(&mut LocalContext<'_>, &RequestFrame) -> ResponseFrame;
 type WriteFn = fn(&mut WriteContext<'_>, &RequestFrame) -> WriteResult;
-/// Records and the response, or the reason to close the connection.
-type WriteResult = Result<Proposal<Bytes>, String>;
+/// An error closes the connection.
+type WriteResult = Result<Decision, String>;
 
 #[derive(Clone, Copy)]
 pub(super) enum Handler {
@@ -113,12 +114,7 @@ pub(super) static APIS: &[Entry] = &[
         &apis::EXPIRE_DELEGATION_TOKEN,
         WriteTokens(|cx, frame| write(frame, |request| tokens(cx, frame).expire(request))),
     ),
-    (
-        &apis::ELECT_LEADERS,
-        Write(|cx, frame| {
-            write(frame, |request| controller::elect_leaders(cx.params, cx.image(), request))
-        }),
-    ),
+    (&apis::ELECT_LEADERS, Write(|cx, frame| write_later(cx, frame, controller::elect_leaders))),
     (
         &apis::INCREMENTAL_ALTER_CONFIGS,
         WriteOrNode {
@@ -127,14 +123,7 @@ pub(super) static APIS: &[Entry] = &[
             is_for_node: names_only_loggers,
         },
     ),
-    (
-        &apis::ALTER_PARTITION_REASSIGNMENTS,
-        Write(|cx, frame| {
-            write(frame, |request| {
-                controller::alter_partition_reassignments(cx.params, cx.image(), request)
-            })
-        }),
-    ),
+    (&apis::ALTER_PARTITION_REASSIGNMENTS, Write(alter_reassignments)),
     (
         &apis::LIST_PARTITION_REASSIGNMENTS,
         Read(|cx, frame| {
@@ -144,13 +133,13 @@ pub(super) static APIS: &[Entry] = &[
     (
         &apis::ALTER_CLIENT_QUOTAS,
         Write(|cx, frame| {
-            write(frame, |request| controller::alter_client_quotas(cx.image(), request))
+            write_later(cx, frame, |_, image, it| controller::alter_client_quotas(image, it))
         }),
     ),
     (
         &apis::ALTER_USER_SCRAM_CREDENTIALS,
         Write(|cx, frame| {
-            write(frame, |request| controller::alter_scram_credentials(cx.image(), request))
+            write_later(cx, frame, |_, image, it| controller::alter_scram_credentials(image, it))
         }),
     ),
     (&apis::VOTE, Raft(wire::VOTE)),
@@ -321,6 +310,15 @@ fn incremental_alter_configs(cx: &mut WriteContext<'_>, frame: &RequestFrame) ->
     })
 }
 
+fn alter_reassignments(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
+    let mut proposal = Some(Proposal::nothing(Default::default()));
+    write_in_slices(cx, frame, move |params, image, request| {
+        proposal.take_if(|it| {
+            controller::alter_partition_reassignments(params, image, request, it, RECORDS_PER_TURN)
+        })
+    })
+}
+
 fn update_features(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
     let (image, level) = (cx.image().clone(), cx.driver.raft().kraft_version());
     let raise =
@@ -345,32 +343,56 @@ fn read<R: Request>(frame: &RequestFrame, handle: impl FnOnce(&R) -> R::Response
     encode::<R>(frame, &handle(&decode(frame)?))
 }
 
-fn write<R: Request>(
+fn write<R: Request + 'static>(
     frame: &RequestFrame,
     handle: impl FnOnce(&R) -> Proposal<R::Response>,
 ) -> WriteResult {
     try_write(frame, |request| Ok(handle(request)))
 }
 
+/// A write that reads only the image, so that it can be decided in a later turn than it is decoded.
+fn write_later<R: Request + 'static>(
+    cx: &WriteContext<'_>,
+    frame: &RequestFrame,
+    handle: fn(&Params, &Image, &R) -> Proposal<R::Response>,
+) -> WriteResult {
+    write_in_slices(cx, frame, move |params, image, it| Some(handle(params, image, it)))
+}
+
+/// The same with a handler that is called once per turn until it has a result.
+fn write_in_slices<R: Request + 'static>(
+    cx: &WriteContext<'_>,
+    frame: &RequestFrame,
+    mut handle: impl FnMut(&Params, &Image, &R) -> Option<Proposal<R::Response>> + 'static,
+) -> WriteResult {
+    let (request, size) = (decode(frame)?, frame.decoded_elements());
+    let (params, image, frame) = (cx.params.clone(), cx.image().clone(), frame.clone());
+    let slice = move || Some(propose::<R>(&frame, Ok(handle(&params, &image, &request)?)));
+    Ok(Decision::repeat(size, Box::new(slice)))
+}
+
 /// A write that can fail as a whole, with the API's error response.
-fn try_write<R: Request>(
+fn try_write<R: Request + 'static>(
     frame: &RequestFrame,
     handle: impl FnOnce(&R) -> Result<Proposal<R::Response>, ApiError>,
 ) -> WriteResult {
     propose::<R>(frame, handle(&decode(frame)?))
 }
 
-fn propose<R: Request>(
+fn propose<R: Request + 'static>(
     frame: &RequestFrame,
     result: Result<Proposal<R::Response>, ApiError>,
 ) -> WriteResult {
     match result {
         Ok(Proposal { records, response }) => {
-            Ok(Proposal::new(records, encode::<R>(frame, &response)?))
+            let (size, frame) = (records.len().max(frame.decoded_elements()), frame.clone());
+            let encode =
+                move || encode::<R>(&frame, &response).map(|it| Proposal::new(records, it));
+            Ok(Decision::Pending(size, Box::new(|| Decision::Done(encode()))))
         }
         Err(error) => {
             let (api, _) = entry(frame)?;
-            api.error_response(frame, error.code, error.message.as_deref()).map(Proposal::nothing)
+            api.error_response(frame, error.code, error.message.as_deref()).map(Decision::respond)
         }
     }
 }
@@ -390,7 +412,7 @@ fn read_authorized<R: PerResource>(
 }
 
 /// The same for a write.
-fn write_authorized<R: PerResource>(
+fn write_authorized<R: PerResource + 'static>(
     cx: &mut WriteContext<'_>,
     frame: &RequestFrame,
     handle: impl FnOnce(&mut WriteContext<'_>, &R) -> Proposal<R::Response>,
@@ -403,7 +425,7 @@ fn write_authorized<R: PerResource>(
 }
 
 /// An authorized write that is charged to the client's mutation quota (KIP-599).
-fn write_metered<R: PerResource>(
+fn write_metered<R: PerResource + 'static>(
     cx: &mut WriteContext<'_>,
     frame: &RequestFrame,
     handle: impl FnOnce(

@@ -97,7 +97,7 @@ fn an_invalid_envelope_gets_an_error_and_keeps_the_connection() {
         wrap(&VoteRequest::default()),
         wrap(&ApiVersionsRequest::default()),
         EnvelopeRequest { request_principal: None, ..valid.clone() },
-        EnvelopeRequest { client_host_address: Bytes::new(), ..valid.clone() },
+        EnvelopeRequest { client_host_address: bytes::Bytes::new(), ..valid.clone() },
     ] {
         assert_eq!(code(&invalid), ErrorCode::INVALID_REQUEST, "{invalid:?}");
     }

@@ -15,10 +15,9 @@ use std::collections::VecDeque;
 
 use api::{Effect, Effects, FileOutcome};
 use base::{Duration, Instant, NodeId, Now, Offset, Token};
-use bytes::Bytes;
 use controller::ApiError;
 use intercom::Message;
-use metadata::{Batch, Timeline, VersionedRecord};
+use metadata::{Timeline, VersionedRecord};
 use raft::{ElectionWritten, Output, Peer, Raft, Reply, RequestId};
 
 use crate::metadata_log::loader::Loader;
@@ -26,10 +25,10 @@ use crate::metadata_log::replay::{self, InvalidBatch};
 use crate::metadata_log::snapshots::Snapshots;
 use crate::metadata_log::store::{Installed, Store, StoreEvent};
 use crate::params::QuorumParams;
-use crate::report;
 use crate::request::{Requester, ResponseFrame};
 use inbound::{InboundRequests, RaftRequest};
 use leaderless::Leaderless;
+use prepared::PreparedBatch;
 
 /// How long a sync may take before the disk counts as hung. Write-back can delay one for seconds.
 const SLOW_DISK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -174,50 +173,26 @@ impl RaftDriver {
     ///
     /// # Panics
     /// If there are records and this node is not the leader.
-    pub(crate) fn append(&mut self, now: Now, records: &[VersionedRecord]) -> Offset {
+    pub(crate) fn append(&mut self, now: Now, records: Vec<VersionedRecord>) -> Offset {
+        self.append_prepared(now, PreparedBatch::new(self.timeline.draft(), records))
+    }
+
+    /// [`Self::append`] for a batch whose preparation may have begun.
+    pub(crate) fn append_prepared(&mut self, now: Now, mut batch: PreparedBatch) -> Offset {
         // A `kraft.version` upgrade in the same request has appended control records.
         for batch in self.take_appends() {
             replay::apply(&mut self.timeline, &batch).expect("control batches always apply");
             self.store.append(now, &batch);
         }
-        if records.is_empty() {
+        batch.advance(usize::MAX);
+        if batch.values.is_empty() {
             return self.timeline.end_offset();
         }
-        let values: Vec<Bytes> = records.iter().map(prepared::encode).collect();
-        let appended = self.raft.append(now, &values, &mut self.outputs);
-        let batch = Batch {
-            base_offset: appended.expect("only the leader appends"),
-            epoch: self.raft.election().epoch.0,
-            timestamp_ms: now.wall_ms,
-            records,
-        };
-        let image = self.timeline.applied();
-        let unclean = records.iter().filter(|it| report::is_unclean_election(image, &it.record));
-        self.unclean_elections += unclean.count() as u64;
-        self.timeline.apply(&batch).expect("the controller proposes valid records");
-        for batch in self.take_appends() {
-            self.store.append(now, &batch);
-        }
-        self.timeline.end_offset()
-    }
-
-    /// Finishes the preparation of a batch, and then does what [`Self::append`] does.
-    pub(crate) fn append_prepared(
-        &mut self,
-        now: Now,
-        mut batch: prepared::PreparedBatch,
-    ) -> Offset {
-        batch.advance(usize::MAX);
-        self.append(now, &[]);
         let appended = self.raft.append(now, &batch.values, &mut self.outputs);
-        let base_offset = appended.expect("only the leader appends");
-        let provenance = metadata::Provenance {
-            last_offset: base_offset.plus(batch.values.len() as i64 - 1),
-            last_epoch: self.raft.election().epoch.0,
-            last_timestamp_ms: now.wall_ms,
-        };
+        let (base_offset, epoch) =
+            (appended.expect("only the leader appends"), self.raft.election().epoch.0);
         self.unclean_elections += batch.unclean_elections;
-        self.timeline.apply_replayed(batch.image, provenance);
+        self.timeline.apply_draft(batch.draft, base_offset, epoch, now.wall_ms);
         for batch in self.take_appends() {
             self.store.append(now, &batch);
         }

@@ -77,8 +77,8 @@ fn a_large_write_is_appended_in_a_later_turn_and_before_any_other_decision() {
     quorum.step(NOW, set_quotas(2_000), &mut effects);
     let before = quorum.driver.raft().end_offset();
     quorum.step(NOW, set_quotas(3), &mut effects);
-    // A pause, and two slices.
-    for _ in 0..3 {
+    // The decision, the encoding of the response and two slices, with three pauses.
+    for _ in 0..7 {
         assert_eq!(quorum.driver.raft().end_offset(), before);
         assert_eq!(quorum.driver.timeline().applied().quotas().len(), 0);
         assert_eq!(
@@ -91,6 +91,37 @@ fn a_large_write_is_appended_in_a_later_turn_and_before_any_other_decision() {
     assert_eq!(quorum.driver.raft().end_offset(), before.plus(2_000), "the second is a no-op");
     let provenance = quorum.driver.timeline().applied().provenance();
     assert_eq!(provenance.last_offset, before.plus(1_999));
+}
+
+#[test]
+fn a_large_request_without_records_is_decided_and_encoded_in_later_turns() {
+    let mut quorum = Quorum { driver: elected_for_appends(), ..Quorum::new(params()) };
+    let (mut effects, mut turns) = (Effects::new(), Vec::new());
+    for users in [2_000, 2_000, 3] {
+        quorum.step(NOW, set_quotas(users), &mut effects);
+        let count = turns.push_mut(0);
+        while quorum.active.as_ref().is_some_and(ActiveController::has_staged) {
+            quorum.step(NOW, Event::WakeUp, &mut effects);
+            *count += 1;
+        }
+    }
+    assert_eq!(turns, [7, 6, 0]);
+}
+
+#[test]
+fn many_reassignments_are_decided_in_slices() {
+    let mut quorum = Quorum { driver: elected_for_appends(), ..Quorum::new(params()) };
+    let mut request = protocol::AlterPartitionReassignmentsRequest::default();
+    request.topics.push_mut(Default::default()).partitions = vec![Default::default(); 3_000];
+    let body = Request::Quorum(Box::new(api(&request)));
+    let message = Message::Request { id: Token::NONE, body };
+    let (mut effects, mut turns) = (Effects::new(), 0);
+    quorum.step(NOW, Event::Mesh { from: ShardId(0), message }, &mut effects);
+    while quorum.active.as_ref().is_some_and(ActiveController::has_staged) {
+        quorum.step(NOW, Event::WakeUp, &mut effects);
+        turns += 1;
+    }
+    assert_eq!(turns, 10, "three slices, the response and the append, each after a pause");
 }
 
 #[test]

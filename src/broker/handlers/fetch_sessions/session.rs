@@ -129,15 +129,15 @@ impl Session {
         position: FetchPosition,
         sent: Option<SentOffsets>,
     ) {
-        if let Some(slot) = self.slots.get(&key) {
-            let entry = self.entries.get_mut(slot).expect("a slot has an entry");
+        let (slot, rank) = (SessionSlot(self.counter + 1), self.counter + 1);
+        let known = *self.slots.entry(key.clone()).or_insert(slot);
+        if known != slot {
+            let entry = self.entries.get_mut(&known).expect("a slot has an entry");
             entry.position = position;
-            return entry.mark_changed(*slot, &mut self.changed);
+            return entry.mark_changed(known, &mut self.changed);
         }
         self.counter += 1;
         self.weight += key.weight();
-        let (slot, rank) = (SessionSlot(self.counter), self.counter);
-        self.slots.insert(key.clone(), slot);
         let (owner, deleted_name) = (None, None);
         let entry = Entry { key, position, sent, rank, owner, is_changed: true, deleted_name };
         self.entries.insert(slot, entry);

@@ -34,7 +34,7 @@ fn commit(group: i64, committed_offset: i64) -> OffsetCommitRequest {
 }
 
 /// The offset of a group, once its coordinator has loaded.
-fn committed(world: &mut World, group: i64) -> Option<i64> {
+pub(crate) fn committed(world: &mut World, group: i64) -> Option<i64> {
     let group_id = group.to_string().into();
     let request = OffsetFetchRequest { group_id, topics: None, ..Default::default() };
     for _ in 0..10 * TRIES {

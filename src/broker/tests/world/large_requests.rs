@@ -7,8 +7,9 @@ use protocol::produce_request::PartitionProduceData;
 use protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use protocol::{
     AccessControlEntryRecord, ClientQuotaRecord, DescribeAclsRequest, DescribeClientQuotasRequest,
-    ErrorCode, FeatureLevelRecord, FetchRequest, ProduceRequest, ReadShareGroupStateSummaryRequest,
-    ShareFetchRequest, Str, WriteTxnMarkersRequest,
+    ErrorCode, FeatureLevelRecord, FetchRequest, OffsetCommitRequest, OffsetFetchRequest,
+    ProduceRequest, ReadShareGroupStateSummaryRequest, ShareFetchRequest, Str,
+    WriteTxnMarkersRequest,
 };
 
 use crate::client::{self, World};
@@ -69,7 +70,7 @@ fn appends_markers_and_reads_of_many_partitions_take_several_turns() {
     let from = Vec::from_iter((0..PARTITIONS).map(|index| (index, 0)));
     let response = world.call::<FetchRequest>(12, &client::fetch_all("t", &from, 0));
     assert_eq!(client::values(&response.responses[0].partitions[7]), ["large"]);
-    assert_eq!(stages(&mut world), 4, "routing, reading, the session and the response");
+    assert_eq!(stages(&mut world), 6, "decoding, routing, reading, session, response, encoding");
 
     // A coordinator sends the markers of one transaction in many requests at once.
     let sockets = Vec::from_iter((0..PARTITIONS).step_by(100).map(|it| (it, world.connected())));
@@ -128,6 +129,24 @@ fn long_lists_of_acls_and_quotas_are_built_and_encoded_in_separate_turns() {
     assert_eq!(stages(&mut world), 3);
     let entries = world.call(1, &DescribeClientQuotasRequest::default()).entries;
     assert_eq!((entries.map(|it| it.len()), stages(&mut world)), (Some(1_100), 2));
+}
+
+#[test]
+fn large_offset_requests_are_executed_and_encoded_in_separate_turns() {
+    let mut world = world_with_topic(1);
+    let mut commit = OffsetCommitRequest { group_id: "g".into(), ..Default::default() };
+    commit.topics.push_mut(Default::default()).partitions = vec![Default::default(); 1_100];
+    assert_eq!(world.call(8, &commit).topics[0].partitions.len(), 1_100);
+    assert_eq!(stages(&mut world), 2, "refusing it, and the response");
+
+    world.create_topic("__consumer_offsets", 1);
+    assert_eq!(crate::coordinators::committed(&mut world, 0), None);
+    let mut fetch = OffsetFetchRequest { group_id: "g".into(), ..Default::default() };
+    let topic = fetch.topics.insert(Vec::new()).push_mut(Default::default());
+    (topic.name, topic.partition_indexes) = ("t".into(), (0..2_200).map(|it| it % 1_100).collect());
+    let response = world.call(7, &fetch);
+    assert!(response.topics[0].partitions.iter().map(|it| it.partition_index).eq(0..1_100));
+    assert_eq!(stages(&mut world), 4, "decoding, reading, building the response and encoding it");
 }
 
 #[test]

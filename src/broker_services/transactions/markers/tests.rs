@@ -216,6 +216,19 @@ fn a_backlog_is_sent_in_bounded_batches_and_moves_with_the_leader() {
 }
 
 #[test]
+fn the_markers_of_a_large_transaction_are_routed_in_slices() {
+    let mut harness = Harness::new(&[1]);
+    // A partition that does not exist is done as soon as it is routed.
+    harness.write(7, &Vec::from_iter(1..=1_000));
+    for pending in [744, 488, 232] {
+        assert_eq!((harness.channel.pending(), harness.await_timer()), (pending, Duration::ZERO));
+        assert!(harness.channel.next_completed().is_none());
+        harness.turn();
+    }
+    assert!(harness.channel.next_completed().is_some());
+}
+
+#[test]
 fn mesh_requests_are_limited() {
     let mut harness = Harness::new(&[1]);
     for producer in 0..=LOCAL_REQUESTS_MAX as i32 {

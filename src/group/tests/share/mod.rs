@@ -206,9 +206,9 @@ fn a_rollback_drops_the_jobs_that_were_not_sent_and_fails_their_requests() {
 
 #[test]
 fn a_large_topic_is_initialized_in_parts() {
-    for (failing, parts) in [(0..0, vec![2_048, 2_048, 904]), (0..2_048, vec![2_048])] {
+    for (failing, parts) in [(0..0, vec![512, 512, 176]), (0..512, vec![512])] {
         let mut world = world();
-        add_partitions(&mut world, TOPIC_ID, 2..5_000);
+        add_partitions(&mut world, TOPIC_ID, 2..1_200);
         beat(&mut world, "a", 0);
         let failing = Vec::from_iter(failing);
         let sent = std::iter::from_fn(|| {

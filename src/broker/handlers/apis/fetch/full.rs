@@ -168,10 +168,11 @@ impl FullFetch {
 
     fn respond(self, exchange: &mut Exchange<'_>, session: i32) {
         let mut response = Response::new(session, self.mode.read_committed);
+        let (partitions, is_replica) = (self.entries.len(), self.mode.follower.is_some());
         for entry in self.entries {
             response.add(&entry.key, entry.fetched.expect("every owner has replied"));
         }
-        response.send(exchange, self.mode.follower.is_some());
+        next_stage(exchange, partitions, Box::new(move |it| response.send(it, is_replica)));
     }
 
     fn create_session(&self, exchange: &mut Exchange<'_>) -> i32 {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use acl::{Operation, Resource};
 use base::{Duration, Instant, NodeId, PartitionIndex};
+use broker_core::mail::LARGE_STEP_ITEMS;
 use intercom::{ClientLocation, FetchMode, FetchSource, Fetched, Follower};
 use network::{RequestError, descriptor};
 use protocol::{DecodeError, ErrorCode, FetchRequest, FetchResponse, RequestFrame, Str};
@@ -20,6 +21,7 @@ use crate::handlers::exchange::Exchange;
 use crate::handlers::fetch_sessions::{
     FINAL_EPOCH, FetchContext, FetchKey, FetchPosition, NO_SESSION, Route, SessionError, TopicKey,
 };
+use crate::handlers::stages::next_stage;
 
 /// The first version with sessions and a top-level error (KIP-227).
 const SESSIONS_FIRST_VERSION: i16 = 7;
@@ -49,16 +51,32 @@ pub const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: FetchRequest = frame.body()?;
+    let elements = frame.decoded_elements();
+    // An incremental fetch must be routed now, to be charged for its session's partitions.
+    if elements > LARGE_STEP_ITEMS && request.session_epoch <= 0 {
+        let frame = frame.clone();
+        let stage = move |exchange: &mut Exchange<'_>| {
+            exchange.cx.mail.count_step(exchange.cx.setup.shard, elements);
+            route(exchange, &frame, &request);
+        };
+        next_stage(exchange, elements, Box::new(stage));
+    } else {
+        route(exchange, frame, &request);
+    }
+    Ok(())
+}
+
+fn route(exchange: &mut Exchange<'_>, frame: &RequestFrame, request: &FetchRequest) {
     let by_id = frame.version >= TOPIC_ID_FIRST_VERSION;
-    let follower = follower_of(exchange, &request);
+    let follower = follower_of(exchange, request);
     let is_replica =
         follower.is_some() && exchange.access().allows_cluster(Operation::ClusterAction);
     let quota_bytes_max = if is_replica { u32::MAX } else { exchange.consumer_bytes_max() };
     if follower.is_some() && !is_replica {
-        reject_all(&request, by_id, ErrorCode::TOPIC_AUTHORIZATION_FAILED).send(exchange, false);
-        return Ok(());
+        return reject_all(request, by_id, ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+            .send(exchange, false);
     }
-    let (changed, forgotten) = (positions_of(&request, by_id), forgotten_of(&request, by_id));
+    let (changed, forgotten) = (positions_of(request, by_id), forgotten_of(request, by_id));
     let (id, epoch) = (request.session_id, request.session_epoch);
     let now = exchange.cx.now.mono;
     let opened = exchange.caches.sessions.open(id, epoch, by_id, changed, &forgotten, now);
@@ -68,7 +86,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         bytes_max: u32::try_from(bytes_max).unwrap_or(0).min(quota_bytes_max),
         read_committed: request.isolation_level == READ_COMMITTED,
         follower,
-        source: source_of(exchange, &request, frame.version),
+        source: source_of(exchange, request, frame.version),
     };
     let mut until = now + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     if mode.follower.is_some() && epoch != FINAL_EPOCH {
@@ -78,11 +96,10 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let wait = Wait { bytes_min: if until > now { bytes_min } else { 0 }, until };
     match opened {
         Ok(FetchContext::Incremental { id }) => incremental::start(exchange, id, mode, wait),
-        Ok(context) => full::start(exchange, context, &request, mode, wait),
+        Ok(context) => full::start(exchange, context, request, mode, wait),
         Err(SessionError::NotFound) => takeover::start(exchange, frame, id, epoch),
         Err(error) => exchange.fail(frame, error.code(), None),
     }
-    Ok(())
 }
 
 /// Authorizes a consumer and finds the owner. A follower is authorized for the whole request.
