@@ -13,6 +13,9 @@ use crate::producers::{Producers, Snapshot};
 use crate::segments::{Rolled, Segments};
 use crate::step::{LogEffects, LogStep, Step};
 
+/// Unsealed segments at which appends should wait. Each holds its indexes and a producer snapshot.
+const UNSEALED_MAX: usize = 16;
+
 #[derive(Debug, Default)]
 pub(crate) struct Sealer {
     queue: VecDeque<Unsealed>,
@@ -41,6 +44,10 @@ enum Stage {
 impl Sealer {
     pub(crate) fn push(&mut self, rolled: Rolled, snapshot: Option<Snapshot>) {
         self.queue.push_back(Unsealed { rolled, snapshot, stage: Stage::Waiting });
+    }
+
+    pub(crate) fn is_behind(&self) -> bool {
+        self.queue.len() >= UNSEALED_MAX
     }
 
     /// The base offset of the oldest rolled segment that is not sealed.

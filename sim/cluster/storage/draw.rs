@@ -14,6 +14,7 @@ use crate::cluster::limits::pick;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Incident {
     PolicyChange,
+    FlushChange,
     Retention,
     DeleteRecords,
     Reassignment,
@@ -28,7 +29,8 @@ enum Incident {
     SlowDisk,
 }
 
-const INCIDENTS: [Incident; 12] = [
+const INCIDENTS: [Incident; 13] = [
+    Incident::FlushChange,
     Incident::PolicyChange,
     Incident::Retention,
     Incident::DeleteRecords,
@@ -152,6 +154,7 @@ impl Generator {
                 let policy = policy(&mut self.dice);
                 self.admin(topic, Admin::Alter(settings(&[policy])));
             }
+            Incident::FlushChange => self.flush_change(topic),
             Incident::Retention => {
                 let choices = [
                     [("retention.ms", "400"), ("retention.bytes", "-1")],
@@ -194,6 +197,15 @@ impl Generator {
                 self.meanwhile(subject);
                 self.steps.extend(self.dice.chance(70).then_some(Step::RepairDisk(node)));
             }
+        }
+    }
+
+    /// The model expects a synced setup to stay so.
+    fn flush_change(&mut self, topic: usize) {
+        for _ in 0..if self.setup.is_synced { 0 } else { 3 } {
+            let messages = pick(&mut self.dice, &["1", "2", "5", "1000000"]);
+            self.traffic();
+            self.admin(topic, Admin::Alter(settings(&[("flush.messages", messages)])));
         }
     }
 

@@ -179,7 +179,7 @@ impl ManagedLog {
     }
 
     pub(super) fn on_truncated(&mut self) {
-        self.truncation = None;
+        (self.truncation, self.flush.awaited_end) = (None, Offset(0));
         self.on_loaded(self.high_watermark);
     }
 
@@ -263,6 +263,8 @@ impl ManagedLog {
     /// their acknowledgement needs.
     pub(crate) fn count_appended(&mut self, base_offset: Offset) -> Durability {
         let end = self.end_offset();
+        // A rollback may have removed the awaited records.
+        self.flush.awaited_end = self.flush.awaited_end.min(base_offset);
         self.flush.unsynced_records += end.0 - base_offset.0;
         self.require(end, self.flush.unsynced_records >= self.config.flush_messages)
     }
@@ -287,6 +289,12 @@ impl ManagedLog {
             true => self.durable_end_offset(),
             false => self.written_end_offset(),
         }
+    }
+
+    /// Whether every append is written, and every sync that `flush.messages` made due has ended.
+    pub(crate) fn meets_flush_policy(&self) -> bool {
+        let end = self.end_offset();
+        self.stored_end() == end && self.flush.awaited_end.min(end) <= self.durable_end_offset()
     }
 
     pub(super) fn set_ack_limit(&mut self, limit: Option<AckLimit>) {
@@ -330,6 +338,8 @@ impl ManagedLog {
             return Durability::Written(end);
         }
         self.flush.awaited_end = self.flush.awaited_end.max(end);
+        // The policy can change before the end of the turn.
+        self.flush.is_forced = true;
         Durability::Synced(end)
     }
 

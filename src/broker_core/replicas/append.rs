@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use base::{Instant, Map, Now, Token};
+use base::{Instant, Map, Now, SortedSet, Token};
 use bytes::Bytes;
 use commitlog::ProducerError;
 use intercom::{AppendPartition, Appended, PartitionKey};
@@ -55,6 +55,8 @@ pub(super) struct Appender {
     queues: Map<Token, Queue>,
     /// Partitions whose first queued batch waits for validation time.
     validating: SliceQueue<VALIDATIONS_MAX>,
+    /// Partitions whose queue waits until rolled segments are sealed. They delay no other.
+    sealing: SortedSet<Token>,
     /// Decompressed bytes that arriving requests may still use in this turn.
     budget: usize,
 }
@@ -68,7 +70,12 @@ struct Queue {
 
 impl Default for Appender {
     fn default() -> Self {
-        Self { queues: Map::default(), validating: SliceQueue::default(), budget: BYTES_PER_TURN }
+        Self {
+            queues: Map::default(),
+            validating: SliceQueue::default(),
+            sealing: SortedSet::new(),
+            budget: BYTES_PER_TURN,
+        }
     }
 }
 
@@ -86,6 +93,9 @@ impl Appender {
         let log = &logs[token];
         if log.is_loading() || self.queues.contains_key(&token) {
             self.enqueue(token, batch);
+        } else if log.has_seal_backlog() {
+            self.enqueue(token, batch);
+            self.sealing.insert(token);
         } else if logs.write_back().blocks_producers(log.directory()) || is_congested(log) {
             self.enqueue(token, batch);
             logs.wait_for_disk(token);
@@ -127,6 +137,7 @@ impl Appender {
         if let Some(queue) = self.queues.get_mut(&token) {
             queue.validation = None;
             self.validating.remove(token);
+            self.sealing.remove(&token);
             logs.cancel_disk_wait(token);
         }
     }
@@ -147,6 +158,13 @@ impl Appender {
         purgatory: &mut ProducePurgatory,
     ) {
         logs.resume_blocked(|logs, token| self.resume(cx, logs, partitions, purgatory, token));
+        if !self.sealing.is_empty() {
+            let sealed = self.sealing.iter().filter(|token| !logs[**token].has_seal_backlog());
+            for token in Vec::from_iter(sealed.copied()) {
+                self.sealing.remove(&token);
+                self.resume(cx, logs, partitions, purgatory, token);
+            }
+        }
         self.budget = BYTES_PER_TURN;
         let mut validating = std::mem::take(&mut self.validating);
         validating.run(|token, budget, is_contended| {
@@ -189,6 +207,10 @@ impl Appender {
             if started.is_none() {
                 if is_contended && *budget < granted {
                     return Slice::Yielded;
+                }
+                if log.has_seal_backlog() {
+                    self.sealing.insert(token);
+                    return Slice::Finished;
                 }
                 if logs.write_back().is_full(log.directory()) || is_congested(log) {
                     logs.wait_for_disk(token);

@@ -10,7 +10,7 @@ use replica::{EpochEnd, Restart};
 
 use super::partition::Partition;
 use crate::context::Context;
-use crate::logs::{Batches, InvalidBatches, LogSet, LogTable, ManagedLog};
+use crate::logs::{Batches, InvalidBatches, LogSet, LogTable};
 
 /// What a follower sends in a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,8 +141,7 @@ pub(super) fn fetch_position(
     let is_ready = may_fetch(logs, partition, token)
         && partition.is_follower()
         && !log.is_paused()
-        && !is_flushing(log, partition)
-        && !logs.write_back().blocks_follower(log.directory(), partition.is_in_sync());
+        && !waits_for_disk(logs, partition, token);
     is_ready.then(|| FetchPosition {
         leader_epoch: partition.leader_epoch(),
         offset: log.end_offset(),
@@ -194,11 +193,15 @@ pub(super) fn delete_below(
     Restart::GoOn
 }
 
-/// Whether a follower is still storing fetched records, or truncating.
-pub(super) fn is_flushing(log: &ManagedLog, partition: &Partition) -> bool {
+/// Whether a follower is still storing fetched records or truncating, or its disk is behind.
+pub(super) fn waits_for_disk(logs: &LogSet, partition: &Partition, token: Token) -> bool {
+    let log = &logs[token];
     partition.is_follower()
         && matches!(log.state(), LogState::Open | LogState::Opening)
-        && (log.stored_end() != log.end_offset() || log.is_truncating())
+        && (!log.meets_flush_policy()
+            || log.is_truncating()
+            || log.has_seal_backlog()
+            || logs.write_back().blocks_follower(log.directory(), partition.is_in_sync()))
 }
 
 fn append(

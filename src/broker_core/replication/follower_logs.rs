@@ -14,7 +14,8 @@ pub trait FollowerLogs {
     /// Whether the log is open and has space. The fetcher is told when that changes.
     fn is_open(&self, key: PartitionKey) -> bool;
 
-    /// Whether an append or truncation is not yet as durable as the topic requires.
+    /// Whether an append or truncation is not yet as durable as the topic requires, or the disk
+    /// is behind.
     fn is_busy(&self, key: PartitionKey) -> bool;
 
     /// Whether the log has reached the leader's high watermark.
@@ -49,7 +50,7 @@ impl FollowerLogs for ReplicaManager {
     }
 
     fn is_busy(&self, key: PartitionKey) -> bool {
-        self.is_flushing(key)
+        self.waits_for_disk(key)
     }
 
     fn is_caught_up(&self, key: PartitionKey) -> bool {

@@ -150,6 +150,12 @@ impl Log {
         self.appender.unwritten_bytes()
     }
 
+    /// Whether appends should wait until rolled segments are sealed. On a full disk they should
+    /// not, because that can take indefinitely.
+    pub fn has_seal_backlog(&self) -> bool {
+        self.sealer.is_behind() && self.retry_at.is_none() && !self.needs_space
+    }
+
     /// Issues one write for the queued batches, unless one is in flight. Call it at the end of
     /// every turn with an append, or in which [`Log::on_file`] has left [`Log::needs_flush`] true.
     pub fn flush_turn(&mut self, now: Now, out: &mut LogEffects) {

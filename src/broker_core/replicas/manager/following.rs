@@ -44,10 +44,10 @@ impl ReplicaManager {
         }
     }
 
-    /// Whether a follower is still storing fetched records, or truncating.
-    pub(crate) fn is_flushing(&self, key: PartitionKey) -> bool {
+    /// Whether a follower is still storing fetched records or truncating, or its disk is behind.
+    pub(crate) fn waits_for_disk(&self, key: PartitionKey) -> bool {
         let logs = self.logs();
-        logs.find(key).is_some_and(|it| follower::is_flushing(&logs[it], &self.partitions[it]))
+        logs.find(key).is_some_and(|it| follower::waits_for_disk(logs, &self.partitions[it], it))
     }
 
     /// Whether a follower has everything that it knows to be committed.

@@ -1,5 +1,6 @@
 //! Tests of the components together, through the replica manager.
 
+mod flushes;
 mod sessions;
 mod transactions;
 
