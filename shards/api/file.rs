@@ -274,6 +274,16 @@ pub enum FileEffect<T> {
         /// takes a tenth of a second for a gigabyte.
         files: Vec<FileRef>,
     },
+    /// Like `Remove`, but the driver may take its time. Large files can still exist after the
+    /// outcome, and remain if the node stops or their directory is renamed first. → `Done`
+    Discard {
+        /// Comes back.
+        token: T,
+        /// A file, or a directory of files.
+        path: PathBuf,
+        /// As for `Remove`.
+        files: Vec<FileRef>,
+    },
     /// Makes a directory and those above it; one that is there is a success. → `Done`
     MakeDirectory {
         /// Comes back.
@@ -336,6 +346,9 @@ impl<T> FileEffect<T> {
             }
             Self::Remove { token, path, files } => {
                 FileEffect::Remove { token: name(token), path, files }
+            }
+            Self::Discard { token, path, files } => {
+                FileEffect::Discard { token: name(token), path, files }
             }
             Self::MakeDirectory { token, path } => {
                 FileEffect::MakeDirectory { token: name(token), path }

@@ -4,6 +4,7 @@
 
 mod jobs;
 mod order;
+mod reclaimer;
 mod workers;
 
 use std::io;
@@ -128,7 +129,13 @@ impl Files {
         tools: &mut Tools<'_, M>,
     ) {
         let Some(identity) = file_of(&effect).map(FileRef::identity) else {
-            let (path, kind, job) = jobs::on_path(effect);
+            let (path, kind, job) = match effect {
+                FileEffect::Discard { token, path, files } => {
+                    let defer = self.workers.reclaims(seat, &path);
+                    (path.clone(), QueueKind::Names, jobs::remove(token, path, files, defer))
+                }
+                effect => jobs::on_path(effect),
+            };
             let queue = self.workers.queues.queue_of(seat, &path, kind);
             return self.workers.submit(queue, Work::Job(job), tools.ring, tools.now);
         };

@@ -453,7 +453,8 @@ impl Storage {
                 }
                 (token, FileOutcome::Done(result))
             }
-            FileEffect::Remove { token, path, .. } => {
+            // The driver does not delay small files either.
+            FileEffect::Remove { token, path, .. } | FileEffect::Discard { token, path, .. } => {
                 let checked = self.check("remove", &path);
                 let result = checked.and_then(|()| self.disk.remove(&path, wall_ms));
                 (token, FileOutcome::Done(result))
@@ -569,6 +570,7 @@ fn change_of(effect: &FileEffect<Token>) -> Option<Change> {
         | FileEffect::Truncate { .. }
         | FileEffect::Rename { .. }
         | FileEffect::Remove { .. }
+        | FileEffect::Discard { .. }
         | FileEffect::MakeDirectory { .. } => Some(Change::Other),
         _ => None,
     }

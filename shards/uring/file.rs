@@ -23,7 +23,7 @@ const WRITE_PIECES_FEW: usize = 32;
 /// The number of the system call `cachestat`, the same on every architecture.
 const SYS_CACHESTAT: libc::c_long = 451;
 /// A page of the page cache, in bytes: 4 KiB on x86-64, up to 64 KiB on other architectures.
-static PAGE_BYTES: LazyLock<u64> = LazyLock::new(|| {
+pub(crate) static PAGE_BYTES: LazyLock<u64> = LazyLock::new(|| {
     // SAFETY: the call takes and returns a number.
     u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).expect("Linux has a page size")
 });

@@ -23,6 +23,7 @@ mod probe;
 mod ring;
 mod signal;
 mod socket;
+mod unlinked;
 
 pub use bell::Bell;
 pub use child::{spawn_dependent, terminate};
@@ -36,3 +37,4 @@ pub use probe::{Missing, Probe, probe, raise_open_files_limit};
 pub use ring::{Backend, Ring, RingHandle, Wait};
 pub use signal::{Signals, Waited};
 pub use socket::{Listener, Socket, SocketBuffers};
+pub use unlinked::UnlinkedFile;

@@ -54,6 +54,8 @@ pub enum QueueKind {
     Names,
     /// Removals, which take as long as their files are large.
     Removals,
+    /// The gradual removal of discarded files, one at a time.
+    Reclaims,
     /// The closing of descriptors, one at a time.
     Closes,
 }
@@ -123,7 +125,7 @@ impl DiskPool {
         JobQueue {
             group: Arc::clone(self.groups.entry(queue).or_default()),
             threads_max: match queue.kind {
-                QueueKind::Names | QueueKind::Closes => 1,
+                QueueKind::Names | QueueKind::Reclaims | QueueKind::Closes => 1,
                 QueueKind::Syncs => SYNCS_MAX,
                 _ => THREADS_MAX,
             },

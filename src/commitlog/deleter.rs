@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use api::{FileEffect, FileRef, IoErrorKind, IoResult};
 use base::{Instant, Offset, Set, TopicPartition};
 
-use crate::names;
+use crate::names::{self, DirectoryName};
 use crate::segments::Segments;
 use crate::step::{LogEffects, LogStep, Step, ignore_missing};
 
@@ -161,14 +161,18 @@ impl SegmentDeleter {
         self.scheduled.front().map(|(due, _)| *due)
     }
 
-    pub(crate) fn unlink_due(&mut self, due_by: Instant, out: &mut LogEffects) {
+    /// Unless that `is_urgent`, the driver may spread the work over time.
+    pub(crate) fn unlink_due(&mut self, due_by: Instant, is_urgent: bool, out: &mut LogEffects) {
         while let Some((_, file)) = self.scheduled.pop_front_if(|(due, _)| *due <= due_by) {
             file.revoke();
             let path = file.path().to_path_buf();
             // A file that was missing at the rename has a name that a new file may have by now.
             if has_deleted_suffix(&path) {
                 let token = LogStep(Step::Unlink);
-                out.push(FileEffect::Remove { token, path, files: vec![file] });
+                out.push(match is_urgent || is_in_future_replica(&path) {
+                    true => FileEffect::Remove { token, path, files: vec![file] },
+                    false => FileEffect::Discard { token, path, files: vec![file] },
+                });
                 self.unlinks_in_flight += 1;
             }
         }
@@ -201,6 +205,12 @@ impl Drop for SegmentDeleter {
     fn drop(&mut self) {
         self.abandon();
     }
+}
+
+/// That directory will be renamed, and a discarded file would stay in it until the next start.
+fn is_in_future_replica(path: &Path) -> bool {
+    let name = path.parent().and_then(Path::file_name).and_then(|name| name.to_str());
+    name.is_some_and(|it| matches!(names::parse_directory_name(it), DirectoryName::Future(_)))
 }
 
 fn has_deleted_suffix(path: &Path) -> bool {

@@ -79,14 +79,7 @@ pub(super) fn on_path(effect: FileEffect<Token>) -> (PathBuf, QueueKind, Job) {
             (path, Box::new(job))
         }
         FileEffect::Remove { token, path, files } => {
-            let first = path.clone();
-            let remove = move |shared: &Shared| {
-                files.iter().for_each(FileRef::close);
-                let result = with_descriptor(shared, || uring::remove(&path));
-                done(token, result.map_err(failed("remove", &path)))
-            };
-            // It follows earlier opens and renames, but takes too long to run among them.
-            (first, Box::new(move |_| Done::Then(QueueKind::Removals, Box::new(remove))))
+            (path.clone(), remove(token, path, files, |_| false))
         }
         FileEffect::MakeDirectory { token, path } => {
             let first = path.clone();
@@ -115,6 +108,25 @@ pub(super) fn on_path(effect: FileEffect<Token>) -> (PathBuf, QueueKind, Job) {
         other => unreachable!("{other:?} is about an open file"),
     };
     (path, QueueKind::Names, job)
+}
+
+/// The first job of a removal. It leaves the file alone if `defer` takes it over.
+pub(super) fn remove(
+    token: Token,
+    path: PathBuf,
+    files: Vec<FileRef>,
+    defer: impl FnOnce(&Path) -> bool + Send + 'static,
+) -> Job {
+    let remove = move |shared: &Shared| {
+        files.iter().for_each(FileRef::close);
+        let result = match defer(&path) {
+            true => Ok(()),
+            false => with_descriptor(shared, || uring::remove(&path)),
+        };
+        Done::Outcome(token, FileOutcome::Done(result.map_err(failed("remove", &path))))
+    };
+    // It follows earlier opens and renames, but takes too long to run among them.
+    Box::new(move |_| Done::Then(QueueKind::Removals, Box::new(remove)))
 }
 
 /// A failed sync or write-back. Its pages are no longer dirty, even if only space was missing, so

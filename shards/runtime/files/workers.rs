@@ -1,15 +1,17 @@
 //! Runs file operations on the ring or on disk threads, within the limits of [`DiskQueues`].
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use api::Token;
-use base::Instant;
+use base::{Instant, SortedMap};
 use uring::{Bell, DiskPool, DiskQueue, JobQueue, Operation, QueueKind, Ring};
 
 use super::jobs::{Done, Job};
+use super::reclaimer::Reclaimer;
 use crate::disk_queues::DiskQueues;
-use crate::purpose::Purpose;
+use crate::purpose::{Purpose, Seat};
 use crate::shared::Shared;
 
 pub(super) enum Work {
@@ -22,6 +24,7 @@ pub(super) enum Work {
 pub(super) struct Workers {
     pub(super) queues: DiskQueues<Work>,
     pool: DiskPool,
+    reclaimers: SortedMap<DiskQueue, Arc<Reclaimer>>,
     sender: Sender<(DiskQueue, Done)>,
     results: Receiver<(DiskQueue, Done)>,
     jobs_in_flight: usize,
@@ -33,7 +36,8 @@ pub(super) struct Workers {
 impl Workers {
     pub(super) fn new(queues: DiskQueues<Work>, shared: Arc<Shared>, thread: usize) -> Self {
         let ((sender, results), bell) = (channel(), Arc::clone(shared.bell(thread)));
-        Self { queues, pool: DiskPool::default(), sender, results, jobs_in_flight: 0, bell, shared }
+        let (pool, reclaimers) = (DiskPool::default(), SortedMap::new());
+        Self { queues, pool, reclaimers, sender, results, jobs_in_flight: 0, bell, shared }
     }
 
     /// Starts the work as soon as its queue has room.
@@ -67,6 +71,15 @@ impl Workers {
     /// Where the files that are opened in `queue` are closed.
     pub(super) fn closes(&mut self, queue: DiskQueue) -> JobQueue {
         self.pool.queue(DiskQueue { kind: QueueKind::Closes, ..queue })
+    }
+
+    /// Offers a file on the disk of `path` to [`Reclaimer::accept`].
+    pub(super) fn reclaims(&mut self, seat: Seat, path: &Path) -> impl Fn(&Path) -> bool + use<> {
+        let queue = self.queues.queue_of(seat, path, QueueKind::Reclaims);
+        let new = || Arc::new(Reclaimer::new(self.pool.queue(queue)));
+        let reclaimer = Arc::clone(self.reclaimers.entry(queue).or_insert_with(new));
+        let shared = Arc::clone(&self.shared);
+        move |path| reclaimer.accept(path, &shared)
     }
 
     fn start(&mut self, queue: DiskQueue, work: Work, ring: &mut Ring<Purpose>) {

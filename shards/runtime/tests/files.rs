@@ -230,6 +230,29 @@ fn a_tree_is_removed_with_its_links_and_the_space_of_its_open_files() {
     stop(disk.node);
 }
 
+#[test]
+fn discarded_files_of_any_size_disappear_and_a_reader_keeps_its_data() {
+    let (disk, folder) = (Disk::start(), folder());
+    let mut readers = Vec::new();
+    fs::create_dir(folder.path().join("log")).expect("makes");
+    for (name, length) in [("small", 4), ("large", 40 << 20), ("read", 40 << 20), ("log", 9 << 20)]
+    {
+        let path = folder.path().join(name);
+        let file = FileRef::new(if name == "log" { path.join("segment") } else { path.clone() });
+        disk.write(&file, length - 4, b"1234").expect("writes");
+        readers.extend((name == "read").then(|| fs::File::open(&*file.path()).expect("opens")));
+        let discard = FileEffect::Discard { token: TOKEN, path, files: vec![file] };
+        disk.perform(discard).done().expect("discards");
+    }
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+    let directory = || FileEffect::List { token: TOKEN, directory: folder.path().into() };
+    while !disk.perform(directory()).listed().is_ok_and(|entries| entries.is_empty()) {
+        assert!(std::time::Instant::now() < deadline, "the files stay");
+    }
+    stop(disk.node);
+    assert_eq!(readers[0].metadata().expect("is open").len(), 40 << 20);
+}
+
 /// Runs `test` without the rights of root, which may write anywhere. The thread of a node has the
 /// rights of the thread that started it, so the test is run again as another user's process.
 fn as_nobody(name: &str, folder: &Path) {

@@ -17,6 +17,8 @@ pub(crate) struct Deletion {
     path: PathBuf,
     stage: Stage,
     has_failed_before: bool,
+    /// Whether the disk needs the space at once.
+    is_urgent: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +43,7 @@ pub(crate) enum DeletionProgress {
 
 impl Deletion {
     pub(crate) fn new(path: PathBuf) -> Self {
-        Self { path, stage: Stage::Draining, has_failed_before: false }
+        Self { path, stage: Stage::Draining, has_failed_before: false, is_urgent: false }
     }
 
     /// For a directory that already has the name of a deleted log.
@@ -73,9 +75,9 @@ impl Deletion {
         }
     }
 
-    pub(crate) fn unlink_if_due(&mut self, due_by: Instant, out: &mut LogEffects) {
+    pub(crate) fn unlink_if_due(&mut self, due_by: Instant, is_urgent: bool, out: &mut LogEffects) {
         if self.due().is_some_and(|due| due <= due_by) {
-            self.stage = Stage::SyncingParent;
+            (self.stage, self.is_urgent) = (Stage::SyncingParent, is_urgent);
             let directory = self.path.parent().map(Path::to_path_buf).unwrap_or_default();
             out.push(FileEffect::SyncDirectory { token: STEP, directory });
         }
@@ -109,7 +111,10 @@ impl Deletion {
             }
             Stage::SyncingParent => {
                 let (path, files) = (self.path.clone(), segments.log_files().collect());
-                out.push(FileEffect::Remove { token: STEP, path, files });
+                out.push(match self.is_urgent {
+                    true => FileEffect::Remove { token: STEP, path, files },
+                    false => FileEffect::Discard { token: STEP, path, files },
+                });
                 (Stage::Unlinking, DeletionProgress::Pending)
             }
             Stage::Unlinking => (Stage::Unlinking, DeletionProgress::Done),

@@ -163,9 +163,9 @@ impl Log {
             return;
         }
         let due_by = if self.skips_delete_delay() { Instant::FAR_FUTURE } else { now.mono };
-        self.deleter.unlink_due(due_by, out);
+        self.deleter.unlink_due(due_by, self.needs_space, out);
         if let Some(deletion) = self.lifecycle.deletion_mut() {
-            deletion.unlink_if_due(due_by, out);
+            deletion.unlink_if_due(due_by, self.needs_space, out);
         }
     }
 }

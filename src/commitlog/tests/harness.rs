@@ -70,7 +70,7 @@ impl Disk {
                 }
                 ("rename", token, FileOutcome::Done(result))
             }
-            FileEffect::Remove { token, path, .. } => {
+            FileEffect::Remove { token, path, .. } | FileEffect::Discard { token, path, .. } => {
                 if let Some(("names", error)) = self.failing {
                     return Some((token, FileOutcome::Done(Err(io_error(error)))));
                 }
