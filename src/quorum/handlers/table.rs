@@ -250,11 +250,14 @@ fn describe_acls(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFra
 }
 
 fn create_acls(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
-    let image = cx.driver.timeline().applied();
-    propose::<CreateAclsRequest>(
-        frame,
-        controller::create_acls(image, cx.random, &decode_acls(frame)?),
-    )
+    let (request, size) = (decode_acls(frame)?, frame.decoded_elements());
+    let (image, frame) = (cx.image().clone(), frame.clone());
+    let mut random = Random::new(cx.random.next_u64());
+    let decide = move || {
+        let proposal = controller::create_acls(&image, &mut random, &request);
+        Some(propose::<CreateAclsRequest>(&frame, proposal))
+    };
+    Ok(Decision::repeat(size, Box::new(decide)))
 }
 
 fn delete_acls(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
