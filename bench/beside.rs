@@ -74,7 +74,7 @@ pub(crate) fn produce(
 fn old_log(server: &Server, client: &mut Client) -> Result<Topic, String> {
     let topic = client.create_topic(OLD_TOPIC, 1, &[])?;
     if server.target != Target::Bare {
-        measure::prefill(server, client, &topic, OLD_BYTES, &PREFILL_SHAPE)?;
+        measure::prefill(server.address(), client, &topic, OLD_BYTES, &PREFILL_SHAPE)?;
     }
     Ok(topic)
 }

@@ -17,6 +17,14 @@ pub(crate) fn machine() -> String {
     format!("{} cores ({model}), Linux {}", models.len(), kernel.trim())
 }
 
+/// The machine's physical memory.
+pub(crate) fn memory_bytes() -> Result<u64, String> {
+    let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let kibibytes = text.split_whitespace().skip_while(|word| *word != "MemTotal:").nth(1);
+    let kibibytes = kibibytes.and_then(|it| it.parse::<u64>().ok());
+    kibibytes.map(|it| it << 10).ok_or_else(|| "cannot read /proc/meminfo".to_owned())
+}
+
 /// Pins the calling thread, and those that it starts, to the client's core.
 pub(crate) fn pin_client() -> bool {
     let enough = core_affinity::get_core_ids().is_some_and(|cores| cores.len() > CLIENT_CORE);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bench::compare::{self, Report};
 use bench::{
     BatchShape, Client, Fetch, FetchFrom, FetchShape, Load, OffsetUnit, Outcome, Pace, Plan,
-    Produce, Target, Topic, bare, holds, suite, transactions,
+    Produce, Target, Topic, bare, disk, holds, suite, transactions,
 };
 use clap::{Args, Parser, Subcommand};
 
@@ -38,6 +38,8 @@ enum Command {
         #[arg(long)]
         data: PathBuf,
     },
+    /// Write like a replicated load, without a broker: what the disk allows.
+    Disk(disk::Options),
     /// Compare Corelane with the ceiling and with Apache Kafka, in one run.
     Compare(CompareOptions),
     /// Compare transactions on Corelane and Apache Kafka, in one run.
@@ -127,6 +129,7 @@ fn main() -> ExitCode {
         Command::Suite(options) => suite::run(&options, &|line| println!("{line}")),
         Command::Load(options) => load(&options),
         Command::Bare { port, data } => bare::serve(&data, port),
+        Command::Disk(options) => write_to_disk(&options),
         Command::Compare(options) => compare(&options),
         Command::Holds { limit: true, .. } => holds::run_at_limit(&mut |line| println!("{line}")),
         Command::Holds { size, .. } => holds::run(size.into(), &mut |line| println!("{line}")),
@@ -141,6 +144,11 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn write_to_disk(options: &disk::Options) -> Result<(), String> {
+    println!("{}", disk::run(options)?);
+    Ok(())
 }
 
 fn load(options: &LoadOptions) -> Result<(), String> {

@@ -1,5 +1,6 @@
 //! One scenario against one server: what came of it, and what it cost the server.
 
+use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -147,7 +148,7 @@ pub(crate) fn fetch(
     let mut client = Client::connect(server.address())?;
     let topic = client.create_topic(name, 1, &[])?;
     if server.target != Target::Bare {
-        prefill(server, &client, &topic, PREFILL_BYTES, &PREFILL_SHAPE)?;
+        prefill(server.address(), &client, &topic, PREFILL_BYTES, &PREFILL_SHAPE)?;
     }
     let from = FetchFrom::StartInCircles;
     let unit = server.target.offset_unit();
@@ -321,16 +322,16 @@ fn check_offsets(
 /// # Errors
 /// A sentence: it is refused, or takes too long.
 pub(crate) fn prefill(
-    server: &Server,
+    address: SocketAddr,
     client: &Client,
     topic: &Topic,
     bytes: u64,
     shape: &BatchShape,
 ) -> Result<(), String> {
-    let connections = 2;
+    let connections = 1;
     let work = Produce::new(client, topic, shape, connections)?;
-    let requests_max = bytes / work.payload_bytes() as u64;
-    let mut load = Load::connect(server.address(), connections, work)?;
+    let requests_max = bytes.div_ceil(work.payload_bytes() as u64);
+    let mut load = Load::connect(address, connections, work)?;
     let plan = Plan {
         connections,
         depth: 5,

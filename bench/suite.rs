@@ -1,6 +1,7 @@
 //! `bench suite`: runs the rows of the benchmark page, one cluster at a time, and renders it.
 
 mod acls;
+mod backlog;
 mod groups;
 mod java;
 mod members;
@@ -8,6 +9,7 @@ mod monitoring;
 mod native;
 mod page;
 mod perf;
+mod restart;
 mod rows;
 mod security;
 mod session;
@@ -15,6 +17,7 @@ mod shards;
 mod share;
 mod soak;
 mod store;
+mod sustained;
 mod testbed;
 
 use std::collections::BTreeSet;
@@ -27,17 +30,19 @@ use harness::workspace_root;
 use loadgen::number;
 
 use self::java::Java;
-use self::rows::{Job, Order, ROWS, Row, SOAK, id, shard_jobs};
+use self::rows::{Job, Order, ROWS, Row, SOAK, id, shard_jobs, sustained_jobs};
 use self::session::Session;
 use self::store::{Measurement, Store};
 use self::testbed::Testbed;
-use crate::machine::{machine, pin_client};
+use crate::machine::{machine, memory_bytes, pin_client};
 use crate::servers::Target;
+
+const SMOKE_MEMORY_MB: u32 = 1_000;
 
 /// Options of `bench suite`.
 #[derive(Debug, clap::Parser)]
 pub struct Options {
-    /// Run only these rows, `shards` or `soak`.
+    /// Run only these rows, `sustained`, `shards` or `soak`.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
     /// Servers to measure. The others keep their stored results.
@@ -53,6 +58,9 @@ pub struct Options {
     /// Length of the soak.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(2..=1_440))]
     soak_minutes: u32,
+    /// Size the sustained runs for this much memory [default: the machine's].
+    #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
+    memory: Option<u32>,
     /// End a warm-up after this time even if the CPU per round is still falling.
     #[arg(long, default_value_t = 300, value_name = "SECONDS")]
     warmup_max: u64,
@@ -121,7 +129,9 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
 /// The chosen jobs, each once and grouped by setup.
 fn plan(options: &Options) -> Result<Vec<Job>, String> {
     let rows = ROWS.iter().map(|row| (row.name, row.jobs().collect()));
-    let mut groups: Vec<_> = rows.chain([("shards", shard_jobs()), ("soak", vec![SOAK])]).collect();
+    let sustained = sustained_jobs().into_iter().map(|(_, job)| job).collect();
+    let tables = [("sustained", sustained), ("shards", shard_jobs()), ("soak", vec![SOAK])];
+    let mut groups: Vec<_> = rows.chain(tables).collect();
     let names: Vec<_> = groups.iter().map(|(name, _)| *name).collect();
     if let Some(unknown) = options.only.iter().find(|name| !names.contains(&name.as_str())) {
         return Err(format!("no row is named {unknown:?}; there are {}", names.join(", ")));
@@ -185,6 +195,9 @@ impl Runner<'_> {
             return Err("a pinned setup needs two cores".to_owned());
         }
         bed.await_brokers()?;
+        let megabytes = self.options.memory.or(self.options.smoke.then_some(SMOKE_MEMORY_MB));
+        let memory_bytes =
+            megabytes.map_or_else(memory_bytes, |it| Ok(u64::from(it) * 1_000_000))?;
         let result = (load.run)(&mut Session {
             bed,
             store: self.store,
@@ -193,9 +206,11 @@ impl Runner<'_> {
             smoke: self.options.smoke,
             warmup_max: Duration::from_secs(self.options.warmup_max),
             soak_minutes: self.options.soak_minutes,
+            memory_bytes,
             print: self.print,
         });
-        bed.check_alive().and(result)
+        let result = bed.check_alive().and(result)?;
+        Ok(Measurement { still_warming: result.still_warming || bed.is_still_warming, ..result })
     }
 }
 
@@ -221,7 +236,7 @@ mod tests {
             [("rf3-peak", "kafka-3"), ("rf3-latency", "kafka-3"), ("rf3-latency", "corelane-3")];
         assert_eq!(planned("suite --only rf3-latency").unwrap(), expected);
         assert_eq!(planned("suite --only rf3-latency --targets corelane").unwrap(), expected[2..]);
-        assert!(planned("suite --only rf3").unwrap_err().contains("there are rf3-bulk, "));
+        assert!(planned("suite --only rf3").unwrap_err().contains("there are sustained-peak, "));
     }
 
     #[test]

@@ -80,8 +80,8 @@ fn run_producer(server: &Server, topic: &str, records: u64) -> Result<Measured, 
 pub(crate) struct ProducerSummary {
     pub(crate) records: u64,
     pub(crate) records_per_second: f64,
-    p50_ms: f64,
-    p99_ms: f64,
+    pub(crate) p50_ms: f64,
+    pub(crate) p99_ms: f64,
     p999_ms: f64,
     pub(crate) max_ms: f64,
 }

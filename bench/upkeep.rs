@@ -78,7 +78,7 @@ pub(crate) fn produce_beside(
     let server = Server::start(target, place, EAGER)?;
     let mut client = Client::connect(server.address())?;
     let old = client.create_topic("kept-up", 1, &upkeep.configs())?;
-    measure::prefill(&server, &client, &old, BESIDE_BYTES, &KEYED)?;
+    measure::prefill(server.address(), &client, &old, BESIDE_BYTES, &KEYED)?;
     sync()?;
     let topic = client.create_topic("produced", how.partitions, how.configs())?;
     let work = Produce::new(&client, &topic, &how.shape(), how.connections)?;
@@ -112,7 +112,7 @@ pub(crate) fn recovery(target: Target, place: &Place) -> Result<Measured, String
     let mut server = Server::start(target, place, &[])?;
     let mut client = Client::connect(server.address())?;
     let topic = client.create_topic("recovered", PARTITIONS, &[])?;
-    measure::prefill(&server, &client, &topic, BYTES, &PREFILL_SHAPE)?;
+    measure::prefill(server.address(), &client, &topic, BYTES, &PREFILL_SHAPE)?;
     let ends = client.end_offsets(&topic)?;
     drop(client);
     server.kill();
@@ -138,7 +138,7 @@ pub(crate) fn compaction(target: Target, place: &Place) -> Result<Measured, Stri
     // While it is filled nothing is due.
     let configs = [("cleanup.policy", "compact"), ("segment.bytes", "67108864"), LAG];
     let topic = client.create_topic("compacted", 1, &configs)?;
-    measure::prefill(&server, &client, &topic, BYTES, &KEYED)?;
+    measure::prefill(server.address(), &client, &topic, BYTES, &KEYED)?;
     let (before, started) = (server.process().cpu_seconds()?, Instant::now());
     client.set_config(&topic, LAG.0, "0")?;
     let folder = server.data().join(format!("{}-0", topic.name));

@@ -27,7 +27,7 @@ pub use child::{Child, Output};
 pub use layout::{CLUSTER_ID, Layout, Member, Quorum, Roles};
 pub use node::Node;
 pub use ports::reserve_ports;
-pub use process::{Process, signal};
+pub use process::{Process, own_cpu_seconds, signal};
 pub use program::{Jvm, Program};
 pub use properties::Properties;
 pub use retry::retry;

@@ -142,6 +142,15 @@ impl Drop for Process {
     }
 }
 
+/// The user and system time of the calling process.
+///
+/// # Errors
+/// `/proc` is not mounted.
+pub fn own_cpu_seconds() -> Result<f64, String> {
+    let stat = fs::read_to_string("/proc/self/stat").ok();
+    stat.as_deref().and_then(parse_cpu_seconds).ok_or_else(|| "cannot read /proc/self/stat".into())
+}
+
 /// Sends the signal with this name. After `STOP`, waits until every thread has stopped.
 ///
 /// # Errors

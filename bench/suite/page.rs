@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use harness::workspace_root;
 use loadgen::number;
 
-use super::rows::{HEADLINES, Job, ROWS, Row, SOAK, shard_jobs};
+use super::rows::{HEADLINES, Job, ROWS, Row, SOAK, shard_jobs, sustained_jobs};
 use super::shards;
 use super::store::{Measurement, Store};
 use crate::scenario::Bound;
+use crate::sustained::Figures;
 use crate::table::ratio;
 
 const NOT_MEASURED: &str = "not measured";
@@ -53,6 +54,7 @@ fn benchmark_page(store: &Store) -> String {
     include_str!("page.md.in")
         .replace("{machine}", if machines.is_empty() { NOT_MEASURED } else { &machines })
         .replace("{results}\n", &result_table(store))
+        .replace("{sustained}\n", &sustained_table(store))
         .replace("{shards}\n", &shard_table(store))
         .replace("{soak}", &soak)
 }
@@ -164,6 +166,19 @@ fn table(heading: &str, lines: impl IntoIterator<Item = String>) -> String {
     format!("{heading}\n{lines}{}", if lines.contains('†') { footnote } else { "" })
 }
 
+fn sustained_table(store: &Store) -> String {
+    let (columns, rule) = (Figures::COLUMNS.join(" | "), "--:|".repeat(Figures::COLUMNS.len()));
+    let lines = sustained_jobs().into_iter().map(|(title, job @ (_, setup))| {
+        let result = get(store, job).unwrap_or_default();
+        let cell = |name| number(result.table.first().and_then(|line| line.get(name)).copied());
+        let (server, cells) = (setup.target.name(), Figures::COLUMNS.map(cell).join(" | "));
+        let mark = if result.still_warming { "†" } else { "" };
+        let commit = if result.commit.is_empty() { "–" } else { &result.commit };
+        format!("| {title} | {server}{mark} | {cells} | `{commit}` |")
+    });
+    table(&format!("| Load | Server | {columns} | Commit |\n|---|---|{rule}---|"), lines)
+}
+
 fn shard_table(store: &Store) -> String {
     let heading = format!(
         "| Load | Shards | {} | Commit |\n|---|--:|{}---|",
@@ -205,9 +220,10 @@ mod tests {
         let store = Store::open(directory.path().to_owned()).unwrap();
         let check = |setup, result: Measurement, values: &str, verdict: &str| {
             store.put("rf3-bulk", setup, &result).unwrap();
-            let line = result_line(&ROWS[0], &store);
+            let row = ROWS.iter().find(|row| row.name == "rf3-bulk").unwrap();
+            let line = result_line(row, &store);
             assert!(line.ends_with(values), "{line}");
-            let line = goal_line(&ROWS[0], &store).unwrap();
+            let line = goal_line(row, &store).unwrap();
             assert!(line.contains(verdict), "{line}");
         };
         let unjudged = "| – | ≤ 0.250 | not judged |";

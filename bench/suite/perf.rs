@@ -59,6 +59,25 @@ pub(super) fn cpu_beside_idle(
     cpu(session, perf)
 }
 
+/// The produce p99 in milliseconds, on a topic of its own with these settings.
+pub(super) fn p99(
+    session: &mut Session<'_>,
+    perf: Perf,
+    configs: &[(&str, &str)],
+) -> Result<Measurement, String> {
+    let perf = Perf { records: session.count(perf.records), ..perf };
+    let topic = format!("latency{}", configs.len());
+    session.bed.create_topic(&topic, perf.partitions, configs)?;
+    let measured = session.rounds(|session| {
+        let before = session.bed.cpu_seconds()?;
+        let summary = produce(session, &topic, perf)?;
+        let cost = session.bed.cpu_seconds()? - before;
+        Ok(Round { value: summary.p99_ms, cost, note: format!("p50 {} ms", summary.p50_ms) })
+    })?;
+    session.bed.delete_topic(&topic)?;
+    Ok(measured)
+}
+
 /// The producer's longest latency in milliseconds when a leader is killed.
 pub(super) fn leader_killed(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, String> {
     let target = session.bed.setup.target;

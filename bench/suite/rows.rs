@@ -4,10 +4,12 @@ use super::perf::{self, Perf};
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
-use super::{acls, groups, monitoring, native, security, shards, share, soak};
+use super::{acls, backlog, groups, monitoring, native, restart};
+use super::{security, shards, share, soak, sustained};
 use crate::cluster::Roles::{Broker, Combined};
 use crate::scenario::Bound::{self, AtLeast, AtMost};
 use crate::servers::Target;
+use crate::sustained::Figures;
 
 /// Something to measure on a running cluster.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +51,24 @@ pub(super) struct Row {
 }
 
 pub(super) const ROWS: &[Row] = &[
+    versus("Sustained: peak throughput", SUSTAINED_PEAK, CORELANE_RETENTION, KAFKA_RETENTION)
+        .goal(AtLeast(3.0)),
+    versus(
+        "Sustained at half of Kafka's peak: end-to-end p99",
+        SUSTAINED_LATENCY,
+        CORELANE_RETENTION,
+        KAFKA_RETENTION,
+    )
+    .needs((SUSTAINED_PEAK, KAFKA_RETENTION))
+    .goal(AtMost(0.1)),
+    beside_backlog("The same beside a cold consumer: produce p99", COLD_REPLAY),
+    beside_backlog("The same beside a new replica: produce p99", CATCH_UP),
+    alone("Sustained at half the peak: p99 against a typical second", TAIL, CORELANE_RETENTION)
+        .needs((SUSTAINED_PEAK, CORELANE_RETENTION))
+        .goal(AtMost(3.0)),
+    alone("The same with 600 partitions", WIDE_TAIL, CORELANE_RETENTION)
+        .needs((WIDE_PEAK, CORELANE_RETENTION))
+        .goal(AtMost(3.0)),
     versus("RF 3, 1 KB records, full speed: CPU", RF3_BULK, CORELANE_3, KAFKA_3).goal(AtMost(0.25)),
     versus("RF 3, 5,000 records/s, `linger.ms=0`: CPU", RF3_PACED, CORELANE_3, KAFKA_3)
         .goal(AtMost(0.2)),
@@ -60,6 +80,9 @@ pub(super) const ROWS: &[Row] = &[
     versus("RF 3 at half of Kafka's peak: end-to-end p99", RF3_LATENCY, CORELANE_3, KAFKA_3)
         .needs((RF3_PEAK, KAFKA_3))
         .goal(AtMost(0.2)),
+    alone("RF 3, 48 partitions, `flush.messages=1`: produce p99", SYNCED, CORELANE_3)
+        .against((UNSYNCED, CORELANE_3), "without syncs")
+        .goal(AtMost(2.5)),
     versus("RF 3, `kill -9` of a leader: producer's longest wait", KILL, CORELANE_3, KAFKA_3)
         .goal(AtMost(0.1)),
     versus("One node, 1 KB records: CPU", BULK, CORELANE_1, BARE).goal(AtMost(1.2)),
@@ -78,6 +101,8 @@ pub(super) const ROWS: &[Row] = &[
         .goal(AtLeast(5.0)),
     versus("One core: 10,000 new topics acknowledged", TOPICS, CORELANE_PINNED, KAFKA_PINNED)
         .goal(AtMost(1.0 / 3.0)),
+    alone("One node: restart after `kill -9` with 10,000 partitions", RESTART, CORELANE_1)
+        .goal(AtMost(2_000.0)),
     alone("Longest controller election beside a saturating load", ELECTION, CORELANE_4)
         .goal(AtMost(1_000.0)),
     versus("TLS produce, 1 KB records: CPU", TLS_PRODUCE, CORELANE_TLS, KAFKA_TLS)
@@ -108,8 +133,8 @@ pub(super) const ROWS: &[Row] = &[
 
 /// The README's table: a title, and the name of a row that compares with Kafka.
 pub(super) const HEADLINES: [(&str, &str); 5] = [
-    ("Peak throughput, three replicas, one consumer", RF3_PEAK.name),
-    ("End-to-end p99 at half of Kafka's peak", RF3_LATENCY.name),
+    ("Sustained throughput, three replicas, one consumer", SUSTAINED_PEAK.name),
+    ("End-to-end p99 at half of Kafka's sustained throughput", SUSTAINED_LATENCY.name),
     ("CPU of three nodes, 1 KB records at full speed", RF3_BULK.name),
     ("A producer's longest wait after `kill -9` of a leader", KILL.name),
     ("Memory of an idle node", MEMORY.name),
@@ -127,6 +152,13 @@ pub(super) const KAFKA_1: Setup = Setup { name: "kafka-1", target: Target::Kafka
 const BARE: Setup = Setup { name: "bare", target: Target::Bare, ..CORELANE_1 };
 const CORELANE_3: Setup = Setup { name: "corelane-3", nodes: &[Combined; 3], ..CORELANE_1 };
 const KAFKA_3: Setup = Setup { name: "kafka-3", target: Target::Kafka, ..CORELANE_3 };
+const CORELANE_RETENTION: Setup = Setup {
+    name: "corelane-retention",
+    settings: &[("log.retention.check.interval.ms", "5000")],
+    ..CORELANE_3
+};
+const KAFKA_RETENTION: Setup =
+    Setup { name: "kafka-retention", target: Target::Kafka, ..CORELANE_RETENTION };
 const CORELANE_4: Setup =
     Setup { name: "corelane-4", nodes: &[Combined, Combined, Combined, Broker], ..CORELANE_1 };
 const CORELANE_PINNED: Setup = Setup { name: "corelane-pinned", pinned: true, ..CORELANE_1 };
@@ -159,7 +191,35 @@ const PACED: Perf =
 const UNBATCHED: Perf =
     Perf { records: 40_000, record_bytes: 100, properties: &["batch.size=1"], ..LARGE };
 const TRICKLE: Perf = Perf { records: 3_000, throughput: 1_000, ..LARGE };
+/// Consecutive records go to different partitions, so a sync rarely covers more than one.
+const SPREAD: Perf = Perf {
+    partitions: 48,
+    records: 10_000,
+    throughput: 2_000,
+    properties: &["partitioner.class=org.apache.kafka.clients.producer.RoundRobinPartitioner"],
+    ..LARGE
+};
 
+const SUSTAINED_PEAK: Load = load("sustained-peak", "MB/s", |it| sustained::peak(it, 12));
+const SUSTAINED_LATENCY: Load =
+    load("sustained-latency", "ms", |it| sustained::p99(it, half_of_kafka(it)?));
+const UNDISTURBED: Load = load("undisturbed", "ms", |it| {
+    let run = it.store.get(SUSTAINED_LATENCY.name, it.bed.setup.name).unwrap_or_default();
+    let p99 = run.table.first().and_then(|line| line.get(Figures::PRODUCE_P99));
+    p99.copied().map(Measurement::of).ok_or_else(|| "sustained-latency has not run".to_owned())
+});
+const COLD_REPLAY: Load =
+    load("cold-replay", "ms", |it| backlog::p99_beside(it, half_of_kafka(it)?, backlog::replay));
+const CATCH_UP: Load =
+    load("catch-up", "ms", |it| backlog::p99_beside(it, half_of_kafka(it)?, backlog::catch_up));
+const TAIL: Load = load("sustained-tail", "times", |it| {
+    sustained::tail(it, 12, half(it, (SUSTAINED_PEAK, CORELANE_RETENTION))?)
+});
+const WIDE_PEAK: Load = load("wide-peak", "MB/s", |it| sustained::peak(it, 600));
+const WIDE_TAIL: Load = load("wide-tail", "times", |it| {
+    sustained::tail(it, 600, half(it, (WIDE_PEAK, CORELANE_RETENTION))?)
+});
+const RESTART: Load = last("restart", "ms", restart::run);
 const RF3_BULK: Load = load("rf3-bulk", "s/GB", |it| perf::cpu(it, LARGE));
 const RF3_PACED: Load = load("rf3-paced", "µs/record", |it| perf::cpu(it, PACED));
 const RF3_SMALL: Load = load("rf3-small", "µs/record", |it| perf::cpu(it, UNBATCHED));
@@ -167,6 +227,9 @@ const RF3_IDLE: Load = last("rf3-idle", "µs/record", |it| perf::cpu_beside_idle
 const RF3_PEAK: Load = load("rf3-peak", "MB/s", |it| native::replicated(it, None));
 const RF3_LATENCY: Load =
     load("rf3-latency", "ms", |it| native::replicated(it, Some(half(it, (RF3_PEAK, KAFKA_3))?)));
+const SYNCED: Load = load("synced", "ms", |it| perf::p99(it, SPREAD, &[("flush.messages", "1")]));
+const MINIMAL_SYNCED: Load = load("minimal-synced", "ms", |it| sustained::synced(it, SPREAD));
+const UNSYNCED: Load = load("unsynced", "ms", |it| perf::p99(it, SPREAD, &[]));
 const KILL: Load = last("leader-killed", "ms", |it| perf::leader_killed(it, TRICKLE));
 pub(super) const BULK: Load =
     load("bulk", "s/GB", |it| perf::cpu(it, Perf { partitions: 6, records: 600_000, ..LARGE }));
@@ -205,14 +268,28 @@ const GROUP_MEMORY: Load =
     Load { order: Order::First, ..load("group-memory", "MB", groups::memory) };
 const GROUP_HOLD: Load = last("group-hold", "ms", groups::longest_hold);
 
-pub(super) const SOAK: Job = (
-    last("soak", "MB", soak::run),
-    Setup {
-        name: "corelane-retention",
-        settings: &[("log.retention.check.interval.ms", "5000")],
-        ..CORELANE_3
-    },
-);
+pub(super) const SOAK: Job =
+    (last("soak", "MB", soak::run), Setup { name: "corelane-soak", ..CORELANE_RETENTION });
+
+/// The lines of the table of sustained runs, each with its title.
+pub(super) fn sustained_jobs() -> Vec<(&'static str, Job)> {
+    let (all, own) =
+        (&[CORELANE_RETENTION, KAFKA_RETENTION, BARE][..], &[CORELANE_RETENTION, BARE]);
+    let loads = [
+        ("Full speed", SUSTAINED_PEAK, all),
+        ("Half of Kafka's peak", SUSTAINED_LATENCY, all),
+        ("The same beside a cold consumer", COLD_REPLAY, &own[..1]),
+        ("The same beside a new replica", CATCH_UP, &own[..1]),
+        ("Half of Corelane's peak", TAIL, own),
+        ("600 partitions, full speed", WIDE_PEAK, own),
+        ("600 partitions, half of Corelane's peak", WIDE_TAIL, own),
+        ("A sync of every record", MINIMAL_SYNCED, &[BARE]),
+    ];
+    let lines = |(title, load, setups): (_, _, &[Setup])| {
+        Vec::from_iter(setups.iter().map(|setup| (title, (load, *setup))))
+    };
+    loads.into_iter().flat_map(lines).collect()
+}
 
 /// The lines of the shard table. The first setting of each setup is its shard count.
 pub(super) fn shard_jobs() -> Vec<Job> {
@@ -247,6 +324,12 @@ pub(super) const fn versus(title: &'static str, load: Load, setup: Setup, other:
     alone(title, load, setup).against((load, other), other.target.name())
 }
 
+const fn beside_backlog(title: &'static str, load: Load) -> Row {
+    let row = alone(title, load, CORELANE_RETENTION).goal(AtMost(2.0));
+    row.against((UNDISTURBED, CORELANE_RETENTION), "without it")
+        .needs((SUSTAINED_LATENCY, CORELANE_RETENTION))
+}
+
 const fn cores(name: &'static str, title: &'static str, load: Load) -> Row {
     let row = alone(title, load, TWO_CORES).against((load, ONE_CORE), "one core");
     Row { name, ..row.goal(AtMost(1.15)) }
@@ -275,7 +358,12 @@ pub(super) fn id((load, setup): &Job) -> (&'static str, &'static str) {
     (load.name, setup.name)
 }
 
+fn half_of_kafka(session: &Session<'_>) -> Result<f64, String> {
+    half(session, (SUSTAINED_PEAK, KAFKA_RETENTION))
+}
+
 fn half(session: &Session<'_>, (load, setup): Job) -> Result<f64, String> {
     let peak = session.store.get(load.name, setup.name).and_then(|peak| peak.value);
-    peak.map(|peak| peak / 2.0).ok_or_else(|| "Kafka's peak has not been measured".to_owned())
+    peak.map(|peak| peak / 2.0)
+        .ok_or_else(|| format!("{} on {} has not run", load.name, setup.name))
 }

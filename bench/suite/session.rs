@@ -26,6 +26,8 @@ pub(super) struct Session<'a> {
     pub(super) smoke: bool,
     pub(super) warmup_max: Duration,
     pub(super) soak_minutes: u32,
+    /// What a sustained run must exceed.
+    pub(super) memory_bytes: u64,
     pub(super) print: &'a (dyn Fn(&str) + Sync),
 }
 

@@ -46,6 +46,8 @@ pub(super) struct Testbed {
     pub(super) nodes: Vec<Node>,
     pub(super) cluster: Cluster,
     pub(super) client_properties: SortedMap<String, String>,
+    /// A warm-up for all its loads ran out of time.
+    pub(super) is_still_warming: bool,
     topic: Option<Topic>,
     topics_created: usize,
     _secrets: TempDir,
@@ -74,6 +76,7 @@ impl Testbed {
             nodes,
             cluster,
             client_properties,
+            is_still_warming: false,
             topic,
             topics_created,
             _secrets: secrets,
@@ -106,7 +109,20 @@ impl Testbed {
             return Ok(topic.clone());
         }
         self.topics_created += 1;
-        let topic = self.create_topic(&format!("load{}", self.topics_created), partitions, &[])?;
+        self.replace_loaded_topic(&format!("load{}", self.topics_created), partitions, &[])
+    }
+
+    pub(super) fn loaded_topic(&self) -> Option<&String> {
+        self.topic.as_ref().map(|topic| &topic.name)
+    }
+
+    pub(super) fn replace_loaded_topic(
+        &mut self,
+        name: &str,
+        partitions: i32,
+        configs: &[(&str, &str)],
+    ) -> Result<Topic, String> {
+        let topic = self.create_topic(name, partitions, configs)?;
         self.delete_loaded_topic()?;
         Ok(self.topic.insert(topic).clone())
     }
