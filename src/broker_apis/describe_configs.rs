@@ -9,7 +9,7 @@ use protocol::{DecodeError, DescribeConfigsRequest, RequestFrame};
 use crate::slices::Slices;
 
 /// A topic takes tens of microseconds.
-const RESOURCES_PER_SLICE: usize = 64;
+const RESOURCES_PER_SLICE: usize = 32;
 /// The memory of a topic's encoded result, in request elements.
 const ELEMENTS_PER_TOPIC: usize = 10;
 

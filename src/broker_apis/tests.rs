@@ -218,8 +218,8 @@ fn many_configs_are_described_over_several_turns() {
 
         resources = resources.into_iter().cycle().take(200).collect();
         harness.send(version, &request(resources));
-        for _ in 0..3 {
-            assert!(harness.fixture.effects.is_empty(), "a turn describes 64 resources");
+        for _ in 0..6 {
+            assert!(harness.fixture.effects.is_empty(), "a turn describes 32 resources");
             harness.fixture.advance(Duration::from_millis(1));
             harness.turn(Handlers::on_time);
         }

@@ -7,8 +7,8 @@ mod tests;
 use std::sync::Arc;
 
 use acl::{CLUSTER_NAME, Resource, code};
-use base::{CompactSort, Random, SortedMap, SortedSet, Uuid};
-use metadata::{Acl, Image};
+use base::{CompactSort, Random, Set, SortedMap, SortedSet, Uuid};
+use metadata::{Acl, Image, VersionedRecord};
 use protocol::create_acls_request::AclCreation;
 use protocol::create_acls_response::AclCreationResult;
 use protocol::delete_acls_request::DeleteAclsFilter;
@@ -104,45 +104,79 @@ fn pattern(acl: &Acl) -> (i8, &str, i8) {
     (acl.resource_type, &acl.resource_name, acl.pattern_type)
 }
 
-/// Creates the valid ACLs. One that exists already succeeds without a record.
-///
-/// # Errors
-/// If more ACLs are new than one batch can hold.
-pub fn create_acls(
-    image: &Image,
-    random: &mut Random,
-    request: &CreateAclsRequest,
-) -> Result<Proposal<CreateAclsResponse>, ApiError> {
-    let mut new = SortedSet::new();
-    let results = request.creations.iter().map(|creation| {
-        let result = validate(image, creation);
-        new.extend(result.is_ok().then(|| binding(creation)));
-        let (error_code, error_message) = code_and_message(result);
-        AclCreationResult { error_code, error_message, ..Default::default() }
-    });
-    let response = CreateAclsResponse { results: results.collect(), ..Default::default() };
+/// The decision on one CreateAcls. An ACL that exists already succeeds without a record.
+#[derive(Debug, Default)]
+pub struct AclCreations {
+    results: Vec<AclCreationResult>,
+    /// The indexes of the first mentions of new ACLs, in descending order.
+    new: Option<Vec<usize>>,
+    records: Vec<VersionedRecord>,
+}
+
+impl AclCreations {
+    /// Validates up to `count` more ACLs, and returns the proposal after the last. The first call
+    /// also finds the new ones. Every call needs the same image and request.
+    ///
+    /// # Errors
+    /// If more ACLs are new than one batch can hold.
+    pub fn advance(
+        &mut self,
+        image: &Image,
+        random: &mut Random,
+        request: &CreateAclsRequest,
+        count: usize,
+    ) -> Option<Result<Proposal<CreateAclsResponse>, ApiError>> {
+        let new = self.new.get_or_insert_with(|| find_new(image, request));
+        let rest = request.creations.iter().enumerate().skip(self.results.len());
+        for (index, creation) in rest.take(count) {
+            let result = validate(image, creation);
+            if new.pop_if(|it| *it == index).is_some() && result.is_ok() {
+                self.records.push(record(Uuid::random(random), creation));
+            }
+            let (error_code, error_message) = code_and_message(result);
+            self.results.push(AclCreationResult {
+                error_code,
+                error_message,
+                ..Default::default()
+            });
+        }
+        if self.records.len() > RECORDS_PER_REQUEST_MAX {
+            return Some(Err(too_many_records()));
+        }
+        (self.results.len() == request.creations.len()).then(|| {
+            let Self { results, records, .. } = std::mem::take(self);
+            Ok(Proposal::new(records, CreateAclsResponse { results, ..Default::default() }))
+        })
+    }
+}
+
+fn find_new(image: &Image, request: &CreateAclsRequest) -> Vec<usize> {
+    let mut new: Set<_> = request.creations.iter().map(binding).collect();
     for acl in image.acls().values() {
         let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
         new.remove(&(codes, [&*acl.resource_name, &*acl.principal, &*acl.host]));
     }
-    if new.len() > RECORDS_PER_REQUEST_MAX {
-        return Err(too_many_records());
-    }
-    let records = new.into_iter().map(|(codes, [name, principal, host])| {
-        let [resource_type, pattern_type, operation, permission_type] = codes;
-        v0(AccessControlEntryRecord {
-            id: Uuid::random(random),
-            resource_type,
-            resource_name: name.into(),
-            pattern_type,
-            principal: principal.into(),
-            host: host.into(),
-            operation,
-            permission_type,
-            ..Default::default()
-        })
-    });
-    Ok(Proposal::new(records.collect(), response))
+    let indexes = 0..request.creations.len();
+    let mut indexes: Vec<_> =
+        indexes.filter(|it| new.remove(&binding(&request.creations[*it]))).collect();
+    indexes.reverse();
+    indexes
+}
+
+fn record(id: Uuid, creation: &AclCreation) -> VersionedRecord {
+    let ([resource_type, pattern_type, operation, permission_type], [name, principal, host]) =
+        binding(creation);
+    v0(AccessControlEntryRecord {
+        id,
+        resource_type,
+        resource_name: name.into(),
+        pattern_type,
+        principal: principal.into(),
+        host: host.into(),
+        operation,
+        permission_type,
+        ..Default::default()
+    })
 }
 
 /// Deletes the ACLs that match a filter.

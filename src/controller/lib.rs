@@ -40,7 +40,7 @@ mod topics;
 #[cfg(test)]
 mod tests;
 
-pub use acls::{AclRequest, NO_AUTHORIZER, create_acls, delete_acls, describe_acls, find_acls};
+pub use acls::{AclCreations, AclRequest, NO_AUTHORIZER, delete_acls, describe_acls, find_acls};
 pub use activation::{Activation, activation_records};
 pub use alter_partition::alter_partition;
 pub use authorization::{Denied, PerResource, may_create_topic};
@@ -62,9 +62,9 @@ pub use outcome::{ApiError, Proposal};
 pub use params::{PARTITIONS_PER_REQUEST_MAX, Params, RECORDS_PER_REQUEST_MAX};
 pub use partitions::create_partitions;
 pub use producer_ids::allocate_producer_ids;
-pub use quotas::alter_client_quotas;
+pub use quotas::QuotaChanges;
 pub use reassignments::{alter_partition_reassignments, list_partition_reassignments};
 pub use scram::alter_scram_credentials;
 pub use sessions::Sessions;
 pub use tokens::{Tokens, may_manage_tokens, remove_expired_tokens};
-pub use topics::{create_topics, delete_topics, repeated};
+pub use topics::{create_topics, delete_topics, describe_created, repeated};

@@ -170,7 +170,7 @@ mod tests {
         });
         let request = AlterClientQuotasRequest { entries: entries.collect(), ..Default::default() };
         let image = image_with_brokers(&[(1, None, false)]);
-        let proposal = crate::alter_client_quotas(&image, &request);
+        let proposal = crate::QuotaChanges::default().advance(&image, &request, 1).unwrap();
         assert_eq!(proposal.records.len(), quotas.len());
         after(&image, &proposal.records)
     }

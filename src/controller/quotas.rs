@@ -42,64 +42,88 @@ const FRACTION_MAX: f64 = 1e-6;
 /// Two to the power of 63, the first that is too much.
 const LONG_END: f64 = 9_223_372_036_854_775_808.0;
 
-/// What AlterClientQuotas leads to. An entity that the request names twice is refused, though what
-/// its first mention asks for is done, as by Kafka.
+/// The decision on one AlterClientQuotas. An entity that the request names twice is refused, though
+/// what its first mention asks for is done, as by Kafka.
 ///
 /// The names of hosts are not looked up: an `ip` must be an address.
-pub fn alter_client_quotas(
-    image: &Image,
-    request: &AlterClientQuotasRequest,
-) -> Proposal<AlterClientQuotasResponse> {
-    let entities: Vec<Entity<'_>> = request.entries.iter().map(Entity::of).collect();
-    let mut records = Vec::with_capacity(entities.len().min(RECORDS_PER_REQUEST_MAX));
-    let mut entries: Vec<Answered> = Vec::with_capacity(entities.len());
-    let mut places = Map::with_capacity_and_hasher(entities.len(), Default::default());
-    for (asked, entity) in request.entries.iter().zip(&entities) {
-        let (place, records_before) =
-            (*places.entry(entity).or_insert(entries.len()), records.len());
-        let result = if place < entries.len() || names_key_twice(&asked.ops) {
+#[derive(Debug, Default)]
+pub struct QuotaChanges {
+    decided: usize,
+    records: Vec<VersionedRecord>,
+    results: Vec<Answered>,
+    /// The index of each entity's result.
+    places: Map<Entity, usize>,
+}
+
+impl QuotaChanges {
+    /// Decides up to `count` more entries, and returns the proposal after the last. Every call
+    /// needs the same image and request.
+    pub fn advance(
+        &mut self,
+        image: &Image,
+        request: &AlterClientQuotasRequest,
+        count: usize,
+    ) -> Option<Proposal<AlterClientQuotasResponse>> {
+        self.places.reserve(request.entries.len() - self.decided);
+        for asked in request.entries.iter().skip(self.decided).take(count) {
+            self.decide(image, asked);
+        }
+        if self.decided < request.entries.len() {
+            return None;
+        }
+        let Self { mut records, results: mut entries, .. } = std::mem::take(self);
+        if records.len() > RECORDS_PER_REQUEST_MAX {
+            records.clear();
+            let error = code_and_message(Err(ApiError::plain(ErrorCode::POLICY_VIOLATION)));
+            entries.iter_mut().for_each(|it| (it.error_code, it.error_message) = error.clone());
+        }
+        let response = AlterClientQuotasResponse { entries, ..Default::default() };
+        if request.validate_only {
+            return Some(Proposal::nothing(response));
+        }
+        tracing::debug!(changes = records.len(), "altering client quotas");
+        Some(Proposal::new(records, response))
+    }
+
+    fn decide(&mut self, image: &Image, asked: &Asked) {
+        let (entity, records_before) = (Entity::of(asked), self.records.len());
+        let place = self.places.get(&entity).copied();
+        let result = if place.is_some() || names_key_twice(&asked.ops) {
             refuse(format!("The request repeats {entity} or one of its quotas."))
         } else {
-            alter(image, entity, &asked.ops, &mut records)
+            alter(image, &entity, &asked.ops, &mut self.records)
         };
         if result.is_err() {
-            records.truncate(records_before);
+            self.records.truncate(records_before);
         }
-        match entries.get_mut(place) {
-            Some(first) => *first = entity.answered(result),
-            None => entries.push(entity.answered(result)),
+        match place {
+            Some(first) => self.results[first] = entity.answered(result),
+            None => {
+                self.results.push(entity.answered(result));
+                self.places.insert(entity, self.results.len() - 1);
+            }
         }
+        self.decided += 1;
     }
-    if records.len() > RECORDS_PER_REQUEST_MAX {
-        records.clear();
-        let error = code_and_message(Err(ApiError::plain(ErrorCode::POLICY_VIOLATION)));
-        entries.iter_mut().for_each(|it| (it.error_code, it.error_message) = error.clone());
-    }
-    let response = AlterClientQuotasResponse { entries, ..Default::default() };
-    if request.validate_only {
-        return Proposal::nothing(response);
-    }
-    tracing::debug!(changes = records.len(), "altering client quotas");
-    Proposal::new(records, response)
 }
 
 /// Whom an entry names: each type once, the last mention counting.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Entity<'a>(Vec<(&'a Str, &'a Option<Str>)>);
+struct Entity(Vec<(Str, Option<Str>)>);
 
-impl<'a> Entity<'a> {
-    fn of(asked: &'a Asked) -> Self {
+impl Entity {
+    fn of(asked: &Asked) -> Self {
         let parts = asked.entity.iter().rev().map(|part| (&part.entity_type, &part.entity_name));
         let mut parts: Vec<_> = parts.collect();
         parts.compact_sort_by_key(|&(entity_type, _)| {
             (ENTITY_TYPES.iter().position(|known| **known == **entity_type), entity_type)
         });
         parts.dedup_by_key(|(entity_type, _)| *entity_type);
-        Self(parts)
+        Self(parts.into_iter().map(|(kind, name)| (kind.clone(), name.clone())).collect())
     }
 
     fn name_of(&self, entity_type: &str) -> Option<Option<&str>> {
-        let found = self.0.iter().find(|(one, _)| ***one == *entity_type);
+        let found = self.0.iter().find(|(one, _)| **one == *entity_type);
         found.map(|(_, name)| name.as_deref())
     }
 
@@ -108,7 +132,7 @@ impl<'a> Entity<'a> {
         if self.0.is_empty() {
             return refuse("A quota needs an entity.".to_owned());
         }
-        for &(entity_type, name) in &self.0 {
+        for (entity_type, name) in &self.0 {
             if !ENTITY_TYPES.contains(&&**entity_type) {
                 return refuse(format!("'{entity_type}' is not a quota entity type."));
             }
@@ -131,7 +155,7 @@ impl<'a> Entity<'a> {
     fn in_image(&self) -> QuotaEntity {
         let parts = self.0.iter();
         let mut parts: Vec<_> = parts
-            .map(|&(entity_type, name)| ((&**entity_type).into(), name.as_deref().map(Into::into)))
+            .map(|(entity_type, name)| ((&**entity_type).into(), name.as_deref().map(Into::into)))
             .collect();
         parts.compact_sort();
         QuotaEntity(parts)
@@ -139,7 +163,7 @@ impl<'a> Entity<'a> {
 
     fn answered(&self, result: Result<(), ApiError>) -> Answered {
         let (error_code, error_message) = code_and_message(result);
-        let entity = self.0.iter().map(|&(entity_type, entity_name)| EntityData {
+        let entity = self.0.iter().map(|(entity_type, entity_name)| EntityData {
             entity_type: entity_type.clone(),
             entity_name: entity_name.clone(),
             ..EntityData::default()
@@ -148,7 +172,7 @@ impl<'a> Entity<'a> {
     }
 }
 
-impl fmt::Display for Entity<'_> {
+impl fmt::Display for Entity {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts = self.0.iter().map(|(entity_type, name)| {
             format!("{entity_type}={}", name.as_deref().unwrap_or("<default>"))
@@ -160,7 +184,7 @@ impl fmt::Display for Entity<'_> {
 
 fn alter(
     image: &Image,
-    entity: &Entity<'_>,
+    entity: &Entity,
     operations: &[OpData],
     records: &mut Vec<VersionedRecord>,
 ) -> Result<(), ApiError> {
@@ -188,7 +212,7 @@ fn alter(
     Ok(())
 }
 
-fn recorded(&(entity_type, entity_name): &(&Str, &Option<Str>)) -> RecordedEntity {
+fn recorded((entity_type, entity_name): &(Str, Option<Str>)) -> RecordedEntity {
     RecordedEntity {
         entity_type: entity_type.clone(),
         entity_name: entity_name.clone(),
@@ -284,7 +308,9 @@ mod tests {
 
     fn ask(image: &Image, entries: Vec<Asked>) -> Proposal<AlterClientQuotasResponse> {
         let request = AlterClientQuotasRequest { entries, ..Default::default() };
-        alter_client_quotas(image, &request)
+        let mut changes = QuotaChanges::default();
+        let slices = request.entries.iter().map(|_| changes.advance(image, &request, 1));
+        slices.last().flatten().expect("the last slice completes it")
     }
 
     /// What Kafka 4.4.0 said in each of these cases.

@@ -66,7 +66,10 @@ fn assigned(name: &str, assignments: &[(i32, &[i32])]) -> CreatableTopic {
 
 fn create(image: &Image, topics: Vec<CreatableTopic>) -> Proposal<protocol::CreateTopicsResponse> {
     let request = CreateTopicsRequest { topics, ..CreateTopicsRequest::default() };
-    create_topics(&params(), image, &mut Random::new(1), &mut MutationQuota::default(), &request)
+    let quota = &mut MutationQuota::default();
+    let mut proposal = create_topics(&params(), image, &mut Random::new(1), quota, &request);
+    crate::describe_created(&params().layers(image), &mut proposal.response.topics);
+    proposal
 }
 
 fn with_topics(image: &Image, topics: Vec<CreatableTopic>) -> Image {

@@ -18,7 +18,8 @@ use crate::outcome::{too_many_records, v0, versioned};
 use crate::params::{PARTITIONS_PER_REQUEST_MAX, Params, RECORDS_PER_REQUEST_MAX};
 use crate::{ApiError, MutationQuota, Proposal};
 
-/// What CreateTopics leads to.
+/// What CreateTopics leads to. The results list only the configs that the request sets, until
+/// [`describe_created`] completes them.
 pub fn create_topics(
     params: &Params,
     image: &Image,
@@ -64,6 +65,20 @@ pub fn create_topics(
     }
 }
 
+/// Adds the inherited configs to results of [`create_topics`] that the client may see.
+pub fn describe_created(layers: &Layers, results: &mut [CreatableTopicResult]) {
+    // The topics of one request tend to have the same configs.
+    let mut last: Option<(Vec<CreatableTopicConfigs>, Vec<CreatableTopicConfigs>)> = None;
+    for result in results {
+        if !result.error_code.is_error() && !result.topic_config_error_code.is_error() {
+            let own = result.configs.take().unwrap_or_default();
+            last.take_if(|(other, _)| *other != own);
+            let (_, all) = last.get_or_insert_with(|| (own.clone(), describe(layers, &own)));
+            result.configs = Some(all.clone());
+        }
+    }
+}
+
 fn check_partition_count(params: &Params, topics: &[&CreatableTopic]) -> Result<(), ApiError> {
     let count = |topic: &&&CreatableTopic| match (topic.assignments.len(), topic.num_partitions) {
         (0, -1) => usize::try_from(params.config.simple.num_partitions).unwrap_or(0),
@@ -86,9 +101,6 @@ fn create_each(
     topics: &[&CreatableTopic],
     records: &mut Vec<VersionedRecord>,
 ) -> Vec<CreatableTopicResult> {
-    let layers = params.layers(image);
-    // The topics of one request tend to have the same configs.
-    let mut last: Option<(Pairs, Vec<CreatableTopicConfigs>)> = None;
     let create = |topic: &&CreatableTopic| {
         let configs = check_new(params, image, topic);
         let created = configs.and_then(|configs| {
@@ -100,10 +112,7 @@ fn create_each(
             Ok((configs, partitions)) => {
                 let id = Uuid::random(random);
                 write_topic(image, id, &topic.name, &configs, &partitions, records);
-                last.take_if(|(overrides, _)| *overrides != configs);
-                let (_, described) =
-                    last.get_or_insert_with(|| (configs.clone(), describe(&layers, &configs)));
-                accepted(id, topic, described.clone(), &partitions)
+                accepted(id, topic, configs, &partitions)
             }
             Err(error) => refused(&topic.name, error),
         }
@@ -251,8 +260,10 @@ fn write_topic(
     }
 }
 
-fn describe(layers: &Layers, configs: &Pairs) -> Vec<CreatableTopicConfigs> {
-    let described = config::describe_new_topic(layers, configs);
+fn describe(layers: &Layers, own: &[CreatableTopicConfigs]) -> Vec<CreatableTopicConfigs> {
+    let own =
+        own.iter().filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())));
+    let described = config::describe_new_topic(layers, &own.collect());
     let configs = described.into_iter().map(|entry| CreatableTopicConfigs {
         name: entry.name.into(),
         value: entry.value.filter(|_| !entry.is_sensitive).map(Into::into),
@@ -267,9 +278,14 @@ fn describe(layers: &Layers, configs: &Pairs) -> Vec<CreatableTopicConfigs> {
 fn accepted(
     id: TopicId,
     topic: &CreatableTopic,
-    configs: Vec<CreatableTopicConfigs>,
+    configs: Pairs,
     partitions: &[Partition],
 ) -> CreatableTopicResult {
+    let configs = configs.into_iter().map(|(name, value)| CreatableTopicConfigs {
+        name: name.into(),
+        value: Some(value.into()),
+        ..CreatableTopicConfigs::default()
+    });
     let replicas = partitions.first().map_or(0, |partition| partition.replicas.len());
     CreatableTopicResult {
         name: topic.name.clone(),
@@ -277,7 +293,7 @@ fn accepted(
         num_partitions: i32::try_from(partitions.len()).expect("it is limited"),
         replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),
         error_message: None,
-        configs: Some(configs),
+        configs: Some(configs.collect()),
         ..CreatableTopicResult::default()
     }
 }

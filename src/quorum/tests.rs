@@ -338,6 +338,29 @@ fn a_new_log_matches_kafkas() {
 }
 
 #[test]
+fn every_topic_of_a_large_request_lists_its_own_and_its_inherited_configs() {
+    let topic = |index: usize| {
+        let (name, mut topic) = (format!("t{index}").into(), CreatableTopic::default());
+        (topic.name, topic.num_partitions, topic.replication_factor) = (name, 1, 1);
+        let config = topic.configs.push_mut(Default::default());
+        (config.name, config.value) = ("retention.ms".into(), Some((index / 2).to_string().into()));
+        topic
+    };
+    let request =
+        CreateTopicsRequest { topics: (0..300).map(topic).collect(), ..Default::default() };
+    let mut cluster = Cluster::new(1, FaultPlan::calm());
+    let received = cluster.start(vec![ready(), api(&request, 7)]);
+    cluster.run_until(&received, 2);
+    let results = response_of::<CreateTopicsRequest>(&received.borrow().replies[1], 7).topics;
+    assert_eq!(results.len(), 300);
+    for (index, configs) in results.into_iter().map(|it| it.configs.unwrap()).enumerate() {
+        let value = |name: &str| configs.iter().find(|it| &*it.name == name)?.value.as_deref();
+        assert_eq!(value("retention.ms"), Some(&*(index / 2).to_string()));
+        assert_eq!(value("cleanup.policy"), Some("delete"));
+    }
+}
+
+#[test]
 fn a_restart_continues_in_the_next_epoch() {
     let mut cluster = Cluster::new(2, FaultPlan::calm());
     let received = cluster.start(vec![ready(), create("orders", 2)]);

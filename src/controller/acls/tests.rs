@@ -17,7 +17,9 @@ fn creation(name: &str, resource_pattern_type: i8) -> AclCreation {
 
 fn create(image: &mut Image, creations: Vec<AclCreation>) -> Result<Vec<ErrorCode>, ApiError> {
     let request = CreateAclsRequest { creations, ..Default::default() };
-    let proposal = create_acls(image, &mut Random::new(image.acls().len() as u64), &request)?;
+    let (random, mut state) =
+        (&mut Random::new(image.acls().len() as u64), AclCreations::default());
+    let proposal = (0..).find_map(|_| state.advance(image, random, &request, 2)).unwrap()?;
     proposal.records.iter().for_each(|it| image.replay(&it.record).unwrap());
     Ok(proposal.response.results.iter().map(|it| it.error_code).collect())
 }

@@ -3,13 +3,14 @@
 use acl::Access;
 use base::{Random, Uuid};
 use controller::{
-    AclRequest, ApiError, MutationQuota, OwnConfig, Params, PerResource, Proposal, QuorumVersion,
-    Route, Tokens,
+    AclCreations, AclRequest, ApiError, MutationQuota, OwnConfig, Params, PerResource, Proposal,
+    QuorumVersion, QuotaChanges, Route, Tokens,
 };
 use metadata::{Answerer, Image, ResourceType};
 use network::{ApiDescriptor, apis};
 use protocol::{
-    ApiVersionsRequest, CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, ErrorCode,
+    ApiVersionsRequest, CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, ErrorCode,
     IncrementalAlterConfigsRequest, Request, RequestFrame, encode_response,
 };
 
@@ -20,6 +21,10 @@ use crate::active::decision::Decision;
 use crate::raft_driver::wire::{self, Codec};
 use crate::request::{ResponseFrame, codec_error, decode, encode};
 use Handler::{Envelope, Node, Raft, Read, Write, WriteAcls, WriteOrNode, WriteTokens};
+
+/// A created topic's result lists about this many configs.
+const ELEMENTS_PER_TOPIC: usize = 32;
+const TOPICS_PER_TURN: usize = 128;
 
 type Entry = (&'static ApiDescriptor, Handler);
 type LocalFn = fn(&mut LocalContext<'_>, &RequestFrame) -> ResponseFrame;
@@ -63,13 +68,14 @@ pub(super) static APIS: &[Entry] = &[
     (&apis::RAFT_FETCH, Raft(wire::FETCH)),
     (&apis::SASL_HANDSHAKE, Node(|_, frame| apis::unexpected_sasl_request(frame))),
     (&apis::API_VERSIONS, Node(api_versions)),
-    (&apis::CREATE_TOPICS, Write(|cx, frame| write_metered(cx, frame, controller::create_topics))),
+    (&apis::CREATE_TOPICS, Write(create_topics)),
     (
         &apis::DELETE_TOPICS,
         Write(|cx, frame| {
-            write_metered(cx, frame, |params, image, _, quota, request| {
+            let proposal = metered(cx, frame, |params, image, _, quota, request| {
                 controller::delete_topics(params, image, quota, request, frame.version)
-            })
+            });
+            propose::<DeleteTopicsRequest>(frame, Ok(proposal?))
         }),
     ),
     (&apis::DESCRIBE_ACLS, Read(describe_acls)),
@@ -94,9 +100,10 @@ pub(super) static APIS: &[Entry] = &[
     (
         &apis::CREATE_PARTITIONS,
         Write(|cx, frame| {
-            write_metered(cx, frame, |_, image, random, quota, request| {
+            let proposal = metered(cx, frame, |_, image, random, quota, request| {
                 controller::create_partitions(image, random, quota, request)
-            })
+            });
+            propose::<CreatePartitionsRequest>(frame, Ok(proposal?))
         }),
     ),
     (
@@ -133,7 +140,10 @@ pub(super) static APIS: &[Entry] = &[
     (
         &apis::ALTER_CLIENT_QUOTAS,
         Write(|cx, frame| {
-            write_later(cx, frame, |_, image, it| controller::alter_client_quotas(image, it))
+            let mut changes = QuotaChanges::default();
+            write_in_slices(cx, frame, move |_, image, request| {
+                changes.advance(image, request, RECORDS_PER_TURN)
+            })
         }),
     ),
     (
@@ -250,14 +260,23 @@ fn describe_acls(cx: &mut LocalContext<'_>, frame: &RequestFrame) -> ResponseFra
 }
 
 fn create_acls(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
-    let (request, size) = (decode_acls(frame)?, frame.decoded_elements());
-    let (image, frame) = (cx.image().clone(), frame.clone());
-    let mut random = Random::new(cx.random.next_u64());
-    let decide = move || {
-        let proposal = controller::create_acls(&image, &mut random, &request);
-        Some(propose::<CreateAclsRequest>(&frame, proposal))
-    };
-    Ok(Decision::repeat(size, Box::new(decide)))
+    let (request, image) = (decode_acls(frame)?, cx.image().clone());
+    let (mut random, mut creations) = (Random::new(cx.random.next_u64()), AclCreations::default());
+    propose_in_slices::<CreateAclsRequest>(frame, frame.decoded_elements(), move || {
+        creations.advance(&image, &mut random, &request, RECORDS_PER_TURN)
+    })
+}
+
+fn create_topics(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
+    let proposal = metered(cx, frame, controller::create_topics)?;
+    let (layers, count) = (cx.params.layers(cx.image()), proposal.response.topics.len());
+    let (mut proposal, mut end) = (Some(proposal), 0);
+    propose_in_slices::<CreateTopicsRequest>(frame, count * ELEMENTS_PER_TOPIC, move || {
+        let start = end;
+        end = count.min(start + TOPICS_PER_TURN);
+        controller::describe_created(&layers, &mut proposal.as_mut()?.response.topics[start..end]);
+        proposal.take_if(|_| end == count).map(Ok)
+    })
 }
 
 fn delete_acls(cx: &mut WriteContext<'_>, frame: &RequestFrame) -> WriteResult {
@@ -368,10 +387,19 @@ fn write_in_slices<R: Request + 'static>(
     frame: &RequestFrame,
     mut handle: impl FnMut(&Params, &Image, &R) -> Option<Proposal<R::Response>> + 'static,
 ) -> WriteResult {
-    let (request, size) = (decode(frame)?, frame.decoded_elements());
-    let (params, image, frame) = (cx.params.clone(), cx.image().clone(), frame.clone());
-    let slice = move || Some(propose::<R>(&frame, Ok(handle(&params, &image, &request)?)));
-    Ok(Decision::repeat(size, Box::new(slice)))
+    let (request, params, image) = (decode(frame)?, cx.params.clone(), cx.image().clone());
+    let slice = move || handle(&params, &image, &request).map(Ok);
+    propose_in_slices::<R>(frame, frame.decoded_elements(), slice)
+}
+
+/// Calls `slice` until it has a result: once per turn if `size` is large.
+fn propose_in_slices<R: Request + 'static>(
+    frame: &RequestFrame,
+    size: usize,
+    mut slice: impl FnMut() -> Option<Result<Proposal<R::Response>, ApiError>> + 'static,
+) -> WriteResult {
+    let frame = frame.clone();
+    Ok(Decision::repeat(size, Box::new(move || Some(propose::<R>(&frame, slice()?)))))
 }
 
 /// A write that can fail as a whole, with the API's error response.
@@ -414,21 +442,29 @@ fn read_authorized<R: PerResource>(
     encode::<R>(frame, &response)
 }
 
-/// The same for a write.
 fn write_authorized<R: PerResource + 'static>(
     cx: &mut WriteContext<'_>,
     frame: &RequestFrame,
     handle: impl FnOnce(&mut WriteContext<'_>, &R) -> Proposal<R::Response>,
 ) -> WriteResult {
+    propose::<R>(frame, Ok(authorized(cx, frame, handle)?))
+}
+
+/// Decides a write whose handler gets only the resources that the client is authorized for.
+fn authorized<R: PerResource>(
+    cx: &mut WriteContext<'_>,
+    frame: &RequestFrame,
+    handle: impl FnOnce(&mut WriteContext<'_>, &R) -> Proposal<R::Response>,
+) -> Result<Proposal<R::Response>, String> {
     let mut request: R = decode(frame)?;
     let denied = request.take_denied(cx.access(), cx.image());
     let mut proposal = handle(cx, &request);
     R::complete(&mut proposal.response, denied, cx.access());
-    propose::<R>(frame, Ok(proposal))
+    Ok(proposal)
 }
 
-/// An authorized write that is charged to the client's mutation quota (KIP-599).
-fn write_metered<R: PerResource + 'static>(
+/// The same for one that is charged to the client's mutation quota (KIP-599).
+fn metered<R: PerResource>(
     cx: &mut WriteContext<'_>,
     frame: &RequestFrame,
     handle: impl FnOnce(
@@ -438,8 +474,8 @@ fn write_metered<R: PerResource + 'static>(
         &mut MutationQuota<'_>,
         &R,
     ) -> Proposal<R::Response>,
-) -> WriteResult {
-    write_authorized(cx, frame, |cx, request| {
+) -> Result<Proposal<R::Response>, String> {
+    authorized(cx, frame, |cx, request| {
         let (image, user) = (cx.driver.timeline().applied(), &cx.principal.name);
         let mut quota = cx.active.mutation_quotas().quota_for(cx.now.mono, image, user, frame);
         handle(cx.params, image, cx.random, &mut quota, request)

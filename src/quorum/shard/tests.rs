@@ -77,8 +77,8 @@ fn a_large_write_is_appended_in_a_later_turn_and_before_any_other_decision() {
     quorum.step(NOW, set_quotas(2_000), &mut effects);
     let before = quorum.driver.raft().end_offset();
     quorum.step(NOW, set_quotas(3), &mut effects);
-    // The decision, the encoding of the response and two slices, with three pauses.
-    for _ in 0..7 {
+    // Two slices of the decision, the response and two slices of records, with four pauses.
+    for _ in 0..9 {
         assert_eq!(quorum.driver.raft().end_offset(), before);
         assert_eq!(quorum.driver.timeline().applied().quotas().len(), 0);
         assert_eq!(
@@ -105,7 +105,7 @@ fn a_large_request_without_records_is_decided_and_encoded_in_later_turns() {
             *count += 1;
         }
     }
-    assert_eq!(turns, [7, 6, 0]);
+    assert_eq!(turns, [9, 8, 0]);
 }
 
 #[test]

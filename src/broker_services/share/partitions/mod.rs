@@ -38,10 +38,10 @@ use super::settings::GroupSettings;
 /// Share partitions per shard. Beyond the limit, a fetch gets a retriable error.
 const PARTITIONS_MAX: usize = 1 << 18;
 /// How many changed partitions one turn handles.
-const CHANGES_PER_TURN: usize = 1024;
+const CHANGES_PER_TURN: usize = 512;
 /// How many partitions one visit of a fetch starts to load. Its watch ends at once while some are
 /// missing, so it comes back for the others.
-const ADDITIONS_PER_VISIT: usize = 1024;
+const ADDITIONS_PER_VISIT: usize = 512;
 /// How many partitions a report lists, and how many one turn adds to it.
 const LISTED_MAX: usize = 20_000;
 const LISTED_PER_TURN: usize = 512;
@@ -52,7 +52,8 @@ const IDLE_RETENTION: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
 pub struct SharePartitions {
-    entries: Slab<Entry>,
+    /// Boxed, or growing the slab would copy megabytes in one turn.
+    entries: Slab<Box<Entry>>,
     groups: SortedMap<Arc<str>, Group>,
     by_log: Map<Token, Vec<Token>>,
     changed: VecDeque<Token>,
@@ -557,7 +558,7 @@ impl SharePartitions {
             in_flight_records: 0,
             expired_locks: 0,
         };
-        let id = self.entries.must_insert(entry, "the table is not full");
+        let id = self.entries.must_insert(Box::new(entry), "the table is not full");
         self.group(cx, group).partitions.insert(key, id);
         self.by_log.entry(log).or_default().push(id);
         logs.follow(log);
@@ -568,7 +569,7 @@ impl SharePartitions {
     fn evict(&mut self, cx: &mut Context<'_>, logs: &mut ShareLogs<'_>, id: Token) {
         let entry = self.entries.remove(id).expect("it was checked");
         self.counters.in_flight_records -= entry.in_flight_records;
-        let Entry { leader, group, timer, .. } = entry;
+        let Entry { leader, group, timer, .. } = *entry;
         timer.and_then(|(_, timer)| self.timers.cancel(timer));
         self.groups
             .get_mut(&group)
