@@ -111,6 +111,9 @@ impl Ledger {
         for leadership in self.leaderships.values_mut() {
             leadership.incomplete.insert(node_id(node));
         }
+        // The leader may compact a lost batch before the replica fetches it again.
+        let models = self.topics.iter_mut().flat_map(|topic| topic.models.values_mut());
+        models.for_each(|model| model.replicas[node].copied.clear());
     }
 
     /// Call it before the settings can take effect.

@@ -136,8 +136,8 @@ pub(super) struct Replica {
     pub(super) path: Vec<usize>,
     /// Counts the writes that replaced a part of the path.
     pub(super) rewinds: u64,
-    /// The entries that it has written since it was assigned. Compaction or retention may have
-    /// removed the others of its path before it could copy them.
+    /// The entries that it has written since it was assigned or last lost writes. Compaction or
+    /// retention may have removed the others of its path before it could copy them.
     pub(super) copied: BTreeSet<usize>,
 }
 
