@@ -51,7 +51,8 @@ enum Timer {
 /// All logs of a shard. A partition's token stays the same when its log moves.
 #[derive(Debug)]
 pub struct LogSet {
-    logs: Slab<ManagedLog>,
+    /// Boxed, or growing the slab would copy megabytes in one turn.
+    logs: Slab<Box<ManagedLog>>,
     /// Excludes future replicas and deleted logs.
     current: Map<PartitionKey, Token>,
     /// Current logs that are opening, truncating or paused.
@@ -144,7 +145,7 @@ impl LogSet {
     }
 
     pub(crate) fn get(&self, token: Token) -> Option<&ManagedLog> {
-        self.logs.get(token)
+        self.logs.get(token).map(Box::as_ref)
     }
 
     pub(crate) fn is_current(&self, token: Token) -> bool {
@@ -156,7 +157,7 @@ impl LogSet {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Token, &ManagedLog)> {
-        self.logs.iter()
+        self.logs.iter().map(|(token, log)| (token, &**log))
     }
 
     pub(super) fn current(&self) -> impl Iterator<Item = Token> {
@@ -205,7 +206,7 @@ impl LogSet {
     ) -> Token {
         let mut log = open(&mut self.new_effects);
         log.set_space(self.space(log.directory()));
-        let token = self.logs.must_insert(log, "logs are bounded");
+        let token = self.logs.must_insert(Box::new(log), "logs are bounded");
         submit(cx, token, &mut self.new_effects);
         token
     }
