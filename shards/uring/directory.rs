@@ -21,7 +21,9 @@ pub fn list(directory: &Path) -> io::Result<Vec<DirectoryEntry>> {
     let mut entries = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        let metadata = match fs::metadata(entry.path()) {
+        // Only a link needs its whole path resolved.
+        let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
+        let metadata = match if is_link { fs::metadata(entry.path()) } else { entry.metadata() } {
             Ok(metadata) => metadata,
             // It was removed since, or is a link that leads nowhere.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,

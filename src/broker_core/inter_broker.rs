@@ -21,6 +21,8 @@ use crate::context::Context;
 pub enum Channel {
     /// Replica fetches and their offset lookups.
     Fetcher,
+    /// Replica fetches for partitions that are behind the high watermark.
+    CatchUp,
     /// WriteTxnMarkers.
     Markers,
     /// AddPartitionsToTxn, which may wait for markers.
@@ -38,8 +40,9 @@ pub enum Channel {
 }
 
 impl Channel {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Fetcher,
+        Self::CatchUp,
         Self::Markers,
         Self::Verification,
         Self::ShareState,
@@ -53,7 +56,9 @@ impl Channel {
     /// connections, the next one need not wait for it.
     fn connections_max(self) -> u8 {
         match self {
-            Self::Fetcher | Self::EndOffsets | Self::Handover | Self::LogStarts => 1,
+            Self::Fetcher | Self::CatchUp | Self::EndOffsets | Self::Handover | Self::LogStarts => {
+                1
+            }
             Self::Markers | Self::Verification | Self::DeadLetters => 4,
             // A request has only one group.
             Self::ShareState => 8,
@@ -63,7 +68,9 @@ impl Channel {
     /// The receiver recognises cluster traffic by this id.
     fn client_id(self, node: NodeId) -> Str {
         match self {
-            Self::Fetcher | Self::LogStarts => format!("broker-{node}-fetcher").into(),
+            Self::Fetcher | Self::CatchUp | Self::LogStarts => {
+                format!("broker-{node}-fetcher").into()
+            }
             Self::Markers | Self::Verification | Self::Handover => {
                 format!("broker-{node}-txn").into()
             }
@@ -194,7 +201,8 @@ impl InterBrokerClient {
     pub fn on_metadata(&mut self, cx: &mut Context<'_>) {
         let Some(image) = cx.image else { return };
         let is_alive = |id| image.broker(id).is_some_and(|broker| !broker.fenced);
-        self.peers.retain(|it| it.channel == Channel::Fetcher || is_alive(it.broker), cx.effects);
+        let is_fetcher = |channel| matches!(channel, Channel::Fetcher | Channel::CatchUp);
+        self.peers.retain(|it| is_fetcher(it.channel) || is_alive(it.broker), cx.effects);
     }
 
     /// Closes every connection and fails every request, including later ones.

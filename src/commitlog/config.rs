@@ -76,6 +76,8 @@ pub struct Checkpoints {
     /// Unless the log is readable up to here, it fails to open and its files stay unchanged. With
     /// 0, it is truncated at the first corruption.
     pub required_end: Offset,
+    /// The topic that its `partition.metadata` names, if that was read already.
+    pub topic_id: Option<TopicId>,
 }
 
 /// The identity, location and settings of a log.

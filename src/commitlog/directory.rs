@@ -12,6 +12,8 @@ use crate::names::{self, DirectoryName, parse_directory_name};
 
 /// The largest checkpoint that is read, in bytes.
 const TEXT_BYTES_MAX: u32 = 64 << 20;
+/// Reads of `partition.metadata` in flight at startup.
+const TOPIC_ID_READS_MAX: usize = 64;
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
 /// One of the checkpoints of a directory.
@@ -52,6 +54,8 @@ pub struct DirectoryStep(Step);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Open,
+    /// The read of the topic id of the log with this index. Future replicas follow the logs.
+    TopicId(usize),
     Checkpoint(CheckpointKind),
     CleanShutdown,
     SyncDeleted,
@@ -165,8 +169,7 @@ struct FutureSearch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reading {
     Listing,
-    /// The topic id of the log with this index. Future replicas follow the logs.
-    TopicId(usize),
+    TopicIds { started: usize, in_flight: usize },
     CleanShutdown,
     Checkpoint(CheckpointKind),
 }
@@ -218,6 +221,7 @@ impl Directory {
         }
         let result = match step.0 {
             Step::Open => self.on_read(outcome, out, events),
+            Step::TopicId(index) => self.on_topic_id(index, outcome, out),
             Step::Checkpoint(kind) => self.on_checkpoint(kind, outcome, out, events),
             Step::CleanShutdown => self.on_marker(outcome, out, events),
             Step::SyncDeleted => outcome.done().map(|()| self.remove_pending(out)),
@@ -263,9 +267,8 @@ impl Directory {
     pub fn find_futures(&mut self, logs: Vec<TopicPartition>, out: &mut Out) {
         let left = logs.len();
         for (index, log) in logs.iter().enumerate() {
-            let file = FileRef::new(self.path.join(log.to_string()).join(names::FUTURE_MARKER));
-            let token = DirectoryStep(Step::FutureMarker(index));
-            out.push(FileEffect::Read { token, file, position: 0, length: TEXT_BYTES_MAX });
+            let name = format!("{log}/{}", names::FUTURE_MARKER);
+            self.read_file(Step::FutureMarker(index), &name, out);
         }
         self.future_search = FutureSearch { logs, found: Vec::new(), left };
     }
@@ -317,24 +320,16 @@ impl Directory {
         let next = match reading {
             Reading::Listing => {
                 self.take_listing(outcome)?;
-                self.topic_id_from(0)
+                self.read_topic_ids(0, 0, out);
+                return Ok(());
             }
-            Reading::TopicId(index) => {
-                let text = found_text(outcome)?;
-                let topic_id =
-                    text.and_then(|text| checkpoint_format::parse_partition_metadata(&text).ok());
-                match index.checked_sub(self.found.logs.len()) {
-                    None => self.found.logs[index].1 = topic_id,
-                    Some(index) => self.found.futures[index].topic_id = topic_id,
-                }
-                self.topic_id_from(index + 1)
-            }
+            Reading::TopicIds { .. } => unreachable!("those reads have their own step"),
             Reading::CleanShutdown => {
                 let text = found_text(outcome)?;
                 self.found.clean_shutdown = text.is_some();
                 self.found.broker_epoch =
                     text.as_deref().and_then(checkpoint_format::parse_clean_shutdown);
-                Reading::Checkpoint(CheckpointKind::RecoveryPoint)
+                CheckpointKind::RecoveryPoint
             }
             Reading::Checkpoint(kind) => {
                 self.take_checkpoint(kind, &found_text(outcome)?.unwrap_or_default());
@@ -344,34 +339,57 @@ impl Directory {
                     events.push(DirectoryEvent::Opened(std::mem::take(&mut self.found)));
                     return Ok(());
                 };
-                Reading::Checkpoint(next)
+                next
             }
         };
-        self.reading = Some(next);
-        self.read_next(next, out);
+        self.reading = Some(Reading::Checkpoint(next));
+        self.read_file(Step::Open, next.file_name(), out);
         Ok(())
     }
 
-    fn read_next(&self, reading: Reading, out: &mut Out) {
-        let token = DirectoryStep(Step::Open);
-        let read = |name: &str| FileEffect::Read {
-            token,
-            file: FileRef::new(self.path.join(name)),
-            position: 0,
-            length: TEXT_BYTES_MAX,
+    fn on_topic_id(
+        &mut self,
+        index: usize,
+        outcome: FileOutcome,
+        out: &mut Out,
+    ) -> Result<(), IoError> {
+        let Some(Reading::TopicIds { started, in_flight }) = self.reading else {
+            unreachable!("the topic ids are being read");
         };
-        out.push(match reading {
-            Reading::Listing => FileEffect::List { token, directory: self.path.clone() },
-            Reading::TopicId(index) => {
-                let name = match index.checked_sub(self.found.logs.len()) {
-                    None => self.found.logs[index].0.to_string(),
-                    Some(index) => self.found.futures[index].name.clone(),
-                };
-                read(&format!("{name}/{}", names::PARTITION_METADATA))
+        let text = found_text(outcome)?;
+        let topic_id = text.and_then(|it| checkpoint_format::parse_partition_metadata(&it).ok());
+        match index.checked_sub(self.found.logs.len()) {
+            None => self.found.logs[index].1 = topic_id,
+            Some(index) => self.found.futures[index].topic_id = topic_id,
+        }
+        self.read_topic_ids(started, in_flight - 1, out);
+        Ok(())
+    }
+
+    /// Starts further reads of topic ids, or the read that follows the last one.
+    fn read_topic_ids(&mut self, started: usize, in_flight: usize, out: &mut Out) {
+        let FoundDirectory { logs, futures, .. } = &self.found;
+        let end = (logs.len() + futures.len()).min(started + TOPIC_ID_READS_MAX - in_flight);
+        for index in started..end {
+            let name = match index.checked_sub(logs.len()) {
+                None => logs[index].0.to_string(),
+                Some(index) => futures[index].name.clone(),
+            };
+            let name = format!("{name}/{}", names::PARTITION_METADATA);
+            self.read_file(Step::TopicId(index), &name, out);
+        }
+        self.reading = Some(match in_flight + end - started {
+            0 => {
+                self.read_file(Step::Open, CLEAN_SHUTDOWN, out);
+                Reading::CleanShutdown
             }
-            Reading::CleanShutdown => read(CLEAN_SHUTDOWN),
-            Reading::Checkpoint(kind) => read(kind.file_name()),
+            in_flight => Reading::TopicIds { started: end, in_flight },
         });
+    }
+
+    fn read_file(&self, step: Step, name: &str, out: &mut Out) {
+        let (token, file) = (DirectoryStep(step), FileRef::new(self.path.join(name)));
+        out.push(FileEffect::Read { token, file, position: 0, length: TEXT_BYTES_MAX });
     }
 
     fn take_listing(&mut self, outcome: FileOutcome) -> Result<(), IoError> {
@@ -391,12 +409,6 @@ impl Directory {
             }
         }
         Ok(())
-    }
-
-    /// The read of the topic id at `index`, or the read that follows the last one.
-    fn topic_id_from(&self, index: usize) -> Reading {
-        let count = self.found.logs.len() + self.found.futures.len();
-        if index < count { Reading::TopicId(index) } else { Reading::CleanShutdown }
     }
 
     /// There is no delay: they have no readers, and a node that restarts often would never remove
@@ -573,6 +585,18 @@ mod tests {
 
     fn partition(topic: &str) -> TopicPartition {
         TopicPartition { topic: Arc::from(topic), partition: PartitionIndex(0) }
+    }
+
+    #[test]
+    fn each_of_many_logs_gets_its_own_topic_id() {
+        let (mut disk, mut logs) = (Disk::default(), Vec::new());
+        for index in 100..100 + 3 * TOPIC_ID_READS_MAX {
+            let id = format!("{index}F9wv3TpWUT8nwaSgqyg");
+            let path = format!("data/t{index}-0/partition.metadata");
+            disk.files.insert(path.into(), format!("version: 0\ntopic_id: {id}").into_bytes());
+            logs.push((partition(&format!("t{index}")), Some(id.parse().expect("an id"))));
+        }
+        assert_eq!(Bench::open(disk).1.logs, logs);
     }
 
     #[test]

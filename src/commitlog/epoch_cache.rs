@@ -1,4 +1,7 @@
 //! Keeps `leader-epoch-checkpoint` in step with the leader epochs in memory.
+//!
+//! Changes that recovery would repeat or undo cause no write: a higher log start offset, and an
+//! epoch without records.
 
 use std::ops::Deref;
 use std::path::Path;
@@ -19,6 +22,8 @@ pub(crate) struct EpochCache {
     is_dirty: bool,
     /// The start of the first epoch added since then.
     dirty_from: Option<Offset>,
+    /// Whether the last epoch was started without a record, and none has followed.
+    awaits_record: bool,
     in_flight: Option<AtomicFile>,
     /// The start of the first epoch that the write in flight adds.
     in_flight_from: Option<Offset>,
@@ -38,13 +43,31 @@ impl EpochCache {
 
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) {
         if self.epochs.assign(epoch, start) {
-            self.is_dirty = true;
-            self.dirty_from = Some(self.dirty_from.map_or(start, |from| from.min(start)));
+            self.mark_dirty(start);
         }
     }
 
+    /// Like [`Self::assign`], but the file changes only with the next append.
+    pub(crate) fn assign_lazily(&mut self, epoch: LeaderEpoch, start: Offset) {
+        self.awaits_record |= self.epochs.assign(epoch, start);
+    }
+
+    pub(crate) fn on_append(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
+        if epoch > self.epochs.latest().unwrap_or(LeaderEpoch::NONE) {
+            self.assign(epoch, base_offset);
+        }
+        if std::mem::take(&mut self.awaits_record) {
+            self.mark_dirty(base_offset);
+        }
+    }
+
+    fn mark_dirty(&mut self, start: Offset) {
+        self.is_dirty = true;
+        self.dirty_from = Some(self.dirty_from.map_or(start, |from| from.min(start)));
+    }
+
     pub(crate) fn truncate_from_start(&mut self, start: Offset) {
-        self.is_dirty |= self.epochs.truncate_from_start(start);
+        self.epochs.truncate_from_start(start);
     }
 
     pub(crate) fn truncate_from_end(&mut self, end: Offset) {

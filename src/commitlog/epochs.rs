@@ -39,8 +39,8 @@ impl Epochs {
         true
     }
 
-    /// Adds the epoch of a batch that [`Self::truncate_from_start`] has dropped. The epochs are
-    /// written at once but the log start offset is not, so a crash can bring such batches back.
+    /// Adds the epoch of a batch that [`Self::truncate_from_start`] has dropped. The epochs can be
+    /// written before the log start offset is, so a crash can bring such batches back.
     /// Without their epochs a follower could not detect that they diverge from the leader's.
     /// Returns whether anything changed.
     pub(crate) fn restore(&mut self, epoch: LeaderEpoch, offset: Offset) -> bool {

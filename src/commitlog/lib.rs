@@ -20,6 +20,7 @@ mod deleter;
 mod directory;
 mod epoch_cache;
 mod epochs;
+mod eviction;
 mod index;
 mod lifecycle;
 mod log;

@@ -20,6 +20,7 @@ use crate::cleaner::Cleaner;
 use crate::config::{Checkpoints, LogConfig, LogParams};
 use crate::deleter::SegmentDeleter;
 use crate::epoch_cache::EpochCache;
+use crate::eviction::Eviction;
 use crate::lifecycle::{Deletion, Input, Lifecycle, LogState, Operation};
 use crate::producers::Producers;
 use crate::recovery::Recovery;
@@ -34,6 +35,7 @@ use crate::write_back::WriteBack;
 pub use append::{AppendError, AppendInfo};
 pub use future_replica::{CopyPosition, CopyRead};
 pub use maintenance::OffsetOutOfRange;
+use maintenance::Pacing;
 
 /// A level of durability for the records below an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +68,8 @@ pub struct Log {
     searcher: Searcher,
     cleaner: Cleaner,
     deleter: SegmentDeleter,
+    pacing: Pacing,
+    eviction: Eviction,
     /// Whether deleted files are unlinked without waiting for `file.delete.delay.ms`.
     needs_space: bool,
     /// When the operations that failed on a full disk are retried.
@@ -113,6 +117,8 @@ impl Log {
             searcher: Searcher::default(),
             cleaner: Cleaner::default(),
             deleter: SegmentDeleter::default(),
+            pacing: Pacing::Off,
+            eviction: Eviction::default(),
             needs_space: false,
             retry_at: None,
         }

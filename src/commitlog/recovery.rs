@@ -276,11 +276,11 @@ impl Recovery {
                 outcome.done()?;
                 return Ok(Progress::Stray);
             }
-            Stage::Listing => return self.on_listing(&outcome.listed()?, out),
+            Stage::Listing => return self.on_listing(now, &outcome.listed()?, out),
             Stage::Swapping(swap) => return self.on_swap(swap, outcome, out),
             Stage::ReadingEpochs => {
                 self.take_epochs(&found_text(outcome)?);
-                self.read_metadata(out);
+                return self.read_metadata(now, out);
             }
             Stage::ReadingMetadata => {
                 match checkpoint_format::parse_partition_metadata(&found_text(outcome)?) {
@@ -342,7 +342,12 @@ impl Recovery {
         self.cases.insert(case);
     }
 
-    fn on_listing(&mut self, entries: &[DirectoryEntry], out: &mut Out) -> IoResult<Progress> {
+    fn on_listing(
+        &mut self,
+        now: Now,
+        entries: &[DirectoryEntry],
+        out: &mut Out,
+    ) -> IoResult<Progress> {
         if let Some(mut swap) = Swap::found(&self.params.directory, entries) {
             self.note(Case::CompactionInterrupted, format_args!("{swap}"));
             swap.begin(out);
@@ -350,7 +355,7 @@ impl Recovery {
         } else if let Some(message) = self.take_listing(entries) {
             return Ok(Progress::Unreadable(message));
         } else {
-            self.read_epochs(out);
+            return self.read_epochs(now, out);
         }
         Ok(Progress::Pending)
     }

@@ -65,6 +65,11 @@ impl Sealer {
         matches!(stage, Some(Stage::Syncing { .. } | Stage::WritingSnapshot(_)))
     }
 
+    /// Whether one segment is queued, and its seal has not begun.
+    pub(crate) fn is_unstarted(&self) -> bool {
+        self.queue.len() == 1 && matches!(self.queue[0].stage, Stage::Waiting)
+    }
+
     /// [`Self::oldest`], unless its files are being synced.
     pub(crate) fn next(&self) -> Option<Offset> {
         let oldest = self.queue.front().filter(|it| !matches!(it.stage, Stage::Syncing { .. }));

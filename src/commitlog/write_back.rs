@@ -42,6 +42,11 @@ impl WriteBack {
         self.in_flight.is_some()
     }
 
+    /// Whether every rolled segment is on the disk.
+    pub(crate) fn has_reached_active(&self) -> bool {
+        self.clean_to >= self.active_start
+    }
+
     /// Requests the write-back of a segment up to a file position.
     pub(crate) fn request(&mut self, (segment, end): (Offset, u32)) {
         if self.segment != segment {
@@ -63,6 +68,9 @@ impl WriteBack {
             self.requested_to = 0;
             return true;
         };
+        if self.has_reached_active() {
+            return true;
+        }
         if self.is_in_flight() {
             return false;
         }
@@ -85,9 +93,11 @@ impl WriteBack {
         self.in_flight = Some(self.log_position(segments, (self.segment, self.started_to)));
     }
 
-    pub(crate) fn on_chunk_written(&mut self) {
+    /// Returns the segment and file position that write-back has reached.
+    pub(crate) fn on_chunk_written(&mut self) -> (Offset, u32) {
         let end = self.in_flight.take();
         self.mark_clean(end.unwrap_or(0));
+        (self.segment, self.started_to)
     }
 
     pub(crate) fn mark_clean(&mut self, log_position: u64) {

@@ -155,7 +155,11 @@ fn assert_same(by_hand: &Path, own: &Path, end: i64) {
         let same = fs::read(path).expect("it is there") == fs::read(&other).expect("it is there");
         assert!(same, "{} is not as it is made by hand", other.display());
     }
-    let epochs = |folder: &Path| fs::read_to_string(folder.join(EPOCHS)).expect("it is there");
+    let epochs = |folder: &Path| match folder.join(EPOCHS) {
+        // Corelane writes the file with the first record.
+        path if end == 0 && !path.exists() => String::new(),
+        path => fs::read_to_string(path).expect("it is there"),
+    };
     let (by_hand, own) = (epochs(by_hand), epochs(own));
     // The leader that started has written nothing yet: its epoch begins where the log ends.
     let rows = |text: &str| text.lines().skip(2).map(str::to_owned).collect::<Vec<_>>();

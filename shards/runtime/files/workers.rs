@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use api::Token;
@@ -30,6 +31,8 @@ pub(super) struct Workers {
     jobs_in_flight: usize,
     /// Wakes the core.
     bell: Arc<Bell>,
+    /// Whether a job has rung the bell since the core last looked for results.
+    has_rung: Arc<AtomicBool>,
     shared: Arc<Shared>,
 }
 
@@ -37,7 +40,8 @@ impl Workers {
     pub(super) fn new(queues: DiskQueues<Work>, shared: Arc<Shared>, thread: usize) -> Self {
         let ((sender, results), bell) = (channel(), Arc::clone(shared.bell(thread)));
         let (pool, reclaimers) = (DiskPool::default(), SortedMap::new());
-        Self { queues, pool, reclaimers, sender, results, jobs_in_flight: 0, bell, shared }
+        let (jobs_in_flight, has_rung) = (0, Arc::default());
+        Self { queues, pool, reclaimers, sender, results, jobs_in_flight, bell, has_rung, shared }
     }
 
     /// Starts the work as soon as its queue has room.
@@ -62,6 +66,10 @@ impl Workers {
 
     /// The result of a job. [`Self::complete`] must follow.
     pub(super) fn next_done(&mut self) -> Option<(DiskQueue, Done)> {
+        if self.has_rung.load(Ordering::Relaxed) {
+            // It acquires the results of the jobs that did not ring.
+            self.has_rung.swap(false, Ordering::AcqRel);
+        }
         if self.jobs_in_flight == 0 {
             return None;
         }
@@ -90,11 +98,13 @@ impl Workers {
             Work::Job(job) => {
                 self.jobs_in_flight += 1;
                 let (sender, bell) = (self.sender.clone(), Arc::clone(&self.bell));
-                let shared = Arc::clone(&self.shared);
+                let (shared, has_rung) = (Arc::clone(&self.shared), Arc::clone(&self.has_rung));
                 let run = move || {
                     // The core may have ended meanwhile.
                     let _ = sender.send((queue, job(&shared)));
-                    bell.ring();
+                    if !has_rung.swap(true, Ordering::AcqRel) {
+                        bell.ring();
+                    }
                 };
                 self.pool.submit(queue, Box::new(run));
             }

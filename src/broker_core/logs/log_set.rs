@@ -12,8 +12,8 @@ use intercom::{DiskSpace, PartitionKey};
 
 use super::cache_flush::CacheFlush;
 use super::config::PartitionConfig;
-use super::creations::Creations;
 use super::managed_log::{ManagedLog, StoredLog};
+use super::pacer::Pacer;
 use super::write_back::WriteBack;
 use crate::context::Context;
 use crate::files::{FileStep, ReplicaStep};
@@ -26,6 +26,12 @@ const EXTRA_LOGS_MAX: usize = 1 << 16;
 const TIMERS_PER_TURN: usize = 64;
 /// Logs that stop waiting for the disk in one turn. Each then has a write.
 const RESUMED_PER_TURN: usize = 256;
+/// Logs of one log directory that are created at a time.
+const CREATIONS_MAX: usize = 16;
+/// Logs of one log directory that are recovered at a time. Each holds a read of up to 1 MiB.
+const RECOVERIES_MAX: usize = 64;
+/// Logs of one log directory that seal or delete a segment at a time, unless that is urgent.
+const MAINTAINED_MAX: usize = 2;
 
 /// The log of a partition that is assigned to this shard.
 #[derive(Debug)]
@@ -65,7 +71,9 @@ pub struct LogSet {
     /// The log directories that are short of space.
     short: Map<u16, DiskSpace>,
     cache_flush: Option<CacheFlush>,
-    creations: Creations<LogEffects>,
+    creations: Pacer<LogEffects>,
+    recoveries: Pacer<LogEffects>,
+    maintenance: Pacer<()>,
     timers: Timers<Timer>,
     /// The earliest [`Timer::Log`] of each log.
     deadlines: Map<Token, Instant>,
@@ -101,7 +109,9 @@ impl LogSet {
             may_resume_more: false,
             short: Map::default(),
             cache_flush,
-            creations: Creations::default(),
+            creations: Pacer::new(CREATIONS_MAX),
+            recoveries: Pacer::new(RECOVERIES_MAX),
+            maintenance: Pacer::new(MAINTAINED_MAX),
             timers: Timers::default(),
             deadlines: Map::default(),
             events: VecDeque::new(),
@@ -120,20 +130,21 @@ impl LogSet {
             renames_strays: true,
             config: config.log.clone(),
         };
-        let mut creation = LogEffects::new();
-        let token = self.insert(cx, |effects| {
+        let mut effects = LogEffects::new();
+        let token = self.insert(cx, |_| {
             let log = match stored {
-                StoredLog::Existing(checkpoints, _) => Log::open(params, checkpoints, effects),
-                StoredLog::Absent => Log::create(params, &mut creation),
+                StoredLog::Existing(checkpoints, _) => Log::open(params, checkpoints, &mut effects),
+                StoredLog::Absent => Log::create(params, &mut effects),
                 StoredLog::Offline => Log::offline(params),
             };
             ManagedLog::new(log, key, directory, config, stored)
         });
-        if !creation.is_empty()
-            && let Some(mut effects) = self.creations.admit(directory, token, creation)
-        {
-            submit(cx, token, &mut effects);
+        match stored {
+            StoredLog::Existing(..) => self.recoveries.push(directory, token, effects),
+            StoredLog::Absent => self.creations.push(directory, token, effects),
+            StoredLog::Offline => {}
         }
+        self.start_opening(cx);
         self.current.insert(key, token);
         self.set_loading(token, self[token].state() == LogState::Opening);
         token
@@ -206,6 +217,7 @@ impl LogSet {
     ) -> Token {
         let mut log = open(&mut self.new_effects);
         log.set_space(self.space(log.directory()));
+        log.pace_maintenance();
         let token = self.logs.must_insert(Box::new(log), "logs are bounded");
         submit(cx, token, &mut self.new_effects);
         token
@@ -238,6 +250,8 @@ impl LogSet {
         self.run(cx, source, |log, now, effects, _| {
             log.swap_files(&mut old);
             log.promote(now, &mut old, effects);
+            // Its request would be queued under the other token.
+            log.maintain(now, effects);
         });
         old.delete_renamed(cx.now);
         let old = self.logs.must_insert(old, "its slot was just freed");
@@ -257,6 +271,10 @@ impl LogSet {
     ) -> R {
         let log = self.logs.get_mut(token).expect("a log in use exists");
         let result = operation(log, cx.now, &mut self.new_effects, &mut self.new_events);
+        if log.take_maintenance_request() {
+            self.maintenance.push(log.directory(), token, ());
+            self.schedule_flush(token);
+        }
         submit(cx, token, &mut self.new_effects);
         if !self.new_events.is_empty() {
             self.events.extend(self.new_events.drain(..).map(|event| (token, event)));
@@ -279,6 +297,9 @@ impl LogSet {
             if let Some(delay) = log.flush(cx.now, &mut self.new_effects) {
                 self.timers.set(cx.now.mono + delay, Timer::Flush(token));
             }
+            if log.take_maintenance_request() {
+                self.maintenance.push(log.directory(), token, ());
+            }
             self.set_timer(token);
             self.count_dirty_bytes(token);
             submit(cx, token, &mut self.new_effects);
@@ -290,15 +311,37 @@ impl LogSet {
             submit(cx, token, &mut self.new_effects);
             log.is_writing_back()
         });
-        self.creations.advance(
-            |token| self.logs.get(token).is_some_and(|log| !log.has_opened() && log.is_loading()),
-            |token, mut effects| submit(cx, token, &mut effects),
-        );
+        if !self.creations.is_empty() || !self.recoveries.is_empty() {
+            self.start_opening(cx);
+        }
+        if !self.maintenance.is_empty() {
+            self.start_maintenance(cx);
+        }
         if let Some(flush) = &mut self.cache_flush
             && let Some(file) = flush.poll(self.write_back.traffic_bytes(flush.directory()))
         {
             let token = ReplicaStep::CacheFlush(flush.directory());
             cx.files.file(cx.effects, FileEffect::Sync { token, file }, FileStep::Replica);
+        }
+    }
+
+    fn start_opening(&mut self, cx: &mut Context<'_>) {
+        let is_opening =
+            |token| self.logs.get(token).is_some_and(|log| !log.has_opened() && log.is_loading());
+        for pacer in [&mut self.creations, &mut self.recoveries] {
+            while let Some((token, mut effects)) = pacer.pop(is_opening) {
+                submit(cx, token, &mut effects);
+            }
+        }
+    }
+
+    fn start_maintenance(&mut self, cx: &mut Context<'_>) {
+        while let Some((token, ())) =
+            self.maintenance.pop(|it| self.logs.get(it).is_some_and(|log| log.is_maintaining()))
+        {
+            if self.get(token).is_some() {
+                self.run(cx, token, |log, now, effects, _| log.maintain(now, effects));
+            }
         }
     }
 

@@ -7,11 +7,11 @@ mod batches;
 mod cache_flush;
 mod cleaner;
 mod config;
-mod creations;
 mod future_replica;
 mod log_set;
 mod managed_log;
 mod manager;
+mod pacer;
 mod retention;
 mod table;
 #[cfg(any(test, feature = "testing"))]

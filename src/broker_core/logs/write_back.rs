@@ -20,6 +20,8 @@ const RUN_BYTES: u64 = 1 << 20;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Fewer dirty bytes are not worth a request to the disk, unless the cap holds few such runs.
 const RUN_BYTES_MIN: u64 = 32 << 10;
+/// A follower that catches up waits at this many dirty bytes, long before producers would.
+const CATCH_UP_BYTES_MAX: u64 = 4 << 20;
 const RUNS_PER_CAP_MIN: u64 = 1024;
 
 /// The dirty-byte accounting of one shard.
@@ -93,9 +95,14 @@ impl WriteBack {
 
     /// An in-sync follower may exceed the cap by a quarter, so that producers cannot starve it.
     /// A follower that catches up must not starve producers.
-    pub(crate) fn blocks_follower(&self, directory: u16, is_in_sync: bool) -> bool {
+    pub(crate) fn blocks_follower(
+        &self,
+        directory: u16,
+        log_dirty_bytes: u64,
+        is_in_sync: bool,
+    ) -> bool {
         if !is_in_sync {
-            return self.blocks_producers(directory);
+            return log_dirty_bytes >= CATCH_UP_BYTES_MAX || self.blocks_producers(directory);
         }
         let max = self.dirty_bytes_max.saturating_add(self.dirty_bytes_max / 4);
         self.has_backlog && self.disks.get(&directory).is_some_and(|disk| disk.dirty_bytes >= max)
@@ -202,10 +209,12 @@ mod tests {
             [(MAX - 1, [false; 3]), (MAX, [true, true, false]), (MAX + MAX / 4, [true; 3])]
         {
             disks.update(0, log(0), bytes, false);
-            let [lagging, in_sync] = [false, true].map(|it| disks.blocks_follower(0, it));
+            let [lagging, in_sync] = [false, true].map(|it| disks.blocks_follower(0, 0, it));
             assert_eq!([disks.blocks_producers(0), lagging, in_sync], expected, "{bytes}");
             assert!(!disks.blocks_producers(1));
         }
+        let blocks = |is_in_sync| disks.blocks_follower(1, CATCH_UP_BYTES_MAX, is_in_sync);
+        assert_eq!([false, true].map(blocks), [true, false], "its own log is too dirty");
         disks.block(0, log(1));
         assert_eq!(disks.next_unblocked(0), None);
         disks.forget(0, log(0));

@@ -201,7 +201,11 @@ pub(super) fn waits_for_disk(logs: &LogSet, partition: &Partition, token: Token)
         && (!log.meets_flush_policy()
             || log.is_truncating()
             || log.has_seal_backlog()
-            || logs.write_back().blocks_follower(log.directory(), partition.is_in_sync()))
+            || logs.write_back().blocks_follower(
+                log.directory(),
+                log.dirty_bytes(),
+                partition.is_in_sync(),
+            ))
 }
 
 fn append(

@@ -1,20 +1,16 @@
 //! Fetches the partitions that this shard follows (`ReplicaFetcherThread`).
 //!
-//! Each leader has one connection, one fetch session and one Fetch in flight. A fetch offset
-//! acknowledges everything below it, so a partition is fetched again only when its records are as
-//! durable as its topic requires. The others wait for it only briefly (decision 0047).
-
-use std::collections::VecDeque;
+//! Each leader has two lanes. Partitions that are behind its high watermark use the second, so that
+//! their large reads from disk do not delay acknowledgements (decision 0049).
 
 use base::{Duration, Instant, Map, NodeId, Offset, PartitionIndex, SortedMap, SortedSet, millis};
 use bytes::Bytes;
 use config::SimpleSettings;
 use intercom::PartitionKey;
-use network::{PeerError, PeerResponse};
+use protocol::ErrorCode;
 use protocol::fetch_response::PartitionData;
-use protocol::{ErrorCode, FetchRequest, FetchResponse};
 
-use super::fetch_session::{FetchSession, SessionUpdate};
+use super::fetch_lane::FetchLane;
 use super::follower_logs::FollowerLogs;
 use super::wire;
 use crate::context::Context;
@@ -23,15 +19,9 @@ use crate::replicas::{APPENDS_PER_TURN, FetchPosition};
 use crate::setup::Setup;
 use crate::throttle::{Quota, Throttle};
 
-/// How soon a leader is checked again when none of its partitions can be fetched.
-const IDLE_BACKOFF: Duration = Duration::from_millis(50);
 /// The first backoff after an error that newer metadata resolves. It doubles with each repetition.
 const METADATA_BACKOFF_MIN: Duration = Duration::from_millis(5);
-/// How long after a response the next Fetch waits for partitions that are not durable yet.
-const FLUSH_WAIT_MAX: Duration = Duration::from_millis(2);
-/// A Fetch that waits at the leader delays the acknowledgement of the partitions that it omits. It
-/// may wait for the time since the last append, divided by this.
-const ACK_DELAY_DIVISOR: u32 = 8;
+const LANES: [Channel; 2] = [Channel::Fetcher, Channel::CatchUp];
 
 /// The fetch state of every leader that this shard follows.
 #[derive(Debug)]
@@ -53,27 +43,10 @@ pub struct ReplicaFetcher {
 
 #[derive(Debug, Default)]
 struct Leader {
-    /// Each partition, with the end of its backoff.
-    partitions: Map<PartitionKey, Instant>,
-    /// The backoffs whose end no request has seen yet.
-    delayed: SortedSet<(Instant, PartitionKey)>,
-    /// Partitions whose position may differ from that in the session.
-    stale: SortedSet<PartitionKey>,
-    in_flight: Option<RequestId>,
-    session: FetchSession,
-    /// Partitions of the last response that wait for a later turn.
-    unprocessed: VecDeque<(PartitionKey, PartitionData)>,
-    /// Partitions whose fetched records are not durable yet.
-    flushing: Vec<PartitionKey>,
-    /// When the next Fetch is sent without them.
-    flush_deadline: Instant,
-    /// When a partition of a response was last applied.
-    appended_at: Instant,
-    /// Whether the last Fetch was sent without them.
-    is_overlapping: bool,
-    backoff_until: Instant,
-    /// The partition that starts the next request. It rotates so that none starves.
-    first: Option<PartitionKey>,
+    in_sync: FetchLane,
+    catch_up: FetchLane,
+    /// Partitions of `catch_up` that join the next Fetch of `in_sync`.
+    caught_up: SortedSet<PartitionKey>,
 }
 
 /// After OFFSET_OUT_OF_RANGE, finds the leader's log end offset and then its log start offset.
@@ -113,9 +86,7 @@ impl ReplicaFetcher {
         self.remove(key);
         if leader != self.node && leader != NodeId::NONE {
             self.leader_of.insert(key, leader);
-            let leader = self.leaders.entry(leader).or_default();
-            leader.set(key, Some(Instant::ZERO));
-            leader.backoff_until = Instant::ZERO;
+            self.leaders.entry(leader).or_default().in_sync.add(key);
         }
     }
 
@@ -123,15 +94,15 @@ impl ReplicaFetcher {
     pub fn remove(&mut self, key: PartitionKey) {
         self.metadata_backoffs.remove(&key);
         if let Some(leader) = self.leader_of.remove(&key).and_then(|it| self.leaders.get_mut(&it)) {
-            leader.set(key, None);
+            leader.lane_of(key).set(key, None);
+            leader.caught_up.remove(&key);
         }
     }
 
     /// A partition's log has changed, so the next request reads its position again.
     pub fn refresh(&mut self, key: PartitionKey) {
         if let Some(leader) = self.leader_of.get(&key).and_then(|it| self.leaders.get_mut(it)) {
-            leader.stale.insert(key);
-            leader.backoff_until = Instant::ZERO;
+            leader.lane_of(key).refresh(key);
         }
     }
 
@@ -142,8 +113,9 @@ impl ReplicaFetcher {
 
     /// Disconnects from brokers that no longer lead any followed partition.
     pub fn close_idle(&mut self, cx: &mut Context<'_>, client: &mut InterBrokerClient) {
-        for (broker, _) in self.leaders.remove_if(|_, it| it.partitions.is_empty()) {
-            client.disconnect(cx, Channel::Fetcher, broker);
+        let idle = self.leaders.remove_if(|_, it| it.in_sync.is_empty() && it.catch_up.is_empty());
+        for (broker, _) in idle {
+            LANES.into_iter().for_each(|channel| client.disconnect(cx, channel, broker));
         }
     }
 
@@ -159,47 +131,29 @@ impl ReplicaFetcher {
         if self.has_unprocessed {
             return Some(Instant::ZERO);
         }
-        self.leaders.values().filter(|it| it.is_idle()).map(Leader::next_fetch_at).min()
+        let lanes = self.leaders.values().flat_map(|it| [&it.in_sync, &it.catch_up]);
+        lanes.filter_map(FetchLane::next_fetch_at).min().filter(|at| *at != Instant::FAR_FUTURE)
     }
 
-    /// Sends a Fetch to every leader that is ready for one.
+    /// Sends a Fetch on every lane that is ready for one.
     pub fn send_fetches(
         &mut self,
         cx: &mut Context<'_>,
         client: &mut InterBrokerClient,
         logs: &impl FollowerLogs,
     ) {
-        let now = cx.now.mono;
         for (&broker, leader) in &mut self.leaders {
-            leader.flushing.retain(|key| logs.is_busy(*key));
-            if !leader.is_idle() || leader.next_fetch_at() > now {
-                continue;
+            if !leader.caught_up.is_empty() {
+                leader.return_caught_up(cx.now.mono, logs);
             }
-            leader.is_overlapping = !leader.flushing.is_empty();
-            if leader.is_overlapping && !leader.may_overlap(now) {
-                continue;
-            }
-            // The log of an unregistered process would be credited to another incarnation.
-            let Some(broker_epoch) = cx.view.and_then(|view| view.broker_epoch) else {
-                leader.backoff_until = now + IDLE_BACKOFF;
-                continue;
-            };
-            let Some(update) = leader.next_request(now, &mut self.throttle, logs) else {
-                let retry_at = leader.delayed.first().map_or(Instant::FAR_FUTURE, |(at, _)| *at);
-                let retry_at = retry_at.min(now + IDLE_BACKOFF);
-                match leader.is_overlapping {
-                    // The end of the flushes lifts this wait.
-                    true => leader.flush_deadline = retry_at,
-                    false => leader.backoff_until = retry_at,
+            for channel in LANES {
+                let lane = leader.lane(channel);
+                if lane.is_due(cx.now.mono, logs)
+                    && let Some(fetch) = lane.next_fetch(cx, &mut self.throttle, logs)
+                {
+                    lane.on_sent(client.send(cx, channel, broker, fetch, self.timeout));
                 }
-                continue;
-            };
-            let mut fetch = wire::fetch_request(cx.setup, broker_epoch, update);
-            if leader.is_overlapping {
-                let wait_ms = (now.since(leader.appended_at) / ACK_DELAY_DIVISOR).as_millis();
-                fetch.max_wait_ms = fetch.max_wait_ms.min(wait_ms.try_into().unwrap_or(i32::MAX));
             }
-            leader.in_flight = Some(client.send(cx, Channel::Fetcher, broker, fetch, self.timeout));
         }
     }
 
@@ -213,30 +167,45 @@ impl ReplicaFetcher {
         if std::mem::take(&mut self.has_unprocessed) {
             self.continue_responses(cx, client, logs);
         }
-        while let Some(Completion { id, broker, result }) = client.poll(Channel::Fetcher) {
-            if let Some(lookup) = self.lookups.remove(&id) {
-                match (result.ok().as_ref().and_then(wire::listed_offset), lookup.end) {
-                    (None, _) => self.back_off(cx.now.mono, lookup.key),
-                    (end, None) => self.look_up(cx, client, broker, RangeLookup { end, ..lookup }),
-                    (Some(start), Some(end)) => {
-                        self.delay(lookup.key, Instant::ZERO);
-                        logs.on_out_of_range(cx, lookup.key, lookup.position, (start, end));
-                    }
+        for channel in LANES {
+            while let Some(completion) = client.poll(channel) {
+                self.process_response(cx, client, logs, channel, completion);
+            }
+        }
+    }
+
+    fn process_response(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut InterBrokerClient,
+        logs: &mut impl FollowerLogs,
+        channel: Channel,
+        Completion { id, broker, result }: Completion,
+    ) {
+        if let Some(lookup) = self.lookups.remove(&id) {
+            return match (result.ok().as_ref().and_then(wire::listed_offset), lookup.end) {
+                (None, _) => self.back_off(cx.now.mono, lookup.key),
+                (end, None) => self.look_up(cx, client, broker, RangeLookup { end, ..lookup }),
+                (Some(start), Some(end)) => {
+                    self.delay(lookup.key, Instant::ZERO);
+                    logs.on_out_of_range(cx, lookup.key, lookup.position, (start, end));
                 }
-            } else if let Some(response) = self.complete_fetch(cx.now.mono, id, broker, result) {
-                let mut count = 0;
-                for topic in response.responses {
-                    for data in topic.partitions {
-                        let partition = PartitionIndex(data.partition_index);
-                        let key = PartitionKey { topic: topic.topic_id, partition };
-                        count += 1;
-                        if count <= APPENDS_PER_TURN {
-                            self.process_partition(cx, client, logs, broker, key, data);
-                        } else if let Some(leader) = self.leaders.get_mut(&broker) {
-                            leader.unprocessed.push_back((key, data));
-                            self.has_unprocessed = true;
-                        }
-                    }
+            };
+        }
+        let Some(lane) = self.leaders.get_mut(&broker).map(|it| it.lane(channel)) else { return };
+        let response = lane.complete(cx.now.mono, (id, broker), result, self.backoff);
+        let Some(response) = response else { return };
+        let mut count = 0;
+        for topic in response.responses {
+            for data in topic.partitions {
+                let partition = PartitionIndex(data.partition_index);
+                let key = PartitionKey { topic: topic.topic_id, partition };
+                count += 1;
+                if count <= APPENDS_PER_TURN {
+                    self.process_partition(cx, client, logs, (broker, channel), key, data);
+                } else if let Some(leader) = self.leaders.get_mut(&broker) {
+                    leader.lane(channel).postpone(key, data);
+                    self.has_unprocessed = true;
                 }
             }
         }
@@ -250,53 +219,17 @@ impl ReplicaFetcher {
         logs: &mut impl FollowerLogs,
     ) {
         let mut slice = Vec::new();
-        for (&broker, Leader { unprocessed, .. }) in &mut self.leaders {
-            let count = unprocessed.len().min(APPENDS_PER_TURN);
-            slice.extend(unprocessed.drain(..count).map(|it| (broker, it)));
-            if unprocessed.is_empty() {
-                unprocessed.shrink_to_fit();
-            } else {
-                self.has_unprocessed = true;
+        for (&broker, leader) in &mut self.leaders {
+            for channel in LANES {
+                let lane = leader.lane(channel);
+                let postponed = lane.take_postponed(APPENDS_PER_TURN);
+                slice.extend(postponed.into_iter().map(|it| ((broker, channel), it)));
+                self.has_unprocessed |= lane.has_postponed();
             }
         }
-        for (broker, (key, data)) in slice {
-            self.process_partition(cx, client, logs, broker, key, data);
+        for (source, (key, data)) in slice {
+            self.process_partition(cx, client, logs, source, key, data);
         }
-    }
-
-    /// Updates the session, and returns the response unless the whole Fetch failed.
-    fn complete_fetch(
-        &mut self,
-        now: Instant,
-        id: RequestId,
-        broker: NodeId,
-        result: Result<PeerResponse, PeerError>,
-    ) -> Option<FetchResponse> {
-        let leader = self.leaders.get_mut(&broker)?;
-        leader.in_flight.take_if(|in_flight| *in_flight == id)?;
-        leader.flush_deadline = now + FLUSH_WAIT_MAX;
-        match result.map(|response| response.decode::<FetchRequest>()) {
-            Ok(Ok(response)) if !response.error_code.is_error() => {
-                leader.session.on_response(response.session_id);
-                return Some(response);
-            }
-            Ok(Ok(response)) if wire::is_session_error(response.error_code) => {
-                leader.session.reset();
-                return None;
-            }
-            Ok(Ok(FetchResponse { error_code: error, .. })) => {
-                tracing::warn!(leader = %broker, ?error, "replica fetch rejected; retrying");
-            }
-            Ok(Err(error)) => {
-                tracing::warn!(leader = %broker, %error, "invalid fetch response; retrying");
-            }
-            Err(error) => {
-                tracing::debug!(leader = %broker, %error, "replica fetch failed; retrying");
-            }
-        }
-        leader.session.reset();
-        leader.backoff_until = now + self.backoff;
-        None
     }
 
     fn process_partition(
@@ -304,29 +237,30 @@ impl ReplicaFetcher {
         cx: &mut Context<'_>,
         client: &mut InterBrokerClient,
         logs: &mut impl FollowerLogs,
-        broker: NodeId,
+        (broker, channel): (NodeId, Channel),
         key: PartitionKey,
         data: PartitionData,
     ) {
         let leader = self.leaders.get_mut(&broker).expect("its fetch has just completed");
-        let Some(position) = leader.session.position(key) else { return };
-        if !leader.partitions.contains_key(&key) {
-            // An error from the previous leader must not delay fetches from the new one.
-            return;
-        }
+        let lane = leader.lane(channel);
+        // An error from the previous leader must not delay fetches from the new one.
+        let Some(position) = lane.requested_position(key) else { return };
         let last_backoff = self.metadata_backoffs.remove(&key).unwrap_or_default();
-        leader.flushing.push(key);
-        leader.appended_at = cx.now.mono;
-        leader.stale.insert(key);
+        if data.error_code.is_error() {
+            lane.await_flush(cx.now.mono, key);
+        }
         match data.error_code {
             ErrorCode::NONE => {
                 let mut data = wire::leader_data(data);
-                if leader.is_overlapping {
+                if lane.is_overlapping() {
                     // Otherwise each partition of a stalled disk could pin a whole response.
                     data.records = Bytes::copy_from_slice(&data.records);
                 }
                 self.throttle.record(cx.now.mono, key, data.records.len());
-                let Err(error) = logs.on_fetched(cx, key, position, &data) else { return };
+                let result = logs.on_fetched(cx, key, position, &data);
+                let is_behind = data.diverging.is_none() && !logs.is_caught_up(key);
+                leader.choose_lane(channel, key, is_behind).await_flush(cx.now.mono, key);
+                let Err(error) = result else { return };
                 let topic = cx.topic_name(key.topic).unwrap_or_default();
                 let partition = format!("{topic}-{}", key.partition);
                 tracing::warn!(
@@ -367,78 +301,61 @@ impl ReplicaFetcher {
 
     fn delay(&mut self, key: PartitionKey, until: Instant) {
         if let Some(leader) = self.leader_of.get(&key).and_then(|it| self.leaders.get_mut(it)) {
-            leader.set(key, Some(until));
+            leader.lane_of(key).set(key, Some(until));
+            leader.caught_up.remove(&key);
         }
     }
 }
 
 impl Leader {
-    fn is_idle(&self) -> bool {
-        self.in_flight.is_none() && self.unprocessed.is_empty()
-    }
-
-    fn next_fetch_at(&self) -> Instant {
-        match self.flushing.is_empty() {
-            true => self.backoff_until,
-            false => self.backoff_until.max(self.flush_deadline),
+    fn lane(&mut self, channel: Channel) -> &mut FetchLane {
+        match channel {
+            Channel::CatchUp => &mut self.catch_up,
+            _ => &mut self.in_sync,
         }
     }
 
-    /// Restarts the wait for flushing partitions, and returns whether there is any other to fetch.
-    /// Omitting all of them would end the session.
-    #[cold]
-    fn may_overlap(&mut self, now: Instant) -> bool {
-        self.flush_deadline = now + FLUSH_WAIT_MAX;
-        let followed = self.flushing.iter().filter(|key| self.partitions.contains_key(key));
-        followed.count() < self.partitions.len()
+    fn lane_of(&mut self, key: PartitionKey) -> &mut FetchLane {
+        match self.catch_up.contains(key) {
+            true => &mut self.catch_up,
+            false => &mut self.in_sync,
+        }
     }
 
-    /// Adds a partition that is not fetched before `until`, or removes it.
-    fn set(&mut self, key: PartitionKey, until: Option<Instant>) {
-        if let Some(old) = self.partitions.remove(&key) {
-            self.delayed.remove(&(old, key));
-        }
-        if let Some(until) = until {
-            self.partitions.insert(key, until);
-            self.delayed.insert((until, key));
-        }
-        self.stale.insert(key);
-    }
-
-    /// Updates the session. Unless the request is a full one, it visits only stale partitions.
-    fn next_request(
+    /// Returns the partition's lane after a response on `channel`. One that has caught up stays
+    /// until the other lane sends a Fetch, or it would fall behind during that lane's long poll.
+    fn choose_lane(
         &mut self,
-        now: Instant,
-        throttle: &mut Throttle,
-        logs: &impl FollowerLogs,
-    ) -> Option<SessionUpdate> {
-        while self.delayed.first().is_some_and(|(until, _)| *until <= now) {
-            self.stale.extend(self.delayed.pop_first().map(|(_, key)| key));
-        }
-        match self.session.is_full() {
-            true => self.stale.extend(self.partitions.keys()),
-            false => self.stale.extend(throttle.partitions()),
-        }
-        let mut blocked = Vec::new();
-        let wanted = std::iter::from_fn(|| self.stale.pop_first()).map(|key| {
-            if self.partitions.get(&key).is_none_or(|until| *until > now) {
-                return (key, None);
+        channel: Channel,
+        key: PartitionKey,
+        is_behind: bool,
+    ) -> &mut FetchLane {
+        match (channel, is_behind) {
+            (Channel::CatchUp, true) => _ = self.caught_up.remove(&key),
+            (Channel::CatchUp, false) => _ = self.caught_up.insert(key),
+            (_, true) => {
+                self.in_sync.set(key, None);
+                self.catch_up.add(key);
             }
-            // A replica that has caught up needs one more fetch to join the ISR.
-            let is_admitted = !throttle.is_exceeded(now, key) || logs.is_caught_up(key);
-            let position = is_admitted.then(|| logs.position(key)).flatten();
-            if position.is_none() && logs.is_open(key) {
-                blocked.push(key);
+            (_, false) => return &mut self.in_sync,
+        }
+        &mut self.catch_up
+    }
+
+    #[cold]
+    fn return_caught_up(&mut self, now: Instant, logs: &impl FollowerLogs) {
+        let is_unused = self.in_sync.is_empty() && self.in_sync.next_fetch_at().is_some();
+        if !is_unused && !self.in_sync.is_due(now, logs) {
+            return;
+        }
+        for key in std::mem::take(&mut self.caught_up) {
+            if logs.is_busy(key) {
+                self.caught_up.insert(key);
+            } else {
+                self.catch_up.set(key, None);
+                self.in_sync.add(key);
             }
-            (key, position)
-        });
-        let update = self.session.update(wanted);
-        self.stale.extend(blocked);
-        let mut update = update?;
-        let first = update.changed.partition_point(|(key, _)| Some(*key) < self.first);
-        update.changed.rotate_left(first);
-        self.first = update.changed.get(1).map(|(key, _)| *key).or(self.first);
-        Some(update)
+        }
     }
 }
 
@@ -446,8 +363,9 @@ impl Leader {
 mod tests {
     use protocol::fetch_response::FetchableTopicResponse;
     use protocol::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
-    use protocol::{ListOffsetsRequest, ListOffsetsResponse};
+    use protocol::{FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse};
 
+    use super::super::fetch_lane::{FLUSH_WAIT_MAX, IDLE_BACKOFF};
     use super::*;
     use crate::fixture::{Fixture, Network, SentRequest, TOPIC, key, position};
     use crate::replicas::LeaderData;
@@ -456,6 +374,7 @@ mod tests {
     struct Logs {
         visits: std::cell::Cell<usize>,
         is_flushing: bool,
+        is_behind: bool,
         fetched: usize,
         leader_range: Option<(Offset, Offset)>,
     }
@@ -474,8 +393,8 @@ mod tests {
             self.is_flushing
         }
 
-        fn is_caught_up(&self, _: PartitionKey) -> bool {
-            false
+        fn is_caught_up(&self, wanted: PartitionKey) -> bool {
+            !self.is_behind || wanted != key(0)
         }
 
         fn on_fetched(
@@ -537,6 +456,11 @@ mod tests {
 
         fn serve(&mut self, partitions: Vec<PartitionData>) -> FetchRequest {
             let sent = self.turn().remove(0);
+            self.respond(&sent, partitions);
+            sent.body()
+        }
+
+        fn respond(&mut self, sent: &SentRequest, partitions: Vec<PartitionData>) {
             let topic =
                 FetchableTopicResponse { topic_id: TOPIC, partitions, ..Default::default() };
             let response = FetchResponse {
@@ -544,8 +468,7 @@ mod tests {
                 responses: vec![topic],
                 ..Default::default()
             };
-            self.network.respond::<FetchRequest>(&mut self.fixture, &sent, &response);
-            sent.body()
+            self.network.respond::<FetchRequest>(&mut self.fixture, sent, &response);
         }
     }
 
@@ -598,6 +521,51 @@ mod tests {
         }
         harness.logs.is_flushing = false;
         assert_eq!(harness.serve(Vec::new()).session_epoch, 1);
+    }
+
+    #[test]
+    fn a_partition_has_its_own_connection_while_it_is_behind() {
+        let mut harness = Harness::new(2);
+        // Responds for partition 0, and returns the next requests with their partitions.
+        let respond = |harness: &mut Harness, sent: &SentRequest, is_behind| {
+            harness.logs.is_behind = is_behind;
+            harness.respond(sent, vec![PartitionData::default()]);
+            let (cx, client) = (&mut harness.fixture.cx(), &mut harness.network.client);
+            harness.fetcher.process_responses(cx, client, &mut harness.logs);
+            harness.logs.is_flushing = false;
+            let sent = harness.turn();
+            let listed = |it: &SentRequest| -> SortedSet<i32> {
+                let request: FetchRequest = it.body();
+                request.topics[0].partitions.iter().map(|it| it.partition).collect()
+            };
+            (Vec::from_iter(sent.iter().map(|it| Vec::from_iter(listed(it)))), sent)
+        };
+        let first = harness.turn().remove(0);
+        let (listed, both) = respond(&mut harness, &first, true);
+        assert_eq!(listed, [[1], [0]]);
+        assert!(both[0].socket == first.socket && both[1].socket != first.socket);
+        let (listed, catch_up) = respond(&mut harness, &both[1], false);
+        assert_eq!(listed, [[0]], "it does not wait for the long poll of the other lane");
+        assert_eq!(respond(&mut harness, &both[0], false).0, [[0, 1]]);
+        assert!(respond(&mut harness, &catch_up[0], false).0.is_empty());
+        assert_eq!(harness.logs.fetched, 2, "only its current lane appends to a partition");
+        assert_eq!(harness.fetcher.next_timer(), None);
+    }
+
+    #[test]
+    fn a_partition_that_has_caught_up_returns_to_an_empty_lane_after_its_flush() {
+        let mut harness = Harness::new(1);
+        let first = harness.turn().remove(0);
+        let mut next = |sent: &SentRequest, is_behind| {
+            harness.logs.is_behind = is_behind;
+            harness.respond(sent, vec![PartitionData::default()]);
+            assert!(harness.turn().is_empty(), "it is being flushed");
+            harness.logs.is_flushing = false;
+            harness.turn().remove(0)
+        };
+        let behind = next(&first, true);
+        assert!(behind.socket != first.socket);
+        assert!(next(&behind, false).socket == first.socket);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The requests that replication sends: fetches to leaders and ISR changes to the controller.
 
 mod alter_partition;
+mod fetch_lane;
 mod fetch_session;
 mod fetcher;
 mod follower_logs;

@@ -218,6 +218,7 @@ fn checkpoints(directory: &LogDirectory, log: &FoundLog) -> Checkpoints {
         log_start_offset: log.log_start_offset,
         first_dirty: log.first_dirty,
         required_end: Offset(0),
+        topic_id: log.topic_id,
     }
 }
 

@@ -52,7 +52,9 @@ impl Log {
     /// # Panics
     /// If the offsets do not increase, or a header has the wrong length: the caller stamped them.
     pub fn append(&mut self, now: Now, batches: &[AppendBatch]) -> Result<AppendInfo, AppendError> {
-        self.append_up_to(now, batches, self.config.segment_bytes)
+        let appended = self.append_up_to(now, batches, self.config.segment_bytes)?;
+        self.eviction.keep_cached(&self.segments);
+        Ok(appended)
     }
 
     /// Like [`Log::append`], for batches from another replica. They may exceed `segment.bytes`,
@@ -103,9 +105,7 @@ impl Log {
             header.base_offset,
             header.last_offset()
         );
-        if header.leader_epoch > self.epochs.latest().unwrap_or(LeaderEpoch::NONE) {
-            self.epochs.assign(header.leader_epoch, header.base_offset);
-        }
+        self.epochs.on_append(header.leader_epoch, header.base_offset);
         let bytes = HEADER_BYTES + batch.records.len();
         let bytes = u32::try_from(bytes).expect("a segment is below 2 GB");
         if self.segments.must_roll(now, &self.config, &header, bytes) {
@@ -299,7 +299,7 @@ impl Log {
     /// Writes back every written byte, without the guarantees of a sync.
     pub fn write_back(&mut self, out: &mut LogEffects) {
         // A rolled segment precedes the active one.
-        if self.sealer.oldest().is_none() {
+        if self.sealer.oldest().is_none() || self.write_back.has_reached_active() {
             self.write_back.request(self.segments.written_to());
         }
         self.continue_write_back(out);
@@ -319,7 +319,10 @@ impl Log {
     ) -> Handled {
         // The kernel reports a write-back error only once, so a later sync would miss it.
         ignore_missing(result)?;
-        self.write_back.on_chunk_written();
+        let clean_to = self.write_back.on_chunk_written();
+        if !self.config.compact && self.lifecycle.is_idle() {
+            self.eviction.on_written_back(&self.segments, clean_to, out);
+        }
         self.continue_write_back(out);
         self.seal_next(out);
         Ok(())
@@ -335,6 +338,7 @@ impl Log {
         {
             let is_urgent = self.state() != LogState::Open || self.syncer.is_requested_beyond(base);
             if !self.write_back.prepare_seal(&self.segments, base, is_urgent, out)
+                || (!is_urgent && self.sealer.is_unstarted() && self.defer_maintenance())
                 || self.sealer.advance(&mut self.segments, &self.aborted, out)
             {
                 return;
@@ -395,6 +399,7 @@ impl Log {
             self.syncer.on_active_sealed(segments.end_offset());
         }
         self.advance_flushed_end(out, events);
+        self.on_maintained();
         self.seal_next(out);
         self.delete_segments_below_start(now, out);
     }
@@ -404,7 +409,12 @@ impl Log {
 impl Log {
     /// Starts `epoch` at the end of the log, when this node becomes the leader.
     pub fn assign_leader_epoch(&mut self, now: Now, epoch: LeaderEpoch, out: &mut LogEffects) {
-        self.epochs.assign(epoch, self.segments.end_offset());
+        let end = self.end_offset();
+        // Recovery keeps an epoch without records only if all records were deleted.
+        if end > self.log_start_offset() || end == Offset(0) {
+            return self.epochs.assign_lazily(epoch, end);
+        }
+        self.epochs.assign(epoch, end);
         self.write_epochs(now, out);
     }
 

@@ -165,6 +165,7 @@ impl Log {
             && self.epochs.is_persisted()
             && self.cleaner.is_idle()
             && self.deleter.is_idle()
+            && !self.has_deferred_deletion()
     }
 
     /// The name of the log's directory.

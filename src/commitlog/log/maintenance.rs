@@ -21,6 +21,74 @@ pub struct OffsetOutOfRange {
     pub end_offset: Offset,
 }
 
+/// Whether a log starts its seals and segment deletions by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pacing {
+    Off,
+    Idle,
+    /// Something was deferred, and the owner does not know yet.
+    Due,
+    /// The owner will call [`Log::maintain`].
+    Requested,
+    /// What that call has started is in flight.
+    Running,
+}
+
+/// Pacing, so that logs that roll together do not flood their disk's queues.
+impl Log {
+    /// Leaves seals and segment deletions that nothing waits for to [`Log::maintain`]. At most one
+    /// of each is deferred, so a log cannot fall behind.
+    pub fn pace_maintenance(&mut self) {
+        self.pacing = Pacing::Idle;
+    }
+
+    /// Whether [`Log::maintain`] has to follow. It is true once until then.
+    pub fn take_maintenance_request(&mut self) -> bool {
+        let is_due = self.pacing == Pacing::Due;
+        if is_due {
+            self.pacing = Pacing::Requested;
+        }
+        is_due
+    }
+
+    /// Starts at most one seal and one segment deletion.
+    pub fn maintain(&mut self, now: Now, out: &mut LogEffects) {
+        self.pacing = Pacing::Off;
+        if self.lifecycle.is_idle() {
+            self.seal_next(out);
+            self.delete_segments_below_start(now, out);
+        }
+        self.pacing = Pacing::Running;
+    }
+
+    /// Whether what [`Log::maintain`] has started is running. It is not while it waits for space.
+    pub fn is_maintaining(&self) -> bool {
+        self.pacing == Pacing::Running
+            && self.retry_at.is_none()
+            && (self.sealer.is_in_flight() || self.deleter.is_deleting_segment())
+    }
+
+    /// A seal or a deletion has ended. Urgent work that follows must not keep other logs waiting.
+    pub(super) fn on_maintained(&mut self) {
+        if self.pacing == Pacing::Running {
+            self.pacing = Pacing::Idle;
+        }
+    }
+
+    pub(super) fn has_deferred_deletion(&self) -> bool {
+        matches!(self.pacing, Pacing::Due | Pacing::Requested) && self.is_below_start(0)
+    }
+
+    /// Returns whether the work has to wait for [`Log::maintain`].
+    pub(super) fn defer_maintenance(&mut self) -> bool {
+        let defers = self.pacing != Pacing::Off && self.lifecycle.is_idle() && !self.needs_space;
+        if defers && self.pacing != Pacing::Requested {
+            self.pacing = Pacing::Due;
+        }
+        defers
+    }
+}
+
 /// Retention and segment deletion.
 impl Log {
     /// Raises the log start offset to `new_start`, and deletes the segments below it. The caller
@@ -97,7 +165,6 @@ impl Log {
     fn raise_log_start(&mut self, now: Now, offset: Offset, out: &mut LogEffects) {
         self.segments.set_log_start_offset(offset);
         self.epochs.truncate_from_start(offset);
-        self.write_epochs(now, out);
         self.delete_segments_below_start(now, out);
         self.assert_offsets();
     }
@@ -108,8 +175,9 @@ impl Log {
         if self.lifecycle.is_idle()
             && !self.deleter.is_deleting_segment()
             && !self.cleaner.is_swapping()
-            && self.segments.get(1).is_some_and(|next| next.base <= self.log_start_offset())
+            && self.is_below_start(0)
             && self.segments[0].base < self.sealer.sealed_end(&self.segments)
+            && (self.is_below_start(1) || !self.defer_maintenance())
         {
             self.stop_cleaning(out);
             let due = now.mono + self.config.file_delete_delay;
@@ -117,6 +185,10 @@ impl Log {
             self.searcher.clear_cache();
             self.aborted.truncate_from_start(self.segments[0].base);
         }
+    }
+
+    fn is_below_start(&self, index: usize) -> bool {
+        self.segments.get(index + 1).is_some_and(|next| next.base <= self.log_start_offset())
     }
 
     pub(super) fn on_marked_deleted(
@@ -145,6 +217,7 @@ impl Log {
     ) -> Handled {
         ignore_missing(result)?;
         self.deleter.on_directory_synced();
+        self.on_maintained();
         self.delete_segments_below_start(now, out);
         Ok(())
     }

@@ -248,7 +248,7 @@ impl Log {
             recovery_point: self.flushed_end_offset(),
             log_start_offset: self.log_start_offset(),
             first_dirty: self.first_dirty_offset(),
-            required_end: Offset(0),
+            ..Checkpoints::default()
         };
         let params = LogParams {
             directory: self.path().into(),

@@ -34,6 +34,7 @@ impl Log {
         if offset < log_start_offset || offset > end_offset {
             return Err(ReadError::OutOfRange { log_start_offset, end_offset });
         }
+        self.eviction.keep_cached(&self.segments);
         if offset >= up_to || (bytes_max == 0 && !at_least_one) {
             return Ok(Read::Plan(ReadPlan::default()));
         }

@@ -68,7 +68,7 @@ impl Recovery {
         if end > log_start || end == Offset(0) {
             self.epochs_changed |= self.epochs.truncate_from_end(end);
         }
-        self.epochs_changed |= self.epochs.truncate_from_start(log_start);
+        self.epochs.truncate_from_start(log_start);
         if outstanding == 0 {
             return Ok(self.write_epochs(out));
         }

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::{DirectoryEntry, FileEffect};
-use base::{Offset, Uuid};
+use api::{DirectoryEntry, FileEffect, IoResult};
+use base::{Now, Offset, Uuid};
 
-use super::{Mode, Out, Recovery, STEP, Stage};
+use super::{Mode, Out, Progress, Recovery, STEP, Stage};
 use crate::atomic_file::AtomicFile;
 use crate::checkpoint_format;
 use crate::epochs::Epochs;
@@ -71,12 +71,13 @@ impl Recovery {
         None
     }
 
-    pub(super) fn read_epochs(&mut self, out: &mut Out) {
+    pub(super) fn read_epochs(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
         if !self.has_epochs {
-            return self.read_metadata(out);
+            return self.read_metadata(now, out);
         }
         self.read_file(self.params.directory.join(names::LEADER_EPOCH_CHECKPOINT), out);
         self.stage = Stage::ReadingEpochs;
+        Ok(Progress::Pending)
     }
 
     pub(super) fn take_epochs(&mut self, text: &str) {
@@ -91,8 +92,10 @@ impl Recovery {
         }
     }
 
-    pub(super) fn read_metadata(&mut self, out: &mut Out) {
-        if self.has_metadata {
+    pub(super) fn read_metadata(&mut self, now: Now, out: &mut Out) -> IoResult<Progress> {
+        if self.has_metadata && self.found.topic_id == Some(self.params.topic_id) {
+            return self.begin_producers(now, out);
+        } else if self.has_metadata {
             self.read_file(self.params.directory.join(names::PARTITION_METADATA), out);
             self.stage = Stage::ReadingMetadata;
         } else if self.params.renames_strays
@@ -107,6 +110,7 @@ impl Recovery {
             }
             self.write_metadata(out);
         }
+        Ok(Progress::Pending)
     }
 
     /// Renames the directory of an earlier topic of the same name, whose deletion was interrupted.

@@ -83,6 +83,7 @@ impl Disk {
             FileEffect::List { token, directory } => {
                 ("list", token, FileOutcome::Listed(Ok(self.list(&directory))))
             }
+            FileEffect::Advise { .. } => return None,
             other => panic!("a log does not ask for {:?}", other.map(|_| ())),
         };
         *self.performed.entry(kind).or_default() += 1;

@@ -48,8 +48,9 @@ fn deletion_ends_a_rename_that_waits_for_disk_space() {
 fn an_earlier_retry_timer_does_not_restart_the_reload_after_a_truncation() {
     for effects_before_timer in 0..12 {
         let mut bench = log_with_records();
-        bench.disk.failing = Some(("write", IoErrorKind::NoSpace));
+        bench.disk.failing = Some(("rename", IoErrorKind::NoSpace));
         bench.log.assign_leader_epoch(bench.now, LeaderEpoch(4), &mut bench.out);
+        bench.append(1, 10, 1_000).expect("there is room");
         bench.run();
         bench.disk.failing = None;
         bench.log.truncate_to(bench.now, Offset(2), &mut bench.out, &mut bench.events);

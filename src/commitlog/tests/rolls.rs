@@ -28,6 +28,48 @@ fn find(bench: &mut Bench, timestamp: i64) -> Option<i64> {
 }
 
 #[test]
+fn pacing_defers_one_seal_unless_something_waits_for_it() {
+    type Action = fn(&mut Bench);
+    let is_sealed: [(Action, bool); 5] = [
+        (|_| {}, false),
+        (|it| it.log.maintain(it.now, &mut it.out), true),
+        (|it| _ = it.log.request_sync(&mut it.out), true),
+        (|it| append_at(it, 4, 1_000), true),
+        (|it| it.log.close(it.now, &mut it.out, &mut it.events), true),
+    ];
+    for (case, (act, expected)) in is_sealed.into_iter().enumerate() {
+        let mut bench = Bench::create(config());
+        bench.log.pace_maintenance();
+        [0, 2].into_iter().for_each(|offset| append_at(&mut bench, offset, 1_000));
+        bench.run();
+        assert_eq!([(); 2].map(|()| bench.log.take_maintenance_request()), [true, false]);
+        bench.log.write_back(&mut bench.out);
+        bench.run();
+        assert_eq!(bench.log.dirty_bytes(), 0, "write-back does not wait for the seal");
+        act(&mut bench);
+        bench.run();
+        assert_eq!(bench.log.recovery_point() >= Offset(2), expected, "case {case}");
+    }
+}
+
+#[test]
+fn pacing_defers_one_segment_deletion() {
+    let mut bench = Bench::create(config());
+    [0, 2, 4, 6].into_iter().for_each(|offset| append_at(&mut bench, offset, 1_000));
+    bench.run();
+    bench.log.pace_maintenance();
+    bench.log.delete_records(bench.now, Offset(6), &mut bench.out).expect("it is in range");
+    bench.run();
+    assert_eq!((bench.log.segment_count(), bench.log.take_maintenance_request()), (2, true));
+    assert!(!bench.log.is_quiescent(), "a move must wait for the deletion");
+    bench.log.maintain(bench.now, &mut bench.out);
+    assert!(bench.log.is_maintaining());
+    bench.run();
+    assert_eq!((bench.log.segment_count(), bench.log.is_maintaining()), (1, false));
+    assert!(bench.log.is_quiescent());
+}
+
+#[test]
 fn a_kill_at_any_step_keeps_the_batches_behind_a_replicated_gap() {
     let far = i64::from(i32::MAX) + 100;
     let mut bench = Bench::create(config());

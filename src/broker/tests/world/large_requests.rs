@@ -66,6 +66,8 @@ fn appends_markers_and_reads_of_many_partitions_take_several_turns() {
     assert_sliced(&mut world, PARTITIONS, |turn| turn.segment_writes);
     assert_eq!(fetched(&mut world, "t", LAST, 0), ["first", "large", "small"]);
 
+    // The first appends have started to write the leader epochs.
+    world.pause();
     world.take_turns();
     let from = Vec::from_iter((0..PARTITIONS).map(|index| (index, 0)));
     let response = world.call::<FetchRequest>(12, &client::fetch_all("t", &from, 0));

@@ -308,6 +308,7 @@ impl Store {
             log_start_offset: snapshot.end_offset,
             first_dirty: None,
             required_end: if is_log_needed { committed } else { Offset(0) },
+            topic_id: None,
         };
         self.log = Some(match has_log {
             true => Log::open(params, checkpoints, &mut self.log_effects),

@@ -1,0 +1,259 @@
+//! One connection to a leader, with its fetch session and one Fetch in flight.
+//!
+//! A fetch offset acknowledges everything below it, so a partition is fetched again only when its
+//! records are as durable as its topic requires. The others wait for it briefly (decision 0047).
+
+use std::collections::VecDeque;
+
+use base::{Duration, Instant, Map, NodeId, SortedSet};
+use intercom::PartitionKey;
+use network::{PeerError, PeerResponse};
+use protocol::fetch_response::PartitionData;
+use protocol::{FetchRequest, FetchResponse};
+
+use super::fetch_session::{FetchSession, SessionUpdate};
+use super::follower_logs::FollowerLogs;
+use super::wire;
+use crate::context::Context;
+use crate::inter_broker::RequestId;
+use crate::replicas::FetchPosition;
+use crate::throttle::Throttle;
+
+/// How soon a lane is checked again when none of its partitions can be fetched.
+pub(super) const IDLE_BACKOFF: Duration = Duration::from_millis(50);
+/// How long after a response the next Fetch waits for partitions that are not durable yet.
+pub(super) const FLUSH_WAIT_MAX: Duration = Duration::from_millis(2);
+/// A Fetch that waits at the leader delays the acknowledgement of the partitions that it omits. It
+/// may wait for the time since the last append, divided by this.
+const ACK_DELAY_DIVISOR: u32 = 8;
+
+#[derive(Debug, Default)]
+pub(super) struct FetchLane {
+    /// Each partition, with the end of its backoff.
+    partitions: Map<PartitionKey, Instant>,
+    /// The backoffs whose end no request has seen yet.
+    delayed: SortedSet<(Instant, PartitionKey)>,
+    /// Partitions whose position may differ from that in the session.
+    stale: SortedSet<PartitionKey>,
+    in_flight: Option<RequestId>,
+    session: FetchSession,
+    /// Partitions of the last response that wait for a later turn.
+    unprocessed: VecDeque<(PartitionKey, PartitionData)>,
+    /// Partitions whose fetched records are not durable yet.
+    flushing: Vec<PartitionKey>,
+    /// When the next Fetch is sent without them.
+    flush_deadline: Instant,
+    /// When a partition of a response was last applied.
+    appended_at: Instant,
+    /// Whether the last Fetch was sent without them.
+    is_overlapping: bool,
+    backoff_until: Instant,
+    /// The partition that starts the next request. It rotates so that none starves.
+    first: Option<PartitionKey>,
+}
+
+impl FetchLane {
+    pub(super) fn is_empty(&self) -> bool {
+        self.partitions.is_empty()
+    }
+
+    pub(super) fn contains(&self, key: PartitionKey) -> bool {
+        self.partitions.contains_key(&key)
+    }
+
+    pub(super) fn is_overlapping(&self) -> bool {
+        self.is_overlapping
+    }
+
+    /// Adds a partition, and ends the lane's backoff.
+    pub(super) fn add(&mut self, key: PartitionKey) {
+        self.set(key, Some(Instant::ZERO));
+        self.backoff_until = Instant::ZERO;
+    }
+
+    /// The next request reads the partition's position again.
+    pub(super) fn refresh(&mut self, key: PartitionKey) {
+        self.stale.insert(key);
+        self.backoff_until = Instant::ZERO;
+    }
+
+    /// The position from which a partition was requested, unless it has left the lane since.
+    pub(super) fn requested_position(&self, key: PartitionKey) -> Option<FetchPosition> {
+        self.session.position(key).filter(|_| self.contains(key))
+    }
+
+    /// The next Fetch waits for what a response has brought for this partition.
+    pub(super) fn await_flush(&mut self, now: Instant, key: PartitionKey) {
+        self.flushing.push(key);
+        self.appended_at = now;
+        self.stale.insert(key);
+    }
+
+    /// Keeps a partition of a response for a later turn.
+    pub(super) fn postpone(&mut self, key: PartitionKey, data: PartitionData) {
+        self.unprocessed.push_back((key, data));
+    }
+
+    /// Takes up to `count` postponed partitions.
+    pub(super) fn take_postponed(&mut self, count: usize) -> Vec<(PartitionKey, PartitionData)> {
+        let taken = self.unprocessed.drain(..count.min(self.unprocessed.len())).collect();
+        if self.unprocessed.is_empty() {
+            self.unprocessed.shrink_to_fit();
+        }
+        taken
+    }
+
+    pub(super) fn has_postponed(&self) -> bool {
+        !self.unprocessed.is_empty()
+    }
+
+    /// When the next Fetch is due, unless the last one is not finished.
+    pub(super) fn next_fetch_at(&self) -> Option<Instant> {
+        let at = match self.flushing.is_empty() {
+            true => self.backoff_until,
+            false => self.backoff_until.max(self.flush_deadline),
+        };
+        (self.in_flight.is_none() && !self.has_postponed()).then_some(at)
+    }
+
+    pub(super) fn is_due(&mut self, now: Instant, logs: &impl FollowerLogs) -> bool {
+        self.flushing.retain(|key| logs.is_busy(*key));
+        self.next_fetch_at().is_some_and(|at| at <= now)
+    }
+
+    /// The Fetch that is due, or else backs off. [`Self::on_sent`] must follow a request.
+    pub(super) fn next_fetch(
+        &mut self,
+        cx: &Context<'_>,
+        throttle: &mut Throttle,
+        logs: &impl FollowerLogs,
+    ) -> Option<FetchRequest> {
+        let now = cx.now.mono;
+        if self.is_empty() {
+            self.stale.clear();
+            self.session.reset();
+            self.backoff_until = Instant::FAR_FUTURE;
+            return None;
+        }
+        self.is_overlapping = !self.flushing.is_empty();
+        if self.is_overlapping && !self.may_overlap(now) {
+            return None;
+        }
+        // The log of an unregistered process would be credited to another incarnation.
+        let Some(broker_epoch) = cx.view.and_then(|view| view.broker_epoch) else {
+            self.backoff_until = now + IDLE_BACKOFF;
+            return None;
+        };
+        let Some(update) = self.next_request(now, throttle, logs) else {
+            let retry_at = self.delayed.first().map_or(Instant::FAR_FUTURE, |(at, _)| *at);
+            let retry_at = retry_at.min(now + IDLE_BACKOFF);
+            match self.is_overlapping {
+                // The end of the flushes lifts this wait.
+                true => self.flush_deadline = retry_at,
+                false => self.backoff_until = retry_at,
+            }
+            return None;
+        };
+        let mut fetch = wire::fetch_request(cx.setup, broker_epoch, update);
+        if self.is_overlapping {
+            let wait_ms = (now.since(self.appended_at) / ACK_DELAY_DIVISOR).as_millis();
+            fetch.max_wait_ms = fetch.max_wait_ms.min(wait_ms.try_into().unwrap_or(i32::MAX));
+        }
+        Some(fetch)
+    }
+
+    pub(super) fn on_sent(&mut self, id: RequestId) {
+        self.in_flight = Some(id);
+    }
+
+    /// Updates the session, and returns the response unless the whole Fetch failed.
+    pub(super) fn complete(
+        &mut self,
+        now: Instant,
+        (id, broker): (RequestId, NodeId),
+        result: Result<PeerResponse, PeerError>,
+        backoff: Duration,
+    ) -> Option<FetchResponse> {
+        self.in_flight.take_if(|in_flight| *in_flight == id)?;
+        self.flush_deadline = now + FLUSH_WAIT_MAX;
+        match result.map(|response| response.decode::<FetchRequest>()) {
+            Ok(Ok(response)) if !response.error_code.is_error() => {
+                self.session.on_response(response.session_id);
+                return Some(response);
+            }
+            Ok(Ok(response)) if wire::is_session_error(response.error_code) => {
+                self.session.reset();
+                return None;
+            }
+            Ok(Ok(FetchResponse { error_code: error, .. })) => {
+                tracing::warn!(leader = %broker, ?error, "replica fetch rejected; retrying");
+            }
+            Ok(Err(error)) => {
+                tracing::warn!(leader = %broker, %error, "invalid fetch response; retrying");
+            }
+            Err(error) => {
+                tracing::debug!(leader = %broker, %error, "replica fetch failed; retrying");
+            }
+        }
+        self.session.reset();
+        self.backoff_until = now + backoff;
+        None
+    }
+
+    /// Restarts the wait for flushing partitions, and returns whether there is any other to fetch.
+    /// Omitting all of them would end the session.
+    #[cold]
+    fn may_overlap(&mut self, now: Instant) -> bool {
+        self.flush_deadline = now + FLUSH_WAIT_MAX;
+        let followed = self.flushing.iter().filter(|key| self.partitions.contains_key(key));
+        followed.count() < self.partitions.len()
+    }
+
+    /// Adds a partition that is not fetched before `until`, or removes it.
+    pub(super) fn set(&mut self, key: PartitionKey, until: Option<Instant>) {
+        if let Some(old) = self.partitions.remove(&key) {
+            self.delayed.remove(&(old, key));
+        }
+        if let Some(until) = until {
+            self.partitions.insert(key, until);
+            self.delayed.insert((until, key));
+        }
+        self.stale.insert(key);
+    }
+
+    /// Updates the session. Unless the request is a full one, it visits only stale partitions.
+    fn next_request(
+        &mut self,
+        now: Instant,
+        throttle: &mut Throttle,
+        logs: &impl FollowerLogs,
+    ) -> Option<SessionUpdate> {
+        while self.delayed.first().is_some_and(|(until, _)| *until <= now) {
+            self.stale.extend(self.delayed.pop_first().map(|(_, key)| key));
+        }
+        match self.session.is_full() {
+            true => self.stale.extend(self.partitions.keys()),
+            false => self.stale.extend(throttle.partitions()),
+        }
+        let mut blocked = Vec::new();
+        let wanted = std::iter::from_fn(|| self.stale.pop_first()).map(|key| {
+            if self.partitions.get(&key).is_none_or(|until| *until > now) {
+                return (key, None);
+            }
+            // A replica that has caught up needs one more fetch to join the ISR.
+            let is_admitted = !throttle.is_exceeded(now, key) || logs.is_caught_up(key);
+            let position = is_admitted.then(|| logs.position(key)).flatten();
+            if position.is_none() && logs.is_open(key) {
+                blocked.push(key);
+            }
+            (key, position)
+        });
+        let update = self.session.update(wanted);
+        self.stale.extend(blocked);
+        let mut update = update?;
+        let first = update.changed.partition_point(|(key, _)| Some(*key) < self.first);
+        update.changed.rotate_left(first);
+        self.first = update.changed.get(1).map(|(key, _)| *key).or(self.first);
+        Some(update)
+    }
+}

@@ -1,0 +1,45 @@
+//! Drops what a follower has written from the page cache, if nobody reads its log (decision 0050).
+
+use api::{Advice, FileEffect};
+use base::Offset;
+
+use crate::segments::Segments;
+use crate::step::LogEffects;
+
+/// So much of the end stays cached, for the consumers that arrive after a leader change.
+const KEPT_BYTES: u32 = 4 << 20;
+/// The unit of eviction. The kernel keeps a folio that a range covers only in part.
+const STEP_BYTES: u32 = 2 << 20;
+
+#[derive(Debug, Default)]
+pub(crate) struct Eviction {
+    /// The segment and file position below which everything is evicted or is to stay.
+    next: (Offset, u32),
+}
+
+impl Eviction {
+    /// The log was read, or appended to as a leader. What it has now stays cached.
+    pub(crate) fn keep_cached(&mut self, segments: &Segments) {
+        self.next = (segments.active().base, segments.active().bytes);
+    }
+
+    /// A segment is on the disk up to a file position.
+    pub(crate) fn on_written_back(
+        &mut self,
+        segments: &Segments,
+        (segment, clean_to): (Offset, u32),
+        out: &mut LogEffects,
+    ) {
+        let (_, start) = self.next.max((segment, 0));
+        let end = clean_to.saturating_sub(KEPT_BYTES) / STEP_BYTES * STEP_BYTES;
+        if self.next.0 <= segment
+            && start < end
+            && let Some(index) = segments.index_of(segment)
+        {
+            let (file, position) = (segments[index].log.clone(), u64::from(start));
+            let length = u64::from(end - start);
+            out.push(FileEffect::Advise { file, position, length, advice: Advice::DontNeed });
+            self.next = (segment, end);
+        }
+    }
+}

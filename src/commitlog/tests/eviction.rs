@@ -1,0 +1,39 @@
+//! What a log drops from the page cache.
+
+use super::*;
+
+/// Appends and writes back ten batches of just over 1 MiB. Returns the evicted ranges in MiB.
+fn evicted(config: LogConfig, is_leader: bool, read_after: Option<i64>) -> Vec<(u64, u64)> {
+    let (mut bench, mut ranges) = (Bench::create(config), Vec::new());
+    for offset in 0..10 {
+        let append = if is_leader { Log::append } else { Log::append_copied };
+        let batches = [appended(&batch(Offset(offset), 1, 1 << 20, 1_000))];
+        append(&mut bench.log, bench.now, &batches).expect("there is room");
+        bench.run();
+        if read_after == Some(offset) {
+            bench.read(read_at(offset, 1)).expect("the log has it");
+        }
+        bench.log.write_back(&mut bench.out);
+        for effect in std::mem::take(&mut bench.out) {
+            let (step, outcome) = bench.disk.perform(effect).expect("it is a write-back");
+            bench.log.on_file(bench.now, step, outcome, &mut bench.out, &mut bench.events);
+        }
+        ranges.extend(bench.out.drain(..).map(|effect| match effect {
+            FileEffect::Advise { position, length, advice: api::Advice::DontNeed, .. } => {
+                (position >> 20, (position + length) >> 20)
+            }
+            other => panic!("{other:?}"),
+        }));
+    }
+    ranges
+}
+
+#[test]
+fn only_the_unread_part_of_a_followers_log_is_evicted() {
+    let config = LogConfig::default;
+    assert_eq!(evicted(config(), false, None), [(0, 2), (2, 4), (4, 6)]);
+    assert_eq!(evicted(config(), false, Some(4)), [(5, 6)]);
+    assert_eq!(evicted(config(), false, Some(9)), [(0, 2), (2, 4)]);
+    assert_eq!(evicted(config(), true, None), []);
+    assert_eq!(evicted(LogConfig { compact: true, ..config() }, false, None), []);
+}
