@@ -1341,7 +1341,7 @@ fn a_promoted_future_replica_has_the_state_of_its_source() {
     copy.run();
     assert!(copy.log.is_quiescent() && old.log.is_quiescent());
     old.log.assign_leader_epoch(old.now, LeaderEpoch(7), &mut old.out);
-    old.run();
+    assert!(old.log.is_quiescent(), "an epoch without records is not written");
     copy.log.rename("u-0", &mut copy.out);
     assert_eq!(copy.log.append(copy.now, &[]), Err(AppendError::Busy));
     copy.run();

@@ -1,12 +1,13 @@
 //! With `flush.messages=1`, a batch that is acknowledged with `acks=all` is synced on every member
 //! of the ISR. This reads the disks, so it needs no power loss at the right moment.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use bytes::Bytes;
 use fakeworld::World;
 use node::Message;
-use records::Batches;
+use records::{BatchHeader, Batches};
 
 use super::ledger::Ledger;
 use super::model::Content;
@@ -31,9 +32,7 @@ pub(super) fn check(
     }
     for node in nodes(&partition.isr) {
         let disk = world.peek_disk(node);
-        let mut durable = disk.durable_files().into_iter();
-        let is_synced =
-            durable.any(|(path, it)| is_segment_of(&path, topic) && contains(it, batch));
+        let is_synced = durable_batches(world, node, topic).contains(&identity(&batch.header));
         let is_compacted = || {
             let mut segments = disk.files().into_iter().filter(|path| is_segment_of(path, topic));
             rules.policy.was_compacted
@@ -49,6 +48,20 @@ pub(super) fn check(
     Ok(())
 }
 
+/// The [`identity`] of each batch of a topic that would survive a power loss of the node.
+pub(super) fn durable_batches(
+    world: &World<Message>,
+    node: usize,
+    topic: usize,
+) -> BTreeSet<(i64, u32)> {
+    let files = world.peek_disk(node).durable_files().into_iter();
+    files.filter(|(path, _)| is_segment_of(path, topic)).flat_map(|(_, it)| batches(it)).collect()
+}
+
+pub(super) fn identity(header: &BatchHeader) -> (i64, u32) {
+    (header.base_offset.0, header.crc)
+}
+
 /// Includes segments and directories with the suffix of a compaction, a move or a deletion.
 fn is_segment_of(path: &Path, topic: usize) -> bool {
     let mut names = path.iter().rev().map(|name| name.to_string_lossy());
@@ -56,8 +69,11 @@ fn is_segment_of(path: &Path, topic: usize) -> bool {
         && names.next().is_some_and(|directory| directory.starts_with(TOPICS[topic]))
 }
 
+fn batches(segment: &[u8]) -> impl Iterator<Item = (i64, u32)> + use<> {
+    let batches = Batches::new(Bytes::copy_from_slice(segment)).map_while(Result::ok);
+    batches.map(|it| identity(it.header()))
+}
+
 fn contains(segment: &[u8], batch: &Content) -> bool {
-    let mut batches = Batches::new(Bytes::copy_from_slice(segment)).map_while(Result::ok);
-    batches
-        .any(|it| it.header().crc == batch.header.crc && it.header().base_offset.0 == batch.base())
+    batches(segment).any(|it| it == identity(&batch.header))
 }

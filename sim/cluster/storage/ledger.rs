@@ -111,9 +111,18 @@ impl Ledger {
         for leadership in self.leaderships.values_mut() {
             leadership.incomplete.insert(node_id(node));
         }
-        // The leader may compact a lost batch before the replica fetches it again.
-        let models = self.topics.iter_mut().flat_map(|topic| topic.models.values_mut());
-        models.for_each(|model| model.replicas[node].copied.clear());
+    }
+
+    /// After a power loss, the leader may compact a lost batch before the replica fetches it again.
+    pub(super) fn retain_copied(
+        &mut self,
+        node: usize,
+        topic: usize,
+        is_durable: impl Fn(&Content) -> bool,
+    ) {
+        for Model { entries, replicas, .. } in self.topics[topic].models.values_mut() {
+            replicas[node].copied.retain(|index| is_durable(&entries[*index].batch));
+        }
     }
 
     /// Call it before the settings can take effect.

@@ -84,6 +84,12 @@ impl Workload<Message> for Storage {
                 if !self.setup.is_synced {
                     ledger.on_unsynced_writes_lost(node);
                 }
+                for topic in 0..TOPICS.len() {
+                    let durable = durability::durable_batches(&env.world, node, topic);
+                    ledger.retain_copied(node, topic, |batch| {
+                        durable.contains(&durability::identity(&batch.header))
+                    });
+                }
             }
             _ => {}
         }

@@ -345,14 +345,14 @@ impl LogSet {
         }
     }
 
-    /// Starts no further creation. Returns the logs whose creation is in progress.
-    pub(super) fn stop_creations(&mut self) -> Vec<Token> {
+    /// Starts no further creation. Returns the logs whose creation is running, and is cancelled.
+    pub(super) fn stop_creations(&mut self) -> (Vec<Token>, SortedSet<Token>) {
         let (mut running, cancelled) = self.creations.stop();
         // They have no files, so they leave nothing to recover.
-        cancelled.into_iter().for_each(|token| self.set_loading(token, false));
+        cancelled.iter().for_each(|token| self.set_loading(*token, false));
         running.retain(|token| self.is_current(*token));
         running.retain(|it| self[*it].state() == LogState::Opening && !self[*it].waits_for_space());
-        running
+        (running, cancelled.into_iter().collect())
     }
 
     pub(super) fn on_cache_flushed(&mut self) {

@@ -201,7 +201,8 @@ impl LogManager {
     /// deleted logs are renamed: the next start would take them for strays.
     pub(crate) fn close_all(&mut self, cx: &mut Context<'_>) {
         let mut open = Vec::new();
-        self.closing = self.logs.stop_creations().into_iter().collect();
+        let (creating, cancelled) = self.logs.stop_creations();
+        self.closing = creating.into_iter().collect();
         for token in self.logs.current() {
             if self.futures.is_renaming(token) {
                 // It is closed at `MoveEvent::Finished`.
@@ -214,7 +215,10 @@ impl LogManager {
             self.unclean_directories.extend(opening.map(|it| self.logs[it].directory()));
         }
         let state = |token: &Token| self.logs.get(*token).map(|log| log.state());
-        let deleting = self.deleting.keys().filter(|it| state(it) == Some(LogState::Deleting));
+        let deleting = self.deleting.keys().filter(|it| {
+            matches!(state(it), Some(LogState::Deleting | LogState::Opening))
+                && !cancelled.contains(it)
+        });
         self.closing.extend(deleting.chain(&open));
         if self.closing.is_empty() {
             self.events.push(ReplicaEvent::AllClosed);
@@ -314,6 +318,10 @@ impl LogManager {
     pub fn unclosed_directories(&self) -> Vec<u16> {
         let mut all = self.unclean_directories.clone();
         all.extend(self.logs.loading().filter(|log| !log.is_paused()).map(ManagedLog::directory));
+        // A recovery can finish during the shutdown, which does not wait for it.
+        let logs = self.logs.iter().map(|(_, log)| log);
+        let open = logs.filter(|log| matches!(log.state(), LogState::Open | LogState::Closing));
+        all.extend(open.map(ManagedLog::directory));
         all.into_iter().collect()
     }
 
@@ -596,8 +604,11 @@ impl LogManager {
 
 #[cfg(test)]
 mod tests {
+    use commitlog::Checkpoints;
+
     use super::*;
     use crate::logs::testing::{TestLogs, config, key, new_log};
+    use crate::logs::{NewLog, StoredLog};
 
     #[test]
     fn one_io_error_takes_the_directory_offline_and_is_reported_once() {
@@ -625,6 +636,52 @@ mod tests {
         test.settle();
         assert!(test.manager.take_events().contains(&ReplicaEvent::AllClosed));
         assert!(test.manager.unclosed_directories().is_empty());
+    }
+
+    fn recover(test: &mut TestLogs, index: i32) -> Token {
+        let stored = StoredLog::Existing(Checkpoints::default(), Offset(0));
+        let log = NewLog { stored, ..new_log(index, config(&[])) };
+        test.manager.logs.open(&mut test.shard.cx(), log)
+    }
+
+    #[test]
+    fn a_log_that_is_recovered_during_a_shutdown_prevents_the_clean_shutdown_marker() {
+        let mut test = TestLogs::new();
+        let token = recover(&mut test, 0);
+        test.manager.close_all(&mut test.shard.cx());
+        assert_eq!(test.manager.unclosed_directories(), [0]);
+        test.settle();
+        assert!(test.manager.logs[token].is_open());
+        assert_eq!(test.manager.unclosed_directories(), [0]);
+    }
+
+    #[test]
+    fn recoveries_beyond_the_limit_wait_for_earlier_ones() {
+        let mut test = TestLogs::new();
+        let tokens: Vec<_> = (0..70).map(|index| recover(&mut test, index)).collect();
+        let listings = test.shard.perform_io();
+        assert_eq!(listings.len(), 64);
+        for (step, outcome) in listings {
+            test.manager.on_file(&mut test.shard.cx(), step, outcome);
+        }
+        test.settle();
+        assert!(tokens.iter().all(|it| test.manager.logs[*it].is_open()));
+    }
+
+    #[test]
+    fn a_shutdown_waits_for_a_log_that_is_deleted_during_its_recovery() {
+        let mut test = TestLogs::new();
+        let recovering = recover(&mut test, 20);
+        let open = |it| test.manager.logs.open(&mut test.shard.cx(), new_log(it, config(&[])));
+        let creations: Vec<_> = (0..17).map(open).collect();
+        // The last creation never starts.
+        for token in creations.into_iter().chain([recovering]) {
+            test.manager.delete(&mut test.shard.cx(), token, Offset(7), Uuid([2; 16]));
+        }
+        test.manager.close_all(&mut test.shard.cx());
+        assert!(!test.manager.take_events().contains(&ReplicaEvent::AllClosed));
+        test.settle();
+        assert_eq!(test.manager.take_events().last(), Some(&ReplicaEvent::AllClosed));
     }
 
     #[test]
