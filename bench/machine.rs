@@ -1,8 +1,10 @@
 //! The machine that measures: its description, and the cores of the server and the client.
 
+use std::os::fd::OwnedFd;
 use std::{fs, thread};
 
 use core_affinity::CoreId;
+use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, memfd_create};
 
 const SERVER_CORE: usize = 0;
 const CLIENT_CORE: usize = 1;
@@ -23,6 +25,15 @@ pub(crate) fn memory_bytes() -> Result<u64, String> {
     let kibibytes = text.split_whitespace().skip_while(|word| *word != "MemTotal:").nth(1);
     let kibibytes = kibibytes.and_then(|it| it.parse::<u64>().ok());
     kibibytes.map(|it| it << 10).ok_or_else(|| "cannot read /proc/meminfo".to_owned())
+}
+
+/// Takes all but `bytes` of the machine's memory until the result is dropped. The kernel cannot
+/// reclaim it unless the machine has swap space.
+pub(crate) fn reserve_memory_beyond(bytes: u64) -> Result<OwnedFd, String> {
+    let surplus = memory_bytes()?.saturating_sub(bytes).max(1);
+    let reserved = memfd_create("bench-reserve", MemfdFlags::CLOEXEC)
+        .and_then(|file| fallocate(&file, FallocateFlags::empty(), 0, surplus).map(|()| file));
+    reserved.map_err(|error| format!("reserving {surplus} bytes of memory: {error}"))
 }
 
 /// Pins the calling thread, and those that it starts, to the client's core.

@@ -34,7 +34,7 @@ use self::rows::{Job, Order, ROWS, Row, SOAK, id, shard_jobs, sustained_jobs};
 use self::session::Session;
 use self::store::{Measurement, Store};
 use self::testbed::Testbed;
-use crate::machine::{machine, memory_bytes, pin_client};
+use crate::machine::{machine, memory_bytes, pin_client, reserve_memory_beyond};
 use crate::servers::Target;
 
 const SMOKE_MEMORY_MB: u32 = 1_000;
@@ -61,6 +61,9 @@ pub struct Options {
     /// Size the sustained runs for this much memory [default: the machine's].
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
     memory: Option<u32>,
+    /// Take the memory beyond --memory away from the servers and the page cache.
+    #[arg(long, requires = "memory")]
+    reserve_memory: bool,
     /// End a warm-up after this time even if the CPU per round is still falling.
     #[arg(long, default_value_t = 300, value_name = "SECONDS")]
     warmup_max: u64,
@@ -103,12 +106,16 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     uring::raise_open_files_limit().map_err(|error| format!("raising a limit: {error}"))?;
     let logs = workspace_root().join("target/bench-logs");
     fs::create_dir_all(&logs).map_err(|error| format!("{}: {error}", logs.display()))?;
+    let limit = options.memory.filter(|_| options.reserve_memory);
+    let _reserve = limit.map(|it| reserve_memory_beyond(u64::from(it) * 1_000_000)).transpose()?;
+    let machine = machine() + &limit.map(|it| format!(", {it} MB of memory")).unwrap_or_default();
     let mut runner = Runner { options, store: &store, print, logs, bed: None, java: None };
     let (started, commit, mut failed) = (Instant::now(), commit(), Vec::new());
     for (index, job @ (load, setup)) in jobs.iter().enumerate() {
         let name = format!("{} on {}", load.name, setup.name);
         print(&format!("[{} s, {}/{}] {name}", started.elapsed().as_secs(), index + 1, jobs.len()));
-        let result = Measurement { machine: machine(), commit: commit.clone(), ..runner.run(*job) };
+        let (machine, commit) = (machine.clone(), commit.clone());
+        let result = Measurement { machine, commit, ..runner.run(*job) };
         print(&format!("    result: {} {}", number(result.value), load.unit));
         failed.extend(result.value.is_none().then_some(name));
         store.put(load.name, setup.name, &result)?;

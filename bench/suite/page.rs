@@ -15,6 +15,8 @@ use crate::sustained::Figures;
 use crate::table::ratio;
 
 const NOT_MEASURED: &str = "not measured";
+/// How much worse than the minimal program Corelane may be where that misses a goal.
+const MINIMAL_FACTOR: f64 = 1.5;
 /// The README has its table between two of these lines.
 const README_MARK: &str = "<!-- benchmark summary -->\n";
 
@@ -94,23 +96,24 @@ pub(super) fn result_line(row: &Row, store: &Store) -> String {
         row.title,
         cell(store, row.subject, row.subject.0.unit),
         baseline.unwrap_or_default(),
-        row.baseline.map(|_| number(judged_value(row, store))).unwrap_or_default(),
+        row.baseline.map(|_| number(judged_value(row, row.subject, store))).unwrap_or_default(),
         commits(row, store)
     )
 }
 
 /// The rows that have a goal, each with its verdict.
 pub(super) fn goal_table(store: &Store) -> String {
-    let heading = "| Name | | Baseline | Measured | Goal | Result | Commit |\n\
-                   |---|---|---|--:|--:|---|---|";
+    let heading = "| Name | | Baseline | Measured | Goal | Result | Minimal program | Commit |\n\
+                   |---|---|---|--:|--:|---|--:|---|";
     table(heading, ROWS.iter().filter_map(|row| goal_line(row, store)))
 }
 
 fn goal_line(row: &Row, store: &Store) -> Option<String> {
-    let value = judged_value(row, store);
-    let (sign, limit, is_met) = match row.goal? {
-        Bound::AtMost(limit) => ('≤', limit, value.map(|value| value <= limit)),
-        Bound::AtLeast(limit) => ('≥', limit, value.map(|value| value >= limit)),
+    let (goal, value) = (row.goal?, judged_value(row, row.subject, store));
+    let minimal = row.minimal.map(|job| judged_value(row, job, store));
+    let (sign, limit) = match goal {
+        Bound::AtMost(limit) => ('≤', limit),
+        Bound::AtLeast(limit) => ('≥', limit),
     };
     let (baseline, unit) = match row.baseline {
         Some((_, label)) => (label, String::new()),
@@ -118,21 +121,40 @@ fn goal_line(row: &Row, store: &Store) -> Option<String> {
     };
     let is_warming = compared(row, store).any(|result| result.still_warming);
     Some(format!(
-        "| `{}` | {} | {baseline} | {}{unit}{} | {sign} {}{unit} | {} | {} |",
+        "| `{}` | {} | {baseline} | {}{unit}{} | {sign} {}{unit} | {} | {} | {} |",
         row.name,
         row.title,
         number(value),
         if is_warming { "†" } else { "" },
         number(Some(limit)),
-        is_met.map_or("not judged", |is_met| if is_met { "met" } else { "**missed**" }),
+        value.map_or("not judged", |value| verdict(goal, value, minimal.flatten())),
+        minimal.map(number).unwrap_or_default(),
         commits(row, store)
     ))
 }
 
-/// The ratio to the baseline, or the value itself in a row without one.
-fn judged_value(row: &Row, store: &Store) -> Option<f64> {
+fn verdict(goal: Bound, value: f64, minimal: Option<f64>) -> &'static str {
+    let meets = |bound, value| match bound {
+        Bound::AtMost(limit) => value <= limit,
+        Bound::AtLeast(limit) => value >= limit,
+    };
+    let fallback = minimal.filter(|it| !meets(goal, *it)).map(|minimal| match goal {
+        Bound::AtMost(_) => Bound::AtMost(minimal * MINIMAL_FACTOR),
+        Bound::AtLeast(_) => Bound::AtLeast(minimal / MINIMAL_FACTOR),
+    });
+    if meets(goal, value) {
+        "met"
+    } else if fallback.is_some_and(|bound| meets(bound, value)) {
+        "missed, as by the minimal program"
+    } else {
+        "**missed**"
+    }
+}
+
+/// The ratio of `subject` to the baseline, or its value in a row without one.
+fn judged_value(row: &Row, subject: Job, store: &Store) -> Option<f64> {
     let value = |job| get(store, job).and_then(|result| result.value);
-    row.baseline.map_or(value(row.subject), |(job, _)| ratio(value(row.subject), value(job)))
+    row.baseline.map_or(value(subject), |(job, _)| ratio(value(subject), value(job)))
 }
 
 /// The commit of Corelane's result, then the baseline's if it differs.
@@ -230,7 +252,7 @@ mod tests {
         let values = "| 2.00 s/GB | Kafka: not measured | – | `a` |";
         check("corelane-3", measured(2.0, "a"), values, unjudged);
         let values = "| Kafka: 8.00 | 0.250 | `a` |";
-        check("kafka-3", measured(8.0, "a"), values, "| 0.250 | ≤ 0.250 | met | `a` |");
+        check("kafka-3", measured(8.0, "a"), values, "| 0.250 | ≤ 0.250 | met |  | `a` |");
         let cold = Measurement { still_warming: true, ..measured(5.0, "b") };
         let values = "| Kafka: 5.00† | 0.400 | `a`, `b` |";
         check("kafka-3", cold, values, "| 0.400† | ≤ 0.250 | **missed** |");
@@ -238,6 +260,24 @@ mod tests {
         let values = "| failed | Kafka: 5.00† | – | `b` |";
         check("corelane-3", failed, values, "| ≤ 0.250 | not judged |");
         assert!(result_table(&store).ends_with("full speed: CPU.* Failed: x.\n"));
+    }
+
+    #[test]
+    fn the_minimal_program_excuses_a_miss_only_if_it_misses_too() {
+        let (at_most, at_least) = (Bound::AtMost(3.0), Bound::AtLeast(3.0));
+        let excused = "missed, as by the minimal program";
+        for (goal, value, minimal, expected) in [
+            (at_most, 3.0, Some(9.0), "met"),
+            (at_most, 6.0, Some(4.0), excused),
+            (at_most, 6.1, Some(4.0), "**missed**"),
+            (at_most, 3.1, Some(3.0), "**missed**"),
+            (at_most, 3.1, None, "**missed**"),
+            (at_least, 1.0, Some(1.5), excused),
+            (at_least, 0.9, Some(1.5), "**missed**"),
+            (at_least, 2.9, Some(3.0), "**missed**"),
+        ] {
+            assert_eq!(verdict(goal, value, minimal), expected, "{goal:?} {value} {minimal:?}");
+        }
     }
 
     #[test]

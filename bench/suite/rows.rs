@@ -46,12 +46,15 @@ pub(super) struct Row {
     pub(super) baseline: Option<(Job, &'static str)>,
     /// A bound on the ratio, or on the value if there is no baseline.
     pub(super) goal: Option<Bound>,
+    /// The minimal program under the same load. If it misses the goal too, it sets the bound.
+    pub(super) minimal: Option<Job>,
     /// A result that its loads read from the store.
     pub(super) needs: Option<Job>,
 }
 
 pub(super) const ROWS: &[Row] = &[
     versus("Sustained: peak throughput", SUSTAINED_PEAK, CORELANE_RETENTION, KAFKA_RETENTION)
+        .minimal(SUSTAINED_PEAK)
         .goal(AtLeast(3.0)),
     versus(
         "Sustained at half of Kafka's peak: end-to-end p99",
@@ -60,14 +63,17 @@ pub(super) const ROWS: &[Row] = &[
         KAFKA_RETENTION,
     )
     .needs((SUSTAINED_PEAK, KAFKA_RETENTION))
+    .minimal(SUSTAINED_LATENCY)
     .goal(AtMost(0.1)),
     beside_backlog("The same beside a cold consumer: produce p99", COLD_REPLAY),
     beside_backlog("The same beside a new replica: produce p99", CATCH_UP),
     alone("Sustained at half the peak: p99 against a typical second", TAIL, CORELANE_RETENTION)
         .needs((SUSTAINED_PEAK, CORELANE_RETENTION))
+        .minimal(TAIL)
         .goal(AtMost(3.0)),
     alone("The same with 600 partitions", WIDE_TAIL, CORELANE_RETENTION)
         .needs((WIDE_PEAK, CORELANE_RETENTION))
+        .minimal(WIDE_TAIL)
         .goal(AtMost(3.0)),
     versus("RF 3, 1 KB records, full speed: CPU", RF3_BULK, CORELANE_3, KAFKA_3).goal(AtMost(0.25)),
     versus("RF 3, 5,000 records/s, `linger.ms=0`: CPU", RF3_PACED, CORELANE_3, KAFKA_3)
@@ -82,6 +88,7 @@ pub(super) const ROWS: &[Row] = &[
         .goal(AtMost(0.2)),
     alone("RF 3, 48 partitions, `flush.messages=1`: produce p99", SYNCED, CORELANE_3)
         .against((UNSYNCED, CORELANE_3), "without syncs")
+        .minimal(MINIMAL_SYNCED)
         .goal(AtMost(2.5)),
     versus("RF 3, `kill -9` of a leader: producer's longest wait", KILL, CORELANE_3, KAFKA_3)
         .goal(AtMost(0.1)),
@@ -317,7 +324,8 @@ const fn last(name: &'static str, unit: &'static str, run: Run) -> Load {
 }
 
 pub(super) const fn alone(title: &'static str, load: Load, setup: Setup) -> Row {
-    Row { name: load.name, title, subject: (load, setup), baseline: None, goal: None, needs: None }
+    let subject = (load, setup);
+    Row { name: load.name, title, subject, baseline: None, goal: None, minimal: None, needs: None }
 }
 
 pub(super) const fn versus(title: &'static str, load: Load, setup: Setup, other: Setup) -> Row {
@@ -344,13 +352,18 @@ impl Row {
         Self { goal: Some(goal), ..self }
     }
 
+    const fn minimal(self, load: Load) -> Self {
+        Self { minimal: Some((load, BARE)), ..self }
+    }
+
     const fn needs(self, job: Job) -> Self {
         Self { needs: Some(job), ..self }
     }
 
     /// In the order in which they must run.
     pub(super) fn jobs(&self) -> impl Iterator<Item = Job> {
-        [self.needs, self.baseline.map(|(job, _)| job), Some(self.subject)].into_iter().flatten()
+        let baseline = self.baseline.map(|(job, _)| job);
+        [self.needs, baseline, Some(self.subject), self.minimal].into_iter().flatten()
     }
 }
 

@@ -364,6 +364,7 @@ impl<M: Send + 'static> Core<M> {
             }
         });
         self.network.end_of_turn();
+        self.files.end_of_turn();
         self.share_descriptors();
     }
 

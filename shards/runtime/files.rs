@@ -449,6 +449,11 @@ impl Files {
         None
     }
 
+    /// Call it after the turn's last effect.
+    pub(crate) fn end_of_turn(&mut self) {
+        self.workers.end_of_turn();
+    }
+
     fn check_disks(&mut self, now: Instant) {
         self.check_at = now + CHECK_INTERVAL;
         if let Some((waited, Some(disk))) = self.workers.queues.find_slow(self.slow_disk, now)

@@ -139,10 +139,15 @@ impl JobQueue {
     /// Jobs start in order. If the queue has no thread and the process may start none,
     /// the caller runs the job: an error would take a healthy log directory offline.
     pub fn submit(&self, job: Job) {
+        self.submit_all([job]);
+    }
+
+    /// Like [`Self::submit`], but wakes or starts only one thread for all the jobs.
+    pub fn submit_all(&self, jobs: impl IntoIterator<Item = Job>) {
         let group = &self.group;
         let mut state = group.lock();
-        state.jobs.push_back(job);
-        let has_idle_thread = state.jobs.len() <= state.idle_threads;
+        let has_idle_thread = state.jobs.len() < state.idle_threads;
+        state.jobs.extend(jobs);
         let needs_thread = !has_idle_thread && state.threads < self.threads_max;
         state.threads += usize::from(needs_thread);
         drop(state);

@@ -1033,7 +1033,9 @@ fn epochs_are_kept_in_their_file_and_found_by_recovery() {
         bench.log.append(bench.now, &[crate::AppendBatch { header, records }]).expect("room");
         stamped = batch(Offset(0), 4, 10, 0);
     }
+    assert!(!bench.log.has_no_background_work(), "its epochs are not written yet");
     bench.run();
+    assert!(bench.log.is_quiescent());
     assert_eq!(bench.content("leader-epoch-checkpoint"), b"0\n3\n3 0\n5 4\n9 8\n");
     assert_eq!(bench.log.end_offset_for_epoch(LeaderEpoch(6)), (LeaderEpoch(5), Offset(8)));
     assert_eq!(bench.log.end_offset_for_epoch(LeaderEpoch(10)), (LeaderEpoch(-1), Offset(-1)));

@@ -29,6 +29,9 @@ pub(super) struct Workers {
     sender: Sender<(DiskQueue, Done)>,
     results: Receiver<(DiskQueue, Done)>,
     jobs_in_flight: usize,
+    /// The turn's jobs for queues of [`QueueKind::Names`]. Each is so short that its thread would
+    /// otherwise be woken, preempt the core and sleep again for every one.
+    lookups: Vec<(DiskQueue, Box<dyn FnOnce() + Send>)>,
     /// Wakes the core.
     bell: Arc<Bell>,
     /// Whether a job has rung the bell since the core last looked for results.
@@ -39,9 +42,18 @@ pub(super) struct Workers {
 impl Workers {
     pub(super) fn new(queues: DiskQueues<Work>, shared: Arc<Shared>, thread: usize) -> Self {
         let ((sender, results), bell) = (channel(), Arc::clone(shared.bell(thread)));
-        let (pool, reclaimers) = (DiskPool::default(), SortedMap::new());
-        let (jobs_in_flight, has_rung) = (0, Arc::default());
-        Self { queues, pool, reclaimers, sender, results, jobs_in_flight, bell, has_rung, shared }
+        Self {
+            queues,
+            pool: DiskPool::default(),
+            reclaimers: SortedMap::new(),
+            sender,
+            results,
+            jobs_in_flight: 0,
+            lookups: Vec::new(),
+            bell,
+            has_rung: Arc::default(),
+            shared,
+        }
     }
 
     /// Starts the work as soon as its queue has room.
@@ -76,6 +88,14 @@ impl Workers {
         self.results.try_recv().ok().inspect(|_| self.jobs_in_flight -= 1)
     }
 
+    /// Passes the turn's calls that take a path to their threads, in order.
+    pub(super) fn end_of_turn(&mut self) {
+        while let Some(&(queue, _)) = self.lookups.first() {
+            let jobs = self.lookups.extract_if(.., |(own, _)| *own == queue);
+            self.pool.queue(queue).submit_all(jobs.map(|(_, job)| job));
+        }
+    }
+
     /// Where the files that are opened in `queue` are closed.
     pub(super) fn closes(&mut self, queue: DiskQueue) -> JobQueue {
         self.pool.queue(DiskQueue { kind: QueueKind::Closes, ..queue })
@@ -106,7 +126,10 @@ impl Workers {
                         bell.ring();
                     }
                 };
-                self.pool.submit(queue, Box::new(run));
+                match queue.kind {
+                    QueueKind::Names => self.lookups.push((queue, Box::new(run))),
+                    _ => self.pool.submit(queue, Box::new(run)),
+                }
             }
         }
     }

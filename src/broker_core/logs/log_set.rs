@@ -312,6 +312,11 @@ impl LogSet {
             log.is_writing_back()
         });
         if !self.creations.is_empty() || !self.recoveries.is_empty() {
+            let is_opening = |token| {
+                self.logs.get(token).is_some_and(|log| !log.has_opened() && log.is_loading())
+            };
+            self.creations.retain_running(is_opening);
+            self.recoveries.retain_running(is_opening);
             self.start_opening(cx);
         }
         if !self.maintenance.is_empty() {
@@ -326,19 +331,18 @@ impl LogSet {
     }
 
     fn start_opening(&mut self, cx: &mut Context<'_>) {
-        let is_opening =
-            |token| self.logs.get(token).is_some_and(|log| !log.has_opened() && log.is_loading());
         for pacer in [&mut self.creations, &mut self.recoveries] {
-            while let Some((token, mut effects)) = pacer.pop(is_opening) {
+            while let Some((token, mut effects)) = pacer.pop() {
                 submit(cx, token, &mut effects);
             }
         }
     }
 
     fn start_maintenance(&mut self, cx: &mut Context<'_>) {
-        while let Some((token, ())) =
-            self.maintenance.pop(|it| self.logs.get(it).is_some_and(|log| log.is_maintaining()))
-        {
+        loop {
+            let is_running = |it| self.logs.get(it).is_some_and(|log| log.is_maintaining());
+            self.maintenance.retain_running(is_running);
+            let Some((token, ())) = self.maintenance.pop() else { break };
             if self.get(token).is_some() {
                 self.run(cx, token, |log, now, effects, _| log.maintain(now, effects));
             }

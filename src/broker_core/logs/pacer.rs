@@ -37,12 +37,16 @@ impl<T: Default> Pacer<T> {
         (running, cancelled)
     }
 
-    /// The work that may start now, oldest first. It counts as running until the next call.
-    pub(super) fn pop(&mut self, is_running: impl Fn(Token) -> bool) -> Option<(Token, T)> {
+    /// Frees the places of the logs whose work has ended.
+    pub(super) fn retain_running(&mut self, is_running: impl Fn(Token) -> bool) {
         self.by_directory.retain(|_, queue| {
             queue.running.retain(|log| is_running(*log));
             !queue.running.is_empty() || !queue.waiting.is_empty()
         });
+    }
+
+    /// The work that may start now, oldest first. It then counts as running.
+    pub(super) fn pop(&mut self) -> Option<(Token, T)> {
         let queues = self.by_directory.values_mut();
         queues.filter(|it| it.running.len() < self.running_max).find_map(|queue| {
             queue.waiting.pop_front().inspect(|(log, _)| queue.running.push(*log))
@@ -63,10 +67,11 @@ mod tests {
         let mut pacer = Pacer::new(3);
         (0..8).for_each(|id| pacer.push(u16::from(id == 7), Token::from_bits(id), id));
         let mut start = |first_running| -> Vec<u64> {
-            let next = || pacer.pop(|log| log.to_bits() >= first_running);
-            std::iter::from_fn(next).map(|(_, id)| id).collect()
+            pacer.retain_running(|log| log.to_bits() >= first_running);
+            std::iter::from_fn(|| pacer.pop()).map(|(_, id)| id).collect()
         };
         assert_eq!([0, 0, 2, 8].map(&mut start), [&[0, 1, 2, 7][..], &[], &[3, 4], &[5, 6]]);
+        pacer.retain_running(|_| false);
         assert!(pacer.is_empty());
     }
 }
