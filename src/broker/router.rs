@@ -894,6 +894,7 @@ impl Router {
                 true => self.replicas.log_manager().unclosed_directories(),
                 false => Vec::new(),
             },
+            opened_logs: self.replicas.log_manager().opened_logs(),
         };
         cx.request(Setup::PRIMARY, id, Request::Checkpoints(report));
     }

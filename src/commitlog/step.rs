@@ -137,6 +137,8 @@ pub enum LogEvent {
     },
     /// The directory of a deleted log is renamed, so the partition can be created again.
     Renamed,
+    /// The disk is too full for that rename, which is retried.
+    DeletionDelayed,
     /// [`crate::Log::rename`] is durable.
     Moved,
     /// The directory of a deleted log is removed.

@@ -488,7 +488,9 @@ fn a_log_that_cannot_be_renamed_on_a_full_disk_is_deleted_later() {
     bench.log.delete(Uuid([7; 16]), &mut bench.out);
     bench.run();
     bench.run_timer();
-    assert_eq!((bench.log.state(), &bench.events[..]), (LogState::Deleting, &[][..]));
+    assert_eq!(bench.log.state(), LogState::Deleting);
+    assert_eq!(bench.events, [LogEvent::DeletionDelayed, LogEvent::DeletionDelayed]);
+    bench.events.clear();
     bench.disk.failing = None;
     bench.run_timer();
     assert_eq!(bench.events, [LogEvent::Renamed]);

@@ -300,6 +300,8 @@ pub struct CheckpointReport {
     pub is_final: bool,
     /// The indexes of the directories with a log that was not closed cleanly.
     pub unclean_directories: Vec<u16>,
+    /// By directory index: how many of the logs found at startup the shard has opened.
+    pub opened_logs: Vec<(u16, usize)>,
 }
 
 /// A log's entries in the checkpoints of its directory.

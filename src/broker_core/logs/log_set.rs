@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::FileEffect;
-use base::{Instant, Map, Now, Slab, SortedSet, Timers, Token, TopicPartition};
+use base::{Instant, Map, Now, Slab, SortedMap, SortedSet, Timers, Token, TopicPartition};
 use commitlog::{Log, LogEffects, LogEvent, LogParams, LogState};
 use intercom::{DiskSpace, PartitionKey};
 
@@ -63,6 +63,8 @@ pub struct LogSet {
     current: Map<PartitionKey, Token>,
     /// Current logs that are opening, truncating or paused.
     loading: SortedSet<Token>,
+    /// By log directory: the logs and future replicas that were opened from existing files.
+    opened_existing: SortedMap<u16, usize>,
     /// Logs to flush at the end of the turn.
     unflushed: Vec<Token>,
     write_back: WriteBack,
@@ -104,6 +106,7 @@ impl LogSet {
             logs: Slab::new(PARTITIONS_MAX + EXTRA_LOGS_MAX),
             current: Map::default(),
             loading: SortedSet::new(),
+            opened_existing: SortedMap::new(),
             unflushed: Vec::new(),
             write_back,
             may_resume_more: false,
@@ -179,6 +182,10 @@ impl LogSet {
         self.loading.iter().filter_map(|token| self.get(*token))
     }
 
+    pub(super) fn opened_existing(&self) -> impl Iterator<Item = (u16, usize)> {
+        self.opened_existing.iter().map(|(directory, count)| (*directory, *count))
+    }
+
     pub(super) fn set_loading(&mut self, token: Token, is_loading: bool) {
         if is_loading {
             self.loading.insert(token);
@@ -218,6 +225,9 @@ impl LogSet {
         let mut log = open(&mut self.new_effects);
         log.set_space(self.space(log.directory()));
         log.pace_maintenance();
+        if log.is_opening_existing() {
+            *self.opened_existing.entry(log.directory()).or_default() += 1;
+        }
         let token = self.logs.must_insert(Box::new(log), "logs are bounded");
         submit(cx, token, &mut self.new_effects);
         token

@@ -143,6 +143,10 @@ impl ManagedLog {
         self.stored.is_none()
     }
 
+    pub(super) fn is_opening_existing(&self) -> bool {
+        matches!(self.stored, Some(StoredLog::Existing(..)))
+    }
+
     /// Whether requests must wait: the log is opening, truncating or paused.
     pub(crate) fn is_loading(&self) -> bool {
         self.is_paused

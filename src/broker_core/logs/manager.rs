@@ -211,8 +211,6 @@ impl LogManager {
             }
             let future = self.futures.future_of(token);
             open.extend([token].into_iter().chain(future).filter(|it| self.logs[*it].is_open()));
-            let opening = future.filter(|it| self.logs[*it].state() == LogState::Opening);
-            self.unclean_directories.extend(opening.map(|it| self.logs[it].directory()));
         }
         let state = |token: &Token| self.logs.get(*token).map(|log| log.state());
         let deleting = self.deleting.keys().filter(|it| {
@@ -318,11 +316,23 @@ impl LogManager {
     pub fn unclosed_directories(&self) -> Vec<u16> {
         let mut all = self.unclean_directories.clone();
         all.extend(self.logs.loading().filter(|log| !log.is_paused()).map(ManagedLog::directory));
-        // A recovery can finish during the shutdown, which does not wait for it.
-        let logs = self.logs.iter().map(|(_, log)| log);
-        let open = logs.filter(|log| matches!(log.state(), LogState::Open | LogState::Closing));
-        all.extend(open.map(ManagedLog::directory));
+        all.extend(&self.offline_directories);
+        let unclosed = self.logs.iter().filter(|(token, log)| match log.state() {
+            // A recovery can finish during the shutdown, which does not wait for it.
+            LogState::Open | LogState::Closing => true,
+            // Until it is renamed, a deleted log may be opened by the next start.
+            LogState::Opening | LogState::Deleting => {
+                self.futures.is_future(*token) || self.deleting.contains_key(token)
+            }
+            LogState::Closed | LogState::Failed => false,
+        });
+        all.extend(unclosed.map(|(_, log)| log.directory()));
         all.into_iter().collect()
+    }
+
+    /// For each log directory, how many of the logs found at startup this shard has opened.
+    pub fn opened_logs(&self) -> Vec<(u16, usize)> {
+        self.logs.opened_existing().collect()
     }
 
     /// Whether the next turn has work even if no event arrives.
@@ -441,7 +451,7 @@ impl LogManager {
         let (partition, directory) = (log.partition(), log.directory());
         match event {
             LogEvent::Written { .. } | LogEvent::Synced { .. } => return Some(LogUpdate::Flushed),
-            LogEvent::Opened { cases, .. } => self.on_opened(token, cases),
+            LogEvent::Opened { cases, .. } => self.on_opened(cx, token, cases),
             LogEvent::RolledBack { from, cause, .. } => {
                 if let Some(suppressed) = self.disk_full_warnings.allow(cx.now.mono, directory) {
                     tracing::warn!(%partition, %cause, suppressed, "disk full, rejecting appends");
@@ -465,6 +475,8 @@ impl LogManager {
                 return Some(LogUpdate::Truncated);
             }
             LogEvent::Renamed => self.release_name(token),
+            // A shutdown does not wait for disk space.
+            LogEvent::DeletionDelayed => self.on_closed(token),
             LogEvent::Moved => self.futures.on_source_renamed(cx, &mut self.logs, token),
             LogEvent::Cleaned { moved: true } => {
                 self.events.push(ReplicaEvent::Cleaned);
@@ -521,12 +533,12 @@ impl LogManager {
         }
     }
 
-    fn on_opened(&mut self, token: Token, cases: Cases) {
+    fn on_opened(&mut self, cx: &Context<'_>, token: Token, cases: Cases) {
         self.logs.set_loading(token, false);
         self.recovered += u32::from(cases.contains(Case::Unflushed));
         if !self.logs.is_any_loading() && self.recovered > 0 {
-            let logs = std::mem::take(&mut self.recovered);
-            tracing::info!(logs, "recovered unflushed segments after an unclean shutdown");
+            let (logs, shard) = (std::mem::take(&mut self.recovered), cx.setup.shard.0);
+            tracing::info!(logs, shard, "recovered unflushed segments after an unclean shutdown");
         }
         let log = &mut self.logs[token];
         log.on_opened();
@@ -656,6 +668,48 @@ mod tests {
     }
 
     #[test]
+    fn a_failure_to_close_the_last_log_prevents_the_clean_shutdown_marker() {
+        let mut test = TestLogs::new();
+        let token = test.open(0, config(&[]));
+        test.commit(token);
+        test.shard.error = Some(IoErrorKind::Other);
+        test.manager.close_all(&mut test.shard.cx());
+        test.settle();
+        assert!(test.manager.take_events().contains(&ReplicaEvent::AllClosed));
+        assert_eq!(test.manager.unclosed_directories(), [0]);
+    }
+
+    #[test]
+    fn a_shutdown_does_not_wait_for_the_space_to_rename_a_deleted_log() {
+        let mut test = TestLogs::new();
+        let token = test.open(0, config(&[]));
+        test.manager.delete(&mut test.shard.cx(), token, Offset(7), Uuid([2; 16]));
+        test.manager.close_all(&mut test.shard.cx());
+        test.shard.error = Some(IoErrorKind::NoSpace);
+        test.settle();
+        assert!(test.manager.take_events().contains(&ReplicaEvent::AllClosed));
+        assert_eq!(test.manager.unclosed_directories(), [0]);
+    }
+
+    #[test]
+    fn a_cancelled_future_replica_is_unclosed_until_it_is_renamed() {
+        let mut test = TestLogs::new();
+        test.open(0, config(&[]));
+        let request = |test: &mut TestLogs, target| {
+            let (moves, logs) = test.manager.moves();
+            moves.request(&mut test.shard.cx(), logs, key(0), target, true).unwrap();
+        };
+        request(&mut test, 1);
+        while test.complete_io() {}
+        request(&mut test, 0);
+        test.shard.error = Some(IoErrorKind::NoSpace);
+        test.settle();
+        test.manager.close_all(&mut test.shard.cx());
+        test.settle();
+        assert_eq!(test.manager.unclosed_directories(), [1]);
+    }
+
+    #[test]
     fn recoveries_beyond_the_limit_wait_for_earlier_ones() {
         let mut test = TestLogs::new();
         let tokens: Vec<_> = (0..70).map(|index| recover(&mut test, index)).collect();
@@ -666,6 +720,8 @@ mod tests {
         }
         test.settle();
         assert!(tokens.iter().all(|it| test.manager.logs[*it].is_open()));
+        test.open(70, config(&[]));
+        assert_eq!(test.manager.opened_logs(), [(0, 70)], "a new log was not found at startup");
     }
 
     #[test]

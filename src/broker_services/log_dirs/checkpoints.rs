@@ -35,6 +35,8 @@ pub(super) struct CheckpointRounds {
     closed_shards: usize,
     /// Directories with a log that was not closed cleanly.
     unclean: SortedSet<u16>,
+    /// By directory: the logs that needed recovery at startup and that no closed shard has opened.
+    unrecovered: SortedMap<u16, usize>,
 }
 
 impl CheckpointRounds {
@@ -42,9 +44,18 @@ impl CheckpointRounds {
         Self { shards: shards.into(), ..Self::default() }
     }
 
+    /// The directory was not closed cleanly, and stays so unless all its `logs` are opened.
+    pub(super) fn expect_recoveries(&mut self, directory: u16, logs: usize) {
+        self.unrecovered.insert(directory, logs);
+    }
+
     pub(super) fn on_report(&mut self, requester: Requester, report: CheckpointReport) {
         self.positions.insert(requester.shard, report.positions);
         self.unclean.extend(report.unclean_directories);
+        for (directory, opened) in report.opened_logs.into_iter().filter(|_| report.is_final) {
+            let left = self.unrecovered.entry(directory).or_default();
+            *left = left.saturating_sub(opened);
+        }
         match report.is_final {
             true => self.closed_shards += 1,
             false => self.next.push(Request {
@@ -68,7 +79,9 @@ impl CheckpointRounds {
 
     /// Whether the directory gets the clean shutdown marker in this round.
     pub(super) fn is_cleanly_closed(&self, directory: u16) -> bool {
-        self.is_final() && !self.unclean.contains(&directory)
+        self.is_final()
+            && !self.unclean.contains(&directory)
+            && self.unrecovered.get(&directory).is_none_or(|logs| *logs == 0)
     }
 
     /// Starts a round if one is due.
@@ -155,6 +168,7 @@ mod tests {
             is_awaited: false,
             is_final,
             unclean_directories: Vec::new(),
+            opened_logs: Vec::new(),
         }
     }
 
@@ -199,6 +213,18 @@ mod tests {
         rounds.on_report(from(1), report(0, true));
         assert!(rounds.begin_round() && rounds.is_cleanly_closed(0));
         assert!(!rounds.is_cleanly_closed(1));
+    }
+
+    #[test]
+    fn a_directory_stays_unclean_if_a_log_that_needed_recovery_was_never_opened() {
+        let mut rounds = CheckpointRounds::new(2);
+        rounds.expect_recoveries(0, 4);
+        rounds.expect_recoveries(1, 5);
+        for (shard, is_final) in [(0, false), (0, true), (1, true)] {
+            let opened_logs = vec![(0, 2), (1, 2), (2, 2)];
+            rounds.on_report(from(shard), CheckpointReport { opened_logs, ..report(0, is_final) });
+        }
+        assert_eq!([0, 1, 2].map(|it| rounds.is_cleanly_closed(it)), [true, false, true]);
     }
 
     #[test]

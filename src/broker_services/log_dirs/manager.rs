@@ -11,6 +11,7 @@ use broker_core::context::Context;
 use broker_core::files::{FileStep, ReserveStep};
 use broker_core::mail::Requester;
 use broker_core::setup::Setup;
+use broker_core::topics::METADATA_TOPIC;
 use commitlog::{CheckpointKind, Directory, DirectoryEvent, DirectoryStep};
 use intercom::{CheckpointReport, DiskSpace, LogDirectory, Message, Reply};
 
@@ -232,6 +233,7 @@ impl LogDirManager {
 
     fn finish_loading(&mut self, cx: &mut Context<'_>, keeps_deleted: bool) -> LogDirEvent {
         self.stage = Stage::Loaded;
+        self.expect_recoveries(cx.setup);
         if keeps_deleted {
             tracing::info!("keeping any deleted logs because a log is missing or offline");
         } else {
@@ -240,6 +242,18 @@ impl LogDirManager {
             }
         }
         self.publish(cx)
+    }
+
+    fn expect_recoveries(&mut self, setup: &Setup) {
+        for ((index, found), configured) in (0..).zip(&self.found).zip(&*setup.log_directories) {
+            let current = found.logs.keys().filter(|log| &*log.topic != METADATA_TOPIC);
+            let logs = current.count() + found.futures.len();
+            if logs > 0 && found.clean_shutdown.is_none() && found.offline.is_none() {
+                let directory = configured.path.display();
+                tracing::info!(%directory, logs, "recovering logs after an unclean shutdown");
+                self.rounds.expect_recoveries(index, logs);
+            }
+        }
     }
 
     fn advance_checkpoints(&mut self, cx: &mut Context<'_>) -> Option<LogDirEvent> {
@@ -259,6 +273,10 @@ impl LogDirManager {
         use CheckpointKind::*;
         let directories = (0..).zip(&mut self.directories).zip(&self.found);
         for ((index, directory), _) in directories.filter(|(_, found)| found.offline.is_none()) {
+            if self.rounds.is_final() && !self.rounds.is_cleanly_closed(index) {
+                let directory = cx.setup.log_directories[usize::from(index)].path.display();
+                tracing::warn!(%directory, "not every log is closed, the next start recovers them");
+            }
             with_files(cx, index, |out| {
                 for kind in [RecoveryPoint, LogStartOffset, Replication, Cleaner] {
                     directory.write_checkpoint(kind, self.rounds.entries(index, kind), out);

@@ -420,7 +420,10 @@ impl Log {
         let deletion = self.lifecycle.deletion_mut().expect("the log is being deleted");
         match deletion.on_done(now, self.config.file_delete_delay, &self.segments, result, out)? {
             DeletionProgress::Pending => {}
-            DeletionProgress::Postponed => self.schedule_retry(now),
+            DeletionProgress::Postponed => {
+                self.schedule_retry(now);
+                events.push(LogEvent::DeletionDelayed);
+            }
             DeletionProgress::Renamed => events.push(LogEvent::Renamed),
             DeletionProgress::Done => {
                 self.lifecycle.apply(Input::Finish);

@@ -1,5 +1,7 @@
 //! Broker sessions on the active controller: registration, heartbeats and expiry.
 
+use std::collections::VecDeque;
+
 use base::{Duration, Instant, NodeId, Offset, Uuid};
 use controller::{Params, Proposal, Sessions};
 use metadata::{Broker, Image, VersionedRecord};
@@ -10,13 +12,16 @@ use protocol::{
 
 use crate::exit_detector::Contact;
 
+/// Rejected registrations that are remembered.
+const LOGGED_REJECTIONS_MAX: usize = 256;
+
 #[derive(Debug)]
 pub(crate) struct Heartbeats {
     sessions: Sessions,
     /// The incarnation id of the broker in this process.
     local_broker: Uuid,
-    /// The last rejected registration, so that its retries are not logged.
-    last_rejection: Option<(NodeId, Uuid, ErrorCode)>,
+    /// The latest rejected registrations, so that their retries are not logged.
+    logged_rejections: VecDeque<(NodeId, Uuid, ErrorCode)>,
     contact: Option<Contact>,
 }
 
@@ -30,7 +35,7 @@ impl Heartbeats {
     ) -> Self {
         let mut sessions = Sessions::new(session_timeout);
         sessions.begin(now, image);
-        Self { sessions, local_broker, last_rejection: None, contact: None }
+        Self { sessions, local_broker, logged_rejections: VecDeque::new(), contact: None }
     }
 
     pub(crate) fn register(
@@ -58,7 +63,9 @@ impl Heartbeats {
                 // The response has no error message field.
                 let error_code = error.code;
                 let rejection = (id, request.incarnation_id, error_code);
-                if self.last_rejection.replace(rejection) != Some(rejection) {
+                if !self.logged_rejections.contains(&rejection) {
+                    self.logged_rejections.push_front(rejection);
+                    self.logged_rejections.truncate(LOGGED_REJECTIONS_MAX);
                     let reason = error.message.as_deref().unwrap_or(error_code.message());
                     tracing::warn!(broker = %id, ?reason, "rejected broker registration");
                 }
