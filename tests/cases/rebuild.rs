@@ -155,7 +155,7 @@ fn assert_same(by_hand: &Path, own: &Path, end: i64) {
         let same = fs::read(path).expect("it is there") == fs::read(&other).expect("it is there");
         assert!(same, "{} is not as it is made by hand", other.display());
     }
-    let epochs = |folder: &Path| match folder.join(EPOCHS) {
+    let epochs = |directory: &Path| match directory.join(EPOCHS) {
         // Corelane writes the file with the first record.
         path if end == 0 && !path.exists() => String::new(),
         path => fs::read_to_string(path).expect("it is there"),
