@@ -95,6 +95,8 @@ pub(crate) fn kill_leaders(
         times.record(time);
         throughputs.push(throughput);
         nodes[victim].spawn()?;
+        // A topic that is deleted while its node starts would stay on the disk as a stray.
+        retry(|| Ok(Client::connect(nodes[victim].address)?.quorum_leader()?))?;
     }
     Ok(Measured {
         failover_ms: Some(times.percentile_ms(50.0)),

@@ -136,7 +136,10 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
 /// The chosen jobs, each once and grouped by setup.
 fn plan(options: &Options) -> Result<Vec<Job>, String> {
     let rows = ROWS.iter().map(|row| (row.name, row.jobs().collect()));
-    let sustained = sustained_jobs().into_iter().map(|(_, job)| job).collect();
+    let mut sustained: Vec<Job> = sustained_jobs().into_iter().map(|(_, job)| job).collect();
+    // A row must not be compared with the baseline of an earlier run.
+    let is_listed = |row: &&Row| sustained.iter().any(|job| id(job) == id(&row.subject));
+    sustained.extend(Vec::from_iter(ROWS.iter().filter(is_listed).flat_map(Row::jobs)));
     let tables = [("sustained", sustained), ("shards", shard_jobs()), ("soak", vec![SOAK])];
     let mut groups: Vec<_> = rows.chain(tables).collect();
     let names: Vec<_> = groups.iter().map(|(name, _)| *name).collect();
@@ -151,11 +154,12 @@ fn plan(options: &Options) -> Result<Vec<Job>, String> {
     let mut seen = BTreeSet::new();
     jobs.retain(|job| seen.insert(id(job)));
     jobs.retain(|(_, setup)| options.targets.contains(&setup.target.name().to_lowercase()));
-    // Kafka runs first: other loads need its peaks, and it warms up the client JVM.
+    // Kafka runs first: other loads need its peaks, and it warms up the client JVM. The bare
+    // program runs last, because it needs Corelane's peaks.
     let setups: Vec<_> = jobs.iter().map(|(_, setup)| setup.name).collect();
     jobs.sort_by_key(|(load, setup)| {
         let first_use = setups.iter().position(|name| *name == setup.name);
-        (setup.target != Target::Kafka, first_use, load.order)
+        (setup.target != Target::Kafka, setup.target == Target::Bare, first_use, load.order)
     });
     Ok(jobs)
 }
@@ -243,7 +247,16 @@ mod tests {
             [("rf3-peak", "kafka-3"), ("rf3-latency", "kafka-3"), ("rf3-latency", "corelane-3")];
         assert_eq!(planned("suite --only rf3-latency").unwrap(), expected);
         assert_eq!(planned("suite --only rf3-latency --targets corelane").unwrap(), expected[2..]);
+        let sustained = planned("suite --only sustained").unwrap();
+        assert!(sustained.contains(&("undisturbed", "corelane-retention")));
         assert!(planned("suite --only rf3").unwrap_err().contains("there are sustained-peak, "));
+    }
+
+    #[test]
+    fn the_minimal_program_runs_after_the_peak_that_sets_its_rate() {
+        let jobs = planned("suite --only synced,wide-tail").unwrap();
+        let place = |job| jobs.iter().position(|it| *it == job).unwrap();
+        assert!(place(("wide-peak", "corelane-retention")) < place(("wide-tail", "bare")));
     }
 
     #[test]

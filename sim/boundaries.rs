@@ -31,7 +31,7 @@ const STARTS_WITH_CHANGES: u64 = 40;
 const TIDIES_WITHIN: Duration = Duration::from_millis(600);
 
 /// What a node does while it crashes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Course {
     /// Segments are rolled, with and without syncs, with and without producers.
     Roll,

@@ -34,6 +34,9 @@ struct Arguments {
     /// Crash a short course of the node at every change of its disk, in all ways, instead.
     #[arg(long, conflicts_with = "plant")]
     boundaries: bool,
+    /// With --boundaries, run only these courses [default: all].
+    #[arg(long, value_delimiter = ',', requires = "boundaries")]
+    course: Vec<Course>,
     /// Run clusters of several nodes.
     #[arg(long, conflicts_with = "boundaries")]
     cluster: bool,
@@ -159,7 +162,7 @@ fn main() -> ExitCode {
 /// Goes through every course, once for each crash, with each seed. What is not drawn is left out
 /// but for the first of them.
 fn run_boundaries(arguments: &Arguments) -> ExitCode {
-    for &course in Course::ALL {
+    for &course in if arguments.course.is_empty() { Course::ALL } else { &arguments.course } {
         let (mut all_changes, mut crashes) = (0, 0);
         for seed in arguments.seeds.clone() {
             let options = Options { seed, ..Options::default() };
