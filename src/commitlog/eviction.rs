@@ -1,4 +1,4 @@
-//! Drops what a follower has written from the page cache, if no fetch reads its log (decision 0050).
+//! Drops a follower's writes from the page cache, if no fetch reads its log (decision 0050).
 
 use api::{Advice, FileEffect};
 use base::Offset;
