@@ -155,11 +155,12 @@ fn plan(options: &Options) -> Result<Vec<Job>, String> {
     jobs.retain(|job| seen.insert(id(job)));
     jobs.retain(|(_, setup)| options.targets.contains(&setup.target.name().to_lowercase()));
     // Kafka runs first: other loads need its peaks, and it warms up the client JVM. The bare
-    // program runs last, because it needs Corelane's peaks.
+    // program needs Corelane's peaks, and only the soak follows it.
     let setups: Vec<_> = jobs.iter().map(|(_, setup)| setup.name).collect();
     jobs.sort_by_key(|(load, setup)| {
         let first_use = setups.iter().position(|name| *name == setup.name);
-        (setup.target != Target::Kafka, setup.target == Target::Bare, first_use, load.order)
+        let (is_soak, is_bare) = (load.name == SOAK.0.name, setup.target == Target::Bare);
+        (setup.target != Target::Kafka, is_soak, is_bare, first_use, load.order)
     });
     Ok(jobs)
 }
