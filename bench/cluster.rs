@@ -37,11 +37,13 @@ pub(crate) fn start(
     settings: &[(&str, &str)],
     roles: &[Roles],
 ) -> Result<Vec<Node>, String> {
-    start_secured(target, place, settings, roles, None)
+    let mut nodes = format(target, place, settings, roles, None)?;
+    nodes.iter_mut().try_for_each(Node::spawn)?;
+    Ok(nodes)
 }
 
-/// The same with a secured broker listener.
-pub(crate) fn start_secured(
+/// Only formats the nodes, optionally with a secured broker listener.
+pub(crate) fn format(
     target: Target,
     place: &Place,
     settings: &[(&str, &str)],
@@ -71,7 +73,5 @@ pub(crate) fn start_secured(
         }
         Ok(node)
     };
-    let mut nodes = layout.members.iter().map(prepare).collect::<Result<Vec<_>, String>>()?;
-    nodes.iter_mut().try_for_each(Node::spawn)?;
-    Ok(nodes)
+    layout.members.iter().map(prepare).collect()
 }

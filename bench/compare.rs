@@ -65,7 +65,7 @@ pub fn run(options: &Options, say: &mut (dyn FnMut(&str) + Send)) -> Result<Repo
         crate::servers::corelane_binary()?;
     }
     uring::raise_open_files_limit().map_err(|error| format!("raising a limit: {error}"))?;
-    let place = Place { folder: options.folder.clone(), pinned: false };
+    let place = Place { folder: options.folder.clone(), pinned: false, binary: None };
     let size = if options.quick { Size::QUICK } else { Size::FULL };
     let (servers, kafka_peak) = (Vec::new(), None);
     let mut comparison = Comparison { options, place, size, servers, kafka_peak, topics: 0, say };

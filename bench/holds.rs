@@ -137,7 +137,7 @@ pub fn run_at_limit(print: &mut dyn FnMut(&str)) -> Result<(), String> {
 }
 
 fn start_node() -> Result<Server, String> {
-    let place = Place { folder: std::env::temp_dir(), pinned: false };
+    let place = Place { folder: std::env::temp_dir(), pinned: false, binary: None };
     Server::start(Target::Corelane, &place, SETTINGS)
 }
 

@@ -11,6 +11,7 @@
 
 pub mod bare;
 mod beside;
+mod callgrind;
 mod cluster;
 pub mod compare;
 pub mod disk;

@@ -27,6 +27,8 @@ struct Cli {
 enum Command {
     /// Measure the summary rows and regenerate docs/benchmarks.md.
     Suite(suite::Options),
+    /// Count instructions, allocations, system calls and wakeups per request.
+    Counts(suite::counts::Options),
     /// Load a broker with requests to produce, or to fetch what this has produced.
     Load(LoadOptions),
     /// Be the ceiling: what any broker must pay at least.
@@ -127,6 +129,7 @@ struct CompareOptions {
 fn main() -> ExitCode {
     let outcome = match Cli::parse().command {
         Command::Suite(options) => suite::run(&options, &|line| println!("{line}")),
+        Command::Counts(options) => suite::counts::run(&options, &|line| println!("{line}")),
         Command::Load(options) => load(&options),
         Command::Bare { port, data } => bare::serve(&data, port),
         Command::Disk(options) => write_to_disk(&options),

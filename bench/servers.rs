@@ -69,6 +69,8 @@ pub(crate) struct Place {
     pub(crate) folder: PathBuf,
     /// The server on core 0, the client on core 1.
     pub(crate) pinned: bool,
+    /// Replaces [`corelane_binary`].
+    pub(crate) binary: Option<PathBuf>,
 }
 
 /// A node of the harness that runs a target, pinned if its place says so.
@@ -88,7 +90,9 @@ impl Node {
         let program = match target {
             // The harness neither formats nor launches it: see `spawn`.
             Target::Bare => Program::Corelane(PathBuf::new()),
-            Target::Corelane => Program::Corelane(corelane_binary()?),
+            Target::Corelane => {
+                Program::Corelane(place.binary.clone().map_or_else(corelane_binary, Ok)?)
+            }
             Target::Kafka => Program::Kafka(kafka::VERSION),
         };
         let inner = harness::Node::create(&place.folder, member, program, Jvm::Standard)?;

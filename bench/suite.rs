@@ -2,6 +2,7 @@
 
 mod acls;
 mod backlog;
+pub mod counts;
 mod groups;
 mod java;
 mod members;
@@ -30,7 +31,9 @@ use harness::workspace_root;
 use loadgen::number;
 
 use self::java::Java;
-use self::rows::{Job, Order, ROWS, Row, SOAK, id, shard_jobs, sustained_jobs};
+use self::rows::{
+    COUNTS, Job, OLD_RELEASE, Order, ROWS, Row, SOAK, id, shard_jobs, sustained_jobs,
+};
 use self::session::Session;
 use self::store::{Measurement, Store};
 use self::testbed::Testbed;
@@ -42,13 +45,17 @@ const SMOKE_MEMORY_MB: u32 = 1_000;
 /// Options of `bench suite`.
 #[derive(Debug, clap::Parser)]
 pub struct Options {
-    /// Run only these rows, `sustained`, `shards` or `soak`.
+    /// Run only these rows, `counts`, `sustained`, `shards` or `soak`.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
     /// Servers to measure. The others keep their stored results.
     #[arg(long, value_delimiter = ',', default_value = "bare,corelane,kafka")]
     #[arg(value_parser = ["bare", "corelane", "kafka"])]
     targets: Vec<String>,
+    /// A binary of release 486841b, for the rows that compare with it. Without one, that release
+    /// keeps its stored results.
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
     /// Skip what has a successful stored result.
     #[arg(long)]
     missing: bool,
@@ -90,7 +97,7 @@ pub struct Options {
 /// An unknown row, unwritable output, or, at the end, a list of the measurements that failed.
 pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), String> {
     if options.list {
-        ROWS.iter().for_each(|row| print(&format!("{:16} {}", row.name, row.title)));
+        ROWS.iter().for_each(|row| print(&format!("{:22} {}", row.name, row.title)));
         return Ok(());
     }
     let default = workspace_root().join(if options.smoke { "target/bench-smoke" } else { "docs" });
@@ -100,7 +107,7 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     if options.missing {
         jobs.retain(|(load, on)| store.get(load.name, on.name).and_then(|it| it.value).is_none());
     }
-    if jobs.iter().any(|(_, setup)| setup.target == Target::Corelane) {
+    if jobs.iter().any(|(_, setup)| setup.target == Target::Corelane && !setup.is_old_release) {
         crate::servers::corelane_binary()?;
     }
     uring::raise_open_files_limit().map_err(|error| format!("raising a limit: {error}"))?;
@@ -114,8 +121,8 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     for (index, job @ (load, setup)) in jobs.iter().enumerate() {
         let name = format!("{} on {}", load.name, setup.name);
         print(&format!("[{} s, {}/{}] {name}", started.elapsed().as_secs(), index + 1, jobs.len()));
-        let (machine, commit) = (machine.clone(), commit.clone());
-        let result = Measurement { machine, commit, ..runner.run(*job) };
+        let commit = if setup.is_old_release { OLD_RELEASE } else { &commit }.to_owned();
+        let result = Measurement { machine: machine.clone(), commit, ..runner.run(*job) };
         print(&format!("    result: {} {}", number(result.value), load.unit));
         failed.extend(result.value.is_none().then_some(name));
         store.put(load.name, setup.name, &result)?;
@@ -136,11 +143,14 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
 /// The chosen jobs, each once and grouped by setup.
 fn plan(options: &Options) -> Result<Vec<Job>, String> {
     let rows = ROWS.iter().map(|row| (row.name, row.jobs().collect()));
-    let mut sustained: Vec<Job> = sustained_jobs().into_iter().map(|(_, job)| job).collect();
-    // A row must not be compared with the baseline of an earlier run.
-    let is_listed = |row: &&Row| sustained.iter().any(|job| id(job) == id(&row.subject));
-    sustained.extend(Vec::from_iter(ROWS.iter().filter(is_listed).flat_map(Row::jobs)));
-    let tables = [("sustained", sustained), ("shards", shard_jobs()), ("soak", vec![SOAK])];
+    let sustained = sustained_jobs().into_iter().map(|(_, job)| job).collect();
+    let counts = COUNTS.map(|(_, job)| job).to_vec();
+    let tables = [
+        ("counts", with_baselines(counts)),
+        ("sustained", with_baselines(sustained)),
+        ("shards", shard_jobs()),
+        ("soak", vec![SOAK]),
+    ];
     let mut groups: Vec<_> = rows.chain(tables).collect();
     let names: Vec<_> = groups.iter().map(|(name, _)| *name).collect();
     if let Some(unknown) = options.only.iter().find(|name| !names.contains(&name.as_str())) {
@@ -154,6 +164,7 @@ fn plan(options: &Options) -> Result<Vec<Job>, String> {
     let mut seen = BTreeSet::new();
     jobs.retain(|job| seen.insert(id(job)));
     jobs.retain(|(_, setup)| options.targets.contains(&setup.target.name().to_lowercase()));
+    jobs.retain(|(_, setup)| !setup.is_old_release || options.baseline.is_some());
     // Kafka runs first: other loads need its peaks, and it warms up the client JVM. The bare
     // program needs Corelane's peaks, and only the soak follows it.
     let setups: Vec<_> = jobs.iter().map(|(_, setup)| setup.name).collect();
@@ -163,6 +174,13 @@ fn plan(options: &Options) -> Result<Vec<Job>, String> {
         (setup.target != Target::Kafka, is_soak, is_bare, first_use, load.order)
     });
     Ok(jobs)
+}
+
+/// A row must not be compared with the baseline of an earlier run.
+fn with_baselines(mut jobs: Vec<Job>) -> Vec<Job> {
+    let is_listed = |row: &&Row| jobs.iter().any(|job| id(job) == id(&row.subject));
+    jobs.extend(Vec::from_iter(ROWS.iter().filter(is_listed).flat_map(Row::jobs)));
+    jobs
 }
 
 /// Keeps a cluster and the client JVM from one job to the next.
@@ -201,7 +219,9 @@ impl Runner<'_> {
 
     fn measure(&mut self, (load, setup): Job) -> Result<Measurement, String> {
         let running = self.bed.take().filter(|bed| bed.setup.name == setup.name);
-        let bed = running.map_or_else(|| Testbed::start(setup, &self.options.folder), Ok)?;
+        let binary = self.options.baseline.as_deref().filter(|_| setup.is_old_release);
+        let bed =
+            running.map_or_else(|| Testbed::start(setup, &self.options.folder, binary), Ok)?;
         let bed = self.bed.insert(bed);
         if setup.pinned && !pin_client() {
             return Err("a pinned setup needs two cores".to_owned());
@@ -240,6 +260,13 @@ mod tests {
 
     fn planned(line: &str) -> Result<Vec<(&'static str, &'static str)>, String> {
         Ok(plan(&Options::parse_from(line.split(' ')))?.iter().map(id).collect())
+    }
+
+    #[test]
+    fn the_old_release_runs_only_if_its_binary_is_given() {
+        let old = ("count-commit", "old-counted");
+        assert!(!planned("suite --only counts").unwrap().contains(&old));
+        assert!(planned("suite --only counts --baseline x").unwrap().contains(&old));
     }
 
     #[test]

@@ -61,7 +61,7 @@ pub struct Options {
 /// # Errors
 /// A broker does not start, or a transaction fails.
 pub fn run(options: &Options, print: &mut dyn FnMut(&str)) -> Result<(), String> {
-    let place = Place { folder: options.folder.clone(), pinned: false };
+    let place = Place { folder: options.folder.clone(), pinned: false, binary: None };
     let mut targets = Target::ALL.to_vec();
     targets.retain(|target| options.targets.contains(&target.name().to_lowercase()));
     print("| Broker | RF | Producers | Commits/s | Commits/CPU s | Visible p50 ms | p99 ms |");

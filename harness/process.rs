@@ -110,6 +110,20 @@ impl Process {
         compilers.filter_map(|stat| parse_cpu_seconds(&stat)).sum()
     }
 
+    /// How often its current threads have blocked: their voluntary context switches.
+    pub fn wakeups(&self) -> u64 {
+        let switches = |status: String| {
+            let line = status.lines().find_map(|it| it.strip_prefix("voluntary_ctxt_switches:"));
+            line?.trim().parse::<u64>().ok()
+        };
+        thread_files(self.pid(), "status").filter_map(switches).sum()
+    }
+
+    /// Whether one of its threads is running or waiting for a CPU.
+    pub fn is_busy(&self) -> bool {
+        thread_files(self.pid(), "stat").any(|stat| stat.contains(") R "))
+    }
+
     /// The size of its resident set.
     ///
     /// # Errors

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use harness::workspace_root;
 use loadgen::number;
 
-use super::rows::{HEADLINES, Job, ROWS, Row, SOAK, shard_jobs, sustained_jobs};
-use super::shards;
+use super::rows::{COUNTS, HEADLINES, Job, ROWS, Row, SOAK, shard_jobs, sustained_jobs};
 use super::store::{Measurement, Store};
+use super::{counts, shards};
 use crate::scenario::Bound;
 use crate::sustained::Figures;
 use crate::table::ratio;
@@ -57,6 +57,7 @@ fn benchmark_page(store: &Store) -> String {
         .replace("{machine}", if machines.is_empty() { NOT_MEASURED } else { &machines })
         .replace("{results}\n", &result_table(store))
         .replace("{sustained}\n", &sustained_table(store))
+        .replace("{counts}\n", &count_table(store))
         .replace("{shards}\n", &shard_table(store))
         .replace("{soak}", &soak)
 }
@@ -201,6 +202,16 @@ fn sustained_table(store: &Store) -> String {
     table(&format!("| Load | Server | {columns} | Commit |\n|---|---|{rule}---|"), lines)
 }
 
+fn count_table(store: &Store) -> String {
+    let lines = COUNTS.into_iter().flat_map(|(request, job)| {
+        let mut result = get(store, job).unwrap_or_default();
+        let lines = counts::table_lines(request, &result.table.pop().unwrap_or_default());
+        let commit = if result.commit.is_empty() { "–" } else { &result.commit };
+        Vec::from_iter(lines.iter().map(|line| format!("{line} `{commit}` |")))
+    });
+    table(&format!("{} Commit |\n{}---|", counts::HEADING, counts::RULE), lines)
+}
+
 fn shard_table(store: &Store) -> String {
     let heading = format!(
         "| Load | Shards | {} | Commit |\n|---|--:|{}---|",
@@ -225,7 +236,11 @@ fn shard_cells(line: &BTreeMap<String, f64>) -> String {
 }
 
 fn get(store: &Store, (load, setup): Job) -> Option<Measurement> {
-    store.get(load.name, setup.name)
+    let mut result = store.get(load.name, setup.name)?;
+    if let Some(column) = load.column {
+        result.value = result.table.first().and_then(|line| line.get(column)).copied();
+    }
+    Some(result)
 }
 
 #[cfg(test)]
@@ -234,6 +249,19 @@ mod tests {
 
     fn measured(value: f64, commit: &str) -> Measurement {
         Measurement { commit: commit.to_owned(), ..Measurement::of(value) }
+    }
+
+    #[test]
+    fn a_row_judges_its_own_column_of_a_shared_result() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path().to_owned()).unwrap();
+        let table = vec![BTreeMap::from([("leader allocations".to_owned(), 7.0)])];
+        let result = Measurement { table, ..measured(31_000.0, "a") };
+        store.put("count-produce", "corelane-counted", &result).unwrap();
+        let goals = goal_table(&store);
+        assert!(goals.contains("| 31,000 instructions | ≤ 30,000 instructions | **missed** |"));
+        assert!(goals.contains("| 7.00 allocations | ≤ 8.00 allocations | met |"));
+        assert!(goals.contains("| ≤ 3.00 allocations | not judged |"));
     }
 
     #[test]

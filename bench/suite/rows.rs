@@ -1,15 +1,19 @@
 //! The rows of the benchmark pages: which load runs on which setups, and the goal.
 
+use super::counts::{self, Request};
 use super::perf::{self, Perf};
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
 use super::{acls, backlog, groups, monitoring, native, restart};
 use super::{security, shards, share, soak, sustained};
-use crate::cluster::Roles::{Broker, Combined};
+use crate::cluster::Roles::{Broker, Combined, Controller};
 use crate::scenario::Bound::{self, AtLeast, AtMost};
 use crate::servers::Target;
 use crate::sustained::Figures;
+
+/// The commit of the release that some rows compare with.
+pub(super) const OLD_RELEASE: &str = "486841b";
 
 /// Something to measure on a running cluster.
 #[derive(Clone, Copy, Debug)]
@@ -19,6 +23,8 @@ pub(super) struct Load {
     pub(super) unit: &'static str,
     pub(super) order: Order,
     pub(super) run: Run,
+    /// The pages show this column of the result's table instead of its value.
+    pub(super) column: Option<&'static str>,
 }
 
 type Run = fn(&mut Session<'_>) -> Result<Measurement, String>;
@@ -75,6 +81,22 @@ pub(super) const ROWS: &[Row] = &[
         .needs((WIDE_PEAK, CORELANE_RETENTION))
         .minimal(WIDE_TAIL)
         .goal(AtMost(3.0)),
+    alone("RF 3, one Produce request: leader", COUNT_PRODUCE, COUNTED)
+        .named("leader-instructions")
+        .goal(AtMost(30_000.0)),
+    alone("The same: follower", FOLLOWER_INSTRUCTIONS, COUNTED)
+        .named("follower-instructions")
+        .goal(AtMost(12_000.0)),
+    alone("The same: leader's allocations", LEADER_ALLOCATIONS, COUNTED)
+        .named("leader-allocations")
+        .goal(AtMost(8.0)),
+    alone("The same: follower's allocations", FOLLOWER_ALLOCATIONS, COUNTED)
+        .named("follower-allocations")
+        .goal(AtMost(3.0)),
+    versus("One offset commit: coordinator's instructions", COUNT_COMMIT, COUNTED, OLD_COUNTED)
+        .goal(AtMost(0.5)),
+    versus("One heartbeat: coordinator's instructions", COUNT_HEARTBEAT, COUNTED, OLD_COUNTED)
+        .goal(AtMost(0.5)),
     versus("RF 3, 1 KB records, full speed: CPU", RF3_BULK, CORELANE_3, KAFKA_3).goal(AtMost(0.25)),
     versus("RF 3, 5,000 records/s, `linger.ms=0`: CPU", RF3_PACED, CORELANE_3, KAFKA_3)
         .goal(AtMost(0.2)),
@@ -154,6 +176,8 @@ pub(super) const CORELANE_1: Setup = Setup {
     settings: &[],
     pinned: false,
     secure: None,
+    counted_nodes: 0,
+    is_old_release: false,
 };
 pub(super) const KAFKA_1: Setup = Setup { name: "kafka-1", target: Target::Kafka, ..CORELANE_1 };
 const BARE: Setup = Setup { name: "bare", target: Target::Bare, ..CORELANE_1 };
@@ -186,6 +210,14 @@ const CORELANE_LARGE: Setup =
 const KAFKA_LARGE: Setup =
     Setup { name: "kafka-large-group", target: Target::Kafka, ..CORELANE_LARGE };
 const LARGE_PINNED: Setup = Setup { name: "corelane-group-pinned", pinned: true, ..CORELANE_LARGE };
+pub(super) const COUNTED: Setup = Setup {
+    name: "corelane-counted",
+    nodes: &[Broker, Broker, Broker, Controller],
+    settings: counts::SETTINGS,
+    counted_nodes: counts::ROLES.len(),
+    ..CORELANE_1
+};
+const OLD_COUNTED: Setup = Setup { name: "old-counted", is_old_release: true, ..COUNTED };
 const ONE_CORE: Setup =
     Setup { name: "corelane-cores-1", settings: &[("corelane.cores", "1")], ..CORELANE_1 };
 const TWO_CORES: Setup =
@@ -274,6 +306,25 @@ const CONVERGE: Load = last("converge", "ms", groups::convergence);
 const GROUP_MEMORY: Load =
     Load { order: Order::First, ..load("group-memory", "MB", groups::memory) };
 const GROUP_HOLD: Load = last("group-hold", "ms", groups::longest_hold);
+const COUNT_PRODUCE: Load =
+    load("count-produce", "instructions", |it| counts::measure(it, Request::Produce));
+const COUNT_FETCH: Load =
+    load("count-fetch", "instructions", |it| counts::measure(it, Request::Fetch));
+const COUNT_COMMIT: Load =
+    load("count-commit", "instructions", |it| counts::measure(it, Request::Commit));
+const COUNT_HEARTBEAT: Load =
+    load("count-heartbeat", "instructions", |it| counts::measure(it, Request::Heartbeat));
+const LEADER_ALLOCATIONS: Load = COUNT_PRODUCE.column("leader allocations", "allocations");
+const FOLLOWER_INSTRUCTIONS: Load = COUNT_PRODUCE.column("follower instructions", "instructions");
+const FOLLOWER_ALLOCATIONS: Load = COUNT_PRODUCE.column("follower allocations", "allocations");
+
+/// The requests in the table of counts.
+pub(super) const COUNTS: [(Request, Job); 4] = [
+    (Request::Produce, (COUNT_PRODUCE, COUNTED)),
+    (Request::Fetch, (COUNT_FETCH, COUNTED)),
+    (Request::Commit, (COUNT_COMMIT, COUNTED)),
+    (Request::Heartbeat, (COUNT_HEARTBEAT, COUNTED)),
+];
 
 pub(super) const SOAK: Job =
     (last("soak", "MB", soak::run), Setup { name: "corelane-soak", ..CORELANE_RETENTION });
@@ -316,11 +367,18 @@ pub(super) fn shard_jobs() -> Vec<Job> {
 }
 
 pub(super) const fn load(name: &'static str, unit: &'static str, run: Run) -> Load {
-    Load { name, unit, order: Order::Any, run }
+    Load { name, unit, order: Order::Any, run, column: None }
 }
 
 const fn last(name: &'static str, unit: &'static str, run: Run) -> Load {
-    Load { name, unit, order: Order::Last, run }
+    Load { order: Order::Last, ..load(name, unit, run) }
+}
+
+impl Load {
+    /// Another figure from the same run.
+    const fn column(self, column: &'static str, unit: &'static str) -> Self {
+        Self { column: Some(column), unit, ..self }
+    }
 }
 
 pub(super) const fn alone(title: &'static str, load: Load, setup: Setup) -> Row {
@@ -329,7 +387,8 @@ pub(super) const fn alone(title: &'static str, load: Load, setup: Setup) -> Row 
 }
 
 pub(super) const fn versus(title: &'static str, load: Load, setup: Setup, other: Setup) -> Row {
-    alone(title, load, setup).against((load, other), other.target.name())
+    let label = if other.is_old_release { OLD_RELEASE } else { other.target.name() };
+    alone(title, load, setup).against((load, other), label)
 }
 
 const fn beside_backlog(title: &'static str, load: Load) -> Row {
@@ -340,7 +399,7 @@ const fn beside_backlog(title: &'static str, load: Load) -> Row {
 
 const fn cores(name: &'static str, title: &'static str, load: Load) -> Row {
     let row = alone(title, load, TWO_CORES).against((load, ONE_CORE), "one core");
-    Row { name, ..row.goal(AtMost(1.15)) }
+    row.named(name).goal(AtMost(1.15))
 }
 
 impl Row {
@@ -350,6 +409,10 @@ impl Row {
 
     pub(super) const fn goal(self, goal: Bound) -> Self {
         Self { goal: Some(goal), ..self }
+    }
+
+    const fn named(self, name: &'static str) -> Self {
+        Self { name, ..self }
     }
 
     const fn minimal(self, load: Load) -> Self {

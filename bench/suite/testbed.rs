@@ -16,6 +16,7 @@ use loadgen::{Partitioner, Rate, Step, Workload};
 use protocol::{FindCoordinatorRequest, Str};
 use tempfile::TempDir;
 
+use crate::callgrind;
 use crate::cluster::{self, Roles, Secured, retry};
 use crate::servers::{Node, Place, Target};
 
@@ -39,6 +40,10 @@ pub(super) struct Setup {
     /// The server runs on core 0 and the native client on core 1.
     pub(super) pinned: bool,
     pub(super) secure: Option<Secure>,
+    /// How many of the first nodes run under Callgrind.
+    pub(super) counted_nodes: usize,
+    /// It runs the binary of `--baseline`.
+    pub(super) is_old_release: bool,
 }
 
 pub(super) struct Testbed {
@@ -54,8 +59,12 @@ pub(super) struct Testbed {
 }
 
 impl Testbed {
-    /// Does not wait for the nodes.
-    pub(super) fn start(setup: Setup, folder: &Path) -> Result<Self, String> {
+    /// Does not wait for the nodes. `binary` replaces the build of this checkout.
+    pub(super) fn start(
+        setup: Setup,
+        folder: &Path,
+        binary: Option<&Path>,
+    ) -> Result<Self, String> {
         let secrets = TempDir::with_prefix_in("bench-", folder)
             .map_err(|error| format!("creating a directory: {error}"))?;
         let secured = setup.secure.map(|secure| secure(secrets.path())).transpose()?;
@@ -64,11 +73,17 @@ impl Testbed {
             client_properties.insert("security.protocol".to_owned(), secured.protocol.to_owned());
             client_properties.extend(secured.client.iter().cloned());
         }
-        let place = Place { folder: folder.to_owned(), pinned: setup.pinned };
+        let place = Place {
+            folder: folder.to_owned(),
+            pinned: setup.pinned,
+            binary: binary.map(Path::to_owned),
+        };
         let settings = [&PROMPT_DELETION, setup.settings].concat();
-        let nodes =
-            cluster::start_secured(setup.target, &place, &settings, setup.nodes, secured.as_ref())?;
-        let addresses = nodes.iter().map(|node| node.address.to_string()).collect();
+        let mut nodes =
+            cluster::format(setup.target, &place, &settings, setup.nodes, secured.as_ref())?;
+        nodes[..setup.counted_nodes].iter_mut().for_each(|node| callgrind::wrap(node));
+        nodes.iter_mut().try_for_each(Node::spawn)?;
+        let addresses = brokers(&nodes).map(|node| node.address.to_string()).collect();
         let cluster = Cluster::new(addresses, ClientSettings::from_properties(&client_properties)?);
         let (topic, topics_created) = (None, 0);
         Ok(Self {
@@ -83,10 +98,10 @@ impl Testbed {
         })
     }
 
-    /// Waits until every node is an unfenced broker.
+    /// Waits until every broker is unfenced.
     pub(super) fn await_brokers(&mut self) -> Result<(), String> {
         retry(|| match self.check_alive() {
-            Ok(()) if self.cluster.layout("any")?.brokers.len() < self.nodes.len() => {
+            Ok(()) if self.cluster.layout("any")?.brokers.len() < brokers(&self.nodes).count() => {
                 Err("not all brokers have registered".to_owned())
             }
             result => Ok(result),
@@ -224,4 +239,8 @@ pub(super) fn log_bytes(nodes: &[Node], topic: &str) -> u64 {
 pub(super) fn resident_megabytes(nodes: &[Node]) -> Result<f64, String> {
     let processes = nodes.iter().flat_map(|node| &node.process);
     Ok(processes.map(Process::resident_bytes).sum::<Result<u64, _>>()? as f64 / 1e6)
+}
+
+fn brokers(nodes: &[Node]) -> impl Iterator<Item = &Node> {
+    nodes.iter().filter(|node| node.member.roles != Roles::Controller)
 }

@@ -1,0 +1,153 @@
+//! What one request costs in instructions, allocations, system calls and wakeups.
+//!
+//! `bench counts` prints these for any binary, and `bench suite` stores them.
+
+mod budgets;
+mod requests;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{env, fs};
+
+use clap::ValueEnum;
+use harness::Process;
+use loadgen::number;
+
+pub(super) use self::requests::Request;
+use super::rows::COUNTED;
+use super::session::Session;
+use super::store::Measurement;
+use super::testbed::Testbed;
+use crate::callgrind::{self, Totals};
+use crate::servers::Node;
+
+pub(super) const SETTINGS: &[(&str, &str)] = &[
+    ("corelane.io.backend", "epoll"),
+    ("corelane.cores", "1"),
+    ("offsets.topic.num.partitions", "1"),
+    // Replaying no-op records would add a cost that grows with the duration of the run.
+    ("metadata.max.idle.interval.ms", "0"),
+    // Callgrind slows a node down about fiftyfold.
+    ("broker.session.timeout.ms", "120000"),
+];
+/// The roles of the first nodes, which run under Callgrind.
+pub(super) const ROLES: [&str; 2] = ["leader", "follower"];
+pub(super) const HEADING: &str =
+    "| Request | Node | Instructions | Allocations | System calls | Wakeups |";
+pub(super) const RULE: &str = "|---|---|--:|--:|--:|--:|";
+const MEASURES: [&str; 4] = ["instructions", "allocations", "syscalls", "wakeups"];
+const REQUESTS: u64 = 1_000;
+const WARMUP_REQUESTS: u64 = 100;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_micros(100);
+
+/// Counts per request by role and measure, such as `leader instructions`.
+type Counts = BTreeMap<String, f64>;
+
+/// Options of `bench counts`.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// The binary to count. It needs its symbols [default: CORELANE_BIN, or a `dist` build].
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// Count only these requests.
+    #[arg(long, value_delimiter = ',', value_name = "REQUEST")]
+    only: Vec<Request>,
+    /// How many of each to count.
+    #[arg(long, default_value_t = REQUESTS, value_parser = clap::value_parser!(u64).range(1..))]
+    requests: u64,
+    /// Keep the profiles here, for `callgrind_annotate`.
+    #[arg(long, value_name = "DIR")]
+    keep: Option<PathBuf>,
+    /// Fail if a count exceeds its budget in this file.
+    #[arg(long, value_name = "FILE")]
+    budgets: Option<PathBuf>,
+}
+
+/// Counts the chosen requests and prints a Markdown table.
+///
+/// # Errors
+/// Valgrind is missing, a request fails, or a budget is exceeded.
+pub fn run(options: &Options, print: &dyn Fn(&str)) -> Result<(), String> {
+    let budgets = options.budgets.as_deref().map(budgets::read).transpose()?.unwrap_or_default();
+    let mut bed = Testbed::start(COUNTED, &env::temp_dir(), options.binary.as_deref())?;
+    bed.await_brokers().map_err(|error| format!("{error}\n{}", bed.nodes[0].log_tail()))?;
+    print(&format!("{HEADING}\n{RULE}"));
+    let mut exceeded = Vec::new();
+    for &request in Request::value_variants() {
+        if options.only.is_empty() || options.only.contains(&request) {
+            let counts = count(&mut bed, request, options.requests, options.keep.as_deref())?;
+            table_lines(request, &counts).iter().for_each(|line| print(line));
+            exceeded.extend(budgets::exceeded(&budgets, request, &counts));
+        }
+    }
+    if exceeded.is_empty() { Ok(()) } else { Err(exceeded.join("\n")) }
+}
+
+/// The value is the leader's instructions.
+pub(super) fn measure(session: &mut Session<'_>, request: Request) -> Result<Measurement, String> {
+    let requests = session.count(REQUESTS);
+    let counts = count(session.bed, request, requests, None)?;
+    let value = counts["leader instructions"];
+    Ok(Measurement { table: vec![counts], ..Measurement::of(value) })
+}
+
+/// A line under [`HEADING`] for each node that takes part in the request.
+pub(super) fn table_lines(request: Request, counts: &Counts) -> Vec<String> {
+    let line = |role| {
+        let cells = MEASURES.map(|it| number(counts.get(&format!("{role} {it}")).copied()));
+        format!("| {request} | {role} | {} |", cells.join(" | "))
+    };
+    request.roles().iter().map(line).collect()
+}
+
+fn count(
+    bed: &mut Testbed,
+    request: Request,
+    requests: u64,
+    keep: Option<&Path>,
+) -> Result<Counts, String> {
+    let mut send = request.prepare(bed)?;
+    (0..WARMUP_REQUESTS).try_for_each(|_| send())?;
+    let nodes = &bed.nodes[..request.roles().len()];
+    // These include the creation of a topic, so a count of zero means that it cannot be seen.
+    for profile in dump(nodes)? {
+        if Totals::parse(&profile)?.allocations == 0 {
+            return Err("found no calls into mimalloc: is the binary stripped?".to_owned());
+        }
+    }
+    let before = wakeups(nodes);
+    (0..requests).try_for_each(|_| send().and_then(|()| await_idle(nodes)))?;
+    let (after, mut counts) = (wakeups(nodes), Counts::new());
+    for (index, (role, profile)) in ROLES.iter().zip(dump(nodes)?).enumerate() {
+        let Totals { instructions, allocations, system_calls } = Totals::parse(&profile)?;
+        let wakeups = after[index].saturating_sub(before[index]);
+        for (name, total) in MEASURES.iter().zip([instructions, allocations, system_calls, wakeups])
+        {
+            counts.insert(format!("{role} {name}"), total as f64 / requests as f64);
+        }
+        if let Some(folder) = keep {
+            let path = folder.join(format!("{request}.{role}.callgrind"));
+            let written = fs::create_dir_all(folder).and_then(|()| fs::write(&path, profile));
+            written.map_err(|error| format!("{}: {error}", path.display()))?;
+        }
+    }
+    Ok(counts)
+}
+
+/// A request that finds a node still awake saves it a turn, and that would depend on timing.
+fn await_idle(nodes: &[Node]) -> Result<(), String> {
+    harness::retry(IDLE_TIMEOUT, IDLE_POLL_INTERVAL, || {
+        let is_busy = nodes.iter().flat_map(|node| &node.process).any(Process::is_busy);
+        if is_busy { Err("a node stays busy without requests".to_owned()) } else { Ok(()) }
+    })
+}
+
+fn dump(nodes: &[Node]) -> Result<Vec<String>, String> {
+    nodes.iter().map(|node| callgrind::dump(node)).collect()
+}
+
+fn wakeups(nodes: &[Node]) -> Vec<u64> {
+    nodes.iter().flat_map(|node| &node.process).map(Process::wakeups).collect()
+}
