@@ -128,6 +128,8 @@ fn count(
             counts.insert(format!("{role} {name}"), total as f64 / requests as f64);
         }
         if let Some(folder) = keep {
+            // `callgrind_annotate` takes a call from before the dump for its caller's own cost.
+            let profile = profile.replace("\ncalls=0 ", "\ncalls=1 ");
             let path = folder.join(format!("{request}.{role}.callgrind"));
             let written = fs::create_dir_all(folder).and_then(|()| fs::write(&path, profile));
             written.map_err(|error| format!("{}: {error}", path.display()))?;
