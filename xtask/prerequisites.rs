@@ -22,6 +22,8 @@ pub enum Prerequisite {
     Packaging,
     /// Makes the certificates of the TLS tests.
     OpenSsl,
+    /// Counts instructions and allocations.
+    Valgrind,
     /// With promtool: scrapes the nodes and checks the alerts.
     Prometheus,
     /// Shows the console.
@@ -43,6 +45,7 @@ pub const ALL: &[Prerequisite] = &[
     Prerequisite::Kerberos,
     Prerequisite::Packaging,
     Prerequisite::OpenSsl,
+    Prerequisite::Valgrind,
     Prerequisite::Prometheus,
     Prerequisite::Chromium,
     Prerequisite::Node,
@@ -70,6 +73,7 @@ pub fn require(prerequisite: Prerequisite) -> Result<(), String> {
             .iter()
             .all(|program| succeeds(program, &["--version"])),
         Prerequisite::OpenSsl => succeeds("openssl", &["version"]),
+        Prerequisite::Valgrind => succeeds("valgrind", &["--version"]),
         Prerequisite::Prometheus => {
             succeeds("prometheus", &["--version"]) && succeeds("promtool", &["--version"])
         }
@@ -139,6 +143,7 @@ fn how_to_install(prerequisite: Prerequisite) -> String {
             "dpkg shellcheck",
         ),
         Prerequisite::OpenSsl => ("OpenSSL", "openssl", "openssl", "openssl"),
+        Prerequisite::Valgrind => ("Valgrind", "valgrind", "valgrind", "valgrind"),
         Prerequisite::Prometheus => ("Prometheus", "prometheus", "prometheus", "prometheus"),
         Prerequisite::Chromium => ("Chromium", "chromium chromium-sandbox", "chromium", "chromium"),
         Prerequisite::Node => ("Node.js 18 or later", "nodejs npm", "nodejs npm", "node"),

@@ -46,7 +46,7 @@ const QUICK_STEPS: &[Step] = &[
 const STEPS: &[Step] = &[
     Step {
         name: "prerequisites",
-        about: "Java 17, Maven, Python 3, kcat, OpenSSL, FUSE and namespaces",
+        about: "Java 17, Maven, Python 3, kcat, OpenSSL, Valgrind, FUSE and namespaces",
         run: |_| prerequisites::require_all(),
     },
     FMT,
@@ -73,6 +73,7 @@ const STEPS: &[Step] = &[
     Step { name: "unit", about: "unit tests of every crate", run: unit },
     Step { name: "loom", about: "model checking of the mesh", run: loom },
     Step { name: "build", about: "the optimised binary and simulator", run: build },
+    Step { name: "budgets", about: "instructions and allocations per request", run: budgets },
     Step { name: "sim", about: "the simulator's workloads", run: sim },
     Step {
         name: "blackbox",
@@ -232,6 +233,15 @@ fn build(root: &Path) -> Result<(), String> {
     cargo(root, &[&["build", "--profile", "sim", "--bins"], SIM_BUILD].concat())
 }
 
+fn budgets(root: &Path) -> Result<(), String> {
+    // The build of the step `unit`, which includes this program.
+    cargo(root, &[&["test", "--quiet", "--no-run"], DEV_BUILD].concat())?;
+    let mut command = Command::new(root.join("target/debug/bench"));
+    command.args(["counts", "--requests", "300", "--budgets"]).arg(root.join("bench/budgets.txt"));
+    use_optimised_binary(root, &mut command)?;
+    succeed(&mut command, "bench counts")
+}
+
 fn sim(root: &Path) -> Result<(), String> {
     let mut command = nextest(root, SIM_TESTS)?;
     succeed(command.args(["--cargo-profile", "sim"]).args(SIM_BUILD), "cargo nextest")
@@ -239,11 +249,16 @@ fn sim(root: &Path) -> Result<(), String> {
 
 fn blackbox(root: &Path) -> Result<(), String> {
     let mut command = nextest(root, BLACKBOX_TESTS)?;
+    use_optimised_binary(root, &mut command)?;
+    succeed(command.args(["--profile", "blackbox"]).args(DEV_BUILD), "cargo nextest")
+}
+
+fn use_optimised_binary(root: &Path, command: &mut Command) -> Result<(), String> {
     if std::env::var_os("CORELANE_BIN").is_none() {
         build(root)?;
         command.env("CORELANE_BIN", root.join("target/sim/corelane"));
     }
-    succeed(command.args(["--profile", "blackbox"]).args(DEV_BUILD), "cargo nextest")
+    Ok(())
 }
 
 /// Runs the tests that match `filter`. It fails if there is none.
