@@ -2,8 +2,10 @@
 //!
 //! One thread serves all producers (`produce`). A connection that fetches moves to its own thread
 //! and gets `sendfile` from the page cache. There are no offsets, indexes, partitions or syncs.
+//! In a cluster, each node leads an equal share of the partitions and follows the rest.
 
 mod cursor;
+mod followers;
 mod produce;
 
 use std::fs::{self, OpenOptions};
@@ -45,8 +47,7 @@ const SHORT: Fetchable = Fetchable { topic_id: TOPIC_ID, file: "fetch.log", byte
 /// What can be fetched of the one with the old log, where a broker would keep it.
 const OLD: Fetchable =
     Fetchable { topic_id: Uuid([8; 16]), file: "old-log-0/0.log", bytes: OLD_BYTES };
-/// The only node.
-const NODE_ID: i32 = 1;
+const CONTROLLER_ID: i32 = 1;
 
 /// A file that is fetched from, made once.
 #[derive(Clone, Copy, Debug)]
@@ -60,34 +61,34 @@ struct Fetchable {
 #[derive(Debug)]
 struct Shared {
     folder: PathBuf,
-    port: u16,
+    /// The ports of all nodes, whose ids count from 1.
+    ports: Vec<u16>,
     /// How many partitions a topic has that was created.
     partitions: AtomicU64,
 }
 
-/// Listens on 127.0.0.1 until the process ends.
+/// Listens on 127.0.0.1 until the process ends. `peers` are the ports of the other nodes.
 ///
 /// # Errors
 /// A sentence: the port is taken, or the folder cannot be written.
-pub fn serve(folder: &Path, port: u16) -> Result<(), String> {
+pub fn serve(folder: &Path, port: u16, peers: &[u16]) -> Result<(), String> {
     fs::create_dir_all(folder).map_err(|error| format!("making {}: {error}", folder.display()))?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let listener = TcpListener::bind(address).map_err(|error| format!("{address}: {error}"))?;
-    serve_on(&listener, folder)
+    serve_on(&listener, folder, peers)
 }
 
 /// The same on a socket that listens already.
 ///
 /// # Errors
 /// A sentence: nothing more can be accepted.
-pub fn serve_on(listener: &TcpListener, folder: &Path) -> Result<(), String> {
+pub fn serve_on(listener: &TcpListener, folder: &Path, peers: &[u16]) -> Result<(), String> {
     let address = listener.local_addr().map_err(|error| format!("the listener: {error}"))?;
-    let shared = Arc::new(Shared {
-        folder: folder.to_path_buf(),
-        port: address.port(),
-        partitions: AtomicU64::new(1),
-    });
-    produce::serve(listener, &shared).map_err(|error| format!("serving: {error}"))
+    let mut ports = [peers, &[address.port()]].concat();
+    ports.sort_unstable();
+    let shared =
+        Arc::new(Shared { folder: folder.to_path_buf(), ports, partitions: AtomicU64::new(1) });
+    produce::serve(listener, &shared, peers).map_err(|error| format!("serving: {error}"))
 }
 
 /// One connection.
@@ -99,12 +100,21 @@ struct Session {
     shared: Arc<Shared>,
     fetched: Option<OpenFile>,
     output: Vec<u8>,
+    /// The other end is a node that replicates to this one.
+    is_from_leader: bool,
 }
 
 impl Session {
     fn new(stream: TcpStream, shared: Arc<Shared>) -> io::Result<Self> {
         let socket = Socket::accepted(OwnedFd::from(stream.try_clone()?))?;
-        Ok(Self { stream, socket, shared, fetched: None, output: Vec::new() })
+        Ok(Self {
+            stream,
+            socket,
+            shared,
+            fetched: None,
+            output: Vec::new(),
+            is_from_leader: false,
+        })
     }
 
     /// Serves a consumer until it disconnects, starting with the bytes already `received`.
@@ -121,10 +131,12 @@ impl Session {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        if !self.output.is_empty() {
-            self.stream.write_all(&self.output)?;
-            self.output.clear();
-        }
+        self.send_first(self.output.len())
+    }
+
+    fn send_first(&mut self, bytes: usize) -> io::Result<()> {
+        self.stream.write_all(&self.output[..bytes])?;
+        self.output.drain(..bytes);
         Ok(())
     }
 
@@ -229,12 +241,13 @@ fn api_versions() -> ApiVersionsResponse {
 }
 
 fn metadata(shared: &Shared, request: &MetadataRequest) -> MetadataResponse {
+    let nodes = Vec::from_iter(1..=shared.ports.len() as i32);
     let partition = |partition_index| metadata_response::MetadataResponsePartition {
         partition_index,
-        leader_id: NODE_ID,
+        leader_id: nodes[partition_index as usize % nodes.len()],
         leader_epoch: 0,
-        replica_nodes: vec![NODE_ID],
-        isr_nodes: vec![NODE_ID],
+        replica_nodes: nodes.clone(),
+        isr_nodes: nodes.clone(),
         ..Default::default()
     };
     let partitions = 0..shared.partitions.load(Ordering::Relaxed) as i32;
@@ -244,16 +257,16 @@ fn metadata(shared: &Shared, request: &MetadataRequest) -> MetadataResponse {
         partitions: partitions.clone().map(partition).collect(),
         ..Default::default()
     };
-    let broker = metadata_response::MetadataResponseBroker {
-        node_id: NODE_ID,
+    let broker = |(node_id, port): (i32, &u16)| metadata_response::MetadataResponseBroker {
+        node_id,
         host: static_str("127.0.0.1"),
-        port: i32::from(shared.port),
+        port: i32::from(*port),
         ..Default::default()
     };
     let topics = request.topics.iter().flatten().map(|asked| topic(asked.name.clone()));
     MetadataResponse {
-        brokers: vec![broker],
-        controller_id: NODE_ID,
+        brokers: (1..).zip(&shared.ports).map(broker).collect(),
+        controller_id: CONTROLLER_ID,
         topics: topics.collect(),
         ..Default::default()
     }

@@ -1,4 +1,4 @@
-//! A cluster of local processes, all Corelane or all Kafka.
+//! A cluster of local processes, all of one target.
 
 use std::time::Duration;
 
@@ -60,6 +60,7 @@ pub(crate) fn format(
         let own_disk = own_disk.map_err(|error| format!("creating a directory: {error}"))?;
         let properties = layout.properties(member, &node.data()).with(settings);
         let mut properties = properties.substitute(OWN_DISK, own_disk.path().display());
+        node.peers = layout.members.iter().filter(|it| *it != member).map(|it| it.port).collect();
         node.own_disk = Some(own_disk);
         if let Some(Secured { protocol, server, .. }) = secured {
             let protocols = format!("CONTROLLER:PLAINTEXT,{protocol}:{protocol}");

@@ -39,6 +39,9 @@ enum Command {
         /// Where the files are kept.
         #[arg(long)]
         data: PathBuf,
+        /// The port of another node to replicate to; may be given several times.
+        #[arg(long = "peer", value_name = "PORT")]
+        peers: Vec<u16>,
     },
     /// Write like a replicated load, without a broker: what the disk allows.
     Disk(disk::Options),
@@ -131,7 +134,7 @@ fn main() -> ExitCode {
         Command::Suite(options) => suite::run(&options, &|line| println!("{line}")),
         Command::Counts(options) => suite::counts::run(&options, &|line| println!("{line}")),
         Command::Load(options) => load(&options),
-        Command::Bare { port, data } => bare::serve(&data, port),
+        Command::Bare { port, data, peers } => bare::serve(&data, port, &peers),
         Command::Disk(options) => write_to_disk(&options),
         Command::Compare(options) => compare(&options),
         Command::Holds { limit: true, .. } => holds::run_at_limit(&mut |line| println!("{line}")),

@@ -81,6 +81,8 @@ pub(crate) struct Node {
     inner: harness::Node,
     /// A directory in memory that the node's settings may refer to.
     pub(crate) own_disk: Option<TempDir>,
+    /// The ports of the other nodes, for the bare program.
+    pub(crate) peers: Vec<u16>,
     target: Target,
     pinned: bool,
 }
@@ -97,7 +99,7 @@ impl Node {
         };
         let inner = harness::Node::create(&place.folder, member, program, Jvm::Standard)?;
         let (id, address, pinned) = (member.id, member.address(), place.pinned);
-        Ok(Self { id, address, inner, own_disk: None, target, pinned })
+        Ok(Self { id, address, inner, own_disk: None, peers: Vec::new(), target, pinned })
     }
 
     /// Starts it without waiting: a controller does not respond until it has a quorum.
@@ -108,7 +110,7 @@ impl Node {
         let own = env::current_exe().map_err(|error| format!("finding this program: {error}"))?;
         let mut command = Command::new(own);
         command.args(["bare", "--port", &self.address.port().to_string(), "--data"]);
-        command.arg(self.data());
+        command.arg(self.data()).args(self.peers.iter().map(|port| format!("--peer={port}")));
         self.on_its_core(|node| node.launch_command(command))
     }
 

@@ -24,7 +24,7 @@ mod testbed;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{env, fs, thread};
 
 use harness::workspace_root;
@@ -118,11 +118,12 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
     let machine = machine() + &limit.map(|it| format!(", {it} MB of memory")).unwrap_or_default();
     let mut runner = Runner { options, store: &store, print, logs, bed: None, java: None };
     let (started, commit, mut failed) = (Instant::now(), commit(), Vec::new());
+    let run = UNIX_EPOCH.elapsed().ok().map(|it| it.as_secs());
     for (index, job @ (load, setup)) in jobs.iter().enumerate() {
         let name = format!("{} on {}", load.name, setup.name);
         print(&format!("[{} s, {}/{}] {name}", started.elapsed().as_secs(), index + 1, jobs.len()));
         let commit = if setup.is_old_release { OLD_RELEASE } else { &commit }.to_owned();
-        let result = Measurement { machine: machine.clone(), commit, ..runner.run(*job) };
+        let result = Measurement { machine: machine.clone(), commit, run, ..runner.run(*job) };
         print(&format!("    result: {} {}", number(result.value), load.unit));
         failed.extend(result.value.is_none().then_some(name));
         store.put(load.name, setup.name, &result)?;

@@ -1,10 +1,13 @@
 //! The ceiling's produce path. A turn receives from every ready connection into one buffer, checks
 //! the CRCs, writes the buffer with one call into preallocated space, and then responds.
+//! With followers, a response also waits until each has done the same with its request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io::{self, IoSlice, Read};
 use std::net::TcpListener;
+use std::ops::Range;
+use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,6 +21,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::retry_on_intr;
 
 use super::cursor::{self, Cursor, Produced};
+use super::followers::{Follower, LEADER_API_KEY};
 use super::{REQUEST_BYTES_MAX, Session, Shared, invalid, request_length};
 
 /// The most that one receive takes. A turn writes early at this size, while it is still cached.
@@ -31,13 +35,21 @@ const LISTENER: u64 = 0;
 /// A session and the start of its next frame.
 type Connections = BTreeMap<u64, (Session, Vec<u8>)>;
 
-pub(super) fn serve(listener: &TcpListener, shared: &Arc<Shared>) -> io::Result<()> {
+pub(super) fn serve(listener: &TcpListener, shared: &Arc<Shared>, peers: &[u16]) -> io::Result<()> {
     let poller = epoll::create(epoll::CreateFlags::CLOEXEC)?;
     epoll::add(&poller, listener, EventData::new_u64(LISTENER), EventFlags::IN)?;
     rustix::net::listen(listener, 4_096)?;
-    let mut log = Log::new(shared.folder.join("produced.log"))?;
-    let (mut connections, mut last_id) = (Connections::new(), LISTENER);
-    let (mut events, mut waiting) = (Vec::with_capacity(EVENTS_MAX), Vec::new());
+    let followers = (1..).zip(peers).map(|(id, port)| Follower::connect(*port, poller.as_fd(), id));
+    let mut node = Node {
+        log: Log::new(shared.folder.join("produced.log"))?,
+        followers: followers.collect::<io::Result<_>>()?,
+        connections: Connections::new(),
+        led: Vec::new(),
+        led_frames: 0,
+        leaders: Vec::new(),
+        waiting: VecDeque::new(),
+    };
+    let (mut events, mut last_id) = (Vec::with_capacity(EVENTS_MAX), peers.len() as u64);
     loop {
         retry_on_intr(|| epoll::wait(&poller, spare_capacity(&mut events), None))?;
         for id in events.drain(..).map(|event| event.data.u64()) {
@@ -47,38 +59,96 @@ pub(super) fn serve(listener: &TcpListener, shared: &Arc<Shared>) -> io::Result<
                 stream.set_write_timeout(Some(SEND_TIMEOUT))?;
                 epoll::add(&poller, &stream, EventData::new_u64(last_id), EventFlags::IN)?;
                 let session = Session::new(stream, Arc::clone(shared));
-                connections.extend(session.map(|session| (last_id, (session, Vec::new()))));
+                node.connections.extend(session.map(|session| (last_id, (session, Vec::new()))));
+            } else if let Some(follower) = node.followers.get_mut(id as usize - 1) {
+                follower.on_ready()?;
+            } else if let Some((consumer, rest)) = node.receive(id) {
+                epoll::delete(&poller, &consumer.stream)?;
+                thread::Builder::new().spawn(move || consumer.serve_fetches(&rest))?;
             }
-            let Some((session, rest)) = connections.get_mut(&id) else { continue };
-            match log.receive(session, rest) {
-                Ok(Role::Producer) => waiting.push(id),
-                Ok(Role::Consumer) => {
-                    let (session, rest) = connections.remove(&id).expect("it was found");
-                    epoll::delete(&poller, &session.stream)?;
-                    thread::Builder::new().spawn(move || session.serve_fetches(&rest))?;
-                }
-                Err(_) => drop(connections.remove(&id)),
-            }
-            if log.buffered >= RECEIVE_BYTES {
-                commit(&mut log, &mut waiting, &mut connections)?;
+            if node.log.buffered >= RECEIVE_BYTES {
+                node.commit()?;
             }
         }
-        commit(&mut log, &mut waiting, &mut connections)?;
+        node.commit()?;
     }
 }
 
-fn commit(log: &mut Log, waiting: &mut Vec<u64>, connections: &mut Connections) -> io::Result<()> {
-    log.write()?;
-    for id in waiting.drain(..) {
-        if connections.get_mut(&id).is_some_and(|(session, _)| session.flush().is_err()) {
-            connections.remove(&id);
+struct Node<'a> {
+    log: Log,
+    /// Their poller ids count from 1. Those of the connections follow.
+    followers: Vec<Follower<'a>>,
+    connections: Connections,
+    /// The parts of the log's buffer that came from clients.
+    led: Vec<Range<usize>>,
+    /// All frames from clients so far.
+    led_frames: u64,
+    /// Connections of leaders whose frames are in the log's buffer.
+    leaders: Vec<u64>,
+    waiting: VecDeque<Responses>,
+}
+
+/// The next part of a connection's output.
+struct Responses {
+    connection: u64,
+    bytes: usize,
+    /// How many frames every follower must have acknowledged first.
+    after_frames: u64,
+}
+
+impl Node<'_> {
+    /// Gives up the connection if it turns out to be a consumer's.
+    fn receive(&mut self, id: u64) -> Option<(Session, Vec<u8>)> {
+        let (session, rest) = self.connections.get_mut(&id)?;
+        let (buffered, prepared) = (self.log.buffered, session.output.len());
+        match self.log.receive(session, rest) {
+            Ok(Role::Producer { frames: 0 }) => {}
+            Ok(Role::Producer { frames }) if session.is_from_leader => {
+                session.output.truncate(prepared);
+                session.output.resize(prepared + frames, 0);
+                self.leaders.push(id);
+            }
+            Ok(Role::Producer { frames }) => {
+                self.led.push(buffered..self.log.buffered);
+                self.led_frames += frames as u64;
+                let (bytes, after_frames) = (session.output.len() - prepared, self.led_frames);
+                self.waiting.push_back(Responses { connection: id, bytes, after_frames });
+            }
+            Ok(Role::Consumer) => return self.connections.remove(&id),
+            Err(_) => drop(self.connections.remove(&id)),
+        }
+        None
+    }
+
+    fn commit(&mut self) -> io::Result<()> {
+        let led = Vec::from_iter(self.led.drain(..).map(|it| IoSlice::new(&self.log.buffer[it])));
+        self.followers.iter_mut().try_for_each(|follower| follower.push(&led))?;
+        self.log.write()?;
+        while let Some(id) = self.leaders.pop() {
+            self.send(id, Session::flush);
+        }
+        let frames = self.followers.iter().map(|it| it.acknowledged).min().unwrap_or(u64::MAX);
+        let is_due = |it: &Responses| it.after_frames <= frames;
+        while let Some(first) = self.waiting.pop_front_if(|it| is_due(it)) {
+            let (id, mut bytes) = (first.connection, first.bytes);
+            while let Some(next) = self.waiting.pop_front_if(|it| is_due(it) && it.connection == id)
+            {
+                bytes += next.bytes;
+            }
+            self.send(id, |session| session.send_first(bytes));
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, id: u64, send: impl FnOnce(&mut Session) -> io::Result<()>) {
+        if self.connections.get_mut(&id).is_some_and(|(session, _)| send(session).is_err()) {
+            self.connections.remove(&id);
         }
     }
-    Ok(())
 }
 
 enum Role {
-    Producer,
+    Producer { frames: usize },
     Consumer,
 }
 
@@ -106,7 +176,7 @@ impl Log {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             received => &room[..rest.len() + received],
         };
-        let mut role = Role::Producer;
+        let mut frames = 0;
         while let Some((prefix, behind)) = input.split_first_chunk()
             && let Some((frame, behind)) = behind.split_at_checked(request_length(*prefix)?)
         {
@@ -115,8 +185,10 @@ impl Log {
             if api == ApiKey::Produce.code() {
                 respond(&cursor::read_produce(cursor)?, &mut session.output)?;
             } else if api == ApiKey::Fetch.code() {
-                role = Role::Consumer;
-                break;
+                input.clone_into(rest);
+                return Ok(Role::Consumer);
+            } else if api == LEADER_API_KEY {
+                session.is_from_leader = true;
             } else {
                 if api == ApiKey::DeleteTopics.code() {
                     fs::remove_file(&self.path)?;
@@ -125,10 +197,11 @@ impl Log {
                 session.handle_rare(frame)?;
             }
             self.buffered += 4 + frame.len();
+            frames += usize::from(api != LEADER_API_KEY);
             input = behind;
         }
         input.clone_into(rest);
-        Ok(role)
+        Ok(Role::Producer { frames })
     }
 
     fn write(&mut self) -> io::Result<()> {

@@ -14,9 +14,12 @@ use crate::scenario::Bound;
 use crate::sustained::Figures;
 use crate::table::ratio;
 
+const MISSED: &str = "**missed**";
 const NOT_MEASURED: &str = "not measured";
 /// How much worse than the minimal program Corelane may be where that misses a goal.
 const MINIMAL_FACTOR: f64 = 1.5;
+/// A cost within this factor of the row's floor meets the goal.
+const FLOOR_FACTOR: f64 = 1.3;
 /// The README has its table between two of these lines.
 const README_MARK: &str = "<!-- benchmark summary -->\n";
 
@@ -120,6 +123,11 @@ fn goal_line(row: &Row, store: &Store) -> Option<String> {
         Some((_, label)) => (label, String::new()),
         None => ("", format!(" {}", row.subject.0.unit)),
     };
+    let result = match value.map(|value| verdict(goal, value, minimal.flatten())) {
+        Some(MISSED) if is_near_floor(row, store) => "met, near the minimal program",
+        result => result.unwrap_or("not judged"),
+    };
+    let floor = row.floor.map(|job| judged_value(row, job, store));
     let is_warming = compared(row, store).any(|result| result.still_warming);
     Some(format!(
         "| `{}` | {} | {baseline} | {}{unit}{} | {sign} {}{unit} | {} | {} | {} |",
@@ -128,8 +136,8 @@ fn goal_line(row: &Row, store: &Store) -> Option<String> {
         number(value),
         if is_warming { "†" } else { "" },
         number(Some(limit)),
-        value.map_or("not judged", |value| verdict(goal, value, minimal.flatten())),
-        minimal.map(number).unwrap_or_default(),
+        result,
+        minimal.or(floor).map(number).unwrap_or_default(),
         commits(row, store)
     ))
 }
@@ -148,8 +156,17 @@ fn verdict(goal: Bound, value: f64, minimal: Option<f64>) -> &'static str {
     } else if fallback.is_some_and(|bound| meets(bound, value)) {
         "missed, as by the minimal program"
     } else {
-        "**missed**"
+        MISSED
     }
+}
+
+/// Both results must be from one run, because the machine's speed varies between runs.
+fn is_near_floor(row: &Row, store: &Store) -> bool {
+    let results = get(store, row.subject).zip(row.floor.and_then(|job| get(store, job)));
+    results.is_some_and(|(own, floor)| {
+        let is_near = ratio(own.value, floor.value).is_some_and(|it| it <= FLOOR_FACTOR);
+        is_near && own.run.is_some() && own.run == floor.run
+    })
 }
 
 /// The ratio of `subject` to the baseline, or its value in a row without one.
@@ -252,6 +269,29 @@ mod tests {
     }
 
     #[test]
+    fn a_cost_near_the_floor_of_the_same_run_meets_the_goal() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path().to_owned()).unwrap();
+        let row = ROWS.iter().find(|row| row.name == "rf3-bulk").unwrap();
+        let put = |setup, value, run| {
+            store.put(row.name, setup, &Measurement { run, ..Measurement::of(value) }).unwrap();
+        };
+        put("kafka-3", 50.0, Some(1));
+        for (value, run, floor_run, expected) in [
+            (10.0, Some(1), Some(1), "met"),
+            (13.0, Some(1), Some(1), "met, near the minimal program"),
+            (13.1, Some(1), Some(1), MISSED),
+            (13.0, Some(2), Some(1), MISSED),
+            (13.0, None, None, MISSED),
+        ] {
+            put("corelane-3", value, run);
+            put("bare-3", 10.0, floor_run);
+            let line = goal_line(row, &store).unwrap();
+            assert!(line.contains(&format!("| {expected} | 0.200 |")), "{line}");
+        }
+    }
+
+    #[test]
     fn a_row_judges_its_own_column_of_a_shared_result() {
         let directory = tempfile::tempdir().unwrap();
         let store = Store::open(directory.path().to_owned()).unwrap();
@@ -276,17 +316,17 @@ mod tests {
             let line = goal_line(row, &store).unwrap();
             assert!(line.contains(verdict), "{line}");
         };
-        let unjudged = "| – | ≤ 0.250 | not judged |";
+        let unjudged = "| – | ≤ 0.200 | not judged |";
         let values = "| 2.00 s/GB | Kafka: not measured | – | `a` |";
         check("corelane-3", measured(2.0, "a"), values, unjudged);
-        let values = "| Kafka: 8.00 | 0.250 | `a` |";
-        check("kafka-3", measured(8.0, "a"), values, "| 0.250 | ≤ 0.250 | met |  | `a` |");
+        let values = "| Kafka: 10.0 | 0.200 | `a` |";
+        check("kafka-3", measured(10.0, "a"), values, "| 0.200 | ≤ 0.200 | met | – | `a` |");
         let cold = Measurement { still_warming: true, ..measured(5.0, "b") };
         let values = "| Kafka: 5.00† | 0.400 | `a`, `b` |";
-        check("kafka-3", cold, values, "| 0.400† | ≤ 0.250 | **missed** |");
+        check("kafka-3", cold, values, "| 0.400† | ≤ 0.200 | **missed** |");
         let failed = Measurement { value: None, note: "Failed: x".into(), ..measured(0.0, "b") };
         let values = "| failed | Kafka: 5.00† | – | `b` |";
-        check("corelane-3", failed, values, "| ≤ 0.250 | not judged |");
+        check("corelane-3", failed, values, "| ≤ 0.200 | not judged |");
         assert!(result_table(&store).ends_with("full speed: CPU.* Failed: x.\n"));
     }
 

@@ -1,8 +1,9 @@
 //! Loads from Kafka's `kafka-producer-perf-test`.
 
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
+use base::Random;
 use client::Client;
 use loadgen::significant;
 
@@ -23,6 +24,8 @@ pub(super) struct Perf {
     pub(super) partitions: i32,
     pub(super) records: u64,
     pub(super) record_bytes: u32,
+    /// Send compressible JSON of about 1 KB instead of `record_bytes` random letters.
+    pub(super) is_json: bool,
     /// Records per second, or -1 for full speed.
     pub(super) throughput: i32,
     pub(super) properties: &'static [&'static str],
@@ -119,15 +122,42 @@ pub(super) fn produce(
     let servers: Vec<_> = session.bed.nodes.iter().map(|node| node.address.to_string()).collect();
     let line = format!(
         "--bootstrap-server {} --topic {topic} --num-records {records} \
-         --record-size {record_bytes} --throughput {throughput} --command-property acks=all",
+         --throughput {throughput} --command-property acks=all",
         servers.join(",")
     );
     let words = line.split(' ').chain(perf.properties.iter().copied()).map(str::to_owned);
     let secured = session.bed.client_properties.iter().map(|(key, value)| format!("{key}={value}"));
-    let arguments: Vec<_> = words.chain(secured).collect();
+    let payload = if perf.is_json {
+        let path = session.bed.nodes[0].directory().join("payloads");
+        if !path.exists() {
+            fs::write(&path, json_lines()).map_err(|it| format!("{}: {it}", path.display()))?;
+        }
+        ["--payload-file".to_owned(), path.display().to_string()]
+    } else {
+        ["--record-size".to_owned(), record_bytes.to_string()]
+    };
+    let arguments: Vec<_> = payload.into_iter().chain(words).chain(secured).collect();
     let output = session.java()?.run("ProducerPerformance", &arguments)?;
     let summary = read_producer(&output).filter(|summary| summary.records == records);
     summary.ok_or_else(|| format!("the producer did not send all {records} records\n{output}"))
+}
+
+/// 5,000 orders of 15 items, whose names come from a vocabulary of 500 words.
+fn json_lines() -> String {
+    let mut random = Random::new(1);
+    let vocabulary = [(); 500].map(|()| {
+        let letters = 0..3 + random.below(7);
+        String::from_iter(letters.map(|_| char::from(b'a' + random.below(26) as u8)))
+    });
+    let order = |id| {
+        let items = [(); 15].map(|()| {
+            let name = [(); 3].map(|()| &*vocabulary[random.below(500) as usize]).join(" ");
+            let (sku, price) = (random.below(1_000_000), random.below(10_000) as f64 / 100.0);
+            format!(r#"{{"sku": {sku}, "name": "{name}", "price": {price}}}"#)
+        });
+        format!("{{\"id\": {id}, \"items\": [{}]}}\n", items.join(", "))
+    };
+    (0..5_000).map(order).collect()
 }
 
 fn stored_records(session: &mut Session<'_>, topic: &str) -> Result<i64, String> {

@@ -54,6 +54,8 @@ pub(super) struct Row {
     pub(super) goal: Option<Bound>,
     /// The minimal program under the same load. If it misses the goal too, it sets the bound.
     pub(super) minimal: Option<Job>,
+    /// The bare program under the same client. Coming close to its cost also meets the goal.
+    pub(super) floor: Option<Job>,
     /// A result that its loads read from the store.
     pub(super) needs: Option<Job>,
 }
@@ -97,10 +99,13 @@ pub(super) const ROWS: &[Row] = &[
         .goal(AtMost(0.5)),
     versus("One heartbeat: coordinator's instructions", COUNT_HEARTBEAT, COUNTED, OLD_COUNTED)
         .goal(AtMost(0.5)),
-    versus("RF 3, 1 KB records, full speed: CPU", RF3_BULK, CORELANE_3, KAFKA_3).goal(AtMost(0.25)),
-    versus("RF 3, 5,000 records/s, `linger.ms=0`: CPU", RF3_PACED, CORELANE_3, KAFKA_3)
-        .goal(AtMost(0.2)),
-    versus("RF 3, 100 B, `batch.size=1`: CPU", RF3_SMALL, CORELANE_3, KAFKA_3).goal(AtMost(0.1)),
+    replicated("RF 3, 1 KB records, full speed: CPU", RF3_BULK).goal(AtMost(0.2)),
+    replicated("RF 3, 5,000 records/s, `linger.ms=0`: CPU", RF3_PACED).goal(AtMost(0.15)),
+    replicated("RF 3, JSON with lz4: CPU", RF3_LZ4).goal(AtMost(0.18)),
+    replicated("RF 3, JSON with zstd: CPU", RF3_ZSTD).goal(AtMost(0.25)),
+    versus("RF 3, 600 partitions, 10,000 records/s: CPU", RF3_WIDE, CORELANE_3, OLD_3)
+        .goal(AtMost(0.5)),
+    replicated("RF 3, 100 B, `batch.size=1`: CPU", RF3_SMALL).goal(AtMost(0.08)),
     alone("The same beside 3,000 idle partitions", RF3_IDLE, CORELANE_3)
         .against((RF3_SMALL, CORELANE_3), "without them")
         .goal(AtMost(1.25)),
@@ -121,6 +126,10 @@ pub(super) const ROWS: &[Row] = &[
         .goal(AtMost(1.03)),
     cores("cores-bulk", "One node on two cores, 1 KB records: CPU", BULK),
     cores("cores-small", "One node on two cores, 100 B: CPU", SMALL),
+    alone("A request for 64 partitions on 64 shards: CPU", WIDE_CPU, SHARDS_64)
+        .against((WIDE_CPU, SHARDS_2), "2 shards")
+        .named("shards-wide")
+        .goal(AtMost(3.0)),
     versus("One node: idle memory", MEMORY, CORELANE_1, KAFKA_1),
     versus("One core, `acks=1`: peak throughput", PEAK, CORELANE_PINNED, BARE_PINNED),
     versus("One core at half of Kafka's peak: produce p99", LATENCY, CORELANE_PINNED, BARE_PINNED)
@@ -183,6 +192,8 @@ pub(super) const KAFKA_1: Setup = Setup { name: "kafka-1", target: Target::Kafka
 const BARE: Setup = Setup { name: "bare", target: Target::Bare, ..CORELANE_1 };
 const CORELANE_3: Setup = Setup { name: "corelane-3", nodes: &[Combined; 3], ..CORELANE_1 };
 const KAFKA_3: Setup = Setup { name: "kafka-3", target: Target::Kafka, ..CORELANE_3 };
+const BARE_3: Setup = Setup { name: "bare-3", target: Target::Bare, ..CORELANE_3 };
+const OLD_3: Setup = Setup { name: "old-3", is_old_release: true, ..CORELANE_3 };
 const CORELANE_RETENTION: Setup = Setup {
     name: "corelane-retention",
     settings: &[("log.retention.check.interval.ms", "5000")],
@@ -222,13 +233,30 @@ const ONE_CORE: Setup =
     Setup { name: "corelane-cores-1", settings: &[("corelane.cores", "1")], ..CORELANE_1 };
 const TWO_CORES: Setup =
     Setup { name: "corelane-cores-2", settings: &[("corelane.cores", "2")], ..CORELANE_1 };
+/// The nodes stop together, so there is no controller left to hand leaderships over.
+const NO_HANDOVER: (&str, &str) = ("controlled.shutdown.enable", "false");
+const SHARDS_2: Setup =
+    Setup { name: "shards-2", settings: &[("corelane.shards", "2"), NO_HANDOVER], ..CORELANE_1 };
+const SHARDS_16: Setup =
+    Setup { name: "shards-16", settings: &[("corelane.shards", "16"), NO_HANDOVER], ..CORELANE_1 };
+const SHARDS_64: Setup =
+    Setup { name: "shards-64", settings: &[("corelane.shards", "64"), NO_HANDOVER], ..CORELANE_1 };
 
-const LARGE: Perf =
-    Perf { partitions: 12, records: 400_000, record_bytes: 1_000, throughput: -1, properties: &[] };
+const LARGE: Perf = Perf {
+    partitions: 12,
+    records: 400_000,
+    record_bytes: 1_000,
+    is_json: false,
+    throughput: -1,
+    properties: &[],
+};
 const PACED: Perf =
     Perf { records: 12_500, throughput: 5_000, properties: &["linger.ms=0"], ..LARGE };
 const UNBATCHED: Perf =
     Perf { records: 40_000, record_bytes: 100, properties: &["batch.size=1"], ..LARGE };
+const LZ4: Perf =
+    Perf { is_json: true, properties: &["compression.type=lz4", "batch.size=131072"], ..LARGE };
+const ZSTD: Perf = Perf { properties: &["compression.type=zstd", "batch.size=131072"], ..LZ4 };
 const TRICKLE: Perf = Perf { records: 3_000, throughput: 1_000, ..LARGE };
 /// Consecutive records go to different partitions, so a sync rarely covers more than one.
 const SPREAD: Perf = Perf {
@@ -262,6 +290,11 @@ const RESTART: Load = last("restart", "ms", restart::run);
 const RF3_BULK: Load = load("rf3-bulk", "s/GB", |it| perf::cpu(it, LARGE));
 const RF3_PACED: Load = load("rf3-paced", "µs/record", |it| perf::cpu(it, PACED));
 const RF3_SMALL: Load = load("rf3-small", "µs/record", |it| perf::cpu(it, UNBATCHED));
+const RF3_LZ4: Load = load("rf3-lz4", "µs/record", |it| perf::cpu(it, LZ4));
+const RF3_ZSTD: Load = load("rf3-zstd", "µs/record", |it| perf::cpu(it, ZSTD));
+const RF3_WIDE: Load = last("rf3-wide", "µs/record", |it| {
+    perf::cpu(it, Perf { partitions: 600, records: 25_000, throughput: 10_000, ..SPREAD })
+});
 const RF3_IDLE: Load = last("rf3-idle", "µs/record", |it| perf::cpu_beside_idle(it, UNBATCHED));
 const RF3_PEAK: Load = load("rf3-peak", "MB/s", |it| native::replicated(it, None));
 const RF3_LATENCY: Load =
@@ -306,6 +339,10 @@ const CONVERGE: Load = last("converge", "ms", groups::convergence);
 const GROUP_MEMORY: Load =
     Load { order: Order::First, ..load("group-memory", "MB", groups::memory) };
 const GROUP_HOLD: Load = last("group-hold", "ms", groups::longest_hold);
+const NARROW: Load = last("narrow", "messages", |it| shards::single(it, false));
+const WIDE: Load = last("wide", "messages", |it| shards::single(it, true));
+const WIDE_CPU: Load = WIDE.column("CPU, µs", "µs/request");
+const REPLICATED: Load = last("replicated", "messages", shards::replicated);
 const COUNT_PRODUCE: Load =
     load("count-produce", "instructions", |it| counts::measure(it, Request::Produce));
 const COUNT_FETCH: Load =
@@ -351,19 +388,11 @@ pub(super) fn sustained_jobs() -> Vec<(&'static str, Job)> {
 
 /// The lines of the shard table. The first setting of each setup is its shard count.
 pub(super) fn shard_jobs() -> Vec<Job> {
-    // The nodes stop together, so there is no controller left to hand leaderships over.
-    const NO_HANDOVER: (&str, &str) = ("controlled.shutdown.enable", "false");
-    let counts: [(_, _, &[_]); 3] = [
-        ("shards-2", "shards-3x2", &[("corelane.shards", "2"), NO_HANDOVER]),
-        ("shards-16", "shards-3x16", &[("corelane.shards", "16"), NO_HANDOVER]),
-        ("shards-64", "shards-3x64", &[("corelane.shards", "64"), NO_HANDOVER]),
-    ];
-    let one = counts.map(|(name, _, settings)| Setup { name, settings, ..CORELANE_1 });
-    let three = counts.map(|(_, name, settings)| Setup { name, settings, ..CORELANE_3 });
-    let on = |setups: [Setup; 3], name, run| setups.map(|it| (last(name, "messages", run), it));
-    let narrow = on(one, "narrow", |it| shards::single(it, false));
-    let wide = on(one, "wide", |it| shards::single(it, true));
-    [narrow, wide, on(three, "replicated", shards::replicated)].concat()
+    let one = [SHARDS_2, SHARDS_16, SHARDS_64];
+    let three = [("shards-3x2", SHARDS_2), ("shards-3x16", SHARDS_16), ("shards-3x64", SHARDS_64)];
+    let three = three.map(|(name, setup)| Setup { name, nodes: CORELANE_3.nodes, ..setup });
+    let loads = [(NARROW, one), (WIDE, one), (REPLICATED, three)];
+    loads.map(|(load, setups)| setups.map(|setup| (load, setup))).concat()
 }
 
 pub(super) const fn load(name: &'static str, unit: &'static str, run: Run) -> Load {
@@ -383,12 +412,25 @@ impl Load {
 
 pub(super) const fn alone(title: &'static str, load: Load, setup: Setup) -> Row {
     let subject = (load, setup);
-    Row { name: load.name, title, subject, baseline: None, goal: None, minimal: None, needs: None }
+    Row {
+        name: load.name,
+        title,
+        subject,
+        baseline: None,
+        goal: None,
+        minimal: None,
+        floor: None,
+        needs: None,
+    }
 }
 
 pub(super) const fn versus(title: &'static str, load: Load, setup: Setup, other: Setup) -> Row {
     let label = if other.is_old_release { OLD_RELEASE } else { other.target.name() };
     alone(title, load, setup).against((load, other), label)
+}
+
+const fn replicated(title: &'static str, load: Load) -> Row {
+    Row { floor: Some((load, BARE_3)), ..versus(title, load, CORELANE_3, KAFKA_3) }
 }
 
 const fn beside_backlog(title: &'static str, load: Load) -> Row {
@@ -426,7 +468,7 @@ impl Row {
     /// In the order in which they must run.
     pub(super) fn jobs(&self) -> impl Iterator<Item = Job> {
         let baseline = self.baseline.map(|(job, _)| job);
-        [self.needs, baseline, Some(self.subject), self.minimal].into_iter().flatten()
+        [self.needs, baseline, Some(self.subject), self.minimal, self.floor].into_iter().flatten()
     }
 }
 

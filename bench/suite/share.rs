@@ -22,8 +22,14 @@ use super::testbed::Testbed;
 use crate::cluster::retry;
 use crate::load::{Answer, Load, Plan, Work};
 
-const BACKLOG: Perf =
-    Perf { partitions: 6, records: 1_000_000, record_bytes: 100, throughput: -1, properties: &[] };
+const BACKLOG: Perf = Perf {
+    partitions: 6,
+    records: 1_000_000,
+    record_bytes: 100,
+    is_json: false,
+    throughput: -1,
+    properties: &[],
+};
 const GROUPS: u64 = 10;
 const MEMBERS: usize = 12;
 const ROUND_SECONDS: f64 = 2.0;

@@ -23,6 +23,8 @@ pub(super) struct Measurement {
     pub(super) machine: String,
     /// The commit of the checkout.
     pub(super) commit: String,
+    /// When its run of the suite started, in seconds since 1970.
+    pub(super) run: Option<u64>,
 }
 
 impl Measurement {

@@ -150,7 +150,7 @@ impl Testbed {
         configs: &[(&str, &str)],
     ) -> Result<Topic, String> {
         self.cluster.create_topic(new_topic(name, partitions, self.nodes.len() as i16, configs))?;
-        if self.nodes.len() > 1 {
+        if self.nodes.len() > 1 && self.setup.target != Target::Bare {
             let one_record_each = Workload {
                 duration: 0.01,
                 warmup: 0.0,

@@ -17,7 +17,7 @@ fn bare_program() -> (SocketAddr, tempfile::TempDir) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let address = listener.local_addr().expect("it is bound");
     let path = folder.path().to_path_buf();
-    thread::spawn(move || bare::serve_on(&listener, &path));
+    thread::spawn(move || bare::serve_on(&listener, &path, &[]));
     (address, folder)
 }
 
@@ -28,6 +28,41 @@ fn plan(connections: usize, depth: usize, pace: Pace, milliseconds: u64) -> Plan
 
 /// For a run that ends by its count.
 const LONG_MS: u64 = 600_000;
+
+#[test]
+fn a_response_waits_until_every_replica_has_the_records() {
+    let listeners = [(); 3].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
+    let addresses = listeners.each_ref().map(|it| it.local_addr().unwrap());
+    let mut starts = listeners.into_iter().zip(addresses).map(|(listener, own)| {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().to_owned();
+        let peers = Vec::from_iter(addresses.iter().filter(|it| **it != own).map(|it| it.port()));
+        thread::spawn(move || bare::serve_on(&listener, &path, &peers));
+        folder
+    });
+    let mut folders = Vec::from_iter(starts.by_ref().take(2));
+
+    // In all, more than the socket to the absent follower holds.
+    let value = vec![7; 1 << 20];
+    let mut batch = records::BatchBuilder::new(base::Offset(0), records::Compression::None);
+    batch.append(&records::NewRecord { value: Some(&value), ..Default::default() });
+    let request = client::requests::produce("", 0, -1, batch.build().bytes().clone());
+    let mut client =
+        Client::open_transport(&addresses[0].to_string(), &Default::default()).unwrap();
+    let in_flight = [(); 16].map(|()| client.send(13, &request).unwrap());
+    client.socket().set_read_timeout(Some(Duration::from_millis(200))).unwrap();
+    assert!(client.socket().peek(&mut [0]).is_err(), "a response came before the third replica");
+
+    folders.extend(starts);
+    client.socket().set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    in_flight.into_iter().for_each(|it| drop(client.receive(it).unwrap()));
+    for folder in &folders {
+        let log = std::fs::read(folder.path().join("produced.log")).unwrap();
+        assert_eq!(log[16 << 20..][..100], value[..100], "the end of the last record");
+    }
+    let metadata = client.metadata("any").unwrap();
+    assert_eq!(metadata.topics[0].partitions[0].isr_nodes, [1, 2, 3]);
+}
 
 #[test]
 fn a_paced_load_sends_what_was_meant_and_times_every_answer() {
