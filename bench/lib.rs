@@ -29,7 +29,6 @@ pub mod suite;
 mod sustained;
 mod table;
 mod tools;
-pub mod transactions;
 mod upkeep;
 mod warmup;
 mod work;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bench::compare::{self, Report};
 use bench::{
     BatchShape, Client, Fetch, FetchFrom, FetchShape, Load, OffsetUnit, Outcome, Pace, Plan,
-    Produce, Target, Topic, bare, disk, holds, suite, transactions,
+    Produce, Target, Topic, bare, disk, holds, suite,
 };
 use clap::{Args, Parser, Subcommand};
 
@@ -47,8 +47,6 @@ enum Command {
     Disk(disk::Options),
     /// Compare Corelane with the ceiling and with Apache Kafka, in one run.
     Compare(CompareOptions),
-    /// Compare transactions on Corelane and Apache Kafka, in one run.
-    Transactions(transactions::Options),
     /// Measure how long large requests hold a shard.
     Holds {
         /// The partitions, groups or users in each request.
@@ -139,9 +137,6 @@ fn main() -> ExitCode {
         Command::Compare(options) => compare(&options),
         Command::Holds { limit: true, .. } => holds::run_at_limit(&mut |line| println!("{line}")),
         Command::Holds { size, .. } => holds::run(size.into(), &mut |line| println!("{line}")),
-        Command::Transactions(options) => {
-            transactions::run(&options, &mut |line| println!("{line}"))
-        }
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -20,6 +20,7 @@ mod soak;
 mod store;
 mod sustained;
 mod testbed;
+mod transactions;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -124,7 +125,7 @@ pub fn run(options: &Options, print: &(dyn Fn(&str) + Sync)) -> Result<(), Strin
         print(&format!("[{} s, {}/{}] {name}", started.elapsed().as_secs(), index + 1, jobs.len()));
         let commit = if setup.is_old_release { OLD_RELEASE } else { &commit }.to_owned();
         let result = Measurement { machine: machine.clone(), commit, run, ..runner.run(*job) };
-        print(&format!("    result: {} {}", number(result.value), load.unit));
+        print(&format!("    result: {} {}", number(result.figure(load.column)), load.unit));
         failed.extend(result.value.is_none().then_some(name));
         store.put(load.name, setup.name, &result)?;
         page::publish(&output, &store)?;

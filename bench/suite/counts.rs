@@ -15,24 +15,34 @@ use harness::Process;
 use loadgen::number;
 
 pub(super) use self::requests::Request;
-use super::rows::COUNTED;
 use super::session::Session;
 use super::store::Measurement;
-use super::testbed::Testbed;
+use super::testbed::{Setup, Testbed};
 use crate::callgrind::{self, Totals};
-use crate::servers::Node;
+use crate::cluster::Roles::{Broker, Controller};
+use crate::servers::{Node, Target};
 
-pub(super) const SETTINGS: &[(&str, &str)] = &[
+pub(super) const COUNTED: Setup = Setup {
+    name: "corelane-counted",
+    target: Target::Corelane,
+    nodes: &[Broker, Broker, Broker, Controller],
+    settings: SETTINGS,
+    pinned: false,
+    secure: None,
+    counted_nodes: ROLES.len(),
+    is_old_release: false,
+};
+const SETTINGS: &[(&str, &str)] = &[
     ("corelane.io.backend", "epoll"),
     ("corelane.cores", "1"),
     ("offsets.topic.num.partitions", "1"),
     // Replaying no-op records would add a cost that grows with the duration of the run.
     ("metadata.max.idle.interval.ms", "0"),
-    // Callgrind slows a node down about fiftyfold.
+    // Callgrind slows a node down many times over.
     ("broker.session.timeout.ms", "120000"),
 ];
 /// The roles of the first nodes, which run under Callgrind.
-pub(super) const ROLES: [&str; 2] = ["leader", "follower"];
+const ROLES: [&str; 2] = ["leader", "follower"];
 pub(super) const HEADING: &str =
     "| Request | Node | Instructions | Allocations | System calls | Wakeups |";
 pub(super) const RULE: &str = "|---|---|--:|--:|--:|--:|";

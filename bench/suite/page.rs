@@ -253,11 +253,8 @@ fn shard_cells(line: &BTreeMap<String, f64>) -> String {
 }
 
 fn get(store: &Store, (load, setup): Job) -> Option<Measurement> {
-    let mut result = store.get(load.name, setup.name)?;
-    if let Some(column) = load.column {
-        result.value = result.table.first().and_then(|line| line.get(column)).copied();
-    }
-    Some(result)
+    let result = store.get(load.name, setup.name)?;
+    Some(Measurement { value: result.figure(load.column), ..result })
 }
 
 #[cfg(test)]

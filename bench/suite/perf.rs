@@ -16,6 +16,7 @@ use crate::tools::{ProducerSummary, read_producer};
 const IDLE_PARTITIONS: u64 = 3_000;
 /// A slow server gets fewer records.
 const ROUND_SECONDS_MAX: f64 = 4.0;
+const SETTLING_TIME: Duration = Duration::from_secs(8);
 const KILL_AFTER: Duration = Duration::from_millis(1_500);
 
 /// One run of the tool. The producer has its defaults but for `properties`.
@@ -51,6 +52,16 @@ pub(super) fn cpu(session: &mut Session<'_>, perf: Perf) -> Result<Measurement, 
         let note = format!("{} records/s", significant(summary.records_per_second));
         Ok(Round { value: cost, cost, note })
     })
+}
+
+/// The same for a topic so large that its creation leaves work in the background.
+pub(super) fn cpu_once_settled(
+    session: &mut Session<'_>,
+    perf: Perf,
+) -> Result<Measurement, String> {
+    session.bed.topic(perf.partitions)?;
+    thread::sleep(SETTLING_TIME);
+    cpu(session, perf)
 }
 
 pub(super) fn cpu_beside_idle(

@@ -1,13 +1,13 @@
 //! The rows of the benchmark pages: which load runs on which setups, and the goal.
 
-use super::counts::{self, Request};
+use super::counts::{self, COUNTED, Request};
 use super::perf::{self, Perf};
 use super::session::Session;
 use super::store::Measurement;
 use super::testbed::{Setup, resident_megabytes};
 use super::{acls, backlog, groups, monitoring, native, restart};
-use super::{security, shards, share, soak, sustained};
-use crate::cluster::Roles::{Broker, Combined, Controller};
+use super::{security, shards, share, soak, sustained, transactions};
+use crate::cluster::Roles::{Broker, Combined};
 use crate::scenario::Bound::{self, AtLeast, AtMost};
 use crate::servers::Target;
 use crate::sustained::Figures;
@@ -103,12 +103,12 @@ pub(super) const ROWS: &[Row] = &[
     replicated("RF 3, 5,000 records/s, `linger.ms=0`: CPU", RF3_PACED).goal(AtMost(0.15)),
     replicated("RF 3, JSON with lz4: CPU", RF3_LZ4).goal(AtMost(0.18)),
     replicated("RF 3, JSON with zstd: CPU", RF3_ZSTD).goal(AtMost(0.25)),
-    versus("RF 3, 600 partitions, 10,000 records/s: CPU", RF3_WIDE, CORELANE_3, OLD_3)
-        .goal(AtMost(0.5)),
     replicated("RF 3, 100 B, `batch.size=1`: CPU", RF3_SMALL).goal(AtMost(0.08)),
     alone("The same beside 3,000 idle partitions", RF3_IDLE, CORELANE_3)
         .against((RF3_SMALL, CORELANE_3), "without them")
         .goal(AtMost(1.25)),
+    versus("RF 3, 600 partitions, 10,000 records/s: CPU", RF3_WIDE, CORELANE_3, OLD_3)
+        .goal(AtMost(0.5)),
     versus("RF 3 with a consumer: peak throughput", RF3_PEAK, CORELANE_3, KAFKA_3),
     versus("RF 3 at half of Kafka's peak: end-to-end p99", RF3_LATENCY, CORELANE_3, KAFKA_3)
         .needs((RF3_PEAK, KAFKA_3))
@@ -167,6 +167,26 @@ pub(super) const ROWS: &[Row] = &[
         .goal(AtMost(1.0)),
     alone("The same: memory growth", GROUP_MEMORY, CORELANE_LARGE).goal(AtMost(50.0)),
     alone("The same: longest hold of the shard", GROUP_HOLD, LARGE_PINNED).goal(AtMost(5.0)),
+    versus("RF 3, 100 transactional producers", TXN_100, CORELANE_TXN_3, KAFKA_TXN_3)
+        .named("txn-rf3-100")
+        .goal(AtLeast(5.0)),
+    visibility("txn-rf3-100-p99", TXN_100, CORELANE_TXN_3, KAFKA_TXN_3),
+    versus("RF 3, one transactional producer", TXN_1, CORELANE_TXN_3, KAFKA_TXN_3)
+        .named("txn-rf3-1")
+        .goal(AtLeast(5.0)),
+    visibility("txn-rf3-1-p99", TXN_1, CORELANE_TXN_3, KAFKA_TXN_3),
+    versus("One node, 100 transactional producers", TXN_100, CORELANE_TXN_1, KAFKA_TXN_1)
+        .named("txn-rf1-100")
+        .goal(AtLeast(5.0)),
+    visibility("txn-rf1-100-p99", TXN_100, CORELANE_TXN_1, KAFKA_TXN_1),
+    versus("One node, one transactional producer", TXN_1, CORELANE_TXN_1, KAFKA_TXN_1)
+        .named("txn-rf1-1")
+        .goal(AtLeast(5.0)),
+    visibility("txn-rf1-1-p99", TXN_1, CORELANE_TXN_1, KAFKA_TXN_1),
+    alone("100,000 transactional ids: memory growth", TXN_IDS, CORELANE_IDS).goal(AtMost(100.0)),
+    alone("The same: reload", TXN_IDS.column(transactions::RELOAD, "ms"), CORELANE_IDS)
+        .named("txn-reload")
+        .goal(AtMost(1_000.0)),
 ];
 
 /// The README's table: a title, and the name of a row that compares with Kafka.
@@ -221,13 +241,12 @@ const CORELANE_LARGE: Setup =
 const KAFKA_LARGE: Setup =
     Setup { name: "kafka-large-group", target: Target::Kafka, ..CORELANE_LARGE };
 const LARGE_PINNED: Setup = Setup { name: "corelane-group-pinned", pinned: true, ..CORELANE_LARGE };
-pub(super) const COUNTED: Setup = Setup {
-    name: "corelane-counted",
-    nodes: &[Broker, Broker, Broker, Controller],
-    settings: counts::SETTINGS,
-    counted_nodes: counts::ROLES.len(),
-    ..CORELANE_1
-};
+const CORELANE_TXN_1: Setup =
+    Setup { name: "corelane-txn-1", settings: transactions::SINGLE_NODE, ..CORELANE_1 };
+const KAFKA_TXN_1: Setup = Setup { name: "kafka-txn-1", target: Target::Kafka, ..CORELANE_TXN_1 };
+const CORELANE_TXN_3: Setup = Setup { name: "corelane-txn-3", ..CORELANE_3 };
+const KAFKA_TXN_3: Setup = Setup { name: "kafka-txn-3", ..KAFKA_3 };
+const CORELANE_IDS: Setup = Setup { name: "corelane-ids", ..CORELANE_TXN_1 };
 const OLD_COUNTED: Setup = Setup { name: "old-counted", is_old_release: true, ..COUNTED };
 const ONE_CORE: Setup =
     Setup { name: "corelane-cores-1", settings: &[("corelane.cores", "1")], ..CORELANE_1 };
@@ -293,7 +312,10 @@ const RF3_SMALL: Load = load("rf3-small", "µs/record", |it| perf::cpu(it, UNBAT
 const RF3_LZ4: Load = load("rf3-lz4", "µs/record", |it| perf::cpu(it, LZ4));
 const RF3_ZSTD: Load = load("rf3-zstd", "µs/record", |it| perf::cpu(it, ZSTD));
 const RF3_WIDE: Load = last("rf3-wide", "µs/record", |it| {
-    perf::cpu(it, Perf { partitions: 600, records: 25_000, throughput: 10_000, ..SPREAD })
+    perf::cpu_once_settled(
+        it,
+        Perf { partitions: 600, records: 25_000, throughput: 10_000, ..SPREAD },
+    )
 });
 const RF3_IDLE: Load = last("rf3-idle", "µs/record", |it| perf::cpu_beside_idle(it, UNBATCHED));
 const RF3_PEAK: Load = load("rf3-peak", "MB/s", |it| native::replicated(it, None));
@@ -339,6 +361,9 @@ const CONVERGE: Load = last("converge", "ms", groups::convergence);
 const GROUP_MEMORY: Load =
     Load { order: Order::First, ..load("group-memory", "MB", groups::memory) };
 const GROUP_HOLD: Load = last("group-hold", "ms", groups::longest_hold);
+const TXN_1: Load = load("txn-1", "commits/CPU s", |it| transactions::commits(it, 1));
+const TXN_100: Load = load("txn-100", TXN_1.unit, |it| transactions::commits(it, 100));
+const TXN_IDS: Load = last("txn-ids", "MB", transactions::many_ids);
 const NARROW: Load = last("narrow", "messages", |it| shards::single(it, false));
 const WIDE: Load = last("wide", "messages", |it| shards::single(it, true));
 const WIDE_CPU: Load = WIDE.column("CPU, µs", "µs/request");
@@ -431,6 +456,11 @@ pub(super) const fn versus(title: &'static str, load: Load, setup: Setup, other:
 
 const fn replicated(title: &'static str, load: Load) -> Row {
     Row { floor: Some((load, BARE_3)), ..versus(title, load, CORELANE_3, KAFKA_3) }
+}
+
+const fn visibility(name: &'static str, load: Load, setup: Setup, kafka: Setup) -> Row {
+    let p99 = load.column(transactions::VISIBLE_P99, "ms");
+    versus("The same: p99 to visibility", p99, setup, kafka).named(name).goal(AtMost(0.33))
 }
 
 const fn beside_backlog(title: &'static str, load: Load) -> Row {

@@ -31,6 +31,11 @@ impl Measurement {
     pub(super) fn of(value: f64) -> Self {
         Self { value: Some(value), rounds: vec![value], ..Self::default() }
     }
+
+    /// A column of the table's first line, or the value for `None`.
+    pub(super) fn figure(&self, column: Option<&str>) -> Option<f64> {
+        column.map_or(self.value, |column| self.table.first()?.get(column).copied())
+    }
 }
 
 pub(super) struct Store {
