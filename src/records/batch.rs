@@ -26,6 +26,7 @@ pub struct Batch {
 
 impl Batch {
     /// The batch at the start of `bytes`; `None` when it is not whole there.
+    #[inline(always)]
     #[expect(clippy::indexing_slicing, reason = "`next_batch_bytes` checked the size")]
     pub fn read(bytes: &Bytes) -> Result<Option<Batch>, BatchError> {
         let Some(size) = next_batch_bytes(bytes)? else { return Ok(None) };
@@ -37,7 +38,10 @@ impl Batch {
             let length = (size - LOG_OVERHEAD_BYTES) as i32;
             return Err(BatchError::LengthTooSmall { length, min: LENGTH_MIN_V2 });
         };
-        Ok(Some(Batch { header: BatchHeader::read(header), bytes: bytes.slice(..size) }))
+        // Cloning first keeps the header's fields from being spilled around the call.
+        let mut bytes = bytes.clone();
+        bytes.truncate(size);
+        Ok(Some(Batch { header: BatchHeader::read(header), bytes }))
     }
 
     /// The fields of its header.
@@ -51,6 +55,7 @@ impl Batch {
     }
 
     /// The bytes behind its header: its records, compressed as the header says.
+    #[inline]
     pub fn record_bytes(&self) -> Bytes {
         self.bytes.slice(HEADER_BYTES..)
     }
@@ -61,6 +66,7 @@ impl Batch {
     }
 
     /// Compares the header's checksum with that of the bytes.
+    #[inline]
     #[expect(clippy::indexing_slicing, reason = "a batch has a whole header")]
     pub fn check_crc(&self) -> Result<(), BatchError> {
         let (stored, computed) = (self.header.crc, crc_of(&self.bytes[offsets::ATTRIBUTES..]));
@@ -77,19 +83,33 @@ impl Batch {
 
     /// The header with what the broker changes when it appends the batch. The records stay as
     /// they are, so header and [`Batch::record_bytes`] are what is written.
-    #[expect(clippy::indexing_slicing, reason = "a batch has a whole header")]
+    #[inline]
     pub fn stamp(&self, stamp: &Stamp) -> [u8; HEADER_BYTES] {
-        let mut header = self.header;
-        header.base_offset = stamp.base_offset;
-        header.leader_epoch = stamp.leader_epoch;
-        let (timestamp_type, max_timestamp) = match stamp.max_timestamp {
-            MaxTimestamp::Keep => return header.write(),
+        let current = (self.header.timestamp_type(), self.header.max_timestamp);
+        let wanted = match stamp.max_timestamp {
+            MaxTimestamp::Keep => current,
             MaxTimestamp::CreateTime(max) => (TimestampType::CreateTime, max),
             MaxTimestamp::LogAppendTime(now_ms) => (TimestampType::LogAppendTime, now_ms),
         };
-        if header.timestamp_type() == timestamp_type && header.max_timestamp == max_timestamp {
-            return header.write();
-        }
+        let mut header = if wanted == current {
+            *self.bytes.first_chunk().expect("a batch has a whole header")
+        } else {
+            self.header_with_timestamp(wanted.0, wanted.1)
+        };
+        // The CRC covers neither field.
+        header[..offsets::LENGTH].copy_from_slice(&stamp.base_offset.0.to_be_bytes());
+        header[offsets::LEADER_EPOCH..offsets::MAGIC]
+            .copy_from_slice(&stamp.leader_epoch.0.to_be_bytes());
+        header
+    }
+
+    #[expect(clippy::indexing_slicing, reason = "a batch has a whole header")]
+    fn header_with_timestamp(
+        &self,
+        timestamp_type: TimestampType,
+        max_timestamp: i64,
+    ) -> [u8; HEADER_BYTES] {
+        let mut header = self.header;
         header.set_timestamp_type(timestamp_type);
         header.max_timestamp = max_timestamp;
         header.crc = crc_of_parts(&header, &self.bytes[HEADER_BYTES..]);
@@ -122,6 +142,7 @@ pub enum MaxTimestamp {
 }
 
 /// The size of the batch of any version at the start of `bytes`; `None` if it is not whole.
+#[inline]
 pub(crate) fn next_batch_bytes(bytes: &[u8]) -> Result<Option<usize>, BatchError> {
     let Some(length) = bytes.get(offsets::LENGTH..).and_then(|rest| rest.first_chunk()) else {
         return Ok(None);
@@ -141,7 +162,7 @@ pub(crate) fn next_batch_bytes(bytes: &[u8]) -> Result<Option<usize>, BatchError
 
 /// CRC-32C, the checksum of batches.
 pub fn crc_of(bytes: &[u8]) -> u32 {
-    crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes) as u32
+    crc_fast::crc32_iscsi(bytes)
 }
 
 /// The checksum that `header` should have in front of `record_bytes`.

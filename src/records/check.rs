@@ -9,10 +9,12 @@ use bytes::Bytes;
 
 use crate::batch::{Batch, next_batch_bytes};
 use crate::codec::Codec;
+use crate::decoders::Decoders;
 use crate::error::{BatchError, RecordError, RecordErrors, RejectedRecord};
-use crate::header::{BatchHeader, NO_TIMESTAMP, TimestampType};
+use crate::head::Head;
+use crate::header::{BatchHeader, HEADER_BYTES, NO_TIMESTAMP, TimestampType};
 use crate::record::{Context, Fields};
-use crate::walk::{Head, Walk};
+use crate::walk::Walk;
 
 /// The most that the records of a compressed batch may take without compression, in bytes: what
 /// the size field of an uncompressed one could tell. Kafka has no such limit; it bounds a single
@@ -55,6 +57,7 @@ pub struct CheckedRecords {
 
 /// The one batch that a partition of a Produce request (version 3 and later) may have, from the
 /// bytes of its records field. An incomplete batch behind it is ignored, as Kafka does.
+#[inline]
 pub fn single_batch(bytes: &Bytes, zstd_allowed: bool) -> Result<Batch, BatchError> {
     let batch = Batch::read(bytes)?.ok_or(BatchError::NoBatch)?;
     if !zstd_allowed && batch.header().codec() == Ok(Codec::Zstd) {
@@ -68,6 +71,7 @@ pub fn single_batch(bytes: &Bytes, zstd_allowed: bool) -> Result<Batch, BatchErr
 
 impl Batch {
     /// The cheap half of the check: header, size and checksum. Costs a pass of CRC-32C.
+    #[inline]
     pub fn check_produced(&self, rules: &ProduceRules) -> Result<(), BatchError> {
         let header = self.header();
         if header.base_offset.0 != 0 {
@@ -84,27 +88,38 @@ impl Batch {
     /// The other half: a walk over all records, decompressing a compressed batch in a window.
     /// To be called after [`Batch::check_produced`] has accepted the batch.
     pub fn check_records(&self, rules: &ProduceRules) -> Result<RecordsCheck, BatchError> {
-        let header = *self.header();
-        let codec = header.codec().map_err(BatchError::UnknownCodec)?;
-        let source = match codec {
-            Codec::None => Source::Plain { bytes: self.record_bytes(), position: 0 },
-            _ => Source::Stream(Box::new(Walk::new(self, rules.decompressed_record_bytes_max)?)),
+        self.check_records_with(rules, &mut Decoders::default())
+    }
+
+    /// [`Batch::check_records`] with a decoder taken from `idle`. [`RecordsCheck::recycle`]
+    /// returns it.
+    pub fn check_records_with(
+        &self,
+        rules: &ProduceRules,
+        idle: &mut Decoders,
+    ) -> Result<RecordsCheck, BatchError> {
+        let source = if self.header().is_compressed() {
+            Source::Stream(Walk::new(self, rules.decompressed_record_bytes_max, idle)?)
+        } else {
+            Source::Plain { bytes: self.record_bytes(), position: 0 }
         };
-        let judge = Judge {
-            rules: *rules,
-            batch_type: header.timestamp_type(),
-            context: Context::of(&header),
-            count: u32::try_from(header.record_count)
-                .map_err(|_| BatchError::Count(header.record_count))?,
-            index: 0,
-            max_timestamp: NO_TIMESTAMP,
-            offsets_contiguous: true,
-            errors: RecordErrors::default(),
-        };
-        Ok(RecordsCheck { judge, source, plain_bytes: 0 })
+        Ok(RecordsCheck { judge: Judge::new(self.header(), rules)?, source, plain_bytes: 0 })
+    }
+
+    /// [`Batch::check_records`] in one step, without the state that pausing needs.
+    ///
+    /// # Panics
+    /// If the batch is compressed.
+    pub fn check_uncompressed(&self, rules: &ProduceRules) -> Result<CheckedRecords, BatchError> {
+        assert!(!self.header().is_compressed(), "a compressed batch is validated in slices");
+        let records = self.bytes().get(HEADER_BYTES..).unwrap_or_default();
+        let mut judge = Judge::new(self.header(), rules)?;
+        judge.plain(records, &mut 0, usize::MAX)?;
+        judge.verdict(records.len() as u64)
     }
 }
 
+#[inline]
 fn check_header(header: &BatchHeader) -> Result<(), BatchError> {
     let (count, last_offset_delta) = (header.record_count, header.last_offset_delta);
     if last_offset_delta < 0 {
@@ -138,7 +153,7 @@ pub struct RecordsCheck {
 #[derive(Debug)]
 enum Source {
     Plain { bytes: Bytes, position: usize },
-    Stream(Box<Walk>),
+    Stream(Walk),
 }
 
 impl RecordsCheck {
@@ -184,6 +199,13 @@ impl RecordsCheck {
         }
     }
 
+    /// Returns its decoder for reuse. The check may be finished, failed or incomplete.
+    pub fn recycle(self, idle: &mut Decoders) {
+        if let Source::Stream(walk) = self.source {
+            walk.recycle(idle);
+        }
+    }
+
     /// Goes on to the end, however long it takes.
     pub fn finish(mut self) -> Result<CheckedRecords, BatchError> {
         loop {
@@ -208,31 +230,44 @@ struct Judge {
 }
 
 impl Judge {
+    #[inline]
+    fn new(header: &BatchHeader, rules: &ProduceRules) -> Result<Self, BatchError> {
+        Ok(Self {
+            rules: *rules,
+            batch_type: header.timestamp_type(),
+            context: Context::of(header),
+            count: u32::try_from(header.record_count)
+                .map_err(|_| BatchError::Count(header.record_count))?,
+            index: 0,
+            max_timestamp: NO_TIMESTAMP,
+            offsets_contiguous: true,
+            errors: RecordErrors::default(),
+        })
+    }
+
     /// Walks over uncompressed records; says whether it came to the end.
+    #[inline(always)]
     fn plain(
         &mut self,
-        bytes: &Bytes,
+        bytes: &[u8],
         position: &mut usize,
         budget_bytes: usize,
     ) -> Result<bool, BatchError> {
-        let mut fields = Fields { rest: bytes.get(*position..).unwrap_or_default() };
-        let pause_below = fields.rest.len().saturating_sub(budget_bytes);
+        let mut rest = bytes.get(*position..).unwrap_or_default();
+        let pause_below = rest.len().saturating_sub(budget_bytes);
         while self.index < self.count {
-            if fields.rest.len() < pause_below {
-                *position = bytes.len() - fields.rest.len();
+            if rest.len() < pause_below {
+                *position = bytes.len() - rest.len();
                 return Ok(false);
             }
-            let record =
-                fields.record().map_err(|fault| BatchError::Record { index: self.index, fault })?;
-            self.record(Head {
-                timestamp_delta: record.timestamp_delta,
-                offset_delta: record.offset_delta,
-                has_key: record.key.is_some(),
-                has_value: record.value.is_some(),
-            });
+            let Some((head, after)) = Head::parse(rest) else {
+                return Err(malformed(rest, self.index));
+            };
+            self.record(head);
+            rest = after;
         }
         *position = bytes.len();
-        if fields.rest.is_empty() { Ok(true) } else { Err(BatchError::BytesAfterRecords) }
+        if rest.is_empty() { Ok(true) } else { Err(BatchError::BytesAfterRecords) }
     }
 
     /// Walks over compressed records; says whether it came to the end.
@@ -246,7 +281,7 @@ impl Judge {
         if walk.is_at_end()? { Ok(true) } else { Err(BatchError::BytesAfterRecords) }
     }
 
-    #[inline]
+    #[inline(always)]
     fn record(&mut self, head: Head) {
         let timestamp = self.context.timestamp(head.timestamp_delta);
         if let Some(why) = self.reject(&head, timestamp) {
@@ -278,6 +313,7 @@ impl Judge {
         (self.batch_type == TimestampType::LogAppendTime).then_some(RejectedRecord::LogAppendTime)
     }
 
+    #[inline]
     fn verdict(&mut self, plain_bytes: u64) -> Result<CheckedRecords, BatchError> {
         if self.errors.total > 0 {
             return Err(BatchError::Rejected(std::mem::take(&mut self.errors)));
@@ -285,4 +321,11 @@ impl Judge {
         let (max_timestamp, offsets_contiguous) = (self.max_timestamp, self.offsets_contiguous);
         Ok(CheckedRecords { max_timestamp, offsets_contiguous, plain_bytes })
     }
+}
+
+/// The error for a record that [`Head::parse`] rejected.
+#[cold]
+fn malformed(rest: &[u8], index: u32) -> BatchError {
+    let fault = Fields { rest }.record().err().expect("both parsers reject the same records");
+    BatchError::Record { index, fault }
 }

@@ -2,7 +2,7 @@
 //!
 //! Decompressing takes memory by what the stream really holds, up to a window: 32 KB for gzip, a
 //! block of at most 4 MB for lz4, of at most 22 times its compressed size for snappy, and
-//! 2^[`ZSTD_WINDOW_LOG_MAX`] bytes for zstd.
+//! 2^[`crate::ZSTD_WINDOW_LOG_MAX`] bytes for zstd.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -11,7 +11,9 @@ use bytes::Buf;
 use bytes::Bytes;
 use bytes::buf::Reader;
 
-use crate::{lz4, snappy};
+use crate::decoders::{Decoders, KEPT_BYTES_MAX};
+use crate::output::{CHUNK_BYTES, Output};
+use crate::{gzip, lz4, snappy, zstandard};
 
 /// The lowest gzip level.
 pub const GZIP_LEVEL_MIN: i32 = 1;
@@ -31,9 +33,6 @@ pub const ZSTD_LEVEL_MIN: i32 = -131_072;
 pub const ZSTD_LEVEL_MAX: i32 = 22;
 /// The zstd level that Kafka's producer uses.
 pub const ZSTD_LEVEL_DEFAULT: i32 = 3;
-/// The largest zstd window that is accepted, as a power of two: what zstd accepts by default and
-/// level 22 writes. Memory for it is touched only as the decompressed data arrives.
-pub const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
 /// A compression algorithm.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -53,6 +52,7 @@ pub enum Codec {
 
 impl Codec {
     /// By its number in a batch's attributes.
+    #[inline]
     pub fn from_id(id: u8) -> Option<Self> {
         Some(match id {
             0 => Codec::None,
@@ -221,66 +221,101 @@ impl fmt::Debug for Compressor {
 /// Decompresses a stream piece by piece. Errors are those of the stream: it reads from memory.
 pub(crate) enum Decompressor {
     None(Reader<Bytes>),
-    Gzip(Box<flate2::bufread::MultiGzDecoder<Reader<Bytes>>>),
-    Snappy(Box<snappy::Decoder>),
+    Gzip(gzip::Decoder),
+    Snappy(snappy::Decoder),
     Lz4(lz4::Decoder),
-    Zstd(Box<zstd::stream::read::Decoder<'static, Reader<Bytes>>>),
+    Zstd(zstandard::Decoder),
 }
 
 impl Decompressor {
-    pub(crate) fn new(codec: Codec, input: Bytes) -> io::Result<Self> {
+    #[inline]
+    pub(crate) fn new(codec: Codec, input: Bytes, idle: &mut Decoders) -> io::Result<Self> {
         Ok(match codec {
             Codec::None => Decompressor::None(input.reader()),
-            Codec::Gzip => {
-                let decoder = flate2::bufread::MultiGzDecoder::new(input.reader());
-                Decompressor::Gzip(Box::new(decoder))
-            }
-            Codec::Snappy => Decompressor::Snappy(Box::new(snappy::Decoder::new(input))),
+            Codec::Gzip => Decompressor::Gzip(gzip::Decoder::new(input, idle.gzip.take())),
+            Codec::Snappy => Decompressor::Snappy(snappy::Decoder::new(input)),
             Codec::Lz4 => Decompressor::Lz4(lz4::Decoder::new(input)),
             // zstd-jni takes no bytes for no frames, where the other codecs ask for a header.
             Codec::Zstd if input.is_empty() => Decompressor::None(input.reader()),
-            Codec::Zstd => {
-                let mut decoder = zstd::stream::read::Decoder::with_buffer(input.reader())?;
-                decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
-                Decompressor::Zstd(Box::new(decoder))
-            }
+            Codec::Zstd => Decompressor::Zstd(zstandard::Decoder::new(input, &mut idle.zstd)?),
         })
     }
-}
 
-impl Read for Decompressor {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+    /// Decompresses until the stream ends or the result exceeds `bytes_max`.
+    pub(crate) fn read_to_end(mut self, bytes_max: u64) -> io::Result<Vec<u8>> {
+        let (mut plain, mut end) = (Vec::new(), 0);
+        while end as u64 <= bytes_max {
+            match self.read(&mut Output { buffer: &mut plain, start: end })? {
+                0 => break,
+                count => end += count,
+            }
+        }
+        plain.truncate(end);
+        Ok(plain)
+    }
+
+    /// Decompresses one block or chunk. Returns its size, which is 0 at the end of the stream.
+    fn read(&mut self, output: &mut Output<'_>) -> io::Result<usize> {
         match self {
-            Decompressor::None(reader) => reader.read(buffer),
-            Decompressor::Gzip(decoder) => decoder.read(buffer),
-            Decompressor::Snappy(decoder) => decoder.read(buffer),
-            Decompressor::Lz4(decoder) => decoder.read(buffer),
-            Decompressor::Zstd(decoder) => decoder.read(buffer),
+            Decompressor::None(reader) => {
+                reader.read(output.space(reader.get_ref().len().min(CHUNK_BYTES)))
+            }
+            Decompressor::Gzip(decoder) => decoder.read(output.space(CHUNK_BYTES)),
+            Decompressor::Snappy(decoder) => decoder.read(output),
+            Decompressor::Lz4(decoder) => decoder.read(output),
+            Decompressor::Zstd(decoder) => decoder.read(output),
         }
     }
 }
 
-/// A stretch of a decompressed stream in memory: as long as is asked for, else a chunk.
+/// The buffered part of a decompressed stream: one block or chunk, or more on request.
 pub(crate) struct Window {
     stream: Decompressor,
+    /// The bytes from `end` on are stale, and may be another batch's.
     buffer: Vec<u8>,
     start: usize,
     end: usize,
     ended: bool,
 }
 
-/// How much of a stream is decompressed at once, in bytes.
-const WINDOW_BYTES: usize = 16 * 1024;
-
 impl Window {
     pub(crate) fn new(codec: Codec, input: Bytes) -> io::Result<Self> {
-        let stream = Decompressor::new(codec, input)?;
-        Ok(Self { stream, buffer: vec![0; WINDOW_BYTES], start: 0, end: 0, ended: false })
+        Self::reusing(codec, input, &mut Decoders::default())
+    }
+
+    /// Takes the buffer and the decoder from `idle`, if it has them.
+    #[inline]
+    pub(crate) fn reusing(codec: Codec, input: Bytes, idle: &mut Decoders) -> io::Result<Self> {
+        let stream = Decompressor::new(codec, input, idle)?;
+        let buffer = std::mem::take(&mut idle.buffer);
+        Ok(Self { stream, buffer, start: 0, end: 0, ended: false })
+    }
+
+    /// Returns the buffer and the decoder to `idle`, unless they have grown too large.
+    #[inline]
+    pub(crate) fn recycle(self, idle: &mut Decoders) {
+        if self.buffer.len() <= KEPT_BYTES_MAX {
+            idle.buffer = self.buffer;
+            idle.buffer.shrink_to(KEPT_BYTES_MAX);
+        }
+        match self.stream {
+            Decompressor::Gzip(decoder) => idle.gzip = Some(decoder.into_idle()),
+            Decompressor::Zstd(decoder) => {
+                idle.zstd = decoder.into_idle(KEPT_BYTES_MAX).or(idle.zstd.take());
+            }
+            Decompressor::None(_) | Decompressor::Snappy(_) | Decompressor::Lz4(_) => {}
+        }
+    }
+
+    /// The next bytes, at most [`CHUNK_BYTES`] so that the caller can pause within a large block.
+    /// Empty at the end of the stream.
+    pub(crate) fn peek_chunk(&mut self) -> io::Result<&[u8]> {
+        self.peek(1).map(|bytes| bytes.get(..CHUNK_BYTES).unwrap_or(bytes))
     }
 
     /// The next bytes of the stream, at least `wanted` of them unless it ends before.
     ///
-    /// A hostile `wanted` takes no memory: the buffer doubles only when it is full of data.
+    /// A hostile `wanted` takes no memory: the buffer grows only with the data.
     #[inline]
     #[expect(clippy::indexing_slicing, reason = "start <= end <= buffer.len()")]
     pub(crate) fn peek(&mut self, wanted: usize) -> io::Result<&[u8]> {
@@ -309,17 +344,13 @@ impl Window {
         &self.buffer[self.start - count..self.start]
     }
 
-    #[expect(clippy::indexing_slicing, reason = "end <= buffer.len()")]
+    #[inline(never)]
     fn fill(&mut self, wanted: usize) -> io::Result<()> {
         self.buffer.copy_within(self.start..self.end, 0);
         self.end -= self.start;
         self.start = 0;
         while self.end < wanted {
-            if self.end == self.buffer.len() {
-                let doubled = self.buffer.len() * 2;
-                self.buffer.resize(doubled.min(wanted.next_multiple_of(WINDOW_BYTES)), 0);
-            }
-            match self.stream.read(&mut self.buffer[self.end..])? {
+            match self.stream.read(&mut Output { buffer: &mut self.buffer, start: self.end })? {
                 0 => {
                     self.ended = true;
                     break;
@@ -359,9 +390,8 @@ mod tests {
     }
 
     fn decompress(codec: Codec, bytes: &[u8]) -> io::Result<Vec<u8>> {
-        let mut out = Vec::new();
-        Decompressor::new(codec, Bytes::copy_from_slice(bytes))?.read_to_end(&mut out)?;
-        Ok(out)
+        Decompressor::new(codec, Bytes::copy_from_slice(bytes), &mut Decoders::default())?
+            .read_to_end(u64::MAX)
     }
 
     #[test]

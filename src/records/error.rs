@@ -191,6 +191,7 @@ pub struct RecordErrors {
 }
 
 impl RecordErrors {
+    #[cold]
     pub(crate) fn push(&mut self, error: RecordError) {
         self.total += 1;
         self.any_timestamp |= !matches!(error.why, RejectedRecord::NoKey);

@@ -98,6 +98,7 @@ pub struct BatchHeader {
 
 impl BatchHeader {
     /// Reads the fields.
+    #[inline(always)]
     pub fn read(bytes: &[u8; HEADER_BYTES]) -> Self {
         Self {
             base_offset: Offset(i64::from_be_bytes(field(bytes, offsets::BASE_OFFSET))),
@@ -141,6 +142,7 @@ impl BatchHeader {
     }
 
     /// The size of the whole batch in bytes, as the header claims it; `None` for a negative one.
+    #[inline]
     pub fn batch_bytes(&self) -> Option<usize> {
         Some(usize::try_from(self.length).ok()? + LOG_OVERHEAD_BYTES)
     }
@@ -151,11 +153,13 @@ impl BatchHeader {
     }
 
     /// The offset that follows the batch. Wraps on absurd fields.
+    #[inline]
     pub fn next_offset(&self) -> Offset {
         Offset(self.last_offset().0.wrapping_add(1))
     }
 
     /// The sequence of the last record, [`NO_SEQUENCE`] where there is none.
+    #[inline]
     pub fn last_sequence(&self) -> i32 {
         if self.base_sequence == NO_SEQUENCE {
             return NO_SEQUENCE;
@@ -164,6 +168,7 @@ impl BatchHeader {
     }
 
     /// How the records are compressed: the codec, or the unknown number of one.
+    #[inline]
     pub fn codec(&self) -> Result<Codec, u8> {
         let id = (self.attributes & CODEC_MASK) as u8;
         Codec::from_id(id).ok_or(id)
@@ -200,6 +205,7 @@ impl BatchHeader {
     }
 
     /// Whether an idempotent producer wrote it. (Kafka counts any id above −1.)
+    #[inline]
     pub fn has_producer_id(&self) -> bool {
         self.producer_id > ProducerId::NONE
     }
@@ -248,6 +254,7 @@ pub fn decrement_sequence(sequence: i32, decrement: i32) -> i32 {
     wrapped as i32
 }
 
+#[inline]
 #[expect(clippy::indexing_slicing, reason = "the offsets are constants within the header")]
 fn field<const LENGTH: usize>(bytes: &[u8; HEADER_BYTES], at: usize) -> [u8; LENGTH] {
     bytes[at..at + LENGTH].try_into().expect("the slice has the length of the array")

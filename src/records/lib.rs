@@ -15,11 +15,15 @@ mod builder;
 mod check;
 mod codec;
 mod control;
+mod decoders;
 mod error;
 pub mod files;
+mod gzip;
+mod head;
 mod header;
 mod lz4;
 mod old;
+mod output;
 mod reader;
 mod rebuild;
 mod record;
@@ -28,6 +32,7 @@ mod search;
 mod snappy;
 mod stored;
 mod walk;
+mod zstandard;
 
 pub use batch::{Batch, MaxTimestamp, Stamp, crc_of};
 pub use builder::{BatchBuilder, NewRecord};
@@ -35,12 +40,12 @@ pub use check::{CheckedRecords, PLAIN_BYTES_MAX, ProduceRules, RecordsCheck, sin
 pub use codec::{
     Codec, Compression, GZIP_LEVEL_DEFAULT, GZIP_LEVEL_MAX, GZIP_LEVEL_MIN, LZ4_LEVEL_DEFAULT,
     LZ4_LEVEL_MAX, LZ4_LEVEL_MIN, ZSTD_LEVEL_DEFAULT, ZSTD_LEVEL_MAX, ZSTD_LEVEL_MIN,
-    ZSTD_WINDOW_LOG_MAX,
 };
 pub use control::{
     CONTROL_KEY_BYTES, ControlKey, ControlType, END_TRANSACTION_VALUE_BYTES, EndTransaction,
     end_transaction_marker,
 };
+pub use decoders::Decoders;
 pub use error::{
     BatchError, RECORD_ERRORS_MAX, RecordError, RecordErrors, RecordFault, RejectedRecord, code,
 };
@@ -55,8 +60,10 @@ pub use record::{Headers, Record, RecordHeader};
 pub use retain::{Keyed, RETAINED_BYTES_MAX, RecordKeys, RetainedRecords, without_records};
 pub use search::{RecordSearch, Searched};
 pub use stored::{Batches, StoredBatch};
+pub use zstandard::ZSTD_WINDOW_LOG_MAX;
 
 #[cfg(test)]
 mod tests {
     mod proof;
+    mod reuse;
 }

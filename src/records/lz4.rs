@@ -2,12 +2,13 @@
 //! independent blocks only, one frame, no dictionary; a content size is skipped and a content
 //! checksum not verified.
 
-use std::hash::Hasher;
-use std::io::{self, Read};
+use std::io;
 
 use bytes::{Buf, Bytes};
 use lz4_flex::block::{compress_into, decompress_into, get_maximum_output_size};
 use twox_hash::XxHash32;
+
+use crate::output::Output;
 
 const FRAME_MAGIC: u32 = 0x184D_2204;
 /// What stands before the blocks that are written: magic, version 1 with independent blocks,
@@ -78,8 +79,6 @@ pub(crate) struct Decoder {
     input: Bytes,
     frame: Option<Frame>,
     ended: bool,
-    block: Vec<u8>,
-    position: usize,
     /// Whether the checksum of the frame's header is compared.
     is_strict: bool,
 }
@@ -92,13 +91,26 @@ struct Frame {
 
 impl Decoder {
     pub(crate) fn new(input: Bytes) -> Self {
-        let block = Vec::new();
-        Self { input, frame: None, ended: false, block, position: 0, is_strict: true }
+        Self { input, frame: None, ended: false, is_strict: true }
     }
 
     /// For frames in messages of magic 0, whose writers summed up the wrong bytes of their header.
     pub(crate) fn lax(input: Bytes) -> Self {
         Self { is_strict: false, ..Self::new(input) }
+    }
+
+    /// Decompresses the next non-empty block. Returns its size, or 0 at the end of the frame.
+    pub(crate) fn read(&mut self, output: &mut Output<'_>) -> io::Result<usize> {
+        let frame = match self.frame {
+            Some(frame) => frame,
+            None => self.read_frame_header()?,
+        };
+        self.frame = Some(frame);
+        let mut count = 0;
+        while count == 0 && !self.ended {
+            count = self.read_block(frame, output)?;
+        }
+        Ok(count)
     }
 
     #[expect(clippy::indexing_slicing, reason = "`rest` is a suffix of `descriptor`")]
@@ -131,61 +143,39 @@ impl Decoder {
         Ok(Frame { block_bytes_max: 1 << (2 * block_size + 8), block_checksums })
     }
 
-    fn read_block(&mut self, frame: Frame) -> io::Result<()> {
+    fn read_block(&mut self, frame: Frame, output: &mut Output<'_>) -> io::Result<usize> {
         let length = self.input.try_get_u32_le().map_err(|_| ended())?;
         if length == END_MARK {
             self.ended = true;
-            return Ok(());
+            return Ok(0);
         }
         let bytes = (length & !UNCOMPRESSED_BIT) as usize;
         if bytes > frame.block_bytes_max {
             return Err(corrupt("lz4 block is larger than its frame allows"));
         }
-        if bytes > self.input.len() {
-            return Err(ended());
-        }
-        let block = self.input.split_to(bytes);
-        if frame.block_checksums
-            && self.input.try_get_u32_le().map_err(|_| ended())? != xxhash(&block)
-        {
+        let (block, mut rest) = self.input.split_at_checked(bytes).ok_or_else(ended)?;
+        if frame.block_checksums && rest.try_get_u32_le().map_err(|_| ended())? != xxhash(block) {
             return Err(corrupt("lz4 block with a wrong checksum"));
         }
-        self.position = 0;
-        if length & UNCOMPRESSED_BIT != 0 {
-            self.block.clear();
-            self.block.extend_from_slice(&block);
+        let count = if length & UNCOMPRESSED_BIT != 0 {
+            output.space(bytes).copy_from_slice(block);
+            bytes
         } else {
-            self.block.resize(frame.block_bytes_max.min(bytes * EXPANSION_MAX), 0);
-            let plain = decompress_into(&block, &mut self.block).map_err(io::Error::other)?;
-            self.block.truncate(plain);
-        }
-        Ok(())
-    }
-}
-
-impl Read for Decoder {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let frame = match self.frame {
-            Some(frame) => frame,
-            None => {
-                let frame = self.read_frame_header()?;
-                self.frame = Some(frame);
-                frame
-            }
+            decompress(block, output.space(frame.block_bytes_max.min(bytes * EXPANSION_MAX)))?
         };
-        while self.position == self.block.len() && !self.ended {
-            self.read_block(frame)?;
-        }
-        let count = self.block.get(self.position..).unwrap_or_default().read(buffer)?;
-        self.position += count;
+        self.input.advance(self.input.len() - rest.len());
         Ok(count)
     }
 }
 
+// In a function of its own, the decoding loop has all registers to itself.
+#[inline(never)]
+fn decompress(block: &[u8], output: &mut [u8]) -> io::Result<usize> {
+    decompress_into(block, output).map_err(io::Error::other)
+}
+
 fn xxhash(bytes: &[u8]) -> u32 {
-    let mut hasher = XxHash32::with_seed(0);
-    hasher.write(bytes);
-    hasher.finish() as u32
+    XxHash32::oneshot(0, bytes)
 }
 
 fn ended() -> io::Error {

@@ -3,8 +3,6 @@
 //!
 //! A message is one record. With a codec it is a wrapper: its value has the messages of a batch.
 
-use std::io::{self, Read};
-
 use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
@@ -12,6 +10,7 @@ use crc_fast::{CrcAlgorithm, Digest};
 use crate::batch::{Batch, next_batch_bytes};
 use crate::builder::{BatchBuilder, NewRecord};
 use crate::codec::{Codec, Decompressor};
+use crate::decoders::Decoders;
 use crate::error::BatchError;
 use crate::header::{BatchHeader, MAGIC, NO_SEQUENCE, NO_TIMESTAMP, TimestampType, offsets};
 use crate::lz4;
@@ -36,6 +35,7 @@ impl BatchHeader {
     ///
     /// An old message has no producer and no leader epoch, in magic 0 no timestamp. The offset of a
     /// wrapper is that of its last record; where it begins is not known.
+    #[inline]
     pub fn stored(bytes: &[u8]) -> Option<Self> {
         match *bytes.get(offsets::MAGIC)? as i8 {
             magic @ 0..MAGIC => bytes.first_chunk().map(|bytes| old_header(magic, bytes)),
@@ -57,6 +57,7 @@ impl BatchHeader {
     }
 
     /// Whether it is that of an old message.
+    #[inline]
     pub(crate) fn is_old(&self) -> bool {
         (0..MAGIC).contains(&self.magic)
     }
@@ -148,16 +149,14 @@ impl Message {
     /// The messages in a wrapper, with their offsets in the log.
     fn unwrap(self, codec: Codec) -> Result<Vec<Self>, BatchError> {
         let value = self.value.ok_or(BatchError::OldMessage("is compressed and has no value"))?;
-        let mut plain = Vec::new();
         let stream = match codec {
             // Its writers took more into the checksum of a frame's header than they should.
             Codec::Lz4 if self.header.magic == 0 => Ok(Decompressor::Lz4(lz4::Decoder::lax(value))),
-            codec => Decompressor::new(codec, value),
+            codec => Decompressor::new(codec, value, &mut Decoders::default()),
         };
-        let read = |stream: Decompressor| -> io::Result<usize> {
-            stream.take(OLD_PLAIN_BYTES_MAX + 1).read_to_end(&mut plain)
-        };
-        if stream.and_then(read).map_err(broken_stream)? as u64 > OLD_PLAIN_BYTES_MAX {
+        let plain =
+            stream.and_then(|it| it.read_to_end(OLD_PLAIN_BYTES_MAX)).map_err(broken_stream)?;
+        if plain.len() as u64 > OLD_PLAIN_BYTES_MAX {
             return Err(BatchError::OldMessage("decompresses to more than the limit"));
         }
         let mut rest = Bytes::from(plain);

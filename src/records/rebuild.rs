@@ -181,7 +181,7 @@ impl Passage {
 
     /// Passes on the next piece of the current record, or steps over it.
     pub(crate) fn pass_on(&mut self, to: Option<&mut BatchBuilder>) -> Result<(), BatchError> {
-        let seen = self.window.peek(1).map_err(broken_stream)?;
+        let seen = self.window.peek_chunk().map_err(broken_stream)?;
         if seen.is_empty() {
             let fault = RecordFault::Truncated;
             return Err(BatchError::Record { index: self.index - 1, fault });

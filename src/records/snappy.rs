@@ -2,9 +2,11 @@
 //! `SnappyInputStream`): a header, then blocks with their compressed length in front. A stream
 //! without the header is one bare block.
 
-use std::io::{self, Read};
+use std::io;
 
 use bytes::{Buf, Bytes};
+
+use crate::output::Output;
 
 const STREAM_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const STREAM_HEADER_BYTES: usize = 16;
@@ -69,9 +71,6 @@ impl Encoder {
 pub(crate) struct Decoder {
     input: Bytes,
     framing: Framing,
-    decoder: snap::raw::Decoder,
-    block: Vec<u8>,
-    position: usize,
 }
 
 enum Framing {
@@ -82,15 +81,24 @@ enum Framing {
 
 impl Decoder {
     pub(crate) fn new(input: Bytes) -> Self {
-        let decoder = snap::raw::Decoder::new();
-        Self { input, framing: Framing::Unknown, decoder, block: Vec::new(), position: 0 }
+        Self { input, framing: Framing::Unknown }
     }
 
-    /// Decompresses the next block; says whether there was one.
-    fn read_block(&mut self) -> io::Result<bool> {
+    /// Decompresses the next non-empty block. Returns its size, or 0 at the end of the stream.
+    pub(crate) fn read(&mut self, output: &mut Output<'_>) -> io::Result<usize> {
+        loop {
+            match self.read_block(output)? {
+                Some(0) => {}
+                count => return Ok(count.unwrap_or(0)),
+            }
+        }
+    }
+
+    /// Returns the decompressed size, 0 for a stream header, and `None` at the end.
+    fn read_block(&mut self, output: &mut Output<'_>) -> io::Result<Option<usize>> {
         match self.framing {
-            Framing::Bare => return Ok(false),
-            Framing::Framed if self.input.is_empty() => return Ok(false),
+            Framing::Bare => return Ok(None),
+            Framing::Framed if self.input.is_empty() => return Ok(None),
             Framing::Unknown if self.input.is_empty() => {
                 return Err(corrupt("cannot decompress an empty snappy stream"));
             }
@@ -99,20 +107,17 @@ impl Decoder {
         // Streams follow each other where a producer wrote several.
         if self.skip_stream_header()? {
             self.framing = Framing::Framed;
-            return Ok(true);
+            return Ok(Some(0));
         }
-        let block = if let Framing::Framed = self.framing {
-            let length = self.input.try_get_u32().map_err(|_| ended())? as usize;
-            if length > self.input.len() {
-                return Err(ended());
-            }
-            self.input.split_to(length)
+        let length = if let Framing::Framed = self.framing {
+            self.input.try_get_u32().map_err(|_| ended())? as usize
         } else {
             self.framing = Framing::Bare;
-            std::mem::take(&mut self.input)
+            self.input.len()
         };
-        self.decompress(&block)?;
-        Ok(true)
+        let count = decompress(self.input.get(..length).ok_or_else(ended)?, output)?;
+        self.input.advance(length);
+        Ok(Some(count))
     }
 
     fn skip_stream_header(&mut self) -> io::Result<bool> {
@@ -126,30 +131,14 @@ impl Decoder {
         }
         Ok(true)
     }
-
-    fn decompress(&mut self, block: &[u8]) -> io::Result<()> {
-        let length = snap::raw::decompress_len(block).map_err(io::Error::other)?;
-        if length > block.len().saturating_mul(EXPANSION_MAX) {
-            return Err(corrupt("snappy block claims more than it can hold"));
-        }
-        self.block.resize(length, 0);
-        self.position = 0;
-        self.decoder.decompress(block, &mut self.block).map_err(io::Error::other)?;
-        Ok(())
-    }
 }
 
-impl Read for Decoder {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.position == self.block.len() {
-            if !self.read_block()? {
-                return Ok(0);
-            }
-        }
-        let count = self.block.get(self.position..).unwrap_or_default().read(buffer)?;
-        self.position += count;
-        Ok(count)
+fn decompress(block: &[u8], output: &mut Output<'_>) -> io::Result<usize> {
+    let length = snap::raw::decompress_len(block).map_err(io::Error::other)?;
+    if length > block.len().saturating_mul(EXPANSION_MAX) {
+        return Err(corrupt("snappy block claims more than it can hold"));
     }
+    snap::raw::Decoder::new().decompress(block, output.space(length)).map_err(io::Error::other)
 }
 
 fn ended() -> io::Error {
@@ -165,8 +154,9 @@ mod tests {
     use super::*;
 
     fn read(bytes: &[u8]) -> io::Result<Vec<u8>> {
+        let mut decoder = Decoder::new(Bytes::copy_from_slice(bytes));
         let mut out = Vec::new();
-        Decoder::new(Bytes::copy_from_slice(bytes)).read_to_end(&mut out)?;
+        while decoder.read(&mut Output { start: out.len(), buffer: &mut out })? > 0 {}
         Ok(out)
     }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::batch::{Batch, next_batch_bytes};
 use crate::error::BatchError;
-use crate::header::BatchHeader;
+use crate::header::{BatchHeader, MAGIC, offsets};
 use crate::old;
 
 /// A batch as a log holds it.
@@ -22,7 +22,15 @@ impl StoredBatch {
     ///
     /// # Errors
     /// It is damaged, or one compressed old message holds more than [`crate::OLD_PLAIN_BYTES_MAX`].
+    #[inline]
     pub fn read(bytes: &Bytes) -> Result<Option<Self>, BatchError> {
+        if bytes.get(offsets::MAGIC) != Some(&(MAGIC as u8)) {
+            return Self::read_legacy(bytes);
+        }
+        Ok(Batch::read(bytes)?.map(|batch| Self { bytes: batch.bytes().clone(), batch }))
+    }
+
+    fn read_legacy(bytes: &Bytes) -> Result<Option<Self>, BatchError> {
         let Some(size) = next_batch_bytes(bytes)? else { return Ok(None) };
         let bytes = bytes.slice(..size);
         let batch = match BatchHeader::stored(&bytes).filter(BatchHeader::is_old) {

@@ -3,18 +3,11 @@
 
 use crate::batch::Batch;
 use crate::codec::Window;
+use crate::decoders::Decoders;
 use crate::error::{BatchError, RecordFault};
+use crate::head::Head;
 use crate::reader::broken_stream;
 use crate::record::{Context, varint_fault};
-
-/// What a walk tells of a record.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Head {
-    pub(crate) timestamp_delta: i64,
-    pub(crate) offset_delta: i32,
-    pub(crate) has_key: bool,
-    pub(crate) has_value: bool,
-}
 
 /// Walks over a compressed batch's records, keeping nothing of keys, values and headers.
 #[derive(Debug)]
@@ -47,7 +40,7 @@ impl RecordWalk {
         let header = batch.header();
         let left = u32::try_from(header.record_count)
             .map_err(|_| BatchError::Count(header.record_count))?;
-        let walk = Walk::new(batch, usize::MAX)?;
+        let walk = Walk::new(batch, usize::MAX, &mut Decoders::default())?;
         Ok(Self { context: Context::of(header), left, index: 0, walk })
     }
 
@@ -122,9 +115,14 @@ impl From<RecordFault> for Failure {
 
 impl Walk {
     /// At the first record of a batch. Refuses records above `record_bytes_max`, in bytes.
-    pub(crate) fn new(batch: &Batch, record_bytes_max: usize) -> Result<Self, BatchError> {
+    #[inline]
+    pub(crate) fn new(
+        batch: &Batch,
+        record_bytes_max: usize,
+        idle: &mut Decoders,
+    ) -> Result<Self, BatchError> {
         let codec = batch.header().codec().map_err(BatchError::UnknownCodec)?;
-        let window = Window::new(codec, batch.record_bytes()).map_err(broken_stream)?;
+        let window = Window::reusing(codec, batch.record_bytes(), idle).map_err(broken_stream)?;
         Ok(Self {
             window,
             record_bytes_max,
@@ -135,6 +133,11 @@ impl Walk {
             expects: Expects::Record,
             head: Head { timestamp_delta: 0, offset_delta: 0, has_key: false, has_value: false },
         })
+    }
+
+    #[inline]
+    pub(crate) fn recycle(self, idle: &mut Decoders) {
+        self.window.recycle(idle);
     }
 
     /// Bytes of the records that lie behind.
@@ -149,11 +152,27 @@ impl Walk {
     }
 
     /// Steps over the next record; `None` when it has to pause before its end.
+    #[inline]
     pub(crate) fn next(&mut self, pause_at: u64) -> Result<Option<Head>, Failure> {
+        // A valid record that is buffered and within the budget is parsed in one step. All others
+        // are read field by field, so errors do not depend on block boundaries.
+        if matches!(self.expects, Expects::Record) && self.walked < pause_at {
+            let bytes =
+                self.window.peek(base::varint::VARINT_BYTES_MAX).map_err(Failure::Stream)?;
+            if let Some((head, rest)) = Head::parse(bytes) {
+                let size = bytes.len() - rest.len();
+                if size <= self.record_bytes_max && (size as u64) < pause_at - self.walked {
+                    self.window.consume(size);
+                    self.walked += size as u64;
+                    return Ok(Some(head));
+                }
+            }
+        }
         self.next_with_key(pause_at, |_, _| ())
     }
 
     /// The same, and shows the pieces of the key, each with how many bytes of it are to come.
+    #[inline(never)]
     pub(crate) fn next_with_key(
         &mut self,
         pause_at: u64,
@@ -232,7 +251,7 @@ impl Walk {
         if self.skip > self.record_end.saturating_sub(self.walked) {
             return Err(RecordFault::SizeMismatch(self.record_size).into());
         }
-        let seen = self.window.peek(1).map_err(Failure::Stream)?;
+        let seen = self.window.peek_chunk().map_err(Failure::Stream)?;
         if seen.is_empty() {
             return Err(RecordFault::Truncated.into());
         }
@@ -273,6 +292,7 @@ impl Walk {
 
     /// Whether nothing follows the records that lie behind.
     pub(crate) fn is_at_end(&mut self) -> Result<bool, BatchError> {
-        Ok(self.window.peek(1).map_err(broken_stream)?.is_empty())
+        // Reading field by field looks this far ahead, and both ways must meet the same errors.
+        Ok(self.window.peek(base::varint::VARINT_BYTES_MAX).map_err(broken_stream)?.is_empty())
     }
 }

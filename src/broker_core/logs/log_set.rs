@@ -474,6 +474,11 @@ impl LogSet {
         }
         self.write_back.refresh_backlog();
     }
+
+    /// Whether [`Self::resume_blocked`] has anything to do.
+    pub(crate) fn may_have_blocked(&self) -> bool {
+        self.may_resume_more || self.write_back.has_backlog()
+    }
 }
 
 fn submit(cx: &mut Context<'_>, token: Token, effects: &mut LogEffects) {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use commitlog::ProducerError;
 use intercom::{AppendPartition, Appended, PartitionKey};
 use protocol::ErrorCode;
-use records::BatchHeader;
+use records::{BatchHeader, Decoders};
 
 use super::acks::{Slot, Waiter};
 use super::guards::{VerificationGuard, Writer};
@@ -59,6 +59,7 @@ pub(super) struct Appender {
     sealing: SortedSet<Token>,
     /// Decompressed bytes that arriving requests may still use in this turn.
     budget: usize,
+    decoders: Decoders,
 }
 
 #[derive(Debug, Default)]
@@ -75,6 +76,7 @@ impl Default for Appender {
             validating: SliceQueue::default(),
             sealing: SortedSet::new(),
             budget: BYTES_PER_TURN,
+            decoders: Decoders::default(),
         }
     }
 }
@@ -100,8 +102,9 @@ impl Appender {
             self.enqueue(token, batch);
             logs.wait_for_disk(token);
         } else {
-            let budget = &mut self.budget;
-            match try_append(now, logs, partitions, refusals, token, &batch, None, budget) {
+            let (budget, decoders) = (&mut self.budget, &mut self.decoders);
+            match try_append(now, logs, partitions, refusals, token, &batch, None, budget, decoders)
+            {
                 Ok(state) => return state,
                 Err(validation) => {
                     // Beyond the limit, the validation starts again when its turn comes.
@@ -150,7 +153,32 @@ impl Appender {
     }
 
     /// Resumes queues whose disk has caught up, and gives validations their slice of the turn.
+    #[inline]
     pub(super) fn end_of_turn(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &mut LogSet,
+        partitions: &mut Partitions,
+        purgatory: &mut ProducePurgatory,
+    ) {
+        if logs.may_have_blocked() || !self.sealing.is_empty() || self.has_work() {
+            self.run_queues(cx, logs, partitions, purgatory);
+        }
+        self.budget = BYTES_PER_TURN;
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        !self.validating.is_empty()
+    }
+
+    #[cfg(test)]
+    pub(super) fn decompression_windows(&self) -> usize {
+        let validations = self.queues.values().filter_map(|queue| queue.validation.as_ref());
+        validations.filter(|validation| validation.has_window()).count()
+    }
+
+    #[inline(never)]
+    fn run_queues(
         &mut self,
         cx: &mut Context<'_>,
         logs: &mut LogSet,
@@ -165,22 +193,11 @@ impl Appender {
                 self.resume(cx, logs, partitions, purgatory, token);
             }
         }
-        self.budget = BYTES_PER_TURN;
         let mut validating = std::mem::take(&mut self.validating);
         validating.run(|token, budget, is_contended| {
             self.drain(cx, logs, partitions, purgatory, token, budget, is_contended)
         });
         self.validating = validating;
-    }
-
-    pub(super) fn has_work(&self) -> bool {
-        !self.validating.is_empty()
-    }
-
-    #[cfg(test)]
-    pub(super) fn decompression_windows(&self) -> usize {
-        let validations = self.queues.values().filter_map(|queue| queue.validation.as_ref());
-        validations.filter(|validation| validation.has_window()).count()
     }
 
     fn enqueue(&mut self, token: Token, batch: ClientBatch) -> &mut Queue {
@@ -217,8 +234,10 @@ impl Appender {
                     return Slice::Finished;
                 }
             }
-            let refusals = purgatory.refusals();
-            match try_append(cx.now, logs, partitions, refusals, token, batch, started, budget) {
+            let (refusals, decoders) = (purgatory.refusals(), &mut self.decoders);
+            match try_append(
+                cx.now, logs, partitions, refusals, token, batch, started, budget, decoders,
+            ) {
                 Ok(state) => purgatory.update(cx, batch.slot, state),
                 Err(validation) => {
                     queue.validation = Some(validation);
@@ -243,6 +262,7 @@ fn try_append(
     ClientBatch { part, slot, guard }: &ClientBatch,
     started: Option<Box<Validation>>,
     budget: &mut usize,
+    decoders: &mut Decoders,
 ) -> Result<PartState, Box<Validation>> {
     let is_full = logs.space(logs[token].directory()).is_full();
     let (log, partition) = (&mut logs[token], &partitions[token]);
@@ -257,7 +277,7 @@ fn try_append(
             Err(error) => return invalid(error),
         },
     };
-    let batch = match validation.advance(log.config(), now, budget) {
+    let batch = match validation.advance(log.config(), now, budget, decoders) {
         Ok(Some(max_timestamp)) => (validation.batch(), max_timestamp),
         Ok(None) => return Err(Box::new(validation)),
         Err(error) => return invalid(error),

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use intercom::Appended;
 use protocol::ErrorCode;
 use records::{
-    Batch, BatchError, CheckedRecords, Codec, Compression, MaxTimestamp, Rebuild, RecordsCheck,
-    TimestampType,
+    Batch, BatchError, CheckedRecords, Codec, Compression, Decoders, MaxTimestamp, Rebuild,
+    RecordsCheck, TimestampType,
 };
 
 use crate::logs::PartitionConfig;
@@ -33,6 +33,7 @@ enum Stage {
 
 impl Validation {
     /// Checks the header and CRC.
+    #[inline]
     pub(super) fn start(
         config: &PartitionConfig,
         now: Now,
@@ -47,31 +48,22 @@ impl Validation {
     /// Processes up to `budget` decompressed bytes and deducts them. Uncompressed batches that need
     /// no rebuild are free. Returns the header's timestamp once the batch is accepted, and must not
     /// be called after that or after an error.
+    #[inline]
     pub(super) fn advance(
         &mut self,
         config: &PartitionConfig,
         now: Now,
         budget: &mut usize,
+        decoders: &mut Decoders,
     ) -> Result<Option<MaxTimestamp>, BatchError> {
-        if matches!(self.stage, Stage::Started) {
-            let is_plain = !self.batch.header().is_compressed();
-            if !is_plain && *budget == 0 {
-                return Ok(None);
+        if matches!(self.stage, Stage::Started) && !self.batch.header().is_compressed() {
+            let checked = self.batch.check_uncompressed(&config.produce(now.wall_ms))?;
+            if self.is_unchanged(config, &checked) {
+                return Ok(Some(max_timestamp(config, now, &checked)));
             }
-            let mut records = self.batch.check_records(&config.produce(now.wall_ms))?;
-            let checked = records.advance(if is_plain { usize::MAX } else { *budget });
-            if !is_plain {
-                spend(budget, records.plain_bytes());
-            }
-            match checked? {
-                Some(checked) if self.is_unchanged(config, &checked) => {
-                    return Ok(Some(max_timestamp(config, now, &checked)));
-                }
-                Some(checked) => self.rebuild(config, now, &checked)?,
-                None => self.stage = Stage::Records(Box::new(records)),
-            }
+            self.rebuild(config, now, &checked)?;
         }
-        self.advance_stage(config, now, budget)
+        self.advance_stage(config, now, budget, decoders)
     }
 
     /// The batch to append, once it is accepted.
@@ -85,17 +77,31 @@ impl Validation {
         !matches!(self.stage, Stage::Started)
     }
 
+    #[inline(never)]
     fn advance_stage(
         &mut self,
         config: &PartitionConfig,
         now: Now,
         budget: &mut usize,
+        decoders: &mut Decoders,
     ) -> Result<Option<MaxTimestamp>, BatchError> {
-        if let Stage::Records(records) = &mut self.stage {
+        if !matches!(self.stage, Stage::Rebuild(..)) {
+            if *budget == 0 {
+                return Ok(None);
+            }
+            let mut records = match std::mem::replace(&mut self.stage, Stage::Started) {
+                Stage::Records(records) => *records,
+                _ => self.batch.check_records_with(&config.produce(now.wall_ms), decoders)?,
+            };
             let before = records.plain_bytes();
             let checked = records.advance(*budget);
             spend(budget, records.plain_bytes() - before);
-            let Some(checked) = checked? else { return Ok(None) };
+            let Some(checked) = checked.transpose() else {
+                self.stage = Stage::Records(Box::new(records));
+                return Ok(None);
+            };
+            records.recycle(decoders);
+            let checked = checked?;
             if self.is_unchanged(config, &checked) {
                 return Ok(Some(max_timestamp(config, now, &checked)));
             }
@@ -200,9 +206,10 @@ mod tests {
     ) -> (Batch, MaxTimestamp, usize) {
         let mut check = Validation::start(config, NOW, records).expect("the batch is valid");
         let mut pauses = 0;
+        let decoders = &mut Decoders::default();
         loop {
             let mut budget = slice;
-            match check.advance(config, NOW, &mut budget).expect("the batch is valid") {
+            match check.advance(config, NOW, &mut budget, decoders).expect("the batch is valid") {
                 Some(max_timestamp) => return (check.batch, max_timestamp, pauses),
                 None => pauses += 1,
             }
@@ -236,12 +243,17 @@ mod tests {
     #[test]
     fn only_uncompressed_batches_pass_without_a_budget() {
         let config = config(None);
+        let decoders = &mut Decoders::default();
         let mut plain =
             Validation::start(&config, NOW, &batch(Compression::None)).expect("the batch is valid");
-        assert!(plain.advance(&config, NOW, &mut 0).expect("the batch is valid").is_some());
+        assert!(
+            plain.advance(&config, NOW, &mut 0, decoders).expect("the batch is valid").is_some()
+        );
         let mut packed =
             Validation::start(&config, NOW, &batch(Compression::Lz4)).expect("the batch is valid");
-        assert!(packed.advance(&config, NOW, &mut 0).expect("the batch is valid").is_none());
+        assert!(
+            packed.advance(&config, NOW, &mut 0, decoders).expect("the batch is valid").is_none()
+        );
         assert!(matches!(packed.stage, Stage::Started), "it has no window yet");
     }
 }

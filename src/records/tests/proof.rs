@@ -9,7 +9,7 @@ use crate::*;
 
 const BASE_TIME: i64 = 1_700_000_000_000;
 
-const RULES: ProduceRules = ProduceRules {
+pub(super) const RULES: ProduceRules = ProduceRules {
     batch_bytes_max: 1 << 20,
     decompressed_record_bytes_max: 1 << 20,
     key_required: false,
@@ -42,7 +42,7 @@ const LARGE: &[(&str, &[u8])] = &[
     fixture!("large-zstd"),
 ];
 
-fn batch(bytes: &[u8]) -> Batch {
+pub(super) fn batch(bytes: &[u8]) -> Batch {
     let bytes = Bytes::copy_from_slice(bytes);
     let batch = Batch::read(&bytes).unwrap().unwrap();
     assert_eq!(batch.size(), bytes.len());
@@ -219,7 +219,7 @@ fn changed(compression: Compression, change: impl FnOnce(&mut BatchHeader)) -> V
     with_records(header, &good.record_bytes())
 }
 
-fn with_records(mut header: BatchHeader, records: &[u8]) -> Vec<u8> {
+pub(super) fn with_records(mut header: BatchHeader, records: &[u8]) -> Vec<u8> {
     header.length = (records.len() + HEADER_BYTES - LOG_OVERHEAD_BYTES) as i32;
     let mut bytes = [&header.write()[..], records].concat();
     let crc = crc_of(&bytes[offsets::ATTRIBUTES..]);
@@ -237,7 +237,7 @@ fn one_record(compression: Compression, size: i32, body: &[u8]) -> Vec<u8> {
     with_records(header_of_one(compression), &compressor.finish())
 }
 
-fn header_of_one(compression: Compression) -> BatchHeader {
+pub(super) fn header_of_one(compression: Compression) -> BatchHeader {
     let mut header = *built(BatchBuilder::new(Offset(0), compression)).header();
     (header.record_count, header.last_offset_delta) = (1, 0);
     header
@@ -387,7 +387,7 @@ impl Table {
 }
 
 /// Size and body of a record with a value of so many zeros.
-fn record_of_zeros(bytes: usize) -> (i32, Vec<u8>) {
+pub(super) fn record_of_zeros(bytes: usize) -> (i32, Vec<u8>) {
     let mut body = vec![0, 0, 0, 1];
     base::varint::write_varint(bytes as i32, &mut body);
     body.resize(body.len() + bytes + 1, 0);
