@@ -3,8 +3,9 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use base::{Instant, LogLevels, ShardId, Token};
+use base::{Instant, LogLevels, ShardId, Spares, Token};
 
+use crate::socket::Part;
 use crate::{FileEffect, SocketEffect};
 
 /// Which of the two queues between a pair of shards a message takes.
@@ -69,11 +70,14 @@ pub enum Effect<M> {
 #[derive(Debug)]
 pub struct Effects<M> {
     list: Vec<Effect<M>>,
+    /// Whether the list has an [`Effect::Fail`].
+    has_failure: bool,
+    spare_parts: Spares<Part>,
 }
 
 impl<M> Default for Effects<M> {
     fn default() -> Self {
-        Self { list: Vec::new() }
+        Self { list: Vec::new(), has_failure: false, spare_parts: Spares::default() }
     }
 }
 
@@ -84,16 +88,20 @@ impl<M> Effects<M> {
     }
 
     /// Appends one effect.
+    #[inline]
     pub fn push(&mut self, effect: Effect<M>) {
+        self.has_failure |= matches!(effect, Effect::Fail { .. });
         self.list.push(effect);
     }
 
     /// Appends a file effect.
+    #[inline]
     pub fn file(&mut self, effect: FileEffect<Token>) {
         self.push(Effect::File(effect));
     }
 
     /// Appends a socket effect.
+    #[inline]
     pub fn socket(&mut self, effect: SocketEffect) {
         self.push(Effect::Socket(effect));
     }
@@ -110,7 +118,23 @@ impl<M> Effects<M> {
 
     /// Takes everything out, in order, keeping the list's room for the next turn.
     pub fn drain(&mut self) -> std::vec::Drain<'_, Effect<M>> {
-        self.list.drain(..)
+        self.drain_with_spares().0
+    }
+
+    /// [`Self::drain`], with the pool for the emptied vectors of sends.
+    pub fn drain_with_spares(&mut self) -> (std::vec::Drain<'_, Effect<M>>, &mut Spares<Part>) {
+        self.has_failure = false;
+        (self.list.drain(..), &mut self.spare_parts)
+    }
+
+    /// Whether one of the effects is [`Effect::Fail`]. The others are then not performed.
+    pub fn has_failure(&self) -> bool {
+        self.has_failure
+    }
+
+    /// Vectors for [`SocketEffect::Send`]. The driver returns them here.
+    pub fn spare_parts(&mut self) -> &mut Spares<Part> {
+        &mut self.spare_parts
     }
 
     /// Whether nothing was asked for.

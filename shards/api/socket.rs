@@ -32,6 +32,7 @@ pub enum Part {
 
 impl Part {
     /// How many bytes it puts on the wire.
+    #[inline]
     pub fn len(&self) -> usize {
         match self {
             Part::Bytes(bytes) => bytes.len(),
@@ -40,6 +41,7 @@ impl Part {
     }
 
     /// Whether it puts nothing on the wire.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -59,10 +59,14 @@ impl Affinity {
     }
 
     /// Called in every turn.
+    #[inline]
     pub(crate) fn adjust(&mut self, now: Instant) {
-        if now < self.contention.sampled_at + SAMPLE_INTERVAL {
-            return;
+        if now >= self.contention.sampled_at + SAMPLE_INTERVAL {
+            self.sample(now);
         }
+    }
+
+    fn sample(&mut self, now: Instant) {
         let waited = self.statistics.as_ref().and_then(run_queue_time).unwrap_or_default();
         if let Some(is_pinned) = self.contention.sample(now, waited)
             && let Some(own) = self.own

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use api::Token;
-use api::{Effect, Effects, Event, FileEffect, Instant, Lane, Machine, Now, ShardId, SocketEffect};
+use api::FileOutcome;
+use api::{Effect, Effects, Event, Instant, Lane, Machine, Now, ShardId, SocketEffect};
 use base::{Duration, LogLevels};
 use uring::{Completion, Operation, Ring, Wait};
 
@@ -23,6 +23,9 @@ use crate::spin::Spinner;
 
 /// Completions handled in one turn; the rest waits for the next.
 const COMPLETIONS_A_TURN_MAX: usize = 4096;
+/// Turns in a row that take no input: one for the results of writes, and one for those of the sends
+/// that follow from them.
+const FOLLOW_UP_TURNS_MAX: usize = 2;
 /// How often the backlog of a full lane is retried.
 const BACKLOG_RETRY: Duration = Duration::from_micros(200);
 
@@ -37,12 +40,13 @@ struct Seated<M> {
     wake_at: Instant,
     /// It took a step in this turn.
     stepped: bool,
+    /// Its last [`Machine::times_turns`].
+    is_timed: bool,
     stopped: bool,
 }
 
-/// The effects of a turn, sorted into the order in which they are performed.
+/// The effects of a turn that are performed after its file effects, in this order.
 struct Sorted<M> {
-    files: Vec<(Seat, FileEffect<Token>)>,
     mesh: Vec<(Seat, MeshEffect<M>)>,
     sockets: Vec<(Seat, SocketEffect)>,
     stopped: Vec<Seat>,
@@ -63,12 +67,12 @@ pub(crate) struct Core<M> {
     links: Links<M>,
     next: Next<M>,
     // Lists that keep their room from turn to turn.
-    events: Next<M>,
     sorted: Sorted<M>,
-    completions: Vec<Completion<Purpose>>,
+
     handed_over: Vec<Transfer>,
     clock: Clock,
     spinner: Spinner,
+    asleep_since: Option<Instant>,
     shared: Arc<Shared>,
     counters: Arc<Counters>,
     set_log_levels: fn(&LogLevels),
@@ -101,6 +105,7 @@ impl<M: Send + 'static> Core<M> {
                 effects: Effects::new(),
                 wake_at: Instant::FAR_FUTURE,
                 stepped: false,
+                is_timed: false,
                 stopped: false,
             })
             .collect();
@@ -114,17 +119,13 @@ impl<M: Send + 'static> Core<M> {
             ring,
             links,
             next,
-            events: Vec::new(),
-            sorted: Sorted {
-                files: Vec::new(),
-                mesh: Vec::new(),
-                sockets: Vec::new(),
-                stopped: Vec::new(),
-            },
-            completions: Vec::new(),
+
+            sorted: Sorted { mesh: Vec::new(), sockets: Vec::new(), stopped: Vec::new() },
+
             handed_over: Vec::new(),
             clock: shared.clock(),
             spinner: Spinner::new(settings.spin),
+            asleep_since: None,
             shared,
             counters,
             set_log_levels: settings.set_log_levels,
@@ -145,79 +146,126 @@ impl<M: Send + 'static> Core<M> {
         let bell = Arc::clone(self.shared.bell(self.links.thread()));
         self.ring.start(Operation::WatchBell(bell), Purpose::Bell);
         while !self.shared.is_over() {
-            let now = self.clock.now();
-            self.turn(now);
-            affinity.adjust(now.mono);
-            self.spinner.set_contended(affinity.is_contended());
-            self.rest().map_err(|error| RunError::Ring { cause: error.to_string() })?;
+            self.cycle(&mut affinity)
+                .map_err(|error| RunError::Ring { cause: error.to_string() })?;
         }
         Ok(())
     }
 
-    fn turn(&mut self, now: Now) {
+    /// Runs a turn and its follow-ups, and waits for the next input.
+    fn cycle(&mut self, affinity: &mut Affinity) -> std::io::Result<()> {
+        let mut now = self.clock.now();
+        if let Some(since) = self.asleep_since.take() {
+            self.spinner.slept(since, now.mono);
+        }
+        self.gather(now);
+        self.start_turn(now);
+        self.receive(now);
+        let started = std::mem::replace(&mut now, self.clock.now()).mono;
+        self.finish_turn(started, now);
+        for _ in 0..FOLLOW_UP_TURNS_MAX {
+            if !self.may_follow_up(now.mono) {
+                break;
+            }
+            self.ring.submit()?;
+            now = self.clock.now();
+            self.start_turn(now);
+            self.finish_turn(now.mono, now);
+        }
+        self.network.reclaim_chunks();
+        self.share_descriptors();
+        affinity.adjust(now.mono);
+        self.spinner.set_contended(affinity.is_contended());
+        self.rest()
+    }
+
+    /// Whether the next turn may skip polling for input, because it only finishes writes and sends.
+    /// Work that is sliced over turns must let input in between its slices.
+    fn may_follow_up(&self, now: Instant) -> bool {
+        let is_result = |(_, event): &(Seat, Event<M>)| {
+            matches!(event, Event::Sent { .. } | Event::File { outcome: FileOutcome::Done(_), .. })
+        };
+        !self.next.is_empty()
+            && self.next.iter().all(is_result)
+            && !self.network.is_busy()
+            && self.seats.iter().all(|seated| seated.wake_at > now)
+    }
+
+    #[inline(always)]
+    fn start_turn(&mut self, now: Now) {
         self.counters.turns.add(1);
         self.load.start_turn(now.mono, &self.counters);
-        let started = now.mono;
-        self.gather(now);
-        let mut events = std::mem::take(&mut self.events);
-        for (seat, event) in events.drain(..) {
-            step(&mut self.seats, &self.counters, seat, now, event);
+        if !self.next.is_empty() {
+            for (seat, event) in self.next.drain(..) {
+                step(&mut self.seats, &self.counters, seat, now, event);
+            }
         }
-        self.events = events;
-        self.receive(now);
-        let now = self.clock.now();
-        for seated in self.seats.iter_mut().filter(|seated| seated.stepped) {
-            as_shard(seated.shard, || seated.machine.end_of_turn(now, &mut seated.effects));
-            seated.stepped = false;
+    }
+
+    fn finish_turn(&mut self, started: Instant, now: Now) {
+        let (mut has_effects, mut is_timed) = (false, false);
+        for seated in &mut self.seats {
+            if std::mem::take(&mut seated.stepped) {
+                as_shard(seated.shard, || seated.machine.end_of_turn(now, &mut seated.effects));
+                seated.is_timed = seated.machine.times_turns();
+                has_effects |= !seated.effects.is_empty();
+                if seated.effects.has_failure() {
+                    fail(&self.shared, &mut seated.effects);
+                }
+            }
+            is_timed |= seated.is_timed;
         }
-        self.sort();
         if self.shared.failure().is_some() {
-            // After a failure nothing is done any more: not even an answer leaves.
+            // After a failure no effect is performed, not even a response.
             return;
         }
-        self.perform(now.mono);
-        self.end_of_turn();
-        for seated in self.seats.iter_mut().filter(|seated| seated.machine.times_turns()) {
-            seated.machine.turn_took(self.clock.mono().since(started));
+        if has_effects {
+            self.perform_files_and_sort(now.mono);
+            self.perform_sorted(now.mono);
+        }
+        self.flush(now.mono);
+        if is_timed {
+            for seated in self.seats.iter_mut().filter(|seated| seated.is_timed) {
+                seated.machine.turn_took(self.clock.mono().since(started));
+            }
         }
     }
 
     /// Gathers the events of this turn, but for what is received: that is stepped as it comes.
+    #[inline(always)]
     fn gather(&mut self, now: Now) {
-        std::mem::swap(&mut self.events, &mut self.next);
-        let mut completions = std::mem::take(&mut self.completions);
-        self.ring.take_completions(&mut completions, COMPLETIONS_A_TURN_MAX);
-        for completion in completions.drain(..) {
+        for _ in 0..COMPLETIONS_A_TURN_MAX {
+            let Some(completion) = self.ring.next_completion() else { break };
             self.completed(completion, now.mono);
         }
-        self.completions = completions;
         self.take_disk_jobs(now.mono);
-        self.network.accept_again(&mut self.ring, now.mono);
         let mut tools =
             network::Tools { ring: &mut self.ring, next: &mut self.next, now: now.mono };
-        self.network.connect_to_found(&mut tools);
-        self.network.poll_tls(&mut tools);
-        let mut handed_over = std::mem::take(&mut self.handed_over);
-        let before = self.next.len();
-        self.links.take_incoming(&mut self.next, &mut handed_over);
-        let messages = (self.next.len() - before) as u64;
-        self.counters.mesh_messages.add(messages);
-        self.counters.mesh_bytes.add(messages * size_of::<M>() as u64);
-        for given in handed_over.drain(..) {
-            self.take_over(given, now.mono);
+        self.network.poll_setup(&mut tools);
+        if !self.links.is_empty() || !self.handed_over.is_empty() {
+            self.take_incoming(now.mono);
         }
-        self.handed_over = handed_over;
-        // What completions led to is of this turn.
-        self.events.append(&mut self.next);
         for (seat, seated) in self.seats.iter_mut().enumerate() {
             if seated.wake_at <= now.mono {
                 seated.wake_at = Instant::FAR_FUTURE;
-                self.events.push((seat as Seat, Event::WakeUp));
+                self.next.push((seat as Seat, Event::WakeUp));
             }
         }
         if self.shared.is_stopping() && !self.stop_told {
             self.stop_told = true;
-            self.events.extend((0..self.seats.len()).map(|seat| (seat as Seat, Event::Stop)));
+            self.next.extend((0..self.seats.len()).map(|seat| (seat as Seat, Event::Stop)));
+        }
+    }
+
+    #[inline(never)]
+    fn take_incoming(&mut self, now: Instant) {
+        let before = self.next.len();
+        self.links.take_incoming(&mut self.next, &mut self.handed_over);
+        let messages = (self.next.len() - before) as u64;
+        self.counters.mesh_messages.add(messages);
+        self.counters.mesh_bytes.add(messages * size_of::<M>() as u64);
+        for given in std::mem::take(&mut self.handed_over) {
+            self.take_over(given, now);
         }
     }
 
@@ -277,13 +325,25 @@ impl<M: Send + 'static> Core<M> {
         }
     }
 
-    /// Sorts what the machines asked for, keeping the order within each kind.
-    fn sort(&mut self) {
+    /// Keeps the order within each kind of effect.
+    fn perform_files_and_sort(&mut self, now: Instant) {
+        let mut tools = files::Tools { ring: &mut self.ring, next: &mut self.next, now };
         for (seat, seated) in self.seats.iter_mut().enumerate() {
+            if seated.effects.is_empty() {
+                continue;
+            }
             let number = seat as Seat;
-            for effect in seated.effects.drain() {
+            let (effects, spares) = seated.effects.drain_with_spares();
+            for effect in effects {
                 match effect {
-                    Effect::File(effect) => self.sorted.files.push((number, effect)),
+                    Effect::File(effect) => self.files.perform(number, effect, &mut tools),
+                    // It is only queued here, so it still leaves after the turn's writes and
+                    // messages.
+                    Effect::Socket(SocketEffect::Send { socket, parts })
+                        if self.sorted.sockets.is_empty() =>
+                    {
+                        spares.recycle(self.network.queue(number, socket, parts, &self.files, now));
+                    }
                     Effect::Socket(effect) => self.sorted.sockets.push((number, effect)),
                     Effect::Mesh { to, lane, message } => {
                         self.sorted.mesh.push((number, MeshEffect::Send { to, lane, message }));
@@ -299,19 +359,24 @@ impl<M: Send + 'static> Core<M> {
                         }
                     }
                     Effect::Stopped => self.sorted.stopped.push(number),
-                    Effect::Fail { sentence } => self.shared.fail(RunError::Failed { sentence }),
+                    Effect::Fail { .. } => unreachable!("a failure ends the turn"),
                 }
             }
         }
     }
 
-    /// Performs what was sorted: files, then mesh, then sockets.
-    fn perform(&mut self, now: Instant) {
-        let Self { ring, next, files, network, links, sorted, .. } = self;
-        let mut tools = files::Tools { ring, next, now };
-        for (seat, effect) in sorted.files.drain(..) {
-            files.perform(seat, effect, &mut tools);
+    fn perform_sorted(&mut self, now: Instant) {
+        if !self.sorted.mesh.is_empty() {
+            self.perform_mesh();
         }
+        if !self.sorted.sockets.is_empty() {
+            self.perform_sockets(now);
+        }
+    }
+
+    #[inline(never)]
+    fn perform_mesh(&mut self) {
+        let Self { next, links, sorted, .. } = self;
         for (seat, effect) in sorted.mesh.drain(..) {
             match effect {
                 MeshEffect::Send { to, lane, message } => {
@@ -321,9 +386,17 @@ impl<M: Send + 'static> Core<M> {
                 MeshEffect::Post { to, message } => links.post(seat, to, message),
             }
         }
+    }
+
+    #[inline(never)]
+    fn perform_sockets(&mut self, now: Instant) {
+        let Self { ring, next, files, network, links, sorted, .. } = self;
         let mut tools = network::Tools { ring, next, now };
         for (seat, effect) in sorted.sockets.drain(..) {
             match effect {
+                SocketEffect::Send { socket, parts } => {
+                    network.queue(seat, socket, parts, files, now);
+                }
                 SocketEffect::HandOver { socket, to, listener } => {
                     let place = links.place(to);
                     let Some(connection) = network.release(seat, socket) else { continue };
@@ -338,22 +411,24 @@ impl<M: Send + 'static> Core<M> {
                     let moved = Box::new(Moved { seat: place.seat, connection, state });
                     links.hand_over(place.thread, Transfer::Moved(moved), &mut self.handed_over);
                 }
-                effect => network.perform(seat, effect, files, &mut tools),
+                effect => network.perform(seat, effect, &mut tools),
             }
         }
+    }
+
+    /// Sends what is queued, stops machines, and wakes the threads that were given work.
+    fn flush(&mut self, now: Instant) {
+        let Self { ring, next, files, network, links, shards, shared, counters, .. } = self;
+        let mut tools = network::Tools { ring, next, now };
         network.send(files, &mut tools);
-        for seat in sorted.stopped.drain(..) {
+        while let Some(seat) = self.sorted.stopped.pop() {
             let seated = &mut self.seats[usize::from(seat)];
             assert!(!seated.stopped, "a machine stopped twice");
             seated.stopped = true;
             seated.wake_at = Instant::FAR_FUTURE;
             network.close_all(seat, &mut tools);
-            self.shared.machine_stopped();
+            shared.machine_stopped();
         }
-    }
-
-    fn end_of_turn(&mut self) {
-        let Self { links, shards, next, ring, shared, counters, .. } = self;
         links.end_of_turn(shards, next, |thread| {
             if shared.must_wake(thread) {
                 counters.wakes_sent.add(1);
@@ -363,9 +438,7 @@ impl<M: Send + 'static> Core<M> {
                 }
             }
         });
-        self.network.end_of_turn();
-        self.files.end_of_turn();
-        self.share_descriptors();
+        files.end_of_turn();
     }
 
     /// When a disk thread finds no descriptor, each core closes its idlest files.
@@ -406,13 +479,13 @@ impl<M: Send + 'static> Core<M> {
                     return Ok(());
                 }
                 if now >= end {
-                    break;
+                    self.spinner.lost();
+                    return self.sleep(now, deadline);
                 }
                 std::hint::spin_loop();
             }
-            self.spinner.lost();
         }
-        self.sleep(deadline)
+        self.sleep(idle_since, deadline)
     }
 
     fn is_busy(&self) -> bool {
@@ -421,15 +494,16 @@ impl<M: Send + 'static> Core<M> {
 
     /// When this core must be awake by itself.
     fn deadline(&self) -> Instant {
-        let retry = self.links.has_backlog().then(|| self.clock.mono() + BACKLOG_RETRY);
-        let wakes = self.seats.iter().map(|seated| seated.wake_at);
-        wakes.chain(retry).fold(self.network.look_again_at(), Instant::min)
+        let mut at = self.network.look_again_at();
+        if self.links.has_backlog() {
+            at = at.min(self.clock.mono() + BACKLOG_RETRY);
+        }
+        self.seats.iter().fold(at, |at, seated| at.min(seated.wake_at))
     }
 
-    fn sleep(&mut self, deadline: Instant) -> std::io::Result<()> {
+    fn sleep(&mut self, now: Instant, deadline: Instant) -> std::io::Result<()> {
         let thread = self.links.thread();
         self.shared.announce_sleep(thread);
-        let now = self.clock.mono();
         let wait = match deadline {
             _ if !self.links.is_empty() || self.shared.is_over() => Wait::No,
             _ if self.shared.is_stopping() && !self.stop_told => Wait::No,
@@ -439,12 +513,11 @@ impl<M: Send + 'static> Core<M> {
         };
         if wait != Wait::No {
             self.counters.sleeps.add(1);
+            self.asleep_since = Some(now);
         }
         let result = self.ring.enter(wait);
         self.shared.awake(thread);
-        if wait != Wait::No {
-            self.spinner.slept(now, self.clock.mono());
-        }
+
         result
     }
 }
@@ -461,5 +534,14 @@ fn step<M: Send + 'static>(
         counters.events.add(1);
         seated.stepped = true;
         as_shard(seated.shard, || seated.machine.step(now, event, &mut seated.effects));
+    }
+}
+
+#[cold]
+fn fail<M>(shared: &Shared, effects: &mut Effects<M>) {
+    for effect in effects.drain() {
+        if let Effect::Fail { sentence } = effect {
+            shared.fail(RunError::Failed { sentence });
+        }
     }
 }

@@ -450,6 +450,7 @@ impl Files {
     }
 
     /// Call it after the turn's last effect.
+    #[inline]
     pub(crate) fn end_of_turn(&mut self) {
         self.workers.end_of_turn();
     }
@@ -612,6 +613,7 @@ fn unsendable(file: &FileRef, error: &io::Error) -> io::Error {
     io::Error::other(io_error(READ, file.path().display(), error))
 }
 
+#[inline]
 fn handle(file: &FileRef, now: Instant) -> Option<Arc<OpenFile>> {
     let open: Arc<OpenFile> = file.handle()?.downcast().expect("only this driver opens files");
     open.touch(now.as_nanos());
@@ -643,11 +645,13 @@ fn fail<M>(seat: Seat, effect: &FileEffect<Token>, error: &io::Error, tools: &mu
     tools.done(seat, *token, Err(io_error(action, file.path().display(), error)));
 }
 
+#[inline]
 fn creates(effect: &FileEffect<Token>) -> bool {
     use FileEffect::{Allocate, Truncate, Write};
     matches!(effect, Write { .. } | Allocate { .. } | Truncate { .. })
 }
 
+#[inline]
 fn file_of(effect: &FileEffect<Token>) -> Option<&FileRef> {
     match effect {
         FileEffect::Read { file, .. }

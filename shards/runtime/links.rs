@@ -296,8 +296,14 @@ impl<M> Links<M> {
         if self.has_backlog || self.has_near_post {
             self.flush(shards, near);
         }
-        self.touched.compact_sort();
+        if self.touched.is_empty() {
+            return;
+        }
         self.touched.dedup();
+        if self.touched.len() > 1 {
+            self.touched.sort_unstable();
+            self.touched.dedup();
+        }
         for thread in self.touched.drain(..) {
             self.senders[thread].mark(self.thread);
             wake(thread);

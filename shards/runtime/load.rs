@@ -16,17 +16,19 @@ pub(crate) struct LoadMeter {
 
 impl LoadMeter {
     /// A turn starts. That ends the previous one, if the core has not rested since.
+    #[inline]
     pub(crate) fn start_turn(&mut self, now: Instant, counters: &Counters) {
         self.end_turn(now, counters);
         self.turn_started = Some(now);
     }
 
     /// The core has run out of work.
+    #[inline]
     pub(crate) fn end_turn(&mut self, now: Instant, counters: &Counters) {
         let Some(started) = self.turn_started.take() else { return };
         let nanos = now.as_nanos().saturating_sub(started.as_nanos());
         counters.busy_nanos.add(nanos);
-        if Duration::from_nanos(nanos) >= STALL_MIN {
+        if u128::from(nanos) >= STALL_MIN.as_nanos() {
             counters.stalls.add(1);
             counters.stall_nanos.add(nanos);
         }

@@ -67,11 +67,12 @@ impl Lookups {
         }
     }
 
+    pub(crate) fn is_idle(&self) -> bool {
+        self.wanted.is_empty()
+    }
+
     /// The next search that has come to its end.
     pub(crate) fn next(&mut self) -> Option<(Wanted, Found)> {
-        if self.wanted.is_empty() {
-            return None;
-        }
         while let Ok((number, found)) = self.results.try_recv() {
             if let Some(place) = self.wanted.iter().position(|(other, _)| *other == number) {
                 return Some((self.wanted.swap_remove(place).1, found));

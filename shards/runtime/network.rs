@@ -53,6 +53,8 @@ pub(crate) struct Network {
     connections: Vec<Slab<Connection>>,
     listening: Vec<Listening>,
     listeners_so_far: u32,
+    /// No paused listener tries again earlier.
+    accept_at: Instant,
     lookups: Lookups,
     /// Lookups that no connection follows.
     resolutions: Lookups,
@@ -89,6 +91,7 @@ impl Network {
             connections: (0..seats).map(|_| Slab::new(limit)).collect(),
             listening: Vec::new(),
             listeners_so_far: 0,
+            accept_at: Instant::FAR_FUTURE,
             tls: TlsOffload::new(settings, Arc::clone(&bell)),
             tls_buffers: TlsBuffers::default(),
             resolutions: Lookups::new(Arc::clone(&bell)),
@@ -103,22 +106,22 @@ impl Network {
     }
 
     /// Whether there is something to do without waiting for the kernel.
+    #[inline]
     pub(crate) fn is_busy(&self) -> bool {
         !self.to_send_files.is_empty() || !self.to_receive.is_empty()
     }
 
     /// When it must look again by itself, if at all.
+    #[inline]
     pub(crate) fn look_again_at(&self) -> Instant {
-        let paused = self.listening.iter().filter_map(|listening| listening.paused_until).min();
-        paused.into_iter().chain(self.tls.next_deadline()).min().unwrap_or(Instant::FAR_FUTURE)
+        self.tls.next_deadline().map_or(self.accept_at, |at| at.min(self.accept_at))
     }
 
-    /// Performs an effect of the machine at `seat`, but for handing over, which crosses cores.
+    /// Performs an effect of the machine at `seat`, except for those that the core handles.
     pub(crate) fn perform<M>(
         &mut self,
         seat: Seat,
         effect: SocketEffect,
-        files: &mut Files,
         tools: &mut Tools<'_, M>,
     ) {
         match effect {
@@ -129,8 +132,10 @@ impl Network {
             SocketEffect::StopListening { token } => {
                 self.stop_listening(tools.ring, |other| other.seat == seat && other.token == token);
             }
-            SocketEffect::HandOver { .. } | SocketEffect::Move { .. } => {
-                unreachable!("the core hands connections over itself")
+            SocketEffect::HandOver { .. }
+            | SocketEffect::Move { .. }
+            | SocketEffect::Send { .. } => {
+                unreachable!("the core handles this effect")
             }
             SocketEffect::Connect { token, to, tls } => {
                 let transport = Transport::new(tls, Some(Arc::clone(&to.host)));
@@ -150,7 +155,7 @@ impl Network {
                     transport: Transport::Plain,
                 });
             }
-            SocketEffect::Send { socket, parts } => self.queue(seat, socket, parts, files, tools),
+
             SocketEffect::Close { socket, flush } => self.close(seat, socket, flush, tools),
             SocketEffect::PauseRead { socket } => {
                 if let Some(connection) = self.connection(seat, socket) {
@@ -166,6 +171,7 @@ impl Network {
         }
     }
 
+    #[inline]
     fn connection(&mut self, seat: Seat, socket: SocketId) -> Option<&mut Connection> {
         self.connections[usize::from(seat)].get_mut(socket.0)
     }
@@ -212,6 +218,7 @@ impl Network {
     }
 
     /// A client connected, or accepting has ended.
+    #[inline(never)]
     pub(crate) fn accepted<M>(
         &mut self,
         number: u32,
@@ -237,6 +244,7 @@ impl Network {
                 }
             }
         }
+        self.accept_at = listening.paused_until.map_or(self.accept_at, |at| at.min(self.accept_at));
         if let Some(descriptor) = completion.accepted
             && let Some((socket, peer)) = self.adopt(seat, descriptor, transport)
         {
@@ -271,8 +279,22 @@ impl Network {
         }
     }
 
+    /// Advances paused listeners, name lookups and TLS handshakes.
+    #[inline]
+    pub(crate) fn poll_setup<M>(&mut self, tools: &mut Tools<'_, M>) {
+        if self.accept_at <= tools.now {
+            self.accept_again(tools.ring, tools.now);
+        }
+        if !self.lookups.is_idle() || !self.resolutions.is_idle() {
+            self.connect_to_found(tools);
+        }
+        if !self.tls.is_idle() {
+            self.poll_tls(tools);
+        }
+    }
+
     /// Listeners that paused try again.
-    pub(crate) fn accept_again(&mut self, ring: &mut Ring<Purpose>, now: Instant) {
+    fn accept_again(&mut self, ring: &mut Ring<Purpose>, now: Instant) {
         for listening in &mut self.listening {
             if listening.paused_until.is_some_and(|until| until <= now) {
                 listening.paused_until = None;
@@ -280,6 +302,8 @@ impl Network {
                 listening.accept = Some(ring.start(operation, Purpose::Accept(listening.number)));
             }
         }
+        let paused = self.listening.iter().filter_map(|listening| listening.paused_until);
+        self.accept_at = paused.min().unwrap_or(Instant::FAR_FUTURE);
     }
 
     /// Takes an accepted connection out, to be served elsewhere.
@@ -344,6 +368,7 @@ impl Network {
         }
     }
 
+    #[inline(never)]
     fn watch(&mut self, seat: Seat, socket: SocketId, ring: &mut Ring<Purpose>) {
         if let Some(connection) = self.connection(seat, socket) {
             let operation = Operation::WatchReadable(Arc::clone(&connection.socket));
@@ -352,7 +377,7 @@ impl Network {
     }
 
     /// Hosts were found that a machine wants to connect to.
-    pub(crate) fn connect_to_found<M>(&mut self, tools: &mut Tools<'_, M>) {
+    fn connect_to_found<M>(&mut self, tools: &mut Tools<'_, M>) {
         while let Some((wanted, found)) = self.resolutions.next() {
             let result = found.map_err(|error| io_error("resolve", &wanted.to.host, &error));
             tools.next.push((wanted.seat, Event::Resolved { token: wanted.token, result }));
@@ -415,32 +440,33 @@ impl Network {
         }
     }
 
-    fn queue<M>(
+    /// Moves `parts` to the end of the send queue, if the connection is open. Returns the vector.
+    #[inline(always)]
+    pub(crate) fn queue(
         &mut self,
         seat: Seat,
         socket: SocketId,
-        parts: Vec<Part>,
-        files: &mut Files,
-        tools: &mut Tools<'_, M>,
-    ) {
-        let Some(connection) = self.connections[usize::from(seat)].get_mut(socket.0) else {
-            return;
+        mut parts: Vec<Part>,
+        files: &Files,
+        now: Instant,
+    ) -> Vec<Part> {
+        let Some(connection) = self.connection(seat, socket).filter(|it| it.stage == Stage::Open)
+        else {
+            return parts;
         };
-        if connection.stage != Stage::Open {
-            return;
-        }
-        for part in parts {
+        for part in parts.drain(..) {
             match part {
                 Part::Bytes(bytes) => connection.queue.push(Pending::Bytes(bytes)),
                 Part::File(slice) => {
                     let (position, left) = (slice.position, u64::from(slice.length));
-                    let pinned = files.pin(&slice.file, tools.now);
+                    let pinned = files.pin(&slice.file, now);
                     let file = pinned.map_or(Source::Named(slice.file), Source::Pinned);
                     connection.queue.push(Pending::File { file, position, left });
                 }
             }
         }
         self.list_to_send(seat, socket);
+        parts
     }
 
     fn close<M>(&mut self, seat: Seat, socket: SocketId, flush: bool, tools: &mut Tools<'_, M>) {
@@ -456,6 +482,7 @@ impl Network {
     }
 
     /// Ends a connection, and says so if its machine knew it as open.
+    #[inline(never)]
     fn end<M>(
         &mut self,
         seat: Seat,
@@ -484,6 +511,7 @@ impl Network {
         }
     }
 
+    #[inline(never)]
     fn fail<M>(
         &mut self,
         seat: Seat,
@@ -538,6 +566,7 @@ impl Network {
         }
     }
 
+    #[inline]
     fn list_to_receive(&mut self, seat: Seat, socket: SocketId) {
         let Some(connection) = self.connection(seat, socket) else { return };
         if connection.wants_to_receive() && !connection.listed_to_receive {
@@ -589,12 +618,15 @@ impl Network {
                 // new edge. The end of the stream that came before is not.
                 connection.readable = is_full || connection.ended;
                 self.counters.received_bytes.add(wire_bytes as u64);
+                let has_more = connection.readable;
                 if is_last {
                     self.end(seat, socket, CloseReason::PeerClosed, tools);
                 } else if !connection.transport.is_drained() {
                     self.list_to_send(seat, socket);
                 }
-                self.list_to_receive(seat, socket);
+                if has_more {
+                    self.list_to_receive(seat, socket);
+                }
                 return (!bytes.is_empty()).then(|| (seat, Event::Received { socket, bytes }));
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => connection.readable = false,
@@ -603,6 +635,7 @@ impl Network {
         None
     }
 
+    #[inline]
     fn list_to_send(&mut self, seat: Seat, socket: SocketId) {
         let Some(connection) = self.connection(seat, socket) else { return };
         if connection.sending == Sending::Ready && !connection.listed_to_send {
@@ -612,6 +645,7 @@ impl Network {
     }
 
     /// The kernel takes more on a connection, or connecting has come to an end.
+    #[inline(never)]
     pub(crate) fn writable<M>(
         &mut self,
         (seat, socket): (Seat, SocketId),
@@ -654,6 +688,7 @@ impl Network {
     }
 
     /// The next range of a file that is to be sent is in memory.
+    #[inline(never)]
     pub(crate) fn warmed<M>(
         &mut self,
         (seat, socket): (Seat, SocketId),
@@ -690,6 +725,9 @@ impl Network {
     pub(crate) fn send<M>(&mut self, files: &mut Files, tools: &mut Tools<'_, M>) {
         while let Some((seat, socket)) = self.to_send.pop_front() {
             self.send_on(seat, socket, 0, files, tools);
+        }
+        if self.to_send_files.is_empty() {
+            return;
         }
         let mut left = self.settings.send_file_turn_bytes;
         let sharing = self.to_send_files.len().clamp(1, FILE_SENDERS_A_TURN_MAX);
@@ -763,8 +801,9 @@ impl Network {
         used
     }
 
-    /// Ends a turn: chunks that nobody holds are used again.
-    pub(crate) fn end_of_turn(&mut self) {
+    /// Chunks that nobody holds are used again.
+    #[inline]
+    pub(crate) fn reclaim_chunks(&mut self) {
         self.chunks.end_of_turn();
     }
 
@@ -782,6 +821,7 @@ impl Network {
 }
 
 /// Receives into `room`, or without one through `scratch`.
+#[inline]
 fn receive_plain(
     socket: &Socket,
     window: usize,

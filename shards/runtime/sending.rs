@@ -92,6 +92,7 @@ pub(crate) struct Budget<'a> {
 }
 
 impl SendQueue {
+    #[inline]
     pub(crate) fn push(&mut self, part: Pending) {
         let is_empty = match &part {
             Pending::Bytes(bytes) => bytes.is_empty(),
@@ -110,6 +111,7 @@ impl SendQueue {
     ///
     /// # Errors
     /// The connection has failed, or a file has fewer bytes than it was said to have.
+    #[inline]
     pub(crate) fn send(
         &mut self,
         socket: &Socket,
@@ -130,7 +132,20 @@ impl SendQueue {
         }
     }
 
+    #[inline]
     fn send_plain(&mut self, socket: &Socket, budget: &mut Budget<'_>) -> io::Result<Stopped> {
+        // Most sends are one small response.
+        if self.parts.len() == 1
+            && let Some(Pending::Bytes(bytes)) = self.parts.front()
+        {
+            let result = socket.send_one(bytes);
+            return Ok(self.on_sent(result, budget)?.unwrap_or(Stopped::Empty));
+        }
+        self.send_mixed(socket, budget)
+    }
+
+    #[inline(never)]
+    fn send_mixed(&mut self, socket: &Socket, budget: &mut Budget<'_>) -> io::Result<Stopped> {
         loop {
             match self.send_gathered(socket, budget)? {
                 Some(true) => continue,
@@ -162,7 +177,18 @@ impl SendQueue {
             Pending::Bytes(bytes) => Some(&bytes[..]),
             Pending::File { .. } => None,
         });
-        let mut taken = match socket.send(pieces) {
+        let result = socket.send(pieces);
+        self.on_sent(result, budget)
+    }
+
+    /// Drops the bytes in front that a send has taken.
+    #[inline]
+    fn on_sent(
+        &mut self,
+        result: io::Result<usize>,
+        budget: &mut Budget<'_>,
+    ) -> io::Result<Option<Stopped>> {
+        let mut taken = match result {
             Ok(taken) => taken,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 return Ok(Some(Stopped::Blocked));
@@ -261,6 +287,7 @@ impl SendQueue {
         Ok(())
     }
 
+    #[inline(never)]
     fn send_tls(
         &mut self,
         socket: &Socket,

@@ -137,6 +137,7 @@ impl Shared {
     }
 
     /// Why the node has failed, if it has.
+    #[inline]
     pub(crate) fn failure(&self) -> Option<&RunError> {
         self.failure.get()
     }
@@ -157,10 +158,12 @@ impl Shared {
         self.threads[thread].sleep.must_wake()
     }
 
+    #[inline]
     pub(crate) fn announce_sleep(&self, thread: usize) {
         self.threads[thread].sleep.announce();
     }
 
+    #[inline]
     pub(crate) fn awake(&self, thread: usize) {
         self.threads[thread].sleep.awake();
     }
@@ -194,15 +197,18 @@ impl Shared {
     }
 
     /// How often a thread has asked for that.
+    #[inline]
     pub(crate) fn descriptors_wanted(&self) -> u64 {
         self.descriptors_wanted.load(Ordering::Relaxed)
     }
 
+    #[inline]
     pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::SeqCst)
     }
 
     /// Whether there is nothing more to run.
+    #[inline]
     pub(crate) fn is_over(&self) -> bool {
         self.running.load(Ordering::SeqCst) == 0 || self.failure.get().is_some()
     }

@@ -47,6 +47,7 @@ impl Spinner {
     }
 
     /// How long to spin now.
+    #[inline]
     pub(crate) fn time(&self) -> Duration {
         match self.spin {
             Spin::Adaptive if self.misses < MISSES_MAX && !self.is_contended => SPIN,
@@ -70,8 +71,9 @@ impl Spinner {
     }
 
     /// The core slept, without a spin before if spinning is off.
+    #[inline]
     pub(crate) fn slept(&mut self, from: Instant, to: Instant) {
-        let is_short = to.since(from) < SHORT_SLEEP;
+        let is_short = to < from + SHORT_SLEEP;
         self.short_sleeps = if is_short { self.short_sleeps + 1 } else { 0 };
         if self.misses >= MISSES_MAX && self.short_sleeps >= self.short_sleeps_wanted {
             (self.misses, self.short_sleeps) = (0, 0);

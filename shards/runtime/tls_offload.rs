@@ -91,6 +91,10 @@ impl TlsOffload {
         }
     }
 
+    pub(crate) fn is_idle(&self) -> bool {
+        self.outstanding == 0 && self.deadlines.is_empty()
+    }
+
     pub(crate) fn next_outcome(&mut self) -> Option<(Seat, Outcome)> {
         if self.outstanding == 0 {
             return None;
@@ -102,6 +106,7 @@ impl TlsOffload {
         self.deadlines.push_back((now + self.timeout, seat, socket));
     }
 
+    #[inline]
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.deadlines.front().map(|(at, ..)| *at)
     }

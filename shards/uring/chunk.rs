@@ -6,6 +6,8 @@ use bytes::BytesMut;
 
 /// How many idle chunks are kept for the next burst.
 const SPARES_MAX: usize = 2;
+/// Until this much of a chunk is used, returning to its start gains nothing in the CPU's cache.
+const REWIND_BYTES: usize = 4 << 10;
 /// How many lent chunks one call looks at for one that has come back.
 const LENT_LOOKED_AT_MAX: usize = 8;
 
@@ -43,6 +45,7 @@ impl ChunkPool {
 
     /// An empty buffer with at least an eighth of a chunk of room, or `None` at the budget. What is
     /// received is taken from it with `split()`.
+    #[inline]
     pub fn room(&mut self) -> Option<&mut BytesMut> {
         let room_min = (self.chunk_bytes / 8).max(1);
         let usable = self.current.as_mut().is_some_and(|current| {
@@ -57,12 +60,16 @@ impl ChunkPool {
     }
 
     /// Takes back what nobody holds any more, and frees what the next burst will not need.
+    #[inline]
     pub fn end_of_turn(&mut self) {
-        if let Some(current) = &mut self.current {
+        if let Some(current) = &mut self.current
+            && current.capacity() + REWIND_BYTES.min(self.chunk_bytes / 64) <= self.chunk_bytes
+        {
             // A chunk that is still held keeps the room that it has left.
             let _ = current.try_reclaim(self.chunk_bytes);
         }
-        if let Some(chunk) = self.returned()
+        if !self.lent.is_empty()
+            && let Some(chunk) = self.returned()
             && self.spare.len() < SPARES_MAX
         {
             self.spare.push(chunk);

@@ -211,6 +211,13 @@ impl OpenFile {
     /// What the file system refused; any part may have been written.
     pub fn write(&self, parts: &[Bytes], position: u64) -> io::Result<u64> {
         self.check_writable()?;
+        if let [part] = parts {
+            // The kernel has no vector to copy. After a short write, all of it is written again.
+            file_offset(position)?;
+            if retry(|| rustix::io::pwrite(&*self.file, part, position))? == part.len() {
+                return Ok(part.len() as u64);
+            }
+        }
         if parts.len() <= WRITE_PIECES_FEW {
             self.write_vectored::<WRITE_PIECES_FEW>(parts, position)
         } else {
@@ -219,6 +226,7 @@ impl OpenFile {
     }
 
     /// Writes all `parts`, at most `N` per system call.
+    #[inline(never)]
     fn write_vectored<const N: usize>(&self, parts: &[Bytes], position: u64) -> io::Result<u64> {
         let mut vectors = [IoSlice::new(&[]); N];
         let mut written = 0;

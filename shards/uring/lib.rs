@@ -23,6 +23,7 @@ mod probe;
 mod ring;
 mod signal;
 mod socket;
+mod time;
 mod unlinked;
 
 pub use bell::Bell;
@@ -37,4 +38,5 @@ pub use probe::{Missing, Probe, probe, raise_open_files_limit};
 pub use ring::{Backend, Ring, RingHandle, Wait};
 pub use signal::{Signals, Waited};
 pub use socket::{Listener, Socket, SocketBuffers};
+pub use time::{monotonic_nanos, wall_nanos};
 pub use unlinked::UnlinkedFile;

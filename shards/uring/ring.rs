@@ -184,9 +184,27 @@ impl<U: Copy> Ring<U> {
         dispatch!(&mut self.0, ring => ring.enter(wait))
     }
 
-    /// Takes the completions that are there, at most `count_max`, and appends them to `list`.
+    /// Takes the oldest completion that [`Ring::enter`] has collected.
+    #[inline]
+    pub fn next_completion(&mut self) -> Option<Completion<U>> {
+        dispatch!(&mut self.0, ring => ring.next_completion())
+    }
+
+    /// Appends up to `count_max` completions to `list`.
     pub fn take_completions(&mut self, list: &mut Vec<Completion<U>>, count_max: usize) {
-        dispatch!(&mut self.0, ring => ring.take_completions(list, count_max));
+        list.extend(std::iter::from_fn(|| self.next_completion()).take(count_max));
+    }
+
+    /// Submits what was started, without polling for completions.
+    ///
+    /// # Errors
+    /// As [`Ring::enter`].
+    #[inline]
+    pub fn submit(&mut self) -> io::Result<()> {
+        match &mut self.0 {
+            Inner::Native(ring) => ring.submit(),
+            Inner::Epoll(_) => Ok(()),
+        }
     }
 }
 

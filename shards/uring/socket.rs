@@ -77,6 +77,7 @@ impl Socket {
     ///
     /// # Errors
     /// As [`Socket::receive`].
+    #[inline]
     pub fn receive_up_to(&self, buffer: &mut BytesMut, bytes_max: usize) -> io::Result<usize> {
         let length = bytes_max.min(buffer.capacity() - buffer.len());
         let room = &mut buffer.spare_capacity_mut()[..length];
@@ -97,8 +98,7 @@ impl Socket {
         let mut pieces = pieces.peekable();
         let first = pieces.next().unwrap_or_default();
         if pieces.peek().is_none() {
-            // The kernel then has no message header and no vector to copy.
-            return retry(|| net::send(&self.0, first, SendFlags::NOSIGNAL));
+            return self.send_one(first);
         }
         let mut vectors = [IoSlice::new(first); SEND_PIECES_MAX];
         let mut count = 1;
@@ -108,6 +108,15 @@ impl Socket {
         }
         let mut control = SendAncillaryBuffer::default();
         retry(|| net::sendmsg(&self.0, &vectors[..count], &mut control, SendFlags::NOSIGNAL))
+    }
+
+    /// [`Socket::send`] for one piece. The kernel has no message header and no vector to copy.
+    ///
+    /// # Errors
+    /// As [`Socket::send`].
+    #[inline]
+    pub fn send_one(&self, bytes: &[u8]) -> io::Result<usize> {
+        retry(|| net::send(&self.0, bytes, SendFlags::NOSIGNAL))
     }
 
     /// Sends a range of a file from the page cache; the kernel may take less than all. 0 means that

@@ -4,10 +4,17 @@
 ///
 /// A token outlives its entry harmlessly: once the entry is removed the token finds nothing, even
 /// when the index is used again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Token {
     index: u32,
     generation: u32,
+}
+
+impl std::hash::Hash for Token {
+    #[inline]
+    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
+        state.write_u64(self.to_bits().rotate_left(32));
+    }
 }
 
 impl Token {
@@ -70,10 +77,12 @@ impl<T> Slab<T> {
     }
 
     /// Keeps `value`, or gives it back when the slab is full.
+    #[inline]
     pub fn insert(&mut self, value: T) -> Result<Token, T> {
         if let Some(index) = self.free.pop() {
             let entry = &mut self.entries[index as usize];
-            entry.value = Some(value);
+            // The place is vacant. An assignment would check that again, and copy the value twice.
+            std::mem::forget(entry.value.replace(value));
             return Ok(Token { index, generation: entry.generation });
         }
         if self.entries.len() == self.limit {
@@ -90,24 +99,28 @@ impl<T> Slab<T> {
     /// # Panics
     /// If the slab is full.
     #[track_caller]
+    #[inline]
     pub fn must_insert(&mut self, value: T, invariant: &str) -> Token {
         let Ok(token) = self.insert(value) else { panic!("the slab is full: {invariant}") };
         token
     }
 
     /// The value that `token` names, if it is still there.
+    #[inline]
     pub fn get(&self, token: Token) -> Option<&T> {
         let entry = self.entries.get(token.index())?;
         if entry.generation == token.generation { entry.value.as_ref() } else { None }
     }
 
     /// The value that `token` names, if it is still there, to be changed.
+    #[inline]
     pub fn get_mut(&mut self, token: Token) -> Option<&mut T> {
         let entry = self.entries.get_mut(token.index())?;
         if entry.generation == token.generation { entry.value.as_mut() } else { None }
     }
 
     /// Takes out the value that `token` names, if it is still there.
+    #[inline]
     pub fn remove(&mut self, token: Token) -> Option<T> {
         let entry = self.entries.get_mut(token.index())?;
         if entry.generation != token.generation {
@@ -117,6 +130,17 @@ impl<T> Slab<T> {
         entry.generation = entry.generation.wrapping_add(1);
         self.free.push(token.index);
         Some(value)
+    }
+
+    /// Drops the value that `token` names in place, which is cheaper than moving a large one out.
+    #[inline]
+    pub fn discard(&mut self, token: Token) {
+        if self.get(token).is_some() {
+            let entry = &mut self.entries[token.index()];
+            entry.value = None;
+            entry.generation = entry.generation.wrapping_add(1);
+            self.free.push(token.index);
+        }
     }
 
     /// How many places it has: their indexes lie below.

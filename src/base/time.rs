@@ -3,6 +3,7 @@
 pub use std::time::Duration;
 
 /// A config value or request field in milliseconds. Negative values count as zero.
+#[inline]
 pub fn millis(ms: impl Into<i64>) -> Duration {
     Duration::from_millis(u64::try_from(ms.into()).unwrap_or(0))
 }
@@ -38,6 +39,7 @@ impl Instant {
     }
 
     /// The time from `earlier` to `self`, zero when `earlier` is the later one.
+    #[inline]
     pub fn since(self, earlier: Instant) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -47,6 +49,7 @@ impl std::ops::Add<Duration> for Instant {
     type Output = Instant;
 
     /// Saturates at [`Instant::FAR_FUTURE`].
+    #[inline]
     fn add(self, duration: Duration) -> Instant {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         Instant(self.0.saturating_add(nanos))

@@ -40,6 +40,7 @@ impl<T> Timers<T> {
     }
 
     /// When the next one expires: what to ask the driver for.
+    #[inline]
     pub fn next_at(&self) -> Option<Instant> {
         self.queue.first_key_value().map(|(id, _)| id.at)
     }

@@ -77,6 +77,7 @@ impl Workers {
     }
 
     /// The result of a job. [`Self::complete`] must follow.
+    #[inline]
     pub(super) fn next_done(&mut self) -> Option<(DiskQueue, Done)> {
         if self.has_rung.load(Ordering::Relaxed) {
             // It acquires the results of the jobs that did not ring.
@@ -89,6 +90,7 @@ impl Workers {
     }
 
     /// Passes the turn's calls that take a path to their threads, in order.
+    #[inline]
     pub(super) fn end_of_turn(&mut self) {
         while let Some(&(queue, _)) = self.lookups.first() {
             let jobs = self.lookups.extract_if(.., |(own, _)| *own == queue);

@@ -30,7 +30,7 @@ impl SendQueue {
         budget: &mut Budget<'_>,
     ) -> io::Result<Option<bool>> {
         let Some(gathered) = self.gather(budget) else { return Ok(None) };
-        let taken = match socket.send(std::iter::once(&gathered[..])) {
+        let taken = match socket.send_one(&gathered) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
             result => result?,
         };

@@ -121,10 +121,10 @@ impl<U: Copy> Epoll<U> {
         if wait == Wait::No && self.is_polled { Ok(()) } else { self.poll(wait) }
     }
 
-    pub(super) fn take_completions(&mut self, list: &mut Vec<Completion<U>>, count_max: usize) {
+    #[inline]
+    pub(super) fn next_completion(&mut self) -> Option<Completion<U>> {
         (self.is_polled, self.is_woken) = (false, false);
-        let count = self.completions.len().min(count_max);
-        list.extend(self.completions.drain(..count));
+        self.completions.pop_front()
     }
 
     fn has_collected(&self) -> bool {

@@ -151,11 +151,18 @@ impl<U: Copy> Native<U> {
         Ok(())
     }
 
-    pub(super) fn take_completions(&mut self, list: &mut Vec<Completion<U>>, count_max: usize) {
-        let early = self.early.len().min(count_max);
-        let queue = self.kernel.completion().take(count_max - early);
-        for entry in self.early.drain(..early).chain(queue) {
-            list.extend(complete(&mut self.in_flight, &entry));
+    pub(super) fn submit(&mut self) -> io::Result<()> {
+        let is_empty = self.kernel.submission().is_empty();
+        if is_empty { Ok(()) } else { self.enter(Wait::No) }
+    }
+
+    #[inline]
+    pub(super) fn next_completion(&mut self) -> Option<Completion<U>> {
+        loop {
+            let entry = self.early.pop_front().or_else(|| self.kernel.completion().next())?;
+            if let Some(completion) = complete(&mut self.in_flight, &entry) {
+                return Some(completion);
+            }
         }
     }
 

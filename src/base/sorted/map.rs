@@ -76,6 +76,9 @@ impl<K, V> SortedMap<K, V> {
 
     /// The entry with the least key.
     pub fn first_key_value(&self) -> Option<(&K, &V)> {
+        if self.is_empty() {
+            return None;
+        }
         self.leaves.get(Position::default()).map(|(key, value)| (key, value))
     }
 
@@ -145,6 +148,9 @@ impl<K: Ord, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
+        if self.is_empty() {
+            return None;
+        }
         let at = self.search(key).ok()?;
         Some(&mut self.leaves.item_mut(at).1)
     }
@@ -154,7 +160,7 @@ impl<K: Ord, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.search(key).is_ok()
+        !self.is_empty() && self.search(key).is_ok()
     }
 
     /// The place of a key.
@@ -198,6 +204,9 @@ impl<K: Ord, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
+        if self.is_empty() {
+            return None;
+        }
         self.search(key).ok().map(|at| self.leaves.remove(at))
     }
 

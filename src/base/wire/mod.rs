@@ -18,7 +18,7 @@ mod writer;
 pub use decoder::{Decoder, Tag};
 pub use error::{DecodeError, EncodeError};
 pub use message::{Message, Structure};
-pub use reader::Reader;
+pub use reader::{NAME_BYTES_MAX, Reader, STRING_BYTES_PER_ELEMENT};
 pub use writer::{Encoded, Part, Writer};
 
 use bytes::Bytes;

@@ -5,10 +5,10 @@ use crate::Uuid;
 use crate::varint::{self, BadVarint};
 
 /// Strings count against the element limit too: handlers copy them and responses echo them.
-const STRING_BYTES_PER_ELEMENT: usize = 64;
+pub const STRING_BYTES_PER_ELEMENT: usize = 64;
 /// A name is looked up, or echoed in an error message, once for each element of the array behind
 /// it. Behind one that is longer than any topic name, elements therefore count several times.
-const NAME_BYTES_MAX: usize = 255;
+pub const NAME_BYTES_MAX: usize = 255;
 const NAME_BYTES_PER_ELEMENT: usize = 16;
 
 /// Reads the fields of a message, one after the other, from a frame.
@@ -73,6 +73,11 @@ impl Reader {
         self.position
     }
 
+    /// The whole frame, whatever the position.
+    pub fn frame(&self) -> &Bytes {
+        &self.frame
+    }
+
     /// Returns to the start of the frame.
     pub fn rewind(&mut self) {
         self.position = 0;
@@ -86,6 +91,7 @@ impl Reader {
     }
 
     /// The next `length` bytes, sharing the frame's memory.
+    #[inline]
     pub fn take(&mut self, length: usize) -> Result<Bytes, DecodeError> {
         if length > self.remaining() {
             return Err(self.truncated(length));
@@ -281,14 +287,30 @@ impl Reader {
         Ok((tag, self.position + size))
     }
 
+    /// Skips the next string, in a version without compact lengths, if it is this one. It counts as
+    /// no element.
+    #[inline]
+    pub fn skip_string(&mut self, text: &str) -> bool {
+        let left = self.frame.get(self.position..).and_then(<[u8]>::split_first_chunk);
+        let is_equal = left.is_some_and(|(length, rest)| {
+            usize::try_from(i16::from_be_bytes(*length)) == Ok(text.len())
+                && rest.starts_with(text.as_bytes())
+        });
+        if is_equal {
+            self.position += size_of::<i16>() + text.len();
+        }
+        is_equal
+    }
+
     /// Skips the next byte if it is zero, and returns whether it was.
     #[inline]
-    pub(super) fn skip_zero(&mut self) -> bool {
+    pub fn skip_zero(&mut self) -> bool {
         let is_zero = self.frame.get(self.position) == Some(&0);
         self.position += usize::from(is_zero);
         is_zero
     }
 
+    #[inline]
     fn count_elements(&mut self, count: usize) -> Result<(), DecodeError> {
         let left = self.elements_left.checked_sub(count);
         self.elements_left = left.ok_or(DecodeError::TooManyElements)?;

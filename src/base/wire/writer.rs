@@ -209,6 +209,10 @@ impl Writer {
     pub fn into_bytes(mut self) -> Result<Bytes, EncodeError> {
         if self.apart.is_empty() && self.error.is_none() {
             // `Bytes` would need another allocation to remember spare capacity.
+            if self.buffer.len() <= ONE_PASS_BYTES_MAX {
+                // This is cheaper than a reallocation.
+                return Ok(Bytes::copy_from_slice(&self.buffer));
+            }
             self.buffer.shrink_to_fit();
             return Ok(self.buffer.into());
         }

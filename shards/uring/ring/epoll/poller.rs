@@ -56,6 +56,7 @@ impl Poller {
     }
 
     /// An event of the last wait.
+    #[inline]
     pub(super) fn event(&self, index: usize) -> (RawFd, EventFlags) {
         let Event { flags, data } = self.events[index];
         (data.u64() as RawFd, flags)
@@ -72,6 +73,7 @@ impl Poller {
     }
 
     /// Rounds the timeout up to milliseconds.
+    #[inline]
     fn wait_millis(&mut self, timeout: Option<Duration>) -> io::Result<usize> {
         let timeout = timeout.map(Timespec::try_from).transpose().map_err(io::Error::other)?;
         Ok(epoll::wait(&self.epoll, &mut self.events[..], timeout.as_ref())?)
