@@ -11,6 +11,7 @@
 //! Depends on the crates whose input comes from outside. Deliberately absent: a fuzzing engine.
 
 mod batches;
+mod flat;
 mod kinds;
 mod logins;
 mod logs;
@@ -45,6 +46,7 @@ pub struct Target {
 /// Every target.
 pub const TARGETS: &[Target] = &[
     Target { name: "messages", call: damaged_message },
+    Target { name: "flat-messages", call: flat::damaged_message },
     Target { name: "batches", call: damaged_batch },
     Target { name: "producers", call: |random| producer_snapshot(&broken_snapshot(random)) },
     Target { name: "files", call: damaged_file },

@@ -37,21 +37,9 @@ impl Background {
     /// Replies to their own appends wake them where those are dispatched.
     pub(crate) fn on_message(&mut self, message: &Message) {
         match message {
-            Message::Request {
-                body:
-                    Request::Append(_)
-                    | Request::Fetch(_)
-                    | Request::Session(_)
-                    | Request::PartitionUpdates(_),
-                ..
-            }
+            Message::Request { body: Request::Fetch(_) | Request::PartitionUpdates(_), .. }
             | Message::Reply {
-                body:
-                    Reply::Append(_)
-                    | Reply::Fetch(_)
-                    | Reply::Session(_)
-                    | Reply::SessionUpdate(_)
-                    | Reply::Progress(_),
+                body: Reply::Append(_) | Reply::Fetch(_) | Reply::Progress(_),
                 ..
             } => {}
             _ => self.wake(),

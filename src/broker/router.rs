@@ -184,14 +184,22 @@ impl Router {
     }
 
     /// Delivers the shard's messages to itself and starts admitted requests until neither is left.
+    #[inline]
     pub(super) fn drain(&mut self, cx: &mut Context<'_>) {
         self.route_replica_events(cx);
+        if cx.mail.has_local() || self.handlers.has_input() {
+            self.drain_queues(cx);
+        }
+    }
+
+    #[inline(never)]
+    fn drain_queues(&mut self, cx: &mut Context<'_>) {
         loop {
             while let Some(message) = cx.mail.next_local() {
                 self.on_message(cx, cx.setup.shard, message);
             }
             let (handlers, node) = self.handlers();
-            if !handlers.start_next(cx, node) {
+            if !handlers.has_input() || !handlers.start_next(cx, node) {
                 break;
             }
         }
@@ -259,6 +267,7 @@ impl Router {
         }
     }
 
+    #[inline(never)]
     fn report(&mut self, cx: &mut Context<'_>) {
         let Self { handlers, replicas, coordinators, lifecycle, log_dirs, reporter, .. } = self;
         let (shares, dead_letters) = (&self.shares, &self.dead_letters);
@@ -322,6 +331,7 @@ impl Router {
         }
     }
 
+    #[inline(never)]
     fn on_time(&mut self, cx: &mut Context<'_>) {
         let (handlers, node) = self.handlers();
         handlers.on_time(cx, node);
@@ -404,7 +414,27 @@ impl Router {
 
 /// Messages from shards, including this one.
 impl Router {
+    /// The messages of steady replication come first. They need no background work.
+    #[inline(always)]
     fn on_message(&mut self, cx: &mut Context<'_>, from: ShardId, message: Message) {
+        match message {
+            Message::Request { id, body: body @ (Request::Append(_) | Request::Session(_)) } => {
+                self.replicas.handle_request(cx, Requester { shard: from, id }, body);
+            }
+            Message::Reply { body: Reply::SessionUpdate(report), .. } => {
+                let (handlers, node) = self.handlers();
+                handlers.on_session_update(cx, node, from, report);
+            }
+            Message::Reply { id, body: body @ Reply::Session(_) } => {
+                let (handlers, node) = self.handlers();
+                handlers.on_reply(cx, node, from, id, body);
+            }
+            message => self.on_other_message(cx, from, message),
+        }
+    }
+
+    #[inline(never)]
+    fn on_other_message(&mut self, cx: &mut Context<'_>, from: ShardId, message: Message) {
         self.background.on_message(&message);
         match message {
             Message::Request { id, body } => {
@@ -420,10 +450,6 @@ impl Router {
                 self.deletions.on_checkpointed(cx, offset);
                 self.publisher.on_checkpointed(offset);
                 self.apply_changes(cx);
-            }
-            Message::Reply { body: Reply::SessionUpdate(report), .. } => {
-                let (handlers, node) = self.handlers();
-                handlers.on_session_update(cx, node, from, report);
             }
             Message::Reply { id, body: Reply::Progress(progress) } => {
                 self.handlers.on_progress(id, &progress);
@@ -454,6 +480,7 @@ impl Router {
         }
     }
 
+    #[inline(never)]
     fn on_request(&mut self, cx: &mut Context<'_>, requester: Requester, request: Request) {
         match request {
             Request::PartitionUpdates(updates) => {
@@ -512,6 +539,7 @@ impl Router {
         }
     }
 
+    #[inline(never)]
     fn on_quorum_reply(&mut self, cx: &mut Context<'_>, reply: QuorumReply) {
         match reply {
             QuorumReply::BrokerReady(result) => {
@@ -594,6 +622,7 @@ impl Router {
         self.verifications.flush(cx, &mut self.client);
     }
 
+    #[inline(never)]
     fn route_transaction_results(&mut self, cx: &mut Context<'_>) {
         for key in self.handovers.poll(cx, &mut self.client) {
             self.coordinators.release_transactions(cx, &mut self.replicas, key);
@@ -636,6 +665,7 @@ impl Router {
         }
     }
 
+    #[inline(never)]
     fn route_share_results(&mut self, cx: &mut Context<'_>) {
         self.persister.process_responses(cx, &mut self.client);
         self.dead_letters.process_responses(cx, &mut self.client);
@@ -778,8 +808,10 @@ impl Router {
         }
     }
 
+    #[inline(never)]
     fn on_replica_events(&mut self, cx: &mut Context<'_>) {
-        for event in self.replicas.take_events() {
+        let mut events = self.replicas.take_events();
+        for event in events.drain(..) {
             self.background.on_replica_event(&event);
             match event {
                 ReplicaEvent::Opened(key, directory) => {
@@ -815,6 +847,7 @@ impl Router {
                 ReplicaEvent::AllClosed => self.on_logs_closed(cx),
             }
         }
+        self.replicas.recycle_events(events);
     }
 
     fn route_log_dir_events(

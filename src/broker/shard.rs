@@ -39,6 +39,35 @@ impl Shard {
         }
     }
 
+    #[inline(never)]
+    fn on_event(&mut self, now: Now, event: Event<Message>, effects: &mut Effects<Message>) {
+        self.has_turn_work = true;
+        if let Event::Mesh { message: Message::Published(view), .. } = event {
+            let old = self.view.replace(view);
+            let (router, cx) = &mut self.split(now, effects);
+            router.on_metadata(cx, old.as_ref().map(|old| &*old.image));
+            return router.drain(cx);
+        }
+        if matches!(event, Event::WakeUp) {
+            self.wake_at = Instant::FAR_FUTURE;
+        }
+        let (router, cx) = &mut self.split(now, effects);
+        router.attribute_time(&event);
+        router.on_event(cx, event);
+        router.drain(cx);
+    }
+
+    #[inline(never)]
+    fn finish_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
+        let (router, cx) = &mut self.split(now, effects);
+        router.end_of_turn(cx);
+        cx.mail.end_of_turn();
+        let next = if cx.mail.has_local() { now.mono } else { router.next_timer(now.mono) };
+        if std::mem::replace(&mut self.wake_at, next) != next {
+            effects.push(Effect::WakeAt(next));
+        }
+    }
+
     fn split<'a>(
         &'a mut self,
         now: Now,
@@ -59,32 +88,12 @@ impl Machine for Shard {
         {
             return;
         }
-        self.has_turn_work = true;
-        if let Event::Mesh { message: Message::Published(view), .. } = event {
-            let old = self.view.replace(view);
-            let (router, cx) = &mut self.split(now, effects);
-            router.on_metadata(cx, old.as_ref().map(|old| &*old.image));
-            return router.drain(cx);
-        }
-        if matches!(event, Event::WakeUp) {
-            self.wake_at = Instant::FAR_FUTURE;
-        }
-        let (router, cx) = &mut self.split(now, effects);
-        router.attribute_time(&event);
-        router.on_event(cx, event);
-        router.drain(cx);
+        self.on_event(now, event, effects);
     }
 
     fn end_of_turn(&mut self, now: Now, effects: &mut Effects<Message>) {
-        if !std::mem::take(&mut self.has_turn_work) {
-            return;
-        }
-        let (router, cx) = &mut self.split(now, effects);
-        router.end_of_turn(cx);
-        cx.mail.end_of_turn();
-        let next = if cx.mail.has_local() { now.mono } else { router.next_timer(now.mono) };
-        if std::mem::replace(&mut self.wake_at, next) != next {
-            effects.push(Effect::WakeAt(next));
+        if std::mem::take(&mut self.has_turn_work) {
+            self.finish_turn(now, effects);
         }
     }
 

@@ -5,7 +5,7 @@ use acl::{Access, Operation, Resource};
 use base::SortedSet;
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::fan_out;
+use broker::handlers::fan_out::send_one;
 use group::{GroupReply, GroupRequest};
 use network::{RequestError, descriptor};
 use protocol::consumer_group_describe_response::DescribedGroup;
@@ -52,8 +52,8 @@ fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), De
     }
     let request = GroupRequest::ConsumerHeartbeat(Box::new((request, access.grants())));
     let part = route_group(exchange, frame, &group, request);
-    fan_out(exchange, [((), part)], |exchange, outcomes| {
-        let Some(((), GroupReply::ConsumerHeartbeat(response))) = outcomes.last() else {
+    send_one(exchange, part, |exchange, reply| {
+        let GroupReply::ConsumerHeartbeat(response) = reply else {
             unreachable!("a heartbeat gets a reply of its type")
         };
         exchange.respond::<ConsumerGroupHeartbeatRequest>(&response);

@@ -6,7 +6,7 @@ use acl::{Operation, Resource};
 use base::PartitionIndex;
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::{Route, fan_out};
+use broker::handlers::fan_out::{Route, fan_out, send_one};
 use broker::handlers::stages::next_stage;
 use broker_core::topics::OFFSETS_TOPIC;
 use group::{GroupCall, GroupReply, GroupRequest};
@@ -196,7 +196,8 @@ fn fetch_offsets_slice(
 fn list(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request = group::reduce_list_filters(&frame.body()?);
     let led = exchange.cx.led_partitions(OFFSETS_TOPIC);
-    let parts = led.map(|index| route(exchange, frame, index, GroupRequest::List(request.clone())));
+    let parts =
+        led.map(|index| route(exchange, frame, |_| index, GroupRequest::List(request.clone())));
     let parts: Vec<_> = parts.collect();
     let grants = exchange.access().grants();
     send_to_coordinators::<ListGroupsRequest>(exchange, parts, move |_, replies| {
@@ -278,7 +279,16 @@ pub(crate) fn send_then(
     parts: impl IntoIterator<Item = GroupRoute>,
     finish: impl FnOnce(&mut Exchange<'_>, &mut dyn Iterator<Item = GroupReply>) + 'static,
 ) {
-    let parts = parts.into_iter().map(|part| ((), part));
+    let mut parts = parts.into_iter();
+    if parts.size_hint() == (1, Some(1))
+        && let Some(part) = parts.next()
+    {
+        return send_one(exchange, part, |exchange, reply| {
+            let entries = reply.entries();
+            next_stage(exchange, entries, Box::new(|it| finish(it, &mut std::iter::once(reply))));
+        });
+    }
+    let parts = parts.map(|part| ((), part));
     fan_out(exchange, parts, |exchange, outcomes| {
         let replies = Vec::from_iter(outcomes.map(|((), reply)| reply));
         let entries = replies.iter().map(GroupReply::entries).sum();
@@ -323,7 +333,9 @@ fn route_groups(
     // Without the topic every group is refused: one partition is as good as another.
     let partitions = exchange.cx.partition_count(OFFSETS_TOPIC).max(1);
     let parts = group::by_partition(groups, partitions).into_iter();
-    parts.map(|(index, ids)| route(exchange, frame, PartitionIndex(index), request(ids))).collect()
+    parts
+        .map(|(index, ids)| route(exchange, frame, |_| PartitionIndex(index), request(ids)))
+        .collect()
 }
 
 pub(crate) fn route_group(
@@ -332,19 +344,18 @@ pub(crate) fn route_group(
     group: &str,
     request: GroupRequest,
 ) -> GroupRoute {
-    let partitions = exchange.cx.partition_count(OFFSETS_TOPIC).max(1);
-    let partition = PartitionIndex(group::coordinator_partition(group, partitions));
-    route(exchange, frame, partition, request)
+    let choose = |count| PartitionIndex(group::coordinator_partition(group, count));
+    route(exchange, frame, choose, request)
 }
 
 fn route(
     exchange: &Exchange<'_>,
     frame: &RequestFrame,
-    partition: PartitionIndex,
+    choose: impl FnOnce(i32) -> PartitionIndex,
     request: GroupRequest,
 ) -> GroupRoute {
     let group_call = group_call(exchange, frame, request);
-    match exchange.cx.locate(OFFSETS_TOPIC, partition) {
+    match exchange.locate_with(OFFSETS_TOPIC, choose) {
         Ok((key, owner)) => Ok((owner, CoordinatorRequest { key, request: group_call })),
         Err(_) => Err(group_call.refuse(ErrorCode::NOT_COORDINATOR)),
     }

@@ -6,7 +6,7 @@ use acl::{Access, Operation, Resource};
 use base::SortedSet;
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::fan_out;
+use broker::handlers::fan_out::send_one;
 use group::{GroupReply, GroupRequest, ShareReply, ShareRequest};
 use network::{RequestError, descriptor};
 use protocol::alter_share_group_offsets_response::{
@@ -191,8 +191,8 @@ fn send(
     finish: impl FnOnce(&mut Exchange<'_>, ShareReply) + 'static,
 ) {
     let part = route_group(exchange, frame, group, GroupRequest::Share(request));
-    fan_out(exchange, [((), part)], |exchange, outcomes| match outcomes.last() {
-        Some(((), GroupReply::Share(reply))) => finish(exchange, reply),
+    send_one(exchange, part, |exchange, reply| match reply {
+        GroupReply::Share(reply) => finish(exchange, reply),
         other => base::unexpected(&other),
     });
 }

@@ -5,7 +5,7 @@ use acl::{Access, Operation, Resource};
 use base::millis;
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::fan_out;
+use broker::handlers::fan_out::send_one;
 use broker_core::topics;
 use group::{GroupReply, GroupRequest, StreamsHeartbeatReply, StreamsStatus, abbreviate};
 use network::{RequestError, descriptor};
@@ -61,8 +61,8 @@ fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), De
     let (group, client_id) = (request.group_id.clone(), frame.client_id.clone());
     let request = GroupRequest::StreamsHeartbeat(Box::new(request));
     let part = route_group(exchange, frame, &group, request);
-    fan_out(exchange, [((), part)], move |exchange, outcomes| {
-        let Some(((), GroupReply::StreamsHeartbeat(reply))) = outcomes.last() else {
+    send_one(exchange, part, move |exchange, reply| {
+        let GroupReply::StreamsHeartbeat(reply) = reply else {
             unreachable!("a heartbeat gets a reply of its type")
         };
         let StreamsHeartbeatReply { mut response, missing_topics } = *reply;

@@ -36,6 +36,7 @@ impl<'a> Context<'a> {
     }
 
     /// Sends a request to a shard, which may be this one.
+    #[inline]
     pub fn request(&mut self, to: ShardId, id: Token, body: Request) {
         self.mail.request(self.effects, to, id, body);
     }
@@ -45,6 +46,7 @@ impl<'a> Context<'a> {
         self.request(self.setup.quorum, Token::NONE, Request::Quorum(Box::new(request)));
     }
 
+    #[inline]
     pub fn reply(&mut self, requester: Requester, body: Reply) {
         self.mail.reply(self.effects, requester.shard, requester.id, body);
     }

@@ -74,6 +74,7 @@ impl Default for Files {
 
 impl Files {
     /// Submits `effect`. Its outcome is routed by the step that `name` returns.
+    #[inline]
     pub fn file<T>(
         &mut self,
         effects: &mut Effects<Message>,
@@ -90,6 +91,7 @@ impl Files {
     ///
     /// # Panics
     /// If the driver completed an effect twice.
+    #[inline]
     pub fn done(&mut self, token: Token) -> FileStep {
         self.steps.remove(token).expect("the driver completes a file effect once")
     }

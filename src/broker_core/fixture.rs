@@ -11,6 +11,7 @@ use base::{
     TopicId, TopicPartition, Uuid,
 };
 use config::BrokerConfig;
+use flatwire::FollowerPosition;
 use intercom::{
     ListenerSetup, Message, PartitionKey, Placement, Published, QuorumRequest, Request,
 };
@@ -26,7 +27,6 @@ use crate::context::Context;
 use crate::files::Files;
 use crate::inter_broker::InterBrokerClient;
 use crate::mail::Mail;
-use crate::replicas::FetchPosition;
 use crate::setup::{LogDirectorySetup, Setup};
 
 /// The id of topic `t`.
@@ -42,8 +42,8 @@ pub fn name(partition: i32) -> TopicPartition {
     TopicPartition { topic: "t".into(), partition: PartitionIndex(partition) }
 }
 
-pub(crate) fn position(offset: i64) -> FetchPosition {
-    FetchPosition {
+pub(crate) fn position(offset: i64) -> FollowerPosition {
+    FollowerPosition {
         leader_epoch: LeaderEpoch(0),
         offset: Offset(offset),
         last_epoch: LeaderEpoch(0),

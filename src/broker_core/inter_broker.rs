@@ -12,12 +12,12 @@ use api::{CloseReason, IoResult, SocketId};
 use base::{Duration, HostPort, Instant, NodeId, Random, Token};
 use bytes::Bytes;
 use network::{PeerError, PeerEvent, PeerRequest, PeerResponse, PeerSettings, Peers};
-use protocol::Str;
+use protocol::{ApiKey, Str};
 
 use crate::context::Context;
 
 /// The purpose of a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Channel {
     /// Replica fetches and their offset lookups.
     Fetcher,
@@ -93,7 +93,7 @@ pub struct Completion {
     pub result: Result<PeerResponse, PeerError>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Connection {
     channel: Channel,
     broker: NodeId,
@@ -106,6 +106,7 @@ pub struct InterBrokerClient {
     peers: Peers<Connection, RequestId>,
     client_ids: [Str; Channel::ALL.len()],
     completions: [VecDeque<Completion>; Channel::ALL.len()],
+    queued_completions: usize,
     next_id: u64,
     is_closed: bool,
 }
@@ -116,6 +117,7 @@ impl InterBrokerClient {
             peers: Peers::new(Str::default(), PeerSettings::default(), random),
             client_ids: Channel::ALL.map(|channel| channel.client_id(node)),
             completions: Default::default(),
+            queued_completions: 0,
             next_id: 0,
             is_closed: false,
         }
@@ -173,22 +175,52 @@ impl InterBrokerClient {
         id
     }
 
+    /// Sends a request that `encode` writes, if the channel's first connection can take it at once.
+    /// See [`Peers::try_send`].
+    pub(crate) fn try_send(
+        &mut self,
+        cx: &mut Context<'_>,
+        (channel, broker): (Channel, NodeId),
+        api_key: ApiKey,
+        timeout: Duration,
+        encode: impl FnOnce(i16, i32, &str) -> Option<Bytes>,
+    ) -> Option<RequestId> {
+        let (peer, id) = (Connection { channel, broker, index: 0 }, RequestId(self.next_id));
+        self.next_id += 1;
+        self.peers
+            .try_send(cx.now.mono, peer, (id, api_key), timeout, cx.effects, encode)
+            .then_some(id)
+    }
+
     /// The oldest completion of a channel. The channel's user drains these in every turn.
+    #[inline]
     pub fn poll(&mut self, channel: Channel) -> Option<Completion> {
-        while let Some(event) = self.peers.next_event() {
-            let (Connection { channel, broker, .. }, id, result) = match event {
+        if self.has_completions() { self.take_completion(channel) } else { None }
+    }
+
+    fn take_completion(&mut self, wanted: Channel) -> Option<Completion> {
+        if let Some(completion) = self.completions[wanted as usize].pop_front() {
+            self.queued_completions -= 1;
+            return Some(completion);
+        }
+        loop {
+            let (Connection { channel, broker, .. }, id, result) = match self.peers.next_event()? {
                 PeerEvent::Response { peer, token, response } => (peer, token, Ok(response)),
                 PeerEvent::Failed { peer, token, error } => (peer, token, Err(error)),
                 _ => continue,
             };
+            if channel == wanted {
+                return Some(Completion { id, broker, result });
+            }
             self.completions[channel as usize].push_back(Completion { id, broker, result });
+            self.queued_completions += 1;
         }
-        self.completions[channel as usize].pop_front()
     }
 
     /// Whether a completion may be waiting. A request can fail within [`Self::send`].
+    #[inline]
     pub fn has_completions(&self) -> bool {
-        self.peers.has_events() || self.completions.iter().any(|queue| !queue.is_empty())
+        self.peers.has_events() || self.queued_completions > 0
     }
 
     /// Closes a channel to one broker and fails its requests.
@@ -199,6 +231,7 @@ impl InterBrokerClient {
     /// Fails the coordinator requests to fenced brokers, so that they reach the new leaders without
     /// waiting for a timeout.
     pub fn on_metadata(&mut self, cx: &mut Context<'_>) {
+        self.peers.expire_addresses();
         let Some(image) = cx.image else { return };
         let is_alive = |id| image.broker(id).is_some_and(|broker| !broker.fenced);
         let is_fetcher = |channel| matches!(channel, Channel::Fetcher | Channel::CatchUp);
@@ -212,6 +245,7 @@ impl InterBrokerClient {
     }
 
     /// Whether the socket is one of this client's connections.
+    #[inline]
     pub fn owns(&self, socket: SocketId) -> bool {
         self.peers.owns(socket)
     }
@@ -228,6 +262,7 @@ impl InterBrokerClient {
         self.peers.on_closed(cx.now.mono, socket, why, cx.effects);
     }
 
+    #[inline]
     pub fn next_timer(&self) -> Option<Instant> {
         self.peers.next_timer()
     }

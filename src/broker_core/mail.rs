@@ -3,8 +3,10 @@
 use std::collections::VecDeque;
 
 use api::Effects;
-use base::{ShardId, Token};
-use intercom::{Message, Reply, Request};
+use base::{ShardId, Spares, Token};
+use intercom::{
+    AppendPartition, Appended, Fetched, Message, Reply, Request, SessionPartition, SessionSlot,
+};
 
 /// A step on more partitions or request elements than this takes milliseconds.
 pub const LARGE_STEP_ITEMS: usize = 1024;
@@ -26,15 +28,26 @@ pub struct Mail {
     local: VecDeque<Message>,
     /// The turns, including this one, that deliver no local message.
     paused_turns: u8,
+    pub spares: SpareLists,
+}
+
+/// Vectors for the most frequent messages. The receiver of such a message recycles its vector.
+#[derive(Debug, Default)]
+pub struct SpareLists {
+    pub appends: Spares<AppendPartition>,
+    pub appended: Spares<Appended>,
+    pub session_changes: Spares<(SessionSlot, Option<SessionPartition>)>,
+    pub session_results: Spares<(SessionSlot, Fetched)>,
 }
 
 impl Mail {
     /// The mail of shard `me`.
     pub fn new(me: ShardId) -> Self {
-        Self { me, local: VecDeque::new(), paused_turns: 0 }
+        Self { me, local: VecDeque::new(), paused_turns: 0, spares: SpareLists::default() }
     }
 
     /// Sends a request to `to`.
+    #[inline]
     pub(crate) fn request(
         &mut self,
         effects: &mut Effects<Message>,
@@ -50,6 +63,7 @@ impl Mail {
     }
 
     /// Replies to a request of `to`.
+    #[inline]
     pub(crate) fn reply(
         &mut self,
         effects: &mut Effects<Message>,
@@ -69,6 +83,7 @@ impl Mail {
     }
 
     /// The next message of the shard to itself.
+    #[inline]
     pub fn next_local(&mut self) -> Option<Message> {
         if self.paused_turns > 0 { None } else { self.local.pop_front() }
     }

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use api::FileEffect;
 use base::{Duration, Now, Offset};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use records::{BatchHeader, HEADER_BYTES};
 
 use crate::segments::{Savepoint, Segments};
@@ -118,15 +118,12 @@ impl Appender {
         });
         let (first_offset, next_offset) = (header.base_offset, header.next_offset());
         if !fits {
-            let (start, parts) = (segments.savepoint(), Vec::new());
+            let (start, parts) = (segments.savepoint(), Vec::with_capacity(4));
             self.queued.push_back(Write { start, first_offset, next_offset, bytes: 0, parts });
         }
         let write = self.queued.back_mut().expect("a write is queued");
         if bytes as usize <= TAIL_BATCH_BYTES_MAX {
-            let mut whole = BytesMut::with_capacity(bytes as usize);
-            whole.put_slice(&batch.header);
-            whole.put_slice(&batch.records);
-            let whole = whole.freeze();
+            let whole = tail.join(&batch.header, &batch.records);
             tail.push(first_offset, next_offset, whole.clone());
             write.parts.push(whole);
         } else {

@@ -83,6 +83,7 @@ impl Epochs {
 
     /// The largest known epoch up to `epoch` and its end offset; the latest one ends at `log_end`
     /// (`endOffsetFor`).
+    #[inline]
     pub(crate) fn end_offset_for(
         &self,
         epoch: LeaderEpoch,

@@ -19,6 +19,7 @@ pub(crate) struct Eviction {
 
 impl Eviction {
     /// The log was read, or appended to as a leader. What it has now stays cached.
+    #[inline]
     pub(crate) fn keep_cached(&mut self, segments: &Segments) {
         self.next = (segments.active().base, segments.active().bytes);
     }

@@ -239,11 +239,15 @@ impl Producers {
         if !header.has_producer_id() {
             return None;
         }
-        let is_known = self.entries.contains_key(&header.producer_id);
-        if !is_known {
-            self.make_room();
-        }
-        let entry = self.entries.entry(header.producer_id).or_default();
+        let known = self.entries.get_mut(&header.producer_id);
+        let is_known = known.is_some();
+        let entry = match known {
+            Some(entry) => entry,
+            None => {
+                self.make_room();
+                self.entries.entry(header.producer_id).or_default()
+            }
+        };
         let begun = entry.transaction_start();
         let before = entry.append(header, records);
         let begins = entry.transaction_start();

@@ -2,7 +2,6 @@
 
 use api::{FileSlice, Part};
 use base::Offset;
-use bytes::Bytes;
 use records::BatchHeader;
 
 use crate::index;
@@ -56,13 +55,14 @@ pub struct ReadPlan {
 
 impl ReadPlan {
     /// The plan for batches from the tail cache.
-    pub(crate) fn cached(request: &ReadRequest, batches: Vec<Bytes>) -> Self {
-        let bytes = batches.iter().map(|batch| batch.len() as u32).sum();
-        let first_bytes = batches.first().map_or(0, |batch| batch.len() as u32);
-        let last = batches.last().and_then(|batch| batch.first_chunk());
+    pub(crate) fn cached(request: &ReadRequest, parts: Vec<Part>) -> Self {
+        let bytes = parts.iter().map(|batch| batch.len() as u32).sum();
+        let first_bytes = parts.first().map_or(0, |batch| batch.len() as u32);
+        let last =
+            if let Some(Part::Bytes(batch)) = parts.last() { batch.first_chunk() } else { None };
         let next = last.map(|header| BatchHeader::read(header).next_offset());
         let is_limited = next.map_or(!request.at_least_one, |next| next < request.up_to);
-        let parts = batches.into_iter().map(Part::Bytes).collect();
+
         let below = next.unwrap_or(request.offset);
         Self { parts, bytes, first_bytes, below, is_limited, has_later_segment: false }
     }

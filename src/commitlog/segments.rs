@@ -91,6 +91,7 @@ impl Segments {
         self.written_to
     }
 
+    #[inline]
     pub(crate) fn active(&self) -> &Segment {
         self.list.last().expect("an open log has a segment")
     }

@@ -2,13 +2,19 @@
 
 use std::collections::VecDeque;
 
+use api::Part;
 use base::Offset;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 /// The cache size per log. Each batch is a copy, so that it pins no receive buffer.
 pub(crate) const TAIL_BYTES_MAX: usize = 32 << 10;
 /// The largest batch that is copied and kept, in bytes; a larger one is sent from the file.
 pub(crate) const TAIL_BATCH_BYTES_MAX: usize = 4 << 10;
+
+/// Small batches share allocations of up to this size.
+const BLOCK_BYTES_MAX: usize = 2 << 10;
+/// A larger batch has its own allocation. This bounds the unused rest of a block.
+const SHARED_BATCH_BYTES_MAX: usize = 256;
 
 #[derive(Debug)]
 struct Entry {
@@ -21,10 +27,28 @@ struct Entry {
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     entries: VecDeque<Entry>,
+    /// The unused rest of the allocation of the newest batches.
+    block: BytesMut,
     bytes: usize,
 }
 
 impl Tail {
+    /// Joins a batch's header and records for [`Self::push`].
+    pub(crate) fn join(&mut self, header: &[u8], records: &[u8]) -> Bytes {
+        let size = header.len() + records.len();
+        if size > SHARED_BATCH_BYTES_MAX {
+            return [header, records].concat().into();
+        }
+        if self.block.capacity() < size {
+            // A log that is rarely written reserves little.
+            let batches = (self.bytes.min(BLOCK_BYTES_MAX) / size).max(1);
+            self.block = BytesMut::with_capacity(batches * size);
+        }
+        self.block.extend_from_slice(header);
+        self.block.extend_from_slice(records);
+        self.block.split().freeze()
+    }
+
     /// Adds the newest batch, and evicts the oldest ones beyond the size limit.
     pub(crate) fn push(&mut self, base: Offset, next: Offset, bytes: Bytes) {
         if self.entries.back().is_some_and(|last| last.next != base) {
@@ -52,17 +76,20 @@ impl Tail {
         up_to: Offset,
         bytes_max: usize,
         at_least_one: bool,
-    ) -> Option<Vec<Bytes>> {
-        let first = self.entries.binary_search_by_key(&offset, |entry| entry.base).ok()?;
+    ) -> Option<Vec<Part>> {
+        let first = match self.entries.back()? {
+            newest if newest.base == offset => self.entries.len() - 1,
+            _ => self.entries.binary_search_by_key(&offset, |entry| entry.base).ok()?,
+        };
         let mut room = bytes_max;
-        let mut parts = Vec::new();
-        for entry in self.entries.range(first..) {
+        let mut parts = Vec::with_capacity((self.entries.len() - first).min(8));
+        while let Some(entry) = self.entries.get(first + parts.len()) {
             let fits = entry.bytes.len() <= room || (parts.is_empty() && at_least_one);
             if entry.next > up_to || !fits {
                 break;
             }
             room = room.saturating_sub(entry.bytes.len());
-            parts.push(entry.bytes.clone());
+            parts.push(Part::Bytes(entry.bytes.clone()));
         }
         Some(parts)
     }
@@ -111,5 +138,13 @@ mod tests {
         assert_eq!(read(&tail, 960, 1000, 5000, true), Some(2));
         tail.push(Offset(2000), Offset(2001), Bytes::from_static(b"after a gap"));
         assert_eq!(read(&tail, 970, 3000, 5000, true), None);
+    }
+
+    #[test]
+    fn a_large_batch_does_not_abandon_the_block_of_the_small_ones() {
+        let mut tail = Tail { bytes: TAIL_BYTES_MAX, ..Tail::default() };
+        let [first, large, second] = [100, 3950, 100].map(|size| tail.join(b"h", &vec![7; size]));
+        assert_eq!((&large[..2], large.len()), (&b"h\x07"[..], 3951));
+        assert_eq!(first.as_ptr_range().end, second.as_ptr());
     }
 }

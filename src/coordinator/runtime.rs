@@ -315,6 +315,9 @@ impl<M: StateMachine> Coordinator<M> {
     fn expire(&mut self, now: Instant) {
         let (error, limit) = (CoordinatorError::TimedOut, self.config.waiting_max);
         self.outbox.expire(now, limit, |response| M::fail_response(response, error));
+        if self.queued.is_empty() {
+            return;
+        }
         let late = self.queued.partition_point(|(deadline, ..)| *deadline <= now);
         self.fail_queued(late.max(self.queued.len().saturating_sub(limit)), error);
     }

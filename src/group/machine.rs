@@ -557,10 +557,10 @@ impl StateMachine for GroupCoordinator {
     }
 
     fn next_timer(&self) -> Option<Instant> {
-        let typed = self.typed().into_iter().map(|it| it.next_timer());
+        let typed = Instant::earliest(self.typed().map(|it| it.next_timer()));
         let running = self.running.as_ref().map(|it| it.continue_at);
         let sliced = self.backlog.next_timer().or(running).or(self.sweeper.next_timer());
-        typed.chain([self.timers.next_at(), self.share_jobs.next_timer(), sliced]).flatten().min()
+        Instant::earliest([typed, self.timers.next_at(), self.share_jobs.next_timer(), sliced])
     }
 
     fn on_timer(&mut self, turn: &mut GroupTurn<'_>) {

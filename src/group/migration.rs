@@ -43,6 +43,10 @@ impl GroupCoordinator {
         grants: &Grants,
     ) -> Result<Response, HeartbeatError> {
         heartbeat::validate(self.consumers.config(), call.version, request)?;
+        if let Some((id, member)) = heartbeat::steady_member(&self.consumers, call, request) {
+            let (groups, cx) = (&mut self.consumers, context(turn, &id));
+            return Ok(heartbeat::steady_heartbeat(groups, cx, (call, request, grants), member));
+        }
         let id = own(&request.group_id);
         let cx = context(turn, &id);
         self.check_type::<Consumer>(&id, request.member_epoch)?;

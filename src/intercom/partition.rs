@@ -97,7 +97,7 @@ pub struct FetchParams {
 }
 
 /// The fields of a Fetch request that apply to all its partitions.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FetchMode {
     /// The byte limit of the response.
     pub bytes_max: u32,
@@ -110,9 +110,10 @@ pub struct FetchMode {
 }
 
 /// Which replicas may serve a fetch (KIP-392).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum FetchSource {
     /// Only the leader.
+    #[default]
     Leader,
     /// The leader or a follower.
     AnyReplica,

@@ -1,5 +1,6 @@
 //! Which shard of this node owns a partition, and which log directory a new replica goes to.
 
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use base::{NodeId, PartitionIndex, ShardId, SortedMap, TopicId, Uuid};
@@ -8,12 +9,21 @@ use metadata::{DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, Image, Partition, Shar
 use crate::shard_loads::{Load, ShardLoads};
 
 /// A partition by the id of its topic: what the image, the shards and the newer requests use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PartitionKey {
     /// The topic.
     pub topic: TopicId,
     /// Which of its partitions.
     pub partition: PartitionIndex,
+}
+
+/// One round of hashing instead of two.
+impl Hash for PartitionKey {
+    #[inline]
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let partition = u128::from(self.partition.0.cast_unsigned());
+        state.write_u128(u128::from_le_bytes(self.topic.0) ^ partition);
+    }
 }
 
 /// The table of the node: every partition that has a replica here, with the shard that owns it.

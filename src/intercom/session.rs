@@ -65,12 +65,14 @@ pub struct SessionReport {
 
 impl Fetched {
     /// `None` with an error.
+    #[inline]
     pub fn offsets(&self) -> Option<SentOffsets> {
         let (high_watermark, log_start) = (self.high_watermark, self.log_start_offset);
         (!self.error.is_error()).then_some(SentOffsets { high_watermark, log_start })
     }
 
     /// Whether an incremental response must include this result for a client that has `known`.
+    #[inline]
     pub fn must_be_sent(&self, known: Option<SentOffsets>) -> bool {
         self.bytes > 0
             || known.is_none()

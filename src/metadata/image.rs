@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use base::{NodeId, Offset, PartitionIndex, ProducerId, SortedMap, SortedSet, TopicId, Uuid};
 
+use crate::configs::ResourceType;
 use crate::features::METADATA_VERSION;
 use crate::security::{Acl, DelegationToken, QuotaEntity, Quotas, ScramCredential, ScramUser};
 use crate::{
@@ -147,7 +148,12 @@ impl Image {
 
     /// What is set for a resource; nothing where it has no entry.
     pub fn configs(&self, resource: &Resource) -> Option<&Arc<Configs>> {
-        self.configs.get(resource)
+        self.configs_of(resource.resource_type, &resource.name)
+    }
+
+    /// [`Self::configs`] without allocating a [`Resource`].
+    pub fn configs_of(&self, kind: ResourceType, name: &str) -> Option<&Arc<Configs>> {
+        self.configs.get_by(|it| (it.resource_type, &*it.name).cmp(&(kind, name)))
     }
 
     /// One value that is set for a resource.

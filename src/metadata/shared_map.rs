@@ -94,6 +94,15 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         chunk.get(position).map(|(_, value)| value)
     }
 
+    /// The value of the key that `compare` finds equal to its target.
+    pub(crate) fn get_by(&self, compare: impl Fn(&K) -> std::cmp::Ordering) -> Option<&V> {
+        let is_before =
+            |chunk: &[(K, V)]| chunk.last().is_some_and(|(key, _)| compare(key).is_lt());
+        let chunk = self.chunks.get(self.chunks.partition_point(|chunk| is_before(chunk)))?;
+        let position = chunk.binary_search_by(|(key, _)| compare(key)).ok()?;
+        chunk.get(position).map(|(_, value)| value)
+    }
+
     /// The value of `key`, to be changed: what other versions share of it is copied first.
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where

@@ -23,6 +23,7 @@ pub(crate) struct Arrivals {
 
 impl Arrivals {
     /// Records a read. `has_waiting` is false if no complete frame can be buffered before it.
+    #[inline]
     pub(crate) fn record(&mut self, now: Instant, bytes: usize, has_waiting: bool) {
         if !has_waiting {
             self.earlier.clear();

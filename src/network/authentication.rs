@@ -84,6 +84,7 @@ impl Authenticator {
     }
 
     /// When [`Authenticator::run_next`] has work.
+    #[inline]
     pub(crate) fn next_timer(&self, now: Instant) -> Option<Instant> {
         if self.queue.is_empty() { self.timers.next_at() } else { Some(now) }
     }

@@ -14,6 +14,7 @@ use base::{SortedMap, Token};
 use crate::class::Class;
 
 const ACCOUNTS: usize = Tier::ALL.len() * Class::ALL.len();
+const _: () = assert!(ACCOUNTS <= u64::BITS as usize);
 /// Light and bulk accounts of clients.
 const CLIENT_ACCOUNTS: usize = 2 * Class::CLIENT_COUNT;
 /// The limit of a cluster account, at least. Nodes keep a few requests in flight each and stay far
@@ -87,6 +88,8 @@ struct Ledger {
 pub(crate) struct Budget {
     limit: usize,
     ledgers: [Ledger; ACCOUNTS],
+    /// A bit for each ledger that has work in this turn.
+    worked: u64,
     client_bytes: usize,
     read_ahead_bytes: usize,
     waiters: usize,
@@ -96,7 +99,15 @@ pub(crate) struct Budget {
 impl Budget {
     pub(crate) fn new(limit: usize) -> Self {
         let ledgers = std::array::from_fn(|_| Ledger::default());
-        Self { limit, ledgers, client_bytes: 0, read_ahead_bytes: 0, waiters: 0, next_sequence: 0 }
+        Self {
+            limit,
+            ledgers,
+            worked: 0,
+            client_bytes: 0,
+            read_ahead_bytes: 0,
+            waiters: 0,
+            next_sequence: 0,
+        }
     }
 
     /// Bytes of client requests and responses.
@@ -133,6 +144,7 @@ impl Budget {
     }
 
     /// Grants the need at once, or queues the connection for [`Budget::next_grant`].
+    #[inline(always)]
     pub(crate) fn request(
         &mut self,
         account: Account,
@@ -144,11 +156,16 @@ impl Budget {
             self.grant(account, need);
             return Ok(());
         }
+        Err(self.enqueue(account, need, connection))
+    }
+
+    #[cold]
+    fn enqueue(&mut self, account: Account, need: Need, connection: Token) -> Ticket {
         let ticket = Ticket { needs_memory: need != Need::Start, sequence: self.next_sequence };
         self.next_sequence += 1;
         self.ledgers[account.index()].queue.insert(ticket, (connection, need));
         self.waiters += 1;
-        Err(ticket)
+        ticket
     }
 
     /// Takes a connection out of its queue.
@@ -172,10 +189,12 @@ impl Budget {
     }
 
     /// An account whose first waiter can proceed.
+    #[inline]
     pub(crate) fn grantable(&self) -> Option<Account> {
-        if self.waiters == 0 {
-            return None;
-        }
+        if self.waiters == 0 { None } else { self.find_grantable() }
+    }
+
+    fn find_grantable(&self) -> Option<Account> {
         Account::all().find(|it| self.first_need(*it).is_some_and(|need| self.can_grant(*it, need)))
     }
 
@@ -201,6 +220,7 @@ impl Budget {
     }
 
     /// Charges memory that is already allocated. An overdrawn account admits nothing more.
+    #[inline]
     pub(crate) fn charge(&mut self, account: Account, bytes: usize) {
         self.ledgers[account.index()].used += bytes;
         if !account.class.is_between_nodes() {
@@ -208,6 +228,7 @@ impl Budget {
         }
     }
 
+    #[inline]
     pub(crate) fn release(&mut self, account: Account, bytes: usize) {
         self.ledgers[account.index()].used -= bytes;
         if !account.class.is_between_nodes() {
@@ -215,12 +236,18 @@ impl Budget {
         }
     }
 
+    #[inline]
     pub(crate) fn add_work(&mut self, account: Account, bytes: usize) {
         self.ledgers[account.index()].work += bytes;
+        self.worked |= 1 << account.index();
     }
 
+    #[inline]
     pub(crate) fn end_of_turn(&mut self) {
-        self.ledgers.iter_mut().for_each(|ledger| ledger.work = 0);
+        while self.worked != 0 {
+            self.ledgers[self.worked.trailing_zeros() as usize].work = 0;
+            self.worked &= self.worked - 1;
+        }
     }
 
     fn first_need(&self, account: Account) -> Option<Need> {
@@ -234,12 +261,14 @@ impl Budget {
         }
     }
 
+    #[inline]
     fn can_grant(&self, account: Account, need: Need) -> bool {
         let has_time = self.ledgers[account.index()].work < WORK_PER_TURN_MAX;
         (has_time || account.class == Class::Cluster) && self.fits(account, need)
     }
 
     /// Beyond their reserve, slow requests yield to bulk ones and leave them some shared memory.
+    #[inline(never)]
     fn has_room_for_slow(&self, class: Class, bytes: usize) -> bool {
         let ledger = |class, tier| &self.ledgers[Account { class, tier }.index()];
         let used: usize = Class::ALL.iter().map(|class| ledger(*class, Tier::Slow).used).sum();
@@ -248,6 +277,7 @@ impl Budget {
                 && self.client_bytes + bytes <= self.limit / 16 * 7)
     }
 
+    #[inline]
     fn fits(&self, account: Account, need: Need) -> bool {
         let Ledger { used, reserved, .. } = self.ledgers[account.index()];
         let (shared, reserves) = (self.limit / 2, self.limit / 8);

@@ -71,9 +71,17 @@ impl Class {
 pub(crate) fn is_from_node(role: Role, prefix: &[u8]) -> bool {
     let Some((head, rest)) = prefix.split_first_chunk::<CLIENT_ID_POSITION>() else { return false };
     let length = usize::try_from(i16::from_be_bytes([head[8], head[9]])).unwrap_or(0);
-    let mut words = rest.get(..length).unwrap_or(rest).split(|byte| *byte == b'-');
+    let client_id = rest.get(..length).unwrap_or(rest);
+    if let Some(rest) = client_id.strip_prefix(b"broker-") {
+        let (id, rest) = rest.split_at(rest.iter().take_while(|it| it.is_ascii_digit()).count());
+        let rest = rest
+            .strip_prefix(b"-fetcher")
+            .or_else(|| rest.strip_prefix(b"-txn"))
+            .or_else(|| rest.strip_prefix(b"-share"));
+        return role == Role::Broker && !id.is_empty() && matches!(rest, Some([] | [b'-', ..]));
+    }
+    let mut words = client_id.split(|byte| *byte == b'-');
     let id = match (role, [(); 3].map(|()| words.next())) {
-        (Role::Broker, [Some(b"broker"), id, Some(b"fetcher" | b"txn" | b"share")]) => id,
         (Role::Broker, [Some(b"AddPartitionsManager" | b"Persister"), Some(b"client"), id]) => id,
         (Role::Controller, [Some(b"node"), id, None] | [id, None, _]) => id,
         (Role::Controller, [Some(b"raft"), Some(b"client"), id]) => id,

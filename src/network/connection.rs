@@ -169,6 +169,7 @@ impl Connection {
         }
     }
 
+    #[inline]
     pub(crate) fn receive_window(&self, budget: &Budget) -> usize {
         let reserved = match self.admission {
             Admission::Receiving(claim) => self.frames.missing_bytes(claim.length),
@@ -177,6 +178,7 @@ impl Connection {
         reserved + budget.read_ahead_room().max(READ_AHEAD_BYTES_MIN)
     }
 
+    #[inline]
     pub(crate) fn received(&mut self, now: Instant, bytes: Bytes) {
         if self.stage == Stage::Open {
             self.last_active = now;
@@ -199,6 +201,14 @@ impl Connection {
         }
     }
 
+    /// False if [`Connection::poll`] would find no request and change nothing.
+    #[inline]
+    pub(crate) fn needs_poll(&self) -> bool {
+        self.frames.held_bytes() > 0
+            || !self.wants_bytes
+            || !matches!(self.admission, Admission::None)
+    }
+
     /// Takes the next request if it may start. The caller takes over its claim.
     #[inline]
     pub(crate) fn poll(
@@ -208,7 +218,6 @@ impl Connection {
         (apis, frame_bytes_max): (&ApiTable, i32),
         budget: &mut Budget,
     ) -> Result<Poll, FrameError> {
-        // Most polls follow a response or a started request, and find nothing.
         if self.frames.held_bytes() == 0 && matches!(self.admission, Admission::None) {
             self.wants_bytes = true;
             self.recount_read_ahead(budget);
@@ -258,6 +267,7 @@ impl Connection {
             self.received_at = self.arrivals.take(self.frames.held_bytes());
             budget.commit(claim.account, claim.cost);
             self.admission = Admission::None;
+            self.wants_bytes |= self.frames.held_bytes() == 0;
             self.awaits_login = self.session.as_ref().is_some_and(|it| !it.admits(now, &frame));
             poll = if self.awaits_login {
                 Poll::Login(frame, claim)
@@ -307,6 +317,7 @@ impl Connection {
         length <= READ_AHEAD_BYTES && self.in_flight.is_empty() && self.unsent_bytes == 0
     }
 
+    #[inline(always)]
     fn claim(&mut self, now: Instant, own: Token, mut claim: Claim, budget: &mut Budget) {
         if budget.is_oversized(claim.cost) {
             claim.account.tier = Tier::Slow;
@@ -339,6 +350,7 @@ impl Connection {
         }
     }
 
+    #[inline(always)]
     fn reserved(&mut self, now: Instant, claim: Claim) {
         self.reserved_at = now;
         if self.frames.missing_bytes(claim.length) == 0 {
@@ -349,6 +361,7 @@ impl Connection {
         }
     }
 
+    #[inline]
     fn recount_read_ahead(&mut self, budget: &mut Budget) {
         let now = match self.admission {
             Admission::None | Admission::AwaitingMemory(..) => self.frames.pinned_bytes(),
@@ -360,6 +373,7 @@ impl Connection {
     }
 
     /// The request that [`Connection::poll`] returned has this token.
+    #[inline]
     pub(crate) fn started(&mut self, request: Token, claim: Claim) {
         self.in_flight.push_back(InFlight { request, claim, response: None });
         self.in_flight_bytes += claim.length;
@@ -382,35 +396,41 @@ impl Connection {
         budget: &mut Budget,
     ) {
         let parts = if self.stage == Stage::Open { parts } else { Vec::new() };
-        let slot = self.in_flight.iter_mut().find(|slot| slot.request == request);
-        let slot = slot.expect("a pending request is in flight on its connection");
-        let memory = |part: &Part| match part {
-            Part::Bytes(bytes) => size_of::<Part>() + bytes.len(),
-            Part::File(_) => size_of::<Part>(),
-        };
-        let unsent = Unsent {
-            account: slot.claim.account,
-            wire_bytes: parts.iter().map(Part::len).sum(),
-            memory_bytes: parts.iter().map(memory).sum(),
-            trace,
-        };
-        budget.charge(unsent.account, unsent.memory_bytes);
-        budget.add_work(unsent.account, unsent.memory_bytes);
-        slot.response = Some((parts, unsent));
-        while let Some(InFlight { claim, response: Some((parts, unsent)), .. }) =
-            self.in_flight.pop_front_if(|slot| slot.response.is_some())
-        {
-            self.in_flight_bytes -= claim.length;
-            if parts.is_empty() {
-                continue;
+        let index = (0..self.in_flight.len()).find(|it| self.in_flight[*it].request == request);
+        let index = index.expect("a pending request is in flight on its connection");
+        let account = self.in_flight[index].claim.account;
+        let mut unsent =
+            Unsent { account, wire_bytes: 0, memory_bytes: size_of_val(&*parts), trace };
+        for part in &parts {
+            unsent.wire_bytes += part.len();
+            if let Part::Bytes(bytes) = part {
+                unsent.memory_bytes += bytes.len();
             }
-            self.unsent_bytes += unsent.wire_bytes;
-            self.unsent.push_back(unsent);
-            if self.outbox.is_empty() {
-                self.outbox = parts;
-            } else {
-                self.outbox.extend(parts);
-            }
+        }
+        budget.charge(account, unsent.memory_bytes);
+        budget.add_work(account, unsent.memory_bytes);
+        if index > 0 {
+            self.in_flight[index].response = Some((parts, unsent));
+            return;
+        }
+        let mut first = Some((parts, unsent));
+        while let Some((parts, unsent)) = first {
+            self.in_flight_bytes -= self.in_flight.pop_front().map_or(0, |slot| slot.claim.length);
+            self.queue_response(parts, unsent);
+            first = self.in_flight.front_mut().and_then(|slot| slot.response.take());
+        }
+    }
+
+    fn queue_response(&mut self, parts: Vec<Part>, unsent: Unsent) {
+        if parts.is_empty() {
+            return;
+        }
+        self.unsent_bytes += unsent.wire_bytes;
+        self.unsent.push_back(unsent);
+        if self.outbox.is_empty() {
+            self.outbox = parts;
+        } else {
+            self.outbox.extend(parts);
         }
     }
 
@@ -490,7 +510,11 @@ impl Connection {
     }
 
     /// Once a moving connection has nothing in flight, releases its memory and returns its route.
+    #[inline]
     pub(crate) fn detach(&mut self, budget: &mut Budget) -> Option<Route> {
+        if !self.locality.is_moving() {
+            return None;
+        }
         let is_idle = self.in_flight.is_empty() && self.unsent.is_empty() && !self.is_muted;
         if !is_idle || self.awaits_login || self.stage != Stage::Open {
             return None;

@@ -57,10 +57,16 @@ impl Client {
     }
 
     /// The connection's client under the id of its next request. Allocates only if that changes.
+    #[inline]
     pub(crate) fn with_id(cached: &mut Arc<Self>, id: Option<&str>) -> Arc<Self> {
-        if cached.id.as_deref() == id {
+        let known = cached.id.as_deref();
+        if known.zip(id).is_some_and(|(known, id)| std::ptr::eq(known, id)) || known == id {
             return Arc::clone(cached);
         }
+        Self::with_new_id(cached, id)
+    }
+
+    fn with_new_id(cached: &mut Arc<Self>, id: Option<&str>) -> Arc<Self> {
         // A copy: a slice of the frame would keep its records in memory.
         let client = Arc::new(Self { id: id.map(Str::from), ..Self::clone(cached) });
         if id.is_none_or(|id| id.len() <= CACHED_CLIENT_ID_BYTES_MAX) {

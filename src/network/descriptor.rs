@@ -54,6 +54,7 @@ pub struct ApiDescriptor {
     pub class: Class,
     /// What a principal needs on each resource that a request names.
     pub authorization: &'static [Permission],
+    pub(crate) decodes_in_place: bool,
     node_class: Option<Class>,
     response_bytes: usize,
     encode_error: EncodeError,
@@ -97,7 +98,16 @@ impl ApiDescriptor {
         encode_error: EncodeError,
     ) -> Self {
         let (node_class, response_bytes) = (None, 0);
-        Self { key, routing, class, authorization, node_class, response_bytes, encode_error }
+        Self {
+            key,
+            routing,
+            class,
+            authorization,
+            decodes_in_place: false,
+            node_class,
+            response_bytes,
+            encode_error,
+        }
     }
 
     /// Requests of other nodes count as cluster traffic.
@@ -108,6 +118,12 @@ impl ApiDescriptor {
     /// Requests of other nodes have this class instead.
     pub const fn with_node_class(self, class: Class) -> Self {
         Self { node_class: Some(class), ..self }
+    }
+
+    /// The handler keeps no slice of the frame, so the server need not copy that out of the receive
+    /// buffer.
+    pub const fn decoded_in_place(self) -> Self {
+        Self { decodes_in_place: true, ..self }
     }
 
     /// Admission reserves memory for the response.

@@ -48,20 +48,18 @@ impl std::fmt::Debug for Frames {
 
 impl Frames {
     /// Takes what arrived.
+    #[inline]
     pub fn push(&mut self, bytes: Bytes) {
-        if self.fresh.is_empty() {
-            self.fresh = bytes;
-        } else {
-            self.rest_of_fresh_is_kept();
-            self.fresh = bytes;
-        }
+        self.settle();
+        self.fresh = bytes;
     }
 
     /// The next whole frame without its length, if there is one; `limit` bytes are allowed.
+    #[inline]
     pub fn next(&mut self, limit: i32) -> Result<Option<Bytes>, FrameError> {
         if self.rest.is_empty() {
             let Some(length) = claimed_length(&self.fresh, limit)? else {
-                self.rest_of_fresh_is_kept();
+                self.settle();
                 return Ok(None);
             };
             if self.fresh.len() < LENGTH_BYTES + length {
@@ -69,8 +67,14 @@ impl Frames {
                 return Ok(None);
             }
             self.fresh.advance(LENGTH_BYTES);
-            return Ok(Some(self.fresh.split_to(length)));
+            let is_last = self.fresh.len() == length;
+            let fresh = &mut self.fresh;
+            return Ok(Some(if is_last { std::mem::take(fresh) } else { fresh.split_to(length) }));
         }
+        self.next_of_rest(limit)
+    }
+
+    fn next_of_rest(&mut self, limit: i32) -> Result<Option<Bytes>, FrameError> {
         self.top_up(LENGTH_BYTES);
         let Some(length) = claimed_length(&self.rest, limit)? else { return Ok(None) };
         self.top_up(LENGTH_BYTES + length);
@@ -87,6 +91,7 @@ impl Frames {
     }
 
     /// The length of the next frame and its first `wanted` bytes, once they have arrived.
+    #[inline]
     pub(crate) fn peek(
         &mut self,
         limit: i32,
@@ -120,6 +125,7 @@ impl Frames {
 
     /// Lets go of the core's chunk: what is still unread of it is copied. Called at the end of a
     /// turn, so that a connection that has to wait does not keep a whole chunk.
+    #[inline]
     pub fn settle(&mut self) {
         if !self.fresh.is_empty() {
             self.rest_of_fresh_is_kept();
@@ -136,6 +142,7 @@ impl Frames {
         self.rest.capacity() + self.fresh.len()
     }
 
+    #[inline(never)]
     fn rest_of_fresh_is_kept(&mut self) {
         self.rest.extend_from_slice(&self.fresh);
         self.fresh = Bytes::new();

@@ -52,6 +52,7 @@ pub(crate) struct Route {
 
 impl Locality {
     /// Counts a part of a request. Returns the deadline of the move that it starts, if any.
+    #[inline]
     pub(crate) fn count(
         &mut self,
         now: Instant,

@@ -132,10 +132,12 @@ impl RequestMetrics {
     }
 
     /// Starts a trace. The other methods ignore [`Token::NONE`] and finished traces.
+    #[inline]
     pub(crate) fn start(&mut self, now: Instant, request: &RequestContext, class: Class) -> Token {
-        if !self.is_enabled {
-            return Token::NONE;
-        }
+        if self.is_enabled { self.start_trace(now, request, class) } else { Token::NONE }
+    }
+
+    fn start_trace(&mut self, now: Instant, request: &RequestContext, class: Class) -> Token {
         let key = request.api.key;
         let is_replica_fetch =
             (key, class, self.role) == (ApiKey::Fetch, Class::Cluster, Role::Broker);
@@ -175,6 +177,7 @@ impl RequestMetrics {
         }
     }
 
+    #[inline]
     pub(crate) fn responded(&mut self, now: Instant, trace: Token) {
         if let Some(trace) = self.traces.get_mut(trace) {
             trace.responded = Some(now);
@@ -182,7 +185,14 @@ impl RequestMetrics {
     }
 
     /// The response has left, there is none, or the client has gone.
+    #[inline]
     pub(crate) fn finish(&mut self, now: Instant, trace: Token) {
+        if trace != Token::NONE {
+            self.finish_trace(now, trace);
+        }
+    }
+
+    fn finish_trace(&mut self, now: Instant, trace: Token) {
         let Some(trace) = self.traces.remove(trace) else { return };
         let (api, total) = (self.api(trace.kind), now.since(trace.received));
         let mut delay = Duration::ZERO;

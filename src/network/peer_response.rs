@@ -44,6 +44,11 @@ impl PeerResponse {
         Self { api_key, version, peer_versions: PeerVersions::default(), body }
     }
 
+    /// The encoded body, for another decoder than [`Self::decode`].
+    pub fn body(&self) -> &Reader {
+        &self.body
+    }
+
     /// Reads the body.
     ///
     /// # Errors

@@ -4,14 +4,15 @@ mod misdirection;
 
 use std::collections::VecDeque;
 use std::fmt::{self, Debug, Display};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use api::{CloseReason, Effects, IoErrorKind, IoResult, Part, SocketEffect, SocketId};
-use base::{Duration, HostPort, Instant, Map, Random, Slab, SortedMap, Token};
+use base::{Duration, HostPort, Instant, Random, RecentMap, Slab, Token};
 use bytes::Bytes;
 use protocol::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, Message, Reader, Request,
-    ResponseHeader, SOFTWARE_NAME, Str, encode_request, static_str,
+    SOFTWARE_NAME, Str, encode_request, read_response_header, static_str,
 };
 use sasl::{ClientLogin, ClientMechanism, LoginStep, POLL_INTERVAL};
 
@@ -209,6 +210,8 @@ enum Link {
 #[derive(Debug)]
 struct Peer<T> {
     address: HostPort,
+    /// Whether the address was set after the last [`Peers::expire_addresses`].
+    is_address_current: bool,
     client_id: Str,
     link: Link,
     login: Option<ClientLogin>,
@@ -233,8 +236,8 @@ pub struct Peers<P, T> {
     client_id: Str,
     settings: PeerSettings,
     random: Random,
-    peers: SortedMap<P, Peer<T>>,
-    sockets: Map<SocketId, P>,
+    peers: RecentMap<P, Peer<T>>,
+    sockets: RecentMap<SocketId, P>,
     connecting: Slab<P>,
     tls: Option<Arc<str>>,
     sasl: Option<Arc<dyn ClientMechanism>>,
@@ -249,15 +252,15 @@ impl<P: Debug, T: Debug> Debug for Peers<P, T> {
     }
 }
 
-impl<P: Copy + Ord, T> Peers<P, T> {
+impl<P: Copy + Eq + Hash, T> Peers<P, T> {
     /// Creates a client without peers. `random` provides the backoff jitter.
     pub fn new(client_id: Str, settings: PeerSettings, random: Random) -> Self {
         Self {
             client_id,
             settings,
             random,
-            peers: SortedMap::new(),
-            sockets: Map::default(),
+            peers: RecentMap::default(),
+            sockets: RecentMap::default(),
             connecting: Slab::new(PEERS_MAX),
             tls: None,
             sasl: None,
@@ -313,13 +316,17 @@ impl<P: Copy + Ord, T> Peers<P, T> {
     /// # Panics
     /// If there are too many peers.
     pub fn set_address<M>(&mut self, peer: P, address: HostPort, effects: &mut Effects<M>) {
-        match self.peers.get(&peer) {
-            Some(known) if known.address == address => return,
+        match self.peers.get_mut(&peer) {
+            Some(known) if known.address == address => {
+                known.is_address_current = true;
+                return;
+            }
             Some(_) => self.forget(peer, effects),
             None => assert!(self.peers.len() < PEERS_MAX, "too many peers"),
         }
         let fresh = Peer {
             address,
+            is_address_current: true,
             client_id: self.client_id.clone(),
             link: Link::None,
             login: None,
@@ -373,6 +380,44 @@ impl<P: Copy + Ord, T> Peers<P, T> {
         self.events.push_back(PeerEvent::Failed { peer, token, error });
     }
 
+    /// Like [`Peers::send`] for a request that its caller encodes, from the version, the
+    /// correlation id and the client id. Returns false, and sends nothing, if `encode` declines or
+    /// the connection is not ready and idle.
+    #[inline]
+    pub fn try_send<M>(
+        &mut self,
+        now: Instant,
+        peer: P,
+        (token, api_key): (T, ApiKey),
+        timeout: Duration,
+        effects: &mut Effects<M>,
+        encode: impl FnOnce(i16, i32, &str) -> Option<Bytes>,
+    ) -> bool {
+        let Some(known) = self.peers.get_mut(&peer) else { return false };
+        if let Link::Open { socket } = known.link
+            && known.is_address_current
+            && known.unsent.is_empty()
+            && known.sent.is_empty()
+            && !known.misdirection.is_detected()
+            && known.reauthenticate_at.is_none_or(|at| at > now)
+            && let Some(version) = known.versions.highest_common(api_key)
+            && let Some(frame) = encode(version, known.next_correlation, &known.client_id)
+        {
+            let (deadline, correlation_id) = (now + timeout, known.correlate());
+            known.sent.push_back(Sent { token, deadline, correlation_id, api_key, version });
+            let mut parts = effects.spare_parts().take();
+            parts.push(Part::Bytes(frame));
+            effects.socket(SocketEffect::Send { socket, parts });
+            return true;
+        }
+        false
+    }
+
+    /// Makes [`Peers::try_send`] decline for each peer until its address is set again.
+    pub fn expire_addresses(&mut self) {
+        self.peers.values_mut().for_each(|peer| peer.is_address_current = false);
+    }
+
     /// Connects regardless of the backoff, to find out whether a lost peer is still running.
     pub fn probe<M>(&mut self, now: Instant, peer: P, effects: &mut Effects<M>) {
         if let Some(known) = self.peers.get_mut(&peer)
@@ -384,15 +429,10 @@ impl<P: Copy + Ord, T> Peers<P, T> {
     }
 
     /// When [`Peers::on_time`] is due.
+    #[inline]
     pub fn next_timer(&self) -> Option<Instant> {
-        let of_links = self.peers.values().filter_map(|peer| match peer.link {
-            Link::Connecting { deadline, .. } | Link::Handshaking { deadline, .. } => {
-                Some(deadline)
-            }
-            Link::Authenticating { deadline, poll_at, .. } => poll_at.or(Some(deadline)),
-            Link::None | Link::BackingOff { .. } | Link::Open { .. } => None,
-        });
-        of_links.chain(self.peers.values().filter_map(Peer::next_deadline)).min()
+        let at = self.peers.values().map(Peer::next_timer).fold(Instant::FAR_FUTURE, Instant::min);
+        (at != Instant::FAR_FUTURE).then_some(at)
     }
 
     /// Fails overdue requests. One that was sent also closes its connection, because later
@@ -488,14 +528,15 @@ impl<P: Copy + Ord, T> Peers<P, T> {
         effects: &mut Effects<M>,
     ) -> bool {
         let Some(&peer) = self.sockets.get(&socket) else { return false };
-        let known = self.peers.get_mut(&peer).expect("a socket belongs to a peer");
+        let mut known = self.peers.get_mut(&peer).expect("a socket belongs to a peer");
         known.frames.push(bytes);
         loop {
-            let Some(known) = self.peers.get_mut(&peer) else { return true };
             let taken = match known.frames.next(RESPONSE_BYTES_MAX) {
                 Ok(None) => {
                     known.frames.settle();
-                    self.flush(now, peer, effects);
+                    if !known.unsent.is_empty() || known.misdirection.is_detected() {
+                        self.flush(now, peer, effects);
+                    }
                     return true;
                 }
                 Ok(Some(frame)) => self.take_frame(now, peer, frame, effects),
@@ -505,6 +546,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
                 self.reject(now, peer, &reason, effects);
                 return true;
             }
+            known = self.peers.get_mut(&peer).expect("a valid response removes no peer");
         }
     }
 
@@ -636,8 +678,8 @@ impl<P: Copy + Ord, T> Peers<P, T> {
         }
         let sent = known.sent.front().ok_or("unsolicited response")?;
         let (api_key, version) = (sent.api_key, sent.version);
-        let header = ResponseHeader::decode(&mut body, api_key.response_header_version(version));
-        let received = header.map_err(|error| error.to_string())?.correlation_id;
+        let header = read_response_header(&mut body, api_key, version);
+        let received = header.map_err(|error| error.to_string())?;
         if received != sent.correlation_id {
             return Err(format!("expected correlation id {}, got {received}", sent.correlation_id));
         }
@@ -654,6 +696,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
     }
 
     /// Starts or continues a login. Without SASL, the connection opens at once.
+    #[inline(never)]
     fn advance_login<M>(
         &mut self,
         now: Instant,
@@ -694,6 +737,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
     }
 
     /// Closes a connection after an invalid response or a failed login.
+    #[inline(never)]
     fn reject<M>(&mut self, now: Instant, peer: P, reason: &str, effects: &mut Effects<M>) {
         let Peer { address, link, .. } = &self.peers[&peer];
         if let Some(suppressed) =
@@ -706,6 +750,7 @@ impl<P: Copy + Ord, T> Peers<P, T> {
         self.fail(now, peer, error, effects);
     }
 
+    #[inline(never)]
     fn warn(&mut self, now: Instant, peer: P, message: &'static str, cause: &dyn Display) {
         let address = &self.peers[&peer].address;
         if let Some(suppressed) = self.warnings.allow(now, (address.clone(), message)) {
@@ -764,9 +809,19 @@ impl<T> Peer<T> {
         id
     }
 
-    fn next_deadline(&self) -> Option<Instant> {
-        let sent = self.sent.iter().map(|sent| sent.deadline);
-        sent.chain(self.unsent.iter().map(|unsent| unsent.deadline)).min()
+    fn next_timer(&self) -> Instant {
+        let mut at = match self.link {
+            Link::Connecting { deadline, .. } | Link::Handshaking { deadline, .. } => deadline,
+            Link::Authenticating { deadline, poll_at, .. } => poll_at.unwrap_or(deadline),
+            Link::None | Link::BackingOff { .. } | Link::Open { .. } => Instant::FAR_FUTURE,
+        };
+        for index in 0..self.sent.len() {
+            at = at.min(self.sent[index].deadline);
+        }
+        for index in 0..self.unsent.len() {
+            at = at.min(self.unsent[index].deadline);
+        }
+        at
     }
 
     /// Encodes a request in the highest common version and marks it as in flight.
@@ -785,9 +840,8 @@ impl<T> Peer<T> {
 
 /// Reads the peer's API versions from the handshake response.
 fn read_handshake(body: &mut Reader, correlation_id: i32) -> Result<PeerVersions, String> {
-    let header_version = ApiKey::ApiVersions.response_header_version(HANDSHAKE_VERSION);
-    let header = ResponseHeader::decode(body, header_version);
-    let received = header.map_err(|error| error.to_string())?.correlation_id;
+    let header = read_response_header(body, ApiKey::ApiVersions, HANDSHAKE_VERSION);
+    let received = header.map_err(|error| error.to_string())?;
     if received != correlation_id {
         return Err(format!("expected correlation id {correlation_id}, got {received}"));
     }

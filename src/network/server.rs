@@ -14,7 +14,8 @@ use std::sync::Arc;
 
 use api::{Effects, Part, SocketEffect, SocketId};
 use base::{
-    CompactSort, Duration, Instant, Map, Now, Principal, ShardId, Slab, TimerId, Timers, Token,
+    CompactSort, Duration, Instant, Map, Now, Principal, RecentMap, ShardId, Slab, TimerId, Timers,
+    Token,
 };
 use bytes::Bytes;
 use metadata::Image;
@@ -117,7 +118,7 @@ pub struct Server<S> {
     removed_listeners: Vec<u16>,
     released: Vec<(u16, IpAddr)>,
     connections: Slab<Connection>,
-    by_socket: Map<SocketId, Token>,
+    by_socket: RecentMap<SocketId, Token>,
     requests: Slab<Entry<S>>,
     /// Connections to poll in this turn, and in the next.
     ready: VecDeque<Token>,
@@ -150,7 +151,7 @@ impl<S: Default> Server<S> {
             listener_counts: ListenerCounts::default(),
             settings,
             connections: Slab::new(TABLE_SLOTS),
-            by_socket: Map::default(),
+            by_socket: RecentMap::default(),
             requests: Slab::new(TABLE_SLOTS),
             ready: VecDeque::new(),
             next_turn: Vec::new(),
@@ -300,6 +301,7 @@ impl<S: Default> Server<S> {
         }
     }
 
+    #[cold]
     fn depart<M>(&mut self, token: Token, route: Route, effects: &mut Effects<M>) {
         let connection = self.connections.remove(token).expect("it was just detached");
         let socket = connection.socket;
@@ -317,6 +319,18 @@ impl<S: Default> Server<S> {
 
 /// Requests.
 impl<S: Default> Server<S> {
+    /// Whether [`Server::next_request`] has anything to look at.
+    #[inline]
+    pub fn has_input(&self) -> bool {
+        !self.ready.is_empty() || self.budget.waiters() > 0
+    }
+
+    /// Whether a connection can proceed without a further event.
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        !self.ready.is_empty() || self.budget.grantable().is_some()
+    }
+
     /// The next admitted request. Handle it before calling again, so that admission sees its cost.
     pub fn next_request<M>(
         &mut self,
@@ -364,21 +378,24 @@ impl<S: Default> Server<S> {
             self.budget.add_work(account, frame.len());
             // A slice would pin the core's receive chunk while the request is parked. Records are
             // written from there, and a larger frame has its own buffer.
-            if frame.len() <= ORDINARY_REQUEST_BYTES_MAX {
+            if frame.len() <= ORDINARY_REQUEST_BYTES_MAX && !self.apis.decodes_in_place(&frame) {
                 frame = Bytes::copy_from_slice(&frame);
             }
         }
-        let mut frame = RequestFrame::decode(frame).map_err(|error| error.to_string())?;
+        let connection = self.connections.get_mut(token).expect("it was just polled");
+        let mut frame = RequestFrame::decode_from(frame, connection.client.id.as_ref())
+            .map_err(|error| error.to_string())?;
         if account.class == Class::Cluster {
             frame.trust_as_node();
         }
         let api = self.apis.accept(&frame)?;
-        let connection = self.connections.get_mut(token).expect("it was just polled");
         let Connection { socket, received_at, .. } = *connection;
         let client = Client::with_id(&mut connection.client, frame.client_id.as_deref());
         let RequestFrame { version, correlation_id, .. } = frame;
         let context = RequestContext { api, version, correlation_id, socket, client, received_at };
-        if self.removed_listeners.contains(&connection.listener) {
+        if !self.removed_listeners.is_empty()
+            && self.removed_listeners.contains(&connection.listener)
+        {
             return Err("its listener was removed".to_owned());
         }
         let has_quotas = !self.quotas.is_empty();
@@ -395,10 +412,14 @@ impl<S: Default> Server<S> {
             holds: 0,
             state,
         };
-        let request = self.requests.insert(entry).map_err(|_| "too many requests in flight")?;
+        let request = self.requests.must_insert(entry, "the memory budget bounds requests");
         connection.started(request, claim);
-        self.mute(now, token, throttle.unwrap_or_default());
-        self.ready.push_back(token);
+        if connection.needs_poll() {
+            self.ready.push_back(token);
+        }
+        if let Some(throttle) = throttle {
+            self.mute(now, token, throttle);
+        }
         Ok((request, frame))
     }
 
@@ -460,11 +481,15 @@ impl<S: Default> Server<S> {
 
     /// The other shard has replied.
     pub fn drop_hold(&mut self, request: Token) {
-        self.requests.get_mut(request).expect("a shard replies once").holds -= 1;
-        self.free_if_unused(request);
+        let entry = self.requests.get_mut(request).expect("a shard replies once");
+        entry.holds -= 1;
+        if entry.holds == 0 && entry.state.is_none() {
+            self.free(request);
+        }
     }
 
     /// Answers a request; without parts, nothing is sent. Returns its state if it was pending.
+    #[inline(always)]
     pub fn respond(&mut self, now: Instant, request: Token, parts: Vec<Part>) -> Option<S> {
         let Entry { connection: token, trace, .. } = *self.requests.get(request)?;
         let state = self.complete(request)?;
@@ -474,7 +499,9 @@ impl<S: Default> Server<S> {
             self.metrics.finish(now, trace);
         }
         connection.respond(request, trace, parts, &mut self.budget);
-        self.ready.push_back(token);
+        if connection.needs_poll() {
+            self.ready.push_back(token);
+        }
         self.touch(token);
         Some(state)
     }
@@ -491,20 +518,24 @@ impl<S: Default> Server<S> {
         self.respond(now, request, parts)
     }
 
+    #[inline(always)]
     fn complete(&mut self, request: Token) -> Option<S> {
-        let state = self.requests.get_mut(request)?.state.take();
-        self.free_if_unused(request);
+        let entry = self.requests.get_mut(request)?;
+        let state = entry.state.take();
+        if entry.holds == 0 {
+            self.free(request);
+        }
         state
     }
 
-    fn free_if_unused(&mut self, request: Token) {
-        if self.requests.get(request).is_some_and(|it| it.state.is_none() && it.holds == 0)
-            && let Some(entry) = self.requests.remove(request)
-        {
-            self.budget.release(entry.account, entry.charged_bytes);
-        }
+    #[inline]
+    fn free(&mut self, request: Token) {
+        let entry = self.requests.get(request).expect("a request is freed once");
+        self.budget.release(entry.account, entry.charged_bytes);
+        self.requests.discard(request);
     }
 
+    #[inline]
     fn touch(&mut self, token: Token) {
         if self.touched.last() != Some(&token) {
             self.touched.push(token);
@@ -526,15 +557,18 @@ impl<S: Default> Server<S> {
 
     /// Call before [`Server::respond`]. Counts the response against the client's quotas, and mutes
     /// the connection for the throttle time, which it writes into the response and returns.
+    #[inline]
     pub fn apply_quotas(
         &mut self,
         now: Instant,
         request: Token,
         response: &mut [Part],
     ) -> Duration {
-        if self.quotas.is_empty() {
-            return Duration::ZERO;
-        }
+        if self.quotas.is_empty() { Duration::ZERO } else { self.meter(now, request, response) }
+    }
+
+    #[inline(never)]
+    fn meter(&mut self, now: Instant, request: Token, response: &mut [Part]) -> Duration {
         let Some(entry) = self.requests.get(request) else { return Duration::ZERO };
         let throttle = entry.metering.finish(now, &mut self.quotas, &entry.context, response);
         self.mute(now, entry.connection, throttle);
@@ -643,11 +677,11 @@ impl<S: Default> Server<S> {
     }
 
     /// When [`Server::on_time`] and [`Server::next_request`] are to be called.
+    #[inline]
     pub fn next_timer(&self, now: Instant) -> Option<Instant> {
-        let has_work = !self.ready.is_empty() || self.budget.grantable().is_some();
         let timers =
             [self.timers.next_at(), self.authenticator.next_timer(now), self.quotas.next_timer()];
-        if has_work { Some(now) } else { Instant::earliest(timers) }
+        if self.has_work() { Some(now) } else { Instant::earliest(timers) }
     }
 
     /// Runs the timers that are due.
@@ -676,6 +710,13 @@ impl<S: Default> Server<S> {
 
     /// Advances logins with the credentials in `image`. Call it before [`Server::end_of_turn`].
     pub fn authenticate<M>(&mut self, now: Now, image: Option<&Image>, effects: &mut Effects<M>) {
+        if self.authenticator.next_timer(now.mono).is_some() {
+            self.run_logins(now, image, effects);
+        }
+    }
+
+    #[inline(never)]
+    fn run_logins<M>(&mut self, now: Now, image: Option<&Image>, effects: &mut Effects<M>) {
         for _ in 0..LOGIN_STEPS_PER_TURN_MAX {
             match self.authenticator.run_next(now, image, &mut self.connections, &mut self.budget) {
                 None => break,
@@ -753,6 +794,7 @@ impl<S: Default> Server<S> {
         }
     }
 
+    #[cold]
     fn close_for<M>(&mut self, now: Instant, token: Token, reason: &str, effects: &mut Effects<M>) {
         let Some(connection) = self.connections.get(token) else { return };
         self.warn(now, connection.socket, &format!("closing a connection: {reason}"));

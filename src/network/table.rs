@@ -37,8 +37,7 @@ impl ApiTable {
     /// The class of the frame that starts with `prefix`, and the memory for its response. Only
     /// clients with ClusterAction get the memory and the limits of cluster traffic.
     pub(crate) fn classify(&self, prefix: &[u8], client: &Client) -> (Class, usize) {
-        let api = prefix.first_chunk().and_then(|code| self.get(i16::from_be_bytes(*code)));
-        let Some(api) = api else { return (Class::Query, 0) };
+        let Some(api) = self.of_frame(prefix) else { return (Class::Query, 0) };
         let may_act_as_node = || {
             let access = Access::new(&self.authorizer, &client.principal, client.address.ip());
             access.allows_cluster(Operation::ClusterAction)
@@ -51,6 +50,7 @@ impl ApiTable {
 
     /// The API of a request, or the reason to close its connection. ApiVersions accepts every
     /// version, so that it can tell the client which ones exist.
+    #[inline]
     pub(crate) fn accept(&self, frame: &RequestFrame) -> Result<&'static ApiDescriptor, String> {
         match (self.get(frame.api_code), frame.api_key) {
             (Some(api), _) if frame.is_supported() || api.key == ApiKey::ApiVersions => Ok(api),
@@ -58,6 +58,16 @@ impl ApiTable {
             (None, Some(key)) => Err(format!("this listener does not serve {key}")),
             (None, None) => Err(format!("no API has the key {}", frame.api_code)),
         }
+    }
+
+    #[inline]
+    pub(crate) fn decodes_in_place(&self, frame: &[u8]) -> bool {
+        self.of_frame(frame).is_some_and(|api| api.decodes_in_place)
+    }
+
+    #[inline]
+    fn of_frame(&self, prefix: &[u8]) -> Option<&'static ApiDescriptor> {
+        self.get(i16::from_be_bytes(*prefix.first_chunk()?))
     }
 
     fn get(&self, code: i16) -> Option<&'static ApiDescriptor> {

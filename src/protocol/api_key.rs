@@ -59,11 +59,13 @@ impl ApiKey {
     }
 
     /// The first and last version that the schemas have; none for an API that was removed.
+    #[inline]
     pub fn versions(self) -> Option<(i16, i16)> {
         self.facts().versions
     }
 
     /// Whether the schemas have the version.
+    #[inline]
     pub fn supports(self, version: i16) -> bool {
         self.versions().is_some_and(|(first, last)| (first..=last).contains(&version))
     }
@@ -93,16 +95,19 @@ impl ApiKey {
     }
 
     /// The version of the header before a request (`ApiKeys.requestHeaderVersion`).
+    #[inline]
     pub fn request_header_version(self, version: i16) -> i16 {
         if self.is_flexible(version) { 2 } else { 1 }
     }
 
     /// The version of the header before a response. The answer to ApiVersions always has the first
     /// one, since its reader does not know yet what this broker speaks (KIP-511).
+    #[inline]
     pub fn response_header_version(self, version: i16) -> i16 {
         i16::from(self != ApiKey::ApiVersions && self.is_flexible(version))
     }
 
+    #[inline]
     fn facts(self) -> &'static Facts {
         // Keys have no gaps, which a test checks.
         FACTS.get(self as usize).expect("every variant has a row")

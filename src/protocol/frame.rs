@@ -12,6 +12,8 @@ use crate::{ApiKey, Request, RequestHeader, ResponseHeader};
 const CLIENT_ELEMENTS_MAX: usize = 200_000;
 /// The same for a request of another node, which may name every partition that the node has.
 const NODE_ELEMENTS_MAX: usize = 1_000_000;
+/// The version of the request header that ends with tagged fields.
+const TAGGED_HEADER_VERSION: i16 = 2;
 
 /// A request whose header was read: the body is still bytes.
 #[derive(Clone, Debug)]
@@ -40,6 +42,15 @@ impl RequestFrame {
     /// # Errors
     /// If the header is not whole.
     pub fn decode(frame: Bytes) -> Result<Self, DecodeError> {
+        Self::decode_from(frame, None)
+    }
+
+    /// [`Self::decode`], which is faster if the client id is that of the connection's last request.
+    ///
+    /// # Errors
+    /// As [`Self::decode`].
+    #[inline]
+    pub fn decode_from(frame: Bytes, last_id: Option<&Str>) -> Result<Self, DecodeError> {
         let decoded = Cell::new(0);
         let mut body = Reader::new(frame);
         let (api_code, version) = (body.i16()?, body.i16()?);
@@ -58,10 +69,17 @@ impl RequestFrame {
                 decoded,
             });
         };
-        body.rewind();
-        let header = RequestHeader::decode(&mut body, key.request_header_version(version))?;
+        let correlation_id = body.i32()?;
+        let client_id = match last_id {
+            Some(id) if body.skip_string(id) => Some(id.clone()),
+            _ => body.nullable_string(false, "ClientId")?,
+        };
+        let header_version = key.request_header_version(version);
+        if header_version >= TAGGED_HEADER_VERSION && !body.skip_zero() {
+            body.rewind();
+            RequestHeader::decode(&mut body, header_version)?;
+        }
         body.limit_elements(CLIENT_ELEMENTS_MAX);
-        let (correlation_id, client_id) = (header.correlation_id, header.client_id);
         Ok(Self { api_code, api_key, version, correlation_id, client_id, body, decoded })
     }
 
@@ -84,6 +102,7 @@ impl RequestFrame {
     }
 
     /// Whether the API exists and has the version.
+    #[inline]
     pub fn is_supported(&self) -> bool {
         self.api_key.is_some_and(|key| key.supports(self.version))
     }
@@ -122,6 +141,21 @@ impl RequestFrame {
         request
     }
 
+    /// Reads the body with another decoder, which returns its count of elements if it succeeds.
+    #[inline]
+    pub fn read_body(&self, read: impl FnOnce(&Reader) -> Option<usize>) -> bool {
+        read(&self.body).inspect(|elements| self.decoded.set(*elements)).is_some()
+    }
+
+    /// A copy that does not keep the memory around the frame in use.
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        let mut body = Reader::new(Bytes::copy_from_slice(&self.body.clone().rest()));
+        body.limit_elements(self.body.elements_left());
+        let client_id = self.client_id.as_deref().map(Str::from);
+        Self { body, client_id, decoded: self.decoded.clone(), ..*self }
+    }
+
     /// How many array elements and tagged fields [`RequestFrame::body`] has read.
     pub fn decoded_elements(&self) -> usize {
         self.decoded.get()
@@ -131,6 +165,24 @@ impl RequestFrame {
     pub fn trust_as_node(&mut self) {
         self.body.limit_elements(NODE_ELEMENTS_MAX);
     }
+}
+
+/// Reads the header with which a response starts, and returns its correlation id.
+///
+/// # Errors
+/// If the header is malformed.
+#[inline]
+pub fn read_response_header(
+    frame: &mut Reader,
+    api_key: ApiKey,
+    version: i16,
+) -> Result<i32, DecodeError> {
+    let (correlation_id, header_version) = (frame.i32()?, api_key.response_header_version(version));
+    if header_version > 0 && !frame.skip_zero() {
+        frame.rewind();
+        ResponseHeader::decode(frame, header_version)?;
+    }
+    Ok(correlation_id)
 }
 
 /// The frame of a response, its length first.
@@ -292,5 +344,28 @@ mod tests {
         assert_eq!(head[..4], (encoded.length as u32 - 4).to_be_bytes());
         assert_eq!(head[4..8], [0, 0, 0, 9]);
         assert_eq!(tail.as_ref(), [0, 0, 0]);
+    }
+
+    #[test]
+    fn a_header_is_read_alike_whatever_the_last_client_id() {
+        for (id, tags) in [(Some("ab"), vec![]), (Some(""), vec![(3, "x".into())]), (None, vec![])]
+        {
+            let header = RequestHeader {
+                request_api_key: ApiKey::Fetch.code(),
+                request_api_version: 18,
+                client_id: id.map(Str::from),
+                unknown_tags: crate::UnknownTags(tags),
+                ..Default::default()
+            };
+            let bytes = Bytes::from([&header.to_bytes(2).unwrap()[..], b"body"].concat());
+            for last in [None, Some(""), Some("a"), Some("ab"), Some("ax"), Some("ab\0")] {
+                let frame = RequestFrame::decode_from(bytes.clone(), last.map(Str::from).as_ref());
+                let mut frame = frame.unwrap().detached();
+                assert_eq!(
+                    (frame.client_id.as_deref(), &frame.body.rest()[..]),
+                    (id, &b"body"[..])
+                );
+            }
+        }
     }
 }

@@ -79,6 +79,7 @@ impl ClientQuotas {
     }
 
     /// Whether nobody has a quota.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.rules.iter().all(Rules::is_empty)
     }
@@ -121,10 +122,15 @@ impl ClientQuotas {
     }
 
     /// The report for all other shards, if one is due. Call it at the end of every turn.
+    #[inline]
     pub fn take_report(&mut self, now: Instant) -> Option<UsageReport> {
         if self.unreported.is_empty() && !self.time.has_unreported() {
             return None;
         }
+        self.take_due_report(now)
+    }
+
+    fn take_due_report(&mut self, now: Instant) -> Option<UsageReport> {
         self.report_at.get_or_insert(now + REPORT_INTERVAL);
         self.report_at.take_if(|at| *at <= now || self.time.is_report_urgent())?;
         Some(UsageReport { usage: std::mem::take(&mut self.unreported), time: self.time.report() })

@@ -13,7 +13,7 @@ use crate::snapshot::SnapshotId;
 use crate::voters::{Voter, VoterEndpoint};
 
 /// Whom a request goes to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Peer {
     /// A node that is known by its number; [`crate::Raft::endpoints_of`] says where it is.
     Node(NodeId),

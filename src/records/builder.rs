@@ -11,6 +11,9 @@ use crate::header::{
 };
 use crate::record::RecordHeader;
 
+/// Holds the usual batch of a coordinator without growing.
+const INITIAL_BYTES: usize = 256;
+
 /// A record to append.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NewRecord<'a> {
@@ -53,11 +56,13 @@ impl BatchBuilder {
             record_count: 0,
         };
         header.set_codec(compression.codec());
+        let mut bytes = Vec::with_capacity(INITIAL_BYTES);
+        bytes.resize(HEADER_BYTES, 0);
         Self {
             header,
-            compressor: Compressor::new(compression, vec![0; HEADER_BYTES]),
+            compressor: Compressor::new(compression, bytes),
             next_offset: base_offset,
-            record: Vec::new(),
+            record: Vec::with_capacity(INITIAL_BYTES),
             plain_bytes: 0,
         }
     }

@@ -159,13 +159,13 @@ impl Walk {
         if matches!(self.expects, Expects::Record) && self.walked < pause_at {
             let bytes =
                 self.window.peek(base::varint::VARINT_BYTES_MAX).map_err(Failure::Stream)?;
+            let budget = usize::try_from(pause_at - self.walked - 1).unwrap_or(usize::MAX);
+            let bytes = bytes.get(..budget.min(self.record_bytes_max)).unwrap_or(bytes);
             if let Some((head, rest)) = Head::parse(bytes) {
                 let size = bytes.len() - rest.len();
-                if size <= self.record_bytes_max && (size as u64) < pause_at - self.walked {
-                    self.window.consume(size);
-                    self.walked += size as u64;
-                    return Ok(Some(head));
-                }
+                self.window.consume(size);
+                self.walked += size as u64;
+                return Ok(Some(head));
             }
         }
         self.next_with_key(pause_at, |_, _| ())

@@ -11,7 +11,7 @@
 //! both. So it does while the answer is lost; the change is proposed again, and never taken back
 //! unless the controller says that it was not made.
 
-use base::{Duration, Instant, LeaderEpoch, NodeId, Offset, SortedMap};
+use base::{Duration, Instant, LeaderEpoch, NodeId, Offset};
 use metadata::{Image, Partition};
 
 /// The broker epoch of a follower too old to say it, which counts as any.
@@ -104,9 +104,29 @@ impl Follower {
     }
 
     /// Whether it has all that the leader has, or had a moment ago.
+    #[inline]
     fn is_caught_up(&self, now: Instant, leader_end: Offset, lag_max: Duration) -> bool {
-        let recently = self.caught_up_at.is_some_and(|at| now.since(at) <= lag_max);
-        self.end == leader_end || recently
+        self.end == leader_end || self.caught_up_at.is_some_and(|at| now <= at + lag_max)
+    }
+}
+
+/// A partition has few replicas, so a linear search is the fastest.
+#[derive(Clone, Debug, Default)]
+struct Followers(Vec<(NodeId, Follower)>);
+
+impl Followers {
+    #[inline]
+    fn get(&self, node: &NodeId) -> Option<&Follower> {
+        self.0.iter().find(|(id, _)| id == node).map(|(_, follower)| follower)
+    }
+
+    #[inline]
+    fn get_mut(&mut self, node: &NodeId) -> Option<&mut Follower> {
+        self.0.iter_mut().find(|(id, _)| id == node).map(|(_, follower)| follower)
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&NodeId, &Follower)> {
+        self.0.iter().map(|(node, follower)| (node, follower))
     }
 }
 
@@ -128,7 +148,7 @@ pub struct Leader {
     epoch_start: Offset,
     isr: Vec<NodeId>,
     pending: Option<Pending>,
-    followers: SortedMap<NodeId, Follower>,
+    followers: Followers,
     /// `replica.lag.time.max.ms`.
     lag_max: Duration,
 }
@@ -149,7 +169,7 @@ impl Leader {
             epoch_start,
             isr: Vec::new(),
             pending: None,
-            followers: SortedMap::new(),
+            followers: Followers::default(),
             lag_max,
         };
         leader.take(now, partition);
@@ -184,19 +204,23 @@ impl Leader {
         }
         self.isr.clone_from(&partition.isr);
         self.pending = None;
-        self.followers.retain(|node, _| partition.replicas.contains(node));
+        self.followers.0.retain(|(node, _)| partition.replicas.contains(node));
         for node in partition.replicas.iter().filter(|node| **node != self.node) {
             let caught_up_at = partition.isr.contains(node).then_some(now);
-            self.followers.entry(*node).or_insert_with(|| Follower::new(caught_up_at));
+            if !self.has_follower(*node) {
+                self.followers.0.push((*node, Follower::new(caught_up_at)));
+            }
         }
     }
 
     /// Whether the node has another replica.
+    #[inline]
     pub fn has_follower(&self, node: NodeId) -> bool {
-        self.followers.contains_key(&node)
+        self.followers.get(&node).is_some()
     }
 
     /// The fetch offset and log start offset of a follower's last Fetch.
+    #[inline]
     pub fn position_of(&self, node: NodeId) -> Option<(Offset, Offset)> {
         self.followers.get(&node).map(|follower| (follower.end, follower.log_start))
     }
@@ -230,7 +254,7 @@ impl Leader {
     /// How many replicas have to be in the ISR before records are taken, where the topic demands
     /// `wanted` (`effectiveMinIsr`).
     fn isr_min(&self, wanted: usize) -> usize {
-        wanted.min(self.followers.len() + 1)
+        wanted.min(self.followers.0.len() + 1)
     }
 
     /// Whether the ISR is smaller than the topic demands with its `min.insync.replicas`.
@@ -243,6 +267,7 @@ impl Leader {
     ///
     /// # Errors
     /// It counts for nothing.
+    #[inline]
     pub fn fetched(
         &mut self,
         now: Instant,
@@ -306,12 +331,16 @@ impl Leader {
             return None;
         }
         let counts = |node: &NodeId, follower: &Follower| {
-            let is_near = follower.is_caught_up(now, leader_end, self.lag_max);
-            self.may_be_in_sync(*node) || (is_near && may_join(*node, follower.broker_epoch))
+            let is_near = || follower.is_caught_up(now, leader_end, self.lag_max);
+            self.may_be_in_sync(*node) || (is_near() && may_join(*node, follower.broker_epoch))
         };
-        let behind = self.followers.iter().filter(|(_, follower)| follower.end < leader_end);
-        let behind = behind.filter(|(node, follower)| counts(node, follower));
-        Some(behind.map(|(_, follower)| follower.end).min().unwrap_or(leader_end))
+        let mut lowest = leader_end;
+        for (node, follower) in self.followers.iter() {
+            if follower.end < lowest && counts(node, follower) {
+                lowest = follower.end;
+            }
+        }
+        Some(lowest)
     }
 
     /// Whether the follower has reached the log end within the lag time. The high watermark waits
@@ -321,9 +350,10 @@ impl Leader {
     }
 
     /// Whether the controller may have the replica in the ISR.
+    #[inline]
     pub fn may_be_in_sync(&self, node: NodeId) -> bool {
-        let pending = self.pending.iter().flat_map(|pending| &pending.change.isr);
-        self.isr.contains(&node) || pending.into_iter().any(|(member, _)| *member == node)
+        let is_proposed = |it: &Pending| it.change.isr.iter().any(|(member, _)| *member == node);
+        self.isr.contains(&node) || self.pending.as_ref().is_some_and(is_proposed)
     }
 
     /// The lowest log start offset of the leader and the followers for which `is_alive` holds
@@ -374,6 +404,14 @@ impl Leader {
             let was_sent = std::mem::replace(&mut pending.is_sent, true);
             return (!was_sent).then(|| pending.change.clone());
         }
+        if self.followers.iter().all(|(_, it)| it.is_caught_up(now, leader_end, self.lag_max)) {
+            return None;
+        }
+        self.propose_shrink(now, leader_end)
+    }
+
+    #[inline(never)]
+    fn propose_shrink(&mut self, now: Instant, leader_end: Offset) -> Option<Change> {
         let stays = |node: &NodeId| {
             let follower = self.followers.get(node);
             follower.is_none_or(|it| it.is_caught_up(now, leader_end, self.lag_max))

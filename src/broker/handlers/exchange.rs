@@ -6,13 +6,14 @@ use std::fmt::Debug;
 
 use acl::{Access, AuditLog, Caller, Operation, Resource};
 use api::{FileEffect, Part, SocketEffect, SocketId, Space, TlsListener, TlsUpdate, TlsUpdateMode};
-use base::{Duration, Instant, ShardId, SortedSet, Token, TopicId};
+use base::{Duration, Instant, PartitionIndex, ShardId, SortedSet, Token, TopicId};
 use broker_core::context::Context;
 use broker_core::files::FileStep;
 use broker_core::refusals::Refusals;
 use bytes::Bytes;
 use config::{BrokerConfig, Layers};
-use intercom::{Fetched, LogDirectory, QuorumReply, QuorumRequest, Reply, Request};
+use flatwire::Encoder;
+use intercom::{Fetched, LogDirectory, PartitionKey, QuorumReply, QuorumRequest, Reply, Request};
 use network::{ErrorCodes, RequestContext};
 use protocol::create_topics_request::CreatableTopic;
 use protocol::{EncodeError, Encoded, ErrorCode, RequestFrame};
@@ -22,7 +23,9 @@ use super::creation_queue::Requester;
 use super::fetch_sessions::Sessions;
 use super::pending::PendingRequests;
 use super::replica_polls::ReplicaPolls;
+use super::routes::Routes;
 use super::share_sessions::ShareSessions;
+use super::spares::{PendingProduce, SpareFetches, SpareStates};
 use super::topic_creator::TopicCreator;
 use crate::producer_ids::ProducerIds;
 use crate::topic_traffic::TopicTraffic;
@@ -41,10 +44,14 @@ pub struct NodeState<'a> {
 #[derive(Debug)]
 pub struct Caches {
     pub(super) audit: AuditLog,
+    pub(super) encoder: Encoder,
+    pub(super) routes: RefCell<Routes>,
+    pub(super) spare_fetches: SpareFetches,
+    pub(super) spare_produces: SpareStates<PendingProduce>,
     pub(super) sessions: Sessions,
     pub producer_ids: ProducerIds,
     /// Batches that reached no owner, by connection and by a hash of their partition.
-    pub(super) refusals: RefCell<Refusals<SocketId, u64>>,
+    pub(super) refusals: Refusals<SocketId, u64>,
     pub(super) replica_polls: ReplicaPolls,
     pub share_sessions: ShareSessions,
     pub topic_creator: TopicCreator,
@@ -92,12 +99,11 @@ impl Debug for dyn Continuation {
     }
 }
 
-struct AwaitingQuorum<F>(F);
+struct AwaitingReply<F>(F);
 
-impl<F: FnOnce(&mut Exchange<'_>, QuorumReply)> Continuation for AwaitingQuorum<F> {
+impl<F: FnOnce(&mut Exchange<'_>, Reply)> Continuation for AwaitingReply<F> {
     fn on_reply(self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {
-        let Reply::Quorum(reply) = reply else { base::unexpected(&reply) };
-        (self.0)(exchange, *reply);
+        (self.0)(exchange, reply);
     }
 }
 
@@ -134,10 +140,18 @@ impl<'a> Exchange<'a> {
 
     /// The client's permissions.
     pub fn access(&self) -> Access<'_> {
-        let view = self.cx.view.expect("there is an image before there are connections");
-        let RequestContext { client, api, .. } = self.request();
-        let access = Access::new(&view.authorizer, &client.principal, client.address.ip());
-        access.audited(&self.caches.audit, self.cx.now.mono, api.key)
+        access(&self.cx, self.request(), &self.caches.audit)
+    }
+
+    /// The fetch sessions, beside what routing their partitions needs. There are permissions only
+    /// with an authorizer.
+    #[inline]
+    pub(super) fn sessions(&mut self) -> (&mut Sessions, &Context<'a>, Option<Access<'_>>) {
+        let access = self.has_authorizer().then(|| {
+            let request = self.requests.server().context(self.id).expect("the request is pending");
+            access(&self.cx, request, &self.caches.audit)
+        });
+        (&mut self.caches.sessions, &self.cx, access)
     }
 
     pub(super) fn has_authorizer(&self) -> bool {
@@ -157,6 +171,17 @@ impl<'a> Exchange<'a> {
         }
         let name = if id.is_zero() { Some(name) } else { self.cx.topic_name(id) };
         self.access().check(operation, Resource::Topic, name.ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?)
+    }
+
+    /// [`Context::locate`] for the partition that `choose` picks from the topic's partition count.
+    pub fn locate_with(
+        &self,
+        topic: &str,
+        choose: impl FnOnce(i32) -> PartitionIndex,
+    ) -> Result<(PartitionKey, ShardId), ErrorCode> {
+        let mut routes = self.caches.routes.borrow_mut();
+        let topic = routes.by_name(&self.cx, topic)?;
+        routes.locate(&self.cx, topic, choose(topic.partition_count.max(1)))
     }
 
     pub fn caller(&self) -> Caller {
@@ -183,11 +208,18 @@ impl<'a> Exchange<'a> {
 
 /// Waiting.
 impl Exchange<'_> {
+    #[inline]
     pub fn wait(&mut self, continuation: Box<dyn Continuation>) {
         self.requests.wait(self.id, continuation);
     }
 
+    /// Waits for the reply to the only part of the request.
+    pub(super) fn on_reply(&mut self, finish: impl FnOnce(&mut Exchange<'_>, Reply) + 'static) {
+        self.wait(Box::new(AwaitingReply(finish)));
+    }
+
     /// Sends a part of the request to a shard.
+    #[inline(always)]
     pub fn send(&mut self, to: ShardId, body: Request) {
         self.requests.send(&mut self.cx, self.id, to, body);
     }
@@ -203,7 +235,10 @@ impl Exchange<'_> {
         request: QuorumRequest,
         on_reply: impl FnOnce(&mut Exchange<'_>, QuorumReply) + 'static,
     ) {
-        self.wait(Box::new(AwaitingQuorum(on_reply)));
+        self.on_reply(|exchange, reply| {
+            let Reply::Quorum(reply) = reply else { base::unexpected(&reply) };
+            on_reply(exchange, *reply);
+        });
         self.send(self.cx.setup.quorum, Request::Quorum(Box::new(request)));
     }
 
@@ -310,7 +345,8 @@ impl Exchange<'_> {
                 return self.close(None);
             }
         };
-        let mut parts = Vec::with_capacity(encoded.parts.len());
+        let mut parts = self.cx.effects.spare_parts().take();
+        parts.reserve(encoded.parts.len());
         for part in encoded.parts {
             match part {
                 protocol::Part::Bytes(bytes) => parts.push(Part::Bytes(bytes)),
@@ -320,6 +356,24 @@ impl Exchange<'_> {
             }
         }
         self.requests.respond(&mut self.cx, self.id, parts);
+    }
+
+    /// Responds with a frame that `encode` writes from the version and the correlation id, unless
+    /// it declines. The response has this many error codes, all NONE.
+    #[must_use]
+    pub(super) fn try_respond(
+        &mut self,
+        error_codes: usize,
+        encode: impl FnOnce((i16, i32), &mut Encoder, &mut Vec<Part>) -> bool,
+    ) -> bool {
+        let RequestContext { correlation_id, version, .. } = *self.request();
+        let mut parts = self.cx.effects.spare_parts().take();
+        let is_encoded = encode((version, correlation_id), &mut self.caches.encoder, &mut parts);
+        if is_encoded {
+            self.requests.server_mut().count_successes(self.id, error_codes);
+            self.requests.respond(&mut self.cx, self.id, parts);
+        }
+        is_encoded
     }
 
     /// Counts the errors in one slice of a response for [`Self::respond_in_parts`].
@@ -402,4 +456,11 @@ impl Exchange<'_> {
     pub fn set_response_version(&mut self, version: i16) {
         self.requests.server_mut().set_response_version(self.id, version);
     }
+}
+
+fn access<'a>(cx: &'a Context<'_>, request: &'a RequestContext, audit: &'a AuditLog) -> Access<'a> {
+    let view = cx.view.expect("there is an image before there are connections");
+    let RequestContext { client, api, .. } = request;
+    let access = Access::new(&view.authorizer, &client.principal, client.address.ip());
+    access.audited(audit, cx.now.mono, api.key)
 }

@@ -1,18 +1,13 @@
 //! Sends the parts of a request to the shards that own them, and gathers the outcomes.
 
-use std::iter::Map;
-use std::vec::IntoIter;
-
 use base::{Duration, ShardId};
 use group::GroupReply;
-use intercom::{
-    AppendPartition, AppendRequest, Appended, CoordinatorRequest, PartitionKey, PartitionOperation,
-    Reply, Request,
-};
+use intercom::{CoordinatorRequest, PartitionKey, PartitionOperation, Reply, Request};
 
 use protocol::ErrorCode;
 
 use crate::handlers::exchange::{Continuation, Exchange};
+use crate::handlers::gather::{Gather, Outcomes};
 
 /// How long owners have, after a timeout, to report the partitions that did succeed.
 const EXPIRY_GRACE: Duration = Duration::from_millis(200);
@@ -86,23 +81,6 @@ impl<O: PartitionOperation> Part for (PartitionKey, O) {
     }
 }
 
-impl Part for AppendPartition {
-    type Outcome = Appended;
-
-    fn request(partitions: Vec<Self>) -> Request {
-        Request::Append(AppendRequest { partitions })
-    }
-
-    fn outcomes(reply: Reply) -> Vec<Appended> {
-        let Reply::Append(result) = reply else { base::unexpected(&reply) };
-        result.partitions
-    }
-
-    fn timed_out() -> Appended {
-        Appended::rejected(ErrorCode::REQUEST_TIMED_OUT, None)
-    }
-}
-
 /// A part with its owner, or its outcome if it failed on the home shard.
 pub type Route<P> = Result<(ShardId, P), <P as Part>::Outcome>;
 
@@ -112,12 +90,29 @@ pub fn fan_out<L: 'static, P: Part>(
     parts: impl IntoIterator<Item = (L, Route<P>)>,
     finish: impl FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static,
 ) {
-    let (mut routed, parts) = (Routed::default(), parts.into_iter());
-    routed.slots.reserve_exact(parts.size_hint().0);
+    let (mut routed, parts) = (Gather::default(), parts.into_iter());
+    routed.reserve(parts.size_hint().0);
     for (label, route) in parts {
-        routed.add(label, route);
+        routed.add(label, route, Vec::new);
     }
-    routed.send(exchange, finish);
+    send(exchange, routed, finish);
+}
+
+/// [`fan_out`] for a request with one part and no timeout.
+pub fn send_one<P: Part>(
+    exchange: &mut Exchange<'_>,
+    route: Route<P>,
+    finish: impl FnOnce(&mut Exchange<'_>, P::Outcome) + 'static,
+) {
+    match route {
+        Ok((owner, part)) => {
+            exchange.send(owner, P::request(vec![part]));
+            exchange.on_reply(|exchange, reply| {
+                finish(exchange, P::outcomes(reply).pop().expect("a part has an outcome"))
+            });
+        }
+        Err(outcome) => finish(exchange, outcome),
+    }
 }
 
 /// [`fan_out`] for partitions that are grouped by topic. `route_partition` returns a partition's
@@ -128,24 +123,21 @@ pub fn fan_out_topics<N: 'static, Q, P: Part>(
     route_partition: impl Fn(&Exchange<'_>, &N, Q) -> (i32, Route<P>),
     finish: impl FnOnce(&mut Exchange<'_>, TopicOutcomes<N, P::Outcome>) + 'static,
 ) {
-    let mut routed = Routed::default();
+    let mut routed = Gather::default();
     let mut names = Vec::new();
     for (name, partitions) in topics {
-        routed.slots.reserve(partitions.len());
+        routed.reserve(partitions.len());
         let count = partitions.len();
         for partition in partitions {
             let (index, route) = route_partition(exchange, &name, partition);
-            routed.add(index, route);
+            routed.add(index, route, Vec::new);
         }
         names.push((name, count));
     }
-    routed.send(exchange, move |exchange, outcomes| {
+    send(exchange, routed, move |exchange, outcomes| {
         finish(exchange, TopicOutcomes { names, outcomes });
     });
 }
-
-/// Labelled outcomes, in request order.
-pub(super) type Outcomes<L, T> = Map<IntoIter<(L, Slot<T>)>, fn((L, Slot<T>)) -> (L, T)>;
 
 /// Outcomes grouped by topic, in request order.
 pub struct TopicOutcomes<N, T> {
@@ -170,94 +162,34 @@ impl<N, T> TopicOutcomes<N, T> {
     }
 }
 
-/// The state of one part.
-pub enum Slot<T> {
-    Sent(ShardId),
-    Done(T),
-}
-
-/// The parts of a request, grouped by owner.
-struct Routed<L, P: Part> {
-    slots: Vec<(L, Slot<P::Outcome>)>,
-    /// Sorted by owner.
-    by_owner: Vec<(ShardId, Vec<P>)>,
-}
-
-impl<L, P: Part> Default for Routed<L, P> {
-    fn default() -> Self {
-        Self { slots: Vec::new(), by_owner: Vec::new() }
+fn send<L: 'static, P: Part>(
+    exchange: &mut Exchange<'_>,
+    mut replies: Gather<L, P, P::Outcome>,
+    finish: impl FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static,
+) {
+    for (owner, parts) in replies.take_parts() {
+        exchange.send(owner, P::request(parts));
     }
+    // This shard's own parts are handled later in this step, so they wait too.
+    Box::new(FanOut { replies, finish }).advance(exchange);
 }
 
-impl<L: 'static, P: Part> Routed<L, P> {
-    /// Adds the next part of the request.
-    fn add(&mut self, label: L, route: Route<P>) {
-        let slot = match route {
-            Ok((owner, part)) => {
-                match self.by_owner.binary_search_by_key(&owner, |(owner, _)| *owner) {
-                    Ok(index) => self.by_owner[index].1.push(part),
-                    Err(index) => self.by_owner.insert(index, (owner, vec![part])),
-                }
-                Slot::Sent(owner)
-            }
-            Err(outcome) => Slot::Done(outcome),
-        };
-        self.slots.push((label, slot));
-    }
-
-    fn send(
-        self,
-        exchange: &mut Exchange<'_>,
-        finish: impl FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static,
-    ) {
-        let owners_left = self.by_owner.len();
-        for (owner, parts) in self.by_owner {
-            exchange.send(owner, P::request(parts));
-        }
-        // This shard's own parts are handled later in this step, so they wait too.
-        let replies = Replies::<L, P> { slots: self.slots, owners_left };
-        Box::new(FanOut { replies, finish }).advance(exchange);
-    }
-}
-
-/// The outcomes so far.
-struct Replies<L, P: Part> {
-    slots: Vec<(L, Slot<P::Outcome>)>,
-    owners_left: usize,
-}
-
-impl<L, P: Part> Replies<L, P> {
-    /// Records one owner's outcomes.
-    ///
-    /// # Panics
-    /// If their number differs from that of its parts.
-    fn take(&mut self, from: ShardId, outcomes: Vec<P::Outcome>) {
-        let is_from_sender =
-            |slot: &Slot<P::Outcome>| matches!(slot, Slot::Sent(owner) if *owner == from);
-        let mut open = self.slots.iter_mut().filter(|(_, slot)| is_from_sender(slot));
-        for outcome in outcomes {
-            let (_, slot) = open.next().expect("an owner returned too many outcomes");
-            *slot = Slot::Done(outcome);
-        }
-        assert!(open.next().is_none(), "an owner returned too few outcomes");
-        self.owners_left -= 1;
-    }
-
-    /// All outcomes.
-    ///
-    /// # Panics
-    /// If one is missing.
-    fn into_outcomes(self) -> Outcomes<L, P::Outcome> {
-        self.slots.into_iter().map(|(label, slot)| match slot {
-            Slot::Done(outcome) => (label, outcome),
-            Slot::Sent(owner) => unreachable!("{owner} has not replied yet"),
-        })
+/// The first timeout of a request tells its owners to reply now. The second fails what is left.
+pub(super) fn time_out<L, P, T>(
+    exchange: &mut Exchange<'_>,
+    replies: &mut Gather<L, P, T>,
+    outcome: fn() -> T,
+) {
+    if exchange.expire() {
+        exchange.set_timer(exchange.cx.now.mono + EXPIRY_GRACE);
+    } else {
+        replies.fail_rest(outcome);
     }
 }
 
 /// A request that waits for the owners of its parts.
 struct FanOut<L, P: Part, F> {
-    replies: Replies<L, P>,
+    replies: Gather<L, P, P::Outcome>,
     finish: F,
 }
 
@@ -268,21 +200,12 @@ where
     F: FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static,
 {
     fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, from: ShardId, reply: Reply) {
-        self.replies.take(from, P::outcomes(reply));
+        self.replies.on_reply(from, &mut P::outcomes(reply));
         self.advance(exchange);
     }
 
     fn on_timeout(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
-        if exchange.expire() {
-            exchange.set_timer(exchange.cx.now.mono + EXPIRY_GRACE);
-            return exchange.wait(self);
-        }
-        for (_, slot) in &mut self.replies.slots {
-            if matches!(slot, Slot::Sent(_)) {
-                *slot = Slot::Done(P::timed_out());
-            }
-        }
-        self.replies.owners_left = 0;
+        time_out(exchange, &mut self.replies, P::timed_out);
         self.advance(exchange);
     }
 }
@@ -294,7 +217,7 @@ where
     F: FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static,
 {
     fn advance(self: Box<Self>, exchange: &mut Exchange<'_>) {
-        if self.replies.owners_left == 0 {
+        if self.replies.is_complete() {
             let Self { replies, finish } = *self;
             finish(exchange, replies.into_outcomes());
         } else {
@@ -322,20 +245,19 @@ mod tests {
 
     #[test]
     fn outcomes_come_in_the_order_and_shape_of_the_request() {
-        let mut routed = Routed::<i32, DeletePartition>::default();
+        let mut routed = Gather::default();
         for (index, owner) in [1, 0, 1].into_iter().enumerate() {
-            routed.add(index as i32, Ok((ShardId(owner), part(index as i64 * 10))));
+            routed.add(index as i32, Ok((ShardId(owner), part(index as i64 * 10))), Vec::new);
         }
         let error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-        routed.add(7, Err(Err(error)));
-        let owners_left = routed.by_owner.len();
-        let mut replies = Replies::<i32, DeletePartition> { slots: routed.slots, owners_left };
-        for (owner, parts) in routed.by_owner.into_iter().rev() {
-            replies.take(owner, parts.iter().map(deleted).collect());
+        routed.add(7, Err(Err(error)), Vec::new);
+        for (owner, parts) in Vec::from_iter(routed.take_parts()).into_iter().rev() {
+            assert!(!routed.is_complete());
+            routed.on_reply(owner, &mut parts.iter().map(deleted).collect());
         }
-        assert_eq!(replies.owners_left, 0);
+        assert!(routed.is_complete());
         let names = vec![("a", 2), ("b", 0), ("c", 2)];
-        let outcomes = TopicOutcomes { names, outcomes: replies.into_outcomes() };
+        let outcomes = TopicOutcomes { names, outcomes: routed.into_outcomes() };
         let rows = outcomes.into_topics(
             |index, deleted| (index, deleted.map_or(-1, |offset| offset.0)),
             |name, rows| (name, rows),
@@ -347,8 +269,8 @@ mod tests {
     #[test]
     #[should_panic(expected = "too few outcomes")]
     fn an_owner_that_leaves_something_out_is_a_bug() {
-        let slots = vec![((), Slot::Sent(ShardId(0))), ((), Slot::Sent(ShardId(0)))];
-        let mut replies = Replies::<(), DeletePartition> { slots, owners_left: 1 };
-        replies.take(ShardId(0), vec![deleted(&part(1))]);
+        let mut replies = Gather::default();
+        (0..2).for_each(|it| replies.add((), Ok((ShardId(0), part(it))), Vec::new));
+        replies.on_reply(ShardId(0), &mut vec![deleted(&part(1))]);
     }
 }

@@ -10,10 +10,13 @@ mod creation_queue;
 pub mod exchange;
 pub mod fan_out;
 mod fetch_sessions;
+mod gather;
 pub mod leader_hints;
 mod pending;
 mod replica_polls;
+mod routes;
 pub mod share_sessions;
+mod spares;
 pub mod stages;
 mod topic_creator;
 
@@ -73,6 +76,10 @@ impl Handlers {
         let slots = usize::try_from(node_slots).unwrap_or(0).div_ceil(setup.data_shards.into());
         let caches = Caches {
             audit: Default::default(),
+            encoder: Default::default(),
+            spare_fetches: Default::default(),
+            spare_produces: Default::default(),
+            routes: Default::default(),
             sessions: Sessions::new(slots, random.fork("sessions")),
             producer_ids: Default::default(),
             refusals: Default::default(),
@@ -114,7 +121,7 @@ impl Handlers {
     /// Returns whether that has unblocked a connection.
     pub(crate) fn sent(&mut self, now: Instant, socket: SocketId, bytes: u64) -> bool {
         self.requests.server_mut().sent(now, socket, bytes);
-        self.requests.server().next_timer(now) == Some(now)
+        self.requests.server().has_work()
     }
 
     pub(crate) fn closed(&mut self, cx: &mut Context<'_>, socket: SocketId) {
@@ -181,6 +188,11 @@ impl Handlers {
 
 /// Requests.
 impl Handlers {
+    /// Whether [`Self::start_next`] may find a request.
+    pub(crate) fn has_input(&self) -> bool {
+        self.requests.server().has_input()
+    }
+
     /// Runs the handler of the next admitted request. Returns false if there is none.
     pub fn start_next(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) -> bool {
         let next = self.requests.server_mut().next_request(cx.now.mono, cx.effects);
@@ -310,6 +322,8 @@ impl Handlers {
 
     /// There is a newer metadata image.
     pub(crate) fn on_metadata(&mut self, cx: &mut Context<'_>, node: NodeState<'_>) {
+        self.caches.routes.get_mut().clear();
+        self.caches.sessions.expire_routes();
         if let Some(view) = cx.view {
             self.requests.server_mut().set_authorizer(&view.authorizer);
             self.requests.server_mut().quotas_mut().update(view.image.quotas());

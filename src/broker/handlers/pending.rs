@@ -34,8 +34,11 @@ pub(super) struct PendingRequests<C> {
 #[derive(Debug)]
 pub(super) struct Pending<C> {
     continuation: Option<C>,
+    /// When it times out.
+    timeout: Option<Instant>,
+    /// Set once the timeout comes before the next deadline check. Most requests end earlier.
     timer: Option<TimerId>,
-    /// When it stops waiting for other shards, unless it has a timer.
+    /// When it stops waiting for other shards, unless it has a timeout.
     deadline: Option<Instant>,
     /// The shards that were sent a part of it.
     shards: ShardSet,
@@ -49,6 +52,7 @@ impl<C> Default for Pending<C> {
     fn default() -> Self {
         Self {
             continuation: None,
+            timeout: None,
             timer: None,
             deadline: None,
             shards: ShardSet::default(),
@@ -132,6 +136,7 @@ impl<C> PendingRequests<C> {
     }
 
     /// Sends a part of a request to a shard.
+    #[inline(always)]
     pub(super) fn send(&mut self, cx: &mut Context<'_>, id: Token, to: ShardId, body: Request) {
         let state = self.server.state_mut(id).expect("the request is pending");
         state.shards.insert(to);
@@ -161,6 +166,7 @@ impl<C> PendingRequests<C> {
     }
 
     /// Accounts for a shard's final reply, and returns the continuation that is to handle it.
+    #[inline]
     pub(super) fn on_reply(&mut self, id: Token, reply: &Reply) -> Option<C> {
         self.server.drop_hold(id);
         // The stages of a Produce are those of the owner that replies last.
@@ -177,15 +183,18 @@ impl<C> PendingRequests<C> {
 impl<C> PendingRequests<C> {
     pub(super) fn set_timer(&mut self, id: Token, at: Instant) {
         let Some(state) = self.server.state_mut(id) else { return };
-        let replaced = state.timer.replace(self.timers.set(at, id));
-        replaced.and_then(|timer| self.timers.cancel(timer));
+        state.timer.take().and_then(|timer| self.timers.cancel(timer));
+        state.timeout = Some(at);
+        if self.next_deadline_check.is_none_or(|check| at < check) {
+            state.timer = Some(self.timers.set(at, id));
+        }
     }
 
     pub(super) fn ensure_timer(&mut self, now: Instant, id: Token, at: Instant) {
         // A fetch whose owners are all quiet has sent nothing that would start the checks.
         self.next_deadline_check.get_or_insert(now + DEADLINE_CHECK_INTERVAL);
-        if let Some(state) = self.server.state_mut(id) {
-            state.timer.get_or_insert_with(|| self.timers.set(at, id));
+        if self.server.state_mut(id).is_some_and(|state| state.timeout.is_none()) {
+            self.set_timer(id, at);
         }
     }
 
@@ -196,6 +205,7 @@ impl<C> PendingRequests<C> {
         }
     }
 
+    #[inline]
     pub(super) fn next_timer(&self, now: Instant) -> Option<Instant> {
         let all = [self.timers.next_at(), self.next_deadline_check, self.server.next_timer(now)];
         Instant::earliest(all)
@@ -209,6 +219,7 @@ impl<C> PendingRequests<C> {
         loop {
             let id = self.overdue.pop_front().or_else(|| self.timers.expired(cx.now.mono))?;
             let Some(state) = self.server.state_mut(id) else { continue };
+            state.timeout = None;
             state.timer.take().and_then(|timer| self.timers.cancel(timer));
             if let Some(continuation) = state.continuation.take() {
                 return Some((id, continuation));
@@ -233,7 +244,10 @@ impl<C> PendingRequests<C> {
             self.next_deadline_check = Some(now + DEADLINE_CHECK_INTERVAL);
             let api = self.server.context(id).expect("the request is pending").api;
             let state = self.server.state_mut(id).expect("the request is pending");
-            if state.timer.is_some() {
+            if let Some(at) = state.timeout {
+                if state.timer.is_none() {
+                    self.set_timer(id, at);
+                }
                 if api.class == Class::Fetch && self.server.blocks_others(id) {
                     self.overdue.push_back(id);
                 }
@@ -286,6 +300,7 @@ impl<C> PendingRequests<C> {
         }
     }
 
+    #[inline]
     fn clean_up(&mut self, cx: &mut Context<'_>, id: Token, state: &Pending<C>) {
         state.timer.and_then(|timer| self.timers.cancel(timer));
         if self.server.is_held(id) {
@@ -294,6 +309,7 @@ impl<C> PendingRequests<C> {
     }
 }
 
+#[cold]
 fn send_expire(cx: &mut Context<'_>, id: Token, shards: ShardSet) {
     let all = (0..cx.setup.data_shards).map(ShardId).chain([cx.setup.quorum]);
     for to in all.filter(|shard| shards.contains(*shard)) {

@@ -26,13 +26,28 @@ pub(crate) struct Batches {
 impl Batches {
     /// Checks CRCs, and that offsets rise from `log_end` on. Converts legacy messages to batches.
     pub(crate) fn parse(bytes: &Bytes, log_end: Offset) -> Result<Self, InvalidBatches> {
+        Self::parse_into(Vec::new(), bytes, log_end)
+    }
+
+    /// [`Self::parse`] with an empty vector to reuse.
+    pub(crate) fn parse_into(
+        batches: Vec<AppendBatch>,
+        bytes: &Bytes,
+        log_end: Offset,
+    ) -> Result<Self, InvalidBatches> {
         let corrupt = |error: BatchError| InvalidBatches::Corrupt(error.to_string());
-        let mut parsed = Self { batches: Vec::new(), bytes: 0, next_bytes: 0 };
+        let mut parsed = Self { batches, bytes: 0, next_bytes: 0 };
         let mut next = log_end;
         loop {
-            let rest = bytes.slice(parsed.bytes as usize..);
-            let Some(stored) = StoredBatch::read(&rest).map_err(corrupt)? else {
-                parsed.next_bytes = declared_size(&rest);
+            let rest = match parsed.bytes as usize {
+                0 => bytes,
+                end if end == bytes.len() => {
+                    return Ok(Self { next_bytes: declared_size(&[]), ..parsed });
+                }
+                start => &bytes.slice(start..),
+            };
+            let Some(stored) = StoredBatch::read(rest).map_err(corrupt)? else {
+                parsed.next_bytes = declared_size(rest);
                 return Ok(parsed);
             };
             let batch = stored.batch;
@@ -51,7 +66,7 @@ impl Batches {
     }
 }
 
-fn declared_size(bytes: &Bytes) -> u32 {
+fn declared_size(bytes: &[u8]) -> u32 {
     const LENGTH_AT: usize = 8;
     let length = bytes.get(LENGTH_AT..).and_then(|rest| rest.first_chunk::<4>());
     let length = length.map_or(0, |length| u32::from_be_bytes(*length));

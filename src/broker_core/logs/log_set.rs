@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::FileEffect;
-use base::{Instant, Map, Now, Slab, SortedMap, SortedSet, Timers, Token, TopicPartition};
+use base::{
+    Instant, Map, Now, RecentMap, Slab, SortedMap, SortedSet, Timers, Token, TopicPartition,
+};
 use commitlog::{Log, LogEffects, LogEvent, LogParams, LogState};
 use intercom::{DiskSpace, PartitionKey};
 
@@ -60,7 +62,8 @@ pub struct LogSet {
     /// Boxed, or growing the slab would copy megabytes in one turn.
     logs: Slab<Box<ManagedLog>>,
     /// Excludes future replicas and deleted logs.
-    current: Map<PartitionKey, Token>,
+    current: RecentMap<PartitionKey, Token>,
+
     /// Current logs that are opening, truncating or paused.
     loading: SortedSet<Token>,
     /// By log directory: the logs and future replicas that were opened from existing files.
@@ -104,7 +107,8 @@ impl LogSet {
     pub(super) fn new(write_back: WriteBack, cache_flush: Option<CacheFlush>) -> Self {
         Self {
             logs: Slab::new(PARTITIONS_MAX + EXTRA_LOGS_MAX),
-            current: Map::default(),
+            current: RecentMap::default(),
+
             loading: SortedSet::new(),
             opened_existing: SortedMap::new(),
             unflushed: Vec::new(),
@@ -154,6 +158,7 @@ impl LogSet {
     }
 
     /// The current log of a partition.
+    #[inline]
     pub fn find(&self, key: PartitionKey) -> Option<Token> {
         self.current.get(&key).copied()
     }
@@ -287,9 +292,16 @@ impl LogSet {
         }
         submit(cx, token, &mut self.new_effects);
         if !self.new_events.is_empty() {
-            self.events.extend(self.new_events.drain(..).map(|event| (token, event)));
+            self.queue_events(token);
         }
         result
+    }
+
+    #[inline(never)]
+    fn queue_events(&mut self, token: Token) {
+        for event in self.new_events.drain(..) {
+            self.events.push_back((token, event));
+        }
     }
 
     /// Flushes the log at the end of the turn.
@@ -310,8 +322,15 @@ impl LogSet {
             if log.take_maintenance_request() {
                 self.maintenance.push(log.directory(), token, ());
             }
-            self.set_timer(token);
-            self.count_dirty_bytes(token);
+            self.write_back.update(
+                log.directory(),
+                token,
+                log.dirty_bytes(),
+                log.is_writing_back(),
+            );
+            if log.next_timer().is_some() {
+                self.set_timer(token);
+            }
             submit(cx, token, &mut self.new_effects);
         }
         self.unflushed.clear();
@@ -340,6 +359,7 @@ impl LogSet {
         }
     }
 
+    #[inline(never)]
     fn start_opening(&mut self, cx: &mut Context<'_>) {
         for pacer in [&mut self.creations, &mut self.recoveries] {
             while let Some((token, mut effects)) = pacer.pop() {
@@ -348,6 +368,7 @@ impl LogSet {
         }
     }
 
+    #[inline(never)]
     fn start_maintenance(&mut self, cx: &mut Context<'_>) {
         loop {
             let is_running = |it| self.logs.get(it).is_some_and(|log| log.is_maintaining());
@@ -375,6 +396,10 @@ impl LogSet {
 
     pub(super) fn needs_flush(&self) -> bool {
         !self.unflushed.is_empty() || self.may_resume_more
+    }
+
+    pub(super) fn has_events(&self) -> bool {
+        !self.events.is_empty()
     }
 
     pub(super) fn next_event(&mut self) -> Option<(Token, LogEvent)> {
@@ -421,6 +446,7 @@ impl LogSet {
         &self.write_back
     }
 
+    #[inline]
     pub fn space(&self, directory: u16) -> DiskSpace {
         self.short.get(&directory).copied().unwrap_or_default()
     }
@@ -481,7 +507,15 @@ impl LogSet {
     }
 }
 
+#[inline]
 fn submit(cx: &mut Context<'_>, token: Token, effects: &mut LogEffects) {
+    if !effects.is_empty() {
+        submit_all(cx, token, effects);
+    }
+}
+
+#[inline(never)]
+fn submit_all(cx: &mut Context<'_>, token: Token, effects: &mut LogEffects) {
     for effect in effects.drain(..) {
         cx.files.file(cx.effects, effect, |step| FileStep::Replica(ReplicaStep::Log(token, step)));
     }

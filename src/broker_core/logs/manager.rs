@@ -336,16 +336,18 @@ impl LogManager {
     }
 
     /// Whether the next turn has work even if no event arrives.
+    #[inline]
     pub(crate) fn has_work(&self) -> bool {
         let can_search = |token| self.logs.get(token).is_none_or(|log| !log.is_reading_batch());
         self.logs.needs_flush()
-            || self.searches.running().any(can_search)
+            || (!self.searches.is_empty() && self.searches.running().any(can_search))
             || self.cleaner.is_scanning()
             || self.retention.is_scanning()
     }
 
+    #[inline]
     pub(crate) fn next_timer(&self) -> Option<Instant> {
-        self.logs.next_timer().into_iter().chain(self.futures.next_timer()).min()
+        Instant::earliest([self.logs.next_timer(), self.futures.next_timer()])
     }
 }
 
@@ -389,6 +391,9 @@ impl LogManager {
 
     /// Gives timestamp searches their slice of the turn.
     pub(crate) fn advance_searches(&mut self, cx: &mut Context<'_>) {
+        if self.searches.is_empty() {
+            return;
+        }
         self.searches.run(|token, budget, is_contended| {
             if self.logs.get(token).is_some() {
                 self.logs.run(cx, token, |log, _, effects, events| {
@@ -439,6 +444,19 @@ impl LogManager {
 
     pub(crate) fn take_events(&mut self) -> Vec<ReplicaEvent> {
         std::mem::take(&mut self.events)
+    }
+
+    /// Reuses the vector of [`Self::take_events`], once it is empty.
+    pub(crate) fn recycle_events(&mut self, events: Vec<ReplicaEvent>) {
+        if self.events.is_empty() {
+            self.events = events;
+        }
+    }
+
+    /// Whether [`Self::next_update`] may return one.
+    #[inline]
+    pub(crate) fn has_updates(&self) -> bool {
+        !self.updates.is_empty() || self.futures.has_events() || self.logs.has_events()
     }
 
     fn on_log_event(

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use base::{Duration, Instant, SortedMap, SortedSet, Token};
+use base::{Duration, Instant, SortedSet, Token};
 
 use super::table::LogTable;
 
@@ -27,7 +27,8 @@ const RUNS_PER_CAP_MIN: u64 = 1024;
 /// The dirty-byte accounting of one shard.
 #[derive(Debug)]
 pub(crate) struct WriteBack {
-    disks: SortedMap<u16, Disk>,
+    /// By the index of the log directory.
+    disks: Vec<Disk>,
     accounts: LogTable<Account>,
     dirty_bytes_max: u64,
     run_bytes_min: u64,
@@ -66,7 +67,7 @@ impl WriteBack {
     pub(super) fn new(data_shards: u16, node_dirty_bytes_max: u64) -> Self {
         let share = node_dirty_bytes_max / u64::from(data_shards);
         Self {
-            disks: SortedMap::new(),
+            disks: Vec::new(),
             accounts: LogTable::default(),
             dirty_bytes_max: share.max(DIRTY_BYTES_PER_SHARD_MIN),
             run_bytes_min: (node_dirty_bytes_max / RUNS_PER_CAP_MIN).clamp(1, RUN_BYTES_MIN),
@@ -80,17 +81,20 @@ impl WriteBack {
     }
 
     pub(super) fn traffic_bytes(&self, directory: u16) -> u64 {
-        self.disks.get(&directory).map_or(0, |disk| disk.traffic_bytes)
+        self.disks.get(usize::from(directory)).map_or(0, |disk| disk.traffic_bytes)
     }
 
     /// Whether the directory has reached its cap.
     pub(crate) fn is_full(&self, directory: u16) -> bool {
-        self.disks.get(&directory).is_some_and(|disk| disk.dirty_bytes >= self.dirty_bytes_max)
+        self.disks
+            .get(usize::from(directory))
+            .is_some_and(|disk| disk.dirty_bytes >= self.dirty_bytes_max)
     }
 
     /// Whether a new append must wait, because the directory is full or earlier appends wait.
     pub(crate) fn blocks_producers(&self, directory: u16) -> bool {
-        self.has_backlog && self.disks.get(&directory).is_some_and(|disk| self.is_behind(disk))
+        self.has_backlog
+            && self.disks.get(usize::from(directory)).is_some_and(|disk| self.is_behind(disk))
     }
 
     /// An in-sync follower may exceed the cap by a quarter, so that producers cannot starve it.
@@ -105,23 +109,24 @@ impl WriteBack {
             return log_dirty_bytes >= CATCH_UP_BYTES_MAX || self.blocks_producers(directory);
         }
         let max = self.dirty_bytes_max.saturating_add(self.dirty_bytes_max / 4);
-        self.has_backlog && self.disks.get(&directory).is_some_and(|disk| disk.dirty_bytes >= max)
+        self.has_backlog
+            && self.disks.get(usize::from(directory)).is_some_and(|disk| disk.dirty_bytes >= max)
     }
 
     pub(super) fn block(&mut self, directory: u16, log: Token) {
-        self.disks.entry(directory).or_default().blocked.push_back(log);
+        disk_mut(&mut self.disks, directory).blocked.push_back(log);
         self.has_backlog = true;
     }
 
     pub(super) fn unblock(&mut self, directory: u16, log: Token) {
-        if let Some(disk) = self.disks.get_mut(&directory) {
+        if let Some(disk) = self.disks.get_mut(usize::from(directory)) {
             disk.blocked.retain(|other| *other != log);
         }
     }
 
     /// The number of blocked logs in each directory.
     pub(super) fn blocked_counts(&self) -> Vec<(u16, usize)> {
-        self.disks.iter().map(|(directory, disk)| (*directory, disk.blocked.len())).collect()
+        (0..).zip(&self.disks).map(|(directory, disk)| (directory, disk.blocked.len())).collect()
     }
 
     /// Takes the log that has waited longest, unless the directory is still full.
@@ -129,17 +134,17 @@ impl WriteBack {
         if self.is_full(directory) {
             return None;
         }
-        self.disks.get_mut(&directory)?.blocked.pop_front()
+        self.disks.get_mut(usize::from(directory))?.blocked.pop_front()
     }
 
     pub(super) fn refresh_backlog(&mut self) {
-        self.has_backlog = self.disks.values().any(|disk| self.is_behind(disk));
+        self.has_backlog = self.disks.iter().any(|disk| self.is_behind(disk));
     }
 
     /// Records how many dirty bytes a log has now.
     pub(super) fn update(&mut self, directory: u16, log: Token, bytes: u64, is_in_flight: bool) {
         let account = self.accounts.get_or_default(log);
-        let disk = self.disks.entry(directory).or_default();
+        let disk = disk_mut(&mut self.disks, directory);
         disk.dirty_bytes = disk.dirty_bytes + bytes - account.dirty_bytes;
         disk.traffic_bytes += bytes.abs_diff(account.dirty_bytes);
         account.dirty_bytes = bytes;
@@ -163,7 +168,7 @@ impl WriteBack {
     pub(super) fn forget(&mut self, directory: u16, log: Token) {
         self.update(directory, log, 0, false);
         self.accounts.remove(log);
-        let disk = self.disks.entry(directory).or_default();
+        let disk = disk_mut(&mut self.disks, directory);
         disk.dirty.retain(|other| *other != log);
         disk.due.retain(|other| *other != log);
     }
@@ -171,7 +176,7 @@ impl WriteBack {
     /// Calls `start` for each log that is due. It returns whether a write-back is in flight.
     pub(super) fn start_due(&mut self, now: Instant, mut start: impl FnMut(Token) -> bool) {
         self.now = now;
-        for disk in self.disks.values_mut() {
+        for disk in &mut self.disks {
             let is_urgent = disk.dirty_bytes >= self.dirty_bytes_max / 2;
             let queue = if is_urgent { &mut disk.dirty } else { &mut disk.due };
             while disk.in_flight.len() < WRITE_BACKS_MAX
@@ -190,6 +195,13 @@ impl WriteBack {
     fn is_behind(&self, disk: &Disk) -> bool {
         disk.dirty_bytes >= self.dirty_bytes_max || !disk.blocked.is_empty()
     }
+}
+
+fn disk_mut(disks: &mut Vec<Disk>, directory: u16) -> &mut Disk {
+    if disks.len() <= usize::from(directory) {
+        disks.resize_with(usize::from(directory) + 1, Disk::default);
+    }
+    &mut disks[usize::from(directory)]
 }
 
 #[cfg(test)]

@@ -76,9 +76,10 @@ impl FetchPurgatory {
     }
 
     /// Wakes every fetch that reads this log.
+    #[inline]
     pub(super) fn wake_log(&mut self, log: Token) {
-        let tokens = self.by_log.get(log).into_iter().flatten();
-        self.woken.extend(tokens.filter(|token| mark_woken(&mut self.fetches, **token)));
+        let Some(tokens) = self.by_log.get(log) else { return };
+        self.woken.extend(tokens.iter().filter(|token| mark_woken(&mut self.fetches, **token)));
     }
 
     pub(super) fn wake(&mut self, fetch: Token) {

@@ -1,9 +1,10 @@
 //! The follower's side of replication: it appends the leader's batches unchanged, and decides where
 //! to truncate a log that has diverged (`ReplicaFetcherThread`).
 
-use base::{LeaderEpoch, Map, Now, Offset, Token};
+use base::{LeaderEpoch, Map, Now, Offset, Spares, Token};
 use bytes::Bytes;
-use commitlog::LogState;
+use commitlog::{AppendBatch, LogState};
+use flatwire::{FollowerPosition, LeaderData};
 use intercom::DiskSpace;
 use records::{BatchHeader, StoredBatch};
 use replica::{EpochEnd, Restart};
@@ -11,27 +12,6 @@ use replica::{EpochEnd, Restart};
 use super::partition::Partition;
 use crate::context::Context;
 use crate::logs::{Batches, InvalidBatches, LogSet, LogTable};
-
-/// What a follower sends in a fetch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FetchPosition {
-    pub(crate) leader_epoch: LeaderEpoch,
-    pub(crate) offset: Offset,
-    /// The epoch of the last record below `offset`, or −1.
-    pub(crate) last_epoch: LeaderEpoch,
-    pub(crate) log_start: Offset,
-    pub(crate) high_watermark: Offset,
-}
-
-/// One partition of the leader's response.
-#[derive(Debug)]
-pub struct LeaderData {
-    pub(crate) records: Bytes,
-    pub(crate) high_watermark: Offset,
-    pub(crate) log_start: Offset,
-    /// The last common epoch and its end offset on the leader, if the logs have diverged.
-    pub(crate) diverging: Option<(LeaderEpoch, Offset)>,
-}
 
 /// What the followed partitions have received and not yet applied.
 #[derive(Debug, Default)]
@@ -41,6 +21,7 @@ pub(super) struct Followers {
     reconciled: LogTable<Option<LeaderEpoch>>,
     /// Records to append after a full truncation, with the epoch in which they were fetched.
     first_batches: Map<Token, (LeaderEpoch, Bytes)>,
+    spare_batches: Spares<AppendBatch>,
 }
 
 impl Followers {
@@ -71,7 +52,8 @@ impl Followers {
             return Ok(Some(Restart::Anew(data.log_start)));
         }
         *self.leader_starts.get_or_default(token) = data.log_start;
-        match append(cx.now, logs, token, partition.leader_epoch(), &data.records) {
+        let spares = &mut self.spare_batches;
+        match append(cx.now, logs, token, partition.leader_epoch(), &data.records, spares) {
             // After DeleteRecords the leader's log can start within a batch. An empty follower
             // restarts at that batch (`Partition.appendRecordsToFollowerOrFutureReplica`). So does
             // one that has diverged below the leader's start, where the epochs no longer tell.
@@ -116,7 +98,7 @@ impl Followers {
         if let Some((epoch, records)) = first
             && partition.is_follower()
             && partition.leader_epoch() == epoch
-            && let Err(error) = append(now, logs, token, epoch, &records)
+            && let Err(error) = append(now, logs, token, epoch, &records, &mut self.spare_batches)
         {
             let partition = logs[token].partition();
             tracing::warn!(%partition, %error, "cannot append after truncation, fetching again");
@@ -132,17 +114,18 @@ impl Followers {
 
 /// The position of the next fetch, or `None` while the log cannot take records. A fetch
 /// acknowledges everything below its offset, so it also waits for the flush policy.
+#[inline]
 pub(super) fn fetch_position(
     logs: &LogSet,
     partition: &Partition,
     token: Token,
-) -> Option<FetchPosition> {
+) -> Option<FollowerPosition> {
     let log = &logs[token];
     let is_ready = may_fetch(logs, partition, token)
         && partition.is_follower()
         && !log.is_paused()
         && !waits_for_disk(logs, partition, token);
-    is_ready.then(|| FetchPosition {
+    is_ready.then(|| FollowerPosition {
         leader_epoch: partition.leader_epoch(),
         offset: log.end_offset(),
         last_epoch: log.latest_leader_epoch().unwrap_or(LeaderEpoch::NONE),
@@ -154,6 +137,7 @@ pub(super) fn fetch_position(
 /// On a full disk a follower fetches while it is in sync, so that producers do not wait until it
 /// has left the ISR, or if a coordinator needs it. Any other would rejoin, or make the high
 /// watermark wait for it.
+#[inline]
 pub(super) fn may_fetch(logs: &LogSet, partition: &Partition, token: Token) -> bool {
     let log = &logs[token];
     log.is_open()
@@ -194,6 +178,7 @@ pub(super) fn delete_below(
 }
 
 /// Whether a follower is still storing fetched records or truncating, or its disk is behind.
+#[inline(always)]
 pub(super) fn waits_for_disk(logs: &LogSet, partition: &Partition, token: Token) -> bool {
     let log = &logs[token];
     partition.is_follower()
@@ -214,10 +199,14 @@ fn append(
     token: Token,
     fetch_epoch: LeaderEpoch,
     records: &Bytes,
+    spares: &mut Spares<AppendBatch>,
 ) -> Result<(), InvalidBatches> {
+    if records.is_empty() {
+        return Ok(());
+    }
     let log = &mut logs[token];
     let end = log.end_offset();
-    let batches = Batches::parse(records, end)?.batches;
+    let batches = Batches::parse_into(spares.take(), records, end)?.batches;
     let epochs = batches.iter().map(|batch| BatchHeader::read(&batch.header).leader_epoch);
     let Some(epoch) = epochs.max() else { return Ok(()) };
     if epoch > fetch_epoch {
@@ -226,6 +215,7 @@ fn append(
         return Err(InvalidBatches::Corrupt(error));
     }
     log.append_copied(now, &batches).map_err(|it| InvalidBatches::Corrupt(it.to_string()))?;
+    spares.recycle(batches);
     log.count_appended(end);
     logs.schedule_flush(token);
     Ok(())

@@ -59,6 +59,7 @@ impl IsrChanges {
         std::mem::take(&mut self.0)
     }
 
+    #[cold]
     fn add(&mut self, log: &ManagedLog, leader: &Leader, change: Change) {
         let from = metadata::ids_of(leader.isr());
         let to: Vec<i32> = change.isr.iter().map(|(node, _)| node.0).collect();

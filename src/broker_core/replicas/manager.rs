@@ -1,23 +1,20 @@
 //! Routes requests, metadata changes and log updates to the components that handle them.
 
 mod following;
+mod leading;
 
 use std::sync::Arc;
 
 use api::FileOutcome;
-use base::{
-    Instant, LeaderEpoch, NodeId, Now, Offset, ProducerEpoch, ProducerId, Random, SortedMap, Token,
-    TopicId, Uuid,
-};
+use base::{Instant, Offset, ProducerEpoch, ProducerId, Random, Token, TopicId, Uuid};
 use bytes::Bytes;
 use commitlog::{Checkpoints, Read, ReadRequest};
 use intercom::{
-    AppendRequest, Appended, DiskSpace, FetchParams, FetchPartition, Follower, Operation,
-    PartitionKey, Reply, Request,
+    AppendRequest, Appended, DiskSpace, FetchParams, FetchPartition, Operation, PartitionKey,
+    Reply, Request,
 };
 use protocol::ErrorCode;
 use records::{Batch, MaxTimestamp};
-use replica::{Change, Refusal};
 use telemetry::{DataReport, TopicCounters};
 
 use super::acks::{Milestone, Slot, Waiter};
@@ -43,7 +40,6 @@ use crate::files::ReplicaStep;
 use crate::logs::{LogManager, LogSet, LogUpdate, NewLog, PartitionConfig, ReplicaEvent};
 use crate::mail::Requester;
 use crate::setup::Setup;
-use crate::throttle::Quota;
 use crate::topics::OFFSETS_TOPIC;
 
 /// The partitions of a shard. Every method applies the log updates that it causes before it
@@ -134,7 +130,9 @@ impl ReplicaManager {
 
     /// Runs background work, writes the turn's appends and completes delayed fetches.
     pub fn end_of_turn(&mut self, cx: &mut Context<'_>) {
-        self.advance_moves(cx);
+        if !self.storage.moves().0.is_empty() {
+            self.advance_moves(cx);
+        }
         self.operations.end_of_turn();
         if !self.backlog.is_empty() {
             let count = self.backlog.take_slice_len();
@@ -146,16 +144,19 @@ impl ReplicaManager {
         self.apply_log_updates(cx);
         let logs = self.storage.logs_mut();
         logs.flush(cx);
-        self.fetches.complete_woken(cx, |cx, fetch, params| {
-            let read = self.reader.read(cx, logs, &self.partitions, params);
-            read.map_err(|on| self.deferred.add(cx, on, Retry::DelayedFetch(fetch))).ok()
-        });
+        if self.fetches.has_woken() {
+            self.fetches.complete_woken(cx, |cx, fetch, params| {
+                let read = self.reader.read(cx, logs, &self.partitions, params);
+                read.map_err(|on| self.deferred.add(cx, on, Retry::DelayedFetch(fetch))).ok()
+            });
+        }
         while let Some(id) = self.subscriptions.next_woken() {
             self.serve_session(cx, id);
         }
     }
 
     /// Whether the next turn has work even if no event arrives.
+    #[inline]
     pub fn has_work(&self) -> bool {
         self.appender.has_work()
             || !self.backlog.is_empty()
@@ -168,10 +169,12 @@ impl ReplicaManager {
     }
 
     /// Whether there is something for the coordinators, transactions or share groups to take.
+    #[inline]
     pub fn has_coordinator_work(&self) -> bool {
         self.feed.has_events() || self.verifier.has_requests() || self.share_feed.has_changes()
     }
 
+    #[inline]
     pub fn next_timer(&self) -> Option<Instant> {
         let timers = [
             self.storage.next_timer(),
@@ -188,6 +191,11 @@ impl ReplicaManager {
 
     pub fn take_events(&mut self) -> Vec<ReplicaEvent> {
         self.storage.take_events()
+    }
+
+    /// Takes back the emptied vector of [`Self::take_events`].
+    pub fn recycle_events(&mut self, events: Vec<ReplicaEvent>) {
+        self.storage.recycle_events(events);
     }
 
     pub fn parked_requests(&self) -> usize {
@@ -219,17 +227,19 @@ impl ReplicaManager {
 
 /// Requests.
 impl ReplicaManager {
-    fn append(&mut self, cx: &mut Context<'_>, from: Requester, append: AppendRequest) {
+    #[inline(never)]
+    fn append(&mut self, cx: &mut Context<'_>, from: Requester, mut append: AppendRequest) {
         let Some(request) = self.produces.park(cx, from, &append) else { return };
         self.expiry.schedule(cx.now.mono);
         let count = append.partitions.len();
         cx.mail.count_step(from.shard, count);
-        for (index, part) in append.partitions.into_iter().enumerate() {
+        for (index, part) in append.partitions.drain(..).enumerate() {
             let batch = ClientBatch { part, slot: Slot { request, index }, guard: None };
             if let Some(batch) = self.backlog.admit(batch, count) {
                 self.verify_and_append(cx, batch);
             }
         }
+        cx.mail.spares.appends.recycle(append.partitions);
     }
 
     #[cold]
@@ -259,6 +269,7 @@ impl ReplicaManager {
         self.produces.update(cx, slot, state);
     }
 
+    #[inline(never)]
     fn fetch(&mut self, cx: &mut Context<'_>, from: Requester, mut params: FetchParams) {
         if let Some(on) = self.first_loading(params.partitions.iter().map(|part| part.key)) {
             return self.deferred.add(cx, on, Retry::Fetch(from, params));
@@ -284,17 +295,28 @@ impl ReplicaManager {
     }
 
     fn serve_session(&mut self, cx: &mut Context<'_>, id: SubscriptionId) {
-        if let Some(on) = self.first_loading(self.subscriptions.active(id).map(|part| part.key)) {
+        if self.logs().is_any_loading()
+            && let Some(on) = self.first_loading(self.subscriptions.active(id).map(|part| part.key))
+        {
             return self.subscriptions.block(id, on);
         }
-        if let Some(follower) = self.subscriptions.take_arrival(cx.now.mono, id) {
+        if let Some(follower) =
+            self.subscriptions.take_arrival(cx.now.mono, id, &mut self.positions)
+        {
             let mut positions = std::mem::take(&mut self.positions);
-            positions.extend(self.subscriptions.active(id));
-            self.record_progress(cx, follower, &positions);
+            let is_level = self.record_progress(cx, follower, &positions);
             positions.clear();
             self.positions = positions;
-            // A deletion in an idle partition may wait for a broker that is fenced by now.
-            self.operations.deleting().into_iter().for_each(|it| self.check_followers(cx, it));
+            if self.operations.has_deletions() {
+                // A deletion in an idle partition may wait for a broker that is fenced by now.
+                self.operations.deleting().into_iter().for_each(|it| self.check_followers(cx, it));
+            }
+            if is_level
+                && !follower.awaits_high_watermark
+                && self.subscriptions.try_wait(cx, self.storage.logs(), id)
+            {
+                return;
+            }
         }
         let logs = self.storage.logs_mut();
         self.subscriptions.report(cx, &mut self.reader, logs, &self.partitions, id);
@@ -306,6 +328,7 @@ impl ReplicaManager {
         self.subscriptions.wake_log(&mut self.partitions, token);
     }
 
+    #[inline(never)]
     fn execute(
         &mut self,
         cx: &mut Context<'_>,
@@ -377,8 +400,18 @@ impl ReplicaManager {
 
 /// Log updates.
 impl ReplicaManager {
+    #[inline]
     fn apply_log_updates(&mut self, cx: &mut Context<'_>) {
-        while let Some((token, update)) = self.storage.next_update(cx) {
+        if self.storage.has_updates() {
+            self.drain_log_updates(cx);
+        }
+    }
+
+    #[inline(never)]
+    fn drain_log_updates(&mut self, cx: &mut Context<'_>) {
+        while self.storage.has_updates()
+            && let Some((token, update)) = self.storage.next_update(cx)
+        {
             if self.partitions.get(token).is_some() {
                 self.notify_sessions(token, update);
                 self.share_feed.on_update(token, update);
@@ -515,10 +548,14 @@ impl ReplicaManager {
         };
         let has_moved = self.partitions[token].advance(cx, log, &mut self.completed, reached);
         let high_watermark = log.high_watermark();
-        self.deliver_completed(cx, token);
+        if !self.completed.is_empty() {
+            self.deliver_completed(cx, token);
+        }
         if has_moved {
             self.feed.publish(token, PartitionEvent::HighWatermark(high_watermark));
-            self.wake_fetches(token);
+            self.share_feed.wake(token);
+            self.fetches.wake_log(token);
+            self.subscriptions.on_high_watermark(&mut self.partitions, token);
         }
     }
 
@@ -722,8 +759,9 @@ impl ReplicaManager {
         self.storage.moves().0.set_rate(bytes_per_second);
     }
 
+    #[inline(never)]
     fn advance_moves(&mut self, cx: &mut Context<'_>) {
-        let mut can_advance = !self.storage.moves().0.is_empty();
+        let mut can_advance = true;
         while can_advance {
             let (moves, logs) = self.storage.moves();
             moves.advance(cx, logs, |token| {
@@ -732,88 +770,6 @@ impl ReplicaManager {
             self.apply_log_updates(cx);
             can_advance = self.storage.moves().0.can_advance();
         }
-    }
-}
-
-/// Replication as the leader.
-impl ReplicaManager {
-    /// Limits what is sent to followers outside the ISR.
-    pub fn set_leader_quota(&mut self, now: Now, quota: Quota) {
-        self.reader.set_quota(now.mono, quota);
-    }
-
-    /// Checks every partition for lagging followers.
-    pub fn shrink_isrs(&mut self, cx: &mut Context<'_>) {
-        let led = self.partitions.iter().filter(|(_, partition)| partition.followers().is_some());
-        for token in led.map(|(token, _)| token).collect::<Vec<Token>>() {
-            self.check_followers(cx, token);
-        }
-    }
-
-    pub fn has_isr_changes(&self) -> bool {
-        !self.isr_changes.is_empty()
-    }
-
-    pub fn take_isr_changes(&mut self) -> SortedMap<PartitionKey, Change> {
-        self.isr_changes.take()
-    }
-
-    /// Proposes changes again that the controller may not have received.
-    pub fn retry_isr_changes(&mut self, cx: &Context<'_>, keys: &[PartitionKey]) {
-        for key in keys {
-            if let Some(token) = self.logs().find(*key) {
-                self.propose_isr(cx, token);
-            }
-        }
-    }
-
-    pub fn isr_change_accepted(
-        &mut self,
-        cx: &mut Context<'_>,
-        key: PartitionKey,
-        epochs: (LeaderEpoch, i32),
-        isr: &[NodeId],
-    ) {
-        let Some(token) = self.logs().find(key) else { return };
-        if self.partitions[token].followers().is_some() {
-            self.partitions[token].on_isr_accepted(epochs, isr);
-            self.advance(cx, token);
-        }
-    }
-
-    pub fn isr_change_rejected(&mut self, key: PartitionKey, epoch: i32, refusal: Refusal) {
-        let Some(token) = self.logs().find(key) else { return };
-        if let Some(leader) = self.partitions[token].followers_mut() {
-            leader.refused(epoch, refusal);
-        }
-    }
-
-    fn record_progress(&mut self, cx: &mut Context<'_>, by: Follower, parts: &[FetchPartition]) {
-        for part in parts {
-            let Ok(token) = self.partitions.leader(self.logs(), part.key) else { continue };
-            let (log, partition) = (&self.storage.logs()[token], &mut self.partitions[token]);
-            let before = partition.followers().and_then(|it| it.position_of(by.node));
-            if !self.isr_changes.on_follower_fetch(cx, log, partition, by, part) {
-                continue;
-            }
-            if before.is_some_and(|(end, start)| part.offset < end || part.log_start < start) {
-                // A late request from a closed connection. The follower's session corrects it.
-                self.subscriptions.wake_log(&mut self.partitions, token);
-            }
-            self.check_followers(cx, token);
-        }
-    }
-
-    fn propose_isr(&mut self, cx: &Context<'_>, token: Token) {
-        let log = &self.storage.logs()[token];
-        self.isr_changes.propose(cx.now.mono, log, &mut self.partitions[token]);
-    }
-
-    fn check_followers(&mut self, cx: &mut Context<'_>, token: Token) {
-        self.propose_isr(cx, token);
-        self.advance(cx, token);
-        let log = &self.storage.logs()[token];
-        self.operations.complete_deletions(cx, log, &self.partitions[token], token);
     }
 }
 

@@ -31,7 +31,7 @@ mod verifier;
 
 pub use append_backlog::APPENDS_PER_TURN;
 pub use coordinator_feed::{CoordinatorLog, LoadRead, PartitionEvent};
-pub(crate) use follower::{FetchPosition, LeaderData};
+
 pub use guards::VerificationGuard;
 pub use manager::ReplicaManager;
 pub use share_feed::ShareLogs;

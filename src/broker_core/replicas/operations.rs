@@ -302,6 +302,10 @@ impl Operations {
         self.deletions.keys().copied().collect()
     }
 
+    pub(super) fn has_deletions(&self) -> bool {
+        !self.deletions.is_empty()
+    }
+
     /// This broker no longer leads the partition.
     pub(super) fn fail_deletions(&mut self, cx: &mut Context<'_>, token: Token) {
         for (slot, _) in self.deletions.remove(&token).unwrap_or_default() {

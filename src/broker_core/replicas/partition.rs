@@ -354,18 +354,11 @@ impl Partition {
         cx: &Context<'_>,
         log: &mut ManagedLog,
         completed: &mut Vec<(Waiter, Appended)>,
-        mut reached: impl FnMut(Waiter, Milestone),
+        reached: impl FnMut(Waiter, Milestone),
     ) -> bool {
         let mut committed = None;
-        self.acks.mark_written(log.written_end_offset(), |it| reached(it, Milestone::Written));
-        while let Some(ack) = self.acks.pop_stored(|needed| log.may_acknowledge(needed)) {
-            reached(ack.waiter, Milestone::Stored);
-            if self.is_replicated() && ack.needs_all {
-                self.acks.await_replication(ack);
-            } else {
-                committed = (!self.is_replicated()).then_some(ack.end_offset);
-                completed.push((ack.waiter, result(log, &ack, ErrorCode::NONE)));
-            }
+        if self.has_unstored_appends() {
+            committed = self.complete_stored(log, completed, reached);
         }
         let end = self.stored_end(log);
         let leader = self.followers().filter(|_| self.is_replicated());
@@ -393,6 +386,28 @@ impl Partition {
         committed.is_some()
     }
 
+    /// Passes on the appends that meet the flush policy. Returns their end if that commits them.
+    #[inline(never)]
+    fn complete_stored(
+        &mut self,
+        log: &ManagedLog,
+        completed: &mut Vec<(Waiter, Appended)>,
+        mut reached: impl FnMut(Waiter, Milestone),
+    ) -> Option<Offset> {
+        let mut committed = None;
+        self.acks.mark_written(log.written_end_offset(), |it| reached(it, Milestone::Written));
+        while let Some(ack) = self.acks.pop_stored(|needed| log.may_acknowledge(needed)) {
+            reached(ack.waiter, Milestone::Stored);
+            if self.is_replicated() && ack.needs_all {
+                self.acks.await_replication(ack);
+            } else {
+                committed = (!self.is_replicated()).then_some(ack.end_offset);
+                completed.push((ack.waiter, result(log, &ack, ErrorCode::NONE)));
+            }
+        }
+        committed
+    }
+
     /// Fails the appends from `from` on: they were rolled back, or another leader decides on them.
     pub(super) fn fail_appends(
         &mut self,
@@ -418,6 +433,7 @@ impl Partition {
     }
 
     /// A duplicate is acknowledged like its original, and no sooner.
+    #[inline(never)]
     fn await_original(
         &mut self,
         log: &mut ManagedLog,

@@ -58,6 +58,7 @@ impl Partitions {
     }
 
     /// Finds a partition that this broker leads.
+    #[inline(always)]
     pub(super) fn leader(&self, logs: &LogSet, key: PartitionKey) -> Result<Token, ErrorCode> {
         let token = logs.find(key).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         self[token].check_leader(&logs[token]).map(|()| token)

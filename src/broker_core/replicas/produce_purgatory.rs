@@ -1,6 +1,6 @@
 //! Append requests that wait for the results of their partitions (`DelayedProduce`).
 
-use base::{Instant, Offset, Set, Slab, Token};
+use base::{Instant, Offset, Set, Slab, Spares, Token};
 use intercom::{AppendRequest, AppendResult, Appended, PartitionKey, Progress, Reply};
 use protocol::ErrorCode;
 use telemetry::AppendTimes;
@@ -24,6 +24,7 @@ pub(super) enum PartState {
 #[derive(Debug)]
 pub(super) struct ProducePurgatory {
     requests: Slab<DelayedProduce>,
+    spare_parts: Spares<Part>,
     /// Every error of a batch passes through here, so none is missed.
     refusals: Refusals<PartitionKey>,
 }
@@ -54,7 +55,11 @@ struct DelayedProduce {
 
 impl Default for ProducePurgatory {
     fn default() -> Self {
-        Self { requests: Slab::new(PARKED_MAX), refusals: Refusals::default() }
+        Self {
+            requests: Slab::new(PARKED_MAX),
+            spare_parts: Spares::default(),
+            refusals: Refusals::default(),
+        }
     }
 }
 
@@ -80,14 +85,15 @@ impl ProducePurgatory {
     ) -> Option<Token> {
         let missing = request.partitions.len();
         let charged_bytes = request.partitions.iter().map(|part| part.records.len()).sum();
-        let parts = request.partitions.iter().map(|part| Part {
+        let mut parts = self.spare_parts.take();
+        parts.extend(request.partitions.iter().map(|part| Part {
             key: part.key,
             sequenced: Sequenced::read(&part.records),
             state: PartState::Queued,
-        });
+        }));
         let delayed = DelayedProduce {
             requester,
-            parts: parts.collect(),
+            parts,
             missing,
             latest: 0,
             arrived: cx.now.mono,
@@ -97,7 +103,7 @@ impl ProducePurgatory {
             charged_bytes,
         };
         let parked = if missing == 0 { Err(delayed) } else { self.requests.insert(delayed) };
-        let refuse = |delayed: DelayedProduce| {
+        let refuse = |mut delayed: DelayedProduce| {
             let error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
             delayed.parts.iter().for_each(|it| it.refuse(cx.now.mono, error, &mut self.refusals));
             delayed.reply(cx, error);
@@ -173,8 +179,10 @@ impl ProducePurgatory {
     }
 
     fn complete(&mut self, cx: &mut Context<'_>, request: Token) {
-        let delayed = self.requests.remove(request).expect("the request is parked");
+        let delayed = self.requests.get_mut(request).expect("the request is parked");
         delayed.reply(cx, ErrorCode::REQUEST_TIMED_OUT);
+        self.spare_parts.recycle(std::mem::take(&mut delayed.parts));
+        self.requests.discard(request);
     }
 }
 
@@ -207,13 +215,14 @@ impl DelayedProduce {
         cx.reply(self.requester, Reply::Progress(Progress::Append(times)));
     }
 
-    fn reply(self, cx: &mut Context<'_>, unfinished: ErrorCode) {
+    fn reply(&mut self, cx: &mut Context<'_>, unfinished: ErrorCode) {
         let times = self.times(cx.now.mono);
-        let partitions = self.parts.into_iter().map(|part| match part.state {
+        let mut partitions = cx.mail.spares.appended.take();
+        partitions.extend(self.parts.drain(..).map(|part| match part.state {
             PartState::Done(appended) => appended,
             _ => Appended::rejected(unfinished, None),
-        });
-        let result = AppendResult { partitions: partitions.collect(), times };
+        }));
+        let result = AppendResult { partitions, times };
         cx.reply(self.requester, Reply::Append(result));
     }
 

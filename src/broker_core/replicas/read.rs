@@ -44,30 +44,34 @@ impl Reader {
         let mut results = Vec::with_capacity(params.partitions.len());
         let mut bytes_available = 0_u32;
         for part in &params.partitions {
-            let fetched = self.read_partition(cx, logs, partitions, mode, part, budget)?;
+            let fetched = results.push_mut(Fetched::rejected(ErrorCode::NONE));
+            self.read_partition(cx, logs, partitions, (mode, part), budget, fetched)?;
             bytes_available = bytes_available.saturating_add(fetched.bytes_available);
             budget = budget.saturating_sub(fetched.bytes);
-            results.push(fetched);
         }
         Ok(FetchData { partitions: results, bytes_available })
     }
 
-    /// `budget` is what earlier partitions have left of the byte limit.
+    /// Fills `fetched`, which is new and has no error. `budget` is what earlier partitions have
+    /// left of the byte limit.
     pub(super) fn read_partition(
         &mut self,
         cx: &mut Context<'_>,
         logs: &mut LogSet,
         partitions: &Partitions,
-        mode: &FetchMode,
-        part: &FetchPartition,
+        (mode, part): (&FetchMode, &FetchPartition),
         budget: u32,
-    ) -> Result<Fetched, (Token, Blocker)> {
-        let (token, fetched) = match validate(cx, logs, partitions, mode, part) {
-            Ok(valid) => valid,
-            Err(code) => return Ok(Fetched::rejected(code)),
+        fetched: &mut Fetched,
+    ) -> Result<(), (Token, Blocker)> {
+        let token = match validate(cx, logs, partitions, mode, part, fetched) {
+            Ok(token) => token,
+            Err(code) => {
+                fetched.error = code;
+                return Ok(());
+            }
         };
         if fetched.diverging.is_some() || fetched.preferred_replica.is_some() {
-            return Ok(fetched);
+            return Ok(());
         }
         // The first batch of a response is returned however large it is.
         let at_least_one = budget == mode.bytes_max;
@@ -87,7 +91,7 @@ impl Reader {
             || leader.is_caught_up(now, follower.node, end);
         // An empty read still reports an offset that is out of range.
         let up_to = if is_admitted { end } else { offset };
-        let mut fetched = read_records(cx, logs, token, request(up_to), false, fetched)?;
+        read_records(cx, logs, token, request(up_to), false, fetched)?;
         if !is_in_sync {
             self.throttle.record_read(now, replica, offset, fetched.bytes);
         }
@@ -95,7 +99,7 @@ impl Reader {
         if is_stale && follower.awaits_high_watermark {
             fetched.bytes_available = Fetched::ENOUGH;
         }
-        Ok(fetched)
+        Ok(())
     }
 }
 
@@ -114,14 +118,15 @@ pub(super) fn diverging_epoch(
     Ok((epoch < part.last_epoch || end < part.offset).then_some((epoch, end)))
 }
 
-/// Checks that this replica may serve the partition, and returns a result without records.
+/// Checks that this replica may serve the partition, and if so fills in all but the records.
 fn validate(
     cx: &Context<'_>,
     logs: &LogSet,
     partitions: &Partitions,
     mode: &FetchMode,
     part: &FetchPartition,
-) -> Result<(Token, Fetched), ErrorCode> {
+    fetched: &mut Fetched,
+) -> Result<Token, ErrorCode> {
     let token = match mode.source {
         FetchSource::Leader => partitions.leader(logs, part.key)?,
         FetchSource::AnyReplica | FetchSource::Nearest(_) => partitions.replica(logs, part.key)?,
@@ -145,33 +150,30 @@ fn validate(
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
     let log_start_offset = log.log_start_offset();
-    let preferred_replica = match (&mode.source, cx.image, partition.followers()) {
+    fetched.diverging = diverging_epoch(log, part)?;
+    fetched.preferred_replica = match (&mode.source, cx.image, partition.followers()) {
         (FetchSource::Nearest(client), Some(image), Some(leader)) if offset >= log_start_offset => {
             let ClientLocation { rack, listener } = &**client;
             replica::preferred_read_replica(image, leader, rack, listener, offset)
         }
         _ => None,
     };
-    let fetched = Fetched {
-        high_watermark: log.high_watermark(),
-        last_stable_offset: log.last_stable_offset(),
-        log_start_offset,
-        diverging: diverging_epoch(log, part)?,
-        preferred_replica,
-        ..Fetched::rejected(ErrorCode::NONE)
-    };
-    Ok((token, fetched))
+    fetched.high_watermark = log.high_watermark();
+    fetched.last_stable_offset = log.last_stable_offset();
+    fetched.log_start_offset = log_start_offset;
+    Ok(token)
 }
 
 /// Adds the records to `fetched`.
+#[inline(always)]
 fn read_records(
     cx: &mut Context<'_>,
     logs: &mut LogSet,
     token: Token,
     request: ReadRequest,
     read_committed: bool,
-    mut fetched: Fetched,
-) -> Result<Fetched, (Token, Blocker)> {
+    fetched: &mut Fetched,
+) -> Result<(), (Token, Blocker)> {
     let read = if read_committed { Log::read_committed } else { Log::read };
     match logs.run(cx, token, |log, _, effects, _| read(log, request, effects)) {
         Ok(Read::Plan(plan)) => {
@@ -184,16 +186,18 @@ fn read_records(
                 let aborted = logs[token].aborted_transactions(request.offset, plan.below);
                 fetched.aborted = aborted.map(|it| (it.producer_id, it.first_offset)).collect();
             }
-            Ok(fetched)
         }
-        Ok(Read::Locating(ticket)) => Err((token, Blocker::Lookup(ticket))),
-        Ok(Read::Busy) => Err((token, Blocker::Busy)),
-        Err(error) => Ok(Fetched::rejected(match error {
-            ReadError::NotOpen => ErrorCode::KAFKA_STORAGE_ERROR,
-            ReadError::Corrupt => ErrorCode::CORRUPT_MESSAGE,
-            ReadError::OutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
-        })),
+        Ok(Read::Locating(ticket)) => return Err((token, Blocker::Lookup(ticket))),
+        Ok(Read::Busy) => return Err((token, Blocker::Busy)),
+        Err(error) => {
+            *fetched = Fetched::rejected(match error {
+                ReadError::NotOpen => ErrorCode::KAFKA_STORAGE_ERROR,
+                ReadError::Corrupt => ErrorCode::CORRUPT_MESSAGE,
+                ReadError::OutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
+            })
+        }
     }
+    Ok(())
 }
 
 /// What a read counts towards the minimum bytes of its request (`DelayedFetch`).

@@ -4,11 +4,12 @@
 //! visit only the others, the *active* ones. A new position activates a partition, and so does
 //! [`Subscriptions::wake_log`], which must follow every change that a read can see.
 
-use base::{Instant, Map, Set, ShardId, SortedMap, SortedSet, Token};
+use base::{Instant, RecentMap, Set, ShardId, SortedMap, Token};
 use intercom::{
     FetchMode, FetchPartition, Fetched, Follower, Reply, SessionFetch, SessionPartition,
     SessionReport, SessionSlot,
 };
+use protocol::ErrorCode;
 
 use super::deferred::Blocker;
 use super::partitions::Partitions;
@@ -24,12 +25,12 @@ pub(super) struct SubscriptionId {
 }
 
 /// The partitions of subscriptions that wait for the next change of each log.
-type Watchers = LogTable<SortedSet<(SubscriptionId, SessionSlot)>>;
+type Watchers = LogTable<Vec<(SubscriptionId, SessionSlot)>>;
 
 /// The session caches of the home shards limit their number and size.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
-    all: Map<SubscriptionId, Subscription>,
+    all: RecentMap<SubscriptionId, Subscription>,
     watchers: Watchers,
     /// Subscriptions to read at the end of the turn.
     woken: Vec<SubscriptionId>,
@@ -40,7 +41,7 @@ pub(super) struct Subscriptions {
 #[derive(Debug)]
 struct Subscription {
     mode: FetchMode,
-    entries: Map<SessionSlot, Entry>,
+    entries: RecentMap<SessionSlot, Entry>,
     /// May also list removed partitions.
     active: Vec<SessionSlot>,
     state: State,
@@ -92,14 +93,14 @@ impl Subscriptions {
     ) -> SubscriptionId {
         let SessionFetch { session, changes, mode, is_reread, bytes_min, is_shared, until } = fetch;
         let id = SubscriptionId { home: by.shard, session };
-        let it = self.all.entry(id).or_insert_with(|| Subscription::new(mode.clone()));
+        let it = self.all.get_or_insert_with(id, || Subscription::new(mode.clone()));
         it.fail_request(cx);
         it.state = State::Requested { by, is_reread, bytes_min, is_shared, until };
         if it.mode != mode {
             it.activate_all(partitions);
             it.mode = mode;
         }
-        for (slot, partition) in changes {
+        for &(slot, partition) in &changes {
             match (it.activate(partitions, slot), partition) {
                 (Some(entry), Some(partition)) => entry.partition = partition,
                 (Some(entry), None) => {
@@ -113,8 +114,8 @@ impl Subscriptions {
                 (None, None) => {}
             }
         }
-        if it.entries.len() < it.entries.capacity() / 4 {
-            it.entries.shrink_to_fit();
+        cx.mail.spares.session_changes.recycle(changes);
+        if it.entries.len() < it.active.capacity() / 4 {
             it.active.retain(|slot| it.entries.contains_key(slot));
             it.active.shrink_to_fit();
         }
@@ -133,7 +134,7 @@ impl Subscriptions {
         self.blocked.remove(&id);
         it.fail_request(cx);
         it.activate_all(partitions);
-        for (slot, mut entry) in it.entries {
+        for (&slot, entry) in it.entries.iter_mut() {
             entry.watch(&mut self.watchers, (id, slot), None);
         }
     }
@@ -152,16 +153,43 @@ impl Subscriptions {
 
     /// Activates the log's partition in every subscription. After an append, call this before
     /// judging the lag of followers: it updates when they were last caught up.
+    #[inline]
     pub(super) fn wake_log(&mut self, partitions: &mut Partitions, log: Token) {
+        self.wake(partitions, log, |_| true);
+    }
+
+    /// [`Self::wake_log`] if only the high watermark has changed. That completes no replica fetch
+    /// unless the follower awaits it, so the partition is read with the follower's next fetch.
+    pub(super) fn on_high_watermark(&mut self, partitions: &mut Partitions, log: Token) {
+        self.wake(partitions, log, |mode| mode.follower.is_none_or(|it| it.awaits_high_watermark));
+    }
+
+    /// Subscriptions that need no read keep watching the log.
+    fn wake(
+        &mut self,
+        partitions: &mut Partitions,
+        log: Token,
+        needs_read: impl Fn(&FetchMode) -> bool,
+    ) {
         let Some(watchers) = self.watchers.get_mut(log) else { return };
-        while let Some((id, slot)) = watchers.pop_first() {
+        let mut kept = 0;
+        for index in 0..watchers.len() {
+            let (id, slot) = watchers[index];
             let it = self.all.get_mut(&id).expect("a watcher is subscribed");
-            it.activate(partitions, slot).expect("a watcher is subscribed").watched = None;
+            let needs_read = needs_read(&it.mode);
+            let entry = it.activate(partitions, slot).expect("a watcher is subscribed");
+            if !needs_read {
+                watchers[kept] = (id, slot);
+                kept += 1;
+                continue;
+            }
+            entry.watched = None;
             let owes_update = matches!(it.state, State::Quiet | State::Delayed { .. });
             if owes_update && !std::mem::replace(&mut it.is_woken, true) {
                 self.woken.push(id);
             }
         }
+        watchers.truncate(kept);
     }
 }
 
@@ -202,15 +230,60 @@ impl Subscriptions {
         })
     }
 
-    /// Returns the follower once for each fetch that arrives. The caller records its progress in
-    /// the active partitions; the idle ones are brought up to date when they are activated.
-    pub(super) fn take_arrival(&mut self, now: Instant, id: SubscriptionId) -> Option<Follower> {
+    /// Returns the follower once for each fetch that arrives, and adds the active partitions to
+    /// `positions`. The idle ones are brought up to date when they are activated.
+    pub(super) fn take_arrival(
+        &mut self,
+        now: Instant,
+        id: SubscriptionId,
+        positions: &mut Vec<FetchPartition>,
+    ) -> Option<Follower> {
         let it = self.all.get_mut(&id)?;
         let State::Requested { is_reread: is_reread @ false, .. } = &mut it.state else {
             return None;
         };
         (*is_reread, it.fetched_at) = (true, now);
-        it.mode.follower
+        let follower = it.mode.follower?;
+        for slot in &it.active {
+            if let Some(entry) = it.entries.get(slot) {
+                positions.push(entry.partition.part);
+            }
+        }
+        Some(follower)
+    }
+
+    /// Replies to a follower's fetch without reading, if it will wait here. The caller has seen
+    /// that the follower is in sync and at the log end in every active partition.
+    ///
+    /// New offsets then travel with the next records or at the timeout, both of which read again. A
+    /// shared session needs them now, because another owner may complete the fetch.
+    pub(super) fn try_wait(
+        &mut self,
+        cx: &mut Context<'_>,
+        logs: &LogSet,
+        id: SubscriptionId,
+    ) -> bool {
+        let Some(it) = self.all.get_mut(&id) else { return false };
+        let State::Requested { by, bytes_min: 1.., is_shared: false, .. } = it.state else {
+            return false;
+        };
+        let mut is_settling = false;
+        for slot in &it.active {
+            if let Some(entry) = it.entries.get_mut(slot) {
+                let SessionPartition { part, known, .. } = &entry.partition;
+                is_settling |= known.is_some_and(|known| known.high_watermark < part.offset);
+                entry.watch(&mut self.watchers, (id, *slot), logs.find(part.key));
+            }
+        }
+        if !is_settling {
+            // A read can make every partition idle.
+            return false;
+        }
+        self.blocked.remove(&id);
+        (it.state, it.is_woken) = (State::Quiet, false);
+        let report = SessionReport { session: id.session, partitions: Vec::new(), is_quiet: true };
+        cx.reply(by, Reply::Session(Some(report)));
+        true
     }
 
     /// Reads the active partitions and sends the reply or update that is due, if any.
@@ -231,35 +304,43 @@ impl Subscriptions {
             _ => {}
         }
         cx.mail.count_step(id.home, it.active.len());
-        it.active.sort_by_cached_key(|slot| it.entries.get(slot).map(|it| it.partition.rank));
-        it.active.dedup();
-        let mut report =
-            SessionReport { session: id.session, partitions: Vec::new(), is_quiet: true };
-        let (mut budget, mut bytes_available, mut blocked) = (it.mode.bytes_max, 0_u32, None);
-        it.active.retain(|slot| {
-            let Some(entry) = it.entries.get_mut(slot) else { return false };
-            if blocked.is_some() {
-                return true;
+        if it.active.len() > 1 {
+            it.active.sort_by_cached_key(|slot| it.entries.get(slot).map(|it| it.partition.rank));
+            it.active.dedup();
+        }
+        let mut results = cx.mail.spares.session_results.take();
+        let mut is_quiet = true;
+        let (mut budget, mut bytes_available) = (it.mode.bytes_max, 0_u32);
+        let mut kept = 0;
+        for index in 0..it.active.len() {
+            let slot = it.active[index];
+            let Some(entry) = it.entries.get_mut(&slot) else { continue };
+            let part = &entry.partition.part;
+            let (_, fetched) = results.push_mut((slot, Fetched::rejected(ErrorCode::NONE)));
+            if let Err(on) =
+                reader.read_partition(cx, logs, partitions, (&it.mode, part), budget, fetched)
+            {
+                it.active.drain(kept..index);
+                return self.block(id, on);
             }
-            let SessionPartition { part, known, .. } = entry.partition;
-            let read = reader.read_partition(cx, logs, partitions, &it.mode, &part, budget);
-            let Ok(fetched) = read.map_err(|on| blocked = Some(on)) else { return true };
-            let log = logs.find(part.key);
-            entry.watch(&mut self.watchers, (id, *slot), log);
-            let status = entry.status(logs, partitions, &it.mode, &fetched);
+            entry.watch(&mut self.watchers, (id, slot), logs.find(part.key));
+            let status = entry.status(logs, partitions, &it.mode, fetched);
             entry.is_active = status != Status::Idle;
-            report.is_quiet &= status != Status::Pending;
+            it.active[kept] = slot;
+            kept += usize::from(entry.is_active);
+            is_quiet &= status != Status::Pending;
             budget = budget.saturating_sub(fetched.bytes);
             bytes_available = bytes_available.saturating_add(fetched.bytes_available);
-            if fetched.bytes_available > 0 || fetched.must_be_sent(known) {
-                report.partitions.push((*slot, fetched));
+            if fetched.bytes_available == 0 && !fetched.must_be_sent(entry.partition.known) {
+                results.pop();
             }
-            entry.is_active
-        });
-        match blocked {
-            Some(on) => self.block(id, on),
-            None => it.send(cx, id.home, report, bytes_available),
         }
+        it.active.truncate(kept);
+        if results.is_empty() {
+            cx.mail.spares.session_results.recycle(std::mem::take(&mut results));
+        }
+        let report = SessionReport { session: id.session, partitions: results, is_quiet };
+        it.send(cx, id.home, report, bytes_available);
     }
 
     /// The number of subscriptions and of watched partitions.
@@ -273,7 +354,7 @@ impl Subscription {
     fn new(mode: FetchMode) -> Self {
         Self {
             mode,
-            entries: Map::default(),
+            entries: RecentMap::default(),
             active: Vec::new(),
             state: State::Reported,
             is_woken: false,
@@ -296,6 +377,7 @@ impl Subscription {
     }
 
     /// Also credits a follower with the fetches that skipped the partition while it was idle.
+    #[inline(always)]
     fn activate(&mut self, partitions: &mut Partitions, slot: SessionSlot) -> Option<&mut Entry> {
         let entry = self.entries.get_mut(&slot)?;
         if !std::mem::replace(&mut entry.is_active, true) {
@@ -309,6 +391,7 @@ impl Subscription {
         Some(entry)
     }
 
+    #[inline(never)]
     fn activate_all(&mut self, partitions: &mut Partitions) {
         for slot in self.entries.keys().copied().collect::<Vec<_>>() {
             self.activate(partitions, slot);
@@ -339,15 +422,29 @@ impl Subscription {
 }
 
 impl Entry {
+    #[inline]
     fn watch(&mut self, all: &mut Watchers, me: (SubscriptionId, SessionSlot), log: Option<Token>) {
-        if self.watched == log {
-            return;
+        if self.watched != log {
+            self.rewatch(all, me, log);
         }
-        if let Some(watchers) = self.watched.and_then(|old| all.get_mut(old)) {
-            watchers.remove(&me);
+    }
+
+    fn rewatch(
+        &mut self,
+        all: &mut Watchers,
+        me: (SubscriptionId, SessionSlot),
+        log: Option<Token>,
+    ) {
+        if let Some(watchers) = self.watched.and_then(|old| all.get_mut(old))
+            && let Some(index) = watchers.iter().position(|other| *other == me)
+        {
+            watchers.swap_remove(index);
+            if watchers.len() < watchers.capacity() / 4 {
+                watchers.shrink_to_fit();
+            }
         }
         if let Some(log) = log {
-            all.get_or_default(log).insert(me);
+            all.get_or_default(log).push(me);
         }
         self.watched = log;
     }

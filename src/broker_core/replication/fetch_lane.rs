@@ -5,18 +5,18 @@
 
 use std::collections::VecDeque;
 
-use base::{Duration, Instant, Map, NodeId, SortedSet};
+use base::{Duration, Instant, NodeId, RecentMap, SortedSet};
+use flatwire::{FollowerPosition, ReplicaFetch, ReplicaPartition, ReplicaResponse};
 use intercom::PartitionKey;
 use network::{PeerError, PeerResponse};
-use protocol::fetch_response::PartitionData;
-use protocol::{FetchRequest, FetchResponse};
+use protocol::ErrorCode;
 
-use super::fetch_session::{FetchSession, SessionUpdate};
+use super::fetch_session::FetchSession;
 use super::follower_logs::FollowerLogs;
+use super::stale::StaleKeys;
 use super::wire;
 use crate::context::Context;
 use crate::inter_broker::RequestId;
-use crate::replicas::FetchPosition;
 use crate::throttle::Throttle;
 
 /// How soon a lane is checked again when none of its partitions can be fetched.
@@ -30,15 +30,15 @@ const ACK_DELAY_DIVISOR: u32 = 8;
 #[derive(Debug, Default)]
 pub(super) struct FetchLane {
     /// Each partition, with the end of its backoff.
-    partitions: Map<PartitionKey, Instant>,
+    partitions: RecentMap<PartitionKey, Instant>,
     /// The backoffs whose end no request has seen yet.
     delayed: SortedSet<(Instant, PartitionKey)>,
     /// Partitions whose position may differ from that in the session.
-    stale: SortedSet<PartitionKey>,
+    stale: StaleKeys,
     in_flight: Option<RequestId>,
     session: FetchSession,
     /// Partitions of the last response that wait for a later turn.
-    unprocessed: VecDeque<(PartitionKey, PartitionData)>,
+    unprocessed: VecDeque<ReplicaPartition>,
     /// Partitions whose fetched records are not durable yet.
     flushing: Vec<PartitionKey>,
     /// When the next Fetch is sent without them.
@@ -78,7 +78,7 @@ impl FetchLane {
     }
 
     /// The position from which a partition was requested, unless it has left the lane since.
-    pub(super) fn requested_position(&self, key: PartitionKey) -> Option<FetchPosition> {
+    pub(super) fn requested_position(&self, key: PartitionKey) -> Option<FollowerPosition> {
         self.session.position(key).filter(|_| self.contains(key))
     }
 
@@ -90,12 +90,12 @@ impl FetchLane {
     }
 
     /// Keeps a partition of a response for a later turn.
-    pub(super) fn postpone(&mut self, key: PartitionKey, data: PartitionData) {
-        self.unprocessed.push_back((key, data));
+    pub(super) fn postpone(&mut self, partition: ReplicaPartition) {
+        self.unprocessed.push_back(partition);
     }
 
     /// Takes up to `count` postponed partitions.
-    pub(super) fn take_postponed(&mut self, count: usize) -> Vec<(PartitionKey, PartitionData)> {
+    pub(super) fn take_postponed(&mut self, count: usize) -> Vec<ReplicaPartition> {
         let taken = self.unprocessed.drain(..count.min(self.unprocessed.len())).collect();
         if self.unprocessed.is_empty() {
             self.unprocessed.shrink_to_fit();
@@ -108,6 +108,7 @@ impl FetchLane {
     }
 
     /// When the next Fetch is due, unless the last one is not finished.
+    #[inline]
     pub(super) fn next_fetch_at(&self) -> Option<Instant> {
         let at = match self.flushing.is_empty() {
             true => self.backoff_until,
@@ -116,8 +117,11 @@ impl FetchLane {
         (self.in_flight.is_none() && !self.has_postponed()).then_some(at)
     }
 
+    #[inline]
     pub(super) fn is_due(&mut self, now: Instant, logs: &impl FollowerLogs) -> bool {
-        self.flushing.retain(|key| logs.is_busy(*key));
+        if !self.flushing.is_empty() {
+            self.flushing.retain(|key| logs.is_busy(*key));
+        }
         self.next_fetch_at().is_some_and(|at| at <= now)
     }
 
@@ -127,7 +131,7 @@ impl FetchLane {
         cx: &Context<'_>,
         throttle: &mut Throttle,
         logs: &impl FollowerLogs,
-    ) -> Option<FetchRequest> {
+    ) -> Option<ReplicaFetch<'_>> {
         let now = cx.now.mono;
         if self.is_empty() {
             self.stale.clear();
@@ -144,7 +148,7 @@ impl FetchLane {
             self.backoff_until = now + IDLE_BACKOFF;
             return None;
         };
-        let Some(update) = self.next_request(now, throttle, logs) else {
+        if !self.update_session(now, throttle, logs) {
             let retry_at = self.delayed.first().map_or(Instant::FAR_FUTURE, |(at, _)| *at);
             let retry_at = retry_at.min(now + IDLE_BACKOFF);
             match self.is_overlapping {
@@ -153,8 +157,8 @@ impl FetchLane {
                 false => self.backoff_until = retry_at,
             }
             return None;
-        };
-        let mut fetch = wire::fetch_request(cx.setup, broker_epoch, update);
+        }
+        let mut fetch = wire::fetch_request(cx.setup, broker_epoch, self.session.last_update());
         if self.is_overlapping {
             let wait_ms = (now.since(self.appended_at) / ACK_DELAY_DIVISOR).as_millis();
             fetch.max_wait_ms = fetch.max_wait_ms.min(wait_ms.try_into().unwrap_or(i32::MAX));
@@ -166,26 +170,29 @@ impl FetchLane {
         self.in_flight = Some(id);
     }
 
-    /// Updates the session, and returns the response unless the whole Fetch failed.
+    /// Updates the session and fills `response`. Returns false if the whole Fetch failed.
     pub(super) fn complete(
         &mut self,
         now: Instant,
         (id, broker): (RequestId, NodeId),
         result: Result<PeerResponse, PeerError>,
         backoff: Duration,
-    ) -> Option<FetchResponse> {
-        self.in_flight.take_if(|in_flight| *in_flight == id)?;
+        response: &mut ReplicaResponse,
+    ) -> bool {
+        if self.in_flight.take_if(|in_flight| *in_flight == id).is_none() {
+            return false;
+        }
         self.flush_deadline = now + FLUSH_WAIT_MAX;
-        match result.map(|response| response.decode::<FetchRequest>()) {
-            Ok(Ok(response)) if !response.error_code.is_error() => {
+        match result.map(|it| response.decode(it.body(), it.version).map(|()| response.error)) {
+            Ok(Ok(ErrorCode::NONE)) => {
                 self.session.on_response(response.session_id);
-                return Some(response);
+                return true;
             }
-            Ok(Ok(response)) if wire::is_session_error(response.error_code) => {
+            Ok(Ok(error)) if wire::is_session_error(error) => {
                 self.session.reset();
-                return None;
+                return false;
             }
-            Ok(Ok(FetchResponse { error_code: error, .. })) => {
+            Ok(Ok(error)) => {
                 tracing::warn!(leader = %broker, ?error, "replica fetch rejected; retrying");
             }
             Ok(Err(error)) => {
@@ -197,7 +204,7 @@ impl FetchLane {
         }
         self.session.reset();
         self.backoff_until = now + backoff;
-        None
+        false
     }
 
     /// Restarts the wait for flushing partitions, and returns whether there is any other to fetch.
@@ -221,22 +228,23 @@ impl FetchLane {
         self.stale.insert(key);
     }
 
-    /// Updates the session. Unless the request is a full one, it visits only stale partitions.
-    fn next_request(
+    /// Returns whether there is anything to fetch. Only a full request visits more than the stale
+    /// partitions.
+    fn update_session(
         &mut self,
         now: Instant,
         throttle: &mut Throttle,
         logs: &impl FollowerLogs,
-    ) -> Option<SessionUpdate> {
+    ) -> bool {
         while self.delayed.first().is_some_and(|(until, _)| *until <= now) {
             self.stale.extend(self.delayed.pop_first().map(|(_, key)| key));
         }
         match self.session.is_full() {
-            true => self.stale.extend(self.partitions.keys()),
+            true => self.stale.extend(self.partitions.keys().copied()),
             false => self.stale.extend(throttle.partitions()),
         }
         let mut blocked = Vec::new();
-        let wanted = std::iter::from_fn(|| self.stale.pop_first()).map(|key| {
+        let wanted = self.stale.sorted().iter().map(|&key| {
             if self.partitions.get(&key).is_none_or(|until| *until > now) {
                 return (key, None);
             }
@@ -249,11 +257,14 @@ impl FetchLane {
             (key, position)
         });
         let update = self.session.update(wanted);
+        self.stale.clear();
         self.stale.extend(blocked);
-        let mut update = update?;
-        let first = update.changed.partition_point(|(key, _)| Some(*key) < self.first);
-        update.changed.rotate_left(first);
-        self.first = update.changed.get(1).map(|(key, _)| *key).or(self.first);
-        Some(update)
+        let Some(update) = update else { return false };
+        if update.changed.len() > 1 {
+            let first = update.changed.partition_point(|(key, _)| Some(*key) < self.first);
+            update.changed.rotate_left(first);
+            self.first = Some(update.changed[1].0);
+        }
+        true
     }
 }

@@ -1,30 +1,22 @@
 //! The follower's side of an incremental fetch session (KIP-227, `FetchSessionHandler`).
 
-use base::Map;
+use base::RecentMap;
+use flatwire::{FollowerPosition, SessionUpdate};
 use intercom::PartitionKey;
-
-use crate::replicas::FetchPosition;
 
 /// The session id of a leader that has no free session slot.
 const NO_SESSION: i32 = 0;
 /// The epoch of a full fetch, which replaces the session.
 const INITIAL_EPOCH: i32 = 0;
 
-/// The session fields of one Fetch request.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct SessionUpdate {
-    pub(super) id: i32,
-    pub(super) epoch: i32,
-    pub(super) changed: Vec<(PartitionKey, FetchPosition)>,
-    pub(super) forgotten: Vec<PartitionKey>,
-}
-
 /// The fetch positions that a leader has cached. Without a session, every fetch is a full one.
 #[derive(Debug, Default)]
 pub(super) struct FetchSession {
     id: i32,
     next_epoch: i32,
-    positions: Map<PartitionKey, FetchPosition>,
+    /// The last request.
+    update: SessionUpdate,
+    positions: RecentMap<PartitionKey, FollowerPosition>,
 }
 
 impl FetchSession {
@@ -37,12 +29,14 @@ impl FetchSession {
     /// difference to send. Returns `None` if there is nothing to fetch.
     pub(super) fn update(
         &mut self,
-        wanted: impl IntoIterator<Item = (PartitionKey, Option<FetchPosition>)>,
-    ) -> Option<SessionUpdate> {
+        wanted: impl IntoIterator<Item = (PartitionKey, Option<FollowerPosition>)>,
+    ) -> Option<&mut SessionUpdate> {
         if self.is_full() {
             self.positions.clear();
         }
-        let (mut changed, mut forgotten) = (Vec::new(), Vec::new());
+        let SessionUpdate { changed, forgotten, .. } = &mut self.update;
+        changed.clear();
+        forgotten.clear();
         for (key, position) in wanted {
             let Some(position) = position else {
                 forgotten.extend(self.positions.remove(&key).map(|_| key));
@@ -56,11 +50,17 @@ impl FetchSession {
             self.reset();
             return None;
         }
-        Some(SessionUpdate { id: self.id, epoch: self.next_epoch, changed, forgotten })
+        (self.update.id, self.update.epoch) = (self.id, self.next_epoch);
+        Some(&mut self.update)
+    }
+
+    /// What [`Self::update`] has returned last.
+    pub(super) fn last_update(&self) -> &SessionUpdate {
+        &self.update
     }
 
     /// The position from which a partition was last requested.
-    pub(super) fn position(&self, key: PartitionKey) -> Option<FetchPosition> {
+    pub(super) fn position(&self, key: PartitionKey) -> Option<FollowerPosition> {
         self.positions.get(&key).copied()
     }
 
@@ -98,17 +98,20 @@ mod tests {
         let set = |(key, position)| (key, Some(position));
         let (mut session, all) = (FetchSession::default(), [at(0, 5), at(1, 5), at(2, 5)]);
         for id in [NO_SESSION, NO_SESSION, 7] {
-            assert_eq!(session.update(all.map(set)), update(NO_SESSION, 0, &all, &[]));
+            assert_eq!(session.update(all.map(set)).cloned(), update(NO_SESSION, 0, &all, &[]));
             session.on_response(id);
         }
-        assert_eq!(session.update(all.map(set)), update(7, 1, &[], &[]));
+        assert_eq!(session.update(all.map(set)).cloned(), update(7, 1, &[], &[]));
         session.on_response(7);
         let next = [at(2, 5), at(3, 0), at(0, 6)];
         let wanted = next.map(set).into_iter().chain([(key(1), None), (key(9), None)]);
-        assert_eq!(session.update(wanted), update(7, 2, &next[1..], &[key(1)]));
+        assert_eq!(session.update(wanted).cloned(), update(7, 2, &next[1..], &[key(1)]));
         assert_eq!((session.position(key(0)), session.position(key(1))), (Some(position(6)), None));
         session.reset();
-        assert_eq!(session.update([next[0], next[1]].map(set)), update(7, 0, &next[..2], &[]));
+        assert_eq!(
+            session.update([next[0], next[1]].map(set)).cloned(),
+            update(7, 0, &next[..2], &[])
+        );
         session.on_response(7);
         assert_eq!(session.update([(key(2), None), (key(3), None)]), None);
         assert!(session.is_full(), "the leader was not told to forget them");

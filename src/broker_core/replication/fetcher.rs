@@ -3,19 +3,19 @@
 //! Each leader has two lanes. Partitions that are behind its high watermark use the second, so that
 //! their large reads from disk do not delay acknowledgements (decision 0049).
 
-use base::{Duration, Instant, Map, NodeId, Offset, PartitionIndex, SortedMap, SortedSet, millis};
+use base::{Duration, Instant, Map, NodeId, Offset, SortedMap, SortedSet, Spares, millis};
 use bytes::Bytes;
 use config::SimpleSettings;
+use flatwire::{Encoder, FollowerPosition, ReplicaPartition, ReplicaResponse};
 use intercom::PartitionKey;
-use protocol::ErrorCode;
-use protocol::fetch_response::PartitionData;
+use protocol::{ApiKey, ErrorCode};
 
 use super::fetch_lane::FetchLane;
 use super::follower_logs::FollowerLogs;
 use super::wire;
 use crate::context::Context;
 use crate::inter_broker::{Channel, Completion, InterBrokerClient, RequestId};
-use crate::replicas::{APPENDS_PER_TURN, FetchPosition};
+use crate::replicas::APPENDS_PER_TURN;
 use crate::setup::Setup;
 use crate::throttle::{Quota, Throttle};
 
@@ -35,6 +35,8 @@ pub struct ReplicaFetcher {
     /// Whether a leader may have unprocessed partitions.
     has_unprocessed: bool,
     throttle: Throttle,
+    encoder: Encoder,
+    spare_partitions: Spares<ReplicaPartition>,
     /// `replica.fetch.backoff.ms`.
     backoff: Duration,
     /// `replica.socket.timeout.ms`.
@@ -53,7 +55,7 @@ struct Leader {
 #[derive(Clone, Copy, Debug)]
 struct RangeLookup {
     key: PartitionKey,
-    position: FetchPosition,
+    position: FollowerPosition,
     end: Option<Offset>,
 }
 
@@ -67,6 +69,8 @@ impl ReplicaFetcher {
             metadata_backoffs: Map::default(),
             has_unprocessed: false,
             throttle: Throttle::default(),
+            encoder: Encoder::default(),
+            spare_partitions: Spares::default(),
             backoff: millis(setup.config.simple.replica_fetch_backoff_ms),
             timeout: millis(setup.config.simple.replica_socket_timeout_ms),
         }
@@ -127,12 +131,16 @@ impl ReplicaFetcher {
     }
 
     /// When [`Self::send_fetches`] has work without any other event.
+    #[inline]
     pub fn next_timer(&self) -> Option<Instant> {
         if self.has_unprocessed {
             return Some(Instant::ZERO);
         }
-        let lanes = self.leaders.values().flat_map(|it| [&it.in_sync, &it.catch_up]);
-        lanes.filter_map(FetchLane::next_fetch_at).min().filter(|at| *at != Instant::FAR_FUTURE)
+        let mut at = None;
+        for Leader { in_sync, catch_up, .. } in self.leaders.values() {
+            at = Instant::earliest([at, in_sync.next_fetch_at(), catch_up.next_fetch_at()]);
+        }
+        at
     }
 
     /// Sends a Fetch on every lane that is ready for one.
@@ -142,16 +150,27 @@ impl ReplicaFetcher {
         client: &mut InterBrokerClient,
         logs: &impl FollowerLogs,
     ) {
+        if self.leaders.is_empty() {
+            return;
+        }
         for (&broker, leader) in &mut self.leaders {
             if !leader.caught_up.is_empty() {
                 leader.return_caught_up(cx.now.mono, logs);
             }
-            for channel in LANES {
+            for &channel in &LANES {
                 let lane = leader.lane(channel);
                 if lane.is_due(cx.now.mono, logs)
                     && let Some(fetch) = lane.next_fetch(cx, &mut self.throttle, logs)
                 {
-                    lane.on_sent(client.send(cx, channel, broker, fetch, self.timeout));
+                    let encode = |version, id, client_id: &str| {
+                        fetch.encode((version, id), client_id, &mut self.encoder)
+                    };
+                    let sent =
+                        client.try_send(cx, (channel, broker), ApiKey::Fetch, self.timeout, encode);
+                    let id = sent.unwrap_or_else(|| {
+                        client.send(cx, channel, broker, fetch.to_request(), self.timeout)
+                    });
+                    lane.on_sent(id);
                 }
             }
         }
@@ -174,6 +193,7 @@ impl ReplicaFetcher {
         }
     }
 
+    #[inline(never)]
     fn process_response(
         &mut self,
         cx: &mut Context<'_>,
@@ -182,7 +202,9 @@ impl ReplicaFetcher {
         channel: Channel,
         Completion { id, broker, result }: Completion,
     ) {
-        if let Some(lookup) = self.lookups.remove(&id) {
+        if !self.lookups.is_empty()
+            && let Some(lookup) = self.lookups.remove(&id)
+        {
             return match (result.ok().as_ref().and_then(wire::listed_offset), lookup.end) {
                 (None, _) => self.back_off(cx.now.mono, lookup.key),
                 (end, None) => self.look_up(cx, client, broker, RangeLookup { end, ..lookup }),
@@ -193,22 +215,19 @@ impl ReplicaFetcher {
             };
         }
         let Some(lane) = self.leaders.get_mut(&broker).map(|it| it.lane(channel)) else { return };
-        let response = lane.complete(cx.now.mono, (id, broker), result, self.backoff);
-        let Some(response) = response else { return };
-        let mut count = 0;
-        for topic in response.responses {
-            for data in topic.partitions {
-                let partition = PartitionIndex(data.partition_index);
-                let key = PartitionKey { topic: topic.topic_id, partition };
-                count += 1;
-                if count <= APPENDS_PER_TURN {
-                    self.process_partition(cx, client, logs, (broker, channel), key, data);
-                } else if let Some(leader) = self.leaders.get_mut(&broker) {
-                    leader.lane(channel).postpone(key, data);
-                    self.has_unprocessed = true;
-                }
-            }
+        let mut response =
+            ReplicaResponse { partitions: self.spare_partitions.take(), ..Default::default() };
+        if !lane.complete(cx.now.mono, (id, broker), result, self.backoff, &mut response) {
+            return;
         }
+        if response.partitions.len() > APPENDS_PER_TURN {
+            response.partitions.drain(APPENDS_PER_TURN..).for_each(|it| lane.postpone(it));
+            self.has_unprocessed = true;
+        }
+        for partition in &mut response.partitions {
+            self.process_partition(cx, client, logs, (broker, channel), partition);
+        }
+        self.spare_partitions.recycle(response.partitions);
     }
 
     #[cold]
@@ -227,8 +246,8 @@ impl ReplicaFetcher {
                 self.has_unprocessed |= lane.has_postponed();
             }
         }
-        for (source, (key, data)) in slice {
-            self.process_partition(cx, client, logs, source, key, data);
+        for (source, mut partition) in slice {
+            self.process_partition(cx, client, logs, source, &mut partition);
         }
     }
 
@@ -238,26 +257,27 @@ impl ReplicaFetcher {
         client: &mut InterBrokerClient,
         logs: &mut impl FollowerLogs,
         (broker, channel): (NodeId, Channel),
-        key: PartitionKey,
-        data: PartitionData,
+        &mut ReplicaPartition { key, error, ref mut data }: &mut ReplicaPartition,
     ) {
         let leader = self.leaders.get_mut(&broker).expect("its fetch has just completed");
         let lane = leader.lane(channel);
         // An error from the previous leader must not delay fetches from the new one.
         let Some(position) = lane.requested_position(key) else { return };
-        let last_backoff = self.metadata_backoffs.remove(&key).unwrap_or_default();
-        if data.error_code.is_error() {
+        let last_backoff = match self.metadata_backoffs.is_empty() {
+            true => Duration::ZERO,
+            false => self.metadata_backoffs.remove(&key).unwrap_or_default(),
+        };
+        if error.is_error() {
             lane.await_flush(cx.now.mono, key);
         }
-        match data.error_code {
+        match error {
             ErrorCode::NONE => {
-                let mut data = wire::leader_data(data);
                 if lane.is_overlapping() {
                     // Otherwise each partition of a stalled disk could pin a whole response.
                     data.records = Bytes::copy_from_slice(&data.records);
                 }
                 self.throttle.record(cx.now.mono, key, data.records.len());
-                let result = logs.on_fetched(cx, key, position, &data);
+                let result = logs.on_fetched(cx, key, position, data);
                 let is_behind = data.diverging.is_none() && !logs.is_caught_up(key);
                 leader.choose_lane(channel, key, is_behind).await_flush(cx.now.mono, key);
                 let Err(error) = result else { return };
@@ -361,14 +381,14 @@ impl Leader {
 
 #[cfg(test)]
 mod tests {
-    use protocol::fetch_response::FetchableTopicResponse;
+    use flatwire::LeaderData;
+    use protocol::fetch_response::{FetchableTopicResponse, PartitionData};
     use protocol::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
     use protocol::{FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse};
 
     use super::super::fetch_lane::{FLUSH_WAIT_MAX, IDLE_BACKOFF};
     use super::*;
     use crate::fixture::{Fixture, Network, SentRequest, TOPIC, key, position};
-    use crate::replicas::LeaderData;
 
     #[derive(Default)]
     struct Logs {
@@ -380,7 +400,7 @@ mod tests {
     }
 
     impl FollowerLogs for Logs {
-        fn position(&self, wanted: PartitionKey) -> Option<FetchPosition> {
+        fn position(&self, wanted: PartitionKey) -> Option<FollowerPosition> {
             self.visits.set(self.visits.get() + 1);
             (!self.is_flushing || wanted != key(0)).then(|| position(0))
         }
@@ -401,7 +421,7 @@ mod tests {
             &mut self,
             _: &mut Context<'_>,
             _: PartitionKey,
-            _: FetchPosition,
+            _: FollowerPosition,
             _: &LeaderData,
         ) -> Result<(), String> {
             self.is_flushing = true;
@@ -413,7 +433,7 @@ mod tests {
             &mut self,
             _: &mut Context<'_>,
             _: PartitionKey,
-            _: FetchPosition,
+            _: FollowerPosition,
             range: (Offset, Offset),
         ) {
             self.leader_range = Some(range);

@@ -1,15 +1,16 @@
 //! What the replica fetcher needs from the local replicas.
 
 use base::Offset;
+use flatwire::{FollowerPosition, LeaderData};
 use intercom::PartitionKey;
 
 use crate::context::Context;
-use crate::replicas::{FetchPosition, LeaderData, ReplicaManager};
+use crate::replicas::ReplicaManager;
 
 /// The logs of the partitions that this shard follows.
 pub trait FollowerLogs {
     /// Where to fetch from; none while the log cannot take records.
-    fn position(&self, key: PartitionKey) -> Option<FetchPosition>;
+    fn position(&self, key: PartitionKey) -> Option<FollowerPosition>;
 
     /// Whether the log is open and has space. The fetcher is told when that changes.
     fn is_open(&self, key: PartitionKey) -> bool;
@@ -26,7 +27,7 @@ pub trait FollowerLogs {
         &mut self,
         cx: &mut Context<'_>,
         key: PartitionKey,
-        position: FetchPosition,
+        position: FollowerPosition,
         data: &LeaderData,
     ) -> Result<(), String>;
 
@@ -35,13 +36,13 @@ pub trait FollowerLogs {
         &mut self,
         cx: &mut Context<'_>,
         key: PartitionKey,
-        position: FetchPosition,
+        position: FollowerPosition,
         range: (Offset, Offset),
     );
 }
 
 impl FollowerLogs for ReplicaManager {
-    fn position(&self, key: PartitionKey) -> Option<FetchPosition> {
+    fn position(&self, key: PartitionKey) -> Option<FollowerPosition> {
         self.fetch_position(key)
     }
 
@@ -61,7 +62,7 @@ impl FollowerLogs for ReplicaManager {
         &mut self,
         cx: &mut Context<'_>,
         key: PartitionKey,
-        position: FetchPosition,
+        position: FollowerPosition,
         data: &LeaderData,
     ) -> Result<(), String> {
         self.append_from_leader(cx, key, position, data)
@@ -71,7 +72,7 @@ impl FollowerLogs for ReplicaManager {
         &mut self,
         cx: &mut Context<'_>,
         key: PartitionKey,
-        position: FetchPosition,
+        position: FollowerPosition,
         range: (Offset, Offset),
     ) {
         self.handle_out_of_range(cx, key, position, range);

@@ -7,6 +7,7 @@ mod fetcher;
 mod follower_logs;
 mod log_starts;
 mod resignations;
+mod stale;
 mod wire;
 
 pub use alter_partition::{AlterPartitionManager, IsrOutcome};

@@ -167,13 +167,20 @@ impl<M: Hosted> Host<M> {
         now: Now,
         logs: &impl Logs,
         requester: Requester,
-        parts: Vec<CoordinatorRequest<M::Request>>,
+        mut parts: Vec<CoordinatorRequest<M::Request>>,
     ) {
         let Some(request) = self.router.admit(requester, parts.len()) else {
             let error = CoordinatorError::NotCoordinator;
             let responses = parts.iter().map(|part| M::error_response(&part.request, error));
             return self.outputs.push_back(HostOutput::Reply(requester, responses.collect()));
         };
+        if parts.len() == 1
+            && let Some(part) = parts.pop()
+        {
+            let ticket = self.router.ticket(request, 0);
+            self.dispatch(now, logs, now.mono + WAIT_TIMEOUT, ticket, part);
+            return;
+        }
         let tickets = Vec::from_iter((0..parts.len()).map(|it| self.router.ticket(request, it)));
         self.dispatch_parts(now, logs, tickets.into_iter().zip(parts));
     }
@@ -268,7 +275,7 @@ impl<M: Hosted> Host<M> {
             return Some(now);
         }
         let waiting = self.waiting.front().map(|(deadline, ..)| *deadline);
-        self.timers.next_at().into_iter().chain(waiting).min()
+        Instant::earliest([self.timers.next_at(), waiting])
     }
 
     pub(super) fn on_time(&mut self, now: Now, logs: &mut impl Logs) {

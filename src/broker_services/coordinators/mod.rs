@@ -275,12 +275,13 @@ impl Coordinators {
 
     /// When the coordinators need their next turn; `now` if they have unflushed work.
     pub fn next_timer(&self, now: Instant) -> Option<Instant> {
-        let hosts = [
+        let timers = [
             self.groups.next_timer(now),
             self.transactions.next_timer(now),
             self.shares.next_timer(now),
+            self.verifier.next_timer(now),
         ];
-        hosts.into_iter().flatten().chain(self.verifier.next_timer(now)).min()
+        Instant::earliest(timers)
     }
 
     pub fn on_time(&mut self, cx: &mut Context<'_>, replicas: &mut ReplicaManager) {

@@ -37,7 +37,8 @@ impl<R> Router<R> {
         if parts == 0 || self.tickets.len() + parts > self.tickets_max {
             return None;
         }
-        let responses = (0..parts).map(|_| None).collect();
+        // A single response is passed on as it arrives.
+        let responses = if parts == 1 { Vec::new() } else { (0..parts).map(|_| None).collect() };
         self.requests.insert(Pending { requester, responses, missing: parts }).ok()
     }
 
@@ -49,6 +50,9 @@ impl<R> Router<R> {
     pub(super) fn complete(&mut self, ticket: Token, response: R) -> Option<(Requester, Vec<R>)> {
         let (request, index) = self.tickets.remove(ticket).expect("a ticket gets one response");
         let pending = self.requests.get_mut(request).expect("a request outlives its tickets");
+        if pending.responses.is_empty() {
+            return Some((self.requests.remove(request)?.requester, vec![response]));
+        }
         pending.responses[index] = Some(response);
         pending.missing -= 1;
         if pending.missing > 0 {

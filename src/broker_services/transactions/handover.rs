@@ -91,6 +91,9 @@ impl Handovers {
         cx: &mut Context<'_>,
         client: &mut InterBrokerClient,
     ) -> Vec<PartitionKey> {
+        if self.pending.is_empty() && !client.has_completions() {
+            return Vec::new();
+        }
         let Completed { in_time: mut completed, timed_out } =
             self.take_completed(cx.now.mono, client);
         for (key, handover) in timed_out {

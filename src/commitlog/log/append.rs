@@ -120,6 +120,7 @@ impl Log {
         self.segments.append(&header, bytes, self.config.index_interval_bytes);
     }
 
+    #[inline(never)]
     fn roll(&mut self, now: Now, base: Offset) {
         self.write_back.on_roll(self.segments.active().bytes);
         self.sealer.push(self.segments.roll(now, base), self.producers.snapshot(base));
@@ -152,6 +153,7 @@ impl Log {
 
     /// Whether appends should wait until rolled segments are sealed. On a full disk they should
     /// not, because that can take indefinitely.
+    #[inline]
     pub fn has_seal_backlog(&self) -> bool {
         self.sealer.is_behind() && self.retry_at.is_none() && !self.needs_space
     }
@@ -219,6 +221,7 @@ impl Log {
     }
 
     /// Discards every unwritten batch, after a write has failed on a full disk.
+    #[inline(never)]
     fn roll_back(&mut self, to: &Savepoint, out: &mut LogEffects) {
         self.write_back.roll_back(&self.segments, to);
         self.segments.roll_back(to, self.sealer.roll_back(to.segment, &mut self.producers));
@@ -286,6 +289,7 @@ impl Log {
 
     /// The appended bytes that may not be on the disk. It is an estimate: the rest of a rolled
     /// segment counts as clean once a part of the next one is.
+    #[inline]
     pub fn dirty_bytes(&self) -> u64 {
         let is_open = matches!(self.state(), LogState::Open | LogState::Closing);
         if is_open { self.write_back.dirty_bytes(&self.segments) } else { 0 }
@@ -329,7 +333,14 @@ impl Log {
     }
 
     /// Advances the sealing of the oldest rolled segment, once all of it is written.
+    #[inline]
     pub(super) fn seal_next(&mut self, out: &mut LogEffects) {
+        if self.sealer.oldest().is_some() {
+            self.seal_rolled(out);
+        }
+    }
+
+    fn seal_rolled(&mut self, out: &mut LogEffects) {
         while let Some(base) = self.sealer.next()
             && self.state() != LogState::Deleting
             && self.retry_at.is_none()
@@ -418,6 +429,7 @@ impl Log {
         self.write_epochs(now, out);
     }
 
+    #[inline]
     pub(super) fn write_epochs(&mut self, now: Now, out: &mut LogEffects) {
         if self.epochs.needs_write()
             && self.retry_at.is_none_or(|at| at <= now.mono)

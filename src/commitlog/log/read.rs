@@ -24,6 +24,7 @@ impl Log {
     ///
     /// # Errors
     /// See [`ReadError`].
+    #[inline(always)]
     pub fn read(&mut self, request: ReadRequest, out: &mut LogEffects) -> Result<Read, ReadError> {
         if !matches!(self.state(), LogState::Open | LogState::Closing) {
             return Err(ReadError::NotOpen);
@@ -38,6 +39,16 @@ impl Log {
         if offset >= up_to || (bytes_max == 0 && !at_least_one) {
             return Ok(Read::Plan(ReadPlan::default()));
         }
+        self.read_records(request, out)
+    }
+
+    #[inline(never)]
+    fn read_records(
+        &mut self,
+        request: ReadRequest,
+        out: &mut LogEffects,
+    ) -> Result<Read, ReadError> {
+        let ReadRequest { offset, up_to, bytes_max, at_least_one } = request;
         if let Some(batches) = self.tail.read(offset, up_to, bytes_max as usize, at_least_one) {
             return Ok(Read::Plan(ReadPlan::cached(&request, batches)));
         }
@@ -132,6 +143,7 @@ impl Log {
 /// Leader epochs, producers and transactions.
 impl Log {
     /// The latest leader epoch.
+    #[inline]
     pub fn latest_leader_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs.latest()
     }
@@ -142,6 +154,7 @@ impl Log {
     }
 
     /// The largest known epoch up to `epoch` and its end offset, or (−1, −1) (KIP-101, KIP-279).
+    #[inline]
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         let found = self.epochs.end_offset_for(epoch, self.end_offset());
         found.unwrap_or((LeaderEpoch::NONE, Offset(-1)))
@@ -171,6 +184,7 @@ impl Log {
 
     /// The start of the first transaction that is open, or whose marker is at or above the high
     /// watermark `up_to`. Successive calls must not lower `up_to`.
+    #[inline]
     pub fn first_unstable_offset(&mut self, up_to: Offset) -> Option<Offset> {
         Some(self.producers.first_unstable(up_to)?.max(self.log_start_offset()))
     }

@@ -162,3 +162,49 @@ fn assignment(partitions: impl Iterator<Item = Partition>) -> Assignment {
     });
     Assignment { topic_partitions: topics.collect(), ..Default::default() }
 }
+
+/// The stored group id and member id, if the request only keeps a session alive: it changes
+/// nothing, and the member has its current assignment. Nearly all heartbeats are of this kind.
+pub(crate) fn steady_member(
+    groups: &ConsumerGroups,
+    call: &GroupCall,
+    request: &Request,
+) -> Option<(Str, Str)> {
+    let is_empty = request.member_epoch > 0
+        && request.rebalance_timeout_ms == UNCHANGED
+        && !has_subscription(request)
+        && request.topic_partitions.is_none()
+        && request.rack_id.is_none()
+        && request.server_assignor.is_none();
+    let (group_id, group) = is_empty.then(|| groups.settled(&request.group_id))??;
+    let (id, member) = group.members().get_key_value(&request.member_id)?;
+    let Details { client_id, client_host, classic, .. } = &*member.details;
+    let is_steady = group.regexes().len() == 0
+        && classic.is_none()
+        && (client_id, client_host) == (&call.client_id, &call.client_host)
+        && (request.instance_id.is_none() || request.instance_id == member.instance_id)
+        && member.assignment.epoch == request.member_epoch
+        && member.assignment.is_reconciled(group.target_epoch());
+    is_steady.then(|| (group_id.clone(), id.clone()))
+}
+
+/// [`heartbeat`] for a [`steady_member`]. Builds with debug assertions check that the two agree.
+pub(crate) fn steady_heartbeat(
+    groups: &mut ConsumerGroups,
+    cx: Context<'_>,
+    (call, request, grants): (&GroupCall, &Request, &Grants),
+    id: Str,
+) -> Response {
+    let response = Response {
+        member_id: Some(id.clone()),
+        member_epoch: request.member_epoch,
+        heartbeat_interval_ms: groups.heartbeat_interval_ms(cx),
+        ..Default::default()
+    };
+    debug_assert!(matches!(
+        heartbeat(groups, cx, call, request, &id, grants),
+        Ok((full, RebalanceTimer::Stop)) if full == response && !groups.has_staged()
+    ));
+    groups.extend_session(cx, id);
+    response
+}

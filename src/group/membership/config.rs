@@ -78,7 +78,7 @@ fn of_broker(image: &Image, name: &str, key: &str) -> Option<i32> {
 }
 
 fn of_group(image: &Image, kind: &str, group: &str, suffix: &str) -> Option<i32> {
-    let configs = image.configs(&Resource::new(ResourceType::Group, group))?;
+    let configs = image.configs_of(ResourceType::Group, group)?;
     parse(configs.get([kind, suffix].concat().as_str())?)
 }
 

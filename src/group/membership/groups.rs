@@ -246,6 +246,28 @@ impl<K: Managed> Groups<K> {
         }
     }
 
+    pub(crate) fn has_staged(&self) -> bool {
+        !self.store.staged().is_empty()
+    }
+
+    /// The stored id and the group, if [`Self::update_target`] would change nothing.
+    pub(crate) fn settled(&self, id: &str) -> Option<(&Str, &Group<K>)> {
+        let hashed_version = self.background.get(id)?.hashed_version?;
+        self.store.latest().get_key_value(id).filter(|(_, group)| {
+            hashed_version == group.own().topics().version()
+                && group.metadata_hash().is_some()
+                && group.epoch_details().is_some()
+                && group.target_epoch() >= group.epoch()
+        })
+    }
+
+    /// [`Self::renew_session`] for a reconciled member that does not use the classic protocol.
+    pub(crate) fn extend_session(&mut self, cx: Context<'_>, member: Str) {
+        let timeout_ms = self.config.as_ref().session_timeout_ms(cx.image, K::NAME, cx.id);
+        let until = cx.now.mono + millis(timeout_ms);
+        self.sessions.renew((cx.id.clone(), member), until, RebalanceTimer::Stop, until);
+    }
+
     pub(crate) fn stage(&mut self, cx: Context<'_>, changes: impl IntoIterator<Item = Change<K>>) {
         changes.into_iter().for_each(|change| self.store.stage(cx.id, change));
     }

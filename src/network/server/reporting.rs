@@ -3,6 +3,7 @@
 use api::Part;
 use base::{Now, Token};
 use metadata::Image;
+use protocol::ErrorCode;
 use telemetry::{AppendTimes, ListenerReport, MemoryReport, ServerReport};
 
 use super::Server;
@@ -45,6 +46,16 @@ impl<S: Default> Server<S> {
     pub fn count_errors<R: ErrorCodes>(&mut self, request: Token, response: &R::Response) {
         if let Some(entry) = self.requests.get(request).filter(|_| self.metrics.is_enabled()) {
             R::visit_error_codes(response, &mut |code| self.metrics.count_error(entry.trace, code));
+        }
+    }
+
+    /// The same for a response with this many error codes, all of them NONE.
+    #[inline]
+    pub fn count_successes(&mut self, request: Token, count: usize) {
+        if self.metrics.is_enabled()
+            && let Some(entry) = self.requests.get(request)
+        {
+            (0..count).for_each(|_| self.metrics.count_error(entry.trace, ErrorCode::NONE));
         }
     }
 

@@ -37,7 +37,7 @@ pub(crate) enum PeerUpdate {
     HeartbeatConnectionLost,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Connection {
     traffic: Traffic,
     to: Peer,

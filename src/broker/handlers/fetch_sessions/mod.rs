@@ -2,14 +2,15 @@
 
 mod session;
 
-pub(crate) use session::{FetchKey, FetchPosition, Route, Session, TopicKey};
+pub(crate) use session::{Route, Session};
 
 use std::any::Any;
 use std::collections::BinaryHeap;
 
 use api::SocketId;
-use base::{Duration, Instant, Map, Random, ShardId, SortedMap, Token};
+use base::{Duration, Instant, Map, Random, RecentMap, ShardId, Token};
 use broker_core::context::Context;
+use flatwire::{FetchKey, FetchPosition};
 use intercom::{Request, SentOffsets};
 use metadata::{Image, TopicChange};
 use protocol::ErrorCode;
@@ -94,7 +95,7 @@ pub(crate) struct Sessions {
     limit: usize,
     /// The limit of all sessions' weights together.
     partitions_max: usize,
-    sessions: SortedMap<i32, Cached>,
+    sessions: RecentMap<i32, Cached>,
     closed: Vec<Closed>,
     /// The session that each connection of a follower has created last.
     followers: Map<SocketId, i32>,
@@ -109,7 +110,7 @@ impl Sessions {
         Self {
             limit,
             partitions_max,
-            sessions: SortedMap::new(),
+            sessions: RecentMap::default(),
             closed: Vec::new(),
             followers: Map::default(),
             random,
@@ -163,6 +164,7 @@ impl Sessions {
         Ok(FetchContext::Incremental { id })
     }
 
+    #[inline]
     pub(crate) fn get(&mut self, id: i32) -> Option<&mut Session> {
         self.sessions.get_mut(&id).map(|cached| &mut cached.session)
     }
@@ -243,6 +245,11 @@ impl Sessions {
         }
     }
 
+    /// There is a newer metadata image.
+    pub(crate) fn expire_routes(&mut self) {
+        self.sessions.values_mut().for_each(|cached| cached.session.expire_routes());
+    }
+
     /// Lets the sessions remember the names of the topics that were deleted since `old`.
     pub(crate) fn on_delta(&mut self, old: &Image, new: &Image) {
         if !self.sessions.values().any(|it| it.by_id) {
@@ -266,7 +273,7 @@ impl Sessions {
         partitions: Vec<(FetchKey, FetchPosition, Option<SentOffsets>)>,
         now: Instant,
     ) -> i32 {
-        let weight = partitions.iter().map(|(key, ..)| key.weight()).sum();
+        let weight = partitions.iter().map(|(key, ..)| session::weight_of(key)).sum();
         if partitions.is_empty() || !self.make_room(priority, weight, now) {
             return NO_SESSION;
         }
@@ -288,6 +295,7 @@ impl Sessions {
 
     /// Makes room for one more session by evicting idle sessions and those of a lower priority,
     /// least recently used first. Evicts nothing if that would not be enough.
+    #[inline(never)]
     fn make_room(&mut self, priority: Priority, weight: usize, now: Instant) -> bool {
         let mut total =
             weight + self.sessions.values().map(|it| it.session.weight()).sum::<usize>();
@@ -310,6 +318,7 @@ impl Sessions {
     }
 
     /// Returns whether this shard had the session.
+    #[inline(never)]
     pub(crate) fn close(&mut self, id: i32) -> bool {
         self.remove(id).is_some()
     }
@@ -338,6 +347,7 @@ pub(crate) fn following(epoch: i32) -> i32 {
 #[cfg(test)]
 mod tests {
     use base::Offset;
+    use flatwire::TopicKey;
     use intercom::{Fetched, SessionSlot};
 
     use super::Priority::{Consumer, Follower};
@@ -370,7 +380,7 @@ mod tests {
     /// Routes to shard 0, and returns its changes as slot and fetch offset.
     fn changes(session: &mut Session) -> Vec<(u64, Option<i64>)> {
         session.route(|key| Ok((broker_core::fixture::key(key.partition), ShardId(0))));
-        let changes = session.take_changes(ShardId(0)).into_iter();
+        let changes = session.take_changes(ShardId(0), Vec::new()).into_iter();
         changes.map(|(slot, it)| (slot.0, it.map(|it| it.part.offset.0))).collect()
     }
 
@@ -439,7 +449,7 @@ mod tests {
         }
         begin(session, "b", 3);
         assert_eq!(session.route(|_| Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)).len(), 2);
-        assert!(matches!(session.take_changes(ShardId(0))[..], [(_, None), (_, None)]));
+        assert!(matches!(session.take_changes(ShardId(0), Vec::new())[..], [(_, None), (_, None)]));
     }
 
     #[test]
@@ -503,5 +513,19 @@ mod tests {
         assert_eq!(replace(2, key(2), long), Err(SessionError::NotFound));
         assert_ne!(create(&mut sessions, Follower, 3), NO_SESSION);
         assert_eq!(sessions.len(), 1);
+    }
+
+    #[test]
+    fn a_route_is_reused_until_the_metadata_changes() {
+        let (mut sessions, id) = with_session(1);
+        changes(sessions.get(id).unwrap());
+        let rejections = |sessions: &mut Sessions| {
+            let session = sessions.get(id).unwrap();
+            session.update(key(0), position(1), None);
+            session.route(|_| Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)).len()
+        };
+        assert_eq!(rejections(&mut sessions), 0);
+        sessions.expire_routes();
+        assert_eq!([(); 2].map(|()| rejections(&mut sessions)), [1, 1]);
     }
 }

@@ -3,62 +3,16 @@
 use std::sync::Arc;
 
 use acl::Caller;
-use base::{Duration, Instant, LeaderEpoch, Map, Offset, ShardId, SortedMap, Token, Uuid};
-use intercom::{
-    FetchMode, FetchPartition, Fetched, PartitionKey, SentOffsets, SessionPartition, SessionSlot,
-};
+use base::{Duration, Instant, Map, RecentMap, ShardId, SortedMap, Token, Uuid};
+use flatwire::{FetchKey, FetchPosition, TopicKey};
+use intercom::{FetchMode, Fetched, PartitionKey, SentOffsets, SessionPartition, SessionSlot};
 use protocol::ErrorCode;
 
-/// How a request names a topic: by id from version 13 on, by name before.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum TopicKey {
-    /// By name.
-    Name(Arc<str>),
-    /// By id.
-    Id(Uuid),
-}
-
-/// One partition as the request names it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct FetchKey {
-    pub(crate) topic: TopicKey,
-    pub(crate) partition: i32,
-}
-
-impl FetchKey {
-    /// How many partitions it counts as: one, unless an invalid name takes the memory of more.
-    pub(super) fn weight(&self) -> usize {
-        match &self.topic {
-            TopicKey::Name(name) => name.len().div_ceil(metadata::TOPIC_NAME_LENGTH_MAX).max(1),
-            TopicKey::Id(_) => 1,
-        }
-    }
-}
-
-/// The request's fields for one partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FetchPosition {
-    pub(crate) offset: i64,
-    pub(crate) max_bytes: i32,
-    pub(crate) leader_epoch: i32,
-    pub(crate) last_fetched_epoch: i32,
-    /// The log start offset of a follower.
-    pub(crate) log_start_offset: i64,
-    /// The high watermark of a follower (KIP-1166); `i64::MAX` if the request has none.
-    pub(crate) high_watermark: i64,
-}
-
-impl FetchPosition {
-    pub(crate) fn of(&self, key: PartitionKey) -> FetchPartition {
-        FetchPartition {
-            key,
-            offset: Offset(self.offset),
-            bytes_max: u32::try_from(self.max_bytes).unwrap_or(0),
-            leader_epoch: LeaderEpoch(self.leader_epoch),
-            last_epoch: LeaderEpoch(self.last_fetched_epoch),
-            log_start: Offset(self.log_start_offset),
-            high_watermark: Offset(self.high_watermark),
-        }
+/// How many partitions a key counts as: one, unless an invalid name takes the memory of more.
+pub(super) fn weight_of(key: &FetchKey) -> usize {
+    match &key.topic {
+        TopicKey::Name(name) => name.len().div_ceil(metadata::TOPIC_NAME_LENGTH_MAX).max(1),
+        TopicKey::Id(_) => 1,
     }
 }
 
@@ -70,7 +24,7 @@ pub(crate) type Changes = Vec<(SessionSlot, Option<SessionPartition>)>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Session {
-    entries: Map<SessionSlot, Entry>,
+    entries: RecentMap<SessionSlot, Entry>,
     slots: SortedMap<FetchKey, SessionSlot>,
     /// The source of slots and ranks.
     counter: u64,
@@ -85,6 +39,8 @@ pub(crate) struct Session {
     mode: Option<FetchMode>,
     /// With an authorizer: the client and the version of the ACLs for which the routes are valid.
     authority: Option<(Caller, u64)>,
+    /// Increases when the metadata, the mode or the authority change.
+    route_generation: u64,
 }
 
 #[derive(Debug)]
@@ -94,7 +50,9 @@ struct Entry {
     /// The offsets in the last response that included it; `None` after an error.
     sent: Option<SentOffsets>,
     rank: u64,
-    owner: Option<ShardId>,
+    route: Option<(PartitionKey, ShardId)>,
+    /// The [`Session::route_generation`] in which it was last routed.
+    routed_in: u64,
     is_changed: bool,
     /// The name that its topic id had, once that topic is deleted.
     deleted_name: Option<Arc<str>>,
@@ -123,35 +81,41 @@ impl Session {
     }
 
     /// Adds a partition, for which a response has had the offsets `sent`, or changes its position.
+    #[inline]
     pub(super) fn update(
         &mut self,
         key: FetchKey,
         position: FetchPosition,
         sent: Option<SentOffsets>,
     ) {
-        let (slot, rank) = (SessionSlot(self.counter + 1), self.counter + 1);
-        let known = *self.slots.entry(key.clone()).or_insert(slot);
-        if known != slot {
+        if let Some(&known) = self.slots.get(&key) {
             let entry = self.entries.get_mut(&known).expect("a slot has an entry");
             entry.position = position;
             return entry.mark_changed(known, &mut self.changed);
         }
+        self.add(key, position, sent);
+    }
+
+    #[inline(never)]
+    fn add(&mut self, key: FetchKey, position: FetchPosition, sent: Option<SentOffsets>) {
         self.counter += 1;
-        self.weight += key.weight();
-        let (owner, deleted_name) = (None, None);
-        let entry = Entry { key, position, sent, rank, owner, is_changed: true, deleted_name };
+        let (slot, rank) = (SessionSlot(self.counter), self.counter);
+        self.slots.insert(key.clone(), slot);
+        self.weight += weight_of(&key);
+        let (route, routed_in, deleted_name) = (None, 0, None);
+        let entry =
+            Entry { key, position, sent, rank, route, routed_in, is_changed: true, deleted_name };
         self.entries.insert(slot, entry);
         self.changed.push(slot);
     }
 
     pub(super) fn forget(&mut self, key: &FetchKey) {
         let Some(slot) = self.slots.remove(key) else { return };
-        self.weight -= key.weight();
-        if let Some(shard) = self.entries.remove(&slot).and_then(|entry| entry.owner) {
+        self.weight -= weight_of(key);
+        if let Some((_, shard)) = self.entries.remove(&slot).and_then(|entry| entry.route) {
             owner(&mut self.owners, shard).changes.push((slot, None));
         }
-        if self.entries.len() < self.entries.capacity() / 4 {
-            self.entries.shrink_to_fit();
+        if self.entries.len() < self.changed.capacity() / 4 {
             self.changed.retain(|slot| self.entries.contains_key(slot));
             self.changed.shrink_to_fit();
         }
@@ -209,7 +173,8 @@ impl Session {
         self.request = Some(request);
         if self.mode.as_ref() != Some(mode) || self.authority != authority {
             (self.mode, self.authority) = (Some(mode.clone()), authority);
-            for (slot, entry) in &mut self.entries {
+            self.expire_routes();
+            for (slot, entry) in self.entries.iter_mut() {
                 entry.mark_changed(*slot, &mut self.changed);
             }
         }
@@ -218,7 +183,12 @@ impl Session {
     /// Its subscriptions are closed. The next request routes every partition again.
     pub(super) fn forget_owners(&mut self) {
         (self.owners, self.request, self.mode) = (Vec::new(), None, None);
-        self.entries.values_mut().for_each(|entry| entry.owner = None);
+        self.entries.values_mut().for_each(|entry| entry.route = None);
+    }
+
+    /// Each partition is located again when it next changes.
+    pub(crate) fn expire_routes(&mut self) {
+        self.route_generation += 1;
     }
 
     pub(crate) fn request(&self) -> Option<Token> {
@@ -232,25 +202,27 @@ impl Session {
         locate: impl Fn(&FetchKey) -> Route,
     ) -> Vec<(SessionSlot, Fetched)> {
         let mut rejected = Vec::new();
-        self.changed.retain(|slot| {
-            let Some(entry) = self.entries.get_mut(slot) else { return false };
-            let route = locate(&entry.key);
-            let old = std::mem::replace(&mut entry.owner, route.ok().map(|(_, shard)| shard));
-            if let Some(shard) = old.filter(|_| old != entry.owner) {
-                owner(&mut self.owners, shard).changes.push((*slot, None));
-            }
-            match route {
-                Ok((key, shard)) => {
-                    let part = entry.position.of(key);
-                    let partition =
-                        SessionPartition { part, rank: entry.rank, known: entry.known() };
-                    owner(&mut self.owners, shard).changes.push((*slot, Some(partition)));
+        for &slot in &self.changed {
+            let Some(entry) = self.entries.get_mut(&slot) else { continue };
+            if entry.route.is_none() || entry.routed_in != self.route_generation {
+                let route = locate(&entry.key);
+                rejected.extend(route.err().map(|code| (slot, Fetched::rejected(code))));
+                entry.routed_in = self.route_generation;
+                if let Some((_, old)) = std::mem::replace(&mut entry.route, route.ok())
+                    && entry.route.is_none_or(|(_, new)| new != old)
+                {
+                    owner(&mut self.owners, old).changes.push((slot, None));
                 }
-                Err(code) => rejected.push((*slot, Fetched::rejected(code))),
             }
-            entry.is_changed = route.is_err();
-            entry.is_changed
-        });
+            if let Some((key, shard)) = entry.route {
+                let part = entry.position.of(key);
+                let partition = SessionPartition { part, rank: entry.rank, known: entry.known() };
+                owner(&mut self.owners, shard).changes.push((slot, Some(partition)));
+                entry.is_changed = false;
+            }
+        }
+        self.changed.clear();
+        self.changed.extend(rejected.iter().map(|(slot, _)| *slot));
         rejected
     }
 
@@ -260,15 +232,18 @@ impl Session {
 
     /// The owners that must see a request that has just arrived: those that are not quiet, have
     /// changes, or have seen none for `interval`.
-    pub(crate) fn owners_due(&mut self, now: Instant, interval: Duration) -> Vec<ShardId> {
-        let due = self.owners.iter_mut().filter(|it| {
+    pub(crate) fn owners_due(
+        &mut self,
+        now: Instant,
+        interval: Duration,
+    ) -> impl Iterator<Item = ShardId> {
+        let due = self.owners.iter_mut().filter(move |it| {
             !it.is_quiet || !it.changes.is_empty() || now.since(it.notified_at) >= interval
         });
-        let due = due.map(|owner| {
+        due.map(move |owner| {
             owner.notified_at = now;
             owner.shard
-        });
-        due.collect()
+        })
     }
 
     pub(crate) fn busy_owners(&self) -> Vec<ShardId> {
@@ -276,10 +251,11 @@ impl Session {
     }
 
     /// Takes the changes for a request to an owner, which is not quiet until its reply says so.
-    pub(crate) fn take_changes(&mut self, shard: ShardId) -> Changes {
+    /// The empty `spare` collects the next ones.
+    pub(crate) fn take_changes(&mut self, shard: ShardId, spare: Changes) -> Changes {
         let owner = owner(&mut self.owners, shard);
         owner.is_quiet = false;
-        std::mem::take(&mut owner.changes)
+        std::mem::replace(&mut owner.changes, spare)
     }
 
     /// Returns false if the shard has no subscription.
@@ -306,6 +282,7 @@ impl Entry {
     }
 }
 
+#[inline]
 fn owner(owners: &mut Vec<Owner>, shard: ShardId) -> &mut Owner {
     let index = owners.binary_search_by_key(&shard, |owner| owner.shard).unwrap_or_else(|index| {
         let new = Owner { shard, changes: Vec::new(), is_quiet: false, notified_at: Instant::ZERO };

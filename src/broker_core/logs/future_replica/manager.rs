@@ -490,6 +490,10 @@ impl FutureReplicas {
         self.events.pop_front()
     }
 
+    pub(crate) fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
     /// Notes that a log has changed, which may be a source or a future.
     pub(crate) fn wake(&mut self, token: Token) {
         if self.moves.is_empty() {

@@ -1,15 +1,16 @@
 //! The replica manager's port for the replica fetcher.
 
 use base::{LeaderEpoch, Offset, Token};
+use flatwire::{FollowerPosition, LeaderData};
 use intercom::PartitionKey;
 
 use super::ReplicaManager;
 use crate::context::Context;
-use crate::replicas::follower::{self, FetchPosition, LeaderData};
+use crate::replicas::follower::{self};
 
 impl ReplicaManager {
     /// The position of the next fetch, or `None` while the log cannot take records.
-    pub(crate) fn fetch_position(&self, key: PartitionKey) -> Option<FetchPosition> {
+    pub(crate) fn fetch_position(&self, key: PartitionKey) -> Option<FollowerPosition> {
         let token = self.logs().find(key)?;
         follower::fetch_position(self.logs(), &self.partitions[token], token)
     }
@@ -63,7 +64,7 @@ impl ReplicaManager {
         &mut self,
         cx: &mut Context<'_>,
         key: PartitionKey,
-        position: FetchPosition,
+        position: FollowerPosition,
         data: &LeaderData,
     ) -> Result<(), String> {
         let Some(token) = self.follower_at(key, position) else { return Ok(()) };
@@ -81,7 +82,7 @@ impl ReplicaManager {
         &mut self,
         cx: &mut Context<'_>,
         key: PartitionKey,
-        position: FetchPosition,
+        position: FollowerPosition,
         (start, end): (Offset, Offset),
     ) {
         let Some(token) = self.follower_at(key, position) else { return };
@@ -89,7 +90,7 @@ impl ReplicaManager {
         self.apply_log_updates(cx);
     }
 
-    fn follower_at(&self, key: PartitionKey, sent: FetchPosition) -> Option<Token> {
+    fn follower_at(&self, key: PartitionKey, sent: FollowerPosition) -> Option<Token> {
         let token = self.logs().find(key)?;
         let now = follower::fetch_position(self.logs(), &self.partitions[token], token)?;
         ((now.leader_epoch, now.offset) == (sent.leader_epoch, sent.offset)).then_some(token)

@@ -7,12 +7,13 @@ mod transactions;
 use api::IoErrorKind;
 use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Random, Uuid};
 use bytes::Bytes;
+use flatwire::LeaderData;
 use intercom::{ListOffset, PartitionOperation, Reply, Request};
 use protocol::ErrorCode;
 use records::{BatchBuilder, Compression, NewRecord};
 
 use super::operations::OPERATIONS_PER_SLICE;
-use super::{APPENDS_PER_TURN, LeaderData, PartitionEvent, ReplicaManager};
+use super::{APPENDS_PER_TURN, PartitionEvent, ReplicaManager};
 use crate::context::Context;
 use crate::logs::testing::*;
 use crate::logs::{BYTES_PER_TURN, VALIDATIONS_MAX};

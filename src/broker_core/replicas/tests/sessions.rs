@@ -25,6 +25,14 @@ impl Fixture {
 
     /// A fetch of broker 2 with these new offsets, which it knows to be committed.
     fn follow(&mut self, offsets: impl IntoIterator<Item = (i32, i64)>) {
+        self.follow_with(offsets, |_| {});
+    }
+
+    fn follow_with(
+        &mut self,
+        offsets: impl IntoIterator<Item = (i32, i64)>,
+        edit: impl FnOnce(&mut SessionFetch),
+    ) {
         let params = fetch_params(1);
         let changes = offsets.into_iter().map(|(index, offset)| {
             let (offset, rank) = (Offset(offset), index as u64);
@@ -33,7 +41,7 @@ impl Fixture {
             (SessionSlot(rank), Some(SessionPartition { part, rank, known }))
         });
         let follower = Follower { node: NodeId(2), broker_epoch: 1, awaits_high_watermark: false };
-        let fetch = SessionFetch {
+        let mut fetch = SessionFetch {
             session: SESSION,
             changes: changes.collect(),
             mode: FetchMode { follower: Some(follower), ..params.mode },
@@ -42,6 +50,7 @@ impl Fixture {
             is_shared: false,
             until: Instant::FAR_FUTURE,
         };
+        edit(&mut fetch);
         self.request(1, Request::Session(fetch));
     }
 
@@ -166,4 +175,22 @@ fn a_subscription_woken_after_the_end_of_a_turn_needs_another_turn() {
     test.set_leader(&[1, 2], 2, 2);
     assert!(test.replicas.has_work());
     assert!(test.report().unwrap().partitions[0].1.error.is_error());
+}
+
+#[test]
+fn a_new_high_watermark_is_read_only_if_the_fetch_can_end_without_another_read() {
+    for (bytes_min, is_shared, reported) in [(1, false, 0), (0, false, 1), (1, true, 1)] {
+        let mut test = Fixture::followed(1);
+        test.produce(0, 0, batch(b"a"));
+        test.run();
+        test.follow_with([(0, 1)], |fetch| {
+            (fetch.bytes_min, fetch.is_shared) = (bytes_min, is_shared);
+            let known = fetch.changes[0].1.as_mut().unwrap().known.as_mut().unwrap();
+            known.high_watermark = Offset(0);
+        });
+        assert_eq!(test.report().unwrap().partitions.len(), reported);
+        test.produce(0, 0, batch(b"b"));
+        let [(_, fetched)] = test.report().unwrap().partitions.try_into().unwrap();
+        assert_eq!((fetched.high_watermark.0, fetched.bytes as usize), (1, batch(b"b").len()));
+    }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api::SocketId;
 use base::{Duration, Instant, NodeId, Token};
+use flatwire::LeaderData;
 use intercom::{
     FetchParams, Fetched, Follower, Message, OperationOutput, Reply, Transaction, Watch,
     WriteMarker,
@@ -11,7 +12,7 @@ use intercom::{
 
 use super::*;
 use crate::replicas::verifier::*;
-use crate::replicas::{LeaderData, Verification, markers};
+use crate::replicas::{Verification, markers};
 
 const PRODUCER: ProducerId = ProducerId(9);
 const STALE: ErrorCode = ErrorCode::INVALID_PRODUCER_EPOCH;

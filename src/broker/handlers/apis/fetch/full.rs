@@ -1,15 +1,14 @@
 //! A Fetch that lists all its partitions. It may create a session.
 
 use base::{ShardId, SortedMap};
+use flatwire::{Fetch, FetchKey, FetchPosition, TOPIC_ID_FIRST_VERSION};
 use intercom::{FetchMode, FetchParams, FetchPartition, Fetched, Reply, Request, Watch};
-use protocol::FetchRequest;
 
-use super::response::{Response, apply_max_bytes};
-use super::{TOPIC_ID_FIRST_VERSION, Wait, locate, positions_of};
+use super::locate;
+use super::response::{self, apply_max_bytes};
 use crate::handlers::exchange::{Continuation, Exchange};
-use crate::handlers::fetch_sessions::{
-    FetchContext, FetchKey, FetchPosition, NO_SESSION, Priority, Route,
-};
+use crate::handlers::fetch_sessions::{FetchContext, NO_SESSION, Priority, Route};
+use crate::handlers::spares::Wait;
 use crate::handlers::stages::next_stage;
 
 /// One partition of the request, and where it is.
@@ -40,16 +39,16 @@ struct FullFetch {
     updated: Vec<ShardId>,
 }
 
+#[inline(never)]
 pub(super) fn start(
     exchange: &mut Exchange<'_>,
     context: FetchContext,
-    request: &FetchRequest,
+    request: &Fetch,
     mode: FetchMode,
     wait: Wait,
 ) {
-    let mut entries = Vec::with_capacity(request.topics.iter().map(|it| it.partitions.len()).sum());
-    let by_id = exchange.request().version >= TOPIC_ID_FIRST_VERSION;
-    for (key, position) in positions_of(request, by_id) {
+    let mut entries = Vec::with_capacity(request.partitions.len());
+    for (key, position) in request.partitions.iter().cloned() {
         let route = locate(exchange, &mode, &key);
         entries.push(Entry { key, position, route, fetched: None });
     }
@@ -158,7 +157,7 @@ impl FullFetch {
 
     fn finish(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
         if self.mode.follower.is_none() && !exchange.admit_fetch() {
-            return Response::new(NO_SESSION, false).send(exchange, false);
+            return response::send_empty(exchange, NO_SESSION);
         }
         let results = self.entries.iter_mut().filter_map(|entry| entry.fetched.as_mut());
         apply_max_bytes(results, self.mode.bytes_max);
@@ -167,12 +166,16 @@ impl FullFetch {
     }
 
     fn respond(self, exchange: &mut Exchange<'_>, session: i32) {
-        let mut response = Response::new(session, self.mode.read_committed);
         let (partitions, is_replica) = (self.entries.len(), self.mode.follower.is_some());
+        let mut results = response::start(exchange, session, self.mode.read_committed, partitions);
         for entry in self.entries {
-            response.add(&entry.key, entry.fetched.expect("every owner has replied"));
+            results.partitions.push((entry.key, entry.fetched.expect("every owner has replied")));
         }
-        next_stage(exchange, partitions, Box::new(move |it| response.send(it, is_replica)));
+        next_stage(
+            exchange,
+            partitions,
+            Box::new(move |it| response::send(it, results, is_replica)),
+        );
     }
 
     fn create_session(&self, exchange: &mut Exchange<'_>) -> i32 {

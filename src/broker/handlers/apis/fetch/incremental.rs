@@ -4,44 +4,33 @@ use base::{Duration, ShardId};
 use intercom::{FetchMode, Fetched, Reply, Request, SessionFetch, SessionSlot};
 use protocol::{ErrorCode, FetchRequest, FetchResponse};
 
-use super::response::{Response, apply_max_bytes};
-use super::{Wait, locate};
+use super::response::{self, apply_max_bytes};
+use super::{locate, locate_as};
 use crate::handlers::exchange::{Continuation, Exchange};
 use crate::handlers::fetch_sessions::{Session, SessionError};
+use crate::handlers::spares::{IncrementalFetch, Wait};
 
 /// How often per `replica.lag.time.max.ms` a quiet owner is told that a follower still fetches.
-const NOTIFICATIONS_PER_LAG_TIME: u32 = 100;
+const NOTIFICATIONS_PER_LAG_TIME: u64 = 100;
 
 type Results = Vec<(SessionSlot, Fetched)>;
 
-#[derive(Debug)]
-struct IncrementalFetch {
-    session: i32,
-    mode: FetchMode,
-    wait: Wait,
-    /// Partitions without a route.
-    rejected: Results,
-    /// The latest report of each owner, unless it is empty.
-    reports: Vec<(ShardId, Results)>,
-    /// Owners whose reply is outstanding.
-    awaited: Vec<ShardId>,
-    /// Owners that have sent an update. They send no other until they get a request.
-    updated: Vec<ShardId>,
-}
-
 pub(super) fn start(exchange: &mut Exchange<'_>, id: i32, mode: FetchMode, wait: Wait) {
     let interval = notification_interval(exchange, &mode, wait);
-    let access = exchange.access();
-    let authority = access.is_enforced().then(|| (exchange.caller(), access.version()));
-    // Routing borrows the whole exchange.
-    let mut session = std::mem::take(current(exchange, id));
-    session.begin(exchange.id(), &mode, authority);
-    let rejected = session.route(|key| locate(exchange, &mode, key));
-    let awaited = session.owners_due(exchange.cx.now.mono, interval);
-    *current(exchange, id) = session;
-    let (reports, updated) = (Vec::new(), Vec::new());
-    let fetch = IncrementalFetch { session: id, mode, wait, rejected, reports, awaited, updated };
-    Box::new(fetch).send(exchange, false);
+    let authority =
+        exchange.has_authorizer().then(|| (exchange.caller(), exchange.access().version()));
+    let (request, mut fetch) = (exchange.id(), exchange.caches.spare_fetches.states.take());
+    let (sessions, cx, access) = exchange.sessions();
+    let session = sessions.get(id).expect("the session was just opened");
+    session.begin(request, &mode, authority);
+    if access.is_some() && mode.follower.is_none() {
+        // Each read of a consumer is an entry of the audit log.
+        session.expire_routes();
+    }
+    fetch.rejected = session.route(|key| locate_as(cx, access, &mode, key));
+    session.owners_due(cx.now.mono, interval).for_each(|owner| fetch.awaited.push(owner));
+    (fetch.session, fetch.mode, fetch.wait) = (id, mode, wait);
+    fetch.send(exchange, false);
 }
 
 /// For how long requests may skip a quiet owner.
@@ -51,9 +40,9 @@ fn notification_interval(exchange: &Exchange<'_>, mode: &FetchMode, wait: Wait) 
         Duration::ZERO
     } else if mode.follower.is_some() {
         let lag_ms = u64::try_from(exchange.cx.setup.config.simple.replica_lag_time_max_ms);
-        let interval = Duration::from_millis(lag_ms.unwrap_or(0)) / NOTIFICATIONS_PER_LAG_TIME;
+        let interval = lag_ms.unwrap_or(0).saturating_mul(1_000_000 / NOTIFICATIONS_PER_LAG_TIME);
         // Quiet owners also hold back a follower's new offsets.
-        interval.min(wait.until.since(exchange.cx.now.mono))
+        Duration::from_nanos(interval).min(wait.until.since(exchange.cx.now.mono))
     } else {
         Duration::MAX
     }
@@ -67,7 +56,9 @@ impl Continuation for IncrementalFetch {
         };
         let report = match reply {
             Reply::Session(Some(report)) => {
-                self.awaited.retain(|owner| *owner != from);
+                if let Some(index) = self.awaited.iter().position(|owner| *owner == from) {
+                    self.awaited.swap_remove(index);
+                }
                 session.set_quiet(from, report.is_quiet);
                 report
             }
@@ -80,7 +71,9 @@ impl Continuation for IncrementalFetch {
             }
             other => base::unexpected(&other),
         };
-        self.reports.retain(|(owner, _)| *owner != from);
+        if let Some(index) = self.reports.iter().position(|(owner, _)| *owner == from) {
+            exchange.cx.mail.spares.session_results.recycle(self.reports.swap_remove(index).1);
+        }
         if !report.partitions.is_empty() {
             self.reports.push((from, report.partitions));
         }
@@ -111,16 +104,18 @@ impl IncrementalFetch {
     }
 
     /// Sends a request to each awaited owner.
+    #[inline(never)]
     fn send(self: Box<Self>, exchange: &mut Exchange<'_>, is_reread: bool) {
         for owner in &self.awaited {
+            let spare = exchange.cx.mail.spares.session_changes.take();
             let session = current(exchange, self.session);
             let fetch = SessionFetch {
                 session: self.session,
-                changes: session.take_changes(*owner),
+                changes: session.take_changes(*owner, spare),
                 mode: self.mode.clone(),
                 is_reread,
                 bytes_min: self.wait.bytes_min,
-                is_shared: session.owners().len() > 1,
+                is_shared: session.owners().len() > 1 || !self.rejected.is_empty(),
                 until: self.wait.until,
             };
             exchange.cx.mail.count_step(exchange.cx.setup.shard, fetch.changes.len());
@@ -129,14 +124,19 @@ impl IncrementalFetch {
         self.complete_or_wait(exchange);
     }
 
+    #[inline(always)]
     fn complete_or_wait(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
         if !self.awaited.is_empty() {
             return exchange.wait(self);
         }
-        let results = self.reports.iter().flat_map(|(_, results)| results).chain(&self.rejected);
-        let bytes: u64 = results.map(|(_, fetched)| u64::from(fetched.bytes_available)).sum();
-        if bytes >= u64::from(self.wait.bytes_min) {
-            return (*self).finish(exchange);
+        let mut bytes = if self.rejected.is_empty() { 0 } else { Fetched::ENOUGH };
+        for (_, results) in &self.reports {
+            for (_, fetched) in results {
+                bytes = bytes.saturating_add(fetched.bytes_available);
+            }
+        }
+        if bytes >= self.wait.bytes_min {
+            return self.finish(exchange);
         }
         exchange.ensure_timer(self.wait.until);
         if self.updated.is_empty() {
@@ -146,15 +146,42 @@ impl IncrementalFetch {
         self.send(exchange, true);
     }
 
-    fn finish(mut self, exchange: &mut Exchange<'_>) {
+    #[inline(never)]
+    fn finish(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
         if self.mode.follower.is_none() && !exchange.admit_fetch() {
-            return Response::new(self.session, false).send(exchange, false);
+            return response::send_empty(exchange, self.session);
         }
-        let mut response = Response::new(self.session, self.mode.read_committed);
         let mut results = self.reports.pop().map(|(_, results)| results).unwrap_or_default();
         // One report is in order already.
         let sorted = results.len();
-        results.extend(self.reports.into_iter().flat_map(|(_, results)| results));
+        while let Some((_, mut report)) = self.reports.pop() {
+            results.append(&mut report);
+            exchange.cx.mail.spares.session_results.recycle(report);
+        }
+        if !self.rejected.is_empty() || results.iter().any(|(_, it)| it.error.is_error()) {
+            self.add_errors(exchange, &mut results);
+        }
+        let mut response =
+            response::start(exchange, self.session, self.mode.read_committed, results.len());
+        let session = current(exchange, self.session);
+        if results.len() > sorted {
+            results.sort_by_cached_key(|(slot, _)| session.rank(*slot));
+        }
+        apply_max_bytes(results.iter_mut().map(|(_, fetched)| fetched), self.mode.bytes_max);
+        for (slot, fetched) in results.drain(..) {
+            if let Some(key) = session.include(slot, &fetched) {
+                response.partitions.push((key.clone(), fetched));
+            }
+        }
+        exchange.cx.mail.spares.session_results.recycle(results);
+        response::send(exchange, response, self.mode.follower.is_some());
+        self.updated.clear();
+        exchange.caches.spare_fetches.states.recycle(self);
+    }
+
+    /// Refines the owners' errors, and adds the partitions that have no route.
+    #[cold]
+    fn add_errors(&mut self, exchange: &mut Exchange<'_>, results: &mut Results) {
         for (slot, fetched) in results.iter_mut().filter(|(_, it)| it.error.is_error()) {
             // An owner does not know why a partition has left it.
             let key = current(exchange, self.session).key(*slot).cloned();
@@ -163,22 +190,11 @@ impl IncrementalFetch {
                     deletion_error(exchange, self.session, &self.mode, *slot).unwrap_or(code);
             }
         }
-        for (slot, mut fetched) in self.rejected {
+        for (slot, mut fetched) in std::mem::take(&mut self.rejected) {
             let error = deletion_error(exchange, self.session, &self.mode, slot);
             fetched.error = error.unwrap_or(fetched.error);
             results.push((slot, fetched));
         }
-        let session = current(exchange, self.session);
-        if results.len() > sorted {
-            results.sort_by_cached_key(|(slot, _)| session.rank(*slot));
-        }
-        apply_max_bytes(results.iter_mut().map(|(_, fetched)| fetched), self.mode.bytes_max);
-        for (slot, fetched) in results {
-            if let Some(key) = session.include(slot, &fetched) {
-                response.add(key, fetched);
-            }
-        }
-        response.send(exchange, self.mode.follower.is_some());
     }
 }
 

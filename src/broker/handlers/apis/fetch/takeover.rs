@@ -25,7 +25,8 @@ pub(super) fn start(exchange: &mut Exchange<'_>, frame: &RequestFrame, id: i32, 
         exchange.send(shard, Request::TakeSession { id, epoch });
         replies_left += 1;
     }
-    let takeover = Takeover { frame: frame.clone(), session: id, replies_left, error: NOT_FOUND };
+    let takeover =
+        Takeover { frame: frame.detached(), session: id, replies_left, error: NOT_FOUND };
     Box::new(takeover).advance(exchange);
 }
 
