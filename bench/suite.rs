@@ -33,7 +33,8 @@ use loadgen::number;
 
 use self::java::Java;
 use self::rows::{
-    COUNTS, Job, OLD_RELEASE, Order, ROWS, Row, SOAK, id, shard_jobs, sustained_jobs,
+    COUNTS, GLOMMIO_3, Job, OLD_RELEASE, Order, ROWS, Row, SOAK, backend_jobs, id, shard_jobs,
+    sustained_jobs,
 };
 use self::session::Session;
 use self::store::{Measurement, Store};
@@ -46,7 +47,7 @@ const SMOKE_MEMORY_MB: u32 = 1_000;
 /// Options of `bench suite`.
 #[derive(Debug, clap::Parser)]
 pub struct Options {
-    /// Run only these rows, `counts`, `sustained`, `shards` or `soak`.
+    /// Run only these rows, `backends`, `counts`, `sustained`, `shards` or `soak`.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
     /// Servers to measure. The others keep their stored results.
@@ -57,6 +58,9 @@ pub struct Options {
     /// keeps its stored results.
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
+    /// A binary with the feature `glommio`. Without one, that backend keeps its stored results.
+    #[arg(long, value_name = "FILE")]
+    glommio: Option<PathBuf>,
     /// Skip what has a successful stored result.
     #[arg(long)]
     missing: bool,
@@ -148,6 +152,7 @@ fn plan(options: &Options) -> Result<Vec<Job>, String> {
     let sustained = sustained_jobs().into_iter().map(|(_, job)| job).collect();
     let counts = COUNTS.map(|(_, job)| job).to_vec();
     let tables = [
+        ("backends", backend_jobs().map(|(_, jobs)| jobs).concat()),
         ("counts", with_baselines(counts)),
         ("sustained", with_baselines(sustained)),
         ("shards", shard_jobs()),
@@ -167,6 +172,7 @@ fn plan(options: &Options) -> Result<Vec<Job>, String> {
     jobs.retain(|job| seen.insert(id(job)));
     jobs.retain(|(_, setup)| options.targets.contains(&setup.target.name().to_lowercase()));
     jobs.retain(|(_, setup)| !setup.is_old_release || options.baseline.is_some());
+    jobs.retain(|(_, setup)| setup.name != GLOMMIO_3.name || options.glommio.is_some());
     // Kafka runs first: other loads need its peaks, and it warms up the client JVM. The bare
     // program needs Corelane's peaks, and only the soak follows it.
     let setups: Vec<_> = jobs.iter().map(|(_, setup)| setup.name).collect();
@@ -222,6 +228,8 @@ impl Runner<'_> {
     fn measure(&mut self, (load, setup): Job) -> Result<Measurement, String> {
         let running = self.bed.take().filter(|bed| bed.setup.name == setup.name);
         let binary = self.options.baseline.as_deref().filter(|_| setup.is_old_release);
+        let binary =
+            binary.or(self.options.glommio.as_deref().filter(|_| setup.name == GLOMMIO_3.name));
         let bed =
             running.map_or_else(|| Testbed::start(setup, &self.options.folder, binary), Ok)?;
         let bed = self.bed.insert(bed);
@@ -265,7 +273,9 @@ mod tests {
     }
 
     #[test]
-    fn the_old_release_runs_only_if_its_binary_is_given() {
+    fn the_old_release_and_glommio_run_only_if_their_binaries_are_given() {
+        assert_eq!(planned("suite --only backends").unwrap().len(), 6);
+        assert_eq!(planned("suite --only backends --glommio x").unwrap().len(), 9);
         let old = ("count-commit", "old-counted");
         assert!(!planned("suite --only counts").unwrap().contains(&old));
         assert!(planned("suite --only counts --baseline x").unwrap().contains(&old));

@@ -40,7 +40,7 @@ const QUICK_STEPS: &[Step] = &[
     CLIPPY,
     Step { name: "unit", about: "unit tests that need only Rust", run: quick_unit },
     Step { name: "sim", about: "a few simulator seeds, single node and cluster", run: quick_sim },
-    Step { name: "smoke", about: "three nodes of the debug binary", run: smoke },
+    Step { name: "smoke", about: "three nodes of the debug binary", run: |root| smoke(root, None) },
 ];
 
 const STEPS: &[Step] = &[
@@ -71,6 +71,11 @@ const STEPS: &[Step] = &[
     Step { name: "deny", about: "licences and sources of the dependencies", run: deny },
     CLIPPY,
     Step { name: "unit", about: "unit tests of every crate", run: unit },
+    Step {
+        name: "glommio",
+        about: "three nodes of the debug binary on glommio",
+        run: |root| smoke(root, Some("glommio")),
+    },
     Step { name: "loom", about: "model checking of the mesh", run: loom },
     Step { name: "build", about: "the optimised binary and simulator", run: build },
     Step { name: "budgets", about: "instructions and allocations per request", run: budgets },
@@ -85,8 +90,10 @@ const STEPS: &[Step] = &[
 // Cargo resolves features per selection of packages, so each profile has one selection. Another
 // would compile the shared dependencies again. Filters choose the tests.
 
+/// The optimised binary lacks it, so the budgets and black-box tests see the default build.
+const GLOMMIO: &str = "--features=corelane/glommio";
 /// The build that has every test.
-const DEV_BUILD: &[&str] = &["--workspace", "--bins", "--tests"];
+const DEV_BUILD: &[&str] = &["--workspace", "--bins", "--tests", GLOMMIO];
 /// The build of the profile `sim`.
 const SIM_BUILD: &[&str] =
     &["-p", "corelane", "-p", "sim", "--features", "corelane/gssapi", "--test", "*"];
@@ -144,7 +151,7 @@ fn fmt(root: &Path) -> Result<(), String> {
 }
 
 fn clippy(root: &Path) -> Result<(), String> {
-    cargo(root, &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"])
+    cargo(root, &["clippy", "--workspace", "--all-targets", GLOMMIO, "--", "-D", "warnings"])
 }
 
 fn shellcheck(root: &Path) -> Result<(), String> {
@@ -198,10 +205,11 @@ fn quick_sim(root: &Path) -> Result<(), String> {
     Ok(())
 }
 
-fn smoke(root: &Path) -> Result<(), String> {
+fn smoke(root: &Path, backend: Option<&str>) -> Result<(), String> {
     cargo(root, &[&["build"], DEV_BUILD].concat())?;
     let mut command = nextest(root, &format!("{BLACKBOX_TESTS} & test(/^smoke::/)"))?;
     command.args(DEV_BUILD).env("CORELANE_BIN", root.join("target/debug/corelane"));
+    command.envs(backend.map(|name| ("CORELANE_TEST_BACKEND", name)));
     succeed(&mut command, "cargo nextest")
 }
 
@@ -278,7 +286,7 @@ fn cargo_command(root: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-fn succeed(command: &mut Command, what: &str) -> Result<(), String> {
+pub(crate) fn succeed(command: &mut Command, what: &str) -> Result<(), String> {
     let status = command.status().map_err(|error| format!("starting `{what}`: {error}"))?;
     if status.success() { Ok(()) } else { Err(format!("`{what}` failed ({status})")) }
 }

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use harness::workspace_root;
 use loadgen::number;
 
-use super::rows::{COUNTS, HEADLINES, Job, ROWS, Row, SOAK, shard_jobs, sustained_jobs};
+use super::rows::{
+    COUNTS, HEADLINES, Job, ROWS, Row, SOAK, backend_jobs, id, shard_jobs, sustained_jobs,
+};
 use super::store::{Measurement, Store};
 use super::{counts, shards};
 use crate::scenario::Bound;
@@ -60,6 +62,7 @@ fn benchmark_page(store: &Store) -> String {
         .replace("{machine}", if machines.is_empty() { NOT_MEASURED } else { &machines })
         .replace("{results}\n", &result_table(store))
         .replace("{sustained}\n", &sustained_table(store))
+        .replace("{backends}\n", &backend_table(store))
         .replace("{counts}\n", &count_table(store))
         .replace("{shards}\n", &shard_table(store))
         .replace("{soak}", &soak)
@@ -79,10 +82,12 @@ fn with_headlines(readme: &str, store: &Store) -> Option<String> {
     Some(format!("{before}{README_MARK}\n{table}\n{README_MARK}{after}"))
 }
 
-/// Every row's values, then the cause of each failed measurement.
+/// The rows that are not in the backend table, then the cause of each failed measurement.
 pub(super) fn result_table(store: &Store) -> String {
     let heading = "| | Corelane | Compared with | Ratio | Commit |\n|---|--:|--:|--:|---|";
-    let mut text = table(heading, ROWS.iter().map(|row| result_line(row, store)));
+    let backends = Vec::from_iter(backend_jobs().iter().flat_map(|(_, jobs)| jobs).map(id));
+    let rows = ROWS.iter().filter(|row| !backends.contains(&id(&row.subject)));
+    let mut text = table(heading, rows.map(|row| result_line(row, store)));
     for row in ROWS {
         for result in row.jobs().filter_map(|job| get(store, job)) {
             if result.value.is_none() {
@@ -177,7 +182,11 @@ fn judged_value(row: &Row, subject: Job, store: &Store) -> Option<f64> {
 
 /// The commit of Corelane's result, then the baseline's if it differs.
 fn commits(row: &Row, store: &Store) -> String {
-    let mut commits: Vec<_> = compared(row, store).map(|it| format!("`{}`", it.commit)).collect();
+    commit_list(compared(row, store))
+}
+
+fn commit_list(results: impl Iterator<Item = Measurement>) -> String {
+    let mut commits: Vec<_> = results.map(|it| format!("`{}`", it.commit)).collect();
     commits.dedup();
     commits.join(", ")
 }
@@ -217,6 +226,15 @@ fn sustained_table(store: &Store) -> String {
         format!("| {title} | {server}{mark} | {cells} | `{commit}` |")
     });
     table(&format!("| Load | Server | {columns} | Commit |\n|---|---|{rule}---|"), lines)
+}
+
+fn backend_table(store: &Store) -> String {
+    let lines = backend_jobs().map(|(title, jobs)| {
+        let cells = jobs.map(|job| cell(store, job, job.0.unit)).join(" | ");
+        let results = jobs.into_iter().filter_map(|job| get(store, job));
+        format!("| {title} | {cells} | {} |", commit_list(results))
+    });
+    table("| Load | io_uring | epoll | glommio | Commit |\n|---|--:|--:|--:|---|", lines)
 }
 
 fn count_table(store: &Store) -> String {

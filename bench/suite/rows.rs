@@ -153,6 +153,9 @@ pub(super) const ROWS: &[Row] = &[
     alone("RF 3, 100 B, `batch.size=1`, on epoll: CPU", EPOLL_SMALL, EPOLL_3)
         .against((EPOLL_SMALL, CORELANE_3), "io_uring")
         .goal(AtMost(1.3)),
+    on_glommio("glommio", "The same on glommio", EPOLL_SMALL),
+    on_glommio("glommio-bulk", "RF 3, 1 KB records, on glommio: CPU", BACKEND_BULK),
+    on_glommio("glommio-paced", "RF 3, 5,000 records/s, on glommio: CPU", BACKEND_PACED),
     alone("One core, 500 keyed producers, with metrics", METRICS, ADMIN_PINNED)
         .against((METRICS, CORELANE_PINNED), "without them")
         .goal(AtLeast(0.98)),
@@ -229,6 +232,11 @@ const BARE_PINNED: Setup = Setup { name: "bare-pinned", pinned: true, ..BARE };
 const AUTHORIZER: Setup = Setup { name: "corelane-acls", settings: acls::SETTINGS, ..CORELANE_1 };
 const EPOLL_3: Setup =
     Setup { name: "corelane-epoll", settings: &[("corelane.io.backend", "epoll")], ..CORELANE_3 };
+pub(super) const GLOMMIO_3: Setup = Setup {
+    name: "corelane-glommio",
+    settings: &[("corelane.io.backend", "glommio")],
+    ..CORELANE_3
+};
 const ADMIN: Setup = Setup { name: "corelane-admin", settings: monitoring::SETTINGS, ..CORELANE_1 };
 const ADMIN_PINNED: Setup = Setup { name: "corelane-admin-pinned", pinned: true, ..ADMIN };
 const CORELANE_TLS: Setup =
@@ -350,6 +358,8 @@ const NO_HANDSHAKES: Load =
 const TLS_IDLE: Load =
     Load { order: Order::First, ..load("tls-idle", "KB", security::idle_kilobytes) };
 const EPOLL_SMALL: Load = Load { name: "epoll", ..RF3_SMALL };
+const BACKEND_BULK: Load = Load { name: "backend-bulk", ..RF3_BULK };
+const BACKEND_PACED: Load = Load { name: "backend-paced", ..RF3_PACED };
 const METRICS: Load = Load { name: "metrics", ..KEYED };
 const SCRAPES: Load = load("scrapes", "ms", |it| monitoring::p99_beside_scrapes(it, 2));
 const NO_SCRAPES: Load = load("no-scrapes", "ms", |it| monitoring::p99_beside_scrapes(it, 0));
@@ -411,6 +421,16 @@ pub(super) fn sustained_jobs() -> Vec<(&'static str, Job)> {
     loads.into_iter().flat_map(lines).collect()
 }
 
+/// The lines of the backend table: a title, and the jobs on io_uring, epoll and glommio.
+pub(super) fn backend_jobs() -> [(&'static str, [Job; 3]); 3] {
+    let loads = [
+        ("1 KB records, full speed", BACKEND_BULK),
+        ("5,000 records/s, `linger.ms=0`", BACKEND_PACED),
+        ("100 B, `batch.size=1`", EPOLL_SMALL),
+    ];
+    loads.map(|(title, load)| (title, [CORELANE_3, EPOLL_3, GLOMMIO_3].map(|it| (load, it))))
+}
+
 /// The lines of the shard table. The first setting of each setup is its shard count.
 pub(super) fn shard_jobs() -> Vec<Job> {
     let one = [SHARDS_2, SHARDS_16, SHARDS_64];
@@ -456,6 +476,13 @@ pub(super) const fn versus(title: &'static str, load: Load, setup: Setup, other:
 
 const fn replicated(title: &'static str, load: Load) -> Row {
     Row { floor: Some((load, BARE_3)), ..versus(title, load, CORELANE_3, KAFKA_3) }
+}
+
+const fn on_glommio(name: &'static str, title: &'static str, load: Load) -> Row {
+    alone(title, load, GLOMMIO_3)
+        .against((load, CORELANE_3), "io_uring")
+        .named(name)
+        .goal(AtMost(1.6))
 }
 
 const fn visibility(name: &'static str, load: Load, setup: Setup, kafka: Setup) -> Row {

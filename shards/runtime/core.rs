@@ -19,7 +19,7 @@ use crate::network::{self, Network};
 use crate::purpose::{Next, Purpose, Seat};
 use crate::settings::Settings;
 use crate::shared::{RunError, Shared};
-use crate::spin::Spinner;
+use crate::spin::{Spin, Spinner};
 
 /// Completions handled in one turn; the rest waits for the next.
 const COMPLETIONS_A_TURN_MAX: usize = 4096;
@@ -110,6 +110,10 @@ impl<M: Send + 'static> Core<M> {
             })
             .collect();
         let next = (0..seats.len()).map(|seat| (seat as Seat, Event::Started)).collect();
+        let spinner = Spinner::new(match settings.spin {
+            Spin::Adaptive if !ring.polls_cheaply() => Spin::Never,
+            spin => spin,
+        });
         let files = Files::new(settings, Arc::clone(&shared), links.thread());
         Self {
             network: Network::new(settings, seats.len(), Arc::clone(&counters), bell),
@@ -124,7 +128,7 @@ impl<M: Send + 'static> Core<M> {
 
             handed_over: Vec::new(),
             clock: shared.clock(),
-            spinner: Spinner::new(settings.spin),
+            spinner,
             asleep_since: None,
             shared,
             counters,
@@ -142,17 +146,21 @@ impl<M: Send + 'static> Core<M> {
     ///
     /// # Errors
     /// The ring is unusable.
-    pub(crate) fn run(&mut self, mut affinity: Affinity) -> Result<(), RunError> {
+    pub(crate) async fn run(&mut self, mut affinity: Affinity) -> std::io::Result<()> {
         let bell = Arc::clone(self.shared.bell(self.links.thread()));
         self.ring.start(Operation::WatchBell(bell), Purpose::Bell);
         while !self.shared.is_over() {
-            self.cycle(&mut affinity)
-                .map_err(|error| RunError::Ring { cause: error.to_string() })?;
+            self.cycle(&mut affinity)?;
+            let wait = self.rest().await?;
+            self.ring.wait(wait).await?;
+            if wait != Wait::No {
+                self.shared.awake(self.links.thread());
+            }
         }
         Ok(())
     }
 
-    /// Runs a turn and its follow-ups, and waits for the next input.
+    /// Runs a turn and its follow-ups.
     fn cycle(&mut self, affinity: &mut Affinity) -> std::io::Result<()> {
         let mut now = self.clock.now();
         if let Some(since) = self.asleep_since.take() {
@@ -176,7 +184,7 @@ impl<M: Send + 'static> Core<M> {
         self.share_descriptors();
         affinity.adjust(now.mono);
         self.spinner.set_contended(affinity.is_contended());
-        self.rest()
+        Ok(())
     }
 
     /// Whether the next turn may skip polling for input, because it only finishes writes and sends.
@@ -449,43 +457,46 @@ impl<M: Send + 'static> Core<M> {
         }
     }
 
-    /// Enters the ring; with nothing to do, spins for a while and then sleeps in it.
-    fn rest(&mut self) -> std::io::Result<()> {
+    /// Returns how long to wait for the next input. An idle core first spins for a while.
+    async fn rest(&mut self) -> std::io::Result<Wait> {
         if self.is_busy() {
-            return self.ring.enter(Wait::No);
+            return Ok(Wait::No);
         }
         let idle_since = self.clock.mono();
         if idle_since >= self.release_at {
             self.release_at = idle_since + RELEASE_INTERVAL;
             // Submits what the turn has started, so that it does not wait for the release.
-            self.ring.enter(Wait::No)?;
+            self.ring.submit()?;
             (self.release_memory)();
-            return Ok(());
+            return Ok(Wait::No);
         }
         self.load.end_turn(idle_since, &self.counters);
         let deadline = self.deadline();
         let spin = self.spinner.time();
         if !spin.is_zero() {
-            self.ring.enter(Wait::No)?;
+            self.ring.submit()?;
             let end = idle_since + spin;
             loop {
+                if !self.ring.polls_cheaply() {
+                    self.ring.wait(Wait::No).await?;
+                }
                 if self.ring.has_news() || !self.links.is_empty() {
                     self.spinner.won();
                     self.counters.spins_won.add(1);
-                    return self.ring.enter(Wait::No);
+                    return Ok(Wait::No);
                 }
                 let now = self.clock.mono();
                 if now >= deadline {
-                    return Ok(());
+                    return Ok(Wait::No);
                 }
                 if now >= end {
                     self.spinner.lost();
-                    return self.sleep(now, deadline);
+                    return Ok(self.prepare_sleep(now, deadline));
                 }
                 std::hint::spin_loop();
             }
         }
-        self.sleep(idle_since, deadline)
+        Ok(self.prepare_sleep(idle_since, deadline))
     }
 
     fn is_busy(&self) -> bool {
@@ -501,7 +512,8 @@ impl<M: Send + 'static> Core<M> {
         self.seats.iter().fold(at, |at, seated| at.min(seated.wake_at))
     }
 
-    fn sleep(&mut self, now: Instant, deadline: Instant) -> std::io::Result<()> {
+    /// Unless it returns [`Wait::No`], other threads wake this one from now on.
+    fn prepare_sleep(&mut self, now: Instant, deadline: Instant) -> Wait {
         let thread = self.links.thread();
         self.shared.announce_sleep(thread);
         let wait = match deadline {
@@ -511,14 +523,13 @@ impl<M: Send + 'static> Core<M> {
             deadline if deadline <= now => Wait::No,
             deadline => Wait::AtMost(deadline.since(now)),
         };
-        if wait != Wait::No {
+        if wait == Wait::No {
+            self.shared.awake(thread);
+        } else {
             self.counters.sleeps.add(1);
             self.asleep_since = Some(now);
         }
-        let result = self.ring.enter(wait);
-        self.shared.awake(thread);
-
-        result
+        wait
     }
 }
 

@@ -1,4 +1,4 @@
-//! The driver of production: machines on pinned cores, one ring (io_uring or epoll) a core.
+//! The driver of production: machines on pinned cores, one ring each.
 //!
 //! [`run`] starts a thread for each core of a [`NodeSpec`], builds its machines there, and turns
 //! (see `api`) until all machines have stopped. A machine's files, sockets and messages are

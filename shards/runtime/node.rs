@@ -202,18 +202,22 @@ fn thread_main<M: Send + 'static>(
     settings: &Settings,
     shared: &Arc<Shared>,
 ) -> Result<(), RunError> {
-    let affinity = spec.core.and_then(|cpu| {
+    let cpu = spec.core;
+    let body = async |ring: Ring<_>| {
+        let affinity = cpu.and_then(|cpu| {
         let warn =
             |error| tracing::warn!(thread = %spec.name, cpu, %error, "failed to set CPU affinity");
         Affinity::pin(cpu, node_cpus).map_err(warn).ok()
     });
-    let affinity = affinity.unwrap_or_else(Affinity::unpinned);
-    let ring =
-        Ring::with_backend(backend).map_err(|error| RunError::Ring { cause: error.to_string() })?;
-    shared.set_ring(links.thread(), ring.handle());
-    let machines =
-        spec.machines.into_iter().map(|(shard, make)| (shard, as_shard(shard, make))).collect();
-    Core::new(machines, ring, links, settings, Arc::clone(shared)).run(affinity)
+        let affinity = affinity.unwrap_or_else(Affinity::unpinned);
+        shared.set_ring(links.thread(), ring.handle());
+        let machines =
+            spec.machines.into_iter().map(|(shard, make)| (shard, as_shard(shard, make))).collect();
+        Core::new(machines, ring, links, settings, Arc::clone(shared)).run(affinity).await
+    };
+    Ring::run(backend, cpu, body)
+        .flatten()
+        .map_err(|error| RunError::Ring { cause: error.to_string() })
 }
 
 fn message_of(panic: &(dyn std::any::Any + Send)) -> String {

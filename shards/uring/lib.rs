@@ -1,4 +1,4 @@
-//! The kernel made safe: io_uring or epoll, and the few system calls that are cheaper inline.
+//! A safe interface to io_uring, epoll or glommio, and to the system calls that are cheaper inline.
 //!
 //! A [`Ring`] belongs to one thread. Every operation owns what the kernel touches on its behalf
 //! (buffer, file, socket) until its completion arrives, a cancelled one too. What is measured to be

@@ -25,7 +25,7 @@ pub(crate) const WRITE_BACK_FLAGS: u32 = libc::SYNC_FILE_RANGE_WAIT_BEFORE
 pub enum Operation {
     /// Completes each time that something arrives, or the peer ends or resets the connection; the
     /// result is a mask of `POLL…` bits. An edge: what is there stays there until it is read, and
-    /// is not told again.
+    /// is not told again. On glommio it is repeated twice, and only the last has the full mask.
     WatchReadable(Arc<Socket>),
     /// Completes once, when the kernel takes more to send, or the connection has failed.
     AwaitWritable(Arc<Socket>),
@@ -106,6 +106,13 @@ pub struct Completion<U> {
     pub buffer: Option<BytesMut>,
     /// Whether more completions of the operation follow. If not, its name is void.
     pub more: bool,
+}
+
+impl<U> Completion<U> {
+    /// A success after which the operation continues.
+    pub(crate) fn repeated(user: U, result: u32) -> Self {
+        Self { user, result: Ok(result), accepted: None, buffer: None, more: true }
+    }
 }
 
 /// An operation as it waits for its completion.

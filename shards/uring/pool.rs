@@ -64,9 +64,13 @@ thread_local! {
     static IS_DISK_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether the calling thread belongs to a [`DiskPool`], and so may wait.
+/// Whether the calling thread only runs file operations, and so may wait.
 pub fn is_disk_thread() -> bool {
     IS_DISK_THREAD.get()
+}
+
+pub(crate) fn mark_disk_thread() {
+    IS_DISK_THREAD.set(true);
 }
 
 /// Runs blocking calls. Dropping it waits briefly for the queued ones.
@@ -188,7 +192,7 @@ impl Group {
     }
 
     fn work(&self, idle_timeout: Duration) {
-        IS_DISK_THREAD.set(true);
+        mark_disk_thread();
         while let Some(job) = self.next_job(idle_timeout) {
             job();
         }

@@ -12,6 +12,8 @@ use crate::ring::{Backend, Ring, Wait, build};
 
 /// Below this many open files a node with a few hundred connections and partitions gets stuck.
 const OPEN_FILES_ADVISED: u64 = 8_192;
+/// glommio refuses to start with a lower limit.
+const GLOMMIO_LOCKED_KIB: u64 = 512;
 /// How a container is told to allow io_uring.
 const CONTAINER_HINT: &str = "allow io_uring_setup, io_uring_enter and io_uring_register in the \
     container's seccomp profile (Docker: --security-opt seccomp=PROFILE.json, Kubernetes: \
@@ -59,6 +61,10 @@ pub fn probe(wanted: Option<Backend>) -> Result<Probe, Missing> {
     }
     let (backend, fallback_cause) = match wanted {
         Some(Backend::Epoll) => (Backend::Epoll, None),
+        Some(Backend::Glommio) => {
+            on_own_thread(|| probe_glommio(&kernel))?;
+            (Backend::Glommio, None)
+        }
         Some(Backend::IoUring) | None => match on_own_thread(|| probe_io_uring(&kernel)) {
             Ok(more) => {
                 advice.extend(more);
@@ -114,9 +120,30 @@ fn probe_io_uring(kernel: &str) -> Result<Option<String>, Missing> {
     }))
 }
 
+fn probe_glommio(kernel: &str) -> Result<(), Missing> {
+    if !Backend::Glommio.is_built() {
+        let message = "corelane.io.backend=glommio needs the cargo feature glommio, and this \
+            binary was built without it: build with `--features glommio`, or set it to auto.";
+        return Err(Missing(vec![message.to_owned()]));
+    }
+    if let Some(limit @ ..GLOMMIO_LOCKED_KIB) =
+        getrlimit(Resource::Memlock).current.map(|it| it >> 10)
+    {
+        return Err(Missing(vec![format!(
+            "glommio needs a locked memory limit of {GLOMMIO_LOCKED_KIB} KiB, and it is {limit} \
+             KiB: raise it with `ulimit -l` or LimitMEMLOCK in the systemd unit."
+        )]));
+    }
+    // glommio panics if the kernel refuses io_uring.
+    probe_io_uring(kernel)?;
+    try_ring(Backend::Glommio)
+        .map_err(|error| Missing(vec![format!("glommio cannot be set up: {error}")]))
+}
+
 /// A memory limit may refuse a ring of full size, and a seccomp filter may refuse only entering it.
 fn try_ring(backend: Backend) -> io::Result<()> {
-    Ring::<()>::with_backend(backend)?.enter(Wait::AtMost(Duration::ZERO))
+    let body = async |mut ring: Ring<()>| ring.wait(Wait::AtMost(Duration::ZERO)).await;
+    Ring::run(backend, None, body)?
 }
 
 /// Raises the number of files that the process may open as far as it may itself (the hard limit),

@@ -1,12 +1,18 @@
-//! A ring: one thread's operations and their completions, on either backend.
+//! A ring: one thread's operations and their completions, on any backend.
 
+mod blocking;
 mod epoll;
+#[cfg(feature = "glommio")]
+mod glommio;
 mod native;
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 use std::os::fd::OwnedFd;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use self::epoll::Epoll;
@@ -15,9 +21,12 @@ pub(crate) use self::native::build;
 use crate::bell::Bell;
 use crate::operation::{Completion, Operation, OperationId};
 use crate::pool::{DiskQueue, END_WAIT_MAX};
+use crate::socket::Listener;
 
 /// Operations under way on one ring, at most: three for each of a million connections.
 const OPERATIONS_MAX: usize = 3_000_000;
+/// Connections accepted per listener and poll. The next poll reports the listener again.
+const ACCEPTS_MAX: usize = 128;
 
 /// The kernel interface that performs a ring's operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +35,8 @@ pub enum Backend {
     IoUring,
     /// epoll, with a thread pool for calls that block.
     Epoll,
+    /// A glommio `LocalExecutor`. It needs the cargo feature `glommio`.
+    Glommio,
 }
 
 /// One thread's operations. `U` is what the thread knows an operation by.
@@ -36,6 +47,8 @@ pub struct Ring<U: Copy>(Inner<U>);
 enum Inner<U: Copy> {
     Native(Box<Native<U>>),
     Epoll(Box<Epoll<U>>),
+    #[cfg(feature = "glommio")]
+    Glommio(Box<glommio::Glommio<U>>),
 }
 
 /// What other threads know of a ring: enough to wake it. It stays valid when the ring has ended.
@@ -45,7 +58,7 @@ pub struct RingHandle(Target);
 #[derive(Debug)]
 enum Target {
     Native(Arc<OwnedFd>),
-    Epoll(Arc<Bell>),
+    Bell(Arc<Bell>),
 }
 
 /// How long [`Ring::enter`] waits for a completion.
@@ -65,19 +78,27 @@ macro_rules! dispatch {
         match $inner {
             Inner::Native($ring) => $call,
             Inner::Epoll($ring) => $call,
+            #[cfg(feature = "glommio")]
+            Inner::Glommio($ring) => $call,
         }
     };
 }
 
 impl Backend {
     /// All backends, the preferred one first.
-    pub const ALL: [Self; 2] = [Self::IoUring, Self::Epoll];
+    pub const ALL: [Self; 3] = [Self::IoUring, Self::Epoll, Self::Glommio];
+
+    /// Whether this binary includes it.
+    pub fn is_built(self) -> bool {
+        cfg!(feature = "glommio") || self != Self::Glommio
+    }
 
     /// Its name in settings and logs.
     pub fn name(self) -> &'static str {
         match self {
             Self::IoUring => "io_uring",
             Self::Epoll => "epoll",
+            Self::Glommio => "glommio",
         }
     }
 
@@ -105,19 +126,52 @@ impl<U: Copy> Ring<U> {
     /// Makes the ring of the calling thread.
     ///
     /// # Errors
-    /// The kernel lacks the backend or does not permit it. [`crate::probe`] explains why.
+    /// The kernel lacks the backend or does not permit it. [`crate::probe`] explains why. A ring
+    /// on glommio exists only inside [`Ring::run`].
     pub fn with_backend(backend: Backend) -> io::Result<Self> {
         Ok(Self(match backend {
             Backend::IoUring => Inner::Native(Box::new(Native::new()?)),
             Backend::Epoll => Inner::Epoll(Box::new(Epoll::new()?)),
+            Backend::Glommio => return Err(io::ErrorKind::Unsupported.into()),
         }))
+    }
+
+    /// Makes the ring of the calling thread, and runs `body` with it. glommio pins its executor
+    /// to `cpu`; on the other backends, that is left to the caller.
+    ///
+    /// # Errors
+    /// The backend is unavailable.
+    ///
+    /// # Panics
+    /// If `body` awaits anything but [`Ring::wait`].
+    #[cfg_attr(not(feature = "glommio"), expect(unused_variables))]
+    pub fn run<R>(
+        backend: Backend,
+        cpu: Option<usize>,
+        body: impl AsyncFnOnce(Self) -> R,
+    ) -> io::Result<R> {
+        #[cfg(feature = "glommio")]
+        if backend == Backend::Glommio {
+            let body = async |ring| body(Self(Inner::Glommio(Box::new(ring)))).await;
+            return glommio::run(cpu, body);
+        }
+        let ring = Self::with_backend(backend)?;
+        match pin!(body(ring)).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(result) => Ok(result),
+            Poll::Pending => panic!("{backend} has no executor"),
+        }
+    }
+
+    /// Whether a poll costs so much less than a sleep that spinning can pay.
+    pub fn polls_cheaply(&self) -> bool {
+        matches!(self.0, Inner::Native(_) | Inner::Epoll(_))
     }
 
     /// Whether [`Operation::Truncate`] may be started: io_uring before Linux 6.9 lacks it.
     pub fn can_truncate(&self) -> bool {
         match &self.0 {
             Inner::Native(ring) => ring.can_truncate(),
-            Inner::Epoll(_) => true,
+            _ => true,
         }
     }
 
@@ -125,7 +179,9 @@ impl<U: Copy> Ring<U> {
     pub fn handle(&self) -> Arc<RingHandle> {
         Arc::new(RingHandle(match &self.0 {
             Inner::Native(ring) => Target::Native(ring.handle()),
-            Inner::Epoll(ring) => Target::Epoll(ring.handle()),
+            Inner::Epoll(ring) => Target::Bell(ring.handle()),
+            #[cfg(feature = "glommio")]
+            Inner::Glommio(ring) => Target::Bell(ring.handle()),
         }))
     }
 
@@ -143,11 +199,13 @@ impl<U: Copy> Ring<U> {
         match &mut self.0 {
             Inner::Native(ring) => ring.start(operation, user),
             Inner::Epoll(ring) => ring.start(queue, operation, user),
+            #[cfg(feature = "glommio")]
+            Inner::Glommio(ring) => ring.start(queue, operation, user),
         }
     }
 
     /// Asks to end an operation early. Its last completion arrives all the same, with `ECANCELED`
-    /// or with its result. On epoll, a file operation always runs to its end.
+    /// or with its result. Only io_uring can end a file operation early.
     pub fn cancel(&mut self, operation: OperationId) {
         dispatch!(&mut self.0, ring => ring.cancel(operation));
     }
@@ -156,12 +214,12 @@ impl<U: Copy> Ring<U> {
     /// latest.
     ///
     /// # Panics
-    /// If a ring on epoll is to wake one on io_uring.
+    /// If a ring on another backend is to wake one on io_uring.
     pub fn wake(&mut self, handle: &Arc<RingHandle>) {
         match (&mut self.0, &handle.0) {
             (Inner::Native(ring), Target::Native(target)) => ring.wake(target),
-            (_, Target::Epoll(doorbell)) => doorbell.ring(),
-            (Inner::Epoll(_), Target::Native(_)) => panic!("only io_uring can wake io_uring"),
+            (_, Target::Bell(doorbell)) => doorbell.ring(),
+            (_, Target::Native(_)) => panic!("only io_uring can wake io_uring"),
         }
     }
 
@@ -171,7 +229,8 @@ impl<U: Copy> Ring<U> {
     }
 
     /// Whether there are completions to take, or some that [`Ring::enter`] would bring. It is
-    /// meant for spinning: a read of memory on io_uring, one system call on epoll.
+    /// meant for spinning: a read of memory on io_uring, one system call on epoll. On glommio,
+    /// only [`Ring::wait`] polls.
     pub fn has_news(&mut self) -> bool {
         dispatch!(&mut self.0, ring => ring.has_news())
     }
@@ -179,9 +238,27 @@ impl<U: Copy> Ring<U> {
     /// Submits what was started, collects completions, and waits for one if asked to.
     ///
     /// # Errors
-    /// The ring is unusable: a bug, or a kernel out of memory.
+    /// The ring is unusable: a bug, or a kernel out of memory. On glommio it is unsupported.
     pub fn enter(&mut self, wait: Wait) -> io::Result<()> {
-        dispatch!(&mut self.0, ring => ring.enter(wait))
+        match &mut self.0 {
+            Inner::Native(ring) => ring.enter(wait),
+            Inner::Epoll(ring) => ring.enter(wait),
+            #[cfg(feature = "glommio")]
+            Inner::Glommio(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
+    /// [`Ring::enter`] for every backend. Only glommio suspends the caller; the others block.
+    ///
+    /// # Errors
+    /// The ring is unusable.
+    #[inline]
+    pub async fn wait(&mut self, wait: Wait) -> io::Result<()> {
+        #[cfg(feature = "glommio")]
+        if let Inner::Glommio(ring) = &mut self.0 {
+            return ring.wait(wait).await;
+        }
+        self.enter(wait)
     }
 
     /// Takes the oldest completion that [`Ring::enter`] has collected.
@@ -203,7 +280,7 @@ impl<U: Copy> Ring<U> {
     pub fn submit(&mut self) -> io::Result<()> {
         match &mut self.0 {
             Inner::Native(ring) => ring.submit(),
-            Inner::Epoll(_) => Ok(()),
+            _ => Ok(()),
         }
     }
 }
@@ -212,4 +289,23 @@ impl<U: Copy> fmt::Debug for Ring<U> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Ring").field("in_flight", &self.in_flight()).finish()
     }
+}
+
+/// Queues a completion for each connection that waits at a readable listener.
+fn accept_waiting<U: Copy>(
+    listener: &Listener,
+    user: U,
+    completions: &mut VecDeque<Completion<U>>,
+) -> io::Result<()> {
+    for _ in 0..ACCEPTS_MAX {
+        match listener.accept().map(Some) {
+            Ok(accepted) => {
+                completions.push_back(Completion { accepted, ..Completion::repeated(user, 0) })
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }

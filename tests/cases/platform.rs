@@ -56,6 +56,22 @@ fn auto_prefers_io_uring_and_naming_it_forbids_the_fallback() {
     });
 }
 
+/// The binary has the feature only when the whole suite runs on glommio.
+#[test]
+fn glommio_needs_its_cargo_feature_and_io_uring() {
+    if target() == Target::Kafka {
+        return;
+    }
+    let has_feature = blackbox::backend().as_deref() == Some("glommio");
+    let mut broker = Broker::start(&[]);
+    assert_eq!(threads(&broker).iter().any(|(name, _)| name == "glommio-io"), has_feature);
+    broker.kill();
+    let cause = if has_feature { "seccomp profile" } else { "--features glommio" };
+    denying(&IO_URING, || {
+        Broker::fails_to_start(&broker, &[(BACKEND, "glommio")]).says(cause);
+    });
+}
+
 #[test]
 fn a_cpu_quota_limits_the_threads_and_leaves_them_unpinned() {
     const V2: &str = "mkdir -p pod/app && touch pod/app/cgroup.controllers && \

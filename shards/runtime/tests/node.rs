@@ -317,8 +317,12 @@ fn a_node_runs_on_the_backend_that_it_is_given() {
     let entries = std::fs::read_dir("/proc/self/fd").expect("a listing").flatten();
     let open: Vec<_> = entries.flat_map(|entry| std::fs::read_link(entry.path())).collect();
     let has = |name| open.iter().any(|path| path.ends_with(name));
-    let is_epoll = world::backend() == Backend::Epoll;
-    assert_eq!(["anon_inode:[eventpoll]", "anon_inode:[io_uring]"].map(has), [is_epoll, !is_epoll]);
+    let expected = match world::backend() {
+        Backend::IoUring => [false, true],
+        Backend::Epoll => [true, false],
+        Backend::Glommio => [true, true],
+    };
+    assert_eq!(["anon_inode:[eventpoll]", "anon_inode:[io_uring]"].map(has), expected);
     stop(node);
 }
 

@@ -24,7 +24,7 @@ fn main() -> ExitCode {
         }
         return ExitCode::SUCCESS;
     }
-    for backend in Backend::ALL {
+    for backend in Backend::ALL.into_iter().filter(|it| it.is_built()) {
         for signal in ["TERM", "INT", "HUP"] {
             signal_ends_a_node_in_order(backend, signal);
         }

@@ -1,6 +1,5 @@
 //! The epoll backend: turns readiness and the results of a thread pool into completions.
 
-mod blocking;
 mod poller;
 
 use std::collections::VecDeque;
@@ -12,15 +11,13 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use base::{Map, Slab, Token};
 use rustix::event::epoll::EventFlags;
 
-use self::blocking::Outcome;
 use self::poller::Poller;
-use super::{DiskQueue, OPERATIONS_MAX, Wait};
+use super::blocking::{self, Outcome};
+use super::{DiskQueue, OPERATIONS_MAX, Wait, accept_waiting};
 use crate::bell::Bell;
 use crate::operation::{Completion, Operation, OperationId};
 use crate::pool::DiskPool;
 
-/// Connections accepted per listener and poll. The next poll reports the listener again.
-const ACCEPTS_MAX: usize = 128;
 /// The kernel reports these whether or not they were asked for.
 const FAILED: EventFlags = EventFlags::ERR.union(EventFlags::HUP);
 const INPUT: EventFlags = EventFlags::IN.union(EventFlags::RDHUP);
@@ -155,27 +152,13 @@ impl<U: Copy> Epoll<U> {
     }
 
     fn on_input(&mut self, token: Token, flags: EventFlags) {
-        let Pending { user, operation } = self.pending(token);
-        let user = *user;
-        let completion = |result, accepted| Completion {
-            user,
-            result: Ok(result),
-            accepted,
-            buffer: None,
-            more: true,
-        };
+        let Pending { user, operation } = self.in_flight.get(token).expect("it is registered");
         let Some(Operation::Accept(listener)) = operation else {
             // epoll's flags have the values of poll's.
-            return self.completions.push_back(completion(flags.bits(), None));
+            return self.completions.push_back(Completion::repeated(*user, flags.bits()));
         };
-        let listener = Arc::clone(listener);
-        for _ in 0..ACCEPTS_MAX {
-            match listener.accept() {
-                Ok(socket) => self.completions.push_back(completion(0, Some(socket))),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
-                Err(error) => return self.finish(token, Err(error).into()),
-            }
+        if let Err(error) = accept_waiting(listener, *user, &mut self.completions) {
+            self.finish(token, Err(error).into());
         }
     }
 
@@ -214,14 +197,20 @@ impl<U: Copy> Epoll<U> {
     }
 
     /// Queues the last completion of an operation.
-    fn finish(&mut self, token: Token, Outcome { result, buffer }: Outcome) {
+    fn finish(&mut self, token: Token, outcome: Outcome) {
         let Pending { user, operation } =
             self.in_flight.remove(token).expect("an operation finishes once");
         if let Some((fd, _)) = operation.as_ref().and_then(interest) {
             self.deregister(token, fd);
         }
-        let completion = Completion { user, result, accepted: None, buffer, more: false };
-        self.completions.push_back(completion);
+        self.completions.push_back(outcome.into_completion(user));
+    }
+}
+
+/// It is readable while there are events to collect.
+impl<U> AsFd for Epoll<U> {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.poller.as_fd()
     }
 }
 

@@ -1,27 +1,17 @@
 //! Where the epoll backend has to do more than io_uring to keep the ring's promises.
 
-use std::fs::File;
+mod sockets;
+
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use uring::{Backend, Completion, DiskQueue, Operation, Ring, Socket, Wait};
+use uring::{Backend, Completion, DiskQueue, Operation, Ring, Wait};
 
-const TIMEOUT: Duration = Duration::from_secs(30);
+use self::sockets::{TIMEOUT, pair, stalling};
 
 fn ring() -> Ring<&'static str> {
     Ring::with_backend(Backend::Epoll).expect("a ring")
-}
-
-/// A non-blocking socket and its peer.
-fn pair() -> (Socket, TcpStream) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let peer = TcpStream::connect(listener.local_addr().expect("an address")).expect("connects");
-    let (stream, _) = listener.accept().expect("accepts");
-    stream.set_nonblocking(true).expect("an option");
-    (Socket::accepted(stream.into()).expect("a socket"), peer)
 }
 
 fn next(ring: &mut Ring<&'static str>) -> Completion<&'static str> {
@@ -34,16 +24,6 @@ fn next(ring: &mut Ring<&'static str>) -> Completion<&'static str> {
             return completion;
         }
     }
-}
-
-/// An operation that blocks its thread until the returned peer is dropped: closing a socket that
-/// lingers with unsent data.
-fn stalling() -> (Operation, TcpStream) {
-    let (socket, peer) = pair();
-    while socket.send(std::iter::once(&[0; 1 << 16][..])).is_ok() {}
-    rustix::net::sockopt::set_socket_linger(&socket, Some(TIMEOUT)).expect("an option");
-    let last: OwnedFd = rustix::io::dup(&socket).expect("a descriptor");
-    (Operation::close(File::from(last)), peer)
 }
 
 #[test]

@@ -32,10 +32,10 @@ pub fn backend() -> Backend {
 
 /// Every test file includes this module, so all their tests run again in a second process.
 #[test]
-fn all_tests_pass_on_the_other_backend() {
-    for other in Backend::ALL.into_iter().filter(|other| *other != backend()) {
+fn all_tests_pass_on_the_other_backends() {
+    for other in Backend::ALL.into_iter().filter(|other| other.is_built() && *other != backend()) {
         let output = std::process::Command::new(std::env::current_exe().expect("a path"))
-            .args(["--skip", "on_the_other_backend", "--test-threads=1"])
+            .args(["--skip", "on_the_other_backends", "--test-threads=1"])
             .env(BACKEND_VARIABLE, other.name())
             .output()
             .expect("the tests start");

@@ -1,7 +1,7 @@
 //! An epoll instance, with timeouts finer than a millisecond where the kernel has them.
 
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::time::Duration;
 
 use rustix::event::Timespec;
@@ -90,6 +90,12 @@ impl Poller {
             libc::syscall(libc::SYS_epoll_pwait2, epoll, events, count, timeout, no_mask, 0_usize)
         };
         checked(result as isize)
+    }
+}
+
+impl AsFd for Poller {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.epoll.as_fd()
     }
 }
 

@@ -10,12 +10,18 @@ use rustix::fs;
 
 use crate::error::{checked, retry};
 use crate::file::{OpenFile, file_offset};
-use crate::operation::{Operation, WRITE_BACK_FLAGS};
+use crate::operation::{Completion, Operation, WRITE_BACK_FLAGS};
 
 /// The result of an operation, and the buffer if it was a read.
 pub(super) struct Outcome {
     pub(super) result: io::Result<u32>,
     pub(super) buffer: Option<BytesMut>,
+}
+
+impl Outcome {
+    pub(super) fn into_completion<U>(self, user: U) -> Completion<U> {
+        Completion { user, result: self.result, accepted: None, buffer: self.buffer, more: false }
+    }
 }
 
 impl From<io::Result<u32>> for Outcome {
@@ -50,7 +56,7 @@ pub(super) fn perform(operation: Operation) -> Outcome {
         Operation::WatchReadable(_)
         | Operation::AwaitWritable(_)
         | Operation::WatchBell(_)
-        | Operation::Accept(_) => unreachable!("{operation:?} waits in epoll"),
+        | Operation::Accept(_) => unreachable!("{operation:?} is not a file operation"),
     };
     result.map(|()| 0).into()
 }

@@ -1,0 +1,220 @@
+//! The glommio backend: turns the wake-ups of a `LocalExecutor` into completions (decision 0052).
+//!
+//! The ring lives in the executor's main task, which sleeps only by returning to the executor.
+
+mod executor;
+mod inbox;
+mod readiness;
+
+use std::collections::VecDeque;
+use std::io;
+use std::mem;
+use std::os::fd::AsFd;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use base::{Slab, Token};
+
+use self::executor::BlockingPool;
+pub(super) use self::executor::run;
+use self::inbox::{Inbox, Wakeup};
+use self::readiness::Readiness;
+use super::blocking::Outcome;
+use super::epoll::Epoll;
+use super::{DiskQueue, OPERATIONS_MAX, Wait, accept_waiting};
+use crate::bell::Bell;
+use crate::operation::{Completion, Operation, OperationId};
+
+pub(super) struct Glommio<U> {
+    in_flight: Slab<Pending<U>>,
+    completions: VecDeque<Completion<U>>,
+    /// Watches whose input was reported. They are armed again after the caller could read it.
+    reported: Vec<Token>,
+    inbox: Arc<Inbox>,
+    pool: Rc<BlockingPool>,
+    /// Takes what glommio has no operation or free thread for. It never blocks.
+    fallback: Epoll<Token>,
+    fallback_readiness: Readiness,
+}
+
+struct Pending<U> {
+    user: U,
+    watch: Option<Watch>,
+    /// Its id in the fallback.
+    delegated: Option<OperationId>,
+}
+
+/// A connection or a listener that glommio polls.
+struct Watch {
+    operation: Operation,
+    readiness: Readiness,
+    /// The last attempt to arm it found input.
+    had_input: bool,
+}
+
+impl<U: Copy> Glommio<U> {
+    fn new(pool: Rc<BlockingPool>) -> io::Result<Self> {
+        let (inbox, fallback) = (Arc::<Inbox>::default(), Epoll::new()?);
+        Ok(Self {
+            in_flight: Slab::new(OPERATIONS_MAX),
+            completions: VecDeque::new(),
+            reported: Vec::new(),
+            fallback_readiness: Readiness::new(fallback.as_fd(), inbox.waker(None))?,
+            inbox,
+            pool,
+            fallback,
+        })
+    }
+
+    pub(super) fn handle(&self) -> Arc<Bell> {
+        self.fallback.handle()
+    }
+
+    pub(super) fn start(&mut self, queue: DiskQueue, operation: Operation, user: U) -> OperationId {
+        let Ok(token) = self.in_flight.insert(Pending { user, watch: None, delegated: None })
+        else {
+            panic!("{OPERATIONS_MAX} operations are in flight on one ring");
+        };
+        let input = match &operation {
+            Operation::WatchReadable(socket) => Some(socket.as_fd()),
+            Operation::Accept(listener) => Some(listener.as_fd()),
+            Operation::AwaitWritable(_) | Operation::WatchBell(_) => None,
+            _ if self.pool.has_idle_thread() => {
+                let inbox = Arc::clone(&self.inbox);
+                self.pool.start(operation, move |outcome| inbox.push(Wakeup::Done(token, outcome)));
+                return OperationId(token);
+            }
+            _ => None,
+        };
+        // A watch fails only at the limit of open files, and the fallback needs no descriptor.
+        match input.and_then(|fd| Readiness::new(fd, self.inbox.waker(Some(token))).ok()) {
+            Some(readiness) => {
+                self.pending(token).watch = Some(Watch { operation, readiness, had_input: false });
+            }
+            None => self.delegate(token, queue, operation),
+        }
+        OperationId(token)
+    }
+
+    pub(super) fn cancel(&mut self, OperationId(token): OperationId) {
+        match self.in_flight.get(token) {
+            Some(Pending { watch: Some(_), .. }) => {
+                self.finish(token, Err(io::Error::from_raw_os_error(libc::ECANCELED)).into());
+            }
+            Some(&Pending { delegated: Some(id), .. }) => {
+                self.fallback.cancel(id);
+                self.drain_fallback();
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn in_flight(&self) -> usize {
+        self.in_flight.len() + self.completions.iter().filter(|it| !it.more).count()
+    }
+
+    pub(super) fn has_news(&self) -> bool {
+        !self.completions.is_empty()
+    }
+
+    pub(super) fn next_completion(&mut self) -> Option<Completion<U>> {
+        self.completions.pop_front()
+    }
+
+    pub(super) async fn wait(&mut self, wait: Wait) -> io::Result<()> {
+        // Input whose completion is still queued cannot have been read. Cancellations do not count:
+        // a shard may close a connection in every turn.
+        if self.completions.iter().all(|it| !it.more) {
+            mem::take(&mut self.reported).into_iter().for_each(|token| self.rearm(token));
+        }
+        self.inbox.wait(if self.has_news() { Wait::No } else { wait }).await;
+        while let Some(wakeup) = self.inbox.pop() {
+            match wakeup {
+                Wakeup::Done(token, outcome) => self.finish(token, outcome),
+                Wakeup::Input(token) => self.on_input(token),
+                Wakeup::Fallback => {
+                    self.fallback.enter(Wait::No)?;
+                    self.drain_fallback();
+                    self.fallback_readiness.restart();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn on_input(&mut self, token: Token) {
+        let Some(Pending { user, watch: Some(watch), .. }) = self.in_flight.get_mut(token) else {
+            return;
+        };
+        let Operation::Accept(listener) = &watch.operation else {
+            self.reported.push(token);
+            return self.completions.push_back(Completion::repeated(*user, libc::POLLIN as u32));
+        };
+        match accept_waiting(listener, *user, &mut self.completions) {
+            Ok(()) => watch.readiness.restart(),
+            Err(error) => self.finish(token, Err(error).into()),
+        }
+    }
+
+    /// glommio's polls are level-triggered, so a paused connection would keep the thread awake.
+    /// The fallback reports the edges of a connection until its input is read.
+    fn rearm(&mut self, token: Token) {
+        let Some(Pending { watch: Some(watch), delegated, .. }) = self.in_flight.get_mut(token)
+        else {
+            return;
+        };
+        let has_input = match watch.readiness.check_or_arm() {
+            Ok(has_input) => has_input,
+            Err(error) => return self.finish(token, Err(error).into()),
+        };
+        match (mem::replace(&mut watch.had_input, has_input), has_input, &watch.operation) {
+            (_, false, _) => self.recall(token),
+            (false, true, _) => self.on_input(token),
+            (true, true, Operation::WatchReadable(socket)) if delegated.is_none() => {
+                let operation = Operation::WatchReadable(Arc::clone(socket));
+                self.delegate(token, DiskQueue::default(), operation);
+            }
+            (true, true, _) => {}
+        }
+    }
+
+    fn delegate(&mut self, token: Token, queue: DiskQueue, operation: Operation) {
+        self.pending(token).delegated = Some(self.fallback.start(queue, operation, token));
+        self.drain_fallback();
+    }
+
+    /// Removes a watch from the fallback without completing it.
+    fn recall(&mut self, token: Token) {
+        if let Some(id) = self.pending(token).delegated.take() {
+            self.fallback.cancel(id);
+            let cancelled = self.fallback.next_completion();
+            debug_assert!(cancelled.is_some_and(|it| it.user == token && !it.more));
+        }
+    }
+
+    /// Follows every call of the fallback, so that it holds no completions in between.
+    fn drain_fallback(&mut self) {
+        while let Some(completion) = self.fallback.next_completion() {
+            let Completion { user: token, result, accepted, buffer, more } = completion;
+            let pending = self.pending(token);
+            let (user, is_watch) = (pending.user, pending.watch.is_some());
+            self.completions.push_back(Completion { user, result, accepted, buffer, more });
+            if !more {
+                self.in_flight.remove(token);
+            } else if is_watch {
+                self.reported.push(token);
+            }
+        }
+    }
+
+    fn pending(&mut self, token: Token) -> &mut Pending<U> {
+        self.in_flight.get_mut(token).expect("an operation stays until its last completion")
+    }
+
+    /// Queues the last completion of an operation that glommio has.
+    fn finish(&mut self, token: Token, outcome: Outcome) {
+        self.recall(token);
+        let pending = self.in_flight.remove(token).expect("an operation finishes once");
+        self.completions.push_back(outcome.into_completion(pending.user));
+    }
+}
