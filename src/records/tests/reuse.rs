@@ -183,3 +183,14 @@ fn validation_and_rebuild_pause_within_a_large_block() {
 fn snappy_block(plain: &[u8]) -> Vec<u8> {
     snap::raw::Encoder::new().compress_vec(plain).unwrap()
 }
+
+#[test]
+fn a_buffered_record_with_many_headers_is_checked_in_slices() {
+    let mut builder = BatchBuilder::new(Offset(0), Codec::Snappy.into());
+    let headers = &vec![RecordHeader { key: b"", value: None }; 10_000];
+    builder.append(&NewRecord { timestamp: 0, key: None, value: None, headers });
+    let batch = builder.build();
+    let mut check = batch.check_records_with(&RULES, &mut Decoders::default()).unwrap();
+    let pauses = (0..).take_while(|_| check.advance(1_000).unwrap().is_none()).count();
+    assert!(pauses >= 19, "20,000 bytes with {pauses} pauses");
+}

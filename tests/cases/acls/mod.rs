@@ -6,7 +6,9 @@ mod matrix;
 
 use blackbox::responses::{await_ok, call_ok, errors};
 use blackbox::wire::Batch;
-use blackbox::{Broker, CLUSTER_ID, Cluster, Target, await_that, connection, free_port, target};
+use blackbox::{
+    Broker, CLUSTER_ID, Cluster, NodeClient, Target, await_that, connection, free_port, target,
+};
 use client::ConfigResource;
 use client::requests::{self, LATEST, new_topic};
 use fixture::{AUTHORIZER, Client, PASSWORD, Secured, login};
@@ -174,4 +176,30 @@ fn nothing_is_allowed_by_default_before_the_acls_are_loaded() {
     if target() == Target::Corelane {
         node.logs("is not in super.users");
     }
+}
+
+#[test]
+fn every_read_in_a_fetch_session_is_audited() {
+    if target() == Target::Kafka {
+        return;
+    }
+    let mut broker = Broker::prepare(&[AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")]);
+    broker.format(&format!("--cluster-id {CLUSTER_ID}")).ok();
+    broker.set_env("CORELANE_LOG", "info,audit=debug");
+    broker.start_again();
+    let mut client = NodeClient::new(broker.port());
+    assert_eq!(client.create_topic("audited", 1, &[]), Some(ErrorCode::NONE));
+    client.retry("lead", |it| it.bounds("audited", 0));
+    let mut session_id = 0;
+    for session_epoch in 0..10 {
+        let fetch = requests::fetch("audited", 0, 0, 1_000);
+        let request = FetchRequest { session_id, session_epoch, max_wait_ms: 0, ..fetch };
+        session_id = client.call(11, &request).unwrap().session_id;
+        assert_ne!(session_id, 0);
+    }
+    broker.stop();
+    let is_read =
+        |line: &&str| ["access allowed", "audited", "Fetch"].iter().all(|it| line.contains(it));
+    let reads = broker.log_text().lines().filter(is_read).count();
+    assert!(reads >= 10, "{reads} of 10 reads are in the log");
 }
