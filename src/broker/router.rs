@@ -709,6 +709,7 @@ impl Router {
         self.dead_letters.on_metadata();
         let Setup { node, shard, .. } = *cx.setup;
         let quota = |side| Quota::of(side, &view.image, &view.placement, node, shard);
+        self.replicas.set_electing(cx.now.mono, view.is_electing);
         self.replicas.set_leader_quota(cx.now, quota(Side::Leader));
         self.fetcher.set_quota(cx.now.mono, quota(Side::Follower));
         self.assignments.on_metadata();

@@ -68,6 +68,7 @@ impl Fixture {
             setup: setup(settings),
             view: Published {
                 is_obsolete: false,
+                is_electing: false,
                 image: Arc::default(),
                 authorizer: Default::default(),
                 placement: Placement::new(2),

@@ -67,6 +67,8 @@ pub struct Published {
     pub leader: NodeId,
     /// Its epoch.
     pub leader_epoch: LeaderEpoch,
+    /// Whether this node is a voter without a live leader.
+    pub is_electing: bool,
     /// From which level on the node writes log lines.
     pub log_levels: Arc<LogLevels>,
     /// The epoch of this process as a broker; none before it is registered, nor once it is out.

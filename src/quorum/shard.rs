@@ -84,6 +84,9 @@ impl Machine for Quorum {
         self.poll_exits(now, effects);
         self.driver.end_of_turn(now, effects);
         self.poll_driver(now, effects);
+        if self.publisher.track_election(self.driver.raft()) {
+            self.post(effects);
+        }
         self.listeners.authenticate(now, self.publisher.image(), effects);
         self.listeners.end_of_turn(now, effects);
         if self.reports.take_due(now.mono) {

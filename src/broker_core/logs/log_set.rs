@@ -14,6 +14,7 @@ use intercom::{DiskSpace, PartitionKey};
 
 use super::cache_flush::CacheFlush;
 use super::config::PartitionConfig;
+use super::election_pause::ElectionPause;
 use super::managed_log::{ManagedLog, StoredLog};
 use super::pacer::Pacer;
 use super::write_back::WriteBack;
@@ -54,6 +55,8 @@ enum Timer {
     Log(Token),
     /// `flush.ms` has passed.
     Flush(Token),
+    /// An [`ElectionPause`] ends. The turn's flush resumes write-back.
+    ResumeWriteBack,
 }
 
 /// All logs of a shard. A partition's token stays the same when its log moves.
@@ -76,6 +79,7 @@ pub struct LogSet {
     /// The log directories that are short of space.
     short: Map<u16, DiskSpace>,
     cache_flush: Option<CacheFlush>,
+    election_pause: ElectionPause,
     creations: Pacer<LogEffects>,
     recoveries: Pacer<LogEffects>,
     maintenance: Pacer<()>,
@@ -116,6 +120,7 @@ impl LogSet {
             may_resume_more: false,
             short: Map::default(),
             cache_flush,
+            election_pause: ElectionPause::default(),
             creations: Pacer::new(CREATIONS_MAX),
             recoveries: Pacer::new(RECOVERIES_MAX),
             maintenance: Pacer::new(MAINTAINED_MAX),
@@ -334,7 +339,9 @@ impl LogSet {
             submit(cx, token, &mut self.new_effects);
         }
         self.unflushed.clear();
-        self.write_back.start_due(cx.now.mono, |token| {
+        let is_paused = self.election_pause.is_active(cx.now.mono);
+        let paused = self.cache_flush.as_ref().filter(|_| is_paused).map(CacheFlush::directory);
+        self.write_back.start_due(cx.now.mono, paused, |token| {
             let Some(log) = self.logs.get_mut(token) else { return false };
             log.write_back(&mut self.new_effects);
             submit(cx, token, &mut self.new_effects);
@@ -390,6 +397,13 @@ impl LogSet {
         (running, cancelled.into_iter().collect())
     }
 
+    /// See [`ElectionPause`].
+    pub(crate) fn set_electing(&mut self, now: Instant, is_electing: bool) {
+        if let Some(until) = self.election_pause.set_electing(now, is_electing) {
+            self.timers.set(until, Timer::ResumeWriteBack);
+        }
+    }
+
     pub(super) fn on_cache_flushed(&mut self) {
         self.cache_flush.iter_mut().for_each(CacheFlush::on_flushed);
     }
@@ -426,7 +440,7 @@ impl LogSet {
                 Timer::Flush(token) if self.get(token).is_some() => {
                     self.run(cx, token, |log, _, effects, _| log.on_flush_timer(effects));
                 }
-                Timer::Flush(_) => {}
+                Timer::Flush(_) | Timer::ResumeWriteBack => {}
             }
         }
     }

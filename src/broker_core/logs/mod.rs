@@ -7,6 +7,7 @@ mod batches;
 mod cache_flush;
 mod cleaner;
 mod config;
+mod election_pause;
 mod future_replica;
 mod log_set;
 mod managed_log;

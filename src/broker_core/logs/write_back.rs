@@ -173,10 +173,19 @@ impl WriteBack {
         disk.due.retain(|other| *other != log);
     }
 
-    /// Calls `start` for each log that is due. It returns whether a write-back is in flight.
-    pub(super) fn start_due(&mut self, now: Instant, mut start: impl FnMut(Token) -> bool) {
+    /// Calls `start` for each log that is due, except in the `paused` directory. It returns whether
+    /// a write-back is in flight.
+    pub(super) fn start_due(
+        &mut self,
+        now: Instant,
+        paused: Option<u16>,
+        mut start: impl FnMut(Token) -> bool,
+    ) {
         self.now = now;
-        for disk in &mut self.disks {
+        for (directory, disk) in (0..).zip(&mut self.disks) {
+            if paused == Some(directory) {
+                continue;
+            }
             let is_urgent = disk.dirty_bytes >= self.dirty_bytes_max / 2;
             let queue = if is_urgent { &mut disk.dirty } else { &mut disk.due };
             while disk.in_flight.len() < WRITE_BACKS_MAX
@@ -237,7 +246,7 @@ mod tests {
 
     fn started(disks: &mut WriteBack, now: Instant) -> Vec<usize> {
         let mut started = Vec::new();
-        disks.start_due(now, |log| {
+        disks.start_due(now, None, |log| {
             started.push(log.index());
             true
         });

@@ -155,6 +155,11 @@ impl ReplicaManager {
         }
     }
 
+    /// Gives the disk of the metadata log to an election of the quorum.
+    pub fn set_electing(&mut self, now: Instant, is_electing: bool) {
+        self.storage.logs_mut().set_electing(now, is_electing);
+    }
+
     /// Whether the next turn has work even if no event arrives.
     #[inline]
     pub fn has_work(&self) -> bool {

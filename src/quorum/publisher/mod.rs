@@ -24,6 +24,7 @@ pub(crate) struct Publisher {
     authorizer: Authorizer,
     placer: ShardPlacer,
     log_levels: Arc<LogLevels>,
+    is_electing: bool,
 }
 
 impl Publisher {
@@ -34,6 +35,7 @@ impl Publisher {
             authorizer: params.authorizer(),
             placer: ShardPlacer::new(params.config.node_id, params.data_shards),
             log_levels: Arc::clone(&params.log_levels),
+            is_electing: false,
         }
     }
 
@@ -93,6 +95,12 @@ impl Publisher {
         is_new
     }
 
+    /// Returns whether an election has begun or ended for this node.
+    pub(crate) fn track_election(&mut self, raft: &Raft) -> bool {
+        let is_electing = !raft.has_live_leader() && raft.is_voter();
+        std::mem::replace(&mut self.is_electing, is_electing) != is_electing
+    }
+
     /// Posts the current state to every data shard, once there is an image.
     pub(crate) fn post(
         &self,
@@ -109,6 +117,7 @@ impl Publisher {
             kraft_version: raft.kraft_version(),
             leader: raft.election().leader,
             leader_epoch: raft.election().epoch,
+            is_electing: self.is_electing,
             log_levels: Arc::clone(&self.log_levels),
             broker_epoch,
             is_obsolete,

@@ -174,6 +174,7 @@ impl Quorum {
             self.published = offset;
             let published = Published {
                 is_obsolete: false,
+                is_electing: false,
                 image: Arc::new(image),
                 authorizer: Default::default(),
                 placement: self.placement.clone(),

@@ -87,6 +87,7 @@ impl Script {
         for to in (0..self.heard_by).map(ShardId) {
             let published = Published {
                 is_obsolete: false,
+                is_electing: false,
                 image: Arc::clone(&image),
                 authorizer: authorizer.clone(),
                 placement: self.placement.clone(),

@@ -1,0 +1,62 @@
+//! Pauses write-back on a controller's metadata disk while the quorum elects a leader.
+//!
+//! An election needs about eight syncs in a row. On a saturated disk each waits for several rounds
+//! of write-back, and a vote that outlasts the election timeout starts the election again.
+
+use base::{Duration, Instant};
+
+/// Bounds how long producers wait at the dirty cap if no leader can be elected.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Covers the first commits of the new leader.
+const AFTER_ELECTION: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default)]
+pub(super) struct ElectionPause {
+    is_electing: bool,
+    until: Instant,
+}
+
+impl ElectionPause {
+    /// Returns the end of the pause, if that has changed.
+    pub(super) fn set_electing(&mut self, now: Instant, is_electing: bool) -> Option<Instant> {
+        if std::mem::replace(&mut self.is_electing, is_electing) == is_electing {
+            return None;
+        }
+        self.until = match is_electing {
+            // A quorum that keeps losing its leader must not extend one pause forever.
+            true if now < self.until + PAUSE_MAX => return None,
+            true => now + PAUSE_MAX,
+            false => self.until.min(now + AFTER_ELECTION),
+        };
+        Some(self.until)
+    }
+
+    #[inline]
+    pub(super) fn is_active(&self, now: Instant) -> bool {
+        now < self.until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_ends_after_the_election_and_takes_at_most_half_of_the_time() {
+        let at = |ms| Instant::ZERO + Duration::from_millis(ms);
+        let mut pause = ElectionPause::default();
+        for (ms, is_electing, until) in [
+            (5_000, false, None),
+            (5_000, true, Some(6_000)),
+            (5_200, true, None),
+            (5_300, false, Some(5_400)),
+            (6_399, true, None),
+            (6_400, false, Some(5_400)),
+            (6_400, true, Some(7_400)),
+            (9_000, false, Some(7_400)),
+        ] {
+            assert_eq!(pause.set_electing(at(ms), is_electing), until.map(at), "at {ms} ms");
+        }
+        assert_eq!([7_399, 7_400].map(|ms| pause.is_active(at(ms))), [true, false]);
+    }
+}
