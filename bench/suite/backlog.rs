@@ -1,8 +1,9 @@
 //! A sustained load while a consumer or new replicas read a log that is not in the page cache.
 
 use std::fs::{self, File};
+use std::io::{self, Read, Write};
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,6 +20,7 @@ use super::sustained;
 use crate::cluster::retry;
 use crate::load::{Load, Pace, Plan};
 use crate::measure::{self, FETCH_WAIT_MAX, PREFILL_SHAPE};
+use crate::servers::Target;
 use crate::work::{Fetch, FetchFrom, FetchShape, OffsetUnit};
 
 const TOPIC: &str = "backlog";
@@ -28,36 +30,62 @@ const FETCH_BYTES: i32 = 1 << 20;
 const PASS_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Who reads the backlog over and over, as fast as possible.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reader {
+    Consumer,
+    NewReplica,
+}
+
 /// One partition on broker 1.
-pub(super) struct Backlog {
+struct Backlog {
     leader: SocketAddr,
     topic: Topic,
     bytes: u64,
 }
 
-/// Reads the whole backlog once, as fast as the cluster allows.
-type Pass = fn(&Backlog) -> Result<(), String>;
-
-/// The produce p99 in milliseconds at `rate` MB/s, while `pass` repeats.
+/// The produce p99 in milliseconds at `rate` MB/s.
 pub(super) fn p99_beside(
     session: &mut Session<'_>,
     rate: f64,
-    pass: Pass,
+    reader: Reader,
 ) -> Result<Measurement, String> {
-    sustained::prepare(session, 12, Some(rate))?;
     let (node, bytes) = (&session.bed.nodes[0], session.count(BYTES));
-    let (leader, directory) = (node.address, node.data().join(format!("{TOPIC}-0")));
+    let (leader, id, directory) = (node.address, node.id, node.data().join(format!("{TOPIC}-0")));
+    if session.bed.setup.target == Target::Bare {
+        let failed = |error| format!("{}: {error}", directory.display());
+        let log = write_minimal(&directory, bytes).map_err(failed)?;
+        let pass = || read_minimal(&log, reader).map_err(failed);
+        let measured = measure_beside(session, rate, (&directory, bytes), pass)?;
+        return fs::remove_dir_all(&directory).map(|()| measured).map_err(failed);
+    }
+    sustained::prepare(session, 12, Some(rate))?;
     let mut client = Client::connect(leader)?;
-    client.create_topic_on(node.id, TOPIC, 1)?;
+    client.create_topic_on(id, TOPIC, 1)?;
     let backlog = Backlog { leader, topic: client.await_leaders(TOPIC, 1)?, bytes };
     measure::prefill(leader, &client, &backlog.topic, bytes, &PREFILL_SHAPE)?;
-    evict(&directory)?;
+    let measured = measure_beside(session, rate, (&directory, bytes), || match reader {
+        Reader::Consumer => replay(&backlog),
+        Reader::NewReplica => catch_up(&backlog),
+    })?;
+    session.bed.delete_topic(TOPIC)?;
+    Ok(measured)
+}
+
+/// Runs the load while `pass` repeats, each time on an evicted log of so many bytes.
+fn measure_beside(
+    session: &mut Session<'_>,
+    rate: f64,
+    (directory, bytes): (&Path, u64),
+    pass: impl Fn() -> Result<(), String> + Sync,
+) -> Result<Measurement, String> {
+    evict(directory)?;
     let is_done = AtomicBool::new(false);
     let repeat = || -> Result<f64, String> {
         let (started, mut passes) = (Instant::now(), 0);
         while !is_done.load(Ordering::Relaxed) {
-            pass(&backlog)?;
-            evict(&directory)?;
+            pass()?;
+            evict(directory)?;
             passes += 1;
         }
         Ok((passes * bytes) as f64 / 1e6 / started.elapsed().as_secs_f64())
@@ -70,12 +98,37 @@ pub(super) fn p99_beside(
     });
     let (figures, note) = (figures?, format!("backlog read at {} MB/s", significant(read?)));
     (session.print)(&format!("    {note}"));
-    session.bed.delete_topic(TOPIC)?;
     Ok(Measurement { note, ..sustained::measurement(figures.produce_p99_ms, &figures) })
 }
 
+/// The minimal program's backlog is one file.
+fn write_minimal(directory: &Path, bytes: u64) -> io::Result<PathBuf> {
+    fs::create_dir_all(directory)?;
+    let (path, mut chunk) = (directory.join("0.log"), vec![0; FETCH_BYTES as usize]);
+    base::Random::new(1).fill(&mut chunk);
+    let mut file = File::create(&path)?;
+    (0..bytes / chunk.len() as u64).try_for_each(|_| file.write_all(&chunk))?;
+    Ok(path)
+}
+
+/// Reads that file. A new replica also writes a copy back as it grows, and then deletes it.
+fn read_minimal(path: &Path, reader: Reader) -> io::Result<()> {
+    let (mut file, mut chunk) = (File::open(path)?, vec![0; FETCH_BYTES as usize]);
+    let directory = path.parent().unwrap_or(path);
+    let copy = (reader == Reader::NewReplica).then(|| tempfile::tempfile_in(directory));
+    let mut copy = copy.transpose()?;
+    while let length @ 1.. = file.read(&mut chunk)? {
+        if let Some(copy) = &mut copy {
+            copy.write_all(&chunk[..length])?;
+            // It starts the write-back of dirty pages, and evicts the clean ones.
+            fadvise(copy, 0, None, Advice::DontNeed)?;
+        }
+    }
+    Ok(())
+}
+
 /// A consumer reads it.
-pub(super) fn replay(backlog: &Backlog) -> Result<(), String> {
+fn replay(backlog: &Backlog) -> Result<(), String> {
     let (from, unit) = (FetchFrom::StartInCircles, OffsetUnit::Records);
     let shape = FetchShape { bytes_max: FETCH_BYTES, wait_max: FETCH_WAIT_MAX, from, unit };
     let work = Fetch::new(&mut Client::connect(backlog.leader)?, &backlog.topic, shape, 1)?;
@@ -85,7 +138,7 @@ pub(super) fn replay(backlog: &Backlog) -> Result<(), String> {
 }
 
 /// Broker 2 gets a replica without a throttle, and drops it once that is in sync.
-pub(super) fn catch_up(backlog: &Backlog) -> Result<(), String> {
+fn catch_up(backlog: &Backlog) -> Result<(), String> {
     let (mut client, started) = (Client::connect(backlog.leader)?, Instant::now());
     for replicas in [vec![1, 2], vec![1]] {
         let partition =
@@ -109,7 +162,7 @@ pub(super) fn catch_up(backlog: &Backlog) -> Result<(), String> {
 
 /// Removes a log's files from the page cache.
 fn evict(directory: &Path) -> Result<(), String> {
-    let evict_all = || -> std::io::Result<()> {
+    let evict_all = || -> io::Result<()> {
         for entry in fs::read_dir(directory)? {
             let path = entry?.path();
             if path.extension().is_some_and(|it| it == "log") {

@@ -1,5 +1,6 @@
 //! The rows of the benchmark pages: which load runs on which setups, and the goal.
 
+use super::backlog::Reader;
 use super::counts::{self, COUNTED, Request};
 use super::perf::{self, Perf};
 use super::session::Session;
@@ -303,9 +304,9 @@ const UNDISTURBED: Load = load("undisturbed", "ms", |it| {
     p99.copied().map(Measurement::of).ok_or_else(|| "sustained-latency has not run".to_owned())
 });
 const COLD_REPLAY: Load =
-    load("cold-replay", "ms", |it| backlog::p99_beside(it, half_of_kafka(it)?, backlog::replay));
+    load("cold-replay", "ms", |it| backlog::p99_beside(it, half_of_kafka(it)?, Reader::Consumer));
 const CATCH_UP: Load =
-    load("catch-up", "ms", |it| backlog::p99_beside(it, half_of_kafka(it)?, backlog::catch_up));
+    load("catch-up", "ms", |it| backlog::p99_beside(it, half_of_kafka(it)?, Reader::NewReplica));
 const TAIL: Load = load("sustained-tail", "times", |it| {
     sustained::tail(it, 12, half(it, (SUSTAINED_PEAK, CORELANE_RETENTION))?)
 });
@@ -408,8 +409,8 @@ pub(super) fn sustained_jobs() -> Vec<(&'static str, Job)> {
     let loads = [
         ("Full speed", SUSTAINED_PEAK, all),
         ("Half of Kafka's peak", SUSTAINED_LATENCY, all),
-        ("The same beside a cold consumer", COLD_REPLAY, &own[..1]),
-        ("The same beside a new replica", CATCH_UP, &own[..1]),
+        ("The same beside a cold consumer", COLD_REPLAY, own),
+        ("The same beside a new replica", CATCH_UP, own),
         ("Half of Corelane's peak", TAIL, own),
         ("600 partitions, full speed", WIDE_PEAK, own),
         ("600 partitions, half of Corelane's peak", WIDE_TAIL, own),
@@ -494,6 +495,7 @@ const fn beside_backlog(title: &'static str, load: Load) -> Row {
     let row = alone(title, load, CORELANE_RETENTION).goal(AtMost(2.0));
     row.against((UNDISTURBED, CORELANE_RETENTION), "without it")
         .needs((SUSTAINED_LATENCY, CORELANE_RETENTION))
+        .minimal(load)
 }
 
 const fn cores(name: &'static str, title: &'static str, load: Load) -> Row {
