@@ -53,7 +53,8 @@ pub fn probe(wanted: Option<Backend>) -> Result<Probe, Missing> {
         .map_or_else(|_| "unknown".to_owned(), |text| text.trim().to_owned());
     let open_files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let mut advice = Vec::new();
-    if open_files_max < OPEN_FILES_ADVISED {
+    let per_connection = if wanted == Some(Backend::Glommio) { 2 } else { 1 };
+    if open_files_max < OPEN_FILES_ADVISED * per_connection {
         advice.push(format!(
             "The process may open only {open_files_max} files, sockets included; raise the limit \
              with `ulimit -n 100000` or LimitNOFILE=100000 in the systemd unit."
