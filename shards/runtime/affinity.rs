@@ -53,17 +53,14 @@ impl Affinity {
         Self { own: None, node: Vec::new(), statistics, contention: Contention::default() }
     }
 
-    /// Whether other threads kept this one waiting for a CPU in the last sample.
-    pub(crate) fn is_contended(&self) -> bool {
-        self.contention.is_contended
-    }
-
-    /// Called in every turn.
+    /// Called in every turn. After a sample, returns whether other threads have kept this one
+    /// waiting for a CPU.
     #[inline]
-    pub(crate) fn adjust(&mut self, now: Instant) {
-        if now >= self.contention.sampled_at + SAMPLE_INTERVAL {
+    pub(crate) fn adjust(&mut self, now: Instant) -> Option<bool> {
+        (now >= self.contention.sampled_at + SAMPLE_INTERVAL).then(|| {
             self.sample(now);
-        }
+            self.contention.is_contended
+        })
     }
 
     fn sample(&mut self, now: Instant) {

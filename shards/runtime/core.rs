@@ -182,8 +182,10 @@ impl<M: Send + 'static> Core<M> {
         }
         self.network.reclaim_chunks();
         self.share_descriptors();
-        affinity.adjust(now.mono);
-        self.spinner.set_contended(affinity.is_contended());
+        if let Some(is_contended) = affinity.adjust(now.mono) {
+            self.spinner.set_contended(is_contended);
+            self.files.set_contended(is_contended);
+        }
         Ok(())
     }
 

@@ -29,7 +29,14 @@ pub(crate) struct DiskQueues<T> {
     disks: Vec<PathBuf>,
     queues: SortedMap<DiskQueue, Queue<T>>,
     /// By disk. The last entry is for files on no known disk.
-    slow_until: Vec<Instant>,
+    health: Vec<Health>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Health {
+    slow_until: Instant,
+    /// When a write-back last completed, which shows that the device is working.
+    written_back_at: Instant,
 }
 
 struct Queue<T> {
@@ -47,7 +54,7 @@ impl<T> Default for Queue<T> {
 
 impl<T> DiskQueues<T> {
     pub(crate) fn new(disks: Vec<PathBuf>) -> Self {
-        Self { slow_until: vec![Instant::ZERO; disks.len() + 1], disks, queues: SortedMap::new() }
+        Self { health: vec![Health::default(); disks.len() + 1], disks, queues: SortedMap::new() }
     }
 
     /// Goes by the path, because asking a stalled file system for its device could block.
@@ -86,19 +93,25 @@ impl<T> DiskQueues<T> {
         let next = queue.waiting.pop_front();
         queue.in_flight -= usize::from(next.is_none());
         queue.progressed_at = now;
+        if name.kind == QueueKind::WriteBacks {
+            let index = self.index_of(name.disk);
+            self.health[index].written_back_at = now;
+        }
         next
     }
 
     pub(crate) fn is_slow(&self, disk: Option<usize>, now: Instant) -> bool {
-        now < self.slow_until[disk.unwrap_or(self.disks.len())]
+        now < self.health[self.index_of(disk)].slow_until
     }
 
     pub(crate) fn mark_slow(&mut self, disk: Option<usize>, now: Instant) {
-        self.slow_until[disk.unwrap_or(self.disks.len())] = now + SLOW_FOR;
+        let index = self.index_of(disk);
+        self.health[index].slow_until = now + SLOW_FOR;
     }
 
     /// Marks each disk with a queue that has completed nothing for `limit`. Returns the longest
-    /// such wait and its disk.
+    /// such wait and its disk. A sync takes that long on a disk that is merely busy, so it counts
+    /// only if no write-back completes either.
     pub(crate) fn find_slow(
         &mut self,
         limit: Duration,
@@ -107,11 +120,23 @@ impl<T> DiskQueues<T> {
         let busy = self.queues.iter().filter(|(_, queue)| queue.in_flight > 0);
         let slow: Vec<_> = busy
             .filter(|(name, _)| name.kind != QueueKind::Removals)
-            .map(|(name, queue)| (now.since(queue.progressed_at), name.disk))
+            .map(|(name, queue)| (now.since(self.progressed_at(*name, queue)), name.disk))
             .filter(|(waited, _)| *waited >= limit)
             .collect();
         slow.iter().for_each(|(_, disk)| self.mark_slow(*disk, now));
         slow.into_iter().max()
+    }
+
+    fn progressed_at(&self, name: DiskQueue, queue: &Queue<T>) -> Instant {
+        let written_back_at = self.health[self.index_of(name.disk)].written_back_at;
+        match name.kind {
+            QueueKind::Syncs => queue.progressed_at.max(written_back_at),
+            _ => queue.progressed_at,
+        }
+    }
+
+    fn index_of(&self, disk: Option<usize>) -> usize {
+        disk.unwrap_or(self.disks.len())
     }
 }
 
@@ -161,5 +186,17 @@ mod tests {
         queues.complete(queue, at(700));
         assert_eq!(queues.find_slow(limit, at(1000)), None);
         assert_eq!([1698, 1699].map(|ms| queues.is_slow(Some(1), at(ms))), [true, false]);
+    }
+
+    #[test]
+    fn a_long_sync_is_no_sign_while_write_backs_complete() {
+        let (at, limit) = (|ms| NOW + Duration::from_millis(ms), Duration::from_millis(100));
+        let mut queues = DiskQueues::new(vec!["/a".into()]);
+        let [syncs, write_backs] = [QueueKind::Syncs, QueueKind::WriteBacks]
+            .map(|kind| queues.queue_of(0, Path::new("/a/t"), kind));
+        assert!([syncs, write_backs].iter().all(|it| queues.admit(*it, (), at(0)).is_some()));
+        queues.complete(write_backs, at(90));
+        assert_eq!(queues.find_slow(limit, at(189)), None);
+        assert_eq!(queues.find_slow(limit, at(190)), Some((limit, Some(0))));
     }
 }

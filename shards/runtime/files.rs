@@ -34,6 +34,8 @@ const UNCHECKED_READ_BYTES_MAX: u32 = 64 << 10;
 const WARM_FOR: Duration = Duration::from_secs(1);
 /// How often the queues are checked for a slow disk.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// An inline write is slow after this fraction of [`Settings::slow_disk`].
+const SLOW_WRITE_DIVISOR: u32 = 5;
 /// A disk that has completed nothing for this long is logged, at most this often.
 const STALL_WARNING: Duration = Duration::from_secs(10);
 
@@ -79,6 +81,8 @@ pub(crate) struct Files {
     open_count: OpenCount,
     open_files_max: usize,
     slow_disk: Duration,
+    /// An inline write that takes this long marks its disk as slow.
+    slow_write: Duration,
     check_at: Instant,
     warn_at: Instant,
     clock: Clock,
@@ -113,12 +117,18 @@ impl Files {
             open_count: shared.open_count(),
             open_files_max: shared.open_files_max(),
             slow_disk: settings.slow_disk,
+            slow_write: settings.slow_disk / SLOW_WRITE_DIVISOR,
             check_at: Instant::ZERO,
             warn_at: Instant::ZERO,
             clock: shared.clock(),
             counters: shared.counters(thread),
             workers: Workers::new(DiskQueues::new(settings.disks.clone()), shared, thread),
         }
+    }
+
+    /// On a contended CPU a write can be preempted for long, and disk threads would add to that.
+    pub(crate) fn set_contended(&mut self, is_contended: bool) {
+        self.slow_write = self.slow_disk / if is_contended { 1 } else { SLOW_WRITE_DIVISOR };
     }
 
     /// Performs an effect, or queues it behind those on its file that it must not overtake.
@@ -241,7 +251,7 @@ impl Files {
         let started = self.clock.mono();
         let result = open.write(&parts, position);
         let ended = self.clock.mono();
-        if ended.since(started).as_nanos() * 5 >= self.slow_disk.as_nanos() {
+        if ended.since(started) >= self.slow_write {
             self.workers.queues.mark_slow(disk, ended);
         }
         let result = result.map_err(|error| io_error(WRITE, file.path().display(), &error));

@@ -30,7 +30,7 @@ impl CacheFlush {
         setup.config.roles.controller.then(|| Self::new(directory, path))
     }
 
-    fn new(directory: u16, path: &Path) -> Self {
+    pub(super) fn new(directory: u16, path: &Path) -> Self {
         let file = FileRef::new(path.join("meta.properties"));
         Self { directory, file, flushed_bytes: 0, is_in_flight: false }
     }

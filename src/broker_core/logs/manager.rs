@@ -637,7 +637,7 @@ mod tests {
     use commitlog::Checkpoints;
 
     use super::*;
-    use crate::logs::testing::{TestLogs, config, key, new_log};
+    use crate::logs::testing::{DIRTY_BYTES_MAX, TestLogs, config, key, new_log};
     use crate::logs::{NewLog, StoredLog};
 
     #[test]
@@ -650,6 +650,26 @@ mod tests {
         let mut events = test.manager.take_events();
         events.retain(|event| matches!(event, ReplicaEvent::DirectoryFailed(0, _)));
         assert_eq!(events.len(), 1);
+    }
+
+    #[test]
+    fn an_election_pauses_write_back_only_in_the_metadata_directory() {
+        for (metadata_directory, during_election) in [(0, 0), (1, 1)] {
+            let mut test = TestLogs::new();
+            let flush = CacheFlush::new(metadata_directory, "/0".as_ref());
+            test.manager.logs = LogSet::new(WriteBack::new(1, DIRTY_BYTES_MAX), Some(flush));
+            let token = test.open(0, config(&[]));
+            test.shard.stalled = Some(Vec::new());
+            let write_backs = |test: &TestLogs| test.shard.stalled.iter().flatten().count();
+            test.shard.now.mono = Instant::ZERO + base::Duration::from_secs(5);
+            test.manager.logs.set_electing(test.shard.now.mono, true);
+            (0..1_000).for_each(|_| test.commit(token));
+            assert_eq!(write_backs(&test), during_election);
+            test.shard.now.mono = test.manager.next_timer().unwrap();
+            assert_eq!(test.shard.now.mono, Instant::ZERO + base::Duration::from_secs(6));
+            test.settle();
+            assert_eq!(write_backs(&test), 1);
+        }
     }
 
     #[test]

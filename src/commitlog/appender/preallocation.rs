@@ -3,9 +3,10 @@
 use base::{Duration, Instant};
 
 const AHEAD_BYTES_MAX: u64 = 64 << 20;
-/// A log that would reserve less is too slow to benefit.
+/// A log that writes less per second, or whose segment has less room, does not benefit.
 const AHEAD_BYTES_MIN: u64 = 1 << 20;
-const AHEAD_SECONDS: u64 = 1;
+/// Appends wait for each allocation, which may have to read from the disk.
+const AHEAD_SECONDS: u64 = 4;
 const RATE_WINDOW: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
@@ -35,7 +36,7 @@ impl Preallocation {
         }
         let room = u64::from(segment_bytes).saturating_sub(end);
         let ahead = (self.bytes_per_s * AHEAD_SECONDS).min(AHEAD_BYTES_MAX).min(room);
-        if ahead < AHEAD_BYTES_MIN {
+        if self.bytes_per_s.min(room) < AHEAD_BYTES_MIN {
             return None;
         }
         self.allocated_to = end + ahead;
@@ -54,5 +55,21 @@ impl Preallocation {
     /// A new segment tries again, since the disk may have space by now.
     pub(super) fn on_roll(&mut self) {
         (self.allocated_to, self.is_refused) = (0, false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_log_reserves_four_seconds_within_its_segment() {
+        for (kib_per_s, segment_mib, expected_mib) in
+            [(1_023, 99, None), (1_024, 99, Some(5)), (1_024, 3, Some(3)), (99_999, 99, Some(65))]
+        {
+            let mut space = Preallocation::default();
+            space.record_write(Instant::ZERO + Duration::from_secs(1), kib_per_s << 10);
+            assert_eq!(space.reserve(1 << 20, segment_mib << 20), expected_mib.map(|it| it << 20));
+        }
     }
 }
