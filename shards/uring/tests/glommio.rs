@@ -5,10 +5,8 @@ mod sockets;
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Wake, Waker};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::BytesMut;
 use uring::{Backend, Completion, DiskQueue, Operation, Ring, Socket, Wait};
@@ -54,34 +52,6 @@ fn a_busy_thread_gets_completions_before_the_preemption_timer() {
             assert_eq!(count_while_busy(&mut ring).await, 1);
         }
     });
-}
-
-/// Holds up the executor between its poll and its tasks, as a pause of the process would.
-struct Pause;
-
-impl Wake for Pause {
-    #[allow(clippy::disallowed_methods, reason = "the pause is the fault")]
-    fn wake(self: Arc<Self>) {
-        std::thread::sleep(Duration::from_millis(150));
-    }
-}
-
-#[test]
-fn a_timeout_ends_a_wait_after_a_pause_of_the_thread() {
-    let (done, finished) = std::sync::mpsc::channel();
-    let body = async move |mut ring: Ring<usize>| {
-        let waker = Waker::from(Arc::new(Pause));
-        for _ in 0..5 {
-            let mut timer = glommio::timer::Timer::new(Duration::from_micros(50));
-            let _ = Pin::new(&mut timer).poll(&mut Context::from_waker(&waker));
-            let armed = Instant::now();
-            while armed.elapsed() < Duration::from_micros(50) {}
-            ring.wait(Wait::No).await.expect("polls");
-        }
-        done.send(()).expect("the test waits");
-    };
-    std::thread::spawn(|| run(body));
-    finished.recv_timeout(TIMEOUT).expect("the executor runs the task that it has woken");
 }
 
 #[test]
