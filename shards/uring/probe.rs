@@ -53,8 +53,7 @@ pub fn probe(wanted: Option<Backend>) -> Result<Probe, Missing> {
         .map_or_else(|_| "unknown".to_owned(), |text| text.trim().to_owned());
     let open_files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let mut advice = Vec::new();
-    let per_connection = if wanted == Some(Backend::Glommio) { 2 } else { 1 };
-    if open_files_max < OPEN_FILES_ADVISED * per_connection {
+    if open_files_max < OPEN_FILES_ADVISED {
         advice.push(format!(
             "The process may open only {open_files_max} files, sockets included; raise the limit \
              with `ulimit -n 100000` or LimitNOFILE=100000 in the systemd unit."
@@ -132,7 +131,9 @@ fn probe_glommio(kernel: &str) -> Result<(), Missing> {
     {
         return Err(Missing(vec![format!(
             "glommio needs a locked memory limit of {GLOMMIO_LOCKED_KIB} KiB, and it is {limit} \
-             KiB: raise it with `ulimit -l` or LimitMEMLOCK in the systemd unit."
+             KiB: raise it with `ulimit -l {GLOMMIO_LOCKED_KIB}` or \
+             LimitMEMLOCK={GLOMMIO_LOCKED_KIB}K in the systemd unit, or set \
+             corelane.io.backend=auto."
         )]));
     }
     // glommio panics if the kernel refuses io_uring.

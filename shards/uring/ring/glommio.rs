@@ -59,7 +59,10 @@ impl<U: Copy> Glommio<U> {
             in_flight: Slab::new(OPERATIONS_MAX),
             completions: VecDeque::new(),
             reported: Vec::new(),
-            fallback_readiness: Readiness::new(fallback.as_fd(), inbox.waker(None))?,
+            fallback_readiness: Readiness::new(
+                fallback.as_fd().try_clone_to_owned()?,
+                inbox.waker(None),
+            ),
             inbox,
             pool,
             fallback,
@@ -86,8 +89,8 @@ impl<U: Copy> Glommio<U> {
             }
             _ => None,
         };
-        // A watch fails only at the limit of open files, and the fallback needs no descriptor.
-        match input.and_then(|fd| Readiness::new(fd, self.inbox.waker(Some(token))).ok()) {
+        // The fallback needs no further descriptor.
+        match input.and_then(|fd| Readiness::of_duplicate(fd, self.inbox.waker(Some(token)))) {
             Some(readiness) => {
                 self.pending(token).watch = Some(Watch { operation, readiness, had_input: false });
             }

@@ -5,12 +5,16 @@
 
 use std::io;
 use std::mem;
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use futures_io::AsyncRead;
 use glommio::net::TcpStream;
+use rustix::process::{Resource, getrlimit};
+
+/// Duplicates take at most this fraction of the limit of open files.
+const DUPLICATES_SHARE: u64 = 4;
 
 /// A one-shot poll. It may fire without input. Dropping it cancels it.
 pub(super) struct Readiness {
@@ -20,12 +24,21 @@ pub(super) struct Readiness {
 }
 
 impl Readiness {
-    pub(super) fn new(fd: BorrowedFd<'_>, waker: Waker) -> io::Result<Self> {
-        let duplicate = fd.try_clone_to_owned()?.into_raw_fd();
-        // SAFETY: the stream is the only owner of the duplicate.
-        let mut readiness = Self { stream: unsafe { TcpStream::from_raw_fd(duplicate) }, waker };
+    pub(super) fn new(fd: OwnedFd, waker: Waker) -> Self {
+        // SAFETY: the stream is the only owner of the descriptor.
+        let stream = unsafe { TcpStream::from_raw_fd(fd.into_raw_fd()) };
+        let mut readiness = Self { stream, waker };
         readiness.register_waker();
-        Ok(readiness)
+        readiness
+    }
+
+    /// Polls a duplicate of `fd`, unless descriptors are scarce. The kernel assigns the lowest free
+    /// number, so a bound on that number bounds the duplicates of all threads.
+    pub(super) fn of_duplicate(fd: BorrowedFd<'_>, waker: Waker) -> Option<Self> {
+        let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let duplicate = fd.try_clone_to_owned().ok()?;
+        let number = u64::try_from(duplicate.as_raw_fd()).ok()?;
+        (number < limit / DUPLICATES_SHARE).then(|| Self::new(duplicate, waker))
     }
 
     /// Whether a connection has unread input or has ended. Otherwise the poll is armed.
