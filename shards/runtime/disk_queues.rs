@@ -23,6 +23,10 @@ const LOOKUPS_MAX: usize = 16;
 const WRITES_MAX: usize = 4096;
 /// How long a disk counts as slow after it was seen to be.
 const SLOW_FOR: Duration = Duration::from_secs(1);
+/// Two long writes this close together are unlikely to have both been preempted.
+const SUSPECT_FOR: Duration = Duration::from_millis(500);
+/// A longer sync counts even while write-backs complete.
+const BUSY_SYNC_MAX: Duration = Duration::from_secs(1);
 
 /// The caller bounds the number of operations.
 pub(crate) struct DiskQueues<T> {
@@ -37,6 +41,8 @@ struct Health {
     slow_until: Instant,
     /// When a write-back last completed, which shows that the device is working.
     written_back_at: Instant,
+    /// Until then, another long write is not put down to preemption.
+    suspect_until: Instant,
 }
 
 struct Queue<T> {
@@ -109,9 +115,16 @@ impl<T> DiskQueues<T> {
         self.health[index].slow_until = now + SLOW_FOR;
     }
 
+    /// An inline write took long, but may only have been preempted. A repetition marks the disk.
+    pub(crate) fn suspect(&mut self, disk: Option<usize>, now: Instant) {
+        let index = self.index_of(disk);
+        if now < std::mem::replace(&mut self.health[index].suspect_until, now + SUSPECT_FOR) {
+            self.mark_slow(disk, now);
+        }
+    }
+
     /// Marks each disk with a queue that has completed nothing for `limit`. Returns the longest
-    /// such wait and its disk. A sync takes that long on a disk that is merely busy, so it counts
-    /// only if no write-back completes either.
+    /// such wait and its disk.
     pub(crate) fn find_slow(
         &mut self,
         limit: Duration,
@@ -120,19 +133,26 @@ impl<T> DiskQueues<T> {
         let busy = self.queues.iter().filter(|(_, queue)| queue.in_flight > 0);
         let slow: Vec<_> = busy
             .filter(|(name, _)| name.kind != QueueKind::Removals)
-            .map(|(name, queue)| (now.since(self.progressed_at(*name, queue)), name.disk))
-            .filter(|(waited, _)| *waited >= limit)
+            .map(|(name, queue)| (now.since(queue.progressed_at), *name))
+            .filter(|(waited, name)| {
+                *waited >= limit && !self.is_busy_sync(*name, *waited, limit, now)
+            })
+            .map(|(waited, name)| (waited, name.disk))
             .collect();
         slow.iter().for_each(|(_, disk)| self.mark_slow(*disk, now));
         slow.into_iter().max()
     }
 
-    fn progressed_at(&self, name: DiskQueue, queue: &Queue<T>) -> Instant {
+    /// A sync takes long on a disk that is merely busy, where write-backs keep completing.
+    fn is_busy_sync(
+        &self,
+        name: DiskQueue,
+        waited: Duration,
+        limit: Duration,
+        now: Instant,
+    ) -> bool {
         let written_back_at = self.health[self.index_of(name.disk)].written_back_at;
-        match name.kind {
-            QueueKind::Syncs => queue.progressed_at.max(written_back_at),
-            _ => queue.progressed_at,
-        }
+        name.kind == QueueKind::Syncs && waited < BUSY_SYNC_MAX && now < written_back_at + limit
     }
 
     fn index_of(&self, disk: Option<usize>) -> usize {
@@ -197,6 +217,22 @@ mod tests {
         assert!([syncs, write_backs].iter().all(|it| queues.admit(*it, (), at(0)).is_some()));
         queues.complete(write_backs, at(90));
         assert_eq!(queues.find_slow(limit, at(189)), None);
-        assert_eq!(queues.find_slow(limit, at(190)), Some((limit, Some(0))));
+        assert_eq!(queues.find_slow(limit, at(190)), Some((Duration::from_millis(190), Some(0))));
+        assert!(queues.admit(write_backs, (), at(990)).is_some());
+        queues.complete(write_backs, at(990));
+        assert_eq!(queues.find_slow(limit, at(999)), None);
+        assert_eq!(queues.find_slow(limit, at(1_000)), Some((BUSY_SYNC_MAX, Some(0))));
+    }
+
+    #[test]
+    fn only_a_repeated_suspicion_marks_a_disk() {
+        let mut queues = DiskQueues::<()>::new(vec!["/a".into()]);
+        for (ms, disk, is_slow) in
+            [(0, Some(0), false), (500, Some(0), false), (600, None, false), (999, Some(0), true)]
+        {
+            let now = NOW + Duration::from_millis(ms);
+            queues.suspect(disk, now);
+            assert_eq!(queues.is_slow(disk, now), is_slow, "at {ms} ms");
+        }
     }
 }

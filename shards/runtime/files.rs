@@ -35,7 +35,7 @@ const WARM_FOR: Duration = Duration::from_secs(1);
 /// How often the queues are checked for a slow disk.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// An inline write is slow after this fraction of [`Settings::slow_disk`].
-const SLOW_WRITE_DIVISOR: u32 = 5;
+const SLOW_WRITE_DIVISOR: u128 = 5;
 /// A disk that has completed nothing for this long is logged, at most this often.
 const STALL_WARNING: Duration = Duration::from_secs(10);
 
@@ -81,8 +81,8 @@ pub(crate) struct Files {
     open_count: OpenCount,
     open_files_max: usize,
     slow_disk: Duration,
-    /// An inline write that takes this long marks its disk as slow.
-    slow_write: Duration,
+    /// Whether other threads compete for the CPU.
+    is_contended: bool,
     check_at: Instant,
     warn_at: Instant,
     clock: Clock,
@@ -117,7 +117,7 @@ impl Files {
             open_count: shared.open_count(),
             open_files_max: shared.open_files_max(),
             slow_disk: settings.slow_disk,
-            slow_write: settings.slow_disk / SLOW_WRITE_DIVISOR,
+            is_contended: false,
             check_at: Instant::ZERO,
             warn_at: Instant::ZERO,
             clock: shared.clock(),
@@ -128,7 +128,7 @@ impl Files {
 
     /// On a contended CPU a write can be preempted for long, and disk threads would add to that.
     pub(crate) fn set_contended(&mut self, is_contended: bool) {
-        self.slow_write = self.slow_disk / if is_contended { 1 } else { SLOW_WRITE_DIVISOR };
+        self.is_contended = is_contended;
     }
 
     /// Performs an effect, or queues it behind those on its file that it must not overtake.
@@ -251,8 +251,12 @@ impl Files {
         let started = self.clock.mono();
         let result = open.write(&parts, position);
         let ended = self.clock.mono();
-        if ended.since(started) >= self.slow_write {
-            self.workers.queues.mark_slow(disk, ended);
+        let took = ended.since(started);
+        if took.as_nanos() * SLOW_WRITE_DIVISOR >= self.slow_disk.as_nanos() {
+            match self.is_contended && took < self.slow_disk {
+                true => self.workers.queues.suspect(disk, ended),
+                false => self.workers.queues.mark_slow(disk, ended),
+            }
         }
         let result = result.map_err(|error| io_error(WRITE, file.path().display(), &error));
         tools.done(seat, token, result.map(|bytes| self.counters.file_written_bytes.add(bytes)));

@@ -224,6 +224,11 @@ impl Appender {
         self.preallocation.on_roll();
     }
 
+    /// A crash leaves the active segment's preallocated space, which its length does not show.
+    pub(crate) fn assume_preallocated(&mut self) {
+        self.preallocation.assume_allocated();
+    }
+
     pub(crate) fn set_may_preallocate(&mut self, may_preallocate: bool) {
         self.is_preallocation_disabled = !may_preallocate;
     }

@@ -1098,6 +1098,20 @@ fn a_busy_log_preallocates_and_an_idle_one_releases() {
 }
 
 #[test]
+fn a_log_releases_the_space_that_it_had_preallocated_before_a_crash() {
+    let mut bench = Bench::create(LogConfig::default());
+    bench.append(1, 1_000, 0).expect("there is room");
+    bench.run();
+    let mut bench = Bench::open(bench.disk, LogConfig::default(), Checkpoints::default());
+    let before = bench.disk.count("truncate");
+    for _ in 0..2 {
+        bench.log.release_preallocated(bench.now, Duration::ZERO, &mut bench.out);
+        bench.run();
+        assert_eq!(bench.disk.count("truncate"), before + 1);
+    }
+}
+
+#[test]
 fn a_log_that_needs_space_deletes_its_active_segment_below_the_log_start() {
     for needs_space in [false, true] {
         let mut bench = Bench::create(LogConfig { retention_ms: None, ..LogConfig::default() });

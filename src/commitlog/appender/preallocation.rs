@@ -48,6 +48,11 @@ impl Preallocation {
         now.since(self.window_start) >= idle_for && std::mem::take(&mut self.allocated_to) > 0
     }
 
+    /// There may be a reservation of unknown size, which [`Self::release`] must drop.
+    pub(super) fn assume_allocated(&mut self) {
+        self.allocated_to = 1;
+    }
+
     pub(super) fn set_refused(&mut self, is_refused: bool) {
         self.is_refused = is_refused;
     }

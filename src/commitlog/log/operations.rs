@@ -11,6 +11,7 @@ use crate::lifecycle::{
 };
 use crate::names;
 use crate::recovery::{Progress, Recovered, Recovery};
+use crate::recovery_case::Case;
 use crate::searcher::Searcher;
 use crate::step::{LogEffects, LogEvent, ignore_missing};
 use crate::syncer::Syncer;
@@ -129,6 +130,9 @@ impl Log {
         self.write_back = WriteBack::new(&self.segments);
         self.producers = recovered.producers;
         self.appender.reset();
+        if cases.contains(Case::Unflushed) && self.segments.active().bytes > 0 {
+            self.appender.assume_preallocated();
+        }
         self.cleaner.truncate_to(end_offset);
         match is_reload {
             true => LogEvent::Truncated { end_offset },
