@@ -72,6 +72,8 @@ pub(crate) struct Core<M> {
     handed_over: Vec<Transfer>,
     clock: Clock,
     spinner: Spinner,
+    /// Where a sleep is costly and other threads want the CPU, input often arrives while they run.
+    yields_before_sleep: bool,
     asleep_since: Option<Instant>,
     shared: Arc<Shared>,
     counters: Arc<Counters>,
@@ -129,6 +131,7 @@ impl<M: Send + 'static> Core<M> {
             handed_over: Vec::new(),
             clock: shared.clock(),
             spinner,
+            yields_before_sleep: false,
             asleep_since: None,
             shared,
             counters,
@@ -185,6 +188,7 @@ impl<M: Send + 'static> Core<M> {
         if let Some(is_contended) = affinity.adjust(now.mono) {
             self.spinner.set_contended(is_contended);
             self.files.set_contended(is_contended);
+            self.yields_before_sleep = is_contended && !self.ring.polls_cheaply();
         }
         Ok(())
     }
@@ -473,6 +477,9 @@ impl<M: Send + 'static> Core<M> {
             return Ok(Wait::No);
         }
         self.load.end_turn(idle_since, &self.counters);
+        if self.yields_before_sleep {
+            std::thread::yield_now();
+        }
         let deadline = self.deadline();
         let spin = self.spinner.time();
         if !spin.is_zero() {

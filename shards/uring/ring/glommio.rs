@@ -2,6 +2,7 @@
 //!
 //! The ring lives in the executor's main task, which sleeps only by returning to the executor.
 
+mod alarm;
 mod executor;
 mod inbox;
 mod readiness;
@@ -12,9 +13,11 @@ use std::mem;
 use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::{Slab, Token};
 
+use self::alarm::Alarm;
 use self::executor::BlockingPool;
 pub(super) use self::executor::run;
 use self::inbox::{Inbox, Wakeup};
@@ -24,6 +27,9 @@ use super::epoll::Epoll;
 use super::{DiskQueue, OPERATIONS_MAX, Wait, accept_waiting};
 use crate::bell::Bell;
 use crate::operation::{Completion, Operation, OperationId};
+
+/// A longer timeout is left to the [`Alarm`].
+const TIMER_MAX: Duration = Duration::from_millis(5);
 
 pub(super) struct Glommio<U> {
     in_flight: Slab<Pending<U>>,
@@ -35,6 +41,7 @@ pub(super) struct Glommio<U> {
     /// Takes what glommio has no operation or free thread for. It never blocks.
     fallback: Epoll<Token>,
     fallback_readiness: Readiness,
+    alarm: Alarm,
 }
 
 struct Pending<U> {
@@ -61,8 +68,9 @@ impl<U: Copy> Glommio<U> {
             reported: Vec::new(),
             fallback_readiness: Readiness::new(
                 fallback.as_fd().try_clone_to_owned()?,
-                inbox.waker(None),
+                inbox.waker(|| Wakeup::Fallback),
             ),
+            alarm: Alarm::new(inbox.waker(|| Wakeup::Alarm))?,
             inbox,
             pool,
             fallback,
@@ -90,7 +98,9 @@ impl<U: Copy> Glommio<U> {
             _ => None,
         };
         // The fallback needs no further descriptor.
-        match input.and_then(|fd| Readiness::of_duplicate(fd, self.inbox.waker(Some(token)))) {
+        match input.and_then(|fd| {
+            Readiness::of_duplicate(fd, self.inbox.waker(move || Wakeup::Input(token)))
+        }) {
             Some(readiness) => {
                 self.pending(token).watch = Some(Watch { operation, readiness, had_input: false });
             }
@@ -128,13 +138,22 @@ impl<U: Copy> Glommio<U> {
         // Input whose completion is still queued cannot have been read. Cancellations do not count:
         // a shard may close a connection in every turn.
         if self.completions.iter().all(|it| !it.more) {
-            mem::take(&mut self.reported).into_iter().for_each(|token| self.rearm(token));
+            let count = self.reported.len();
+            (0..count).for_each(|index| self.rearm(self.reported[index]));
+            self.reported.drain(..count);
         }
-        self.inbox.wait(if self.has_news() { Wait::No } else { wait }).await;
+        let (wait, alarm) = match wait {
+            _ if self.has_news() => (Wait::No, None),
+            Wait::AtMost(timeout) if timeout > TIMER_MAX => (Wait::Forever, Some(timeout)),
+            wait => (wait, None),
+        };
+        self.alarm.arm(alarm)?;
+        self.inbox.wait(wait).await;
         while let Some(wakeup) = self.inbox.pop() {
             match wakeup {
                 Wakeup::Done(token, outcome) => self.finish(token, outcome),
                 Wakeup::Input(token) => self.on_input(token),
+                Wakeup::Alarm => self.alarm.on_fired()?,
                 Wakeup::Fallback => {
                     self.fallback.enter(Wait::No)?;
                     self.drain_fallback();

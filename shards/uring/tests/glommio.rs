@@ -6,7 +6,7 @@ mod sockets;
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use uring::{Backend, Completion, DiskQueue, Operation, Ring, Socket, Wait};
@@ -51,6 +51,24 @@ fn a_busy_thread_gets_completions_before_the_preemption_timer() {
             ring.start(Operation::AwaitWritable(Arc::clone(&socket)), 0);
             assert_eq!(count_while_busy(&mut ring).await, 1);
         }
+    });
+}
+
+#[test]
+fn a_long_timeout_is_kept_although_a_later_one_was_armed_first() {
+    run(async |mut ring| {
+        let (socket, _peer) = pair();
+        let socket = Arc::new(socket);
+        let mut shortest = TIMEOUT;
+        for _ in 0..10 {
+            ring.start(Operation::AwaitWritable(Arc::clone(&socket)), 0);
+            next(&mut ring).await;
+            count_while_busy(&mut ring).await;
+            let started = Instant::now();
+            ring.wait(Wait::AtMost(Duration::from_millis(20))).await.expect("waits");
+            shortest = shortest.min(started.elapsed());
+        }
+        assert!((20..200).contains(&shortest.as_millis()), "{shortest:?}");
     });
 }
 

@@ -19,8 +19,6 @@ const RING_DEPTH: usize = 256;
 /// The main task suspends in every turn, so it needs no preemption. If that timer expires between a
 /// poll and the run of the tasks that it has woken, glommio parks without running them.
 const PREEMPTION_INTERVAL: Duration = Duration::from_secs(365 * 86_400);
-/// Any other completion on glommio's latency ring can do the same. A timer bounds that delay.
-const TICK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The executor's blocking threads. They share one queue, in which a stalled disk would delay all
 /// others, so an operation is started only on an idle thread.
@@ -69,7 +67,6 @@ pub(in crate::ring) fn run<U: Copy, R>(
     let executor = ManuallyDrop::new(build(cpu)?);
     let pool = Rc::new(BlockingPool::default());
     let result = executor.run(async {
-        let _ticker = glommio::spawn_local(tick());
         let result = body(Glommio::new(Rc::clone(&pool))?).await;
         pool.await_idle().await;
         Ok(result)
@@ -78,12 +75,6 @@ pub(in crate::ring) fn run<U: Copy, R>(
         drop(ManuallyDrop::into_inner(executor));
     }
     result
-}
-
-async fn tick() {
-    loop {
-        glommio::timer::sleep(TICK_INTERVAL).await;
-    }
 }
 
 fn build(cpu: Option<usize>) -> io::Result<LocalExecutor> {

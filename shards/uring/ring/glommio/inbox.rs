@@ -26,6 +26,8 @@ pub(super) enum Wakeup {
     Input(Token),
     /// The fallback has events.
     Fallback,
+    /// A long sleep has reached its timeout, or an earlier one.
+    Alarm,
     /// A blocking operation has ended.
     Done(Token, Outcome),
 }
@@ -40,18 +42,21 @@ struct State {
     task: Option<Waker>,
 }
 
-struct PollWaker(Arc<Inbox>, Option<Token>);
+struct PollWaker<F>(Arc<Inbox>, F);
 
-impl Wake for PollWaker {
+impl<F: Fn() -> Wakeup> Wake for PollWaker<F> {
     fn wake(self: Arc<Self>) {
-        self.0.push(self.1.map_or(Wakeup::Fallback, Wakeup::Input));
+        self.0.push(self.1());
     }
 }
 
 impl Inbox {
-    /// A waker for the poll of an operation, or else for that of the fallback.
-    pub(super) fn waker(self: &Arc<Self>, token: Option<Token>) -> Waker {
-        Arc::new(PollWaker(Arc::clone(self), token)).into()
+    /// A waker for one poll.
+    pub(super) fn waker(
+        self: &Arc<Self>,
+        wakeup: impl Fn() -> Wakeup + Send + Sync + 'static,
+    ) -> Waker {
+        Arc::new(PollWaker(Arc::clone(self), wakeup)).into()
     }
 
     pub(super) fn push(&self, wakeup: Wakeup) {
