@@ -1,6 +1,6 @@
 //! Consumer groups (KIP-848).
 
-use blackbox::{Broker, Cluster, Running, kcat, python, quick_java, run_java};
+use blackbox::{Broker, Cluster, Running, await_that, kcat, python, quick_java, run_java};
 
 /// The settings that make the responses to a script reproducible.
 pub(crate) const SCRIPT_SETTINGS: [(&str, &str); 6] = [
@@ -93,6 +93,11 @@ fn a_mixed_group_is_upgraded_survives_its_coordinator_and_is_downgraded() {
     classic.wait_for("committed 2");
     modern.wait_for("committed 2");
     java.wait_for(r#""success":true"#);
+    // Its first commit may cover only one of its partitions.
+    let client = survivor.client();
+    await_that("every record is committed", || {
+        (0..6).all(|partition| client.committed_offset("g", "t", partition) == Some(1))
+    });
     survivor.tool("consumer-groups --describe --group g --state").ok().prints(
         "\nGROUP * COORDINATOR (ID) * ASSIGNMENT-STRATEGY * STATE * #MEMBERS\n\
          g * uniform * Stable * 3",
