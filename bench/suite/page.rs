@@ -217,13 +217,12 @@ fn table(heading: &str, lines: impl IntoIterator<Item = String>) -> String {
 
 fn sustained_table(store: &Store) -> String {
     let (columns, rule) = (Figures::COLUMNS.join(" | "), "--:|".repeat(Figures::COLUMNS.len()));
-    let lines = sustained_jobs().into_iter().map(|(title, job @ (_, setup))| {
-        let result = get(store, job).unwrap_or_default();
+    let lines = sustained_jobs().into_iter().filter_map(|(title, job @ (_, setup))| {
+        let result = get(store, job)?;
         let cell = |name| number(result.table.first().and_then(|line| line.get(name)).copied());
         let (server, cells) = (setup.target.name(), Figures::COLUMNS.map(cell).join(" | "));
         let mark = if result.still_warming { "†" } else { "" };
-        let commit = if result.commit.is_empty() { "–" } else { &result.commit };
-        format!("| {title} | {server}{mark} | {cells} | `{commit}` |")
+        Some(format!("| {title} | {server}{mark} | {cells} | `{}` |", result.commit))
     });
     table(&format!("| Load | Server | {columns} | Commit |\n|---|---|{rule}---|"), lines)
 }
