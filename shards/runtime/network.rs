@@ -559,6 +559,11 @@ impl Network {
                 }
                 self.list_to_receive(seat, socket);
             }
+            // glommio reports a reset as an error. It may be the peer's reaction to a TLS alert,
+            // whose cause the worker is about to return.
+            Err(_) if matches!(connection.transport, Transport::Handshaking(_, None)) => {
+                (connection.readable, connection.ended) = (true, true);
+            }
             Err(error) => return self.fail(seat, socket, "watch", error, tools),
         }
         if !completion.more {

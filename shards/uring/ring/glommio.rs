@@ -185,7 +185,10 @@ impl<U: Copy> Glommio<U> {
         else {
             return;
         };
-        let has_input = watch.readiness.check_or_arm();
+        let has_input = match watch.readiness.check_or_arm() {
+            Ok(has_input) => has_input,
+            Err(error) => return self.finish(token, Err(error).into()),
+        };
         match (mem::replace(&mut watch.had_input, has_input), has_input, &watch.operation) {
             (_, false, _) => self.recall(token),
             (false, true, _) => self.on_input(token),

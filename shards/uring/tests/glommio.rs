@@ -73,24 +73,6 @@ fn a_long_timeout_is_kept_although_a_later_one_was_armed_first() {
 }
 
 #[test]
-fn a_reset_between_two_polls_is_reported_as_input() {
-    run(async |mut ring| {
-        let (socket, mut peer) = pair();
-        let socket = Arc::new(socket);
-        ring.start(Operation::WatchReadable(Arc::clone(&socket)), 0);
-        peer.write_all(b"a").expect("writes");
-        next(&mut ring).await;
-        assert_eq!(receive(&socket), 1);
-        // Closing with unread input resets the connection.
-        socket.send_one(b"b").expect("sends");
-        peer.peek(&mut [0]).expect("it arrives");
-        drop(peer);
-        let completion = next(&mut ring).await;
-        assert!(completion.more && completion.result.is_ok(), "{completion:?}");
-    });
-}
-
-#[test]
 fn a_paused_connection_is_quiet_until_its_next_input_or_reset() {
     run(async |mut ring| {
         let (socket, mut peer) = pair();

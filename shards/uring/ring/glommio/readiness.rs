@@ -41,10 +41,9 @@ impl Readiness {
         (number < limit / DUPLICATES_SHARE).then(|| Self::new(duplicate, waker))
     }
 
-    /// Whether a connection has unread input or has ended. Otherwise the poll is armed. A reset
-    /// counts as the end, because the caller may know a better cause, such as a TLS error.
-    pub(super) fn check_or_arm(&mut self) -> bool {
-        self.read_nothing().is_ready()
+    /// Whether a connection has unread input or has ended. Otherwise the poll is armed.
+    pub(super) fn check_or_arm(&mut self) -> io::Result<bool> {
+        Ok(self.read_nothing()?.is_ready())
     }
 
     /// Arms a poll that has fired, on a descriptor that is not a connection.
