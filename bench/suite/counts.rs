@@ -81,6 +81,8 @@ pub struct Options {
 /// Valgrind is missing, a request fails, or a budget is exceeded.
 pub fn run(options: &Options, print: &dyn Fn(&str)) -> Result<(), String> {
     let budgets = options.budgets.as_deref().map(budgets::read).transpose()?.unwrap_or_default();
+    // The write-back of a recent build could make the disk slow, which moves appends to threads.
+    rustix::fs::sync();
     let mut bed = Testbed::start(COUNTED, &env::temp_dir(), options.binary.as_deref())?;
     bed.await_brokers().map_err(|error| format!("{error}\n{}", bed.nodes[0].log_tail()))?;
     print(&format!("{HEADING}\n{RULE}"));
