@@ -72,7 +72,7 @@ pub(super) fn p99_beside(
     Ok(measured)
 }
 
-/// Runs the load while `pass` repeats, each time on an evicted log of so many bytes.
+/// Runs the load while `pass` repeats. The log, of size `bytes`, is evicted before each pass.
 fn measure_beside(
     session: &mut Session<'_>,
     rate: f64,

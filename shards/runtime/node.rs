@@ -205,10 +205,11 @@ fn thread_main<M: Send + 'static>(
     let cpu = spec.core;
     let body = async |ring: Ring<_>| {
         let affinity = cpu.and_then(|cpu| {
-        let warn =
-            |error| tracing::warn!(thread = %spec.name, cpu, %error, "failed to set CPU affinity");
-        Affinity::pin(cpu, node_cpus).map_err(warn).ok()
-    });
+            let warn = |error| {
+                tracing::warn!(thread = %spec.name, cpu, %error, "failed to set CPU affinity");
+            };
+            Affinity::pin(cpu, node_cpus).map_err(warn).ok()
+        });
         let affinity = affinity.unwrap_or_else(Affinity::unpinned);
         shared.set_ring(links.thread(), ring.handle());
         let machines =

@@ -24,8 +24,8 @@ pub(crate) const WRITE_BACK_FLAGS: u32 = libc::SYNC_FILE_RANGE_WAIT_BEFORE
 #[derive(Debug)]
 pub enum Operation {
     /// Completes each time that something arrives, or the peer ends or resets the connection; the
-    /// result is a mask of `POLL…` bits. An edge: what is there stays there until it is read, and
-    /// is not told again. On glommio it is repeated twice, and only the last has the full mask.
+    /// result is a mask of `POLL…` bits. It is edge-triggered: unread input is not reported
+    /// again. glommio reports it twice more, and only the last completion has the full mask.
     WatchReadable(Arc<Socket>),
     /// Completes once, when the kernel takes more to send, or the connection has failed.
     AwaitWritable(Arc<Socket>),

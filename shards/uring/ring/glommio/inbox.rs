@@ -100,7 +100,7 @@ impl Inbox {
     }
 }
 
-/// A timer that has expired before its first poll would wake nobody.
+/// A timer that has expired before its first poll registers no waker.
 fn start_timer(mut timeout: Duration, context: &mut Context<'_>) -> Timer {
     loop {
         let mut timer = Timer::new(timeout);
