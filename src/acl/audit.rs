@@ -1,9 +1,9 @@
 //! The audit log of authorization decisions.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::net::IpAddr;
 
-use base::{AUDIT_LOGGER, Duration, Instant, Principal};
+use base::{AUDIT_LOGGER, Duration, Instant, LogRateLimiter, Principal};
 use protocol::ApiKey;
 
 use crate::authorizer::Decision;
@@ -15,11 +15,13 @@ const DENIALS_PER_SECOND_MAX: u32 = 100;
 const NAME_BYTES_MAX: usize = 255;
 
 /// Logs one shard's decisions: denials at INFO with a rate limit, and grants at DEBUG.
-#[derive(Debug, Default)]
-pub struct AuditLog {
-    second_start: Cell<Option<Instant>>,
-    logged: Cell<u32>,
-    suppressed: Cell<u64>,
+#[derive(Debug)]
+pub struct AuditLog(RefCell<LogRateLimiter<()>>);
+
+impl Default for AuditLog {
+    fn default() -> Self {
+        Self(LogRateLimiter::new(DENIALS_PER_SECOND_MAX, Duration::from_secs(1)).into())
+    }
 }
 
 impl AuditLog {
@@ -54,16 +56,7 @@ impl AuditLog {
 
     /// If a failure may be logged now, returns how many were suppressed since the last one.
     pub fn admit(&self, now: Instant) -> Option<u64> {
-        if self.second_start.get().is_none_or(|start| now.since(start) >= Duration::from_secs(1)) {
-            self.second_start.set(Some(now));
-            self.logged.set(0);
-        }
-        if self.logged.get() == DENIALS_PER_SECOND_MAX {
-            self.suppressed.set(self.suppressed.get() + 1);
-            return None;
-        }
-        self.logged.set(self.logged.get() + 1);
-        Some(self.suppressed.take())
+        self.0.borrow_mut().allow(now, ())
     }
 }
 

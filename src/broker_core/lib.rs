@@ -16,6 +16,7 @@ pub mod fixture;
 pub mod inter_broker;
 pub mod logs;
 pub mod mail;
+pub mod part_results;
 pub mod refusals;
 pub mod replicas;
 pub mod replication;

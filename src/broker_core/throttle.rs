@@ -4,11 +4,9 @@
 //! which shards have a throttled replica to catch up, and those divide the rate evenly. Traffic of
 //! in-sync replicas is neither delayed nor counted.
 
-use base::{Instant, Map, NodeId, Offset, ShardId, SortedSet};
+use base::{Instant, Map, NodeId, Offset, ShardId, SortedSet, TokenBucket};
 use intercom::{PartitionKey, Placement};
 use metadata::{Image, Partition, Resource, ResourceType};
-
-const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
 /// Which end of replication a throttle limits.
 #[derive(Clone, Copy, Debug)]
@@ -97,9 +95,7 @@ fn listed_for(node: NodeId, list: &str) -> impl Fn(i32) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct Throttle {
     quota: Quota,
-    /// In billionths of a byte, so that frequent refills lose nothing to rounding.
-    balance: i128,
-    refilled_at: Instant,
+    bucket: TokenBucket,
     /// The offset and size of the leader's last read for each follower.
     last_reads: Map<(PartitionKey, NodeId), (Offset, u32)>,
 }
@@ -109,7 +105,7 @@ impl Throttle {
     pub(crate) fn set_quota(&mut self, now: Instant, quota: Quota) {
         self.refill(now);
         if quota.partitions.is_empty() && quota.bytes_per_second == 0 {
-            self.balance = 0;
+            self.bucket.clear();
         }
         self.last_reads.retain(|(key, _), _| quota.partitions.contains(key));
         self.quota = quota;
@@ -122,13 +118,13 @@ impl Throttle {
 
     /// Whether catch-up traffic of the partition has to wait.
     pub(crate) fn is_exceeded(&mut self, now: Instant, key: PartitionKey) -> bool {
-        self.quota.partitions.contains(&key) && self.refill(now) < 0
+        self.quota.partitions.contains(&key) && self.refill(now).is_overdrawn()
     }
 
     /// Counts catch-up traffic of the partition, if it is throttled.
     pub(crate) fn record(&mut self, now: Instant, key: PartitionKey, bytes: usize) {
         if self.quota.partitions.contains(&key) {
-            self.balance = self.refill(now) - bytes as i128 * NANOS_PER_SECOND;
+            self.refill(now).take(bytes);
         }
     }
 
@@ -141,7 +137,7 @@ impl Throttle {
         offset: Offset,
     ) -> bool {
         if let Some((_, bytes)) = self.last_reads.remove(&replica).filter(|it| it.0 == offset) {
-            self.balance += i128::from(bytes) * NANOS_PER_SECOND;
+            self.bucket.refund(bytes as usize);
         }
         !self.is_exceeded(now, replica.0)
     }
@@ -160,12 +156,9 @@ impl Throttle {
         }
     }
 
-    fn refill(&mut self, now: Instant) -> i128 {
-        let rate = i128::from(self.quota.bytes_per_second);
-        let elapsed = now.since(std::mem::replace(&mut self.refilled_at, now));
-        let earned = rate.saturating_mul(elapsed.as_nanos() as i128);
-        self.balance = self.balance.saturating_add(earned).min(rate * NANOS_PER_SECOND);
-        self.balance
+    fn refill(&mut self, now: Instant) -> &mut TokenBucket {
+        self.bucket.refill(now, self.quota.bytes_per_second as f64, 1.0);
+        &mut self.bucket
     }
 }
 

@@ -1,7 +1,7 @@
-//! How many partitions a client may have made and deleted in a second (KIP-599): the quota
-//! `controller_mutation_rate`, as `ControllerMutationQuotaManager` enforces it.
+//! The quota `controller_mutation_rate`: how many partitions a client may create and delete per
+//! second (KIP-599).
 
-use base::{Duration, Instant, SortedMap};
+use base::{Duration, Instant, SortedMap, TokenBucket};
 use config::SimpleSettings;
 use metadata::Image;
 use protocol::{ApiKey, ErrorCode, RequestFrame, Str};
@@ -11,15 +11,12 @@ use crate::ApiError;
 
 /// The name of the quota, in partitions a second.
 pub(crate) const MUTATION_RATE: &str = "controller_mutation_rate";
-/// Buckets that are kept. With one more the one is forgotten that nobody has taken from for the
-/// longest time: whoever it was of begins with a full one.
+/// Beyond this, the least recently used bucket is evicted, and its client gets a full one.
 const BUCKETS_MAX: usize = 1 << 10;
-/// How long a bucket is kept that nobody takes from
-/// (`ClientQuotaManager.INACTIVE_SENSOR_EXPIRATION_TIME_SECONDS`).
+/// An unused bucket expires after this time, like Kafka's quota sensors.
 const UNUSED_MAX: Duration = Duration::from_secs(3600);
 
-/// What is left to every client that has a quota. Only the active controller counts, and one that
-/// becomes active begins anew.
+/// The clients' token buckets. They are not replicated, so a new active controller resets them.
 #[derive(Debug)]
 pub struct MutationQuotas {
     /// How many seconds' worth a full bucket holds.
@@ -28,43 +25,40 @@ pub struct MutationQuotas {
     buckets: SortedMap<Entity, Bucket>,
 }
 
-/// It fills up by the quota, and a request may take more than there is (`TokenBucket`).
 #[derive(Clone, Copy, Debug)]
 struct Bucket {
-    /// In partitions; below zero for what was taken in advance.
-    tokens: f64,
-    filled_at: Instant,
+    tokens: TokenBucket,
     taken_at: Instant,
 }
 
-/// What one request may do; by default all that it wants.
+/// The quota of one request. The default is unlimited.
 #[derive(Debug, Default)]
 pub struct MutationQuota<'a> {
     /// None where no quota applies.
-    bound: Option<Bound<'a>>,
+    limit: Option<Limit<'a>>,
     throttle_time_ms: i32,
 }
 
 #[derive(Debug)]
-struct Bound<'a> {
+struct Limit<'a> {
     bucket: &'a mut Bucket,
     now: Instant,
     /// In partitions a second.
     rate: f64,
-    /// Whether nothing is done while the bucket is below zero. Clients that do not know the error
-    /// for that get what they want, and are throttled afterwards.
+    /// Whether an overdrawn bucket rejects the mutation. Clients that do not know that error
+    /// succeed, and are throttled afterwards.
     is_strict: bool,
 }
 
 impl MutationQuotas {
-    /// Full buckets for everybody.
+    /// Every bucket starts full.
     pub fn new(config: &SimpleSettings) -> Self {
         let windows = f64::from(config.controller_quota_window_num);
         let window_seconds = windows * f64::from(config.controller_quota_window_size_seconds);
         Self { window_seconds, rules: Rules::new(MUTATION_RATE), buckets: SortedMap::new() }
     }
 
-    /// What a request of this user may do.
+    /// The quota that applies to a request of this user.
     pub fn quota_for(
         &mut self,
         now: Instant,
@@ -75,18 +69,17 @@ impl MutationQuotas {
         self.rules.update(image.quotas());
         // A copy, so that the bucket does not keep the frame.
         let client_id = Str::from(frame.client_id.as_deref().unwrap_or_default());
-        let bound = self.rules.find(&user.into(), &client_id).map(|(entity, rate)| Bound {
+        let limit = self.rules.find(&user.into(), &client_id).map(|(entity, rate)| Limit {
             bucket: self.bucket_of(now, entity, rate),
             now,
             rate,
-            is_strict: knows_the_error(frame),
+            is_strict: supports_quota_error(frame),
         });
-        MutationQuota { bound, throttle_time_ms: 0 }
+        MutationQuota { limit, throttle_time_ms: 0 }
     }
 
     fn bucket_of(&mut self, now: Instant, entity: Entity, rate: f64) -> &mut Bucket {
-        let tokens_max = rate * self.window_seconds;
-        let full = Bucket { tokens: tokens_max, filled_at: now, taken_at: now };
+        let full = Bucket { tokens: TokenBucket::FULL, taken_at: now };
         if self.buckets.len() >= BUCKETS_MAX && !self.buckets.contains_key(&entity) {
             let idlest = self.buckets.iter().min_by_key(|(_, bucket)| bucket.taken_at);
             let idlest = idlest.map(|(entity, _)| entity.clone());
@@ -96,39 +89,37 @@ impl MutationQuotas {
         if now.since(bucket.taken_at) > UNUSED_MAX {
             *bucket = full;
         }
-        let filled = bucket.tokens + rate * now.since(bucket.filled_at).as_secs_f64();
-        (bucket.tokens, bucket.filled_at) = (filled.min(tokens_max), now);
+        bucket.tokens.refill(now, rate, self.window_seconds);
         bucket
     }
 }
 
 impl MutationQuota<'_> {
-    /// Takes partitions that are to be made or deleted. A request that finds anything at all in its
-    /// bucket may take any number.
+    /// Charges created or deleted partitions. Unless the bucket is overdrawn, any number passes.
     pub(crate) fn take(&mut self, partitions: usize) -> Result<(), ApiError> {
-        let Some(Bound { bucket, now, rate, is_strict }) = &mut self.bound else { return Ok(()) };
-        let is_refused = *is_strict && bucket.tokens < 0.0;
-        if !is_refused {
-            bucket.tokens -= f64::from(u32::try_from(partitions).unwrap_or(u32::MAX));
+        let Some(Limit { bucket, now, rate, is_strict }) = &mut self.limit else { return Ok(()) };
+        let is_rejected = *is_strict && bucket.tokens.is_overdrawn();
+        if !is_rejected {
+            bucket.tokens.take(partitions);
             bucket.taken_at = *now;
         }
-        if is_refused || !*is_strict && bucket.tokens < 0.0 {
-            self.throttle_time_ms = (-bucket.tokens / *rate * 1000.0).ceil() as i32;
+        if is_rejected || !*is_strict && bucket.tokens.is_overdrawn() {
+            self.throttle_time_ms = bucket.tokens.debt_ms(*rate);
         }
-        match is_refused {
+        match is_rejected {
             true => Err(ApiError::plain(ErrorCode::THROTTLING_QUOTA_EXCEEDED)),
             false => Ok(()),
         }
     }
 
-    /// How long the client is to be silent after the answer.
+    /// The throttle time of the response.
     pub(crate) fn throttle_time_ms(&self) -> i32 {
         self.throttle_time_ms
     }
 }
 
-/// Whether the version of a request came with THROTTLING_QUOTA_EXCEEDED.
-fn knows_the_error(frame: &RequestFrame) -> bool {
+/// Whether the version of a request supports THROTTLING_QUOTA_EXCEEDED.
+fn supports_quota_error(frame: &RequestFrame) -> bool {
     let first = match frame.api_key {
         Some(ApiKey::CreateTopics) => 6,
         Some(ApiKey::DeleteTopics) => 5,
@@ -151,7 +142,7 @@ mod tests {
 
     use crate::tests::harness::{after, image_with_brokers, params};
 
-    /// A cluster with these quotas: what of them is of a user, of a client id, and the rate.
+    /// An image with these quotas: user, client id and rate.
     fn image_with(quotas: &[(Option<&str>, Option<&str>, f64)]) -> Image {
         use protocol::alter_client_quotas_request::{EntityData, EntryData, OpData};
         let part = |(entity_type, name): (&str, Option<&str>)| {
@@ -176,7 +167,7 @@ mod tests {
     }
 
     fn frame<R: Request>(request: &R, client_id: &str, version: i16) -> RequestFrame {
-        RequestFrame::of(1, Some(client_id.into()), version, request).expect("it is carried")
+        RequestFrame::of(1, Some(client_id.into()), version, request).expect("the request encodes")
     }
 
     fn quotas() -> MutationQuotas {
@@ -189,8 +180,7 @@ mod tests {
         const OLD: i16 = 5;
         const STRICT: i16 = 6;
         let cases = [
-            // At which second, in which version, how many; whether they are had, and for how many
-            // milliseconds the client is throttled.
+            // Second, version, partitions, whether they are admitted, and the throttle time.
             (0.0, STRICT, 11, true, 0),
             (0.0, STRICT, 3, true, 0),
             (0.0, STRICT, 1, false, 3_000),
@@ -201,26 +191,27 @@ mod tests {
             (100.0, OLD, 11, true, 0),
             (100.0, OLD, 10_000, true, 10_000_000),
             (3_700.0, STRICT, 1, false, 6_400_000),
-            // Nobody has taken from it for an hour.
+            // The bucket has expired.
             (3_700.1, STRICT, 11, true, 0),
             (3_700.1, STRICT, 1, true, 0),
             (3_700.1, STRICT, 1, false, 1_000),
         ];
         let (image, mut quotas) = (image_with(&[(Some("alice"), None, 1.0)]), quotas());
-        for (number, (second, version, partitions, is_had, throttle_ms)) in cases.iter().enumerate()
+        for (number, (second, version, partitions, is_admitted, throttle_ms)) in
+            cases.iter().enumerate()
         {
             let now = Instant::ZERO + Duration::from_secs_f64(*second);
             let frame = frame(&CreateTopicsRequest::default(), "app", *version);
             let mut quota = quotas.quota_for(now, &image, "alice", &frame);
-            assert_eq!(quota.take(*partitions).is_ok(), *is_had, "case {number}");
+            assert_eq!(quota.take(*partitions).is_ok(), *is_admitted, "case {number}");
             assert_eq!(quota.throttle_time_ms(), *throttle_ms, "case {number}");
-            // Others have none.
-            assert!(quotas.quota_for(now, &image, "bob", &frame).bound.is_none());
+            // Other users have no quota.
+            assert!(quotas.quota_for(now, &image, "bob", &frame).limit.is_none());
         }
     }
 
     #[test]
-    fn what_counts_and_what_is_answered() {
+    fn topic_and_partition_changes_are_charged_and_throttled() {
         let image = image_with(&[(None, Some("app"), 1.0)]);
         let topic = |name: &str, num_partitions| CreatableTopic {
             name: name.into(),
@@ -235,16 +226,16 @@ mod tests {
             let quota = &mut quotas.quota_for(Instant::ZERO, &image, "alice", &frame);
             crate::create_topics(&params(), &image, &mut random, quota, &request)
         };
-        // What cannot be made costs nothing; what is only tried costs as much as what is made.
+        // An invalid topic is free, but `validate_only` is charged.
         create(&mut quotas, vec![topic("bad name", 100), topic("tried", 6)], true);
-        let made = create(&mut quotas, vec![topic("a", 6), topic("b", 1)], false);
-        let told: Vec<_> = made.response.topics.iter().map(|topic| topic.error_code).collect();
-        assert_eq!(told, [ErrorCode::NONE, ErrorCode::THROTTLING_QUOTA_EXCEEDED]);
-        let message = made.response.topics[1].error_message.as_deref();
+        let created = create(&mut quotas, vec![topic("a", 6), topic("b", 1)], false);
+        let codes: Vec<_> = created.response.topics.iter().map(|topic| topic.error_code).collect();
+        assert_eq!(codes, [ErrorCode::NONE, ErrorCode::THROTTLING_QUOTA_EXCEEDED]);
+        let message = created.response.topics[1].error_message.as_deref();
         assert_eq!(message, Some("Throttling quota exceeded."));
-        assert_eq!(made.response.throttle_time_ms, 1_000);
+        assert_eq!(created.response.throttle_time_ms, 1_000);
 
-        let image = after(&image, &made.records);
+        let image = after(&image, &created.records);
         let request =
             DeleteTopicsRequest { topic_names: vec!["a".into()], ..DeleteTopicsRequest::default() };
         let mut delete = |second, version| {
@@ -281,12 +272,12 @@ mod tests {
     }
 
     #[test]
-    fn so_many_buckets_are_kept() {
+    fn the_least_recently_used_bucket_is_evicted() {
         let (image, mut quotas) = (image_with(&[(None, Some("*"), 1.0)]), quotas());
         for index in 0..=BUCKETS_MAX as u64 {
             let frame = frame(&CreateTopicsRequest::default(), &format!("app-{index}"), 7);
             let now = Instant::from_nanos(index);
-            quotas.quota_for(now, &image, "alice", &frame).take(1).expect("it is full");
+            quotas.quota_for(now, &image, "alice", &frame).take(1).expect("a new bucket is full");
         }
         assert_eq!(quotas.buckets.len(), BUCKETS_MAX);
         let entity = |id: &str| Entity { user: None, client_id: Some(id.into()) };

@@ -10,11 +10,10 @@ use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 
 use api::{Effects, IoResult, SocketEffect, SocketId};
-use base::{Duration, Instant, SortedMap, Timers};
+use base::{Duration, Instant, LogRateLimiter, SortedMap, Timers};
 use quota::{AddressQuotas, ConnectionLimits, Limit, Meter, Rejection, Window};
 
 use crate::hosts::Hosts;
-use crate::log_rate::LogRateLimiter;
 
 /// Waiting connections of one listener, and rejected ones whose close is delayed. Each holds a
 /// file descriptor. Further ones are closed at once.

@@ -22,7 +22,6 @@ mod frames;
 mod gate;
 mod hosts;
 mod locality;
-mod log_rate;
 mod metrics;
 mod peer_response;
 mod peers;
@@ -41,7 +40,6 @@ pub use error_codes::ErrorCodes;
 pub use frames::{FrameError, Frames};
 pub use gate::ConnectionGate;
 pub use hosts::HOST_LOOKUP;
-pub use log_rate::LogRateLimiter;
 pub use peer_response::{PeerResponse, ResponseError};
 pub use peers::{
     PEER_REQUESTS_MAX, PeerError, PeerEvent, PeerRequest, PeerSettings, Peers, RESPONSE_BYTES_MAX,

@@ -8,7 +8,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use api::{CloseReason, Effects, IoErrorKind, IoResult, Part, SocketEffect, SocketId};
-use base::{Duration, HostPort, Instant, Random, RecentMap, Slab, Token};
+use base::{Duration, HostPort, Instant, LogRateLimiter, Random, RecentMap, Slab, Token};
 use bytes::Bytes;
 use protocol::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, Message, Reader, Request,
@@ -17,7 +17,6 @@ use protocol::{
 use sasl::{ClientLogin, ClientMechanism, LoginStep, POLL_INTERVAL};
 
 use crate::frames::Frames;
-use crate::log_rate::LogRateLimiter;
 use crate::peer_response::PeerResponse;
 use crate::versions::PeerVersions;
 use misdirection::Misdirection;
@@ -265,7 +264,7 @@ impl<P: Copy + Eq + Hash, T> Peers<P, T> {
             tls: None,
             sasl: None,
             events: VecDeque::new(),
-            warnings: LogRateLimiter::new(WARNING_INTERVAL),
+            warnings: LogRateLimiter::new(1, WARNING_INTERVAL),
         }
     }
 

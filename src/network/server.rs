@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use api::{Effects, Part, SocketEffect, SocketId};
 use base::{
-    CompactSort, Duration, Instant, Map, Now, Principal, RecentMap, ShardId, Slab, TimerId, Timers,
-    Token,
+    CompactSort, Duration, Instant, LogRateLimiter, Map, Now, Principal, RecentMap, ShardId, Slab,
+    TimerId, Timers, Token,
 };
 use bytes::Bytes;
 use metadata::Image;
@@ -31,7 +31,6 @@ use crate::context::{Client, RequestContext};
 use crate::descriptor::ApiDescriptor;
 use crate::disconnect::outlives_connection;
 use crate::locality::{Route, Source, Traffic};
-use crate::log_rate::LogRateLimiter;
 use crate::metrics::RequestMetrics;
 use crate::table::ApiTable;
 use crate::throttling::Metering;

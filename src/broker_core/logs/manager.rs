@@ -5,10 +5,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::{FileOutcome, IoError, IoErrorKind};
-use base::{Instant, Map, Offset, Random, SortedSet, Token, Uuid};
+use base::{Instant, LogRateLimiter, Map, Offset, Random, SortedSet, Token, Uuid};
 use commitlog::{Case, Cases, FoundTimestamp, LogEvent, LogState, Ticket};
 use intercom::{DiskSpace, LogPosition, LogSize, PartitionKey};
-use network::LogRateLimiter;
 use protocol::ErrorCode;
 use replica::Restart;
 

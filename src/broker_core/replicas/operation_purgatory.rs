@@ -8,6 +8,7 @@ use super::PARKED_MAX;
 use super::acks::Slot;
 use crate::context::Context;
 use crate::mail::Requester;
+use crate::part_results::PartResults;
 
 #[derive(Debug)]
 pub(super) struct OperationPurgatory {
@@ -17,8 +18,7 @@ pub(super) struct OperationPurgatory {
 #[derive(Debug)]
 struct Delayed {
     requester: Requester,
-    results: Vec<Option<Result<OperationOutput, ErrorCode>>>,
-    missing: usize,
+    results: PartResults<Result<OperationOutput, ErrorCode>>,
 }
 
 impl Default for OperationPurgatory {
@@ -43,7 +43,7 @@ impl OperationPurgatory {
         requester: Requester,
         count: usize,
     ) -> Option<Token> {
-        let delayed = Delayed { requester, results: vec![None; count], missing: count };
+        let delayed = Delayed { requester, results: PartResults::new(count) };
         let parked = if count == 0 { Err(delayed) } else { self.requests.insert(delayed) };
         parked.map_err(|delayed| delayed.reply(cx, ErrorCode::NOT_LEADER_OR_FOLLOWER)).ok()
     }
@@ -56,10 +56,7 @@ impl OperationPurgatory {
         result: Result<OperationOutput, ErrorCode>,
     ) {
         let Some(delayed) = self.requests.get_mut(slot.request) else { return };
-        let earlier = delayed.results[slot.index].replace(result);
-        assert!(earlier.is_none(), "operation {} completed twice", slot.index);
-        delayed.missing -= 1;
-        if delayed.missing == 0 {
+        if delayed.results.complete(slot.index, result) {
             self.reply(cx, slot.request);
         }
     }
@@ -79,8 +76,7 @@ impl OperationPurgatory {
 
 impl Delayed {
     fn reply(self, cx: &mut Context<'_>, unfinished: ErrorCode) {
-        let results = self.results.into_iter().map(|result| result.unwrap_or(Err(unfinished)));
-        cx.reply(self.requester, Reply::Partitions(results.collect()));
+        cx.reply(self.requester, Reply::Partitions(self.results.finish(|| Err(unfinished))));
     }
 }
 

@@ -5,6 +5,7 @@
 
 use base::{Slab, Token};
 use broker_core::mail::Requester;
+use broker_core::part_results::PartResults;
 
 /// The requests that wait for coordinators with responses of type `R`.
 #[derive(Debug)]
@@ -18,8 +19,8 @@ pub(super) struct Router<R> {
 #[derive(Debug)]
 struct Pending<R> {
     requester: Requester,
-    responses: Vec<Option<R>>,
-    missing: usize,
+    /// `None` for a single part, whose response is passed on as it arrives.
+    responses: Option<PartResults<R>>,
 }
 
 impl<R> Router<R> {
@@ -37,9 +38,8 @@ impl<R> Router<R> {
         if parts == 0 || self.tickets.len() + parts > self.tickets_max {
             return None;
         }
-        // A single response is passed on as it arrives.
-        let responses = if parts == 1 { Vec::new() } else { (0..parts).map(|_| None).collect() };
-        self.requests.insert(Pending { requester, responses, missing: parts }).ok()
+        let responses = (parts > 1).then(|| PartResults::new(parts));
+        self.requests.insert(Pending { requester, responses }).ok()
     }
 
     pub(super) fn ticket(&mut self, request: Token, index: usize) -> Token {
@@ -50,16 +50,13 @@ impl<R> Router<R> {
     pub(super) fn complete(&mut self, ticket: Token, response: R) -> Option<(Requester, Vec<R>)> {
         let (request, index) = self.tickets.remove(ticket).expect("a ticket gets one response");
         let pending = self.requests.get_mut(request).expect("a request outlives its tickets");
-        if pending.responses.is_empty() {
+        let Some(responses) = &mut pending.responses else {
             return Some((self.requests.remove(request)?.requester, vec![response]));
-        }
-        pending.responses[index] = Some(response);
-        pending.missing -= 1;
-        if pending.missing > 0 {
+        };
+        if !responses.complete(index, response) {
             return None;
         }
-        let Pending { requester, responses, .. } = self.requests.remove(request)?;
-        // Unlike `flatten`, this reuses the allocation.
-        Some((requester, responses.into_iter().map_while(|response| response).collect()))
+        let Pending { requester, responses } = self.requests.remove(request)?;
+        Some((requester, responses?.finish(|| unreachable!("every part has a response"))))
     }
 }

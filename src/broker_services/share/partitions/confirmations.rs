@@ -3,6 +3,7 @@
 use base::Map;
 use broker_core::context::Context;
 use broker_core::mail::Requester;
+use broker_core::part_results::PartResults;
 use intercom::{AcknowledgeFailure, PartitionKey, Reply, ShareReply};
 use protocol::ErrorCode;
 
@@ -18,8 +19,8 @@ pub(super) struct Slot {
 
 #[derive(Debug)]
 struct Pending {
-    outcomes: Vec<(PartitionKey, Outcome)>,
-    missing: usize,
+    keys: Vec<PartitionKey>,
+    outcomes: PartResults<Result<(), AcknowledgeFailure>>,
 }
 
 /// The home shards' memory budgets bound the number of requests.
@@ -40,30 +41,30 @@ impl Confirmations {
         requester: Requester,
         outcomes: Vec<(PartitionKey, Outcome)>,
     ) {
-        match outcomes.iter().filter(|(_, outcome)| outcome.is_none()).count() {
-            0 => reply(cx, requester, outcomes),
-            missing => drop(self.pending.insert(requester, Pending { outcomes, missing })),
+        let (keys, outcomes): (_, Vec<_>) = outcomes.into_iter().unzip();
+        let pending = Pending { keys, outcomes: outcomes.into() };
+        match pending.outcomes.is_complete() {
+            true => reply(cx, requester, pending),
+            false => drop(self.pending.insert(requester, pending)),
         }
     }
 
     pub(super) fn complete(&mut self, cx: &mut Context<'_>, slot: Slot, error: Option<ErrorCode>) {
         let Some(pending) = self.pending.get_mut(&slot.requester) else { return };
         let result = error.map_or(Ok(()), |code| Err(AcknowledgeFailure::Error(code)));
-        pending.outcomes[slot.index].1 = Some(result);
-        pending.missing -= 1;
-        if pending.missing == 0 {
+        if pending.outcomes.complete(slot.index, result) {
             self.end(cx, slot.requester);
         }
     }
 
     /// Replies now. Returns whether the request was pending.
     pub(super) fn end(&mut self, cx: &mut Context<'_>, requester: Requester) -> bool {
-        self.pending.remove(&requester).map(|it| reply(cx, requester, it.outcomes)).is_some()
+        self.pending.remove(&requester).map(|it| reply(cx, requester, it)).is_some()
     }
 }
 
-fn reply(cx: &mut Context<'_>, requester: Requester, outcomes: Vec<(PartitionKey, Outcome)>) {
+fn reply(cx: &mut Context<'_>, requester: Requester, pending: Pending) {
     let timed_out = Err(AcknowledgeFailure::Error(ErrorCode::REQUEST_TIMED_OUT));
-    let results = outcomes.into_iter().map(|(key, outcome)| (key, outcome.unwrap_or(timed_out)));
+    let results = pending.keys.into_iter().zip(pending.outcomes.finish(|| timed_out));
     cx.reply(requester, Reply::SharePartitions(ShareReply::Acknowledged(results.collect())));
 }

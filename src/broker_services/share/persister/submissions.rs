@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use base::{Duration, Instant, Slab, Token};
 use broker_core::mail::Requester;
+use broker_core::part_results::PartResults;
 use protocol::ErrorCode;
 use share_state::{Operation, Request, Response};
 
@@ -59,9 +60,7 @@ struct Submission {
     origin: Origin,
     pool: Pool,
     deadline: Instant,
-    /// Each is COORDINATOR_NOT_AVAILABLE until its operation completes.
-    responses: Vec<Response>,
-    missing: usize,
+    responses: PartResults<Response>,
 }
 
 /// The pending submissions, and the completed ones that have not been taken.
@@ -100,15 +99,15 @@ impl Submissions {
         // A client chooses the size of a handler's list. A group's may exceed the limit once.
         let needed = if pool == Pool::Handlers { count } else { 1 };
         let is_full = self.operations[pool as usize] + needed > OPERATIONS_MAX;
-        let responses = vec![Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into()); count];
         let (submission, count) = if count == 0 || is_full {
-            self.deliver(origin, responses);
+            self.deliver(origin, vec![unavailable(); count]);
             (Token::NONE, 0)
         } else {
             let deadline = now + TIMEOUT;
             self.operations[pool as usize] += count;
             self.expire_at = self.expire_at.min(deadline);
-            let submission = Submission { origin, pool, deadline, responses, missing: count };
+            let submission =
+                Submission { origin, pool, deadline, responses: PartResults::new(count) };
             (self.pending.must_insert(submission, "each one has an operation"), count)
         };
         (0..count).map(move |index| Slot { submission, index })
@@ -126,9 +125,7 @@ impl Submissions {
     pub(super) fn complete(&mut self, slots: &[Slot], response: &Response) {
         for slot in slots {
             let Some(submission) = self.pending.get_mut(slot.submission) else { continue };
-            submission.responses[slot.index] = response.clone();
-            submission.missing -= 1;
-            if submission.missing == 0 {
+            if submission.responses.complete(slot.index, response.clone()) {
                 self.finish(slot.submission);
             }
         }
@@ -169,8 +166,9 @@ impl Submissions {
 
     fn finish(&mut self, token: Token) {
         let submission = self.pending.remove(token).expect("a submission finishes once");
-        self.operations[submission.pool as usize] -= submission.responses.len();
-        self.deliver(submission.origin, submission.responses);
+        let responses = submission.responses.finish(unavailable);
+        self.operations[submission.pool as usize] -= responses.len();
+        self.deliver(submission.origin, responses);
     }
 
     fn deliver(&mut self, origin: Origin, responses: Vec<Response>) {
@@ -182,4 +180,8 @@ impl Submissions {
             Origin::Handler(requester) => self.replies.push_back((requester, responses)),
         }
     }
+}
+
+fn unavailable() -> Response {
+    Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into())
 }

@@ -2,47 +2,51 @@
 
 use std::hash::Hash;
 
-use base::{Duration, Instant, Map};
+use crate::map::Map;
+use crate::time::{Duration, Instant};
 
-/// Allows one line per interval for each source, such as a listener, a log directory or a peer. The
-/// default interval is a second.
+/// Limits the lines per interval of each source, such as a listener, a log directory or a peer. The
+/// default is one line a second.
 #[derive(Debug)]
 pub struct LogRateLimiter<S = u16> {
+    lines_max: u32,
     interval: Duration,
-    by_source: Map<S, LastLine>,
+    by_source: Map<S, Window>,
 }
 
 #[derive(Debug)]
-struct LastLine {
-    at: Instant,
-    suppressed: u64,
+struct Window {
+    start: Instant,
+    /// Including the suppressed ones.
+    lines: u64,
 }
 
 impl Default for LogRateLimiter {
     fn default() -> Self {
-        Self::new(Duration::from_secs(1))
+        Self::new(1, Duration::from_secs(1))
     }
 }
 
 impl<S: Eq + Hash> LogRateLimiter<S> {
-    /// `interval` is the shortest time between two lines of one source.
-    pub fn new(interval: Duration) -> Self {
-        Self { interval, by_source: Map::default() }
+    /// A source's interval starts with its first line.
+    pub fn new(lines_max: u32, interval: Duration) -> Self {
+        Self { lines_max, interval, by_source: Map::default() }
     }
 
     /// If `source` may log now, returns the number of lines suppressed since its last one.
     pub fn allow(&mut self, now: Instant, source: S) -> Option<u64> {
+        let lines_max = u64::from(self.lines_max);
         match self.by_source.get_mut(&source) {
-            Some(last) if now.since(last.at) < self.interval => {
-                last.suppressed += 1;
-                return None;
+            Some(window) if now.since(window.start) < self.interval => {
+                window.lines += 1;
+                return (window.lines <= lines_max).then_some(0);
             }
             Some(_) => {}
             // Sources such as addresses come and go.
-            None => self.by_source.retain(|_, last| now.since(last.at) < 2 * self.interval),
+            None => self.by_source.retain(|_, it| now.since(it.start) < 2 * self.interval),
         }
-        let last = self.by_source.insert(source, LastLine { at: now, suppressed: 0 });
-        Some(last.map_or(0, |last| last.suppressed))
+        let previous = self.by_source.insert(source, Window { start: now, lines: 1 });
+        Some(previous.map_or(0, |window| window.lines.saturating_sub(lines_max)))
     }
 }
 
@@ -65,7 +69,7 @@ mod tests {
 
     #[test]
     fn a_new_source_replaces_those_that_have_stopped_logging() {
-        let mut limiter = LogRateLimiter::new(Duration::from_secs(30));
+        let mut limiter = LogRateLimiter::new(1, Duration::from_secs(30));
         let mut allow =
             |second, source| limiter.allow(Instant::ZERO + Duration::from_secs(second), source);
         assert_eq!([allow(0, "a"), allow(0, "b")], [Some(0); 2]);
