@@ -454,21 +454,27 @@ impl Router {
             Message::Reply { id, body: Reply::Progress(progress) } => {
                 self.handlers.on_progress(id, &progress);
             }
-            Message::Reply { id, body } if MarkerChannel::owns(id) => {
+            Message::Reply { id, body: Reply::Partitions(body) } if MarkerChannel::owns(id) => {
                 self.background.wake();
                 self.markers.on_reply(cx.now.mono, id, body);
             }
-            Message::Reply { id, body } if VerificationChannel::owns(id) => {
+            Message::Reply { id, body: Reply::Transaction(body) }
+                if VerificationChannel::owns(id) =>
+            {
                 self.background.wake();
                 self.verifications.on_reply(id, body);
             }
-            Message::Reply { id, body } if Persister::owns(id) => {
+            Message::Reply { id, body: Reply::ShareState(body) } if Persister::owns(id) => {
                 self.background.wake();
                 self.persister.on_reply(cx, id, body);
             }
-            Message::Reply { id, body } if DeadLetterWriter::owns(id) => {
+            Message::Reply { id, body: Reply::Append(body) } if DeadLetterWriter::owns(id) => {
                 self.background.wake();
-                self.dead_letters.on_reply(cx, id, body);
+                self.dead_letters.on_appended(cx, id, body);
+            }
+            Message::Reply { id, body: Reply::Fetch(body) } if DeadLetterWriter::owns(id) => {
+                self.background.wake();
+                self.dead_letters.on_fetched(id, body);
             }
             Message::Reply { id, body } => {
                 let (handlers, node) = self.handlers();

@@ -5,11 +5,11 @@ use acl::Resource::{Group, TransactionalId};
 use base::{PartitionIndex, TopicPartition};
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::fan_out;
+use broker::handlers::fan_out::send_one;
 use broker_core::topics::OFFSETS_TOPIC;
 use network::descriptor;
 use protocol::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, DecodeError, RequestFrame};
-use txn::{AddPartitions, Producer, Request, Response, TransactionVersion};
+use txn::{AddPartitions, Producer, TransactionVersion};
 
 use crate::transactions::{fencing_error, route};
 
@@ -42,11 +42,9 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         verify_only: false,
         client_version: TransactionVersion::V0,
     };
-    let route = route(exchange, &request.transactional_id, Request::AddPartitions(add));
-    fan_out(exchange, [(frame.version, route)], |exchange, mut outcomes| {
-        let Some((version, Response::Partitions(codes))) = outcomes.next() else {
-            unreachable!("the coordinator responds with a code for each partition")
-        };
+    let route = route(exchange, &request.transactional_id, add);
+    send_one(exchange, route, |exchange, codes| {
+        let version = exchange.request().version;
         let error_code = fencing_error(codes[0], version, PRODUCER_FENCED_FIRST_VERSION);
         let response = AddOffsetsToTxnResponse { error_code, ..Default::default() };
         exchange.respond::<AddOffsetsToTxnRequest>(&response);

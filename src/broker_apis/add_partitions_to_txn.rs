@@ -18,7 +18,7 @@ use protocol::add_partitions_to_txn_response::{
 use protocol::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, DecodeError, ErrorCode, RequestFrame,
 };
-use txn::{AddPartitions, Producer, Request, Response, TransactionVersion};
+use txn::{AddPartitions, Producer, TransactionVersion};
 
 use crate::transactions::{TransactionRoute, fencing_error, route};
 
@@ -48,8 +48,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let transactions = transactions_of(request, version);
     let routes: Vec<_> = transactions.iter().map(|it| route_valid(exchange, it, version)).collect();
     fan_out(exchange, transactions.into_iter().zip(routes), move |exchange, outcomes| {
-        let results = outcomes.map(|(transaction, outcome)| {
-            let Response::Partitions(codes) = outcome else { base::unexpected(&outcome) };
+        let results = outcomes.map(|(transaction, codes)| {
             let for_version = |code| fencing_error(code, version, PRODUCER_FENCED_FIRST_VERSION);
             result(transaction, codes.into_iter().map(for_version))
         });
@@ -76,7 +75,7 @@ fn route_valid(
     exchange: &Exchange<'_>,
     transaction: &Transaction,
     version: i16,
-) -> TransactionRoute {
+) -> TransactionRoute<AddPartitions> {
     let (mut partitions, mut errors) = (Vec::new(), Vec::new());
     for requested in &transaction.topics {
         let is_forbidden = version < BATCHED_FIRST_VERSION
@@ -95,7 +94,7 @@ fn route_valid(
         }
     }
     if partitions.len() < errors.len() {
-        return Err(Response::Partitions(errors));
+        return Err(errors);
     }
     let add = AddPartitions {
         transactional_id: transaction.transactional_id.clone(),
@@ -104,7 +103,7 @@ fn route_valid(
         verify_only: transaction.verify_only,
         client_version: TransactionVersion::of_add_partitions(version),
     };
-    route(exchange, &transaction.transactional_id, Request::AddPartitions(add))
+    route(exchange, &transaction.transactional_id, add)
 }
 
 /// `codes` has one entry for each partition of the transaction, in request order.

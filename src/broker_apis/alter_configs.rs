@@ -5,10 +5,10 @@ use ::metadata::{Image, ResourceType};
 use api::TlsListener;
 use base::{CompactSort, Duration, ShardId};
 use broker::handlers::apis::Api;
-use broker::handlers::exchange::{Continuation, Exchange};
+use broker::handlers::exchange::{Continuation, Exchange, ReplyTo};
 use config::Operation;
 use controller::ApiError;
-use intercom::Reply;
+use intercom::typed::ToQuorum;
 use protocol::{
     AlterConfigsRequest, DecodeError, ErrorCode, IncrementalAlterConfigsRequest, RequestFrame,
     alter_configs_request, alter_configs_response, incremental_alter_configs_request,
@@ -194,11 +194,14 @@ impl<R: AlterRequest> PendingAlter<R> {
         let context = exchange.request();
         let part = RequestFrame::of(context.correlation_id, None, context.version, part);
         exchange.wait(self);
-        forwarded::send(exchange, part.expect("it came in this version"));
+        let part = part.expect("the request was decoded from this version");
+        exchange.send::<Self>(exchange.cx.setup.quorum, ToQuorum((part, exchange.caller())));
     }
 }
 
 impl<R: AlterRequest> Continuation for PendingAlter<R> {
+    type Request = ToQuorum<(RequestFrame, acl::Caller)>;
+
     fn on_tls_validated(
         mut self: Box<Self>,
         exchange: &mut Exchange<'_>,
@@ -217,7 +220,12 @@ impl<R: AlterRequest> Continuation for PendingAlter<R> {
         exchange.fail(&self.frame, ErrorCode::REQUEST_TIMED_OUT, Some(message));
     }
 
-    fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {
+    fn on_reply(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        _: ShardId,
+        reply: ReplyTo<Self>,
+    ) {
         match forwarded::response::<R>(reply, exchange.request().version) {
             Ok(mut response) => {
                 let (indexes, _) = self.parts.pop().expect("it was sent");

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use base::{PartitionIndex, ShardId, SortedMap, TopicPartition, Uuid};
 use broker::handlers::apis::Api;
-use broker::handlers::exchange::{Continuation, Exchange};
+use broker::handlers::exchange::{Continuation, Exchange, ReplyTo};
 use broker_core::topics::is_valid_name;
 use broker_services::log_dirs::PREFERRED_DIRS_MAX;
 use commitlog::future_directory_name;
-use intercom::{Reply, Request, WantedDirectory};
+use intercom::WantedDirectory;
 use network::{RequestError, descriptor};
 use protocol::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
@@ -61,7 +61,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     exchange.wait(Box::new(waiting));
     let moves: Arc<[WantedDirectory]> = moves.into();
     for to in (0..outstanding).map(|to| ShardId(u16::try_from(to).expect("shards are few"))) {
-        exchange.send(to, Request::MoveReplicas(Arc::clone(&moves)));
+        exchange.send::<AlterReplicaLogDirs>(to, Arc::clone(&moves));
     }
     Ok(())
 }
@@ -80,8 +80,14 @@ fn target_of(exchange: &Exchange<'_>, path: &str) -> Target {
 }
 
 impl Continuation for AlterReplicaLogDirs {
-    fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {
-        let Reply::MoveReplicas(outcomes) = reply else { base::unexpected(&reply) };
+    type Request = Arc<[WantedDirectory]>;
+
+    fn on_reply(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        _: ShardId,
+        outcomes: ReplyTo<Self>,
+    ) {
         for (index, outcome) in outcomes {
             let (topic, row) = *self.rows.get(index).expect("the index is one of the request");
             self.results[topic].partitions[row].error_code = outcome;

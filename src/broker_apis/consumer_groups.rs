@@ -1,22 +1,20 @@
 //! ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848).
-#![allow(clippy::result_large_err, reason = "an error is the whole response, moved once")]
 
-use acl::{Access, Operation, Resource};
-use base::SortedSet;
+use acl::{Operation, Resource};
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::send_one;
-use group::{GroupReply, GroupRequest};
+use group::GroupRequest;
+use intercom::typed::{DescribeConsumerGroup, TypedRequest};
 use network::{RequestError, descriptor};
 use protocol::consumer_group_describe_response::DescribedGroup;
 use protocol::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse, DecodeError, ErrorCode, RequestFrame, Str, static_str,
+    ConsumerGroupHeartbeatResponse, DecodeError, ErrorCode, RequestFrame, Str,
 };
 
-use crate::group_descriptions::{Described, describe_each, may_describe};
-use crate::group_lists::{Details, GroupSlices, for_each_slice};
-use crate::groups::route_group;
+use crate::group_descriptions::{Description, describe_error, describe_slice};
+use crate::group_lists::{Details, for_each_slice};
+use crate::group_routing::send_to_group;
 
 pub(crate) const HEARTBEAT: Api = Api {
     descriptor: descriptor!(
@@ -29,7 +27,8 @@ pub(crate) const HEARTBEAT: Api = Api {
 pub(crate) const DESCRIBE: Api = Api {
     descriptor: descriptor!(
         ConsumerGroupDescribeRequest, Coordinator, Query,
-        [Describe on Group, Describe on Topic], describe_error
+        [Describe on Group, Describe on Topic],
+        |request, error| describe_error::<DescribedGroup>(request.group_ids, error.code)
     )
     .with_large_response(),
     handle: describe,
@@ -50,12 +49,8 @@ fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), De
         exchange.fail(frame, code, None);
         return Ok(());
     }
-    let request = GroupRequest::ConsumerHeartbeat(Box::new((request, access.grants())));
-    let part = route_group(exchange, frame, &group, request);
-    send_one(exchange, part, |exchange, reply| {
-        let GroupReply::ConsumerHeartbeat(response) = reply else {
-            unreachable!("a heartbeat gets a reply of its type")
-        };
+    let request = Box::new((request, access.grants()));
+    send_to_group(exchange, &group, request, |exchange, response| {
         exchange.respond::<ConsumerGroupHeartbeatRequest>(&response);
     });
     Ok(())
@@ -69,52 +64,38 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
     }
     let details =
         Details { authorized_operations: request.include_authorized_operations, topology: false };
-    for_each_slice(exchange, frame, request.group_ids, details, describe_slice);
+    for_each_slice(exchange, request.group_ids, details, describe_slice::<DescribedGroup>);
     Ok(())
 }
 
-fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSlices>) {
-    describe_each(exchange, ids, rest, may_describe, GroupRequest::ConsumerDescribe, finish_slice);
-}
+impl Description for DescribedGroup {
+    type Api = ConsumerGroupDescribeRequest;
 
-fn finish_slice(
-    exchange: &mut Exchange<'_>,
-    (refused, replies): Described<'_>,
-    rest: Box<GroupSlices>,
-) {
-    let details = rest.state.details;
-    let mut groups = Vec::from_iter(refused.into_iter().map(|(id, code)| failed(id, code, None)));
-    groups.extend(replies.map(|reply| match reply {
-        GroupReply::ConsumerDescribe(group) => {
-            authorize(exchange.access(), *group, details.authorized_operations)
-        }
-        other => base::unexpected(&other),
-    }));
-    let response = ConsumerGroupDescribeResponse { groups, ..Default::default() };
-    rest.respond::<ConsumerGroupDescribeRequest>(exchange, &response);
-}
+    fn request(id: Str) -> impl TypedRequest<GroupRequest, Reply = Self> {
+        DescribeConsumerGroup(id)
+    }
 
-/// Withholds a group whose assignments name a topic that the client may not describe.
-fn authorize(
-    access: Access<'_>,
-    mut group: DescribedGroup,
-    with_operations: bool,
-) -> DescribedGroup {
-    if access.is_enforced() {
+    fn failed(group_id: Str, error_code: ErrorCode, error_message: Option<Str>) -> Self {
+        Self { group_id, error_code, error_message, ..Default::default() }
+    }
+
+    fn id(&self) -> Option<&Str> {
+        (!self.error_code.is_error()).then_some(&self.group_id)
+    }
+
+    fn topics(&self) -> impl Iterator<Item = &Str> {
         let assignments =
-            group.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
-        let topics: SortedSet<&Str> =
-            assignments.flat_map(|it| &it.topic_partitions).map(|it| &it.topic_name).collect();
-        if !topics.into_iter().all(|name| access.allows(Operation::Describe, Resource::Topic, name))
-        {
-            let message = static_str("describing the group needs Describe on all its topics");
-            return failed(group.group_id, ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(message));
-        }
+            self.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
+        assignments.flat_map(|it| &it.topic_partitions).map(|it| &it.topic_name)
     }
-    if with_operations && !group.error_code.is_error() {
-        group.authorized_operations = access.operations(Resource::Group, &group.group_id);
+
+    fn complete(&mut self, operations: Option<i32>, _: Details) {
+        self.authorized_operations = operations.unwrap_or(self.authorized_operations);
     }
-    group
+
+    fn response(groups: Vec<Self>) -> ConsumerGroupDescribeResponse {
+        ConsumerGroupDescribeResponse { groups, ..Default::default() }
+    }
 }
 
 fn is_enabled(exchange: &Exchange<'_>) -> bool {
@@ -128,16 +109,4 @@ fn heartbeat_error(
     error: &RequestError,
 ) -> ConsumerGroupHeartbeatResponse {
     ConsumerGroupHeartbeatResponse { error_code: error.code, ..Default::default() }
-}
-
-fn describe_error(
-    request: ConsumerGroupDescribeRequest,
-    error: &RequestError,
-) -> ConsumerGroupDescribeResponse {
-    let groups = request.group_ids.into_iter().map(|id| failed(id, error.code, None)).collect();
-    ConsumerGroupDescribeResponse { groups, ..Default::default() }
-}
-
-fn failed(group_id: Str, error_code: ErrorCode, error_message: Option<Str>) -> DescribedGroup {
-    DescribedGroup { group_id, error_code, error_message, ..Default::default() }
 }

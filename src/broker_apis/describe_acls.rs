@@ -14,16 +14,11 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     if exchange.access().is_enforced() {
         let image = exchange.cx.image.expect("there is an image before there are connections");
         let acls = controller::find_acls(image, &request);
-        next_stage(
-            exchange,
-            acls.len(),
-            Box::new(move |exchange| {
-                let response = controller::describe_acls(&acls);
-                let respond =
-                    move |it: &mut Exchange<'_>| it.respond::<DescribeAclsRequest>(&response);
-                next_stage(exchange, acls.len(), Box::new(respond));
-            }),
-        );
+        next_stage(exchange, acls.len(), move |exchange| {
+            let response = controller::describe_acls(&acls);
+            let respond = move |it: &mut Exchange<'_>| it.respond::<DescribeAclsRequest>(&response);
+            next_stage(exchange, acls.len(), respond);
+        });
     } else {
         exchange.fail(frame, ErrorCode::SECURITY_DISABLED, Some(NO_AUTHORIZER));
     }

@@ -4,7 +4,8 @@ use api::Space;
 use base::{CompactSort, PartitionIndex, ShardId, SortedMap, SortedSet};
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::{Continuation, Exchange};
-use intercom::{LogSize, Reply, Request};
+use intercom::LogSize;
+use intercom::typed::LogSizes;
 use network::descriptor;
 use protocol::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -43,7 +44,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
         DescribeLogDirs { requested, sizes: Vec::new(), spaces: SortedMap::new(), outstanding };
     exchange.wait(Box::new(waiting));
     for to in (0..shards).map(ShardId) {
-        exchange.send(to, Request::LogSizes);
+        exchange.send::<DescribeLogDirs>(to, LogSizes);
     }
     for index in 0..directories {
         exchange.measure_disk_space(u16::try_from(index).expect("directories are few"));
@@ -52,8 +53,9 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 }
 
 impl Continuation for DescribeLogDirs {
-    fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {
-        let Reply::LogSizes(sizes) = reply else { base::unexpected(&reply) };
+    type Request = LogSizes;
+
+    fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, sizes: Vec<LogSize>) {
         self.sizes.extend(sizes);
         self.advance(exchange);
     }

@@ -9,7 +9,7 @@ use broker::handlers::exchange::Exchange;
 use broker::handlers::fan_out::fan_out;
 use broker_services::cluster::{Destination, Route};
 use broker_services::share::LATEST;
-use group::{GroupReply, GroupRequest, ShareReply, ShareRequest};
+use intercom::typed::{ListSharePartitions, ToShareGroup};
 use intercom::{ListOffset, RemotePartition};
 use network::{RequestError, descriptor};
 use protocol::describe_share_group_offsets_request::{
@@ -26,7 +26,7 @@ use protocol::{
 };
 use share_state::ShareKey;
 
-use crate::groups::route_group;
+use crate::group_routing::{GroupRoute, send_all};
 use crate::share_groups::check_group;
 use crate::slices::{ENTRIES_PER_SLICE, Slices};
 
@@ -49,17 +49,16 @@ type Row = (usize, usize, usize);
 /// A row with the end offset at which its lag would be zero.
 type Progress = (Row, i64);
 /// The groups behind the current slice. Its state has the ids whose partitions were all listed.
-type Rest = Box<Slices<RequestedGroup, (RequestFrame, SortedSet<Str>)>>;
+type Rest = Box<Slices<RequestedGroup, SortedSet<Str>>>;
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: Request = frame.body()?;
-    let state = (frame.clone(), SortedSet::new());
-    Slices::start(exchange, request.groups, ENTRIES_PER_SLICE, state, list_partitions);
+    Slices::start(exchange, request.groups, ENTRIES_PER_SLICE, SortedSet::new(), list_partitions);
     Ok(())
 }
 
 fn list_partitions(exchange: &mut Exchange<'_>, slice: Vec<RequestedGroup>, mut rest: Rest) {
-    let ((frame, seen), mut groups, mut parts) = (&mut rest.state, Vec::new(), Vec::new());
+    let (seen, mut groups, mut parts) = (&mut rest.state, Vec::new(), Vec::new());
     for requested in slice {
         let mut group = Group { group_id: requested.group_id, ..Default::default() };
         let id = &group.group_id;
@@ -71,23 +70,21 @@ fn list_partitions(exchange: &mut Exchange<'_>, slice: Vec<RequestedGroup>, mut 
             // A repeated id gets one result, so that a small request cannot cause a huge response.
             (Ok(()), None) if !seen.insert(id.clone()) => continue,
             (Ok(()), None) => {
-                let request = GroupRequest::Share(ShareRequest::Partitions(id.clone()));
-                parts.push((groups.len(), route_group(exchange, frame, id, request)));
+                let request = ToShareGroup(ListSharePartitions(id.clone()));
+                parts.push((groups.len(), GroupRoute::to_group(exchange, id, request)));
             }
         }
         groups.push(group);
     }
-    fan_out(exchange, parts, move |exchange, outcomes| {
-        for (index, reply) in outcomes {
+    let (indexes, parts): (Vec<_>, _) = parts.into_iter().unzip();
+    send_all(exchange, parts, move |exchange, replies| {
+        for (reply, index) in replies.zip(indexes) {
             match reply {
-                GroupReply::Share(ShareReply::Partitions(Ok(topics))) => {
+                Ok(topics) => {
                     let topics = topics.into_iter().map(|it| topic(exchange, it));
                     groups[index].topics = topics.filter(|it| !it.topic_id.is_zero()).collect();
                 }
-                GroupReply::Share(ShareReply::Partitions(Err(code))) => {
-                    groups[index].error_code = code
-                }
-                other => base::unexpected(&other),
+                Err(code) => groups[index].error_code = code,
             }
         }
         let unread = share_partitions(exchange, &groups);

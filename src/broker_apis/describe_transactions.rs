@@ -7,12 +7,12 @@ use broker::handlers::exchange::Exchange;
 use broker::handlers::fan_out::fan_out;
 use broker_core::topics::TRANSACTIONS_TOPIC;
 use network::{RequestError, descriptor};
+use protocol::describe_transactions_response::TransactionState;
 use protocol::{
     DecodeError, DescribeTransactionsRequest, DescribeTransactionsResponse, RequestFrame,
 };
-use txn::{Request, Response};
 
-use crate::transactions::route_to;
+use crate::transactions::{error_reply, route_to};
 
 pub(crate) const API: Api = Api {
     descriptor: descriptor!(
@@ -25,15 +25,15 @@ pub(crate) const API: Api = Api {
 
 fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
     let request: DescribeTransactionsRequest = frame.body()?;
-    let (allowed, denied): (Vec<_>, _) = request
+    let (allowed, denied): (Vec<_>, Vec<_>) = request
         .transactional_ids
         .into_iter()
         .partition(|id| exchange.access().allows(Describe, TransactionalId, id));
     let partitions = exchange.cx.partition_count(TRANSACTIONS_TOPIC).max(1);
     let parts: Vec<_> = group::by_partition(&allowed, partitions)
         .into_iter()
-        .map(|(index, ids)| ((), route_to(exchange, index, Request::Describe(ids))))
-        .chain([((), Err(Request::Describe(denied).error_response(TransactionalId.error())))])
+        .map(|(index, ids)| ((), route_to(exchange, index, ids)))
+        .chain([((), Err(error_reply(denied, TransactionalId.error())))])
         .collect();
     fan_out(exchange, parts, |exchange, outcomes| {
         let (mut response, access) =
@@ -46,11 +46,10 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     Ok(())
 }
 
-fn response(parts: impl IntoIterator<Item = Response>) -> DescribeTransactionsResponse {
-    let states = parts.into_iter().flat_map(|part| match part {
-        Response::Describe(states) => states,
-        other => base::unexpected(&other),
-    });
+fn response(
+    parts: impl IntoIterator<Item = Vec<TransactionState>>,
+) -> DescribeTransactionsResponse {
+    let states = parts.into_iter().flatten();
     DescribeTransactionsResponse { transaction_states: states.collect(), ..Default::default() }
 }
 
@@ -58,5 +57,5 @@ fn error_response(
     request: DescribeTransactionsRequest,
     error: &RequestError,
 ) -> DescribeTransactionsResponse {
-    response([Request::Describe(request.transactional_ids).error_response(error.code)])
+    response([error_reply(request.transactional_ids, error.code)])
 }

@@ -7,6 +7,7 @@ use base::{Duration, PartitionIndex};
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::{Continuation, Exchange};
 use broker_core::topics::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
+use intercom::typed::NoRequest;
 use network::descriptor;
 use protocol::find_coordinator_response::Coordinator;
 use protocol::{
@@ -73,6 +74,8 @@ struct Lookup {
 }
 
 impl Continuation for Lookup {
+    type Request = NoRequest;
+
     fn on_metadata(self: Box<Self>, exchange: &mut Exchange<'_>) {
         let exists = exchange.cx.partition_count(self.topic) > 0;
         if exists || exchange.caches.topic_creator.has_failed(self.topic) {

@@ -2,7 +2,7 @@
 
 use base::SortedSet;
 use broker::handlers::exchange::Exchange;
-use protocol::{RequestFrame, Str};
+use protocol::Str;
 
 use crate::slices::{ENTRIES_PER_SLICE, Slices};
 
@@ -18,7 +18,6 @@ pub(crate) struct Details {
 }
 
 pub(crate) struct GroupList {
-    pub(crate) frame: RequestFrame,
     pub(crate) details: Details,
     seen: SortedSet<Str>,
     handle: Handle,
@@ -28,12 +27,11 @@ pub(crate) struct GroupList {
 /// cause a huge response.
 pub(crate) fn for_each_slice(
     exchange: &mut Exchange<'_>,
-    frame: &RequestFrame,
     ids: Vec<Str>,
     details: Details,
     handle: Handle,
 ) {
-    let list = GroupList { frame: frame.clone(), details, seen: SortedSet::new(), handle };
+    let list = GroupList { details, seen: SortedSet::new(), handle };
     Slices::start(exchange, ids, ENTRIES_PER_SLICE, list, |exchange, mut ids, mut rest| {
         ids.retain(|id| rest.state.seen.insert(id.clone()));
         (rest.state.handle)(exchange, ids, rest);

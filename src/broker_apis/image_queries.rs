@@ -41,7 +41,7 @@ fn describe_client_quotas(
     let response = image.describe_client_quotas(&frame.body()?);
     let entries = response.entries.as_ref().map_or(0, Vec::len);
     let respond = move |it: &mut Exchange<'_>| it.respond::<DescribeClientQuotasRequest>(&response);
-    next_stage(exchange, entries, Box::new(respond));
+    next_stage(exchange, entries, respond);
     Ok(())
 }
 

@@ -25,6 +25,7 @@ mod find_coordinator;
 mod forwarded;
 mod group_descriptions;
 mod group_lists;
+mod group_routing;
 mod groups;
 mod image_queries;
 mod init_producer_id;

@@ -10,7 +10,7 @@ use network::descriptor;
 use protocol::{
     DecodeError, ErrorCode, ListTransactionsRequest, ListTransactionsResponse, RequestFrame,
 };
-use txn::{ListFilter, Request, Response};
+use txn::ListFilter;
 
 use crate::transactions::route_to;
 
@@ -35,20 +35,19 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let parts: Vec<_> = exchange
         .cx
         .led_partitions(TRANSACTIONS_TOPIC)
-        .map(|index| ((), route_to(exchange, index.0, Request::List(filter.clone()))))
+        .map(|index| ((), route_to(exchange, index.0, filter.clone())))
         .collect();
     fan_out(exchange, parts, |exchange, outcomes| {
         let mut response = ListTransactionsResponse { unknown_state_filters, ..Default::default() };
         for ((), outcome) in outcomes {
             match outcome {
-                Response::List(Ok(states)) => response.transaction_states.extend(states),
-                Response::List(Err(_)) => {
+                Ok(states) => response.transaction_states.extend(states),
+                Err(_) => {
                     // The only code on which clients retry a listing.
                     let error_code = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
                     response = ListTransactionsResponse { error_code, ..Default::default() };
                     break;
                 }
-                other => base::unexpected(&other),
             }
         }
         let access = exchange.access().quiet();

@@ -61,14 +61,10 @@ fn run_slice(
     let parts: Vec<_> = operations.by_ref().take(OPERATIONS_PER_SLICE).map(part).collect();
     fan_out(exchange, parts, move |exchange, outcomes| {
         rows.extend(outcomes);
-        next_stage(
-            exchange,
-            rows.len(),
-            Box::new(move |exchange| match operations.len() {
-                0 => respond(exchange, rows),
-                _ => run_slice(exchange, operations, rows, respond),
-            }),
-        );
+        next_stage(exchange, rows.len(), move |exchange| match operations.len() {
+            0 => respond(exchange, rows),
+            _ => run_slice(exchange, operations, rows, respond),
+        });
     });
 }
 

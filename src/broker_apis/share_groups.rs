@@ -1,14 +1,12 @@
 //! ShareGroupHeartbeat, ShareGroupDescribe, AlterShareGroupOffsets and DeleteShareGroupOffsets
 //! (KIP-932).
-#![allow(clippy::result_large_err, reason = "an error is the whole response, moved once")]
 
-use acl::{Access, Operation, Resource};
-use base::SortedSet;
+use acl::{Operation, Resource};
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::send_one;
-use group::{GroupReply, GroupRequest, ShareReply, ShareRequest};
-use network::{RequestError, descriptor};
+use group::GroupRequest;
+use intercom::typed::{DescribeShareGroup, ToShareGroup, TypedRequest};
+use network::descriptor;
 use protocol::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
 };
@@ -18,12 +16,12 @@ use protocol::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DecodeError,
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, ErrorCode, RequestFrame,
     ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
-    ShareGroupHeartbeatResponse, Str, static_str,
+    ShareGroupHeartbeatResponse, Str,
 };
 
-use crate::group_descriptions::{Described, describe_each};
-use crate::group_lists::{Details, GroupSlices, for_each_slice};
-use crate::groups::route_group;
+use crate::group_descriptions::{Description, describe_error, describe_slice};
+use crate::group_lists::{Details, for_each_slice};
+use crate::group_routing::send_to_group;
 
 pub(crate) const HEARTBEAT: Api = Api {
     descriptor: descriptor!(
@@ -36,7 +34,8 @@ pub(crate) const HEARTBEAT: Api = Api {
 pub(crate) const DESCRIBE: Api = Api {
     descriptor: descriptor!(
         ShareGroupDescribeRequest, Coordinator, Query,
-        [Describe on Group, Describe on Topic], describe_error
+        [Describe on Group, Describe on Topic],
+        |request, error| describe_error::<DescribedGroup>(request.group_ids, error.code)
     )
     .with_large_response(),
     handle: describe,
@@ -82,8 +81,7 @@ fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), De
         exchange.fail(frame, code, None);
         return Ok(());
     }
-    send(exchange, frame, &group, ShareRequest::Heartbeat(request), |exchange, reply| {
-        let ShareReply::Heartbeat(response) = reply else { base::unexpected(&reply) };
+    send_to_group(exchange, &group, ToShareGroup(request), |exchange, response| {
         exchange.respond::<ShareGroupHeartbeatRequest>(&response);
     });
     Ok(())
@@ -93,36 +91,40 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
     let request: ShareGroupDescribeRequest = frame.body()?;
     let details =
         Details { authorized_operations: request.include_authorized_operations, topology: false };
-    for_each_slice(exchange, frame, request.group_ids, details, describe_slice);
+    for_each_slice(exchange, request.group_ids, details, describe_slice::<DescribedGroup>);
     Ok(())
 }
 
-fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSlices>) {
-    describe_each(
-        exchange,
-        ids,
-        rest,
-        |exchange, id| check_group(exchange, Operation::Describe, id),
-        |id| GroupRequest::Share(ShareRequest::Describe(id)),
-        finish_slice,
-    );
-}
+impl Description for DescribedGroup {
+    type Api = ShareGroupDescribeRequest;
 
-fn finish_slice(
-    exchange: &mut Exchange<'_>,
-    (refused, replies): Described<'_>,
-    rest: Box<GroupSlices>,
-) {
-    let details = rest.state.details;
-    let mut groups = Vec::from_iter(refused.into_iter().map(|(id, code)| failed(id, code)));
-    groups.extend(replies.map(|reply| match reply {
-        GroupReply::Share(ShareReply::Describe(group)) => {
-            authorize(exchange.access(), *group, details.authorized_operations)
-        }
-        other => base::unexpected(&other),
-    }));
-    let response = ShareGroupDescribeResponse { groups, ..Default::default() };
-    rest.respond::<ShareGroupDescribeRequest>(exchange, &response);
+    fn request(id: Str) -> impl TypedRequest<GroupRequest, Reply = Self> {
+        ToShareGroup(DescribeShareGroup(id))
+    }
+
+    fn check(exchange: &Exchange<'_>, id: &str) -> Result<(), ErrorCode> {
+        check_group(exchange, Operation::Describe, id)
+    }
+
+    fn failed(group_id: Str, error_code: ErrorCode, error_message: Option<Str>) -> Self {
+        Self { group_id, error_code, error_message, ..Default::default() }
+    }
+
+    fn id(&self) -> Option<&Str> {
+        (!self.error_code.is_error()).then_some(&self.group_id)
+    }
+
+    fn topics(&self) -> impl Iterator<Item = &Str> {
+        self.members.iter().flat_map(|it| &it.assignment.topic_partitions).map(|it| &it.topic_name)
+    }
+
+    fn complete(&mut self, operations: Option<i32>, _: Details) {
+        self.authorized_operations = operations.unwrap_or(self.authorized_operations);
+    }
+
+    fn response(groups: Vec<Self>) -> ShareGroupDescribeResponse {
+        ShareGroupDescribeResponse { groups, ..Default::default() }
+    }
 }
 
 fn alter_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), DecodeError> {
@@ -149,8 +151,7 @@ fn alter_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<()
         }
     });
     let denied: Vec<_> = denied.collect();
-    send(exchange, frame, &group, ShareRequest::AlterOffsets(request), |exchange, reply| {
-        let ShareReply::AlterOffsets(mut response) = reply else { base::unexpected(&reply) };
+    send_to_group(exchange, &group, ToShareGroup(request), |exchange, mut response| {
         if !response.error_code.is_error() {
             response.responses.extend(denied);
         }
@@ -173,8 +174,7 @@ fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(
         ..Default::default()
     });
     let denied: Vec<_> = denied.collect();
-    send(exchange, frame, &group, ShareRequest::DeleteOffsets(request), |exchange, reply| {
-        let ShareReply::DeleteOffsets(mut response) = reply else { base::unexpected(&reply) };
+    send_to_group(exchange, &group, ToShareGroup(request), |exchange, mut response| {
         if !response.error_code.is_error() {
             response.responses.extend(denied);
         }
@@ -183,51 +183,6 @@ fn delete_offsets(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(
     Ok(())
 }
 
-fn send(
-    exchange: &mut Exchange<'_>,
-    frame: &RequestFrame,
-    group: &str,
-    request: ShareRequest,
-    finish: impl FnOnce(&mut Exchange<'_>, ShareReply) + 'static,
-) {
-    let part = route_group(exchange, frame, group, GroupRequest::Share(request));
-    send_one(exchange, part, |exchange, reply| match reply {
-        GroupReply::Share(reply) => finish(exchange, reply),
-        other => base::unexpected(&other),
-    });
-}
-
 fn may_read(exchange: &Exchange<'_>, topic: &str) -> bool {
     exchange.access().allows(Operation::Read, Resource::Topic, topic)
-}
-
-/// Withholds a group whose assignments name a topic that the client may not describe.
-fn authorize(
-    access: Access<'_>,
-    mut group: DescribedGroup,
-    with_operations: bool,
-) -> DescribedGroup {
-    let assigned = group.members.iter().flat_map(|it| &it.assignment.topic_partitions);
-    let topics: SortedSet<&Str> = assigned.map(|it| &it.topic_name).collect();
-    if !topics.into_iter().all(|name| access.allows(Operation::Describe, Resource::Topic, name)) {
-        let error_message =
-            Some(static_str("describing the group needs Describe on all its topics"));
-        return DescribedGroup { error_message, ..failed(group.group_id, Resource::Topic.error()) };
-    }
-    if with_operations && !group.error_code.is_error() {
-        group.authorized_operations = access.operations(Resource::Group, &group.group_id);
-    }
-    group
-}
-
-fn describe_error(
-    request: ShareGroupDescribeRequest,
-    error: &RequestError,
-) -> ShareGroupDescribeResponse {
-    let groups = request.group_ids.into_iter().map(|id| failed(id, error.code)).collect();
-    ShareGroupDescribeResponse { groups, ..Default::default() }
-}
-
-fn failed(group_id: Str, error_code: ErrorCode) -> DescribedGroup {
-    DescribedGroup { group_id, error_code, ..Default::default() }
 }

@@ -9,6 +9,7 @@ use api::Part;
 use broker::handlers::exchange::{Continuation, Exchange};
 use broker::handlers::stages::TURN_PAUSE;
 use bytes::Bytes;
+use intercom::typed::NoRequest;
 use network::{ErrorCodes, RequestContext};
 use protocol::{EncodeError, Encoded, Reader, Writer, encode_response};
 
@@ -70,6 +71,8 @@ impl<T: 'static, S: 'static> Slices<T, S> {
 }
 
 impl<T: 'static, S: 'static> Continuation for Slices<T, S> {
+    type Request = NoRequest;
+
     fn on_timeout(self: Box<Self>, exchange: &mut Exchange<'_>) {
         self.handle_next(exchange);
     }

@@ -1,25 +1,23 @@
 //! StreamsGroupHeartbeat and StreamsGroupDescribe (KIP-1071).
-#![allow(clippy::result_large_err, reason = "an error is the whole response, moved once")]
 
-use acl::{Access, Operation, Resource};
+use acl::{Operation, Resource};
 use base::millis;
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::send_one;
 use broker_core::topics;
-use group::{GroupReply, GroupRequest, StreamsHeartbeatReply, StreamsStatus, abbreviate};
+use group::{GroupRequest, StreamsHeartbeatReply, StreamsStatus, abbreviate};
+use intercom::typed::{DescribeStreamsGroup, TypedRequest};
 use network::{RequestError, descriptor};
 use protocol::create_topics_request::CreatableTopic;
 use protocol::streams_group_describe_response::DescribedGroup;
 use protocol::{
     DecodeError, ErrorCode, RequestFrame, Str, StreamsGroupDescribeRequest,
     StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
-    static_str,
 };
 
-use crate::group_descriptions::{Described, describe_each, may_describe};
-use crate::group_lists::{Details, GroupSlices, for_each_slice};
-use crate::groups::route_group;
+use crate::group_descriptions::{Description, describe_error, describe_slice};
+use crate::group_lists::{Details, for_each_slice};
+use crate::group_routing::send_to_group;
 
 /// The `TopologyDescriptionStatus` of a group without a description. Only a Java plugin stores one.
 const DESCRIPTION_NOT_STORED: i8 = 1;
@@ -35,7 +33,8 @@ pub(crate) const HEARTBEAT: Api = Api {
 pub(crate) const DESCRIBE: Api = Api {
     descriptor: descriptor!(
         StreamsGroupDescribeRequest, Coordinator, Query,
-        [Describe on Group, Describe on Topic], describe_error
+        [Describe on Group, Describe on Topic],
+        |request, error| describe_error::<DescribedGroup>(request.group_ids, error.code)
     )
     .with_large_response(),
     handle: describe,
@@ -59,12 +58,7 @@ fn heartbeat(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), De
         return Ok(());
     }
     let (group, client_id) = (request.group_id.clone(), frame.client_id.clone());
-    let request = GroupRequest::StreamsHeartbeat(Box::new(request));
-    let part = route_group(exchange, frame, &group, request);
-    send_one(exchange, part, move |exchange, reply| {
-        let GroupReply::StreamsHeartbeat(reply) = reply else {
-            unreachable!("a heartbeat gets a reply of its type")
-        };
+    send_to_group(exchange, &group, Box::new(request), move |exchange, reply| {
         let StreamsHeartbeatReply { mut response, missing_topics } = *reply;
         if let Some(topics) = missing_topics {
             create_topics(exchange, client_id.as_deref(), &topics, &mut response);
@@ -135,47 +129,39 @@ fn describe(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Dec
         authorized_operations: request.include_authorized_operations,
         topology: request.include_topology_description,
     };
-    for_each_slice(exchange, frame, request.group_ids, details, describe_slice);
+    for_each_slice(exchange, request.group_ids, details, describe_slice::<DescribedGroup>);
     Ok(())
 }
 
-fn describe_slice(exchange: &mut Exchange<'_>, ids: Vec<Str>, rest: Box<GroupSlices>) {
-    describe_each(exchange, ids, rest, may_describe, GroupRequest::StreamsDescribe, finish_slice);
-}
+impl Description for DescribedGroup {
+    type Api = StreamsGroupDescribeRequest;
 
-fn finish_slice(
-    exchange: &mut Exchange<'_>,
-    (refused, replies): Described<'_>,
-    rest: Box<GroupSlices>,
-) {
-    let details = rest.state.details;
-    let mut groups = Vec::from_iter(refused.into_iter().map(|(id, code)| failed(id, code, None)));
-    groups.extend(replies.map(|reply| match reply {
-        GroupReply::StreamsDescribe(group) => complete(exchange.access(), *group, details),
-        other => base::unexpected(&other),
-    }));
-    let response = StreamsGroupDescribeResponse { groups, ..Default::default() };
-    rest.respond::<StreamsGroupDescribeRequest>(exchange, &response);
-}
+    fn request(id: Str) -> impl TypedRequest<GroupRequest, Reply = Self> {
+        DescribeStreamsGroup(id)
+    }
 
-/// Adds the optional fields, or withholds a group with a topic that the client may not describe.
-fn complete(access: Access<'_>, mut group: DescribedGroup, details: Details) -> DescribedGroup {
-    if group.error_code.is_error() {
-        return group;
+    fn failed(group_id: Str, error_code: ErrorCode, error_message: Option<Str>) -> Self {
+        Self { group_id, error_code, error_message, ..Default::default() }
     }
-    let subtopologies = group.topology.iter().flat_map(|it| it.subtopologies.iter().flatten());
-    let is_visible = |name: &Str| access.allows(Operation::Describe, Resource::Topic, name);
-    if !topic_names!(subtopologies).all(is_visible) {
-        let message = static_str("describing the group needs Describe on all its topics");
-        return failed(group.group_id, ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(message));
+
+    fn id(&self) -> Option<&Str> {
+        (!self.error_code.is_error()).then_some(&self.group_id)
     }
-    if details.authorized_operations {
-        group.authorized_operations = access.operations(Resource::Group, &group.group_id);
+
+    fn topics(&self) -> impl Iterator<Item = &Str> {
+        topic_names!(self.topology.iter().flat_map(|it| it.subtopologies.iter().flatten()))
     }
-    if details.topology {
-        group.topology_description_status = DESCRIPTION_NOT_STORED;
+
+    fn complete(&mut self, operations: Option<i32>, details: Details) {
+        self.authorized_operations = operations.unwrap_or(self.authorized_operations);
+        if details.topology {
+            self.topology_description_status = DESCRIPTION_NOT_STORED;
+        }
     }
-    group
+
+    fn response(groups: Vec<Self>) -> StreamsGroupDescribeResponse {
+        StreamsGroupDescribeResponse { groups, ..Default::default() }
+    }
 }
 
 fn is_enabled(exchange: &Exchange<'_>) -> bool {
@@ -190,16 +176,4 @@ fn heartbeat_error(
 ) -> StreamsGroupHeartbeatResponse {
     let (error_code, error_message) = (error.code, error.message.clone());
     StreamsGroupHeartbeatResponse { error_code, error_message, ..Default::default() }
-}
-
-fn describe_error(
-    request: StreamsGroupDescribeRequest,
-    error: &RequestError,
-) -> StreamsGroupDescribeResponse {
-    let groups = request.group_ids.into_iter().map(|id| failed(id, error.code, None)).collect();
-    StreamsGroupDescribeResponse { groups, ..Default::default() }
-}
-
-fn failed(group_id: Str, error_code: ErrorCode, error_message: Option<Str>) -> DescribedGroup {
-    DescribedGroup { group_id, error_code, error_message, ..Default::default() }
 }

@@ -1,28 +1,44 @@
 //! What the transaction APIs share: routing to the coordinator and producer id allocation.
 
-use base::{PartitionIndex, ProducerId};
+use base::{PartitionIndex, ProducerId, ShardId};
 use broker::handlers::exchange::Exchange;
-use broker::handlers::fan_out::{Route, fan_out};
+use broker::handlers::fan_out::send_one;
 use broker::producer_ids::ProducerIds;
 use broker_core::topics::TRANSACTIONS_TOPIC;
-use intercom::{CoordinatorRequest, QuorumReply, QuorumRequest};
+use intercom::CoordinatorRequest;
+use intercom::typed::{
+    AllocateProducerIds, ProducerReply, ProducerRequest, ToQuorum, TypedRequest,
+};
 use protocol::{ErrorCode, Str};
-use txn::{Producer, Request, Response};
+use txn::{Producer, Request};
 
-pub(crate) type TransactionRoute = Route<CoordinatorRequest<Request>>;
+pub(crate) type TransactionRoute<Q> =
+    Result<(ShardId, CoordinatorRequest<Q>), <Q as TypedRequest<Request>>::Reply>;
 
 /// Routes a request to the coordinator of a transactional id.
-pub(crate) fn route(exchange: &Exchange<'_>, id: &str, request: Request) -> TransactionRoute {
+pub(crate) fn route<Q: TypedRequest<Request>>(
+    exchange: &Exchange<'_>,
+    id: &str,
+    request: Q,
+) -> TransactionRoute<Q> {
     let partitions = exchange.cx.partition_count(TRANSACTIONS_TOPIC).max(1);
     route_to(exchange, group::coordinator_partition(id, partitions), request)
 }
 
 /// Routes a request to the coordinator of a partition of the transaction log.
-pub(crate) fn route_to(exchange: &Exchange<'_>, index: i32, request: Request) -> TransactionRoute {
+pub(crate) fn route_to<Q: TypedRequest<Request>>(
+    exchange: &Exchange<'_>,
+    index: i32,
+    request: Q,
+) -> TransactionRoute<Q> {
     match exchange.cx.locate(TRANSACTIONS_TOPIC, PartitionIndex(index)) {
         Ok((key, owner)) => Ok((owner, CoordinatorRequest { key, request })),
-        Err(_) => Err(request.error_response(ErrorCode::NOT_COORDINATOR)),
+        Err(_) => Err(error_reply(request, ErrorCode::NOT_COORDINATOR)),
     }
+}
+
+pub(crate) fn error_reply<Q: TypedRequest<Request>>(request: Q, code: ErrorCode) -> Q::Reply {
+    Q::unpack(request.pack().error_response(code))
 }
 
 /// Sends an InitProducerId or EndTxn. Resends it with a new producer id if the coordinator needs
@@ -33,16 +49,15 @@ pub(crate) fn request_producer(
     request: Request,
     respond: fn(&mut Exchange<'_>, Result<Producer, ErrorCode>),
 ) {
-    let route = route(exchange, &id, request);
-    fan_out(exchange, [(id, route)], move |exchange, mut outcomes| match outcomes.next() {
-        Some((_, Response::Producer(result))) => respond(exchange, result),
-        Some((id, Response::NeedsProducerId(request))) => {
+    let route = route(exchange, &id, ProducerRequest(request));
+    send_one(exchange, route, move |exchange, reply| match reply {
+        ProducerReply::Done(result) => respond(exchange, result),
+        ProducerReply::NeedsProducerId(request) => {
             allocate_producer_id(exchange, move |exchange, result| match result {
                 Ok(new) => request_producer(exchange, id, request.with_producer_id(new), respond),
                 Err(code) => respond(exchange, Err(code)),
             });
         }
-        other => base::unexpected(&other),
     });
 }
 
@@ -55,8 +70,8 @@ pub(crate) fn allocate_producer_id(
     if let Some(id) = exchange.caches.producer_ids.take() {
         return then(exchange, Ok(id));
     }
-    exchange.send_to_quorum(QuorumRequest::AllocateProducerIds, |exchange, reply| {
-        let QuorumReply::AllocateProducerIds(block) = reply else { base::unexpected(&reply) };
+    let quorum = exchange.cx.setup.quorum;
+    exchange.send_and_wait(quorum, ToQuorum(AllocateProducerIds), |exchange, block| {
         if let Ok(block) = block {
             exchange.caches.producer_ids = ProducerIds::of_block(block.first.0, block.length);
         }

@@ -5,7 +5,7 @@ use acl::Resource::{Group, TransactionalId};
 use base::{ProducerEpoch, ProducerId};
 use broker::handlers::apis::Api;
 use broker::handlers::exchange::Exchange;
-use group::{GroupReply, GroupRequest, OffsetTransaction};
+use group::OffsetTransaction;
 use network::descriptor;
 use protocol::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::offset_commit_response::OffsetCommitResponseTopic;
@@ -13,11 +13,11 @@ use protocol::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use protocol::{
-    DecodeError, ErrorCode, OffsetCommitRequest, RequestFrame, TxnOffsetCommitRequest,
-    TxnOffsetCommitResponse,
+    DecodeError, ErrorCode, OffsetCommitRequest, OffsetCommitResponse, RequestFrame,
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 
-use crate::groups::{error_reply, route_group, send_to_coordinators};
+use crate::group_routing::{error_reply, send_to_group};
 use crate::offset_access::take_denied_commits;
 
 pub(crate) const API: Api = Api {
@@ -26,7 +26,7 @@ pub(crate) const API: Api = Api {
         [Write on TransactionalId, Read on Group, Read on Topic],
         |request, error| {
             let (commit, _) = split(request);
-            response(error.version, error_reply(GroupRequest::Commit(commit), error), Vec::new())
+            response(error.version, error_reply(commit, error), Vec::new())
         }
     ),
     handle,
@@ -42,9 +42,9 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     let group = request.group_id.clone();
     let (mut commit, transaction) = split(request);
     let denied = take_denied_commits(exchange, &mut commit);
-    let part = route_group(exchange, frame, &group, GroupRequest::TxnCommit(commit, transaction));
-    send_to_coordinators::<TxnOffsetCommitRequest>(exchange, [part], |version, replies| {
-        response(version, replies.next().expect("each part has a reply"), denied)
+    send_to_group(exchange, &group, (commit, transaction), |exchange, reply| {
+        let response = response(exchange.request().version, reply, denied);
+        exchange.respond::<TxnOffsetCommitRequest>(&response);
     });
     Ok(())
 }
@@ -81,10 +81,9 @@ fn split(request: TxnOffsetCommitRequest) -> (OffsetCommitRequest, Box<OffsetTra
 
 fn response(
     version: i16,
-    reply: GroupReply,
+    commit: OffsetCommitResponse,
     denied: Vec<OffsetCommitResponseTopic>,
 ) -> TxnOffsetCommitResponse {
-    let GroupReply::Commit(commit) = reply else { base::unexpected(&reply) };
     let topics = denied.into_iter().chain(commit.topics).map(|topic| {
         let partitions = topic.partitions.iter().map(|it| TxnOffsetCommitResponsePartition {
             partition_index: it.partition_index,

@@ -17,6 +17,7 @@ mod quorum;
 mod session;
 mod shard_loads;
 mod share;
+pub mod typed;
 
 pub use connections::ConnectionNotice;
 pub use listener::ListenerSetup;

@@ -3,6 +3,7 @@
 use std::any::type_name;
 use std::cell::RefCell;
 use std::fmt::Debug;
+use std::marker::PhantomData;
 
 use acl::{Access, AuditLog, Caller, Operation, Resource};
 use api::{FileEffect, Part, SocketEffect, SocketId, Space, TlsListener, TlsUpdate, TlsUpdateMode};
@@ -13,7 +14,8 @@ use broker_core::refusals::Refusals;
 use bytes::Bytes;
 use config::{BrokerConfig, Layers};
 use flatwire::Encoder;
-use intercom::{Fetched, LogDirectory, PartitionKey, QuorumReply, QuorumRequest, Reply, Request};
+use intercom::typed::TypedRequest;
+use intercom::{Fetched, LogDirectory, PartitionKey, Reply};
 use network::{ErrorCodes, RequestContext};
 use protocol::create_topics_request::CreatableTopic;
 use protocol::{EncodeError, Encoded, ErrorCode, RequestFrame};
@@ -60,9 +62,17 @@ pub struct Caches {
 
 /// The rest of a handler that waits. Each event consumes it; to wait again, it passes itself to
 /// [`Exchange::wait`]. It implements the events that it has asked for.
-pub trait Continuation {
+pub trait Continuation: UnpackReply {
+    /// The requests that the handler sends to shards.
+    type Request: TypedRequest
+    where
+        Self: Sized;
+
     /// A shard has replied to [`Exchange::send`].
-    fn on_reply(self: Box<Self>, _: &mut Exchange<'_>, _: ShardId, _: Reply) {
+    fn on_reply(self: Box<Self>, _: &mut Exchange<'_>, _: ShardId, _: ReplyTo<Self>)
+    where
+        Self: Sized,
+    {
         unreachable!("{} sent no request", type_name::<Self>());
     }
 
@@ -92,6 +102,20 @@ pub trait Continuation {
     }
 }
 
+/// The reply to the requests of continuation `C`.
+pub type ReplyTo<C> = <<C as Continuation>::Request as TypedRequest>::Reply;
+
+/// Calls [`Continuation::on_reply`] on a trait object.
+pub trait UnpackReply {
+    fn deliver(self: Box<Self>, exchange: &mut Exchange<'_>, from: ShardId, reply: Reply);
+}
+
+impl<C: Continuation> UnpackReply for C {
+    fn deliver(self: Box<Self>, exchange: &mut Exchange<'_>, from: ShardId, reply: Reply) {
+        self.on_reply(exchange, from, C::Request::unpack(reply));
+    }
+}
+
 /// Omits the state, which can hold a request with passwords.
 impl Debug for dyn Continuation {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -99,10 +123,12 @@ impl Debug for dyn Continuation {
     }
 }
 
-struct AwaitingReply<F>(F);
+struct AwaitingReply<Q, F>(F, PhantomData<Q>);
 
-impl<F: FnOnce(&mut Exchange<'_>, Reply)> Continuation for AwaitingReply<F> {
-    fn on_reply(self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {
+impl<Q: TypedRequest, F: FnOnce(&mut Exchange<'_>, Q::Reply)> Continuation for AwaitingReply<Q, F> {
+    type Request = Q;
+
+    fn on_reply(self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Q::Reply) {
         (self.0)(exchange, reply);
     }
 }
@@ -213,33 +239,25 @@ impl Exchange<'_> {
         self.requests.wait(self.id, continuation);
     }
 
-    /// Waits for the reply to the only part of the request.
-    pub(super) fn on_reply(&mut self, finish: impl FnOnce(&mut Exchange<'_>, Reply) + 'static) {
-        self.wait(Box::new(AwaitingReply(finish)));
+    /// Sends the only part of the request to a shard, and waits for the reply.
+    pub fn send_and_wait<Q, F>(&mut self, to: ShardId, request: Q, finish: F)
+    where
+        Q: TypedRequest,
+        F: FnOnce(&mut Exchange<'_>, Q::Reply) + 'static,
+    {
+        self.send::<AwaitingReply<Q, F>>(to, request);
+        self.wait(Box::new(AwaitingReply(finish, PhantomData::<Q>)));
     }
 
-    /// Sends a part of the request to a shard.
+    /// Sends a part of the request to a shard. A continuation of type `C` has to wait for it.
     #[inline(always)]
-    pub fn send(&mut self, to: ShardId, body: Request) {
-        self.requests.send(&mut self.cx, self.id, to, body);
+    pub fn send<C: Continuation>(&mut self, to: ShardId, request: C::Request) {
+        self.requests.send(&mut self.cx, self.id, to, request.pack());
     }
 
     /// Charges the request for elements that are not in its frame, such as a session's partitions.
     pub fn count_partitions(&mut self, count: usize) {
         self.requests.count_partitions(self.id, count);
-    }
-
-    /// Sends a request to the quorum shard and waits for the reply.
-    pub fn send_to_quorum(
-        &mut self,
-        request: QuorumRequest,
-        on_reply: impl FnOnce(&mut Exchange<'_>, QuorumReply) + 'static,
-    ) {
-        self.on_reply(|exchange, reply| {
-            let Reply::Quorum(reply) = reply else { base::unexpected(&reply) };
-            on_reply(exchange, *reply);
-        });
-        self.send(self.cx.setup.quorum, Request::Quorum(Box::new(request)));
     }
 
     /// Replaces the request's timer.

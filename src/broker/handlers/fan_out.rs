@@ -1,9 +1,8 @@
 //! Sends the parts of a request to the shards that own them, and gathers the outcomes.
 
 use base::{Duration, ShardId};
-use group::GroupReply;
-use intercom::{CoordinatorRequest, PartitionKey, PartitionOperation, Reply, Request};
-
+use intercom::typed::TypedRequest;
+use intercom::{CoordinatorRequest, PartitionKey, PartitionOperation};
 use protocol::ErrorCode;
 
 use crate::handlers::exchange::{Continuation, Exchange};
@@ -15,12 +14,8 @@ const EXPIRY_GRACE: Duration = Duration::from_millis(200);
 /// The part of a request that concerns one partition.
 pub trait Part: Sized + 'static {
     type Outcome: 'static;
-
-    /// The message that carries one owner's parts.
-    fn request(parts: Vec<Self>) -> Request;
-
-    /// The outcomes in an owner's reply, in the order of its parts.
-    fn outcomes(reply: Reply) -> Vec<Self::Outcome>;
+    /// The request that carries one owner's parts. Its reply has their outcomes in order.
+    type Batch: From<Vec<Self>> + TypedRequest<Reply = Vec<Self::Outcome>>;
 
     /// The outcome of a part whose owner did not reply in time.
     fn timed_out() -> Self::Outcome {
@@ -28,53 +23,28 @@ pub trait Part: Sized + 'static {
     }
 }
 
-/// Implements [`Part`] for a pair of `Request` and `Reply` variants.
-macro_rules! part {
-    ($part:ty => $outcome:ty, $kind:ident) => {
-        impl Part for $part {
-            type Outcome = $outcome;
-
-            fn request(parts: Vec<Self>) -> Request {
-                Request::$kind(parts)
-            }
-
-            fn outcomes(reply: Reply) -> Vec<$outcome> {
-                let Reply::$kind(outcomes) = reply else { base::unexpected(&reply) };
-                outcomes
-            }
-        }
-    };
+impl<Q: 'static, T: 'static> Part for CoordinatorRequest<Q>
+where
+    Vec<Self>: TypedRequest<Reply = Vec<T>>,
+{
+    type Outcome = T;
+    type Batch = Vec<Self>;
 }
 
-part!(CoordinatorRequest<group::GroupCall> => GroupReply, Group);
-part!(CoordinatorRequest<txn::Request> => txn::Response, Transaction);
-part!(intercom::RemotePartition => Result<base::Offset, ErrorCode>, EndOffsets);
-part!(CoordinatorRequest<share_state::Request> => share_state::Response, ShareState);
+impl Part for intercom::RemotePartition {
+    type Outcome = Result<base::Offset, ErrorCode>;
+    type Batch = Vec<Self>;
+}
 
 /// An operation for the receiver's persister, which finds its coordinator.
 impl Part for share_state::Request {
     type Outcome = share_state::Response;
-
-    fn request(parts: Vec<Self>) -> Request {
-        Request::SharePersister(parts)
-    }
-
-    fn outcomes(reply: Reply) -> Vec<Self::Outcome> {
-        CoordinatorRequest::<Self>::outcomes(reply)
-    }
+    type Batch = Vec<Self>;
 }
 
 impl<O: PartitionOperation> Part for (PartitionKey, O) {
     type Outcome = Result<O::Output, ErrorCode>;
-
-    fn request(parts: Vec<Self>) -> Request {
-        Request::Partitions(parts.into_iter().map(|(key, it)| (key, it.into())).collect())
-    }
-
-    fn outcomes(reply: Reply) -> Vec<Self::Outcome> {
-        let Reply::Partitions(results) = reply else { base::unexpected(&reply) };
-        results.into_iter().map(|result| result.map(O::output)).collect()
-    }
+    type Batch = Vec<Self>;
 
     fn timed_out() -> Self::Outcome {
         Err(ErrorCode::REQUEST_TIMED_OUT)
@@ -106,9 +76,8 @@ pub fn send_one<P: Part>(
 ) {
     match route {
         Ok((owner, part)) => {
-            exchange.send(owner, P::request(vec![part]));
-            exchange.on_reply(|exchange, reply| {
-                finish(exchange, P::outcomes(reply).pop().expect("a part has an outcome"))
+            exchange.send_and_wait(owner, P::Batch::from(vec![part]), |exchange, mut outcomes| {
+                finish(exchange, outcomes.pop().expect("a part has an outcome"))
             });
         }
         Err(outcome) => finish(exchange, outcome),
@@ -162,13 +131,13 @@ impl<N, T> TopicOutcomes<N, T> {
     }
 }
 
-fn send<L: 'static, P: Part>(
+fn send<L: 'static, P: Part, F: FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static>(
     exchange: &mut Exchange<'_>,
     mut replies: Gather<L, P, P::Outcome>,
-    finish: impl FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static,
+    finish: F,
 ) {
     for (owner, parts) in replies.take_parts() {
-        exchange.send(owner, P::request(parts));
+        exchange.send::<FanOut<L, P, F>>(owner, parts.into());
     }
     // This shard's own parts are handled later in this step, so they wait too.
     Box::new(FanOut { replies, finish }).advance(exchange);
@@ -199,8 +168,15 @@ where
     P: Part,
     F: FnOnce(&mut Exchange<'_>, Outcomes<L, P::Outcome>) + 'static,
 {
-    fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, from: ShardId, reply: Reply) {
-        self.replies.on_reply(from, &mut P::outcomes(reply));
+    type Request = P::Batch;
+
+    fn on_reply(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        from: ShardId,
+        mut reply: Vec<P::Outcome>,
+    ) {
+        self.replies.on_reply(from, &mut reply);
         self.advance(exchange);
     }
 

@@ -227,7 +227,7 @@ impl Handlers {
         reply: Reply,
     ) {
         if let Some(continuation) = self.requests.on_reply(id, &reply) {
-            continuation.on_reply(&mut self.exchange(cx, node, id), from, reply);
+            continuation.deliver(&mut self.exchange(cx, node, id), from, reply);
         }
     }
 
@@ -262,7 +262,7 @@ impl Handlers {
             && let Some(continuation) = self.requests.take_continuation(id)
         {
             let update = Reply::SessionUpdate(report);
-            continuation.on_reply(&mut self.exchange(cx, node, id), from, update);
+            continuation.deliver(&mut self.exchange(cx, node, id), from, update);
         }
     }
 

@@ -2,7 +2,8 @@
 
 use base::{Duration, ShardId};
 use broker_core::mail::LARGE_STEP_ITEMS;
-use intercom::{Fetched, Reply};
+use intercom::Fetched;
+use intercom::typed::NoRequest;
 
 use super::exchange::{Continuation, Exchange};
 
@@ -13,9 +14,13 @@ type Stage = Box<dyn FnOnce(&mut Exchange<'_>)>;
 
 /// Runs a stage on this many partitions or entries: at once if they are few, and otherwise after a
 /// turn that serves what has arrived meanwhile. Replies of shards are ignored from now on.
-pub fn next_stage(exchange: &mut Exchange<'_>, items: usize, stage: Stage) {
+pub fn next_stage(
+    exchange: &mut Exchange<'_>,
+    items: usize,
+    stage: impl FnOnce(&mut Exchange<'_>) + 'static,
+) {
     if items > LARGE_STEP_ITEMS {
-        Box::new(Pause { turns: 2, stage }).on_timeout(exchange);
+        Box::new(Pause { turns: 2, stage: Box::new(stage) }).on_timeout(exchange);
     } else {
         stage(exchange);
     }
@@ -27,6 +32,8 @@ struct Pause {
 }
 
 impl Continuation for Pause {
+    type Request = NoRequest;
+
     fn on_timeout(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
         if self.turns == 0 {
             return (self.stage)(exchange);
@@ -36,7 +43,7 @@ impl Continuation for Pause {
         exchange.wait(self);
     }
 
-    fn on_reply(self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, _: Reply) {
+    fn on_reply(self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, (): ()) {
         exchange.wait(self);
     }
 

@@ -7,8 +7,8 @@
 use base::{Instant, ShardId, SortedMap, SortedSet};
 use broker::handlers::exchange::{Continuation, Exchange};
 use intercom::{
-    AcknowledgeFailure, PartitionKey, Reply, Request, ShareAction, ShareDemand, ShareMember,
-    ShareRecords, ShareReply,
+    AcknowledgeFailure, PartitionKey, ShareAction, ShareDemand, ShareMember, ShareRecords,
+    ShareReply,
 };
 use protocol::ErrorCode;
 use share_partition::{Acknowledgements, Budget};
@@ -168,8 +168,14 @@ impl Delivery {
 }
 
 impl Continuation for Delivery {
-    fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, from: ShardId, reply: Reply) {
-        let Reply::SharePartitions(reply) = reply else { base::unexpected(&reply) };
+    type Request = Box<(ShareMember, ShareAction)>;
+
+    fn on_reply(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        from: ShardId,
+        reply: ShareReply,
+    ) {
         match reply {
             ShareReply::Acknowledged(results) => {
                 self.unconfirmed -= 1;
@@ -196,5 +202,5 @@ impl Continuation for Delivery {
 }
 
 fn send(exchange: &mut Exchange<'_>, to: ShardId, member: &ShareMember, action: ShareAction) {
-    exchange.send(to, Request::SharePartitions(Box::new((member.clone(), action))));
+    exchange.send::<Delivery>(to, Box::new((member.clone(), action)));
 }

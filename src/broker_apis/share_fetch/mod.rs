@@ -11,6 +11,7 @@ use broker::handlers::apis::Api;
 use broker::handlers::exchange::{Continuation, Exchange};
 use broker::handlers::share_sessions::{FINAL_EPOCH, INITIAL_EPOCH};
 use delivery::{Delivery, Wait};
+use intercom::typed::NoRequest;
 use intercom::{AcknowledgeFailure, PartitionKey, ShareMember};
 use network::{RequestError, descriptor};
 use protocol::{
@@ -236,6 +237,8 @@ fn key_of(topic: TopicId, index: i32) -> PartitionKey {
 struct SessionLimitReached;
 
 impl Continuation for SessionLimitReached {
+    type Request = NoRequest;
+
     fn on_timeout(self: Box<Self>, exchange: &mut Exchange<'_>) {
         exchange.respond::<ShareFetchRequest>(&ShareFetchResponse {
             error_code: ErrorCode::SHARE_SESSION_LIMIT_REACHED,

@@ -56,18 +56,14 @@ impl Response {
         let settings =
             GroupSettings::read(&exchange.cx.setup.config.simple, exchange.cx.image, group);
         let lock_ms = i32::try_from(settings.limits.lock_duration.as_millis()).unwrap_or(i32::MAX);
-        next_stage(
-            exchange,
-            self.rows.len(),
-            Box::new(move |exchange| {
-                self.count_failures(exchange);
-                if self.is_fetch {
-                    self.send_fetch(exchange, lock_ms);
-                } else {
-                    self.send_acknowledge(exchange, lock_ms);
-                }
-            }),
-        );
+        next_stage(exchange, self.rows.len(), move |exchange| {
+            self.count_failures(exchange);
+            if self.is_fetch {
+                self.send_fetch(exchange, lock_ms);
+            } else {
+                self.send_acknowledge(exchange, lock_ms);
+            }
+        });
     }
 
     fn count_failures(&self, exchange: &mut Exchange<'_>) {
@@ -102,7 +98,7 @@ impl Response {
         leader_hints::add_to_share_fetch(exchange, &mut body);
         let respond =
             move |it: &mut Exchange<'_>| it.respond_with_gaps::<ShareFetchRequest>(&body, gaps);
-        next_stage(exchange, partitions, Box::new(respond));
+        next_stage(exchange, partitions, respond);
     }
 
     fn send_acknowledge(self, exchange: &mut Exchange<'_>, acquisition_lock_timeout_ms: i32) {

@@ -20,7 +20,7 @@ use broker_core::context::Context;
 use broker_core::inter_broker::InterBrokerClient;
 use bytes::Bytes;
 use config::BrokerConfig;
-use intercom::Reply;
+use intercom::{AppendResult, Fetched};
 use metadata::Image;
 use protocol::ErrorCode;
 use protocol::create_topics_request::CreatableTopic;
@@ -164,29 +164,24 @@ impl DeadLetterWriter {
         self.outbox.flush(cx, client);
     }
 
-    /// Whether a mesh reply with this id is for [`Self::on_reply`].
+    /// Whether a mesh reply with this id is for [`Self::on_appended`] or [`Self::on_fetched`].
     pub fn owns(id: Token) -> bool {
         Outbox::<Append>::owns(id) || originals::is_read_id(id)
     }
 
-    /// Takes the reply of a shard of this node.
-    pub fn on_reply(&mut self, cx: &Context<'_>, id: Token, reply: Reply) {
-        match reply {
-            Reply::Append(result) => {
-                for (append, outcome) in
-                    self.outbox.complete_local(id).iter().zip(result.partitions)
-                {
-                    self.on_produced(cx, append.task, outcome.error);
-                }
-            }
-            Reply::Fetch(fetched) => {
-                let reader = self.tasks.iter_mut().find(|(it, _)| originals::read_id(*it) == id);
-                let (token, task) = reader.expect("a task outlives its read");
-                task.draft.originals().on_located(fetched.into_iter().flat_map(|it| it.parts));
-                self.runnable.push_back(token);
-            }
-            other => base::unexpected(&other),
+    /// A shard of this node has appended dead letters.
+    pub fn on_appended(&mut self, cx: &Context<'_>, id: Token, result: AppendResult) {
+        for (append, outcome) in self.outbox.complete_local(id).iter().zip(result.partitions) {
+            self.on_produced(cx, append.task, outcome.error);
         }
+    }
+
+    /// A shard of this node has located the original records.
+    pub fn on_fetched(&mut self, id: Token, fetched: Vec<Fetched>) {
+        let reader = self.tasks.iter_mut().find(|(it, _)| originals::read_id(*it) == id);
+        let (token, task) = reader.expect("a task outlives its read");
+        task.draft.originals().on_located(fetched.into_iter().flat_map(|it| it.parts));
+        self.runnable.push_back(token);
     }
 
     /// Completes a file read of the task with this token.

@@ -113,8 +113,7 @@ impl Persister {
     }
 
     /// Takes the reply of a shard of this node.
-    pub fn on_reply(&mut self, cx: &Context<'_>, id: Token, reply: Reply) {
-        let Reply::ShareState(responses) = reply else { base::unexpected(&reply) };
+    pub fn on_reply(&mut self, cx: &Context<'_>, id: Token, responses: Vec<Response>) {
         let batch = self.outbox.complete_local(id);
         assert_eq!(batch.len(), responses.len(), "every operation has a response");
         for (attempt, response) in batch.into_iter().zip(responses) {

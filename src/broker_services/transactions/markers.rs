@@ -15,7 +15,7 @@ use std::sync::Arc;
 use base::{CompactSort, Duration, Instant, Map, Timers, Token, TopicPartition};
 use broker_core::context::Context;
 use broker_core::inter_broker::{Channel, InterBrokerClient};
-use intercom::{PartitionKey, Reply, Request, WriteMarker};
+use intercom::{OperationOutput, PartitionKey, Request, WriteMarker};
 use network::{PeerRequest, PeerResponse};
 use protocol::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use protocol::{ErrorCode, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
@@ -126,8 +126,12 @@ impl MarkerChannel {
     }
 
     /// Takes the reply of a shard of this node.
-    pub fn on_reply(&mut self, now: Instant, id: Token, reply: Reply) {
-        let Reply::Partitions(results) = reply else { base::unexpected(&reply) };
+    pub fn on_reply(
+        &mut self,
+        now: Instant,
+        id: Token,
+        results: Vec<Result<OperationOutput, ErrorCode>>,
+    ) {
         let batch = self.outbox.complete_local(id);
         assert_eq!(batch.len(), results.len(), "every marker has a result");
         for (routed, result) in batch.into_iter().zip(results) {

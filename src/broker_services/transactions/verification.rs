@@ -11,7 +11,8 @@ use base::{CompactSort, Duration, Instant, PartitionIndex, SortedMap, Token, Top
 use broker_core::context::Context;
 use broker_core::inter_broker::{Channel, InterBrokerClient};
 use broker_core::replicas::Verification;
-use intercom::{CoordinatorRequest, PartitionKey, Reply, Request};
+use intercom::typed::TypedRequest;
+use intercom::{CoordinatorRequest, PartitionKey, Request};
 use network::{PeerRequest, PeerResponse};
 use protocol::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -76,12 +77,8 @@ impl VerificationChannel {
     }
 
     /// Takes the reply of a shard of this node.
-    pub fn on_reply(&mut self, id: Token, reply: Reply) {
-        let Reply::Transaction(responses) = reply else { base::unexpected(&reply) };
-        let mut codes = responses.into_iter().flat_map(|response| match response {
-            txn::Response::Partitions(codes) => codes,
-            other => base::unexpected(&other),
-        });
+    pub fn on_reply(&mut self, id: Token, responses: Vec<txn::Response>) {
+        let mut codes = responses.into_iter().flat_map(AddPartitions::unpack);
         let batch = self.outbox.complete_local(id);
         for duplicates in by_transaction(&batch).flat_map(by_partition) {
             let code = codes.next().expect("every partition has a result");

@@ -9,14 +9,14 @@ use base::{PartitionIndex, Set, ShardId, TopicId};
 use broker_core::refusals::Sequenced;
 use bytes::Bytes;
 use flatwire::{Produce, TOPIC_ID_FIRST_VERSION};
-use intercom::{AppendPartition, AppendRequest, Appended, Reply, Request, Transaction};
+use intercom::{AppendPartition, AppendRequest, Appended, Transaction};
 use network::{RequestError, descriptor};
 use protocol::{DecodeError, ErrorCode, ProduceRequest, ProduceResponse, RequestFrame};
 use records::{Batch, BatchHeader, Codec};
 use telemetry::TopicCounters;
 
 use super::Api;
-use crate::handlers::exchange::{Continuation, Exchange};
+use crate::handlers::exchange::{Continuation, Exchange, ReplyTo};
 use crate::handlers::fan_out::time_out;
 use crate::handlers::leader_hints;
 use crate::handlers::routes::TopicRoute;
@@ -47,7 +47,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
     exchange.set_timeout(pending.request.timeout_ms, pending.request.acks == ALL_IN_SYNC);
     pending.route(exchange, frame);
     for (owner, partitions) in pending.appends.take_parts() {
-        exchange.send(owner, Request::Append(AppendRequest { partitions }));
+        exchange.send::<PendingProduce>(owner, AppendRequest { partitions });
     }
 
     pending.advance(exchange);
@@ -55,8 +55,15 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
 }
 
 impl Continuation for PendingProduce {
-    fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, from: ShardId, reply: Reply) {
-        let Reply::Append(mut result) = reply else { base::unexpected(&reply) };
+    type Request = AppendRequest;
+
+    #[inline(always)]
+    fn on_reply(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        from: ShardId,
+        mut result: ReplyTo<Self>,
+    ) {
         self.appends.on_reply(from, &mut result.partitions);
         exchange.cx.mail.spares.appended.recycle(result.partitions);
         self.advance(exchange);

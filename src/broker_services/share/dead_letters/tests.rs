@@ -88,23 +88,24 @@ impl Harness {
             turns += 1;
             assert!(self.turn().is_empty() && turns < 1_000);
             for (_, id, request) in self.fixture.requests() {
-                let reply = match request {
+                assert!(DeadLetterWriter::owns(id));
+                match request {
                     Request::Append(request) => {
                         appended.push(request.partitions[0].records.clone());
                         let partitions = vec![Appended::rejected(ErrorCode::NONE, None)];
-                        Reply::Append(AppendResult { partitions, times: Default::default() })
+                        let result = AppendResult { partitions, times: Default::default() };
+                        self.writer.on_appended(&self.fixture.cx(), id, result);
                     }
                     Request::Fetch(params) => {
                         let batches = log.iter().cloned().flat_map(Batches::new).flatten();
                         let from = params.partitions[0].offset;
                         let first = batches.filter(|it| it.header().next_offset() > from).take(1);
                         let parts = first.map(|it| Part::Bytes(it.bytes().clone())).collect();
-                        Reply::Fetch(vec![Fetched { parts, ..Fetched::rejected(ErrorCode::NONE) }])
+                        let fetched = Fetched { parts, ..Fetched::rejected(ErrorCode::NONE) };
+                        self.writer.on_fetched(id, vec![fetched]);
                     }
                     other => panic!("unexpected {other:?}"),
-                };
-                assert!(DeadLetterWriter::owns(id));
-                self.writer.on_reply(&self.fixture.cx(), id, reply);
+                }
             }
         }
         (appended, turns)

@@ -162,7 +162,7 @@ fn a_missing_topic_is_requested_and_a_local_coordinator_is_reached_over_the_mesh
     };
     assert_eq!(parts[0].key, PartitionKey { topic: STATE_TOPIC, partition: PartitionIndex(0) });
     assert!(Persister::owns(id));
-    let reply = Reply::ShareState(vec![Ok(State::default())]);
+    let reply = vec![Ok(State::default())];
     harness.persister.on_reply(&harness.fixture.cx(), id, reply);
     let reply = harness.persister.submissions.next_reply();
     assert_eq!(reply, Some((requester, vec![Ok(State::default())])));

@@ -87,7 +87,7 @@ impl Harness {
     fn reply(&mut self, id: Token, code: ErrorCode) {
         assert!(MarkerChannel::owns(id));
         let result = if code == OK { Ok(OperationOutput::WriteMarker(())) } else { Err(code) };
-        self.channel.on_reply(self.fixture.cx().now.mono, id, Reply::Partitions(vec![result]));
+        self.channel.on_reply(self.fixture.cx().now.mono, id, vec![result]);
     }
 
     /// Occupies every connection to the leader of partition 0, with producers from 1000 on.

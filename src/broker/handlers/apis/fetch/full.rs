@@ -2,7 +2,7 @@
 
 use base::{ShardId, SortedMap};
 use flatwire::{Fetch, FetchKey, FetchPosition, TOPIC_ID_FIRST_VERSION};
-use intercom::{FetchMode, FetchParams, FetchPartition, Fetched, Reply, Request, Watch};
+use intercom::{FetchMode, FetchParams, FetchPartition, Fetched, Watch};
 
 use super::locate;
 use super::response::{self, apply_max_bytes};
@@ -58,8 +58,14 @@ pub(super) fn start(
 }
 
 impl Continuation for FullFetch {
-    fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, from: ShardId, reply: Reply) {
-        let Reply::Fetch(fetched) = reply else { base::unexpected(&reply) };
+    type Request = FetchParams;
+
+    fn on_reply(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        from: ShardId,
+        fetched: Vec<Fetched>,
+    ) {
         self.awaited.retain(|owner| *owner != from);
         // Updates and replies use different lanes. An update that overtook the reply is newer.
         if !self.updated.contains(&from) {
@@ -123,7 +129,7 @@ impl FullFetch {
         for (owner, partitions) in by_owner {
             self.awaited.push(owner);
             let params = FetchParams { partitions, mode: self.mode.clone(), is_reread, watch };
-            exchange.send(owner, Request::Fetch(params));
+            exchange.send::<Self>(owner, params);
         }
         if self.awaited.is_empty() {
             return self.finish(exchange);
@@ -162,7 +168,7 @@ impl FullFetch {
         let results = self.entries.iter_mut().filter_map(|entry| entry.fetched.as_mut());
         apply_max_bytes(results, self.mode.bytes_max);
         let (session, partitions) = (self.create_session(exchange), self.entries.len());
-        next_stage(exchange, partitions, Box::new(move |it| self.respond(it, session)));
+        next_stage(exchange, partitions, move |it| self.respond(it, session));
     }
 
     fn respond(self, exchange: &mut Exchange<'_>, session: i32) {
@@ -171,11 +177,7 @@ impl FullFetch {
         for entry in self.entries {
             results.partitions.push((entry.key, entry.fetched.expect("every owner has replied")));
         }
-        next_stage(
-            exchange,
-            partitions,
-            Box::new(move |it| response::send(it, results, is_replica)),
-        );
+        next_stage(exchange, partitions, move |it| response::send(it, results, is_replica));
     }
 
     fn create_session(&self, exchange: &mut Exchange<'_>) -> i32 {

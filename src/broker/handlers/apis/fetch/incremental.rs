@@ -1,7 +1,8 @@
 //! A Fetch within a session. It involves only the partitions that changed, and their owners.
 
 use base::{Duration, ShardId};
-use intercom::{FetchMode, Fetched, Reply, Request, SessionFetch, SessionSlot};
+use intercom::typed::SessionReply;
+use intercom::{FetchMode, Fetched, SessionFetch, SessionSlot};
 use protocol::{ErrorCode, FetchRequest, FetchResponse};
 
 use super::response::{self, apply_max_bytes};
@@ -49,27 +50,34 @@ fn notification_interval(exchange: &Exchange<'_>, mode: &FetchMode, wait: Wait) 
 }
 
 impl Continuation for IncrementalFetch {
-    fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, from: ShardId, reply: Reply) {
+    type Request = SessionFetch;
+
+    #[inline(always)]
+    fn on_reply(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        from: ShardId,
+        reply: SessionReply,
+    ) {
         let session = match self.session(exchange) {
             Ok(session) => session,
             Err(error) => return fail(exchange, error),
         };
         let report = match reply {
-            Reply::Session(Some(report)) => {
+            SessionReply::Report(report) => {
                 if let Some(index) = self.awaited.iter().position(|owner| *owner == from) {
                     self.awaited.swap_remove(index);
                 }
                 session.set_quiet(from, report.is_quiet);
                 report
             }
-            Reply::Session(None) => return fail(exchange, SessionError::NotFound),
+            SessionReply::Expired => return fail(exchange, SessionError::NotFound),
             // It was read at earlier positions.
-            Reply::SessionUpdate(_) if self.awaited.contains(&from) => return exchange.wait(self),
-            Reply::SessionUpdate(report) => {
+            SessionReply::Update(_) if self.awaited.contains(&from) => return exchange.wait(self),
+            SessionReply::Update(report) => {
                 self.updated.push(from);
                 report
             }
-            other => base::unexpected(&other),
         };
         if let Some(index) = self.reports.iter().position(|(owner, _)| *owner == from) {
             exchange.cx.mail.spares.session_results.recycle(self.reports.swap_remove(index).1);
@@ -119,7 +127,7 @@ impl IncrementalFetch {
                 until: self.wait.until,
             };
             exchange.cx.mail.count_step(exchange.cx.setup.shard, fetch.changes.len());
-            exchange.send(*owner, Request::Session(fetch));
+            exchange.send::<Self>(*owner, fetch);
         }
         self.complete_or_wait(exchange);
     }

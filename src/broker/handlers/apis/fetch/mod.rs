@@ -52,7 +52,7 @@ fn handle(exchange: &mut Exchange<'_>, frame: &RequestFrame) -> Result<(), Decod
             exchange.cx.mail.count_step(exchange.cx.setup.shard, elements);
             route(exchange, &frame, &request);
         };
-        next_stage(exchange, elements, Box::new(stage));
+        next_stage(exchange, elements, stage);
     } else {
         route(exchange, frame, &request);
         exchange.caches.spare_fetches.positions.recycle(request.partitions);

@@ -2,10 +2,10 @@
 //! connection, so the other shards are asked to hand it over.
 
 use base::ShardId;
-use intercom::{Reply, Request};
+use intercom::typed::TakeSession;
 use protocol::{ErrorCode, RequestFrame};
 
-use crate::handlers::exchange::{Continuation, Exchange};
+use crate::handlers::exchange::{Continuation, Exchange, ReplyTo};
 
 const NOT_FOUND: ErrorCode = ErrorCode::FETCH_SESSION_ID_NOT_FOUND;
 
@@ -22,7 +22,7 @@ struct Takeover {
 pub(super) fn start(exchange: &mut Exchange<'_>, frame: &RequestFrame, id: i32, epoch: i32) {
     let mut replies_left = 0;
     for shard in exchange.cx.setup.other_data_shards() {
-        exchange.send(shard, Request::TakeSession { id, epoch });
+        exchange.send::<Takeover>(shard, TakeSession { id, epoch });
         replies_left += 1;
     }
     let takeover =
@@ -31,16 +31,22 @@ pub(super) fn start(exchange: &mut Exchange<'_>, frame: &RequestFrame, id: i32, 
 }
 
 impl Continuation for Takeover {
-    fn on_reply(mut self: Box<Self>, exchange: &mut Exchange<'_>, _: ShardId, reply: Reply) {
+    type Request = TakeSession;
+
+    fn on_reply(
+        mut self: Box<Self>,
+        exchange: &mut Exchange<'_>,
+        _: ShardId,
+        reply: ReplyTo<Self>,
+    ) {
         match reply {
-            Reply::TakenSession(Ok(session)) => {
+            Ok(session) => {
                 let (connection, now) = (exchange.request().socket, exchange.cx.now.mono);
                 exchange.caches.sessions.adopt(self.session, session, connection, now);
                 exchange.caches.sessions.close_subscriptions(&mut exchange.cx);
             }
-            Reply::TakenSession(Err(NOT_FOUND)) => {}
-            Reply::TakenSession(Err(error)) => self.error = error,
-            other => base::unexpected(&other),
+            Err(NOT_FOUND) => {}
+            Err(error) => self.error = error,
         }
         self.replies_left -= 1;
         self.advance(exchange);
