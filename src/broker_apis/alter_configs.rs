@@ -68,11 +68,11 @@ macro_rules! alters {
                         listeners = config::altered_tls_listeners(layers, &altered);
                         Ok(())
                     };
-                    let refusal = denial(exchange, code).or_else(|| {
+                    let rejection = denial(exchange, code).or_else(|| {
                         is_well_formed.then(|| validate(exchange, code, name, alter)).flatten()
                     });
                     let alone = |resource| Self { resources: vec![resource], ..empty() };
-                    if let Some(error) = refusal {
+                    if let Some(error) = rejection {
                         results.push((index, alone(resource).rejection(error)));
                     } else if !listeners.is_empty() {
                         unvalidated.push((index, alone(resource), listeners));

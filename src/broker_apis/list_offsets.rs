@@ -11,7 +11,7 @@ use network::{RequestError, descriptor};
 use protocol::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use protocol::{DecodeError, ErrorCode, ListOffsetsRequest, ListOffsetsResponse, RequestFrame};
 
-/// `isolation_level` of a consumer that reads only what was committed.
+/// `isolation_level` of a consumer that reads only committed records.
 const READ_COMMITTED: i8 = 1;
 
 /// The lowest special timestamp that each version knows, from the newest version down

@@ -17,7 +17,7 @@ pub mod inter_broker;
 pub mod logs;
 pub mod mail;
 pub mod part_results;
-pub mod refusals;
+pub mod rejections;
 pub mod replicas;
 pub mod replication;
 pub mod setup;

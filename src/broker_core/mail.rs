@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shard_asks_itself_without_a_lane() {
+    fn a_request_to_the_own_shard_uses_no_lane() {
         let mut mail = Mail::new(ShardId(0));
         let mut effects = Effects::new();
         for bits in 0..3 {

@@ -46,7 +46,7 @@ pub struct Setup {
     pub calls_max: usize,
     /// The broker's listeners. The primary shard binds them.
     pub listeners: Arc<[ListenerSetup]>,
-    /// How often it publishes its report. None if nobody reads reports.
+    /// How often it publishes its report. None without an admin listener.
     pub report_interval: Option<Duration>,
 }
 

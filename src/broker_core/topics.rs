@@ -2,7 +2,7 @@
 
 pub use metadata::is_internal_topic as is_internal;
 
-/// The name in the folder of the metadata log, which is no partition of the broker's.
+/// The topic name in the metadata log's directory name. The broker does not host it.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 /// Committed offsets and groups.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";

@@ -1,4 +1,4 @@
-//! What data shards tell each other about connections and client quotas.
+//! Notifications between data shards about connections and client quotas.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -1,12 +1,8 @@
-//! What the shards of one node say to each other.
+//! The messages between the shards of one node, and the table of partition owners.
 //!
-//! A shard asks another with a request, which names itself by the asker's token, and gets exactly
-//! one reply, at any later time; a notification gets none. A message holds its lane slot only until
-//! it is received. Which shard owns a partition stands in the [`Placement`], which is published
-//! with the metadata image.
-//!
-//! Depends on: `base`, `shards/api`, `metadata`, and `protocol` for the requests that are passed
-//! on whole. Deliberately absent: what is done with a message.
+//! A request carries the sender's token and gets exactly one final reply; a notification gets none.
+//! A message holds its lane slot only until it is received. The [`Placement`] is published with the
+//! metadata image. The crates `broker` and `quorum` handle the messages.
 
 mod connections;
 mod listener;

@@ -1,4 +1,4 @@
-//! A listener, as the machines of a node are told of it.
+//! The configuration of a listener, as the shards receive it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ pub struct ListenerSetup {
     pub name: Arc<str>,
     /// Where to listen; port 0 takes a free one.
     pub address: SocketAddr,
-    /// The host that clients are told.
+    /// The advertised host.
     pub advertised_host: Arc<str>,
-    /// The port that clients are told; none for the one that is listened at.
+    /// The advertised port; `None` advertises the bound port.
     pub advertised_port: Option<u16>,
     /// Its security protocol.
     pub security_protocol: SecurityProtocol,

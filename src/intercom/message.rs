@@ -1,4 +1,4 @@
-//! The two kinds of message, and what they can be about.
+//! The messages between shards: requests, replies and published state.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -20,21 +20,21 @@ use crate::quorum::{QuorumReply, QuorumRequest};
 use crate::session::{SessionFetch, SessionReport};
 use crate::share::{ShareAction, ShareMember, ShareReply};
 
-/// What one shard sends another.
+/// A message between two shards of a node.
 #[derive(Debug)]
 pub enum Message {
-    /// Asks something; answered by exactly one reply unless it is a notification.
+    /// A request. It gets exactly one reply unless it is a notification.
     Request {
-        /// The asker's name for it.
+        /// The sender's token, which the reply repeats.
         id: Token,
-        /// What is asked.
+        /// The request.
         body: Request,
     },
-    /// Answers a request.
+    /// The reply to a request.
     Reply {
-        /// The name that the request had.
+        /// The token of the request.
         id: Token,
-        /// The answer.
+        /// The reply.
         body: Reply,
     },
     /// The newest metadata, for every data shard. It travels in the latest-wins slot.
@@ -69,18 +69,18 @@ pub struct Published {
     pub leader_epoch: LeaderEpoch,
     /// Whether this node is a voter without a live leader.
     pub is_electing: bool,
-    /// From which level on the node writes log lines.
+    /// The node's log levels.
     pub log_levels: Arc<LogLevels>,
-    /// The epoch of this process as a broker; none before it is registered, nor once it is out.
+    /// The epoch of this process as a broker; `None` while it is not registered.
     pub broker_epoch: Option<i64>,
     /// Whether the broker was fenced because it cannot apply metadata, so that `image` is obsolete.
     pub is_obsolete: bool,
 }
 
-/// What can be asked.
+/// The body of a request. [`crate::typed`] pairs the variants with those of [`Reply`].
 #[derive(Debug)]
 pub enum Request {
-    /// Of the quorum shard.
+    /// A request for the quorum shard.
     Quorum(Box<QuorumRequest>),
     /// Append to partitions.
     Append(AppendRequest),
@@ -104,7 +104,7 @@ pub enum Request {
     SharePartitions(Box<(ShareMember, ShareAction)>),
     /// Runs one operation on each partition.
     Partitions(Vec<(PartitionKey, Operation)>),
-    /// Of the coordinators of groups.
+    /// Requests for group coordinators.
     Group(Vec<CoordinatorRequest<GroupCall>>),
     /// Requests for transaction coordinators.
     Transaction(Vec<CoordinatorRequest<txn::Request>>),
@@ -142,16 +142,16 @@ pub enum Request {
     ResignationUnsupported(u16),
     /// From the primary shard: the controlled shutdown was approved. A notification.
     CloseLogs,
-    /// To a home shard: what its watches have waited for. A notification.
+    /// To a home shard: the data that completes its delayed fetches. A notification.
     PartitionUpdates(Vec<PartitionUpdate>),
-    /// To an owner: nobody waits at this connection of the asker any more. A notification.
+    /// To an owner: cancel the delayed fetch of this closed connection. A notification.
     Unwatch(SocketId),
 }
 
-/// What can be answered.
+/// The body of a reply.
 #[derive(Debug)]
 pub enum Reply {
-    /// Of the quorum shard.
+    /// To [`Request::Quorum`].
     Quorum(Box<QuorumReply>),
     /// To an append.
     Append(AppendResult),
@@ -167,7 +167,7 @@ pub enum Reply {
     SharePartitions(ShareReply),
     /// The result of each operation, in request order.
     Partitions(Vec<Result<OperationOutput, ErrorCode>>),
-    /// Of the coordinators, in the order of what they were asked.
+    /// The responses of group coordinators, in request order.
     Group(Vec<GroupReply>),
     /// The responses of transaction coordinators, in request order.
     Transaction(Vec<txn::Response>),
@@ -179,8 +179,7 @@ pub enum Reply {
     Progress(Progress),
     /// The sizes.
     LogSizes(Vec<LogSize>),
-    /// What comes of the moves of those replicas that the answering shard owns, by their indexes in
-    /// the request.
+    /// The results for the replicas that the replying shard owns, by index in the request.
     MoveReplicas(Vec<(usize, ErrorCode)>),
     /// The checkpoints are written; the offset is that of the request.
     Checkpointed(Offset),

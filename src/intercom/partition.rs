@@ -93,7 +93,7 @@ pub struct FetchParams {
     /// Whether the request was read before. Only its arrival shows that a follower is alive.
     pub is_reread: bool,
     /// Set if the request waits when there is too little data.
-    pub watch: Option<Watch>,
+    pub delay: Option<FetchDelay>,
 }
 
 /// The fields of a Fetch request that apply to all its partitions.
@@ -163,10 +163,10 @@ pub struct FetchPartition {
 /// Parks a fetch in the owner's purgatory. The owner reads again when a partition changes, and
 /// sends one [`PartitionUpdate`] when there is enough data.
 #[derive(Clone, Copy, Debug)]
-pub struct Watch {
+pub struct FetchDelay {
     /// The pending request on the home shard.
     pub request: Token,
-    /// Its connection. A new watch replaces the connection's previous one.
+    /// Its connection. A connection has at most one delayed fetch.
     pub connection: SocketId,
     /// The request's minimum bytes.
     pub bytes_min: u32,
@@ -177,7 +177,7 @@ pub struct Watch {
     pub until: Instant,
 }
 
-/// The data that completes a [`Watch`].
+/// The data that completes a [`FetchDelay`].
 #[derive(Debug)]
 pub struct PartitionUpdate {
     /// The pending request on the home shard.

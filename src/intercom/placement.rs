@@ -29,7 +29,7 @@ impl Hash for PartitionKey {
 /// The table of the node: every partition that has a replica here, with the shard that owns it.
 ///
 /// One writer (the quorum shard) changes it and publishes it with the image; the data shards only
-/// read. It is not kept on disk: a restart may place partitions anew, since a log belongs to a
+/// read. It is not kept on disk: a restart may choose other owners, since a log belongs to a
 /// directory and not to a core.
 #[derive(Clone, Debug, Default)]
 pub struct Placement {

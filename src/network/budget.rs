@@ -128,7 +128,7 @@ impl Budget {
         (self.limit / 8).saturating_sub(self.read_ahead_bytes)
     }
 
-    /// Whether so many bytes of a partial frame can be kept without a reservation.
+    /// Whether this many bytes of a partial frame can be kept without a reservation.
     pub(crate) fn can_demote(&self, held_bytes: usize) -> bool {
         self.read_ahead_bytes + held_bytes <= self.limit / 4
     }

@@ -26,7 +26,7 @@ pub enum Class {
     Verification,
     /// Between nodes: the state of share partitions, which waits for replication.
     ShareState,
-    /// Answered at once with a small response.
+    /// Handled at once, with a small response.
     Handshake,
     /// Keeps a group member's session alive, so it must not queue behind offset commits.
     Heartbeat,

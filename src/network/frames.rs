@@ -1,4 +1,5 @@
-//! Cuts the byte stream of a connection into frames: a length of four bytes, then that many bytes.
+//! Splits the byte stream of a connection into frames: a length of four bytes, then that many
+//! bytes.
 #![deny(clippy::indexing_slicing)]
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -6,7 +7,7 @@ use bytes::{Buf, Bytes, BytesMut};
 /// The bytes of the length in front of every frame.
 const LENGTH_BYTES: usize = 4;
 
-/// Why a stream cannot be cut further. Kafka closes the connection for each of these.
+/// An invalid length prefix. Kafka closes the connection for each of these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// A length below zero.
@@ -17,14 +18,14 @@ pub enum FrameError {
     TooLarge {
         /// The length that was claimed.
         length: i32,
-        /// What is allowed.
+        /// The limit.
         limit: i32,
     },
 }
 
-/// What has arrived on one connection and is no whole frame yet.
+/// The unparsed input of one connection.
 ///
-/// A frame that lies whole in what the core received is a slice of it and is never copied. Only
+/// A frame that lies within one receive buffer is a slice of it and is never copied. Only
 /// an unfinished rest is copied, into a buffer that grows with the bytes that came unless the
 /// memory budget covers the length that was claimed.
 /// An idle connection holds nothing.
@@ -32,7 +33,7 @@ pub enum FrameError {
 pub struct Frames {
     /// The unfinished frame, with its length in front.
     rest: BytesMut,
-    /// What arrived behind `rest`.
+    /// The input that follows `rest`, still in the receive buffer.
     fresh: Bytes,
 }
 
@@ -47,7 +48,7 @@ impl std::fmt::Debug for Frames {
 }
 
 impl Frames {
-    /// Takes what arrived.
+    /// Adds received bytes.
     #[inline]
     pub fn push(&mut self, bytes: Bytes) {
         self.settle();
@@ -63,7 +64,7 @@ impl Frames {
                 return Ok(None);
             };
             if self.fresh.len() < LENGTH_BYTES + length {
-                self.rest_of_fresh_is_kept();
+                self.copy_unread();
                 return Ok(None);
             }
             self.fresh.advance(LENGTH_BYTES);
@@ -123,12 +124,12 @@ impl Frames {
         self.rest = BytesMut::from(&self.rest[..]);
     }
 
-    /// Lets go of the core's chunk: what is still unread of it is copied. Called at the end of a
+    /// Copies the unread input, which releases the core's receive buffer. Called at the end of a
     /// turn, so that a connection that has to wait does not keep a whole chunk.
     #[inline]
     pub fn settle(&mut self) {
         if !self.fresh.is_empty() {
-            self.rest_of_fresh_is_kept();
+            self.copy_unread();
         }
     }
 
@@ -143,7 +144,7 @@ impl Frames {
     }
 
     #[inline(never)]
-    fn rest_of_fresh_is_kept(&mut self) {
+    fn copy_unread(&mut self) {
         self.rest.extend_from_slice(&self.fresh);
         self.fresh = Bytes::new();
     }

@@ -9,7 +9,7 @@ const MISS_PENALTY: u8 = 3;
 /// A move drains the connection's pipeline, so moves are rare.
 const MOVE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a connection stays after a crowded shard has sent it back.
-const REFUSAL_BACKOFF: Duration = Duration::from_secs(60);
+const REJECTION_BACKOFF: Duration = Duration::from_secs(60);
 /// A move is cancelled if the requests in flight take longer, because it delays the next ones.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(20);
 /// What a shard may have on top of its multiple of the sender's connections.
@@ -99,7 +99,7 @@ impl Locality {
         };
         if here >= limit {
             self.route = Some(Route { from: None, to: source.shard });
-            self.stays_until = now + REFUSAL_BACKOFF;
+            self.stays_until = now + REJECTION_BACKOFF;
         }
     }
 }

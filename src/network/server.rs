@@ -458,7 +458,7 @@ impl<S: Default> Server<S> {
         }
     }
 
-    /// Returns up to so many bytes of a parked request to the budget.
+    /// Returns up to this many bytes of a parked request to the budget.
     pub fn release_bytes(&mut self, request: Token, bytes: usize) {
         if let Some(entry) = self.requests.get_mut(request) {
             let bytes = bytes.min(entry.charged_bytes);
@@ -487,7 +487,7 @@ impl<S: Default> Server<S> {
         }
     }
 
-    /// Answers a request; without parts, nothing is sent. Returns its state if it was pending.
+    /// Responds; without parts, nothing is sent. Returns its state if it was pending.
     #[inline(always)]
     pub fn respond(&mut self, now: Instant, request: Token, parts: Vec<Part>) -> Option<S> {
         let Entry { connection: token, trace, .. } = *self.requests.get(request)?;
@@ -505,7 +505,7 @@ impl<S: Default> Server<S> {
         Some(state)
     }
 
-    /// Answers with a response of the controller, and mutes the connection for its throttle time.
+    /// Sends a response of the controller, and mutes the connection for its throttle time.
     pub fn respond_throttled(&mut self, now: Instant, request: Token, frame: Bytes) -> Option<S> {
         let context = self.context(request)?;
         let throttle = context.api.throttle_time(context.version, &frame);

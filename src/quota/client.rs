@@ -57,7 +57,7 @@ pub struct ClientQuotas {
 }
 
 impl ClientQuotas {
-    /// Nobody has a quota yet.
+    /// No client has a quota yet.
     pub fn new(window: Window) -> Self {
         Self {
             window,
@@ -78,7 +78,7 @@ impl ClientQuotas {
         }
     }
 
-    /// Whether nobody has a quota.
+    /// Whether no client has a quota.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.rules.iter().all(Rules::is_empty)

@@ -10,7 +10,7 @@ use api::{FileEffect, Part, SocketEffect, SocketId, Space, TlsListener, TlsUpdat
 use base::{Duration, Instant, PartitionIndex, ShardId, SortedSet, Token, TopicId};
 use broker_core::context::Context;
 use broker_core::files::FileStep;
-use broker_core::refusals::Refusals;
+use broker_core::rejections::Rejections;
 use bytes::Bytes;
 use config::{BrokerConfig, Layers};
 use flatwire::Encoder;
@@ -53,7 +53,7 @@ pub struct Caches {
     pub(super) sessions: Sessions,
     pub producer_ids: ProducerIds,
     /// Batches that reached no owner, by connection and by a hash of their partition.
-    pub(super) refusals: Refusals<SocketId, u64>,
+    pub(super) rejections: Rejections<SocketId, u64>,
     pub(super) replica_polls: ReplicaPolls,
     pub share_sessions: ShareSessions,
     pub topic_creator: TopicCreator,

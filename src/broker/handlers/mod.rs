@@ -82,7 +82,7 @@ impl Handlers {
             routes: Default::default(),
             sessions: Sessions::new(slots, random.fork("sessions")),
             producer_ids: Default::default(),
-            refusals: Default::default(),
+            rejections: Default::default(),
             replica_polls: Default::default(),
             share_sessions: Default::default(),
             topic_creator: Default::default(),

@@ -145,8 +145,8 @@ impl<C> PendingRequests<C> {
             state.fetch_partitions += fetch.changes.len();
         } else if let Request::Fetch(fetch) = &body {
             state.fetch_partitions += fetch.partitions.len();
-            if let Some(watch) = &fetch.watch {
-                self.delayed_fetches.entry(watch.connection).or_default().insert(to);
+            if let Some(delay) = &fetch.delay {
+                self.delayed_fetches.entry(delay.connection).or_default().insert(to);
             }
         }
         if to != cx.setup.quorum {

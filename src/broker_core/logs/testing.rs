@@ -290,7 +290,7 @@ pub fn fetch_params(partitions: i32) -> FetchParams {
             source: FetchSource::AnyReplica,
         },
         is_reread: false,
-        watch: None,
+        delay: None,
     }
 }
 

@@ -18,7 +18,7 @@ use super::produce_purgatory::{PartState, ProducePurgatory};
 use super::validation::{self, Validation};
 use crate::context::Context;
 use crate::logs::{BYTES_PER_TURN, LogSet, ManagedLog, Slice, SliceQueue, VALIDATIONS_MAX};
-use crate::refusals::{Refusals, Sequenced};
+use crate::rejections::{Rejections, Sequenced};
 
 /// Unwritten bytes of one log at which producers wait. The rest of the log's own limit is left for
 /// the batch in progress and for coordinators.
@@ -88,7 +88,7 @@ impl Appender {
         now: Now,
         logs: &mut LogSet,
         partitions: &mut Partitions,
-        refusals: &mut Refusals<PartitionKey>,
+        rejections: &mut Rejections<PartitionKey>,
         token: Token,
         batch: ClientBatch,
     ) -> PartState {
@@ -103,8 +103,9 @@ impl Appender {
             logs.wait_for_disk(token);
         } else {
             let (budget, decoders) = (&mut self.budget, &mut self.decoders);
-            match try_append(now, logs, partitions, refusals, token, &batch, None, budget, decoders)
-            {
+            match try_append(
+                now, logs, partitions, rejections, token, &batch, None, budget, decoders,
+            ) {
                 Ok(state) => return state,
                 Err(validation) => {
                     // Beyond the limit, the validation starts again when its turn comes.
@@ -234,9 +235,9 @@ impl Appender {
                     return Slice::Finished;
                 }
             }
-            let (refusals, decoders) = (purgatory.refusals(), &mut self.decoders);
+            let (rejections, decoders) = (purgatory.rejections(), &mut self.decoders);
             match try_append(
-                cx.now, logs, partitions, refusals, token, batch, started, budget, decoders,
+                cx.now, logs, partitions, rejections, token, batch, started, budget, decoders,
             ) {
                 Ok(state) => purgatory.update(cx, batch.slot, state),
                 Err(validation) => {
@@ -257,7 +258,7 @@ fn try_append(
     now: Now,
     logs: &mut LogSet,
     partitions: &mut Partitions,
-    refusals: &mut Refusals<PartitionKey>,
+    rejections: &mut Rejections<PartitionKey>,
     token: Token,
     ClientBatch { part, slot, guard }: &ClientBatch,
     started: Option<Box<Validation>>,
@@ -285,25 +286,25 @@ fn try_append(
     let header = validation.batch().header();
     let writer = is_transactional(header).then(|| Writer::of(token, header));
     let verify = |writer| partitions.guards().check(log, writer, header.base_sequence, *guard);
-    let refusal = match writer.map_or(Ok(()), verify).map_err(|it| Appended::rejected(it, None)) {
+    let rejection = match writer.map_or(Ok(()), verify).map_err(|it| Appended::rejected(it, None)) {
         Ok(()) if is_full => no_space(log, header),
-        Ok(()) => overtaking(now.mono, log, refusals, header),
+        Ok(()) => overtaking(now.mono, log, rejections, header),
         Err(gap) if gap.error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => {
-            overtaking(now.mono, log, refusals, header).or(Some(gap))
+            overtaking(now.mono, log, rejections, header).or(Some(gap))
         }
-        Err(refusal) => Some(refusal),
+        Err(rejection) => Some(rejection),
     };
-    if let Some(refusal) = refusal {
-        return Ok(PartState::Done(refusal));
+    if let Some(rejection) = rejection {
+        return Ok(PartState::Done(rejection));
     }
     let (waiter, end_before) = (Waiter::Produce(*slot), log.end_offset());
     let result = partitions[token].append_from_client(now, log, batch, waiter, part.needs_all);
     if log.end_offset() > end_before {
         writer.into_iter().for_each(|writer| partitions.guards_mut().release(writer));
-        if !refusals.is_empty()
+        if !rejections.is_empty()
             && let Some(batch) = Sequenced::of(header)
         {
-            refusals.clear(now.mono, (log.key(), ()), batch);
+            rejections.clear(now.mono, (log.key(), ()), batch);
         }
     }
     let state = result.map_or(PartState::InLog(token, log.end_offset()), PartState::Done);
@@ -315,16 +316,16 @@ fn try_append(
 fn overtaking(
     now: Instant,
     log: &ManagedLog,
-    refusals: &Refusals<PartitionKey>,
+    rejections: &Rejections<PartitionKey>,
     header: &BatchHeader,
 ) -> Option<Appended> {
-    if refusals.is_empty() {
+    if rejections.is_empty() {
         return None;
     }
-    let refusal = refusals.check(now, (log.key(), ()), Sequenced::of(header)?)?;
+    let rejection = rejections.check(now, (log.key(), ()), Sequenced::of(header)?)?;
     match log.check_producer(header) {
-        Ok(None) if log.producer(header.producer_id).is_none() => Some(refusal),
-        Err(ProducerError::OutOfOrderSequence { .. }) => Some(refusal),
+        Ok(None) if log.producer(header.producer_id).is_none() => Some(rejection),
+        Err(ProducerError::OutOfOrderSequence { .. }) => Some(rejection),
         _ => None,
     }
 }

@@ -2,7 +2,7 @@
 
 use api::SocketId;
 use base::{Instant, Map, ShardId, Slab, SortedSet, TimerId, Timers, Token};
-use intercom::{FetchParams, PartitionUpdate, Request, Watch};
+use intercom::{FetchDelay, FetchParams, PartitionUpdate, Request};
 
 use super::read::FetchData;
 use crate::context::Context;
@@ -24,7 +24,7 @@ pub(super) struct FetchPurgatory {
 #[derive(Debug)]
 struct DelayedFetch {
     home: ShardId,
-    watch: Watch,
+    delay: FetchDelay,
     params: FetchParams,
     logs: Vec<Token>,
     /// The home shard is notified once this much is available.
@@ -51,19 +51,19 @@ impl FetchPurgatory {
     pub(super) fn park(
         &mut self,
         home: ShardId,
-        watch: Watch,
+        delay: FetchDelay,
         params: FetchParams,
         logs: Vec<Token>,
         bytes_found: u32,
     ) {
-        let bytes_min = if watch.is_shared { 0 } else { watch.bytes_min };
+        let bytes_min = if delay.is_shared { 0 } else { delay.bytes_min };
         let bytes_needed = bytes_min.max(bytes_found.saturating_add(1));
         let fetch =
-            DelayedFetch { home, watch, params, logs, bytes_needed, is_woken: false, timer: None };
+            DelayedFetch { home, delay, params, logs, bytes_needed, is_woken: false, timer: None };
         let Ok(token) = self.fetches.insert(fetch) else { return };
         let fetch = self.fetches.get_mut(token).expect("it was just inserted");
-        fetch.timer = Some(self.deadlines.set(watch.until, token));
-        self.by_connection.insert((home, watch.connection), token);
+        fetch.timer = Some(self.deadlines.set(delay.until, token));
+        self.by_connection.insert((home, delay.connection), token);
         for log in &fetch.logs {
             self.by_log.get_or_default(*log).insert(token);
         }
@@ -107,7 +107,7 @@ impl FetchPurgatory {
             if let Some(FetchData { partitions, bytes_available }) = read(cx, token, &fetch.params)
                 && bytes_available >= fetch.bytes_needed
             {
-                let update = PartitionUpdate { request: fetch.watch.request, partitions };
+                let update = PartitionUpdate { request: fetch.delay.request, partitions };
                 by_home.entry(fetch.home).or_default().push(update);
                 self.remove(token);
             }
@@ -132,7 +132,7 @@ impl FetchPurgatory {
     fn remove(&mut self, token: Token) {
         let Some(fetch) = self.fetches.remove(token) else { return };
         fetch.timer.and_then(|timer| self.deadlines.cancel(timer));
-        self.by_connection.remove(&(fetch.home, fetch.watch.connection));
+        self.by_connection.remove(&(fetch.home, fetch.delay.connection));
         for log in fetch.logs {
             if let Some(fetches) = self.by_log.get_mut(log) {
                 fetches.remove(&token);
@@ -156,8 +156,8 @@ mod tests {
     /// Parks a fetch that has found 7 bytes. Its deadline is the connection's number.
     fn park(purgatory: &mut FetchPurgatory, number: u64, bytes_min: u32, is_shared: bool) {
         let (connection, until) = (SocketId(Token::from_bits(number)), Instant::from_nanos(number));
-        let watch = Watch { request: Token::NONE, connection, bytes_min, is_shared, until };
-        purgatory.park(ME, watch, fetch_params(0), vec![LOG], 7);
+        let delay = FetchDelay { request: Token::NONE, connection, bytes_min, is_shared, until };
+        purgatory.park(ME, delay, fetch_params(0), vec![LOG], 7);
     }
 
     /// Wakes the log twice. Returns the number of reads, and whether the home shard was notified.

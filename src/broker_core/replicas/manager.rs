@@ -269,8 +269,8 @@ impl ReplicaManager {
 
     fn append_batch(&mut self, cx: &mut Context<'_>, token: Token, batch: ClientBatch) {
         let (logs, slot) = (self.storage.logs_mut(), batch.slot);
-        let (partitions, refusals) = (&mut self.partitions, self.produces.refusals());
-        let state = self.appender.append(cx.now, logs, partitions, refusals, token, batch);
+        let (partitions, rejections) = (&mut self.partitions, self.produces.rejections());
+        let state = self.appender.append(cx.now, logs, partitions, rejections, token, batch);
         self.produces.update(cx, slot, state);
     }
 
@@ -280,8 +280,8 @@ impl ReplicaManager {
             return self.deferred.add(cx, on, Retry::Fetch(from, params));
         }
         cx.mail.count_step(from.shard, params.partitions.len());
-        if let Some(watch) = params.watch {
-            self.fetches.cancel(from.shard, watch.connection);
+        if let Some(delay) = params.delay {
+            self.fetches.cancel(from.shard, delay.connection);
         }
         if let Some(follower) = params.mode.follower
             && !std::mem::replace(&mut params.is_reread, true)
@@ -293,9 +293,9 @@ impl ReplicaManager {
             Err(on) => return self.deferred.add(cx, on, Retry::Fetch(from, params)),
         };
         cx.reply(from, Reply::Fetch(data.partitions));
-        if let Some(watch) = params.watch.filter(|watch| data.bytes_available < watch.bytes_min) {
+        if let Some(delay) = params.delay.filter(|delay| data.bytes_available < delay.bytes_min) {
             let logs = params.partitions.iter().filter_map(|it| self.logs().find(it.key)).collect();
-            self.fetches.park(from.shard, watch, params, logs, data.bytes_available);
+            self.fetches.park(from.shard, delay, params, logs, data.bytes_available);
         }
     }
 

@@ -10,7 +10,7 @@ use super::acks::{Milestone, Slot};
 use super::expiry::Expiry;
 use crate::context::Context;
 use crate::mail::Requester;
-use crate::refusals::{Refusals, Sequenced};
+use crate::rejections::{Rejections, Sequenced};
 
 /// The progress of one partition of a request.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub(super) struct ProducePurgatory {
     requests: Slab<DelayedProduce>,
     spare_parts: Spares<Part>,
     /// Every error of a batch passes through here, so none is missed.
-    refusals: Refusals<PartitionKey>,
+    rejections: Rejections<PartitionKey>,
 }
 
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl Default for ProducePurgatory {
         Self {
             requests: Slab::new(PARKED_MAX),
             spare_parts: Spares::default(),
-            refusals: Refusals::default(),
+            rejections: Rejections::default(),
         }
     }
 }
@@ -72,8 +72,8 @@ impl ProducePurgatory {
         self.requests.get(slot.request).is_some()
     }
 
-    pub(super) fn refusals(&mut self) -> &mut Refusals<PartitionKey> {
-        &mut self.refusals
+    pub(super) fn rejections(&mut self) -> &mut Rejections<PartitionKey> {
+        &mut self.rejections
     }
 
     /// Parks a request. Replies at once if it is empty or the purgatory is full.
@@ -105,7 +105,7 @@ impl ProducePurgatory {
         let parked = if missing == 0 { Err(delayed) } else { self.requests.insert(delayed) };
         let refuse = |mut delayed: DelayedProduce| {
             let error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
-            delayed.parts.iter().for_each(|it| it.refuse(cx.now.mono, error, &mut self.refusals));
+            delayed.parts.iter().for_each(|it| it.refuse(cx.now.mono, error, &mut self.rejections));
             delayed.reply(cx, error);
         };
         parked.map_err(refuse).ok()
@@ -119,7 +119,7 @@ impl ProducePurgatory {
         if let PartState::Done(Appended { error, .. }) = state
             && error.is_error()
         {
-            part.refuse(cx.now.mono, error, &mut self.refusals);
+            part.refuse(cx.now.mono, error, &mut self.rejections);
         }
         part.state = state;
         delayed.latest = slot.index;
@@ -187,9 +187,9 @@ impl ProducePurgatory {
 }
 
 impl Part {
-    fn refuse(&self, now: Instant, error: ErrorCode, refusals: &mut Refusals<PartitionKey>) {
+    fn refuse(&self, now: Instant, error: ErrorCode, rejections: &mut Rejections<PartitionKey>) {
         if let Some(batch) = self.sequenced {
-            refusals.record(now, (self.key, ()), batch, error);
+            rejections.record(now, (self.key, ()), batch, error);
         }
     }
 }

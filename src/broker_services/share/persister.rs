@@ -25,7 +25,7 @@ use intercom::Reply;
 use protocol::ErrorCode;
 use share_state::{Operation, Request, Response, SHARE_STATE_TOPIC, ShareKey};
 
-use self::attempt::{Attempt, Call};
+use self::attempt::{Attempt, QueuedRequest};
 use self::submissions::{Origin, Submissions};
 use crate::cluster::{Outbox, Route};
 
@@ -42,12 +42,13 @@ const MERGED_BATCHES_MAX: usize = 4_096;
 #[derive(Debug, Default)]
 pub struct Persister {
     submissions: Submissions,
-    /// The calls that have not started. A key is present while it is `ready` or has a started call.
-    queues: SortedMap<ShareKey, VecDeque<Call>>,
-    /// The keys whose next call can start.
+    /// The requests that have not started. A key is present while it is `ready` or has a started
+    /// request.
+    queues: SortedMap<ShareKey, VecDeque<QueuedRequest>>,
+    /// The keys whose next request can start.
     ready: Vec<ShareKey>,
     outbox: Outbox<Attempt>,
-    retries: Timers<Call>,
+    retries: Timers<QueuedRequest>,
     needs_topic: bool,
     next_creation: Instant,
 }
@@ -97,7 +98,7 @@ impl Persister {
     pub fn flush(&mut self, cx: &mut Context<'_>, client: &mut InterBrokerClient) {
         while let Some(key) = self.ready.pop() {
             match self.queues.get_mut(&key).and_then(VecDeque::pop_front) {
-                Some(call) => self.route(cx, call),
+                Some(queued) => self.route(cx, queued),
                 None => drop(self.queues.remove(&key)),
             }
         }
@@ -117,7 +118,7 @@ impl Persister {
         let batch = self.outbox.complete_local(id);
         assert_eq!(batch.len(), responses.len(), "every operation has a response");
         for (attempt, response) in batch.into_iter().zip(responses) {
-            self.on_response(cx, attempt.call, response);
+            self.on_response(cx, attempt.queued, response);
         }
     }
 
@@ -125,22 +126,22 @@ impl Persister {
     pub fn process_responses(&mut self, cx: &Context<'_>, client: &mut InterBrokerClient) {
         while let Some((batch, responses)) = self.outbox.poll_remote(client) {
             let mut responses = responses.unwrap_or_default();
-            for Attempt { call, .. } in batch {
-                match responses.remove(&(call.request.key.topic, call.request.key.partition)) {
-                    Some(response) => self.on_response(cx, call, response),
-                    None => self.retry(cx.now.mono, call),
+            for Attempt { queued, .. } in batch {
+                match responses.remove(&(queued.request.key.topic, queued.request.key.partition)) {
+                    Some(response) => self.on_response(cx, queued, response),
+                    None => self.retry(cx.now.mono, queued),
                 }
             }
         }
     }
 
-    /// Coordinators may have moved: routes every started call that is not in flight again.
+    /// Coordinators may have moved: routes every started request that is not in flight again.
     pub fn on_metadata(&mut self, cx: &Context<'_>) {
         let mut retries = std::mem::take(&mut self.retries);
         self.reroute_queued(cx);
-        while let Some(call) = retries.expired(Instant::FAR_FUTURE) {
+        while let Some(queued) = retries.expired(Instant::FAR_FUTURE) {
             // A new coordinator may learn of its role a moment later than this broker.
-            self.route(cx, Call { backoff: BACKOFF_MIN, ..call });
+            self.route(cx, QueuedRequest { backoff: BACKOFF_MIN, ..queued });
         }
     }
 
@@ -157,12 +158,12 @@ impl Persister {
         self.outbox.on_time(cx);
         if self.submissions.expire(cx.now.mono) {
             for queue in self.queues.values_mut() {
-                queue.retain(|call| self.submissions.is_any_waiting(&call.slots));
+                queue.retain(|queued| self.submissions.is_any_waiting(&queued.slots));
             }
             self.reroute_queued(cx);
         }
-        while let Some(call) = self.retries.expired(cx.now.mono) {
-            self.route(cx, call);
+        while let Some(queued) = self.retries.expired(cx.now.mono) {
+            self.route(cx, queued);
         }
     }
 
@@ -178,37 +179,37 @@ impl Persister {
             {
                 last.slots.push(slot);
             } else {
-                queue.push_back(Call { request, slots: vec![slot], backoff: BACKOFF_MIN });
+                queue.push_back(QueuedRequest { request, slots: vec![slot], backoff: BACKOFF_MIN });
             }
         }
     }
 
     fn reroute_queued(&mut self, cx: &Context<'_>) {
         for attempt in self.outbox.take_queued(|_| true) {
-            self.route(cx, attempt.call);
+            self.route(cx, attempt.queued);
         }
     }
 
-    fn route(&mut self, cx: &Context<'_>, call: Call) {
+    fn route(&mut self, cx: &Context<'_>, queued: QueuedRequest) {
         let now = cx.now.mono;
-        if !self.submissions.is_any_waiting(&call.slots) {
-            return self.ready.push(call.request.key);
+        if !self.submissions.is_any_waiting(&queued.slots) {
+            return self.ready.push(queued.request.key);
         }
-        let index = state_partition(cx, &call.request.key);
+        let index = state_partition(cx, &queued.request.key);
         match index.map(|index| Route::to(cx, SHARE_STATE_TOPIC, index)) {
             Some(Route::Leader(coordinator, to)) => {
-                return self.outbox.push(to, Attempt { coordinator, call });
+                return self.outbox.push(to, Attempt { coordinator, queued });
             }
             None if self.next_creation <= now => {
                 (self.needs_topic, self.next_creation) = (true, now + CREATION_INTERVAL);
             }
             _ => {}
         }
-        self.retry(now, call);
+        self.retry(now, queued);
     }
 
-    fn on_response(&mut self, cx: &Context<'_>, call: Call, response: Response) {
-        let ShareKey { topic, partition, .. } = call.request.key;
+    fn on_response(&mut self, cx: &Context<'_>, queued: QueuedRequest, response: Response) {
+        let ShareKey { topic, partition, .. } = queued.request.key;
         let is_retriable = response.as_ref().is_err_and(|failure| match failure.code {
             ErrorCode::NOT_COORDINATOR
             | ErrorCode::COORDINATOR_NOT_AVAILABLE
@@ -219,15 +220,15 @@ impl Persister {
             _ => false,
         });
         if is_retriable {
-            return self.retry(cx.now.mono, call);
+            return self.retry(cx.now.mono, queued);
         }
-        self.submissions.complete(&call.slots, &response);
-        self.ready.push(call.request.key);
+        self.submissions.complete(&queued.slots, &response);
+        self.ready.push(queued.request.key);
     }
 
-    fn retry(&mut self, now: Instant, call: Call) {
-        let backoff = (call.backoff * 2).min(BACKOFF_MAX);
-        self.retries.set(now + call.backoff, Call { backoff, ..call });
+    fn retry(&mut self, now: Instant, queued: QueuedRequest) {
+        let backoff = (queued.backoff * 2).min(BACKOFF_MAX);
+        self.retries.set(now + queued.backoff, QueuedRequest { backoff, ..queued });
     }
 }
 

@@ -59,7 +59,7 @@ impl<S: Default> Server<S> {
         }
     }
 
-    /// The same by decoding. Only the controller's responses and refusals arrive encoded.
+    /// The same by decoding. Only the controller's responses and rejections arrive encoded.
     pub(super) fn count_encoded_errors(&mut self, request: Token, response: &[Part]) {
         if let Some(entry) = self.requests.get(request).filter(|_| self.metrics.is_enabled())
             && let [Part::Bytes(frame)] = response

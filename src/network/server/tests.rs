@@ -63,7 +63,7 @@ struct Harness {
     now: Instant,
     clients: SortedMap<SocketId, Client>,
     pending: VecDeque<(Token, ApiKey)>,
-    /// If set, every request is answered at once with so many bytes.
+    /// If set, every request is answered at once with this many bytes.
     response_bytes: Option<usize>,
     started: usize,
     peak_bytes: usize,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use acl::Operation::Write;
 use acl::Resource::TransactionalId;
 use base::{PartitionIndex, Set, ShardId, TopicId};
-use broker_core::refusals::Sequenced;
+use broker_core::rejections::Sequenced;
 use bytes::Bytes;
 use flatwire::{Produce, TOPIC_ID_FIRST_VERSION};
 use intercom::{AppendPartition, AppendRequest, Appended, Transaction};
@@ -70,7 +70,7 @@ impl Continuation for PendingProduce {
     }
 
     fn on_timeout(mut self: Box<Self>, exchange: &mut Exchange<'_>) {
-        time_out(exchange, &mut self.appends, || refusal(ErrorCode::REQUEST_TIMED_OUT));
+        time_out(exchange, &mut self.appends, || rejection(ErrorCode::REQUEST_TIMED_OUT));
         self.advance(exchange);
     }
 }
@@ -79,7 +79,7 @@ impl PendingProduce {
     /// Moves each batch from the request to its owner's list, or refuses it.
     fn route(&mut self, exchange: &mut Exchange<'_>, frame: &RequestFrame) {
         let (Self { request, appends }, version) = (self, frame.version);
-        let refused = refusal_of_request(exchange, request);
+        let refused = rejection_of_request(exchange, request);
         let needs_all = request.acks == ALL_IN_SYNC;
         let transaction = request.transactional_id.take().map(|id| {
             Arc::new(Transaction {
@@ -103,13 +103,13 @@ impl PendingProduce {
                 let place = found.and_then(|it| {
                     exchange.caches.routes.get_mut().locate(&exchange.cx, it, index)
                 });
-                let mut place = place.map_err(|code| refused.clone().unwrap_or(refusal(code)));
-                if place.is_err() || !exchange.caches.refusals.is_empty() {
+                let mut place = place.map_err(|code| refused.clone().unwrap_or(rejection(code)));
+                if place.is_err() || !exchange.caches.rejections.is_empty() {
                     place = keep_order(exchange, (name, topic.id, index), records.as_ref(), place);
                 }
                 let part = place.and_then(|(key, owner)| {
                     if is_reserved {
-                        return Err(internal_topic_refusal(exchange, key.topic));
+                        return Err(internal_topic_rejection(exchange, key.topic));
                     }
                     let (records, transaction) =
                         (records_of(records, version)?, transaction.clone());
@@ -183,7 +183,7 @@ fn find_topic(
 }
 
 #[cold]
-fn internal_topic_refusal(exchange: &Exchange<'_>, topic: TopicId) -> Appended {
+fn internal_topic_rejection(exchange: &Exchange<'_>, topic: TopicId) -> Appended {
     let name = exchange.cx.topic_name(topic).unwrap_or_default();
     let message = format!("only the broker writes to the internal topic {name}");
     Appended::rejected(ErrorCode::INVALID_TOPIC_EXCEPTION, Some(message))
@@ -200,21 +200,21 @@ fn keep_order<T>(
 ) -> Result<T, Appended> {
     let Some(batch) = records.and_then(Sequenced::read) else { return place };
     let at = (exchange.request().socket, Set::<()>::default().hasher().hash_one(partition));
-    let (now, refusals) = (exchange.cx.now.mono, &mut exchange.caches.refusals);
-    let place = place.and_then(|place| refusals.check(now, at, batch).map_or(Ok(place), Err));
+    let (now, rejections) = (exchange.cx.now.mono, &mut exchange.caches.rejections);
+    let place = place.and_then(|place| rejections.check(now, at, batch).map_or(Ok(place), Err));
     match &place {
-        Ok(_) => refusals.clear(now, at, batch),
-        Err(refusal) => refusals.record(now, at, batch, refusal.error),
+        Ok(_) => rejections.clear(now, at, batch),
+        Err(rejection) => rejections.record(now, at, batch, rejection.error),
     }
     place
 }
 
-fn refusal(code: ErrorCode) -> Appended {
+fn rejection(code: ErrorCode) -> Appended {
     Appended::rejected(code, None)
 }
 
 /// Why the request as a whole is refused, if it is.
-fn refusal_of_request(exchange: &Exchange<'_>, request: &Produce) -> Option<Appended> {
+fn rejection_of_request(exchange: &Exchange<'_>, request: &Produce) -> Option<Appended> {
     if !(-1..=1).contains(&request.acks) {
         return Some(Appended::rejected(ErrorCode::INVALID_REQUIRED_ACKS, None));
     }

@@ -53,10 +53,10 @@ impl ReplicaManager {
         }
     }
 
-    pub fn isr_change_rejected(&mut self, key: PartitionKey, epoch: i32, refusal: Refusal) {
+    pub fn isr_change_rejected(&mut self, key: PartitionKey, epoch: i32, rejection: Refusal) {
         let Some(token) = self.logs().find(key) else { return };
         if let Some(leader) = self.partitions[token].followers_mut() {
-            leader.refused(epoch, refusal);
+            leader.refused(epoch, rejection);
         }
     }
 

@@ -6,7 +6,7 @@ use api::SocketId;
 use base::{Duration, Instant, NodeId, Token};
 use flatwire::LeaderData;
 use intercom::{
-    FetchParams, Fetched, Follower, Message, OperationOutput, Reply, Transaction, Watch,
+    FetchDelay, FetchParams, Fetched, Follower, Message, OperationOutput, Reply, Transaction,
     WriteMarker,
 };
 
@@ -91,8 +91,8 @@ impl Fixture {
         self.replicas.on_time(&mut self.shard.cx());
     }
 
-    fn read_committed(&mut self, watch: Option<Watch>) -> Fetched {
-        let mut params = FetchParams { watch, ..fetch_params(1) };
+    fn read_committed(&mut self, delay: Option<FetchDelay>) -> Fetched {
+        let mut params = FetchParams { delay, ..fetch_params(1) };
         params.mode.read_committed = true;
         self.request(0, Request::Fetch(params));
         let Some((_, Reply::Fetch(mut partitions))) = self.shard.reply() else { panic!() };
@@ -251,8 +251,9 @@ fn a_marker_is_acknowledged_and_wakes_consumers_once_it_is_replicated() {
     let mut test = Fixture::in_transaction(0);
     test.set_leader(&[1, 2], 1, 1);
     let (connection, until) = (SocketId(Token::NONE), Instant::FAR_FUTURE);
-    let watch = Watch { request: Token::NONE, connection, bytes_min: 1, is_shared: false, until };
-    assert_eq!(test.read_committed(Some(watch)).bytes, 0);
+    let delay =
+        FetchDelay { request: Token::NONE, connection, bytes_min: 1, is_shared: false, until };
+    assert_eq!(test.read_committed(Some(delay)).bytes, 0);
     test.start_marker(abort(2, 1));
     test.run();
     assert!(test.shard.mail.next_local().is_none());

@@ -181,7 +181,7 @@ impl Originals {
             source: FetchSource::AnyReplica,
         };
         let params =
-            FetchParams { partitions: vec![partition], mode, is_reread: false, watch: None };
+            FetchParams { partitions: vec![partition], mode, is_reread: false, delay: None };
         cx.request(owner, read_id(task), Request::Fetch(params));
         Seek::Reading
     }

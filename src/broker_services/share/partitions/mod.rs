@@ -47,7 +47,7 @@ const LISTED_MAX: usize = 20_000;
 const LISTED_PER_TURN: usize = 512;
 /// How long a woken fetch has to take the records before the next one is woken.
 const OFFER_DURATION: Duration = Duration::from_millis(5);
-/// How long a partition that nobody fetches is kept while its group has sessions.
+/// How long a partition without fetches is kept while its group has sessions.
 const IDLE_RETENTION: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]

@@ -23,23 +23,23 @@ const STATE_BATCHES_PER_ITEM: usize = 16;
 
 /// One operation for the coordinator. It has several slots if operations were merged.
 #[derive(Debug)]
-pub(super) struct Call {
+pub(super) struct QueuedRequest {
     pub(super) request: Request,
     pub(super) slots: Vec<Slot>,
     pub(super) backoff: Duration,
 }
 
-/// A call on its way to a partition of `__share_group_state`.
+/// A request on its way to a partition of `__share_group_state`.
 #[derive(Debug)]
 pub(super) struct Attempt {
     pub(super) coordinator: PartitionKey,
-    pub(super) call: Call,
+    pub(super) queued: QueuedRequest,
 }
 
 /// Evaluates `$body` with `$api` as the request type of a batch.
 macro_rules! with_api {
     ($batch:expr, $api:ident => $body:expr) => {
-        match $batch[0].call.request.operation {
+        match $batch[0].queued.request.operation {
             Operation::Initialize { .. } => {
                 with_api!($api = InitializeShareGroupStateRequest, $body)
             }
@@ -83,14 +83,14 @@ impl Item for Attempt {
     fn local_request(batch: &mut [Self]) -> intercom::Request {
         let part = |it: &Self| CoordinatorRequest {
             key: it.coordinator,
-            request: it.call.request.clone(),
+            request: it.queued.request.clone(),
         };
         intercom::Request::ShareState(batch.iter().map(part).collect())
     }
 
     fn remote_request(batch: &mut [Self]) -> PeerRequest {
-        batch.compact_sort_by_key(|it| it.call.request.key.topic);
-        let requests: Vec<&Request> = batch.iter().map(|it| &it.call.request).collect();
+        batch.compact_sort_by_key(|it| it.queued.request.key.topic);
+        let requests: Vec<&Request> = batch.iter().map(|it| &it.queued.request).collect();
         with_api!(batch, Api => PeerRequest::new(Api::from_operations(&requests)))
     }
 
@@ -102,13 +102,13 @@ impl Item for Attempt {
 
 impl Attempt {
     fn shares_request_with(&self, other: &Self) -> bool {
-        let (this, other) = (&self.call.request, &other.call.request);
+        let (this, other) = (&self.queued.request, &other.queued.request);
         this.key.group == other.key.group
             && discriminant(&this.operation) == discriminant(&other.operation)
     }
 
     fn weight(&self) -> usize {
-        match &self.call.request.operation {
+        match &self.queued.request.operation {
             Operation::Write(write) => 1 + write.batches.len() / STATE_BATCHES_PER_ITEM,
             _ => 1,
         }

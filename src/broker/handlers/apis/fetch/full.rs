@@ -2,7 +2,7 @@
 
 use base::{ShardId, SortedMap};
 use flatwire::{Fetch, FetchKey, FetchPosition, TOPIC_ID_FIRST_VERSION};
-use intercom::{FetchMode, FetchParams, FetchPartition, Fetched, Watch};
+use intercom::{FetchDelay, FetchMode, FetchParams, FetchPartition, Fetched};
 
 use super::locate;
 use super::response::{self, apply_max_bytes};
@@ -118,7 +118,7 @@ impl FullFetch {
         let Wait { bytes_min, until } = self.wait;
         let is_reread = std::mem::replace(&mut self.is_reread, true);
         let connection = (bytes_min > 0).then(|| exchange.request().socket);
-        let watch = connection.map(|connection| Watch {
+        let delay = connection.map(|connection| FetchDelay {
             request: exchange.id(),
             connection,
             bytes_min,
@@ -128,7 +128,7 @@ impl FullFetch {
         self.updated.retain(|owner| !by_owner.contains_key(owner));
         for (owner, partitions) in by_owner {
             self.awaited.push(owner);
-            let params = FetchParams { partitions, mode: self.mode.clone(), is_reread, watch };
+            let params = FetchParams { partitions, mode: self.mode.clone(), is_reread, delay };
             exchange.send::<Self>(owner, params);
         }
         if self.awaited.is_empty() {

@@ -30,7 +30,7 @@ const SESSIONS_FIRST_VERSION: i16 = 7;
 const FOLLOWER_READS_FIRST_VERSION: i16 = 11;
 /// `replica_id` of a tool that reads any replica (`FetchRequest.DEBUGGING_CONSUMER_ID`).
 const DEBUGGING_CONSUMER: i32 = -2;
-/// `isolation_level` of a consumer that reads only what was committed.
+/// `isolation_level` of a consumer that reads only committed records.
 const READ_COMMITTED: i8 = 1;
 
 pub const API: Api = Api {

@@ -1,11 +1,11 @@
-//! Keeps the batches of an idempotent producer in order after one of them was refused
+//! Keeps the batches of an idempotent producer in order after one of them was rejected
 //! (decision 0008).
 //!
-//! A producer pipelines its batches, and two things can go wrong with those behind a refused one. A
-//! log that does not know the producer accepts any sequence, and the client then takes the refused
-//! batch for delivered. A log that knows it returns OUT_OF_ORDER_SEQUENCE_NUMBER, and librdkafka
-//! then bumps its epoch, which duplicates the batches in flight to other partitions. So these
-//! batches get a retriable error instead, until the producer resends the refused one.
+//! A producer pipelines its batches, and two things can go wrong with those behind a rejected one.
+//! A log that does not know the producer accepts any sequence, and the client then takes the
+//! rejected batch for delivered. A log that knows it returns OUT_OF_ORDER_SEQUENCE_NUMBER, and
+//! librdkafka then bumps its epoch, which duplicates the batches in flight to other partitions. So
+//! these batches get a retriable error instead, until the producer resends the rejected one.
 
 use std::hash::Hash;
 
@@ -15,12 +15,13 @@ use intercom::Appended;
 use protocol::ErrorCode;
 use records::{BatchHeader, increment_sequence};
 
-/// Remembered refusals per table. Beyond the limit, a refusal blocks its whole scope for [`HOLD`].
-const REFUSALS_MAX: usize = 1 << 16;
-/// How long a refusal blocks every later sequence. It cannot block them for good, because the
+/// Remembered rejections per table. Beyond the limit, a rejection blocks its whole scope for
+/// [`HOLD`].
+const REJECTIONS_MAX: usize = 1 << 16;
+/// How long a rejection blocks every later sequence. It cannot block them for good, because the
 /// producer may have continued on another broker. The direct successor is blocked for longer.
 const HOLD: Duration = Duration::from_secs(5);
-/// How long a refusal is kept: longer than a batch stays in flight by default.
+/// How long a rejection is kept: longer than a batch stays in flight by default.
 const RETENTION: Duration = Duration::from_secs(120);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -51,49 +52,49 @@ impl Sequenced {
     }
 }
 
-/// The latest refusal of each producer at each destination. A destination is a scope `S`, of which
-/// there are few, and a partition `P` within it.
+/// The latest rejection of each producer at each destination. A destination is a scope `S`, of
+/// which there are few, and a partition `P` within it.
 #[derive(Debug)]
-pub struct Refusals<S, P = ()> {
-    entries: Map<(S, P, ProducerId), Refusal>,
-    /// Scopes with a refusal that did not fit, and the end of their hold.
+pub struct Rejections<S, P = ()> {
+    entries: Map<(S, P, ProducerId), Rejection>,
+    /// Scopes with a rejection that did not fit, and the end of their hold.
     overflowed: Map<S, Instant>,
     limit: usize,
     next_expiry: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Refusal {
+struct Rejection {
     epoch: ProducerEpoch,
-    /// The sequence that the producer must resend, and when that was refused.
+    /// The sequence that the producer must resend, and when that was rejected.
     first: i32,
-    refused_at: Instant,
-    /// The sequence behind the batch that was refused last.
+    rejected_at: Instant,
+    /// The sequence behind the batch that was rejected last.
     next: i32,
     is_retriable: bool,
 }
 
-impl<S, P> Default for Refusals<S, P> {
+impl<S, P> Default for Rejections<S, P> {
     fn default() -> Self {
         let (entries, overflowed) = (Map::default(), Map::default());
-        Self { entries, overflowed, limit: REFUSALS_MAX, next_expiry: Instant::ZERO }
+        Self { entries, overflowed, limit: REJECTIONS_MAX, next_expiry: Instant::ZERO }
     }
 }
 
-impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Refusals<S, P> {
+impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Rejections<S, P> {
     /// Whether nothing can be blocked. It keeps lookups off the fast path.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty() && self.overflowed.is_empty()
     }
 
-    /// Remembers that a batch was refused or rolled back.
+    /// Remembers that a batch was rejected or rolled back.
     pub fn record(&mut self, now: Instant, at: (S, P), batch: Sequenced, error: ErrorCode) {
         self.expire(now);
         let key = (at.0, at.1, batch.producer_id);
         let has_room = self.entries.len() < self.limit;
         let Sequenced { epoch, first, next, .. } = batch;
         let new =
-            Refusal { epoch, first, refused_at: now, next, is_retriable: error.is_retriable() };
+            Rejection { epoch, first, rejected_at: now, next, is_retriable: error.is_retriable() };
         match self.entries.get_mut(&key) {
             // A fenced producer must not displace its successor.
             Some(old) if old.epoch > epoch => {}
@@ -104,7 +105,7 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Refusals<S, P> {
         }
     }
 
-    /// The result of a batch that would overtake a refused one.
+    /// The result of a batch that would overtake a rejected one.
     pub fn check(&self, now: Instant, at: (S, P), batch: Sequenced) -> Option<Appended> {
         let is_retriable = match self.entries.get(&(at.0, at.1, batch.producer_id)) {
             Some(it) if it.holds(now, batch) || it.precedes(batch) => it.is_retriable,
@@ -116,7 +117,7 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Refusals<S, P> {
             true => ErrorCode::NOT_ENOUGH_REPLICAS,
             false => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
         };
-        let message = "an earlier batch of this producer was refused".to_owned();
+        let message = "an earlier batch of this producer was rejected".to_owned();
         Some(Appended::rejected(error, Some(message)))
     }
 
@@ -130,23 +131,23 @@ impl<S: Copy + Eq + Hash, P: Copy + Eq + Hash> Refusals<S, P> {
         if self.next_expiry <= now {
             self.next_expiry = now + EXPIRY_INTERVAL;
             let kept_for = if self.entries.len() < self.limit { RETENTION } else { HOLD };
-            self.entries.retain(|_, it| now < it.refused_at + kept_for);
+            self.entries.retain(|_, it| now < it.rejected_at + kept_for);
             self.overflowed.retain(|_, until| now < *until);
         }
     }
 }
 
-impl Refusal {
+impl Rejection {
     /// Whether the batch comes later than the one to resend, and the hold has not ended.
     fn holds(&self, now: Instant, batch: Sequenced) -> bool {
         // Sequences wrap at 2^31.
         let distance = batch.first.wrapping_sub(self.first) & i32::MAX;
         self.epoch == batch.epoch
             && (1..1 << 30).contains(&distance)
-            && now < self.refused_at + HOLD
+            && now < self.rejected_at + HOLD
     }
 
-    /// Whether the batch directly follows the one that was refused last.
+    /// Whether the batch directly follows the one that was rejected last.
     fn precedes(&self, batch: Sequenced) -> bool {
         self.epoch == batch.epoch && self.next == batch.first
     }
@@ -165,7 +166,7 @@ mod tests {
     }
 
     /// Checks a batch in scope 0, and records the result as the append path does.
-    fn send(table: &mut Refusals<u8>, now: Instant, batch: Sequenced) -> Option<ErrorCode> {
+    fn send(table: &mut Rejections<u8>, now: Instant, batch: Sequenced) -> Option<ErrorCode> {
         let error = table.check(now, (0, ()), batch).map(|it| it.error);
         match error {
             Some(error) => table.record(now, (0, ()), batch, error),
@@ -175,9 +176,9 @@ mod tests {
     }
 
     #[test]
-    fn later_batches_wait_until_the_refused_one_is_resent() {
+    fn later_batches_wait_until_the_rejected_one_is_resent() {
         for first in [0, 40, i32::MAX - 2] {
-            let (mut table, now) = (Refusals::default(), Instant::ZERO);
+            let (mut table, now) = (Rejections::default(), Instant::ZERO);
             let nth = |n: i32| batch(1, 0, increment_sequence(first, 2 * n));
             table.record(now, (0, ()), nth(0), FULL);
             assert_eq!(send(&mut table, now, batch(2, 0, first + 2)), None, "another producer");
@@ -189,8 +190,8 @@ mod tests {
     }
 
     #[test]
-    fn a_permanent_refusal_leaves_a_gap_until_the_next_epoch() {
-        let (mut table, now) = (Refusals::default(), Instant::ZERO);
+    fn a_permanent_rejection_leaves_a_gap_until_the_next_epoch() {
+        let (mut table, now) = (Rejections::default(), Instant::ZERO);
         table.record(now, (0, ()), batch(1, 3, 0), ErrorCode::MESSAGE_TOO_LARGE);
         table.record(now, (0, ()), batch(1, 2, 8), FULL);
         let results =
@@ -199,8 +200,8 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_refusal_stops_blocking_without_reordering_a_pipeline() {
-        let mut table = Refusals::default();
+    fn a_stale_rejection_stops_blocking_without_reordering_a_pipeline() {
+        let mut table = Rejections::default();
         table.record(Instant::ZERO, (0, ()), batch(1, 0, 0), FULL);
         assert_eq!(send(&mut table, Instant::ZERO, batch(1, 0, 100)), RETRY);
         let later = Instant::ZERO + HOLD;
@@ -213,8 +214,8 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_beyond_the_limit_blocks_its_scope_for_a_while() {
-        let (mut table, now) = (Refusals { limit: 1, ..Refusals::default() }, Instant::ZERO);
+    fn a_rejection_beyond_the_limit_blocks_its_scope_for_a_while() {
+        let (mut table, now) = (Rejections { limit: 1, ..Rejections::default() }, Instant::ZERO);
         table.record(now, (1, ()), batch(1, 0, 0), FULL);
         table.record(now, (0, ()), batch(2, 0, 0), FULL);
         assert_eq!(table.entries.len(), 1);
