@@ -39,6 +39,14 @@ impl ClientSettings {
         Ok(Self { tls, sasl, client_id: properties.get("client.id").cloned(), ..Self::default() })
     }
 
+    /// Uses credentials that are already loaded, such as those of a node.
+    pub fn with_security(
+        tls: Option<Arc<ClientConfig>>,
+        sasl: Option<Arc<dyn ClientMechanism>>,
+    ) -> Self {
+        Self { tls, sasl, ..Self::default() }
+    }
+
     /// Sets the request timeout, which must not be zero.
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }

@@ -1,0 +1,113 @@
+//! A page of records for the console. This runs inside a node, so records are decompressed one at
+//! a time and only their first bytes are kept.
+
+use bytes::{Buf, Bytes};
+use client::{Client, Error, ErrorKind, Result, requests, succeeded};
+use cluster_state::{Excerpt, PartitionId, RecordPage, RecordPreview};
+use protocol::Records;
+use protocol::fetch_response::AbortedTransaction;
+use records::{Batch, BatchError};
+
+use crate::logs::{READ_COMMITTED, READ_UNCOMMITTED, log_offsets};
+
+const PAGE_RECORDS: usize = 50;
+const FETCHES_MAX: usize = 8;
+const FETCH_BYTES_MAX: i32 = 1 << 20;
+/// The last version of Fetch that identifies topics by name.
+const FETCH_VERSION_MAX: i16 = 12;
+/// A larger record, after decompression, fails the page.
+const RECORD_BYTES_MAX: usize = 16 << 20;
+const VALUE_BYTES_MAX: usize = 16 << 10;
+/// Also applies to the keys and values of headers.
+const KEY_BYTES_MAX: usize = 512;
+const HEADERS_MAX: usize = 20;
+
+/// Reads up to 50 records from the partition's leader: from `offset`, which is clamped to the log,
+/// or else the newest.
+pub fn browse(client: &mut Client, id: &PartitionId, offset: Option<i64>) -> Result<RecordPage> {
+    let log = log_offsets(client, std::slice::from_ref(id))?.remove(id);
+    let log = log.expect("each requested partition has a result")?;
+    let newest = log.high_watermark.saturating_sub(PAGE_RECORDS as i64);
+    let offset = offset.unwrap_or(newest).min(log.high_watermark).max(log.start);
+    let mut page = RecordPage { log, offset, next_offset: offset, records: Vec::new() };
+    for _ in 0..FETCHES_MAX {
+        if page.records.len() == PAGE_RECORDS || page.next_offset >= page.log.high_watermark {
+            break;
+        }
+        let mut request = requests::fetch(&id.0, id.1, page.next_offset, FETCH_BYTES_MAX);
+        // Only a read_committed response lists the aborted transactions.
+        let is_stable = page.next_offset < page.log.last_stable;
+        request.isolation_level = if is_stable { READ_COMMITTED } else { READ_UNCOMMITTED };
+        let response = client.call_up_to(FETCH_VERSION_MAX, &request)?;
+        succeeded("Fetch", response.error_code)?;
+        for partition in response.responses.into_iter().flat_map(|topic| topic.partitions) {
+            succeeded("Fetch", partition.error_code)?;
+            let Some(Records::Bytes(batches)) = partition.records else { continue };
+            let aborted = partition.aborted_transactions.unwrap_or_default();
+            append(&mut page, batches, aborted).map_err(|error| {
+                let message = format!("cannot decode offset {}: {error}", page.next_offset);
+                Error::new(ErrorKind::Decode, message)
+            })?;
+        }
+    }
+    Ok(page)
+}
+
+fn append(
+    page: &mut RecordPage,
+    mut batches: Bytes,
+    mut aborted: Vec<AbortedTransaction>,
+) -> std::result::Result<(), BatchError> {
+    while let Some(batch) = Batch::read(&batches)? {
+        batches.advance(batch.size());
+        batch.check_crc()?;
+        let header = batch.header();
+        let covers_batch = |it: &AbortedTransaction| {
+            it.producer_id == header.producer_id.0 && it.first_offset <= header.last_offset().0
+        };
+        if header.is_control() {
+            aborted.retain(|it| !covers_batch(it));
+        } else {
+            let is_aborted = header.is_transactional() && aborted.iter().any(covers_batch);
+            append_batch(page, &batch, is_aborted)?;
+        }
+        if page.records.len() == PAGE_RECORDS {
+            break;
+        }
+        page.next_offset = page.next_offset.max(header.next_offset().0);
+    }
+    Ok(())
+}
+
+fn append_batch(
+    page: &mut RecordPage,
+    batch: &Batch,
+    is_aborted: bool,
+) -> std::result::Result<(), BatchError> {
+    let short = |bytes: &[u8]| excerpt(bytes, KEY_BYTES_MAX);
+    let mut reader = batch.records(RECORD_BYTES_MAX)?;
+    while page.records.len() < PAGE_RECORDS
+        && let Some(mut record) = reader.next_record()?
+    {
+        if record.offset.0 < page.next_offset {
+            continue;
+        }
+        let headers = record.headers.by_ref().take(HEADERS_MAX);
+        let headers: Vec<_> = headers.map(|it| (short(it.key), it.value.map(short))).collect();
+        page.next_offset = record.offset.0.saturating_add(1);
+        page.records.push(RecordPreview {
+            offset: record.offset.0,
+            timestamp_ms: record.timestamp,
+            key: record.key.map(short),
+            value: record.value.map(|value| excerpt(value, VALUE_BYTES_MAX)),
+            header_count: headers.len() + record.headers.count(),
+            headers,
+            is_aborted,
+        });
+    }
+    Ok(())
+}
+
+fn excerpt(bytes: &[u8], bytes_max: usize) -> Excerpt {
+    Excerpt { prefix: bytes.get(..bytes_max).unwrap_or(bytes).to_vec(), size_bytes: bytes.len() }
+}

@@ -1,0 +1,139 @@
+//! The offsets, open transactions and sizes of partitions.
+
+use std::sync::Arc;
+
+use base::{CompactSort, SortedMap, SortedSet};
+use client::requests::{EARLIEST, LATEST};
+use client::{Client, Error, ErrorKind, Result, succeeded};
+use cluster_state::{LogOffsets, OpenProducer, PartitionId};
+use protocol::describe_producers_request::TopicRequest;
+use protocol::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use protocol::{DescribeLogDirsRequest, DescribeProducersRequest, ListOffsetsRequest, Str};
+
+pub(crate) const READ_UNCOMMITTED: i8 = 0;
+pub(crate) const READ_COMMITTED: i8 = 1;
+/// Bounds the leader's work for one request.
+const PARTITIONS_PER_REQUEST: usize = 1_000;
+
+type ByPartition<T> = SortedMap<PartitionId, Result<T>>;
+
+/// The offsets of partitions that the broker leads, with a result for each.
+pub fn log_offsets(
+    client: &mut Client,
+    partitions: &[PartitionId],
+) -> Result<ByPartition<LogOffsets>> {
+    let (sorted, mut logs) = (Vec::from_iter(SortedSet::from_iter(partitions)), SortedMap::new());
+    for batch in sorted.chunks(PARTITIONS_PER_REQUEST) {
+        // In this order, appends between the requests cannot look like an open transaction.
+        let starts = list_offsets(client, batch, EARLIEST, READ_UNCOMMITTED)?;
+        let ends = list_offsets(client, batch, LATEST, READ_UNCOMMITTED)?;
+        let stable_ends = list_offsets(client, batch, LATEST, READ_COMMITTED)?;
+        let mut unstable = Vec::new();
+        for &id in batch {
+            let log = offset_of(&ends, id).and_then(|high_watermark| {
+                let last_stable = offset_of(&stable_ends, id)?.min(high_watermark);
+                let start = offset_of(&starts, id)?;
+                Ok(LogOffsets { start, last_stable, high_watermark, open: Vec::new() })
+            });
+            if log.as_ref().is_ok_and(|log| log.unstable_records() > 0) {
+                unstable.push(id);
+            }
+            logs.insert(id.clone(), log);
+        }
+        if !unstable.is_empty() && client.version::<DescribeProducersRequest>().is_ok() {
+            add_open_producers(client, &unstable, &mut logs)?;
+        }
+    }
+    Ok(logs)
+}
+
+/// The size in bytes of each replica on the broker. Omits offline directories and future replicas.
+pub fn replica_sizes(client: &mut Client) -> Result<SortedMap<PartitionId, u64>> {
+    let response = client.call(&DescribeLogDirsRequest { topics: None, ..Default::default() })?;
+    succeeded("DescribeLogDirs", response.error_code)?;
+    let mut sizes = SortedMap::new();
+    for topic in response.results.iter().flat_map(|directory| &directory.topics) {
+        let name = Arc::<str>::from(&*topic.name);
+        for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
+            let size = it.partition_size.max(0).unsigned_abs();
+            sizes.insert((Arc::clone(&name), it.partition_index), size);
+        }
+    }
+    Ok(sizes)
+}
+
+/// Flattens topics with their partition indexes into a sorted list without repetitions.
+pub(crate) fn partition_ids<'a>(
+    topics: impl Iterator<Item = (&'a Str, &'a Vec<i32>)>,
+) -> Vec<PartitionId> {
+    let mut ids = SortedSet::new();
+    for (topic, indexes) in topics {
+        let topic = Arc::<str>::from(&**topic);
+        ids.extend(indexes.iter().map(|index| (Arc::clone(&topic), *index)));
+    }
+    ids.into_iter().collect()
+}
+
+fn list_offsets(
+    client: &mut Client,
+    sorted: &[&PartitionId],
+    timestamp: i64,
+    isolation_level: i8,
+) -> Result<ByPartition<i64>> {
+    let partition =
+        |partition_index| ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
+    let topics = by_topic(sorted, |name, indexes| {
+        let partitions = indexes.into_iter().map(partition).collect();
+        ListOffsetsTopic { name, partitions, ..Default::default() }
+    });
+    let request =
+        ListOffsetsRequest { replica_id: -1, isolation_level, topics, ..Default::default() };
+    let mut offsets = SortedMap::new();
+    for topic in client.call(&request)?.topics {
+        let name = Arc::<str>::from(&*topic.name);
+        for it in topic.partitions {
+            let offset = succeeded("ListOffsets", it.error_code).map(|()| it.offset);
+            offsets.insert((Arc::clone(&name), it.partition_index), offset);
+        }
+    }
+    Ok(offsets)
+}
+
+fn offset_of(offsets: &ByPartition<i64>, id: &PartitionId) -> Result<i64> {
+    let omitted = || Err(Error::new(ErrorKind::Decode, "ListOffsets omits the partition"));
+    offsets.get(id).cloned().unwrap_or_else(omitted)
+}
+
+/// A partition with an error keeps its offsets, which need fewer permissions than its producers.
+fn add_open_producers(
+    client: &mut Client,
+    sorted: &[&PartitionId],
+    logs: &mut ByPartition<LogOffsets>,
+) -> Result<()> {
+    let topics = by_topic(sorted, |name, partition_indexes| TopicRequest {
+        name,
+        partition_indexes,
+        ..Default::default()
+    });
+    for topic in client.call(&DescribeProducersRequest { topics, ..Default::default() })?.topics {
+        for partition in &topic.partitions {
+            let id: PartitionId = (Arc::from(&*topic.name), partition.partition_index);
+            let Some(Ok(log)) = logs.get_mut(&id) else { continue };
+            let producers = partition.active_producers.iter().map(|it| OpenProducer {
+                producer_id: it.producer_id,
+                producer_epoch: it.producer_epoch,
+                coordinator_epoch: it.coordinator_epoch,
+                first_offset: it.current_txn_start_offset,
+                last_timestamp_ms: it.last_timestamp,
+            });
+            log.open = producers.filter(|it| it.first_offset >= 0).collect();
+            log.open.compact_sort_by_key(|it| it.first_offset);
+        }
+    }
+    Ok(())
+}
+
+fn by_topic<T>(sorted: &[&PartitionId], topic: impl Fn(Str, Vec<i32>) -> T) -> Vec<T> {
+    let topics = sorted.chunk_by(|one, next| one.0 == next.0);
+    topics.map(|ids| topic(Str::from(&*ids[0].0), ids.iter().map(|id| id.1).collect())).collect()
+}

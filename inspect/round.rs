@@ -1,0 +1,238 @@
+//! One round of queries to all brokers.
+//!
+//! | Step | Why here |
+//! |---|---|
+//! | connect | A hung broker drops out before any figure is read, so it cannot skew the others. |
+//! | groups | Commits are read before offsets, so that no commit is beyond the end of its log. |
+//! | partitions | |
+//! | transactions | A transaction that a leader has reported is known to its coordinator by now. |
+
+use std::net::Shutdown;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant, SystemTime};
+
+use base::SortedMap;
+use client::{Client, ClientSettings, Error, ErrorKind, Result};
+use cluster_state::{
+    BrokerStatus, Coordinated, Group, GroupType, PartitionId, PartitionState, Snapshot, Transaction,
+};
+use protocol::ErrorCode;
+
+use crate::groups::{GROUPS_PER_REQUEST, describe_groups, list_groups};
+use crate::logs::{log_offsets, replica_sizes};
+use crate::transactions::list_transactions;
+
+/// For all requests of one step. The client's timeout bounds only each read.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Per broker, like the next limit.
+const GROUPS_MAX: usize = 10_000;
+/// Members, assigned partitions and offsets. Further groups are listed but not described.
+const GROUP_ENTRIES_MAX: usize = 500_000;
+
+/// A broker to query.
+#[derive(Debug)]
+pub struct Target {
+    /// The node id.
+    pub id: i32,
+    /// How to connect, or why that is not attempted.
+    pub endpoint: std::result::Result<Endpoint, String>,
+    /// The partitions that it leads.
+    pub led: Vec<PartitionId>,
+}
+
+/// A listener of a broker.
+#[derive(Clone, Debug)]
+pub struct Endpoint {
+    /// `HOST:PORT`.
+    pub address: String,
+    /// The credentials and the request timeout.
+    pub settings: ClientSettings,
+}
+
+/// The connections that the last round left open, by node id and address.
+#[derive(Default)]
+pub(crate) struct Connections(SortedMap<(i32, String), Client>);
+
+pub(crate) struct Round {
+    pub(crate) snapshot: Snapshot,
+    /// When the partitions were read.
+    pub(crate) read_at: Instant,
+    /// Omits the time to connect.
+    pub(crate) duration: Duration,
+}
+
+/// The progress of a round on one broker.
+struct Query {
+    target: Target,
+    /// None after the connection has failed.
+    client: Option<Client>,
+    error: Option<String>,
+    groups: Vec<Group>,
+    partitions: Vec<(PartitionId, PartitionState)>,
+    transactions: Vec<Transaction>,
+}
+
+impl Connections {
+    pub(crate) fn query(&mut self, targets: Vec<Target>) -> Round {
+        let mut open = std::mem::take(&mut self.0);
+        let mut queries = Vec::from_iter(targets.into_iter().map(|target| Query {
+            client: target.key().and_then(|key| open.remove(&key)),
+            error: target.endpoint.as_ref().err().cloned(),
+            target,
+            groups: Vec::new(),
+            partitions: Vec::new(),
+            transactions: Vec::new(),
+        }));
+        in_parallel(&mut queries, Query::connect);
+        let started = Instant::now();
+        in_parallel(&mut queries, Query::read_groups);
+        let read_at = Instant::now();
+        let time_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64);
+        in_parallel(&mut queries, Query::read_partitions);
+        in_parallel(&mut queries, Query::read_transactions);
+        let mut snapshot = Snapshot { time_ms, ..Snapshot::default() };
+        for query in queries {
+            self.0.extend(query.target.key().zip(query.finish(&mut snapshot)));
+        }
+        Round { snapshot, read_at, duration: started.elapsed() }
+    }
+}
+
+impl Target {
+    fn key(&self) -> Option<(i32, String)> {
+        Some((self.id, self.endpoint.as_ref().ok()?.address.clone()))
+    }
+}
+
+/// Runs a step on a thread per broker. At the deadline it closes the unfinished ones' sockets.
+fn in_parallel(queries: &mut [Query], step: fn(&mut Query) -> Result<()>) {
+    let deadline = Instant::now() + STEP_TIMEOUT;
+    let results: Vec<Result<()>> = thread::scope(|scope| {
+        let running = Vec::from_iter(queries.iter_mut().map(|query| {
+            let socket = query.client.as_ref().map(|it| it.socket().try_clone()).transpose()?;
+            let (sender, result) = mpsc::channel();
+            thread::Builder::new().spawn_scoped(scope, move || sender.send(step(query)))?;
+            Result::Ok((socket, result))
+        }));
+        Vec::from_iter(running.into_iter().map(|running| {
+            let (socket, result) = running?;
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            result.recv_timeout(remaining).unwrap_or_else(|_| {
+                socket.map_or(Ok(()), |socket| socket.shutdown(Shutdown::Both))?;
+                Err(Error::new(ErrorKind::Timeout, "timed out"))
+            })
+        }))
+    });
+    for (query, result) in queries.iter_mut().zip(results) {
+        result.unwrap_or_else(|error| query.fail(&error));
+    }
+}
+
+impl Query {
+    /// Replaces a connection that a restart or the end of its SASL session has closed.
+    fn connect(&mut self) -> Result<()> {
+        let Ok(Endpoint { address, settings }) = &self.target.endpoint else { return Ok(()) };
+        let kept = self.client.take().map(|mut client| client.api_versions().map(|_| client));
+        let kept = kept.filter(|it| it.as_ref().err().is_none_or(is_timeout));
+        let client = kept.unwrap_or_else(|| Client::open(address, settings));
+        self.client = Some(client.map_err(|error| match is_timeout(&error) {
+            true => Error::new(ErrorKind::Timeout, format!("{address} timed out")),
+            false => error.context(address),
+        })?);
+        Ok(())
+    }
+
+    fn read_groups(&mut self) -> Result<()> {
+        let Some(client) = &mut self.client else { return Ok(()) };
+        let mut groups = list_groups(client)?;
+        if groups.len() > GROUPS_MAX {
+            self.error = Some(format!("only {GROUPS_MAX} of its {} groups are read", groups.len()));
+            groups.truncate(GROUPS_MAX);
+        }
+        groups.iter_mut().for_each(|it| it.error = Some("it was not described".to_owned()));
+        let (share, other): (Vec<_>, _) =
+            groups.into_iter().partition(|it| it.kind == GroupType::Share);
+        let share_start = other.len();
+        self.groups = other.into_iter().chain(share).collect();
+        let (other, share) = self.groups.split_at_mut(share_start);
+        let mut entries = 0;
+        describe_bounded(client, other, &mut entries)?;
+        // The coordinator asks other brokers for share offsets, and one of those may be hung.
+        match describe_bounded(client, share, &mut entries) {
+            Err(error) if is_timeout(&error) => {
+                self.fail(&error);
+                self.connect()
+            }
+            result => result,
+        }
+    }
+
+    fn read_partitions(&mut self) -> Result<()> {
+        let Some(client) = &mut self.client else { return Ok(()) };
+        let logs = log_offsets(client, &self.target.led)?;
+        let sizes = replica_sizes(client).inspect_err(|it| self.fail(it)).unwrap_or_default();
+        for (id, log) in logs {
+            let size_bytes = sizes.get(&id).copied();
+            match log {
+                Ok(log) => {
+                    self.partitions.push((id, PartitionState { log, size_bytes, rate: None }))
+                }
+                // The topic was deleted, or the broker has yet to learn of it.
+                Err(it) if it.kind() == ErrorKind::Kafka(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+                }
+                Err(error) => self.fail(&error.context(format_args!("{}-{}", id.0, id.1))),
+            }
+        }
+        Ok(())
+    }
+
+    fn read_transactions(&mut self) -> Result<()> {
+        if let Some(client) = &mut self.client {
+            self.transactions = list_transactions(client, true)?;
+        }
+        Ok(())
+    }
+
+    fn fail(&mut self, error: &Error) {
+        if !matches!(error.kind(), ErrorKind::Kafka(_) | ErrorKind::UnsupportedApi) {
+            self.client = None;
+        }
+        self.error.get_or_insert_with(|| error.to_string());
+    }
+
+    /// Adds the results to the snapshot, and returns the connection if it is usable.
+    fn finish(self, snapshot: &mut Snapshot) -> Option<Client> {
+        let (coordinator, responded) = (self.target.id, self.client.is_some());
+        snapshot.brokers.push(BrokerStatus { id: coordinator, responded, error: self.error });
+        snapshot.partitions.extend(self.partitions);
+        for state in self.groups {
+            // Two brokers can list a group while its coordinator moves.
+            if state.error.is_none() || !snapshot.groups.contains_key(&state.id) {
+                snapshot.groups.insert(state.id.clone(), Coordinated { coordinator, state });
+            }
+        }
+        for state in self.transactions {
+            snapshot.transactions.insert(state.producer_id, Coordinated { coordinator, state });
+        }
+        self.client
+    }
+}
+
+fn describe_bounded(client: &mut Client, groups: &mut [Group], entries: &mut usize) -> Result<()> {
+    for batch in groups.chunks_mut(GROUPS_PER_REQUEST) {
+        if *entries >= GROUP_ENTRIES_MAX {
+            let reason = "its coordinator has too many members and offsets to read them all";
+            batch.iter_mut().for_each(|group| group.error = Some(reason.to_owned()));
+            continue;
+        }
+        describe_groups(client, batch)?;
+        let sizes = batch.iter().map(|it| it.members.len() + it.mentioned_partitions().count());
+        *entries += sizes.sum::<usize>();
+    }
+    Ok(())
+}
+
+fn is_timeout(error: &Error) -> bool {
+    error.kind() == ErrorKind::Timeout
+}

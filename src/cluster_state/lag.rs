@@ -1,0 +1,158 @@
+//! A group's lag in each partition, and its cause.
+
+use base::SortedMap;
+
+use crate::model::{Group, GroupType, LogOffsets, Member, PartitionId};
+
+/// The lag of a group.
+#[derive(Clone, Debug)]
+pub struct GroupLag<'a> {
+    /// The group.
+    pub group: &'a Group,
+    /// The partitions that are assigned or have a position, sorted.
+    pub partitions: Vec<PartitionLag<'a>>,
+    /// The sum of the known lags.
+    pub known: u64,
+    /// The number of partitions whose lag is unknown.
+    pub unknown_partitions: usize,
+}
+
+/// The lag of a group in one partition.
+#[derive(Clone, Debug)]
+pub struct PartitionLag<'a> {
+    /// The partition.
+    pub id: &'a PartitionId,
+    /// The members to which it is assigned. Only share groups have several.
+    pub members: Vec<&'a Member>,
+    /// The committed offset, or the start offset of a share partition.
+    pub committed: Option<i64>,
+    /// None if no leader has reported the offsets.
+    pub log: Option<&'a LogOffsets>,
+    /// The offsets from the commit, or else from the log start, to the high watermark.
+    pub lag: Option<u64>,
+    /// None if nothing that a broker can see prevents progress.
+    pub cause: Option<Cause>,
+}
+
+/// Why a group makes no progress in a partition, most specific first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// The group has not passed the last stable offset, and most of its lag is beyond it.
+    OpenTransaction,
+    /// No leader has reported the partition's offsets.
+    Unavailable,
+    /// The committed offset is outside the log.
+    OutOfRange,
+    /// The partition is unassigned while the group is not stable.
+    Rebalancing,
+    /// The group is empty.
+    NoMembers,
+    /// The group is stable, but no member has the partition.
+    Unassigned,
+    /// The partition is assigned and has records, but no position.
+    NoCommit,
+}
+
+impl Cause {
+    /// The name in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::OpenTransaction => "open_transaction",
+            Self::Unavailable => "unavailable",
+            Self::OutOfRange => "out_of_range",
+            Self::Rebalancing => "rebalancing",
+            Self::NoMembers => "no_members",
+            Self::Unassigned => "unassigned",
+            Self::NoCommit => "no_commit",
+        }
+    }
+}
+
+impl<'a> GroupLag<'a> {
+    fn new(group: &'a Group, partitions: Vec<PartitionLag<'a>>) -> Self {
+        Self {
+            group,
+            known: partitions.iter().filter_map(|it| it.lag).fold(0, u64::saturating_add),
+            unknown_partitions: partitions.iter().filter(|it| it.lag.is_none()).count(),
+            partitions,
+        }
+    }
+
+    /// The lag in only some of the partitions.
+    pub fn filter(self, keep: impl Fn(&PartitionLag<'a>) -> bool) -> Self {
+        Self::new(self.group, self.partitions.into_iter().filter(keep).collect())
+    }
+
+    /// The lag, if it is known for every partition.
+    pub fn total(&self) -> Option<u64> {
+        (self.unknown_partitions == 0 && self.group.error.is_none()).then_some(self.known)
+    }
+}
+
+impl Group {
+    /// Computes the lag. `logs` must have been read after the group: otherwise a recent commit
+    /// appears to be beyond the end of the log.
+    pub fn lag<'a>(
+        &'a self,
+        logs: impl Fn(&PartitionId) -> Option<&'a LogOffsets>,
+    ) -> GroupLag<'a> {
+        let mut owners: SortedMap<&PartitionId, Vec<&Member>> =
+            self.offsets.keys().map(|id| (id, Vec::new())).collect();
+        for member in &self.members {
+            member.assignment.iter().for_each(|id| owners.entry(id).or_default().push(member));
+        }
+        let each = owners.into_iter().map(|(id, members)| self.lag_in(id, members, logs(id)));
+        GroupLag::new(self, each.collect())
+    }
+
+    fn lag_in<'a>(
+        &self,
+        id: &'a PartitionId,
+        members: Vec<&'a Member>,
+        log: Option<&'a LogOffsets>,
+    ) -> PartitionLag<'a> {
+        let position = self.offsets.get(id);
+        let lag = log.and_then(|log| match position {
+            Some(it) => Some(it.share_lag.unwrap_or(log.records_from(it.offset))),
+            None if log.records_from(log.start) == 0 => Some(0),
+            // A share partition starts where the group's config says, by default at the end.
+            None if self.kind == GroupType::Share || self.error.is_some() => None,
+            None => Some(log.records_from(log.start)),
+        });
+        let committed = position.map(|it| it.offset);
+        let partition = PartitionLag { id, members, committed, log, lag, cause: None };
+        PartitionLag { cause: self.cause(&partition), ..partition }
+    }
+
+    fn cause(&self, partition: &PartitionLag<'_>) -> Option<Cause> {
+        let Some(log) = partition.log else { return Some(Cause::Unavailable) };
+        let is_outside = |offset| !(log.start..=log.high_watermark).contains(&offset);
+        if self.kind != GroupType::Share && partition.committed.is_some_and(is_outside) {
+            Some(Cause::OutOfRange)
+        } else if partition.lag == Some(0) || self.error.is_some() {
+            None
+        } else if self.waits_for_transaction(partition.committed, log) {
+            Some(Cause::OpenTransaction)
+        } else if !partition.members.is_empty() {
+            partition.committed.is_none().then_some(Cause::NoCommit)
+        } else if self.members.is_empty() {
+            Some(Cause::NoMembers)
+        } else if self.state == "Stable" {
+            Some(Cause::Unassigned)
+        } else {
+            Some(Cause::Rebalancing)
+        }
+    }
+
+    /// Brokers do not know a consumer's isolation level, so this goes by its position. A blocked
+    /// consumer's commit can be short of the last stable offset by markers and aborted records.
+    fn waits_for_transaction(&self, committed: Option<i64>, log: &LogOffsets) -> bool {
+        let unstable = log.unstable_records();
+        let is_near = |it: i64| it <= log.last_stable && log.last_stable.abs_diff(it) <= unstable;
+        match self.kind {
+            _ if unstable == 0 => false,
+            GroupType::Share => committed == Some(log.last_stable),
+            _ => committed.is_none_or(is_near),
+        }
+    }
+}
