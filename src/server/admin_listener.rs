@@ -91,7 +91,7 @@ impl Observer {
     }
 
     fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().expect("no holder panics")
+        self.history.lock().expect("the history lock is not poisoned")
     }
 
     fn sample(&self) -> Sample {

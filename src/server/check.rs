@@ -37,7 +37,7 @@ fn check(
     clients: &[PathBuf],
 ) -> Result<(), String> {
     // Loading stores and logins can log warnings.
-    let (log_levels, _lines) = output::start_logging_at(Some(LogLevel::Warn))?;
+    let (log_levels, _flush_guard) = output::start_logging_at(Some(LogLevel::Warn))?;
     let mut report = Report::default();
     let config = load(&mut |warning| report.warning("configuration", &warning));
     let Some(config) = report.require("configuration", config) else { return report.finish() };
@@ -73,17 +73,17 @@ struct Report {
 
 impl Report {
     fn ok(&self, subject: &str, text: &str) {
-        output::say(&format!("ok       {subject}: {text}"));
+        output::print_line(&format!("ok       {subject}: {text}"));
     }
 
     fn warning(&mut self, subject: &str, text: &str) {
         self.warnings += 1;
-        output::say(&format!("warning  {subject}: {text}"));
+        output::print_line(&format!("warning  {subject}: {text}"));
     }
 
     fn error(&mut self, subject: &str, text: &str) {
         self.errors += 1;
-        output::say(&format!("error    {subject}: {text}"));
+        output::print_line(&format!("error    {subject}: {text}"));
     }
 
     fn require<T>(&mut self, subject: &str, result: Result<T, String>) -> Option<T> {
@@ -95,7 +95,7 @@ impl Report {
         if self.errors > 0 {
             return Err(format!("the check failed ({counts})"));
         }
-        output::say(&format!("The check passed ({counts})."));
+        output::print_line(&format!("The check passed ({counts})."));
         Ok(())
     }
 }

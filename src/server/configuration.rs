@@ -4,13 +4,13 @@ use std::path::Path;
 
 use config::{BrokerConfig, ConfigError, Pairs, properties};
 
-use crate::listeners::machine_name;
+use crate::listeners::canonical_hostname;
 use crate::providers::{self, DIRECTORY_KEYS};
 
-/// Receives what is doubtful but does not prevent startup. The caller adds [`config::warnings`].
+/// Receives warnings, which do not prevent startup. The caller adds [`config::warnings`].
 pub(crate) type Warn<'a> = &'a mut dyn FnMut(String);
 
-/// The configuration of a file, with the settings of the command line in place of its own.
+/// Loads a properties file and applies the command line's overrides.
 pub(crate) fn load(
     file: &Path,
     settings: &[String],
@@ -67,17 +67,17 @@ pub(crate) fn resolve(pairs: &Pairs, warn: Warn<'_>) -> Result<Pairs, String> {
     providers::resolve(pairs, |name| std::env::var(name).ok(), warn)
 }
 
-/// The configuration of these settings, for a node on this machine.
+/// Validates the settings, and uses this host's name for listeners without one.
 pub(crate) fn checked(pairs: Pairs) -> Result<BrokerConfig, ConfigError> {
     // A misspelt key is a likely reason why another is missing.
     let hints = config::near_misses(&pairs);
     let explain = |ConfigError(error)| ConfigError([vec![error], hints].concat().join("; "));
     let mut config = BrokerConfig::validated(pairs).map_err(explain)?;
-    config.name_machine(machine_name);
+    config.name_machine(canonical_hostname);
     Ok(config)
 }
 
-/// Settings of the command line.
+/// Parses `KEY=VALUE` arguments.
 pub(crate) fn overrides(settings: &[String]) -> Result<Pairs, String> {
     let pair = |setting: &String| {
         let pair = setting.split_once('=');

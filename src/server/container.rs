@@ -28,11 +28,11 @@ struct Formatting {
 }
 
 pub(crate) fn run(options: &ContainerOptions) -> Result<(), String> {
-    let mut environment = Environment::of_process()?;
+    let mut environment = Environment::from_process()?;
     if options.check {
         return check::check_node(|warn| Ok(load(options, &mut environment, warn)?.0));
     }
-    let (log_levels, _lines) = output::start_logging_at(environment.log_level())?;
+    let (log_levels, _flush_guard) = output::start_logging_at(environment.log_level())?;
     let (config, formatting) = load(options, &mut environment, &mut start::log_warning)?;
     config::warnings(&config).into_iter().for_each(start::log_warning);
     // Validation comes first, so that a faulty first start leaves the volume empty.

@@ -15,11 +15,11 @@ use uring::FileLock;
 use self::console::AdminPorts;
 use self::manifest::Manifest;
 use crate::cli::DevOptions;
-use crate::format::{self, Wanted};
+use crate::format::{self, FormatSettings};
 use crate::{configuration, directories, output, start};
 
-/// What a node on its own needs that differs from Kafka's defaults: one replica of everything, and
-/// groups that do not wait for more members. The nodes of a cluster override some of it.
+/// Single-node defaults: one replica for internal topics, and no initial rebalance delay. The nodes
+/// of a cluster override the id and the replication settings.
 const SETTINGS: [(&str, &str); 10] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
@@ -38,24 +38,24 @@ pub(crate) fn run(options: &DevOptions) -> Result<(), String> {
 }
 
 fn run_single(options: &DevOptions) -> Result<(), String> {
-    let (log_levels, _lines) = output::start_logging()?;
+    let (log_levels, _flush_guard) = output::start_logging()?;
     let mut admin_ports = AdminPorts::new(options);
     let config = configuration(options, &mut admin_ports)?;
     let console = console::url(&config)?;
     let formatted = directories::read_if_formatted(&options.data)?.is_some();
     if !formatted {
         if let Some(manifest) = Manifest::read(&options.data)? {
-            return Err(other_node_count(options, manifest.nodes));
+            return Err(node_count_mismatch(options, manifest.nodes));
         }
-        refuse_foreign_data(&options.data)?;
+        require_empty(&options.data)?;
         format_node(&config, &new_cluster_id()?)?;
     }
     let opened = directories::open(&config)?;
     print_data(options, formatted, &opened.cluster_id);
     if let Some(url) = console {
-        output::say(&format!("Console: {url}"));
+        output::print_line(&format!("Console: {url}"));
     }
-    greet(options);
+    print_startup_hint(options);
     start::start(config, opened, log_levels)
 }
 
@@ -102,11 +102,11 @@ fn run_cluster(options: &DevOptions) -> Result<(), String> {
     supervisor::run(&members, || {
         let servers: Vec<String> = members.iter().map(|node| node.address.to_string()).collect();
         let servers = servers.join(",");
-        output::say(&format!("Bootstrap servers: {servers}"));
+        output::print_line(&format!("Bootstrap servers: {servers}"));
         if !consoles.is_empty() {
-            output::say(&format!("Consoles: {}", consoles.join(" ")));
+            output::print_line(&format!("Consoles: {}", consoles.join(" ")));
         }
-        output::say("The cluster is ready. Ctrl-C stops it. Try, in another terminal:");
+        output::print_line("The cluster is ready. Ctrl-C stops it. Try, in another terminal:");
         print_examples(&servers);
     })
 }
@@ -114,23 +114,25 @@ fn run_cluster(options: &DevOptions) -> Result<(), String> {
 /// The cluster in the data directory; none if that is empty. Any other content is an error.
 fn existing_cluster(options: &DevOptions) -> Result<Option<Manifest>, String> {
     if directories::read_if_formatted(&options.data)?.is_some() {
-        return Err(other_node_count(options, 1));
+        return Err(node_count_mismatch(options, 1));
     }
     match Manifest::read(&options.data)? {
-        Some(found) if found.nodes != options.nodes => Err(other_node_count(options, found.nodes)),
+        Some(found) if found.nodes != options.nodes => {
+            Err(node_count_mismatch(options, found.nodes))
+        }
         None if has_entries(&options.data) => Err(format!(
             "{} is not empty and holds no local cluster. Give an empty directory with --data",
-            shown(&options.data)
+            display_path(&options.data)
         )),
         found => Ok(found),
     }
 }
 
-fn other_node_count(options: &DevOptions, found: u16) -> String {
+fn node_count_mismatch(options: &DevOptions, found: u16) -> String {
     format!(
         "{} holds the data of a {found}-node cluster. Start it with --nodes {found}, or give \
          another directory with --data",
-        shown(&options.data)
+        display_path(&options.data)
     )
 }
 
@@ -157,8 +159,8 @@ fn configuration(
     configuration::checked(pairs).map_err(|error| error.to_string())
 }
 
-/// A directory that holds something and has no `meta.properties` is not this command's to format.
-fn refuse_foreign_data(data: &Path) -> Result<(), String> {
+/// A non-empty directory without `meta.properties` may hold unrelated data.
+fn require_empty(data: &Path) -> Result<(), String> {
     if !has_entries(data) {
         return Ok(());
     }
@@ -178,32 +180,35 @@ fn new_cluster_id() -> Result<String, String> {
 }
 
 fn format_node(config: &BrokerConfig, cluster_id: &str) -> Result<(), String> {
-    format::apply(config, Wanted { cluster_id, ..Wanted::default() })?;
+    format::apply(config, FormatSettings { cluster_id, ..FormatSettings::default() })?;
     Ok(())
 }
 
-fn greet(options: &DevOptions) {
+fn print_startup_hint(options: &DevOptions) {
     let port = options.port;
     if port == 0 {
-        output::say("One node starts on a port that is free, see \"listening\". Ctrl-C stops it.");
+        output::print_line("Starting one node on a free port, see \"listening\". Ctrl-C stops it.");
         return;
     }
-    output::say(&format!("One node starts, for clients on 127.0.0.1:{port}. Ctrl-C stops it."));
-    output::say("Try, in another terminal, once it says \"the broker is running\":");
+    output::print_line(&format!("Starting one node on 127.0.0.1:{port}. Ctrl-C stops it."));
+    output::print_line("Try, in another terminal, once it logs \"the broker is running\":");
     print_examples(&format!("127.0.0.1:{port}"));
 }
 
 fn print_data(options: &DevOptions, formatted: bool, cluster_id: &str) {
-    let did = if formatted { "Continuing with" } else { "Formatted" };
-    output::say(&format!("{did} {} (cluster {cluster_id}).", shown(&options.data)));
+    let action = if formatted { "Continuing with" } else { "Formatted" };
+    output::print_line(&format!(
+        "{action} {} (cluster {cluster_id}).",
+        display_path(&options.data)
+    ));
 }
 
 fn print_examples(servers: &str) {
     let server = format!("--bootstrap-server {servers}");
-    output::say(&format!("  kafka-topics.sh {server} --create --topic orders"));
-    output::say(&format!("  kafka-console-producer.sh {server} --topic orders"));
+    output::print_line(&format!("  kafka-topics.sh {server} --create --topic orders"));
+    output::print_line(&format!("  kafka-console-producer.sh {server} --topic orders"));
 }
 
-fn shown(path: &Path) -> String {
+fn display_path(path: &Path) -> String {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string()
 }

@@ -1,4 +1,4 @@
-//! The data directories of a node: what their `meta.properties` say, and their locks.
+//! Validates and locks a node's data directories.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -12,56 +12,49 @@ use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use uring::FileLock;
 
-/// The file that says to which cluster and node a directory belongs.
+/// Identifies the cluster and node that own a directory.
 pub(crate) const META_PROPERTIES: &str = "meta.properties";
-/// The file whose lock keeps a second process out.
-const LOCK: &str = ".lock";
-/// How often a lock that another process holds is tried, and the time between: a process that was
-/// just killed has it until the kernel has ended its writes.
-const LOCK_TRIES: u32 = 100;
-const LOCK_PAUSE: Duration = Duration::from_millis(20);
+const LOCK_FILE: &str = ".lock";
+/// Locking is retried, because a killed process holds its lock until its pending I/O completes.
+const LOCK_ATTEMPTS: u32 = 100;
+const LOCK_BACKOFF: Duration = Duration::from_millis(20);
 
-/// One directory that belongs to this node.
 #[derive(Debug)]
 pub(crate) struct DataDirectory {
     pub(crate) path: PathBuf,
     pub(crate) id: Uuid,
-    /// Why it cannot be read, if so: the node starts without it.
+    /// The I/O error, if the directory is offline. The node starts without it.
     pub(crate) offline: Option<String>,
 }
 
-/// Why a directory is not opened.
 #[derive(Debug)]
-enum Refusal {
-    /// Its disk refuses.
-    Broken(String),
-    /// It is not this node's, or it is in use.
-    Wrong(String),
+enum OpenError {
+    /// An I/O error, which takes a log directory offline.
+    Io(String),
+    /// The directory is unformatted, has invalid `meta.properties` or is locked. Startup fails.
+    Invalid(String),
 }
 
-impl From<Refusal> for String {
-    fn from(refusal: Refusal) -> Self {
-        let (Refusal::Broken(message) | Refusal::Wrong(message)) = refusal;
+impl From<OpenError> for String {
+    fn from(error: OpenError) -> Self {
+        let (OpenError::Io(message) | OpenError::Invalid(message)) = error;
         message
     }
 }
 
-/// The directories of a node, locked for as long as this lives.
+/// A node's directories, locked until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Directories {
     pub(crate) cluster_id: String,
-    /// Those of `log.dirs`, in order.
+    /// The entries of `log.dirs`, in order.
     pub(crate) logs: Vec<DataDirectory>,
-    /// Where the metadata log is; may be one of `logs`.
+    /// The metadata log's directory, which may also be in `logs`.
     pub(crate) metadata: DataDirectory,
     _locks: Vec<FileLock>,
 }
 
-/// Reads and locks the directories that a configuration names. One whose disk refuses is offline,
-/// unless it is the one of the metadata log.
-///
-/// # Errors
-/// A message on what is wrong and what to do; nothing has been changed.
+/// Validates and locks the configured directories. An I/O error marks a log directory offline, and
+/// is fatal for the metadata directory.
 pub(crate) fn open(config: &BrokerConfig) -> Result<Directories, String> {
     open_with(config, |path| lock(path).map(Some))
 }
@@ -69,10 +62,10 @@ pub(crate) fn open(config: &BrokerConfig) -> Result<Directories, String> {
 /// Validates the directories as [`open`] does, but takes no lock and creates no file.
 pub(crate) fn inspect(config: &BrokerConfig) -> Result<Directories, String> {
     open_with(config, |path| {
-        let file = path.join(LOCK);
+        let file = path.join(LOCK_FILE);
         match access(&file, Access::READ_OK | Access::WRITE_OK) {
             Ok(()) | Err(Errno::NOENT) => Ok(None),
-            Err(error) => Err(Refusal::Broken(format!("cannot lock {}: {error}", file.display()))),
+            Err(error) => Err(OpenError::Io(format!("cannot lock {}: {error}", file.display()))),
         }
     })
 }
@@ -80,7 +73,7 @@ pub(crate) fn inspect(config: &BrokerConfig) -> Result<Directories, String> {
 /// Whether another process holds the lock of a directory. Creates no file. It may hold the lock
 /// for a moment, which a starting node waits out.
 pub(crate) fn is_in_use(path: &Path) -> bool {
-    let file = path.join(LOCK);
+    let file = path.join(LOCK_FILE);
     file.exists() && matches!(FileLock::take(&file), Ok(None))
 }
 
@@ -109,26 +102,25 @@ pub(crate) fn are_new(config: &BrokerConfig) -> Result<bool, String> {
 
 fn open_with(
     config: &BrokerConfig,
-    lock: fn(&Path) -> Result<Option<FileLock>, Refusal>,
+    lock: fn(&Path) -> Result<Option<FileLock>, OpenError>,
 ) -> Result<Directories, String> {
-    refuse_same(&paths(config))?;
+    reject_duplicate_ids(&paths(config))?;
     let (mut logs, mut locks, mut cluster_id) = (Vec::new(), Vec::new(), None);
     for path in paths(config) {
         let opened = lock(&path).and_then(|lock| Ok((lock, read(&path)?)));
         let (lock, found) = match opened {
             Ok(opened) => opened,
-            Err(Refusal::Broken(message)) if path != Path::new(&config.metadata_log_dir) => {
+            Err(OpenError::Io(message)) if path != Path::new(&config.metadata_log_dir) => {
                 let (id, offline) = (DIRECTORY_LOST, Some(message));
                 logs.push(DataDirectory { path, id, offline });
                 continue;
             }
-            Err(refusal) => return Err(refusal.into()),
+            Err(error) => return Err(error.into()),
         };
         locks.extend(lock);
         check(config, &path, &found, cluster_id.as_deref())?;
         cluster_id.get_or_insert(found.cluster_id);
-        // A directory from before directories had ids gets none here: an id that is made up at
-        // each start would name another directory each time.
+        // A generated id would not be stored, and so would differ at each start.
         let id = found.directory_id.ok_or_else(|| {
             format!(
                 "{} has no 'directory.id'. It was written by a release before 3.7; start it once \
@@ -147,11 +139,11 @@ fn open_with(
     Ok(Directories { cluster_id, logs, metadata, _locks: locks })
 }
 
-/// Refuses one directory by two names, or a copy of another one (`MetaPropertiesEnsemble.verify`).
-fn refuse_same(paths: &[PathBuf]) -> Result<(), String> {
+/// Rejects two paths with the same `directory.id` (`MetaPropertiesEnsemble.verify`).
+fn reject_duplicate_ids(paths: &[PathBuf]) -> Result<(), String> {
     let mut known: Vec<(Uuid, &Path)> = Vec::new();
     for path in paths {
-        // Whatever else is wrong with one is found when it is opened.
+        // `open_with` reports read errors.
         let Some(id) = try_to_read(path).ok().flatten().and_then(|found| found.directory_id) else {
             continue;
         };
@@ -168,7 +160,7 @@ fn refuse_same(paths: &[PathBuf]) -> Result<(), String> {
     Ok(())
 }
 
-/// Every directory of a node once: those of its logs, and that of the metadata log.
+/// `log.dirs` and `metadata.log.dir`, without duplicates.
 pub(crate) fn paths(config: &BrokerConfig) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> = Vec::new();
     for path in config.log_dirs.iter().chain([&config.metadata_log_dir]) {
@@ -180,32 +172,32 @@ pub(crate) fn paths(config: &BrokerConfig) -> Vec<PathBuf> {
     paths
 }
 
-/// What the `meta.properties` of a directory say; nothing where it is not formatted.
+/// A directory's `meta.properties`, or `None` if it is not formatted.
 pub(crate) fn read_if_formatted(path: &Path) -> Result<Option<MetaProperties>, String> {
     Ok(try_to_read(path)?)
 }
 
-fn try_to_read(path: &Path) -> Result<Option<MetaProperties>, Refusal> {
+fn try_to_read(path: &Path) -> Result<Option<MetaProperties>, OpenError> {
     let file = path.join(META_PROPERTIES);
     let text = match read_text(&file) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => {
             let message = format!("cannot read {}: {error}", file.display());
-            return Err(Refusal::Broken(message));
+            return Err(OpenError::Io(message));
         }
     };
     let found = MetaProperties::parse(&text);
-    let wrong = |error| Refusal::Wrong(format!("{} cannot be used: {error}", file.display()));
-    found.map(Some).map_err(wrong)
+    let invalid = |error| OpenError::Invalid(format!("{} cannot be used: {error}", file.display()));
+    found.map(Some).map_err(invalid)
 }
 
-fn read(path: &Path) -> Result<MetaProperties, Refusal> {
+fn read(path: &Path) -> Result<MetaProperties, OpenError> {
     try_to_read(path)?.ok_or_else(|| not_formatted(path))
 }
 
-fn not_formatted(path: &Path) -> Refusal {
-    Refusal::Wrong(format!(
+fn not_formatted(path: &Path) -> OpenError {
+    OpenError::Invalid(format!(
         "{} has no meta.properties: run `corelane format` first",
         path.display()
     ))
@@ -237,29 +229,29 @@ fn check(
     }
 }
 
-fn lock(path: &Path) -> Result<FileLock, Refusal> {
-    let file = path.join(LOCK);
+fn lock(path: &Path) -> Result<FileLock, OpenError> {
+    let file = path.join(LOCK_FILE);
     let mut lock = FileLock::take(&file);
-    for _ in 1..LOCK_TRIES {
+    for _ in 1..LOCK_ATTEMPTS {
         if !matches!(lock, Ok(None)) {
             break;
         }
-        #[allow(clippy::disallowed_methods)] // Before the machines start there is nobody to wait.
-        std::thread::sleep(LOCK_PAUSE);
+        #[allow(clippy::disallowed_methods)] // Runs before the shards start.
+        std::thread::sleep(LOCK_BACKOFF);
         lock = FileLock::take(&file);
     }
     match lock {
         Ok(Some(lock)) => Ok(lock),
-        Ok(None) => Err(Refusal::Wrong(format!(
+        Ok(None) => Err(OpenError::Invalid(format!(
             "{} is in use: another process holds its .lock",
             path.display()
         ))),
         Err(error) if error.kind() == ErrorKind::NotFound => Err(not_formatted(path)),
-        Err(error) => Err(Refusal::Broken(format!("cannot lock {}: {error}", file.display()))),
+        Err(error) => Err(OpenError::Io(format!("cannot lock {}: {error}", file.display()))),
     }
 }
 
-#[allow(clippy::disallowed_methods)] // Before the machines start there is nobody to do it.
+#[allow(clippy::disallowed_methods)] // Runs before the shards start.
 fn read_text(path: &Path) -> std::io::Result<String> {
     std::fs::read_to_string(path)
 }
@@ -283,7 +275,7 @@ mod tests {
         BrokerConfig::parse(text.as_bytes()).expect("valid")
     }
 
-    /// Each directory gets an id of its own.
+    /// Derives the directory id from the path, so that ids differ.
     fn format(path: &Path, node: i32, cluster: &str) {
         let name = path.as_os_str().as_encoded_bytes();
         let seed = name.iter().fold(0_u64, |seed, byte| seed.wrapping_mul(31) + u64::from(*byte));
@@ -298,47 +290,45 @@ mod tests {
         format(one.path(), 1, "c");
         format(two.path(), 1, "c");
         let config = config(&[one.path(), two.path()]);
-        let opened = open(&config).expect("both belong here");
+        let opened = open(&config).expect("the ids match");
         assert_eq!((opened.logs.len(), opened.cluster_id.as_str()), (2, "c"));
         assert_eq!(opened.metadata.path, one.path());
-        let again = open(&config).expect_err("it is locked");
+        let again = open(&config).expect_err("already locked");
         assert!(again.contains("another process holds its .lock"), "{again}");
         drop(opened);
-        open(&config).expect("the lock has gone");
+        open(&config).expect("the lock is released");
     }
 
     #[test]
-    fn a_directory_whose_disk_refuses_is_offline_unless_it_has_the_metadata() {
+    fn io_error_is_fatal_only_for_the_metadata_directory() {
         let (one, two) = (tempfile::tempdir().expect("dir"), tempfile::NamedTempFile::new());
-        let two = two.expect("a file in the way");
+        let two = two.expect("a temporary file");
         format(one.path(), 1, "c");
-        let opened = open(&config(&[one.path(), two.path()])).expect("one is left");
+        let opened = open(&config(&[one.path(), two.path()])).expect("one is online");
         let offline: Vec<bool> = opened.logs.iter().map(|one| one.offline.is_some()).collect();
         assert_eq!(offline, [false, true]);
         drop(opened);
-        let error = open(&config(&[two.path(), one.path()])).expect_err("the metadata are there");
+        let error = open(&config(&[two.path(), one.path()])).expect_err("no metadata log");
         assert!(error.contains("Not a directory"), "{error}");
     }
 
     #[test]
-    fn a_directory_by_two_names_is_refused_by_both() {
+    fn duplicate_directory_error_names_both_paths() {
         let one = tempfile::tempdir().expect("dir");
         format(one.path(), 1, "c");
         let link = one.path().join("link");
         std::os::unix::fs::symlink(one.path(), &link).expect("a link");
         let slash = PathBuf::from(format!("{}/", one.path().display()));
-        for other in
-            [one.path().join("../").join(one.path().file_name().expect("it has one")), link, slash]
-        {
-            let error = open(&config(&[one.path(), &other])).expect_err("it is the same");
+        for other in [one.path().join("../").join(one.path().file_name().unwrap()), link, slash] {
+            let error = open(&config(&[one.path(), &other])).expect_err("duplicate id");
             let both = format!("{} and {}:", one.path().display(), other.display());
             assert!(error.contains(&both), "{error}");
         }
-        open(&config(&[one.path(), one.path()])).expect("by one name it is named once");
+        open(&config(&[one.path(), one.path()])).expect("identical paths are deduplicated");
     }
 
     #[test]
-    fn what_does_not_belong_together_is_refused() {
+    fn unformatted_directories_and_mismatched_ids_are_rejected() {
         let (one, two) = (tempfile::tempdir().expect("dir"), tempfile::tempdir().expect("dir"));
         let config = config(&[one.path(), two.path()]);
         let error = || open(&config).expect_err("refused");

@@ -1,4 +1,4 @@
-//! Formatting the directories of a node.
+//! `corelane format`: writes `meta.properties` and the bootstrap metadata.
 
 use std::fs;
 use std::io::Write;
@@ -13,20 +13,19 @@ use node::format::{self, Controllers, FormatFile, FormatRequest};
 use crate::cli::{BootstrapOptions, FormatOptions};
 use crate::{configuration, directories, output, start};
 
-/// The mode of a file that nobody may write to (Kafka writes its first snapshot so).
+/// Kafka makes the bootstrap snapshot read-only.
 const READ_ONLY: u32 = 0o444;
 
-/// `corelane format`.
 pub(crate) fn run(options: &FormatOptions) -> Result<(), String> {
     let config = configuration::load(&options.config, &[], &mut |it| output::warning(&it))?;
     config::warnings(&config).iter().for_each(|it| output::warning(it));
     for line in with_options(&config, &options.cluster_id, &options.bootstrap)? {
-        output::say(&line);
+        output::print_line(&line);
     }
     Ok(())
 }
 
-/// Formats the directories as the command line says. Returns the lines to show.
+/// Formats with the command line's options. Returns the lines to print.
 pub(crate) fn with_options(
     config: &BrokerConfig,
     cluster_id: &str,
@@ -42,7 +41,7 @@ pub(crate) fn with_options(
     };
     let features = options.feature.iter().map(|feature| level(feature));
     let features: Vec<(String, i16)> = features.collect::<Result<_, _>>()?;
-    let wanted = Wanted {
+    let settings = FormatSettings {
         cluster_id,
         controllers,
         release_version: options.release_version.as_deref(),
@@ -50,18 +49,17 @@ pub(crate) fn with_options(
         credentials: &options.add_scram,
         ignore_formatted: options.ignore_formatted,
     };
-    apply(config, wanted)
+    apply(config, settings)
 }
 
 /// `corelane random-uuid`.
 pub(crate) fn random_uuid() -> Result<(), String> {
-    output::say(&Uuid::random(&mut Random::new(start::seed()?)).to_string());
+    output::print_line(&Uuid::random(&mut Random::new(start::seed()?)).to_string());
     Ok(())
 }
 
-/// How directories are to be formatted.
 #[derive(Debug, Default)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct FormatSettings<'a> {
     pub(crate) cluster_id: &'a str,
     pub(crate) controllers: Controllers,
     pub(crate) release_version: Option<&'a str>,
@@ -70,12 +68,12 @@ pub(crate) struct Wanted<'a> {
     pub(crate) ignore_formatted: bool,
 }
 
-/// Formats the directories of a configuration; returns what is to be said.
-///
-/// # Errors
-/// A message. What was written before a fault of the disk stays: a directory counts as formatted
-/// only once it has its `meta.properties`, which are written last.
-pub(crate) fn apply(config: &BrokerConfig, wanted: Wanted<'_>) -> Result<Vec<String>, String> {
+/// Formats the configured directories, and returns the lines to print. `meta.properties` is written
+/// last, so a directory still counts as unformatted after an I/O error.
+pub(crate) fn apply(
+    config: &BrokerConfig,
+    settings: FormatSettings<'_>,
+) -> Result<Vec<String>, String> {
     let mut formatted = Vec::new();
     for path in format::directories(config) {
         if let Some(found) = directories::read_if_formatted(&path)? {
@@ -86,12 +84,12 @@ pub(crate) fn apply(config: &BrokerConfig, wanted: Wanted<'_>) -> Result<Vec<Str
     let date = java_date(now_ms);
     let request = FormatRequest {
         config,
-        cluster_id: wanted.cluster_id,
-        controllers: wanted.controllers,
-        release_version: wanted.release_version,
-        features: wanted.features,
-        credentials: wanted.credentials,
-        ignore_formatted: wanted.ignore_formatted,
+        cluster_id: settings.cluster_id,
+        controllers: settings.controllers,
+        release_version: settings.release_version,
+        features: settings.features,
+        credentials: settings.credentials,
+        ignore_formatted: settings.ignore_formatted,
         formatted: &formatted,
         now_ms,
         date: &date,
@@ -112,11 +110,11 @@ fn level(feature: &str) -> Result<(String, i16), String> {
     parsed.ok_or_else(|| format!("'{feature}' is not NAME=LEVEL"))
 }
 
-/// Writes a file so that it is whole or not there, also after a loss of power.
-#[allow(clippy::disallowed_methods)] // Nothing runs yet that could do it.
+/// Writes a file atomically and durably.
+#[allow(clippy::disallowed_methods)] // Formatting runs outside the shards.
 fn write(file: &FormatFile) -> std::io::Result<()> {
-    let folder = file.path.parent().unwrap_or(Path::new("."));
-    make_directory(folder)?;
+    let directory = file.path.parent().unwrap_or(Path::new("."));
+    make_directory(directory)?;
     let mut name = file.path.clone().into_os_string();
     name.push(".tmp");
     let temporary = PathBuf::from(name);
@@ -127,29 +125,29 @@ fn write(file: &FormatFile) -> std::io::Result<()> {
     }
     written.sync_all()?;
     fs::rename(&temporary, &file.path)?;
-    fs::File::open(folder)?.sync_all()
+    fs::File::open(directory)?.sync_all()
 }
 
-/// Makes a directory and those above it, durably: what is in it would go with its name.
-#[allow(clippy::disallowed_methods)] // Nothing runs yet that could do it.
+/// Like `mkdir -p`, but syncs each parent so that the new entries survive a power loss.
+#[allow(clippy::disallowed_methods)] // Formatting runs outside the shards.
 fn make_directory(path: &Path) -> std::io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
-    let above = path.parent().filter(|above| !above.as_os_str().is_empty());
-    let above = above.unwrap_or(Path::new("."));
-    make_directory(above)?;
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let parent = parent.unwrap_or(Path::new("."));
+    make_directory(parent)?;
     fs::create_dir(path)?;
-    fs::File::open(above)?.sync_all()
+    fs::File::open(parent)?.sync_all()
 }
 
-#[allow(clippy::disallowed_methods)] // Formatting is done outside of every machine.
+#[allow(clippy::disallowed_methods)] // Formatting runs outside the shards.
 fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// As Java's `Date` prints a time in UTC: `Mon Nov 30 23:56:08 UTC 2026`.
+/// Formats a time like Java's `Date` in UTC: `Mon Nov 30 23:56:08 UTC 2026`.
 fn java_date(ms: i64) -> String {
     let date = time::OffsetDateTime::from_unix_timestamp(ms.div_euclid(1_000));
     let date = date.unwrap_or(time::OffsetDateTime::UNIX_EPOCH);
@@ -171,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_javas() {
+    fn dates_have_the_java_format() {
         assert_eq!(java_date(0), "Thu Jan 01 00:00:00 UTC 1970");
         assert_eq!(java_date(1_796_082_968_000), "Mon Nov 30 23:56:08 UTC 2026");
     }

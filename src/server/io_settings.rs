@@ -6,7 +6,7 @@ use runtime::{Backend, SocketBuffers};
 /// Kafka's value for leaving a buffer to the kernel.
 const KERNEL_DEFAULT: i32 = -1;
 
-/// `corelane.io.backend`; none for `auto`. [`runtime::probe`] says which backend that leads to.
+/// `corelane.io.backend`, or `None` for `auto`, which [`runtime::probe`] resolves.
 pub(crate) fn backend(config: &BrokerConfig) -> Option<Backend> {
     config.simple.corelane_io_backend.as_deref().and_then(Backend::from_name)
 }

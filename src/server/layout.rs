@@ -1,15 +1,14 @@
-//! Which machine runs on which core.
+//! Assigns shards to CPU cores.
 
 use base::SortedSet;
 use config::{CountOrAuto, SimpleSettings};
 
-/// From this many cores on the quorum shard has one of its own, unless the settings say otherwise.
+/// With at least this many cores, the quorum shard gets a dedicated one by default.
 const DEDICATED_QUORUM_CORES_MIN: usize = 4;
 /// The limit on `corelane.shards`. The memory of the mesh grows with its square.
 const SHARDS_MAX: u16 = 256;
 
-/// The cores of a node: one data shard on each of `data`, none where it is no broker, and the
-/// quorum shard on `quorum`.
+/// The cores of a node's shards. A dedicated controller has no data shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     /// The core of each data shard.
@@ -40,11 +39,9 @@ impl Layout {
     }
 }
 
-/// Distributes the machines over the cores that the process may use (`corelane.cpu.list`,
-/// `corelane.cores`, `corelane.quorum.cores`, `corelane.shards`), within its cgroup's CPU quota.
-///
-/// # Errors
-/// A message, if the settings ask for cores that are not there.
+/// Distributes the shards over the permitted cores (`corelane.cpu.list`, `corelane.cores`,
+/// `corelane.quorum.cores`, `corelane.shards`), within the cgroup's CPU quota. Fails if the
+/// settings require unavailable cores.
 pub(crate) fn layout(
     cores: &[usize],
     settings: &SimpleSettings,
@@ -153,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_quorum_has_a_core_of_its_own_from_four_on() {
+    fn the_quorum_gets_a_dedicated_core_from_four_cores() {
         let cases = [
             (1, "", Ok((1, 0))),
             (2, "", Ok((2, 1))),

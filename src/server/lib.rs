@@ -1,8 +1,7 @@
-//! `corelane`: the command line, the system that a node stands on, and its start.
+//! The `corelane` command line and node startup.
 //!
-//! This is the one crate under `src/` that touches the system: it reads the configuration, formats,
-//! checks and locks data directories, sets up log lines, and puts the machines of [`node`] on
-//! pinned threads of the [`runtime`]. Apart from that it shows people the metadata in their files.
+//! This is the only crate under `src/` that does I/O. It reads the configuration, formats and locks
+//! data directories, sets up logging, and runs the shards of [`node`] on the [`runtime`].
 
 mod admin_listener;
 mod check;

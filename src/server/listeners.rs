@@ -1,30 +1,25 @@
-//! The listeners of a node, from the names of its configuration to addresses.
+//! Resolves the configured listeners to socket addresses.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
 use config::{BrokerConfig, Listener};
 use node::ListenerSetup;
 
-/// The listeners of a node.
 pub(crate) struct Listeners {
-    pub(crate) of_broker: Vec<ListenerSetup>,
-    pub(crate) of_controller: Vec<ListenerSetup>,
+    pub(crate) broker: Vec<ListenerSetup>,
+    pub(crate) controller: Vec<ListenerSetup>,
 }
 
-/// Finds the addresses of all listeners.
-///
-/// # Errors
-/// A message, for a security setting that cannot be honoured or a host that is not found.
+/// Resolves all listeners. Fails on an unsupported security setting or an unknown host.
 pub(crate) fn listeners(config: &BrokerConfig) -> Result<Listeners, String> {
     config::check_security_settings(config)?;
-    let is_controllers =
+    let is_controller =
         |listener: &&Listener| config.controller_listener_names.contains(&listener.name);
-    let (of_controller, of_broker): (Vec<_>, Vec<_>) =
-        config.listeners.iter().partition(is_controllers);
+    let (controller, broker): (Vec<_>, Vec<_>) = config.listeners.iter().partition(is_controller);
     let set_up = |listeners: Vec<&Listener>| -> Result<Vec<ListenerSetup>, String> {
         listeners.into_iter().map(|listener| setup(config, listener)).collect()
     };
-    Ok(Listeners { of_broker: set_up(of_broker)?, of_controller: set_up(of_controller)? })
+    Ok(Listeners { broker: set_up(broker)?, controller: set_up(controller)? })
 }
 
 /// The address of the admin listener, if it is on. Also validates its other settings and its store.
@@ -46,7 +41,7 @@ fn setup(config: &BrokerConfig, listener: &Listener) -> Result<ListenerSetup, St
         Some(advertised) => (advertised.host.clone(), advertised.port),
         None => (listener.host.clone(), listener.port),
     };
-    let host = if host.is_empty() { machine_name() } else { host };
+    let host = if host.is_empty() { canonical_hostname() } else { host };
     Ok(ListenerSetup {
         name: listener.name.as_str().into(),
         address,
@@ -59,7 +54,7 @@ fn setup(config: &BrokerConfig, listener: &Listener) -> Result<ListenerSetup, St
 /// The address to bind. An empty host is every interface.
 pub(crate) fn resolve(host: &str, port: u16) -> Result<SocketAddr, String> {
     let host = match host {
-        "" => every_address(),
+        "" => wildcard_address(),
         host => host,
     };
     let found = (host, port).to_socket_addrs().map(|mut addresses| addresses.next());
@@ -70,28 +65,26 @@ pub(crate) fn resolve(host: &str, port: u16) -> Result<SocketAddr, String> {
     }
 }
 
-/// Every address of this machine, as an empty host means it: an IPv6 socket takes IPv4 connections
-/// too, where the kernel has IPv6 at all.
-fn every_address() -> &'static str {
-    #[allow(clippy::disallowed_methods)] // Before the machines start there is nobody to do it.
+/// The wildcard address. If the kernel has IPv6, one dual-stack socket also accepts IPv4.
+fn wildcard_address() -> &'static str {
+    #[allow(clippy::disallowed_methods)] // Runs before the shards start.
     let has_ipv6 = std::fs::exists("/proc/net/if_inet6").unwrap_or(false);
     if has_ipv6 { "::" } else { "0.0.0.0" }
 }
 
-/// What others are told where no host is configured: the name that this machine's first address
-/// has, with its domain if there is one (`InetAddress.getLocalHost().getCanonicalHostName()`).
-pub(crate) fn machine_name() -> String {
+/// The default advertised host, like Java's `InetAddress.getLocalHost().getCanonicalHostName()`.
+pub(crate) fn canonical_hostname() -> String {
     let name = dns_lookup::get_hostname().unwrap_or_else(|_| "localhost".to_owned());
     let addresses = |name: &str| -> Vec<IpAddr> {
         let found = (name, 0).to_socket_addrs().into_iter().flatten();
         found.map(|found| found.ip()).collect()
     };
     let own = addresses(&name);
-    // Of a name that leads nowhere nobody has anything.
+    // Clients could not connect to a host name that does not resolve.
     let Some(own) = own.iter().find(|address| address.is_ipv4()).or(own.first()) else {
         return "localhost".to_owned();
     };
-    // Some networks name every address, and know no address of such a name.
+    // Reverse DNS may return a name that does not resolve back to the address.
     let canonical = dns_lookup::lookup_addr(own).ok();
     canonical.filter(|canonical| addresses(canonical).contains(own)).unwrap_or(name)
 }
@@ -103,7 +96,7 @@ mod tests {
     const BROKER: &str = "process.roles=broker\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092";
     const CONTROLLER: &str = "process.roles=controller\nnode.id=9\nlisteners=C://127.0.0.1:9093";
 
-    fn refusal(node: &str, protocols: &str, more: &str) -> Option<String> {
+    fn setup_error(node: &str, protocols: &str, more: &str) -> Option<String> {
         let file = format!(
             "{node}\ncontroller.quorum.voters=9@127.0.0.1:9093\ncontroller.listener.names=C\n\
              listener.security.protocol.map=PLAINTEXT:PLAINTEXT,{protocols}\n{more}"
@@ -114,13 +107,16 @@ mod tests {
     #[test]
     fn contradictory_inter_broker_protocols_are_refused() {
         let more = "listeners=SSL://127.0.0.1:9092\nsecurity.inter.broker.protocol=SSL";
-        let message = refusal(BROKER, "C:PLAINTEXT,SSL:PLAINTEXT", more).expect("is refused");
+        let message = setup_error(BROKER, "C:PLAINTEXT,SSL:PLAINTEXT", more).expect("is refused");
         assert!(message.starts_with("the inter-broker listener SSL is"), "{message}");
     }
 
     #[test]
     fn a_secure_protocol_that_the_node_does_not_use_is_accepted() {
-        assert_eq!(refusal(BROKER, "C:PLAINTEXT,D:SSL", "controller.listener.names=C,D"), None);
-        assert_eq!(refusal(CONTROLLER, "C:PLAINTEXT", "security.inter.broker.protocol=SSL"), None);
+        assert_eq!(setup_error(BROKER, "C:PLAINTEXT,D:SSL", "controller.listener.names=C,D"), None);
+        assert_eq!(
+            setup_error(CONTROLLER, "C:PLAINTEXT", "security.inter.broker.protocol=SSL"),
+            None
+        );
     }
 }

@@ -13,7 +13,7 @@ pub(crate) fn completions(shell: Shell) -> Result<(), String> {
     // The generator panics if its writer fails, as a closed pipe does.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "corelane", &mut script);
-    output::say(String::from_utf8_lossy(&script).trim_end());
+    output::print_line(String::from_utf8_lossy(&script).trim_end());
     Ok(())
 }
 

@@ -1,30 +1,26 @@
-//! How much memory there is.
+//! Derives memory budgets from the host's memory and the cgroup limits.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use config::SimpleSettings;
 
-/// Where the kernel says how much memory the machine has.
 const MEMINFO: &str = "/proc/meminfo";
-/// Where it names the cgroups of this process.
 const OWN_CGROUPS: &str = "/proc/self/cgroup";
 /// Requests and responses may take a quarter of the memory at most.
 const BUDGET_SHARE: u64 = 4;
 /// The budget where memory is plentiful. More would only lengthen queues and evict the page cache.
 const BUDGET_BYTES: u64 = 256 << 20;
-/// The same for each data shard of a node that has many.
+/// The budget per data shard, if the sum exceeds [`BUDGET_BYTES`].
 const BUDGET_BYTES_PER_SHARD: u64 = 32 << 20;
-/// Assumed where nothing is said.
+/// The memory size if neither `/proc` nor a cgroup reports one.
 const ASSUMED_BYTES: u64 = 2 << 30;
-/// A tenth of the memory may wait for disks: there the kernel begins to write on its own
-/// (`vm.dirty_background_ratio`), and half way to twice as much it makes writers wait
-/// (`vm.dirty_ratio`).
+/// Dirty pages may take a tenth of the memory, the default `vm.dirty_background_ratio`. The kernel
+/// throttles writers from halfway between that and `vm.dirty_ratio`.
 const DIRTY_SHARE: u64 = 10;
-/// What one disk may lag behind at least.
 const DIRTY_BYTES_MIN: u64 = 64 << 20;
 
-/// What may be written into one of so many log directories and wait for its disk.
+/// The limit on dirty bytes per log directory.
 pub(crate) fn dirty_bytes_max(directories: usize) -> u64 {
     let share = memory_bytes() / DIRTY_SHARE / directories.max(1) as u64;
     share.max(DIRTY_BYTES_MIN)
@@ -41,9 +37,9 @@ fn default_budget(memory_bytes: u64, data_shards: u64) -> u64 {
     BUDGET_BYTES.max(BUDGET_BYTES_PER_SHARD * data_shards).min(memory_bytes / BUDGET_SHARE)
 }
 
-/// What this process may use of the machine's memory.
+/// The lowest of the host's memory and the cgroup limits.
 fn memory_bytes() -> u64 {
-    let machine = fs::read_to_string(MEMINFO).ok().and_then(|text| total_of(&text));
+    let machine = fs::read_to_string(MEMINFO).ok().and_then(|text| parse_mem_total(&text));
     let files = limit_files(&fs::read_to_string(OWN_CGROUPS).unwrap_or_default());
     let limits = files.iter().filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());
     machine.into_iter().chain(limits).min().unwrap_or(ASSUMED_BYTES)
@@ -68,7 +64,7 @@ fn limit_files(cgroups: &str) -> Vec<PathBuf> {
     files
 }
 
-fn total_of(meminfo: &str) -> Option<u64> {
+fn parse_mem_total(meminfo: &str) -> Option<u64> {
     let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     let kibibytes: u64 = line.trim().strip_suffix(" kB")?.trim().parse().ok()?;
     kibibytes.checked_mul(1024)
@@ -99,8 +95,8 @@ mod tests {
     #[test]
     fn the_total_is_read_in_bytes() {
         let text = "MemTotal:       24553132 kB\nMemFree:        1 kB\n";
-        assert_eq!(total_of(text), Some(24_553_132 * 1024));
-        assert_eq!(total_of("MemFree: 1 kB"), None);
+        assert_eq!(parse_mem_total(text), Some(24_553_132 * 1024));
+        assert_eq!(parse_mem_total("MemFree: 1 kB"), None);
     }
 
     #[test]

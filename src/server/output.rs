@@ -1,4 +1,4 @@
-//! What a person sees: lines of commands on standard output, log lines on standard error.
+//! Command output on standard output, and logging on standard error.
 
 use std::io::{IsTerminal, Write};
 use std::sync::OnceLock;
@@ -17,7 +17,7 @@ use uring::Signals;
 use crate::log_queue::{FlushGuard, LogQueue};
 use crate::loggers;
 
-/// The variable that chooses the log lines, such as `info` or `broker=debug`.
+/// Sets the log levels, such as `info` or `broker=debug`.
 const LOG_VARIABLE: &str = "CORELANE_LOG";
 /// The variable that chooses `text` or `json`.
 const FORMAT_VARIABLE: &str = "CORELANE_LOG_FORMAT";
@@ -43,7 +43,7 @@ const LOGGERS: [&str; 15] = [
     "txn",
 ];
 
-/// What chooses the lines of this process. There is one log, and so one of it.
+/// Replaces the global subscriber's filter when log levels change.
 static FILTER: OnceLock<reload::Handle<loggers::Filter, Registry>> = OnceLock::new();
 /// The queue of this process's log, once logging has started.
 static QUEUE: OnceLock<LogQueue> = OnceLock::new();
@@ -54,27 +54,27 @@ pub(crate) fn start_logging() -> Result<(LogLevels, FlushGuard), String> {
     start_logging_at(None)
 }
 
-/// The same, with the level that applies unless [`LOG_VARIABLE`] is set.
+/// Like [`start_logging`], with the level that applies unless [`LOG_VARIABLE`] is set.
 pub(crate) fn start_logging_at(level: Option<LogLevel>) -> Result<(LogLevels, FlushGuard), String> {
-    let wanted = std::env::var(LOG_VARIABLE).ok().filter(|wanted| !wanted.is_empty());
-    let wanted = wanted.or(level.map(|level| level.name().to_owned())).unwrap_or_default();
+    let spec = std::env::var(LOG_VARIABLE).ok().filter(|spec| !spec.is_empty());
+    let spec = spec.or(level.map(|level| level.name().to_owned())).unwrap_or_default();
     let is_json = is_json().unwrap_or_else(|message| {
         error(&message);
         false
     });
-    let levels = levels(&wanted).unwrap_or_else(|message| {
+    let levels = levels(&spec).unwrap_or_else(|message| {
         error(&message);
-        all_from(DEFAULT_LEVEL)
+        with_root_level(DEFAULT_LEVEL)
     });
     let (filter, handle) = reload::Layer::new(loggers::filter(&levels));
-    // The thread inherits what is blocked. One that left SIGTERM its default would end the process.
+    // The thread inherits the mask. If it took SIGTERM, there would be no graceful shutdown.
     let signals = Signals::block();
     let queue = LogQueue::start(std::io::stderr());
     drop(signals);
     let queue = queue.map_err(|error| format!("cannot start the log thread: {error}"))?;
     let queue = QUEUE.get_or_init(|| queue);
     let lines = lines(is_json, BoxMakeWriter::new(|| queue.clone()));
-    // A second call would be a bug that shows as doubled lines; the first subscriber stays.
+    // If logging has already started, the first subscriber stays.
     let _ = tracing_subscriber::registry().with(filter).with(lines).try_init();
     let _ = FILTER.set(handle);
     Ok((levels, queue.flush_guard()))
@@ -134,29 +134,27 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> FormatEvent<S, JsonFields> for Json
     }
 }
 
-/// Log lines are written from these levels on.
 pub(crate) fn set_log_levels(levels: &LogLevels) {
     if let Some(filter) = FILTER.get() {
-        // It fails only where the subscriber is gone, and its lines with it.
+        // Reloading fails only if the subscriber has been dropped.
         let _ = filter.reload(loggers::filter(levels));
     }
 }
 
-/// All loggers, none of which has a level of its own.
-fn all_from(root: LogLevel) -> LogLevels {
+/// Every logger, inheriting the root level.
+fn with_root_level(root: LogLevel) -> LogLevels {
     let mut levels = LogLevels::new(root);
     LOGGERS.iter().for_each(|logger| levels.set(logger, None));
     levels
 }
 
-/// What the variable means: a level for all, levels of crates and modules, or both. Where there is
-/// none for all, the others are silent.
-fn levels(wanted: &str) -> Result<LogLevels, String> {
-    if wanted.is_empty() {
-        return Ok(all_from(DEFAULT_LEVEL));
+/// Parses [`LOG_VARIABLE`]. Without a root level, unlisted loggers are off.
+fn levels(spec: &str) -> Result<LogLevels, String> {
+    if spec.is_empty() {
+        return Ok(with_root_level(DEFAULT_LEVEL));
     }
-    let mut levels = all_from(LogLevel::Off);
-    for part in wanted.split(',') {
+    let mut levels = with_root_level(LogLevel::Off);
+    for part in spec.split(',') {
         let (logger, word) = part.split_once('=').unwrap_or((LogLevels::ROOT, part));
         let word = word.trim();
         let level = LogLevel::of_name(&word.to_ascii_uppercase()).ok_or_else(|| {
@@ -171,12 +169,12 @@ fn levels(wanted: &str) -> Result<LogLevels, String> {
     Ok(levels)
 }
 
-/// One line of a command's answer. A reader that has gone away is no fault of the command.
-pub(crate) fn say(line: &str) {
+/// Prints to standard output. Unlike `println!`, this ignores a closed pipe.
+pub(crate) fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
-/// What a command is doing, apart from its result.
+/// Prints to standard error, so that standard output has only the result.
 pub(crate) fn progress(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
@@ -186,7 +184,7 @@ pub(crate) fn warning(message: &str) {
     let _ = writeln!(std::io::stderr(), "corelane: warning: {message}");
 }
 
-/// Why a command failed. It is written whatever the log levels are.
+/// Prints a command's error, regardless of the log levels.
 pub(crate) fn error(message: &str) {
     if is_json() == Ok(true) {
         let lines = lines(true, BoxMakeWriter::new(std::io::stderr));
@@ -202,22 +200,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_and_parts_are_understood_and_slips_are_told() {
-        let of = |wanted: &str, logger: &str| levels(wanted).map(|levels| levels.level_of(logger));
-        for (wanted, broker, raft) in [
+    fn log_levels_are_parsed_and_invalid_ones_named() {
+        let of = |spec: &str, logger: &str| levels(spec).map(|levels| levels.level_of(logger));
+        for (spec, broker, raft) in [
             ("", LogLevel::Info, LogLevel::Info),
             ("WARN", LogLevel::Warn, LogLevel::Warn),
             ("broker=debug", LogLevel::Debug, LogLevel::Off),
             ("info, broker = trace", LogLevel::Trace, LogLevel::Info),
             ("off", LogLevel::Off, LogLevel::Off),
         ] {
-            assert_eq!(of(wanted, "broker"), Ok(broker), "{wanted}");
-            assert_eq!(of(wanted, "raft"), Ok(raft), "{wanted}");
+            assert_eq!(of(spec, "broker"), Ok(broker), "{spec}");
+            assert_eq!(of(spec, "raft"), Ok(raft), "{spec}");
         }
-        for (wanted, word) in
+        for (spec, word) in
             [("warning", "`warning`"), ("info,nonsense", "`nonsense`"), ("broker=loud", "`loud`")]
         {
-            let message = levels(wanted).expect_err("no level");
+            let message = levels(spec).expect_err("no level");
             assert!(message.contains(word), "{message}");
         }
     }
@@ -235,19 +233,19 @@ mod tests {
         assert!(line.ends_with(&format!("{end}\n")), "{line}");
     }
 
-    /// Each can be altered by its name.
+    /// Only listed loggers can be altered at runtime.
     #[test]
-    #[allow(clippy::disallowed_methods)] // The tree is read and nothing else.
-    fn every_crate_that_writes_lines_is_a_logger() {
+    #[allow(clippy::disallowed_methods)] // Reads the source tree.
+    fn every_crate_that_logs_is_a_logger() {
         let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
         let mut loggers = Vec::new();
-        for folder in ["src", "shards"] {
-            for entry in std::fs::read_dir(format!("{root}/{folder}")).expect("it is there") {
-                let path = entry.expect("it is there").path();
+        for parent in ["src", "shards"] {
+            for entry in std::fs::read_dir(format!("{root}/{parent}")).unwrap() {
+                let path = entry.unwrap().path();
                 let manifest = std::fs::read_to_string(path.join("Cargo.toml"));
                 if manifest.is_ok_and(|text| text.contains("\ntracing = ")) {
                     let name = path.file_name().expect("a crate").to_string_lossy().into_owned();
-                    // The program is called otherwise than its crate.
+                    // These loggers are not named after their directories.
                     loggers.push(match &*name {
                         "server" => "corelane".to_owned(),
                         "acl" => base::AUDIT_LOGGER.to_owned(),

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_aborts_the_process_even_if_nobody_reads_the_log() {
+    fn a_panic_aborts_the_process_even_if_the_log_is_stalled() {
         let mut child = start_child("text", "info");
         assert_eq!(child.wait().unwrap().signal(), Some(Signal::ABORT.as_raw()));
     }

@@ -1,4 +1,4 @@
-//! Starting a node.
+//! Validates a node's configuration and starts its threads.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use crate::{admin_listener, configuration, io_settings, memory, output, systemd}
 
 /// `corelane start`.
 pub(crate) fn run(options: &StartOptions) -> Result<(), String> {
-    let (log_levels, _lines) = output::start_logging()?;
+    let (log_levels, _flush_guard) = output::start_logging()?;
     let config = configuration::load(&options.file, &options.settings, &mut log_warning)?;
     config::warnings(&config).into_iter().for_each(log_warning);
     let directories = directories::open(&config)?;
     prepare(config, log_levels)?.run(directories)
 }
 
-/// Runs a node on open directories until it is asked to stop.
+/// Runs a node on locked directories until shutdown.
 pub(crate) fn start(
     config: BrokerConfig,
     directories: Directories,
@@ -72,8 +72,8 @@ pub(crate) fn prepare(config: BrokerConfig, log_levels: LogLevels) -> Result<Pre
         dirty_bytes_max: memory::dirty_bytes_max(config.log_dirs.len()),
         metadata_directory: PathBuf::from(&config.metadata_log_dir),
         metadata_directory_id: Uuid::ZERO,
-        listeners: listeners.of_broker.into(),
-        controller_listeners: listeners.of_controller.into(),
+        listeners: listeners.broker.into(),
+        controller_listeners: listeners.controller.into(),
         log_levels: Arc::new(log_levels),
         report_interval: None,
         sasl,
@@ -93,7 +93,7 @@ impl Prepared {
         [java.warnings(), self.tls.warnings(), self.plan.sasl.warnings()].concat()
     }
 
-    /// Runs the node until it is asked to stop.
+    /// Runs the node until shutdown.
     pub(crate) fn run(self, directories: Directories) -> Result<(), String> {
         self.security_warnings().into_iter().for_each(log_warning);
         let Prepared { mut plan, layout, mut settings, tls } = self;
@@ -112,13 +112,13 @@ impl Prepared {
         settings.monitor = monitor(&plan)?;
         plan.report_interval = settings.monitor.is_some().then_some(telemetry::REPORT_INTERVAL);
         let spec = NodeSpec { threads: threads(&plan, &layout)?, settings };
-        // The locks of the directories are held until the node has ended.
-        let ended = host::run(spec).map_err(|error| error.to_string());
+        // The directory locks must be held until the node has stopped.
+        let result = host::run(spec).map_err(|error| error.to_string());
         drop(directories);
-        if ended.is_ok() {
+        if result.is_ok() {
             tracing::info!("stopped");
         }
-        ended
+        result
     }
 }
 
@@ -170,7 +170,7 @@ fn threads(plan: &NodePlan, layout: &Layout) -> Result<Vec<ThreadSpec<node::Mess
     Ok(threads)
 }
 
-/// The one random number of a process: everything random in its machines follows from it.
+/// A seed for the random generators of the state machines.
 pub(crate) fn seed() -> Result<u64, String> {
     use std::io::Read;
     let mut bytes = [0; 8];

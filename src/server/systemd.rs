@@ -1,4 +1,4 @@
-//! Tells systemd when the node is ready (`Type=notify`).
+//! Notifies systemd when the node is ready (`Type=notify`).
 
 use std::time::Duration;
 

@@ -20,7 +20,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use self::collect::Collector;
-use self::facts::{Facts, Gap, Known};
+use self::facts::{Facts, QueryError, QueryResult};
 use self::findings::{Findings, Verdict};
 use crate::cli::ClusterCheckOptions;
 use crate::output;
@@ -57,7 +57,7 @@ pub(crate) fn run(options: &ClusterCheckOptions) -> ExitCode {
     }
 }
 
-fn decide(facts: &Known<Facts>, node: Option<i32>) -> Findings {
+fn decide(facts: &QueryResult<Facts>, node: Option<i32>) -> Findings {
     let mut findings = Findings::default();
     if let Some(facts) = findings.require("cluster", facts) {
         migration::describe(facts, &mut findings);
@@ -83,23 +83,23 @@ fn collector(options: &ClusterCheckOptions, timeout: Duration) -> Result<Collect
 }
 
 /// Socket timeouts bound neither a name lookup nor a response that trickles in.
-fn collect_within(collector: &Collector, timeout: Duration) -> Known<Facts> {
+fn collect_within(collector: &Collector, timeout: Duration) -> QueryResult<Facts> {
     let (collector, (sender, receiver)) = (collector.clone(), mpsc::sync_channel(1));
     thread::spawn(move || drop(sender.send(collector.collect())));
     receiver.recv_timeout(timeout).unwrap_or_else(|_| {
-        Err(Gap::transient(format!("no result within {} s (--timeout)", timeout.as_secs())))
+        Err(QueryError::transient(format!("no result within {} s (--timeout)", timeout.as_secs())))
     })
 }
 
 fn finish(findings: &Findings, node: Option<i32>) -> ExitCode {
-    findings.lines().for_each(|line| output::say(&line));
+    findings.lines().for_each(|line| output::print_line(&line));
     let subject = node.map_or("The cluster".to_owned(), |id| format!("Node {id}"));
     let action = if node.is_some() { "be stopped" } else { "migrate" };
-    let (answer, status) = match findings.verdict() {
+    let (verdict, status) = match findings.verdict() {
         Verdict::Yes => (format!("can {action}"), ExitCode::SUCCESS),
         Verdict::NotYet => (format!("is not ready to {action} yet"), ExitCode::from(NOT_YET)),
         Verdict::No => (format!("is not ready to {action}"), ExitCode::FAILURE),
     };
-    output::say(&format!("{subject} {answer} ({}).", findings.counts()));
+    output::print_line(&format!("{subject} {verdict} ({}).", findings.counts()));
     status
 }

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_translated_is_rejected() {
+    fn unsupported_variables_are_rejected_without_their_values() {
         for name in ["KAFKA_NODE_ID_COMMAND", "KAFKA_OPTS_FILE", "KAFKA_CLIENT_PASSWORDS_FILE"] {
             let mut environment =
                 Environment(pairs(&[("KAFKA_TLS_TYPE", "PEM"), (name, "hunter2")]));

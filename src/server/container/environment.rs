@@ -54,7 +54,7 @@ const SECRET_FILES: [(&str, &str); 5] = [
 pub(super) struct Environment(pub(super) SortedMap<String, String>);
 
 impl Environment {
-    pub(super) fn of_process() -> Result<Self, String> {
+    pub(super) fn from_process() -> Result<Self, String> {
         let mut variables = SortedMap::new();
         for (name, value) in std::env::vars_os() {
             let name = name.to_string_lossy().into_owned();
@@ -111,8 +111,8 @@ impl Environment {
     }
 }
 
-/// `_` stands for a dot, `__` for an underscore and `___` for a hyphen. Bitnami's image also
-/// keeps the underscore in the name of a security protocol.
+/// `_` becomes a dot, `__` an underscore and `___` a hyphen. Bitnami's image also keeps the
+/// underscore in the name of a security protocol.
 fn key(name: &str) -> String {
     let name = match name.strip_prefix(BITNAMI_INFIX) {
         Some(name) => {

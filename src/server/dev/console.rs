@@ -9,7 +9,7 @@ const KEY: &str = "corelane.admin.listener";
 /// The JMX exporter's usual port.
 const FIRST_PORT: u16 = 9404;
 
-/// Keeps the chosen ports from other sockets for as long as it lives.
+/// Reserves the chosen ports until it is dropped.
 pub(super) struct AdminPorts {
     /// The first node's port if that is free, or 0.
     preferred: u16,
@@ -17,18 +17,15 @@ pub(super) struct AdminPorts {
 }
 
 impl AdminPorts {
-    /// Beside other client ports than the default, a fixed port could be meant for this or another
-    /// cluster, so any free ones are taken.
+    /// With non-default client ports, another listener may need 9404, so ephemeral ports are used.
     pub(super) fn new(options: &DevOptions) -> Self {
         let moves_listeners = options.settings.iter().any(|it| it.trim().starts_with("listeners"));
         let preferred = if options.port == DEV_PORT && !moves_listeners { FIRST_PORT } else { 0 };
         Self { preferred, reservations: Vec::new() }
     }
 
-    /// Sets the listener of the node at `index` in its `pairs`, which include those of `--set`.
-    ///
-    /// Nobody asked for the default listener, so it must never prevent a start: it moves to a free
-    /// port, or stays off.
+    /// Sets the listener of the node at `index` in its `pairs`, which include those of `--set`. The
+    /// default listener must never prevent startup: it moves to a free port, or stays off.
     pub(super) fn assign(&mut self, index: u16, pairs: &mut Pairs) -> Result<(), String> {
         if let Some(first) = pairs.get_mut(KEY) {
             *first = shifted(first, index)?;

@@ -6,8 +6,8 @@ use std::path::Path;
 
 const FILE: &str = "cluster.properties";
 
-/// What stays the same across restarts. It is written before any node is formatted, so that an
-/// interrupted first start can be repeated.
+/// The cluster's size and id. They are written before any node is formatted, so that an interrupted
+/// first start can be repeated.
 #[derive(Debug)]
 pub(super) struct Manifest {
     pub(super) nodes: u16,

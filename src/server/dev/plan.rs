@@ -103,7 +103,7 @@ pub(super) fn members(root: &Path, count: u16, first_port: u16) -> Result<Vec<Me
     Ok((1..).zip(addresses.as_chunks().0).map(member).collect())
 }
 
-/// Refuses values of `--set` that would break the cluster apart.
+/// Rejects `--set` for the keys that define the topology.
 pub(super) fn check_overrides(overrides: &Pairs) -> Result<(), String> {
     match RESERVED.iter().find(|key| overrides.contains_key(**key)) {
         None => Ok(()),

@@ -26,7 +26,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Runs the members until a signal arrives or all have exited. Calls `on_ready` once every node
 /// serves clients. No node is left running on return.
 pub(super) fn run(members: &[Member], on_ready: impl FnOnce()) -> Result<(), String> {
-    let signals = watch_signals().map_err(|error| format!("cannot wait for signals: {error}"))?;
+    let signals = forward_signals().map_err(|error| format!("cannot wait for signals: {error}"))?;
     let program =
         std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
     let mut supervisor = Supervisor { program, signals, running: Vec::new() };
@@ -71,13 +71,13 @@ impl<'a> Supervisor<'a> {
         on_ready();
         while !self.wait_for_signal() {
             let Some((member, status)) = self.reap() else { continue };
-            output::say(&describe_exit(member, status));
+            output::print_line(&describe_exit(member, status));
             if self.running.is_empty() {
                 return Err("all nodes have exited".to_owned());
             }
             let (program, file) = (self.program.display(), member.config_file());
-            output::say("The other nodes keep running. To restart it in another terminal:");
-            output::say(&format!("  {program} start {}", file.display()));
+            output::print_line("The other nodes keep running. To restart it in another terminal:");
+            output::print_line(&format!("  {program} start {}", file.display()));
         }
         Ok(())
     }
@@ -89,7 +89,11 @@ impl<'a> Supervisor<'a> {
         command.arg("start").arg(member.config_file());
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = uring::spawn_dependent(&mut command)?;
-        output::say(&format!("  node {id}: {address}, pid {}, log {}", child.id(), path.display()));
+        output::print_line(&format!(
+            "  node {id}: {address}, pid {}, log {}",
+            child.id(),
+            path.display()
+        ));
         self.running.push((member, child));
         Ok(())
     }
@@ -100,7 +104,7 @@ impl<'a> Supervisor<'a> {
         if self.running.is_empty() {
             return Ok(());
         }
-        output::say("Shutting down. Another Ctrl-C kills the nodes.");
+        output::print_line("Shutting down. Another Ctrl-C kills the nodes.");
         let mut failures = Vec::new();
         for (member, child) in &mut self.running {
             if let Err(error) = uring::terminate(child) {
@@ -138,8 +142,8 @@ impl<'a> Supervisor<'a> {
     }
 }
 
-/// Turns SIGINT, SIGTERM and SIGHUP into messages for the rest of the process's life.
-fn watch_signals() -> io::Result<Receiver<()>> {
+/// Forwards SIGINT, SIGTERM and SIGHUP to a channel until the process exits.
+fn forward_signals() -> io::Result<Receiver<()>> {
     let (signals, silent) = (Signals::block()?, Bell::new()?);
     let (sender, receiver) = mpsc::sync_channel(1);
     std::thread::Builder::new().spawn(move || {

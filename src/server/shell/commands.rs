@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use metadata::tree::{Directory, Found, Node, has_pattern};
 
-/// What each command is for; the last three only where commands are read.
+/// Command names and their help texts.
 const COMMANDS: [(&str, &str); 8] = [
     ("cat", "Print files."),
     ("find", "Print all paths below a directory."),
@@ -15,18 +15,17 @@ const COMMANDS: [(&str, &str); 8] = [
     ("help", "List the commands."),
     ("pwd", "Print the current path."),
 ];
-/// How many of [`COMMANDS`] can stand on the command line.
-const ALONE: usize = 4;
+/// How many leading [`COMMANDS`] are also accepted as command-line arguments.
+const NON_INTERACTIVE_COMMANDS: usize = 4;
 const INDENT: usize = 2;
 
-/// Why a line is not a command.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Usage(pub(super) String);
+pub(super) struct UsageError(pub(super) String);
 
-/// A command that can be run; paths are as they were typed.
+/// A parsed command, with unresolved paths.
 #[derive(Debug, PartialEq, Eq)]
 enum Command<'a> {
-    Nothing,
+    Empty,
     Cat(&'a [String]),
     Find(&'a [String]),
     Ls(&'a [String]),
@@ -38,19 +37,19 @@ enum Command<'a> {
 }
 
 impl<'a> Command<'a> {
-    /// Of the words of a line; `known` are the commands that it may be.
-    fn parse(words: &'a [String], known: &[(&str, &str)]) -> Result<Self, Usage> {
-        let Some((name, paths)) = words.split_first() else { return Ok(Command::Nothing) };
+    /// Accepts only the commands in `known`.
+    fn parse(words: &'a [String], known: &[(&str, &str)]) -> Result<Self, UsageError> {
+        let Some((name, paths)) = words.split_first() else { return Ok(Command::Empty) };
         if !known.iter().any(|(known, _)| known == name) {
             let mut names: Vec<String> =
                 known.iter().map(|(name, _)| format!("'{name}'")).collect();
             names.sort();
             let names = names.join(", ");
-            return Err(Usage(format!("invalid choice: '{name}' (choose from {names})")));
+            return Err(UsageError(format!("invalid choice: '{name}' (choose from {names})")));
         }
         let command = match name.as_str() {
             "cat" | "tree" if paths.is_empty() => {
-                return Err(Usage(format!("too few arguments: {name} needs a path")));
+                return Err(UsageError(format!("too few arguments: {name} needs a path")));
             }
             "cat" => Command::Cat(paths),
             "tree" => Command::Tree(paths),
@@ -62,69 +61,62 @@ impl<'a> Command<'a> {
             "pwd" if paths.is_empty() => Command::Pwd,
             _ => {
                 let surplus = paths.join(" ");
-                return Err(Usage(format!("unrecognized arguments: '{surplus}'")));
+                return Err(UsageError(format!("unrecognized arguments: '{surplus}'")));
             }
         };
         Ok(command)
     }
 }
 
-/// The tree, and where in it somebody is.
+/// The metadata tree and the working directory.
 #[derive(Debug)]
 pub(super) struct Shell<'a> {
     root: Directory<'a>,
-    working: String,
+    working_directory: String,
 }
 
 impl<'a> Shell<'a> {
     pub(super) fn new(root: Directory<'a>) -> Self {
-        Self { root, working: "/".to_owned() }
+        Self { root, working_directory: "/".to_owned() }
     }
 
-    /// Runs the command of a line that was read; what is no command is answered in a line. Says
-    /// whether it was the last one.
-    ///
-    /// # Errors
-    /// If `out` takes nothing.
+    /// Runs one input line, or prints its usage error. Returns true for `exit`.
     pub(super) fn run(&mut self, words: &[String], out: &mut impl Write) -> io::Result<bool> {
         match Command::parse(words, &COMMANDS) {
             Ok(Command::Exit) => return Ok(true),
-            Ok(command) => self.perform(&command, out)?,
-            Err(Usage(message)) => writeln!(out, "{message}")?,
+            Ok(command) => self.execute(&command, out)?,
+            Err(UsageError(message)) => writeln!(out, "{message}")?,
         }
         Ok(false)
     }
 
-    /// Runs the command of the command line.
-    ///
-    /// # Errors
-    /// If `out` takes nothing; inside, if it is not a command.
+    /// Runs the command given as command-line arguments.
     pub(super) fn run_one(
         &mut self,
         words: &[String],
         out: &mut impl Write,
-    ) -> io::Result<Result<(), Usage>> {
-        match Command::parse(words, &COMMANDS[..ALONE]) {
-            Ok(command) => self.perform(&command, out).map(Ok),
+    ) -> io::Result<Result<(), UsageError>> {
+        match Command::parse(words, &COMMANDS[..NON_INTERACTIVE_COMMANDS]) {
+            Ok(command) => self.execute(&command, out).map(Ok),
             Err(usage) => Ok(Err(usage)),
         }
     }
 
-    fn perform(&mut self, command: &Command<'_>, out: &mut impl Write) -> io::Result<()> {
+    fn execute(&mut self, command: &Command<'_>, out: &mut impl Write) -> io::Result<()> {
         match command {
-            Command::Nothing | Command::Exit => Ok(()),
+            Command::Empty | Command::Exit => Ok(()),
             Command::Cat(paths) => self.cat(paths, out),
             Command::Tree(paths) => self.tree(paths, out),
             Command::Find(paths) => self.find(paths, out),
             Command::Ls(paths) => self.ls(paths, out),
             Command::Cd(path) => self.cd(path.unwrap_or("/"), out),
-            Command::Pwd => writeln!(out, "{}", self.working),
+            Command::Pwd => writeln!(out, "{}", self.working_directory),
             Command::Help => {
                 writeln!(out, "The metadata of a cluster, as a tree of directories and files.\n")?;
                 let mut commands = COMMANDS;
                 commands.sort_unstable();
-                for (name, what) in commands {
-                    writeln!(out, "  {name:6} {what}")?;
+                for (name, help) in commands {
+                    writeln!(out, "  {name:6} {help}")?;
                 }
                 Ok(())
             }
@@ -132,7 +124,7 @@ impl<'a> Shell<'a> {
     }
 
     fn look_up(&self, path: &str) -> Vec<Found<'a>> {
-        self.root.look_up(&self.working, path)
+        self.root.look_up(&self.working_directory, path)
     }
 
     fn cat(&self, paths: &[String], out: &mut impl Write) -> io::Result<()> {
@@ -158,22 +150,22 @@ impl<'a> Shell<'a> {
                 writeln!(out, "tree: {path}: No such file or directory.")?;
             }
             for found in found {
-                show(&found.node, 0, out)?;
+                print_tree(&found.node, 0, out)?;
             }
         }
         Ok(())
     }
 
     fn find(&self, paths: &[String], out: &mut impl Write) -> io::Result<()> {
-        for path in or_here(paths) {
+        for path in paths_or_current(paths) {
             let found = self.look_up(path);
             if found.is_empty() {
                 writeln!(out, "find: {path}: no such file or directory.")?;
             }
             for found in found {
-                // Kafka would say the pattern in place of what it stood for.
+                // Kafka prints the glob here instead of the matching path.
                 let path = if has_pattern(path) { found.path() } else { path.to_owned() };
-                list_all(&path, Some(found.node), out)?;
+                print_paths(&path, Some(found.node), out)?;
             }
         }
         Ok(())
@@ -181,7 +173,7 @@ impl<'a> Shell<'a> {
 
     fn ls(&self, paths: &[String], out: &mut impl Write) -> io::Result<()> {
         let (mut files, mut directories) = (Vec::new(), Vec::new());
-        for path in or_here(paths) {
+        for path in paths_or_current(paths) {
             let found = self.look_up(path);
             if found.is_empty() {
                 writeln!(out, "ls: {path}: no such file or directory.")?;
@@ -202,8 +194,8 @@ impl<'a> Shell<'a> {
         let mut is_first = files.is_empty();
         for (name, children) in directories {
             if has_titles && !children.is_empty() {
-                let space = if is_first { "" } else { "\n" };
-                writeln!(out, "{space}{name}:")?;
+                let separator = if is_first { "" } else { "\n" };
+                writeln!(out, "{separator}{name}:")?;
             }
             is_first = false;
             for child in children {
@@ -220,7 +212,7 @@ impl<'a> Shell<'a> {
         }
         for found in found {
             match found.node {
-                Node::Directory(_) => self.working = found.path(),
+                Node::Directory(_) => self.working_directory = found.path(),
                 Node::File(_) => writeln!(out, "cd: {path}: not a directory.")?,
             }
         }
@@ -228,8 +220,7 @@ impl<'a> Shell<'a> {
     }
 }
 
-/// Where no path is given, this directory is meant.
-fn or_here(paths: &[String]) -> Vec<&str> {
+fn paths_or_current(paths: &[String]) -> Vec<&str> {
     let mut given: Vec<&str> = paths.iter().map(String::as_str).collect();
     given.retain(|path| !path.is_empty());
     if given.is_empty() {
@@ -238,15 +229,15 @@ fn or_here(paths: &[String]) -> Vec<&str> {
     given
 }
 
-/// A node and everything below it, each below its name (`ShellNodePrinter`).
-fn show(node: &Node<'_>, depth: usize, out: &mut impl Write) -> io::Result<()> {
+/// Prints a subtree with its file contents (`ShellNodePrinter`).
+fn print_tree(node: &Node<'_>, depth: usize, out: &mut impl Write) -> io::Result<()> {
     match node {
         Node::File(file) => writeln!(out, "{:1$}{2}", "", depth * INDENT, file.text()),
         Node::Directory(directory) => {
             for name in directory.names() {
                 writeln!(out, "{:1$}{name}:", "", depth * INDENT)?;
                 if let Some(child) = directory.child(&name) {
-                    show(&child, depth + 1, out)?;
+                    print_tree(&child, depth + 1, out)?;
                 }
             }
             Ok(())
@@ -254,14 +245,14 @@ fn show(node: &Node<'_>, depth: usize, out: &mut impl Write) -> io::Result<()> {
     }
 }
 
-/// The paths of a node and of everything below it. A name can have nothing under it
-/// ([`Directory::names`]), where Kafka's shell would break off.
-fn list_all(path: &str, node: Option<Node<'_>>, out: &mut impl Write) -> io::Result<()> {
+/// Prints the paths of a subtree. An entry of [`Directory::names`] may have no node; Kafka's shell
+/// fails there.
+fn print_paths(path: &str, node: Option<Node<'_>>, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "{path}")?;
     let Some(Node::Directory(directory)) = node else { return Ok(()) };
     for name in directory.names() {
-        let space = if path == "/" { "" } else { "/" };
-        list_all(&format!("{path}{space}{name}"), directory.child(&name), out)?;
+        let separator = if path == "/" { "" } else { "/" };
+        print_paths(&format!("{path}{separator}{name}"), directory.child(&name), out)?;
     }
     Ok(())
 }

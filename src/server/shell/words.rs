@@ -1,10 +1,7 @@
-//! From a line to words.
+//! Splits a command line into words.
 
-/// The words of a line, between white space. What stands in `'…'` or `"…"` belongs together, and a
-/// `\` outside of quotes takes the meaning from the character behind it.
-///
-/// # Errors
-/// A message, if a quote is not closed.
+/// Splits at whitespace outside `'…'` and `"…"`. A `\` outside quotes escapes the next character.
+/// Fails on an unclosed quote.
 pub(super) fn split(line: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
@@ -35,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_has_words() {
+    fn quotes_and_escapes_group_words() {
         for (line, words) in [
             ("", &[][..]),
             ("  \t\n", &[]),
@@ -45,7 +42,7 @@ mod tests {
             ("''", &[""]),
             ("a\\", &["a"]),
         ] {
-            assert_eq!(split(line).expect("whole"), words, "{line:?}");
+            assert_eq!(split(line).unwrap(), words, "{line:?}");
         }
         for line in ["cat 'a", "\""] {
             assert!(split(line).expect_err("open").contains("close the quote"), "{line:?}");

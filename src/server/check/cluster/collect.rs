@@ -1,4 +1,4 @@
-//! Asks a cluster for its [`Facts`]. Every request only describes.
+//! Collects a cluster's [`Facts`] with read-only requests.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -18,8 +18,8 @@ use protocol::{
 };
 
 use super::facts::{
-    Configs, Facts, Gap, Known, LogDirs, MIN_ISR, Node, Partition, Process, Quorum, Software,
-    Topic, TopicConfigs, Voter,
+    Configs, Facts, LogDirs, MIN_ISR, Node, Partition, Process, QueryError, QueryResult, Quorum,
+    Software, Topic, TopicConfigs, Voter,
 };
 
 /// `ConfigResource.Type`.
@@ -46,19 +46,19 @@ pub(super) struct Collector {
 }
 
 /// A connection that is not used again after a failure, which may have left a response unread.
-struct Connection(Known<Client>);
+struct Connection(QueryResult<Client>);
 
 impl Collector {
-    pub(super) fn collect(&self) -> Known<Facts> {
+    pub(super) fn collect(&self) -> QueryResult<Facts> {
         let mut bootstrap = self.bootstrap()?;
         let versions = bootstrap.client()?.api_versions().map_err(transient)?;
         let features = versions.finalized_features.iter();
         let features = features.map(|it| (it.name.to_string(), it.max_version_level)).collect();
-        // The controller answers these. They can time out, so each has its own connection.
+        // These requests go to the controller and can time out, so each has its own connection.
         let (reassignments, quorum) = thread::scope(|scope| {
             let reassignments = scope.spawn(|| self.bootstrap()?.reassignments());
             let quorum = self.bootstrap().and_then(|mut it| it.quorum());
-            (reassignments.join().expect("it does not panic"), quorum)
+            (reassignments.join().expect("a query panicked"), quorum)
         });
         let (fenced, cluster) = (bootstrap.fenced_brokers()?, bootstrap.brokers()?);
         let mut nodes = self.nodes(&cluster, quorum.as_ref().ok());
@@ -67,7 +67,9 @@ impl Collector {
         let ids =
             |it: &MetadataResponse| SortedSet::from_iter(it.brokers.iter().map(|it| it.node_id));
         if ids(&bootstrap.brokers()?) != ids(&cluster) {
-            return Err(Gap::transient("a broker joined or left during the check".to_owned()));
+            return Err(QueryError::transient(
+                "a broker joined or left during the check".to_owned(),
+            ));
         }
         let partitions = topics.values().flat_map(|topic| &topic.partitions);
         for id in partitions.flat_map(|it| &it.replicas).chain(&fenced) {
@@ -81,19 +83,21 @@ impl Collector {
     }
 
     /// The first bootstrap server that responds.
-    fn bootstrap(&self) -> Known<Connection> {
-        let mut gaps = Vec::new();
+    fn bootstrap(&self) -> QueryResult<Connection> {
+        let mut errors = Vec::new();
         for address in &self.bootstrap {
             let mut connection = Connection::open(address, &self.brokers);
             match connection.brokers() {
                 Ok(_) => return Ok(connection),
-                Err(gap) => gaps.push((format!("{address}: {}", gap.cause), gap.is_transient)),
+                Err(error) => {
+                    errors.push((format!("{address}: {}", error.cause), error.is_transient))
+                }
             }
         }
-        let is_transient = gaps.iter().any(|(_, is_transient)| *is_transient);
-        let causes: Vec<_> = gaps.into_iter().map(|(cause, _)| cause).collect();
+        let is_transient = errors.iter().any(|(_, is_transient)| *is_transient);
+        let causes: Vec<_> = errors.into_iter().map(|(cause, _)| cause).collect();
         let cause = format!("no bootstrap server can be used: {}", causes.join("; "));
-        Err(Gap { cause, is_transient })
+        Err(QueryError { cause, is_transient })
     }
 
     fn nodes(
@@ -111,7 +115,9 @@ impl Collector {
             (None, None) => Node::Voter,
             (None, Some(settings)) => Node::Controller(match quorum.and_then(|it| it.1.get(&id)) {
                 Some(address) => describe(id, address, settings),
-                None => Err(Gap::permanent("the quorum does not tell its address".to_owned())),
+                None => Err(QueryError::permanent(
+                    "the quorum reports no address for this node".to_owned(),
+                )),
             }),
         };
         let (node, mut nodes) = (&node, SortedMap::new());
@@ -119,18 +125,20 @@ impl Collector {
             thread::scope(|scope| {
                 let threads: Vec<_> =
                     ids.iter().map(|&id| scope.spawn(move || (id, node(id)))).collect();
-                nodes.extend(threads.into_iter().map(|it| it.join().expect("it does not panic")));
+                nodes.extend(threads.into_iter().map(|it| it.join().expect("a query panicked")));
             });
         }
         nodes
     }
 }
 
-fn describe(id: i32, address: &str, settings: &ClientSettings) -> Known<Process> {
+fn describe(id: i32, address: &str, settings: &ClientSettings) -> QueryResult<Process> {
     let mut connection = Connection::open(address, settings);
     let versions = connection.client().and_then(|it| it.api_versions().map_err(transient));
-    let versions = versions
-        .map_err(|gap| Gap { cause: format!("cannot reach {address}: {}", gap.cause), ..gap })?;
+    let versions = versions.map_err(|error| QueryError {
+        cause: format!("cannot reach {address}: {}", error.cause),
+        ..error
+    })?;
     let serves = |api: ApiKey| versions.api_keys.iter().any(|it| it.api_key == api.code());
     let feature = |name: &str| versions.supported_features.iter().find(|it| *it.name == *name);
     let software = if feature(SOFTWARE_NAME).is_some() {
@@ -151,57 +159,59 @@ fn describe(id: i32, address: &str, settings: &ClientSettings) -> Known<Process>
 
 impl Connection {
     fn open(address: &str, settings: &ClientSettings) -> Self {
-        let gap = |error: client::Error| Gap {
+        let classify = |error: client::Error| QueryError {
             is_transient: error.kind() != ErrorKind::Authentication,
             cause: error.into(),
         };
-        Self(Client::open(address, settings).map_err(gap))
+        Self(Client::open(address, settings).map_err(classify))
     }
 
-    fn client(&mut self) -> Known<&mut Client> {
-        self.0.as_mut().map_err(|gap| gap.clone())
+    fn client(&mut self) -> QueryResult<&mut Client> {
+        self.0.as_mut().map_err(|error| error.clone())
     }
 
-    fn version<R: Request>(&mut self) -> Known<i16> {
-        self.client()?.version::<R>().map_err(|error| Gap::permanent(error.into()))
+    fn version<R: Request>(&mut self) -> QueryResult<i16> {
+        self.client()?.version::<R>().map_err(|error| QueryError::permanent(error.into()))
     }
 
-    fn call<R: Request>(&mut self, request: &R) -> Known<R::Response> {
+    fn send<R: Request>(&mut self, request: &R) -> QueryResult<R::Response> {
         self.version::<R>()?;
         let response = self.client()?.call(request).map_err(transient);
-        response.inspect_err(|gap| self.0 = Err(gap.clone()))
+        response.inspect_err(|error| self.0 = Err(error.clone()))
     }
 
-    fn brokers(&mut self) -> Known<MetadataResponse> {
+    fn brokers(&mut self) -> QueryResult<MetadataResponse> {
         if self.client()?.version::<MetadataRequest>().is_err() {
-            return Err(Gap::permanent("this is a controller's listener; name a broker's".into()));
+            return Err(QueryError::permanent(
+                "this is a controller's listener; name a broker's".into(),
+            ));
         }
-        self.metadata(Some(&[])).map_err(|gap| Gap {
-            cause: format!("{} (does the listener require SASL?)", gap.cause),
-            ..gap
+        self.metadata(Some(&[])).map_err(|error| QueryError {
+            cause: format!("{} (does the listener require SASL?)", error.cause),
+            ..error
         })
     }
 
     /// `None` lists all topics. A broker that would create a missing topic is asked for none.
-    fn metadata(&mut self, names: Option<&[&str]>) -> Known<MetadataResponse> {
+    fn metadata(&mut self, names: Option<&[&str]>) -> QueryResult<MetadataResponse> {
         let can_forbid = self.version::<MetadataRequest>()? >= METADATA_NO_CREATION_VERSION;
         let topic =
             |name: &&str| MetadataRequestTopic { name: Some((*name).into()), ..Default::default() };
-        let response = self.call(&MetadataRequest {
+        let response = self.send(&MetadataRequest {
             topics: names.map(|it| it.iter().filter(|_| can_forbid).map(topic).collect()),
             allow_auto_topic_creation: !can_forbid,
             ..Default::default()
         })?;
-        succeeded(ApiKey::Metadata, response.error_code).map(|()| response)
+        check_error_code(ApiKey::Metadata, response.error_code).map(|()| response)
     }
 
-    fn fenced_brokers(&mut self) -> Known<Vec<i32>> {
+    fn fenced_brokers(&mut self) -> QueryResult<Vec<i32>> {
         if !self.version::<DescribeClusterRequest>().is_ok_and(|it| it >= FENCED_BROKERS_VERSION) {
             return Ok(Vec::new());
         }
         let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-        let response = self.call(&request)?;
-        succeeded(ApiKey::DescribeCluster, response.error_code)?;
+        let response = self.send(&request)?;
+        check_error_code(ApiKey::DescribeCluster, response.error_code)?;
         Ok(response.brokers.iter().filter(|it| it.is_fenced).map(|it| it.broker_id).collect())
     }
 
@@ -209,7 +219,7 @@ impl Connection {
     fn topics(
         &mut self,
         nodes: &SortedMap<i32, Node>,
-    ) -> Known<(SortedMap<String, Topic>, SortedSet<String>)> {
+    ) -> QueryResult<(SortedMap<String, Topic>, SortedSet<String>)> {
         let name = |topic: &MetadataResponseTopic| topic.name.as_deref().unwrap_or("").to_owned();
         let listed: SortedSet<String> = self.metadata(None)?.topics.iter().map(name).collect();
         let stored = nodes.values().filter_map(|it| it.process()?.log_dirs.as_ref().ok());
@@ -229,12 +239,14 @@ impl Connection {
                 Ok(results) => configs.extend(
                     results.iter().map(|it| (it.resource_name.to_string(), topic_configs(it))),
                 ),
-                Err(gap) => configs.extend(names.iter().map(|it| (it.clone(), Err(gap.clone())))),
+                Err(error) => {
+                    configs.extend(names.iter().map(|it| (it.clone(), Err(error.clone()))))
+                }
             }
         }
         let topic = |topic: &MetadataResponseTopic| {
-            let configs = succeeded(ApiKey::Metadata, topic.error_code).and_then(|()| {
-                let is_new = || Err(Gap::transient("created during the check".to_owned()));
+            let configs = check_error_code(ApiKey::Metadata, topic.error_code).and_then(|()| {
+                let is_new = || Err(QueryError::transient("created during the check".to_owned()));
                 configs.remove(&name(topic)).unwrap_or_else(is_new)
             });
             let partitions = topic.partitions.iter().map(partition).collect();
@@ -243,7 +255,7 @@ impl Connection {
         Ok((self.metadata(None)?.topics.iter().map(topic).collect(), hidden))
     }
 
-    fn configs(&mut self, kind: i8, names: &[String]) -> Known<Vec<DescribeConfigsResult>> {
+    fn configs(&mut self, kind: i8, names: &[String]) -> QueryResult<Vec<DescribeConfigsResult>> {
         let resource = |name: &String| DescribeConfigsResource {
             resource_type: kind,
             resource_name: name.as_str().into(),
@@ -251,13 +263,13 @@ impl Connection {
             ..Default::default()
         };
         let resources = names.iter().map(resource).collect();
-        Ok(self.call(&DescribeConfigsRequest { resources, ..Default::default() })?.results)
+        Ok(self.send(&DescribeConfigsRequest { resources, ..Default::default() })?.results)
     }
 
-    fn node_configs(&mut self, id: i32) -> Known<Configs> {
+    fn node_configs(&mut self, id: i32) -> QueryResult<Configs> {
         let result = self.configs(BROKER_RESOURCE, &[id.to_string()])?.pop();
         let result = result.ok_or_else(|| empty(ApiKey::DescribeConfigs))?;
-        succeeded(ApiKey::DescribeConfigs, result.error_code)?;
+        check_error_code(ApiKey::DescribeConfigs, result.error_code)?;
         let mut configs = Configs::default();
         let default = Source::Default.protocol_number();
         for entry in result.configs.iter().filter(|it| it.config_source != default) {
@@ -270,12 +282,12 @@ impl Connection {
         Ok(configs)
     }
 
-    fn log_dirs(&mut self) -> Known<LogDirs> {
-        let response = self.call(&DescribeLogDirsRequest { topics: None, ..Default::default() })?;
-        succeeded(ApiKey::DescribeLogDirs, response.error_code)?;
+    fn log_dirs(&mut self) -> QueryResult<LogDirs> {
+        let response = self.send(&DescribeLogDirsRequest { topics: None, ..Default::default() })?;
+        check_error_code(ApiKey::DescribeLogDirs, response.error_code)?;
         // Before version 3, this is how a broker denies the request.
         if response.results.is_empty() {
-            succeeded(ApiKey::DescribeLogDirs, ErrorCode::CLUSTER_AUTHORIZATION_FAILED)?;
+            check_error_code(ApiKey::DescribeLogDirs, ErrorCode::CLUSTER_AUTHORIZATION_FAILED)?;
         }
         let offline = response.results.iter().filter(|it| it.error_code.is_error());
         let topics = response.results.iter().flat_map(|it| &it.topics);
@@ -285,17 +297,17 @@ impl Connection {
         })
     }
 
-    fn reassignments(&mut self) -> Known<SortedSet<String>> {
-        let response = self.call(&ListPartitionReassignmentsRequest::default())?;
-        succeeded(ApiKey::ListPartitionReassignments, response.error_code)?;
+    fn reassignments(&mut self) -> QueryResult<SortedSet<String>> {
+        let response = self.send(&ListPartitionReassignmentsRequest::default())?;
+        check_error_code(ApiKey::ListPartitionReassignments, response.error_code)?;
         let partitions = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|it| format!("{}-{}", topic.name, it.partition_index))
         });
         Ok(partitions.collect())
     }
 
-    /// Waits for each voter to catch up anew: one that has just died still looks current.
-    fn quorum(&mut self) -> Known<(Quorum, Addresses)> {
+    /// Waits for a new fetch from each voter, because one that just crashed looks caught up.
+    fn quorum(&mut self) -> QueryResult<(Quorum, Addresses)> {
         let deadline = Instant::now() + CATCH_UP_TIME_MAX;
         let (first, _) = self.describe_quorum()?;
         // The leader reports its own clock as its caught-up time.
@@ -304,7 +316,9 @@ impl Connection {
         loop {
             let (state, addresses) = self.describe_quorum()?;
             if state.leader_epoch != first.leader_epoch {
-                return Err(Gap::transient("the leader changed during the check".to_owned()));
+                return Err(QueryError::transient(
+                    "the leader changed during the check".to_owned(),
+                ));
             }
             let voters = state.current_voters.iter().map(|it| Voter {
                 id: it.replica_id,
@@ -320,12 +334,14 @@ impl Connection {
         }
     }
 
-    fn describe_quorum(&mut self) -> Known<(describe_quorum_response::PartitionData, Addresses)> {
-        let mut response = self.call(&requests::describe_quorum())?;
-        succeeded(ApiKey::DescribeQuorum, response.error_code)?;
+    fn describe_quorum(
+        &mut self,
+    ) -> QueryResult<(describe_quorum_response::PartitionData, Addresses)> {
+        let mut response = self.send(&requests::describe_quorum())?;
+        check_error_code(ApiKey::DescribeQuorum, response.error_code)?;
         let state = response.topics.pop().and_then(|mut it| it.partitions.pop());
         let state = state.ok_or_else(|| empty(ApiKey::DescribeQuorum))?;
-        succeeded(ApiKey::DescribeQuorum, state.error_code)?;
+        check_error_code(ApiKey::DescribeQuorum, state.error_code)?;
         let addresses = response.nodes.iter().filter_map(|node| {
             let listener = node.listeners.first()?;
             Some((node.node_id, join_address(&listener.host, listener.port.into())))
@@ -344,37 +360,38 @@ fn partition(partition: &MetadataResponsePartition) -> Partition {
     }
 }
 
-fn topic_configs(result: &DescribeConfigsResult) -> Known<TopicConfigs> {
-    succeeded(ApiKey::DescribeConfigs, result.error_code)?;
+fn topic_configs(result: &DescribeConfigsResult) -> QueryResult<TopicConfigs> {
+    check_error_code(ApiKey::DescribeConfigs, result.error_code)?;
     let min_isr = result.configs.iter().find(|it| *it.name == *MIN_ISR);
     let min_isr = min_isr.and_then(|it| it.value.as_ref()?.parse().ok());
     let own = Source::Topic.protocol_number();
     let overrides = result.configs.iter().filter(|it| it.config_source == own);
     Ok(TopicConfigs {
-        min_isr: min_isr.ok_or_else(|| Gap::permanent(format!("{MIN_ISR} is not described")))?,
+        min_isr: min_isr
+            .ok_or_else(|| QueryError::permanent(format!("{MIN_ISR} is not described")))?,
         overrides: overrides
             .filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())))
             .collect(),
     })
 }
 
-fn succeeded(api: ApiKey, code: ErrorCode) -> Known<()> {
+fn check_error_code(api: ApiKey, code: ErrorCode) -> QueryResult<()> {
     let operation = if api == ApiKey::DescribeConfigs { "DescribeConfigs" } else { "Describe" };
-    let denied = |on| Gap::permanent(format!("{api} was denied. Grant {operation} on {on}"));
+    let denied = |on| QueryError::permanent(format!("{api} was denied. Grant {operation} on {on}"));
     match code {
         ErrorCode::NONE => Ok(()),
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(denied("the cluster")),
         ErrorCode::TOPIC_AUTHORIZATION_FAILED => Err(denied("all topics")),
-        _ => Err(Gap { cause: format!("{api}: {code}"), is_transient: code.is_retriable() }),
+        _ => Err(QueryError { cause: format!("{api}: {code}"), is_transient: code.is_retriable() }),
     }
 }
 
-fn transient(error: client::Error) -> Gap {
-    Gap::transient(error.into())
+fn transient(error: client::Error) -> QueryError {
+    QueryError::transient(error.into())
 }
 
-fn empty(api: ApiKey) -> Gap {
-    Gap::permanent(format!("{api}: the response is empty"))
+fn empty(api: ApiKey) -> QueryError {
+    QueryError::permanent(format!("{api}: the response is empty"))
 }
 
 #[cfg(test)]

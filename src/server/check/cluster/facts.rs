@@ -1,15 +1,15 @@
-//! What a cluster said about itself, and what it did not.
+//! The cluster state that a check collected, and the queries that failed.
 
 use base::{SortedMap, SortedSet};
 use config::Pairs;
 
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 
-pub(super) type Known<T> = Result<T, Gap>;
+pub(super) type QueryResult<T> = Result<T, QueryError>;
 
-/// Why a fact is missing.
+/// Why a query failed.
 #[derive(Clone, Debug)]
-pub(super) struct Gap {
+pub(super) struct QueryError {
     pub(super) cause: String,
     /// Whether another attempt may succeed.
     pub(super) is_transient: bool,
@@ -26,38 +26,37 @@ pub(super) struct Facts {
     pub(super) topics: SortedMap<String, Topic>,
     /// Topics that occur in a log directory, but that the client may not describe.
     pub(super) hidden_topics: SortedSet<String>,
-    pub(super) quorum: Known<Quorum>,
+    pub(super) quorum: QueryResult<Quorum>,
     /// The partitions that are being reassigned, as `TOPIC-INDEX`.
-    pub(super) reassignments: Known<SortedSet<String>>,
+    pub(super) reassignments: QueryResult<SortedSet<String>>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum Node {
     /// An unfenced broker.
-    Broker(Known<Process>),
+    Broker(QueryResult<Process>),
     /// A voter that is not an unfenced broker.
-    Controller(Known<Process>),
+    Controller(QueryResult<Process>),
     /// Such a voter, when only the quorum's view of it is needed.
     Voter,
     /// A broker that is registered or has replicas, but is fenced or stopped.
     Fenced,
 }
 
-/// What a node said about itself.
+/// The state that a running node reported.
 #[derive(Clone, Debug)]
 pub(super) struct Process {
     pub(super) software: Software,
     pub(super) is_migrating_from_zookeeper: bool,
-    pub(super) configs: Known<Configs>,
+    pub(super) configs: QueryResult<Configs>,
     /// Empty for a controller.
-    pub(super) log_dirs: Known<LogDirs>,
+    pub(super) log_dirs: QueryResult<LogDirs>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Software {
     Corelane,
-    /// In KRaft mode, with the highest metadata.version that it supports. Releases before 3.9 do
-    /// not tell it to this client.
+    /// In KRaft mode, with its highest supported metadata.version (not reported before 3.9).
     Kafka(Option<i16>),
     KafkaWithZooKeeper,
 }
@@ -79,7 +78,7 @@ pub(super) struct LogDirs {
 #[derive(Clone, Debug)]
 pub(super) struct Topic {
     pub(super) partitions: Vec<Partition>,
-    pub(super) configs: Known<TopicConfigs>,
+    pub(super) configs: QueryResult<TopicConfigs>,
 }
 
 #[derive(Clone, Debug)]
@@ -112,7 +111,7 @@ pub(super) struct Voter {
     pub(super) is_caught_up: bool,
 }
 
-impl Gap {
+impl QueryError {
     pub(super) fn transient(cause: String) -> Self {
         Self { cause, is_transient: true }
     }

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use super::facts::{Gap, Known};
+use super::facts::{QueryError, QueryResult};
 
 /// A finding names at most this many partitions or topics.
 const ITEMS_MAX: usize = 5;
@@ -44,55 +44,55 @@ struct Finding {
 #[derive(Debug, Default)]
 pub(super) struct Findings(Vec<Finding>);
 
-/// What a finding is about: a part of the cluster, or a node id.
-pub(super) enum About {
+/// The scope of a finding: a part of the cluster, or a node id.
+pub(super) enum Scope {
     Part(&'static str),
     Node(i32),
 }
 
-impl From<&'static str> for About {
+impl From<&'static str> for Scope {
     fn from(part: &'static str) -> Self {
         Self::Part(part)
     }
 }
 
-impl From<i32> for About {
+impl From<i32> for Scope {
     fn from(id: i32) -> Self {
         Self::Node(id)
     }
 }
 
 impl Findings {
-    pub(super) fn ok(&mut self, about: impl Into<About>, text: impl Into<String>) {
-        self.add(Kind::Ok, Verdict::Yes, about.into(), text.into());
+    pub(super) fn ok(&mut self, scope: impl Into<Scope>, text: impl Into<String>) {
+        self.add(Kind::Ok, Verdict::Yes, scope.into(), text.into());
     }
 
-    pub(super) fn warning(&mut self, about: impl Into<About>, text: impl Into<String>) {
-        self.add(Kind::Warning, Verdict::Yes, about.into(), text.into());
+    pub(super) fn warning(&mut self, scope: impl Into<Scope>, text: impl Into<String>) {
+        self.add(Kind::Warning, Verdict::Yes, scope.into(), text.into());
     }
 
     /// A blocker that stays until an operator acts.
-    pub(super) fn blocker(&mut self, about: impl Into<About>, text: impl Into<String>) {
-        self.add(Kind::Blocker, Verdict::No, about.into(), text.into());
+    pub(super) fn blocker(&mut self, scope: impl Into<Scope>, text: impl Into<String>) {
+        self.add(Kind::Blocker, Verdict::No, scope.into(), text.into());
     }
 
     /// A blocker that may go away by itself.
-    pub(super) fn not_yet(&mut self, about: impl Into<About>, text: impl Into<String>) {
-        self.add(Kind::Blocker, Verdict::NotYet, about.into(), text.into());
+    pub(super) fn not_yet(&mut self, scope: impl Into<Scope>, text: impl Into<String>) {
+        self.add(Kind::Blocker, Verdict::NotYet, scope.into(), text.into());
     }
 
-    pub(super) fn unchecked(&mut self, about: impl Into<About>, gap: &Gap) {
-        let verdict = if gap.is_transient { Verdict::NotYet } else { Verdict::No };
-        self.add(Kind::Unchecked, verdict, about.into(), gap.cause.clone());
+    pub(super) fn unchecked(&mut self, scope: impl Into<Scope>, error: &QueryError) {
+        let verdict = if error.is_transient { Verdict::NotYet } else { Verdict::No };
+        self.add(Kind::Unchecked, verdict, scope.into(), error.cause.clone());
     }
 
     /// The fact, if it is known. Otherwise the check cannot pass.
     pub(super) fn require<'a, T>(
         &mut self,
-        about: impl Into<About>,
-        fact: &'a Known<T>,
+        scope: impl Into<Scope>,
+        fact: &'a QueryResult<T>,
     ) -> Option<&'a T> {
-        fact.as_ref().map_err(|gap| self.unchecked(about, gap)).ok()
+        fact.as_ref().map_err(|error| self.unchecked(scope, error)).ok()
     }
 
     pub(super) fn verdict(&self) -> Verdict {
@@ -124,13 +124,13 @@ impl Findings {
         format!("blockers: {blockers}, unchecked: {unchecked}, warnings: {warnings}")
     }
 
-    fn add(&mut self, kind: Kind, verdict: Verdict, about: About, text: String) {
+    fn add(&mut self, kind: Kind, verdict: Verdict, scope: Scope, text: String) {
         let same = self.0.iter_mut().find(|it| it.kind == kind && it.text == text);
-        let subject = match (about, same.map(|it| &mut it.subject)) {
-            (About::Node(id), Some(Subject::Nodes(ids))) if ids.contains(&id) => return,
-            (About::Node(id), Some(Subject::Nodes(ids))) => return ids.push(id),
-            (About::Node(id), _) => Subject::Nodes(vec![id]),
-            (About::Part(part), _) => Subject::Named(part),
+        let subject = match (scope, same.map(|it| &mut it.subject)) {
+            (Scope::Node(id), Some(Subject::Nodes(ids))) if ids.contains(&id) => return,
+            (Scope::Node(id), Some(Subject::Nodes(ids))) => return ids.push(id),
+            (Scope::Node(id), _) => Subject::Nodes(vec![id]),
+            (Scope::Part(part), _) => Subject::Named(part),
         };
         self.0.push(Finding { kind, verdict, subject, text });
     }
@@ -162,7 +162,7 @@ pub(super) fn plural(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Escapes what could forge a line or steer a terminal.
+/// Escapes line breaks and terminal control characters, and truncates long text.
 fn printable(text: &str) -> String {
     let escape = |it: char| match it {
         '"' | '\'' | '\\' => it.to_string(),

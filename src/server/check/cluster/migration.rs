@@ -3,7 +3,7 @@
 use base::SortedMap;
 use metadata::{METADATA_VERSION, MetadataVersion, supported_features};
 
-use super::facts::{Facts, Gap, Node, Process, Software, TopicConfigs};
+use super::facts::{Facts, Node, Process, QueryError, Software, TopicConfigs};
 use super::findings::{Findings, all, counted, plural};
 use super::settings::{self, is_true};
 
@@ -36,15 +36,15 @@ pub(super) fn check(facts: &Facts, findings: &mut Findings) {
             Node::Broker(Ok(process)) | Node::Controller(Ok(process)) => {
                 check_process(id, process, findings);
             }
-            Node::Broker(Err(gap)) => findings.unchecked(id, gap),
-            Node::Controller(Err(gap)) => {
+            Node::Broker(Err(error)) => findings.unchecked(id, error),
+            Node::Controller(Err(error)) => {
                 let advice = "If its listener needs other settings, pass --controller-config";
-                let cause = format!("{}. {advice}", gap.cause);
-                findings.unchecked(id, &Gap { cause, is_transient: gap.is_transient });
+                let cause = format!("{}. {advice}", error.cause);
+                findings.unchecked(id, &QueryError { cause, is_transient: error.is_transient });
             }
             Node::Voter | Node::Fenced => {
                 let cause = "stopped or fenced. Start it, or move its replicas and unregister it";
-                findings.unchecked(id, &Gap::transient(cause.to_owned()));
+                findings.unchecked(id, &QueryError::transient(cause.to_owned()));
             }
         }
     }
@@ -57,20 +57,20 @@ pub(super) fn check(facts: &Facts, findings: &mut Findings) {
 }
 
 /// Reports the topics that could not be checked, grouped by the cause.
-pub(super) fn report_topic_gaps<'a>(
+pub(super) fn report_topic_errors<'a>(
     hidden: impl Iterator<Item = &'a String>,
-    gaps: impl Iterator<Item = (&'a String, &'a Gap)>,
+    errors: impl Iterator<Item = (&'a String, &'a QueryError)>,
     findings: &mut Findings,
 ) {
     let denied = "Metadata was denied. Grant Describe and DescribeConfigs on all topics";
     let mut causes: SortedMap<_, Vec<_>> = SortedMap::new();
-    let gaps = gaps.map(|(name, gap)| (name, (gap.cause.as_str(), gap.is_transient)));
-    for (name, cause) in hidden.map(|name| (name, (denied, false))).chain(gaps) {
+    let errors = errors.map(|(name, error)| (name, (error.cause.as_str(), error.is_transient)));
+    for (name, cause) in hidden.map(|name| (name, (denied, false))).chain(errors) {
         causes.entry(cause).or_default().push(name);
     }
     for ((cause, is_transient), names) in causes {
         let cause = format!("{}: {cause}", counted(&names, "topic"));
-        findings.unchecked("topics", &Gap { cause, is_transient });
+        findings.unchecked("topics", &QueryError { cause, is_transient });
     }
 }
 
@@ -149,8 +149,8 @@ fn check_features(facts: &Facts, findings: &mut Findings) {
         findings.blocker("features", format!("{name}={level} {text}"));
     }
     if !facts.features.contains_key(METADATA_VERSION) {
-        let cause = format!("the bootstrap server tells no {METADATA_VERSION}");
-        findings.unchecked("features", &Gap::transient(cause));
+        let cause = format!("the bootstrap server does not report {METADATA_VERSION}");
+        findings.unchecked("features", &QueryError::transient(cause));
     } else if findings.obstacles() == obstacles {
         let levels = enabled().map(|(name, level)| match MetadataVersion::of_level(*level) {
             Some(version) if name == METADATA_VERSION => format!("{name}={version}"),
@@ -178,9 +178,9 @@ fn check_quorum(facts: &Facts, findings: &mut Findings) {
 }
 
 fn check_topics(facts: &Facts, findings: &mut Findings) {
-    let gaps =
+    let errors =
         facts.topics.iter().filter_map(|(name, it)| Some((name, it.configs.as_ref().err()?)));
-    report_topic_gaps(facts.hidden_topics.iter(), gaps, findings);
+    report_topic_errors(facts.hidden_topics.iter(), errors, findings);
     let is_tiered = |it: &TopicConfigs| is_true(&it.overrides, "remote.storage.enable");
     let tiered = facts.topics.iter().filter(|(_, it)| it.configs.as_ref().is_ok_and(is_tiered));
     let tiered: Vec<_> = tiered.map(|(name, _)| name).collect();
@@ -196,7 +196,7 @@ fn check_topics(facts: &Facts, findings: &mut Findings) {
 
 fn check_partitions(facts: &Facts, findings: &mut Findings) {
     let obstacles = findings.obstacles();
-    let moving = findings.require("partitions", &facts.reassignments);
+    let reassigning = findings.require("partitions", &facts.reassignments);
     let (mut offline, mut lagging, mut fragile) = (Vec::new(), Vec::new(), Vec::new());
     for (topic_name, topic) in &facts.topics {
         for partition in &topic.partitions {
@@ -207,17 +207,18 @@ fn check_partitions(facts: &Facts, findings: &mut Findings) {
             }
             if !partition.has_leader {
                 offline.push(name);
-            } else if partition.isr.len() < replicas && !moving.is_some_and(|it| it.contains(&name))
+            } else if partition.isr.len() < replicas
+                && !reassigning.is_some_and(|it| it.contains(&name))
             {
                 lagging.push(name);
             }
         }
     }
-    let moving = moving.into_iter().flatten().cloned().collect();
+    let reassigning = reassigning.into_iter().flatten().cloned().collect();
     for (names, state) in [
         (offline, "offline. Start the brokers of their last ISR"),
         (lagging, "under-replicated. Wait until every replica is in sync"),
-        (moving, "being reassigned. Wait, or cancel the reassignment"),
+        (reassigning, "being reassigned. Wait, or cancel the reassignment"),
     ] {
         if !names.is_empty() {
             findings.not_yet("partitions", format!("{} {state}", counted(&names, "partition")));

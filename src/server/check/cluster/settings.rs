@@ -57,7 +57,7 @@ pub(super) fn is_true(pairs: &Pairs, name: &str) -> bool {
 /// Returns false after a blocker.
 fn check_setting(id: i32, name: &str, value: &str, findings: &mut Findings) -> bool {
     let base = config::unprefixed(name);
-    if let Some(text) = refusal(name, base, value) {
+    if let Some(text) = unsupported_reason(name, base, value) {
         findings.blocker(id, text);
         return false;
     }
@@ -86,7 +86,7 @@ fn check_setting(id: i32, name: &str, value: &str, findings: &mut Findings) -> b
     true
 }
 
-fn refusal(name: &str, base: &str, value: &str) -> Option<String> {
+fn unsupported_reason(name: &str, base: &str, value: &str) -> Option<String> {
     let is_on = value.eq_ignore_ascii_case("true");
     match base {
         TIERED_STORAGE if is_on => Some(format!(
@@ -128,7 +128,7 @@ fn start(pairs: Pairs) -> Result<BrokerConfig, String> {
 }
 
 fn trial_node() -> Pairs {
-    config::parse_properties(TRIAL_NODE.as_bytes()).expect("it has no escapes")
+    config::parse_properties(TRIAL_NODE.as_bytes()).expect("TRIAL_NODE is valid")
 }
 
 fn pair(name: &str, value: &str) -> Pairs {

@@ -1,8 +1,8 @@
 //! Decides whether a node can be stopped now without making anything unavailable.
 
-use super::facts::{Facts, Gap, Node, Partition, Quorum, Voter};
+use super::facts::{Facts, Node, Partition, QueryError, Quorum, Voter};
 use super::findings::{Findings, all, counted, plural};
-use super::migration::{ZOOKEEPER, report_topic_gaps};
+use super::migration::{ZOOKEEPER, report_topic_errors};
 
 /// What stopping the node does to one of its partitions.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,8 +29,8 @@ pub(super) fn check(facts: &Facts, id: i32, findings: &mut Findings) {
     }
     for (&other, node) in facts.nodes.iter().filter(|(other, _)| **other != id) {
         match node {
-            Node::Broker(Err(gap)) => {
-                findings.warning(other, format!("counted as stopped: {}", gap.cause));
+            Node::Broker(Err(error)) => {
+                findings.warning(other, format!("counted as stopped: {}", error.cause));
             }
             Node::Fenced => findings.warning(other, "stopped or fenced"),
             _ => {}
@@ -45,7 +45,7 @@ pub(super) fn check(facts: &Facts, id: i32, findings: &mut Findings) {
             let dirs = dirs.and_then(|process| findings.require(id, &process.log_dirs));
             let hidden =
                 dirs.into_iter().flat_map(|it| it.topics.intersection(&facts.hidden_topics));
-            report_topic_gaps(hidden, topic_gaps(facts, id), findings);
+            report_topic_errors(hidden, topic_errors(facts, id), findings);
             // Any other broker may become a leader, with its own min.insync.replicas.
             for (other, process) in facts.processes().filter(|(other, _)| *other != id) {
                 findings.require(other, &process.configs);
@@ -82,7 +82,7 @@ fn check_quorum(facts: &Facts, quorum: &Quorum, id: i32, findings: &mut Findings
     }
 }
 
-fn topic_gaps(facts: &Facts, id: i32) -> impl Iterator<Item = (&String, &Gap)> {
+fn topic_errors(facts: &Facts, id: i32) -> impl Iterator<Item = (&String, &QueryError)> {
     let topics = facts.topics.iter().filter(move |(_, topic)| {
         topic.partitions.is_empty() || topic.partitions.iter().any(|it| it.replicas.contains(&id))
     });

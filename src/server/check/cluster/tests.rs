@@ -80,12 +80,12 @@ impl Facts {
     }
 }
 
-fn denied<T>() -> Known<T> {
-    Err(Gap::permanent("denied".into()))
+fn denied<T>() -> QueryResult<T> {
+    Err(QueryError::permanent("denied".into()))
 }
 
-fn refused<T>() -> Known<T> {
-    Err(Gap::transient("refused".into()))
+fn refused<T>() -> QueryResult<T> {
+    Err(QueryError::transient("refused".into()))
 }
 
 #[track_caller]
@@ -149,7 +149,7 @@ fn health_decides_a_migration() {
 }
 
 #[test]
-fn what_is_unknown_never_passes() {
+fn failed_queries_fail_the_check() {
     let cases: &[(Change, Verdict, &str)] = &[
         (|it| it.put(3, Node::Broker(refused())), NotYet, "unchecked node 3: refused"),
         (|it| it.put(4, Node::Controller(refused())), NotYet, "--controller-config"),
@@ -218,7 +218,7 @@ fn node_configs_are_blockers_or_warnings() {
 }
 
 #[test]
-fn a_node_can_stop_if_partitions_and_quorum_do_without_it() {
+fn a_node_can_stop_if_min_isr_and_quorum_majority_remain() {
     let cases: &[(Change, Verdict, &str)] = &[
         (|_| {}, Yes, "2 of 3 voters would remain caught up; the node leads"),
         (|it| it.assign(&[1, 2, 3], &[1, 2]), NotYet, "(t-0) would be below min.insync.replicas"),
