@@ -1,9 +1,6 @@
-//! `cargo xtask config-keys`: the facts of Kafka's configuration keys from its classes into the
-//! tables of `src/config/keys`, and its responses into the files that the tests of `src/config`
-//! compare with.
-//!
-//! The cases in `src/config/testdata` are written by hand, their responses by this command: wrong
-//! files and changes are put to Kafka's classes, descriptions to a node that is started for it.
+//! `cargo xtask config-keys`: regenerates `src/config/keys` from Kafka's classes, and records
+//! Kafka's results for the cases in `src/config/testdata`. Validation cases run against Kafka's
+//! classes, and DescribeConfigs cases against a temporary Kafka node.
 
 use std::collections::BTreeSet;
 use std::net::TcpStream;
@@ -20,10 +17,7 @@ const DATA: &str = "/tmp/corelane-config-fixture";
 const TIMEOUT: Duration = Duration::from_secs(300);
 const CONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Writes all tables and responses under `root`.
-///
-/// # Errors
-/// When Java or the jars cannot be had, or Kafka does not start.
+/// Writes the tables and results under `root`. Needs Java and Kafka's jars.
 pub fn run(root: &Path) -> Result<(), String> {
     let keys = root.join("src/config/keys");
     let cases = root.join("src/config/testdata");

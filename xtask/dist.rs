@@ -25,7 +25,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 ];
 const PROGRAM: &str = "usr/bin/corelane";
 
-/// What `cargo xtask dist` takes.
+/// The options of `cargo xtask dist`.
 #[derive(Debug, clap::Args)]
 pub struct Options {
     /// Package this binary instead of building one.
@@ -62,11 +62,11 @@ pub fn run(options: &Options) -> Result<(), String> {
 pub fn build(options: &Options) -> Result<Packages, String> {
     let root = workspace_root();
     let out = options.out.clone().unwrap_or_else(|| root.join("target/dist"));
-    let out = std::path::absolute(&out).map_err(at(&out))?;
+    let out = std::path::absolute(&out).map_err(path_error(&out))?;
     let binary = options.binary.clone().map_or_else(harness::build_dist, Ok)?;
     let work = out.join(".corelane-staging");
     if work.exists() {
-        fs::remove_dir_all(&work).map_err(at(&work))?;
+        fs::remove_dir_all(&work).map_err(path_error(&work))?;
     }
     let tree = work.join("package");
     stage(&root, &binary, &tree)?;
@@ -74,7 +74,7 @@ pub fn build(options: &Options) -> Result<Packages, String> {
     let version = version.trim().trim_start_matches("corelane ");
     let tarball = tarball(&tree, &out, version)?;
     let deb = deb(&root, &work, &tree, &out, version)?;
-    fs::remove_dir_all(&work).map_err(at(&work))?;
+    fs::remove_dir_all(&work).map_err(path_error(&work))?;
     Ok(Packages { tarball, deb })
 }
 
@@ -83,7 +83,7 @@ fn stage(root: &Path, binary: &Path, tree: &Path) -> Result<(), String> {
     let place = |path: &str| {
         let path = tree.join(path);
         let parent = path.parent().unwrap_or(tree);
-        fs::create_dir_all(parent).map_err(at(parent)).map(|()| path.clone())
+        fs::create_dir_all(parent).map_err(path_error(parent)).map(|()| path.clone())
     };
     let program = place(PROGRAM)?;
     output(Command::new("strip").args(["--strip-debug", "-o"]).arg(&program).arg(binary))?;
@@ -92,10 +92,10 @@ fn stage(root: &Path, binary: &Path, tree: &Path) -> Result<(), String> {
     }
     for (shell, target) in COMPLETIONS {
         let script = output(Command::new(&program).args(["completions", shell]))?;
-        fs::write(place(target)?, script).map_err(at(Path::new(target)))?;
+        fs::write(place(target)?, script).map_err(path_error(Path::new(target)))?;
     }
     let pages = tree.join("usr/share/man/man1");
-    fs::create_dir_all(&pages).map_err(at(&pages))?;
+    fs::create_dir_all(&pages).map_err(path_error(&pages))?;
     output(Command::new(&program).arg("man-pages").arg(&pages))?;
     output(Command::new("gzip").args(["-9", "--no-name", "--recursive"]).arg(&pages))?;
     // The builder's umask must not reach the packages.
@@ -125,15 +125,15 @@ fn deb(
     output(Command::new("cp").arg("-R").arg(root.join("deploy/debian")).arg(&control_directory))?;
     let control = control_directory.join("control");
     let text = fs::read_to_string(&control)
-        .map_err(at(&control))?
+        .map_err(path_error(&control))?
         .replace("@VERSION@", version)
         .replace("@ARCHITECTURE@", architecture.trim())
         .replace("@SIZE@", size.split_whitespace().next().unwrap_or_default())
         .replace("@LIBRARIES@", &libraries(work, &tree.join(PROGRAM))?);
-    fs::write(&control, text).map_err(at(&control))?;
+    fs::write(&control, text).map_err(path_error(&control))?;
     for name in ["", "postinst", "postrm", "prerm"] {
         let path = control_directory.join(name);
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).map_err(at(&path))?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).map_err(path_error(&path))?;
     }
     let file = out.join(format!("corelane_{version}_{}.deb", architecture.trim()));
     let mut dpkg = Command::new("dpkg-deb");
@@ -145,8 +145,8 @@ fn deb(
 fn libraries(work: &Path, program: &Path) -> Result<String, String> {
     // dpkg-shlibdeps expects to run in a source package.
     let source = work.join("debian");
-    fs::create_dir(&source).map_err(at(&source))?;
-    fs::write(source.join("control"), "Source: corelane\n").map_err(at(&source))?;
+    fs::create_dir(&source).map_err(path_error(&source))?;
+    fs::write(source.join("control"), "Source: corelane\n").map_err(path_error(&source))?;
     let line = output(Command::new("dpkg-shlibdeps").arg("-O").arg(program).current_dir(work))?;
     let found = line.trim().strip_prefix("shlibs:Depends=").map(str::to_owned);
     found.ok_or_else(|| format!("dpkg-shlibdeps found no libraries: {line}"))
@@ -164,6 +164,6 @@ fn output(command: &mut Command) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-fn at(path: &Path) -> impl FnOnce(std::io::Error) -> String {
+fn path_error(path: &Path) -> impl FnOnce(std::io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
 }

@@ -1,13 +1,12 @@
-//! The project's own commands: what `cargo xtask` runs, as functions.
+//! The development commands of `cargo xtask`: tests, lints, packaging and code generation.
 //!
-//! Depends on: nothing of this workspace but `schema` and `harness`, so that it builds and checks
-//! a broken tree.
-//! Deliberately absent: anything that a running broker needs.
+//! In the workspace it depends only on `schema` and `harness`, so it builds when the broker does
+//! not.
 #![allow(
     clippy::disallowed_methods,
-    reason = "these commands read files, wait for processes and look at the clock: it is their job"
+    reason = "development commands use files, processes and clocks"
 )]
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "they talk to a person")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "command-line output")]
 
 pub mod config_keys;
 pub mod dist;

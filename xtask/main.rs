@@ -1,6 +1,6 @@
-//! `cargo xtask`: the project's own commands. `cargo xtask --help` lists them.
+//! The command line of `cargo xtask`.
 #![allow(clippy::disallowed_methods, reason = "a command ends with its exit code")]
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "it talks to a person")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "command-line output")]
 
 use std::process::ExitCode;
 
@@ -90,8 +90,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// The tests of campaigns in their full form, one after the other, against the `dist` build, and
-/// the fuzz targets and the crashes at every change of a disk.
+/// Runs the full-length black-box campaigns, the crash-point simulation and the fuzz targets.
 fn run_campaign(name: &str) -> Result<(), String> {
     let filter = format!("campaign::{name}");
     let fuzz: &[&str] = &["run", "--quiet", "--profile", "sim", "-p", "fuzz"];

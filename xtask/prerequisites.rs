@@ -1,11 +1,11 @@
-//! What the tests need beyond Rust, and how a person gets it.
+//! Detects the system tools that the tests need, and suggests how to install them.
 
 use std::fs::File;
 use std::process::{Command, Stdio};
 
 const JAVA_MAJOR_MIN: u32 = 17;
 
-/// A program of the system that some command needs.
+/// A required program or kernel feature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Prerequisite {
     /// Java 17 or later, with its compiler: runs Apache Kafka's tools and clients.
@@ -14,7 +14,7 @@ pub enum Prerequisite {
     Maven,
     /// Python 3 with `venv`: runs kafka-python and confluent-kafka.
     Python,
-    /// The command line of librdkafka.
+    /// A command-line client built on librdkafka.
     Kcat,
     /// MIT's KDC, tools and headers.
     Kerberos,
@@ -26,13 +26,13 @@ pub enum Prerequisite {
     Valgrind,
     /// With promtool: scrapes the nodes and checks the alerts.
     Prometheus,
-    /// Shows the console.
+    /// Runs the console's browser tests.
     Chromium,
     /// Node.js 18 or later, with npm: drives Chromium and checks the console's source.
     Node,
-    /// The kernel's end of a file system in a process: has the disk that loses its power.
+    /// FUSE, for the fault-injecting file system.
     Fuse,
-    /// A folder of mounts for a process and those that it starts: has every disk of the tests.
+    /// Mount namespaces, which isolate the tests' mounts.
     Namespaces,
 }
 
@@ -53,13 +53,9 @@ pub const ALL: &[Prerequisite] = &[
     Prerequisite::Namespaces,
 ];
 
-/// The kernel's end of a file system in a process.
 const FUSE_DEVICE: &str = "/dev/fuse";
 
-/// Says in one message what is missing and how to install it.
-///
-/// # Errors
-/// That message.
+/// Fails with installation instructions if the prerequisite is missing.
 pub fn require(prerequisite: Prerequisite) -> Result<(), String> {
     let found = match prerequisite {
         Prerequisite::Java => has_java(),
@@ -91,10 +87,7 @@ pub fn require(prerequisite: Prerequisite) -> Result<(), String> {
     if found { Ok(()) } else { Err(how_to_install(prerequisite)) }
 }
 
-/// Checks everything and gives one message a line for what is missing.
-///
-/// # Errors
-/// Those messages.
+/// Fails with one line for each missing prerequisite.
 pub fn require_all() -> Result<(), String> {
     let missing: Vec<String> =
         ALL.iter().filter_map(|prerequisite| require(*prerequisite).err()).collect();
@@ -110,7 +103,7 @@ fn has_java() -> bool {
         && succeeds("javac", &["-version"])
 }
 
-/// The 17 of `openjdk version "17.0.15" 2025-04-15`; of `"1.8.0"` it is 1.
+/// Parses the major version from `java -version`. `"1.8.0"` yields 1.
 fn java_major(text: &str) -> Option<u32> {
     let (_, version) = text.split_once("version \"")?;
     version.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
@@ -123,7 +116,7 @@ fn succeeds(program: &str, arguments: &[&str]) -> bool {
 }
 
 fn how_to_install(prerequisite: Prerequisite) -> String {
-    let (what, debian, fedora, brew) = match prerequisite {
+    let (name, debian, fedora, brew) = match prerequisite {
         Prerequisite::Java => {
             ("Java 17 (a JDK)", "openjdk-17-jdk-headless", "java-17-openjdk-devel", "openjdk@17")
         }
@@ -164,7 +157,7 @@ fn how_to_install(prerequisite: Prerequisite) -> String {
         }
     };
     format!(
-        "{what} is missing; install it with `apt-get install {debian}` (Debian, Ubuntu), \
+        "{name} is missing; install it with `apt-get install {debian}` (Debian, Ubuntu), \
          `dnf install {fedora}` (Fedora) or `brew install {brew}` (macOS)"
     )
 }
@@ -174,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_of_java() {
+    fn java_major_version_is_parsed() {
         let check = |text: &str, expected| assert_eq!(java_major(text), expected, "{text}");
         check("openjdk version \"17.0.15\" 2025-04-15\nOpenJDK", Some(17));
         check("java version \"1.8.0_202\"", Some(1));

@@ -1,8 +1,8 @@
-//! `cargo xtask schemas`: the facts of Kafka's message schemas, from the jars' JSON into the
-//! compact text that `src/protocol` and `src/records` are generated from.
+//! `cargo xtask schemas`: converts the JSON message schemas in Kafka's jars to the text format from
+//! which `src/protocol` and `src/records` are generated.
 //!
-//! Only names, types, versions, tags, nullability and defaults are taken, no word of description.
-//! The table of error codes comes from Kafka's own enum, by a small Java program.
+//! It keeps only names, types, versions, tags, nullability and defaults, and no descriptions. A
+//! Java program extracts the error codes from Kafka's enum.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -14,8 +14,7 @@ use serde_json::Value;
 
 use harness::kafka;
 
-/// Jars that hold schemas, by the start of their names, and where those that are not requests,
-/// responses or files go.
+/// The jars with schemas, and the output file for those that are neither APIs nor file formats.
 const JARS: [(&str, &str); 7] = [
     ("kafka-clients", "data"),
     ("kafka-metadata", "metadata_records"),
@@ -26,7 +25,7 @@ const JARS: [(&str, &str); 7] = [
     ("kafka-storage", "remote_storage_records"),
 ];
 
-/// Those whose records are the variants of one enum.
+/// The output files whose records form one enum, and its name.
 const FAMILIES: [(&str, &str); 5] = [
     ("metadata_records", "MetadataRecord"),
     ("group_records", "GroupRecord"),
@@ -35,8 +34,8 @@ const FAMILIES: [(&str, &str); 5] = [
     ("remote_storage_records", "RemoteStorageRecord"),
 ];
 
-/// What stands in files, and is generated into `src/records`.
-const FILES: [&str; 10] = [
+/// The schemas of on-disk formats, which are generated into `src/records`.
+const FILE_FORMATS: [&str; 10] = [
     "AbortedTxn",
     "ControlRecordTypeSchema",
     "EndTxnMarker",
@@ -49,12 +48,10 @@ const FILES: [&str; 10] = [
     "VotersRecord",
 ];
 
-const HEAD: &str = "# Made by `cargo xtask schemas` from Apache Kafka 4.4.0. Do not edit.\n";
+const HEADER: &str = "# Made by `cargo xtask schemas` from Apache Kafka 4.4.0. Do not edit.\n";
 
-/// Writes all schema texts and `docs/contributing/protocol_support.md` under `root`.
-///
-/// # Errors
-/// A sentence when the jars cannot be had, or hold a schema that the compact text cannot say.
+/// Writes all schema files and `docs/contributing/protocol_support.md` under `root`. Fails if the
+/// jars are unavailable, or the text format cannot express a schema.
 pub fn run(root: &Path) -> Result<(), String> {
     let jars = kafka::jar_folder()?;
     let protocol = root.join("src/protocol/schemas");
@@ -66,7 +63,7 @@ pub fn run(root: &Path) -> Result<(), String> {
     for (jar, rest) in JARS {
         for schema in read_jar(root, &jars, jar)? {
             let name = text_of(&schema["name"])?;
-            let file = match (text_of(&schema["type"])?, FILES.contains(&name)) {
+            let file = match (text_of(&schema["type"])?, FILE_FORMATS.contains(&name)) {
                 (_, true) => records.join("files.txt"),
                 ("request" | "response", _) => protocol.join(format!("{}.txt", api_file(name))),
                 _ => protocol.join(format!("{rest}.txt")),
@@ -76,7 +73,7 @@ pub fn run(root: &Path) -> Result<(), String> {
     }
     for (path, mut schemas) in texts {
         schemas.sort();
-        let mut text = HEAD.to_owned();
+        let mut text = HEADER.to_owned();
         let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
         if let Some((_, family)) = FAMILIES.iter().find(|(file, _)| *file == stem) {
             let _ = writeln!(text, "family {family}");
@@ -91,10 +88,7 @@ pub fn run(root: &Path) -> Result<(), String> {
     write_support_table(root)
 }
 
-/// The path and the content of the table of all messages, made from the committed texts.
-///
-/// # Errors
-/// A sentence when a text cannot be read.
+/// The path and content of the protocol support page, generated from the committed schemas.
 pub fn support_document(root: &Path) -> Result<(PathBuf, String), String> {
     let mut files = schema::read_directory(&root.join("src/protocol/schemas"))?;
     files.extend(schema::read_directory(&root.join("src/records/schemas"))?);
@@ -147,8 +141,8 @@ fn read_jar(root: &Path, jars: &Path, name: &str) -> Result<Vec<Value>, String> 
         return Err(format!("jar xf {name} failed with {status}"));
     }
     let mut schemas = Vec::new();
-    for folder in ["common/message", "common/metadata", "message"] {
-        let Ok(entries) = fs::read_dir(target.join(folder)) else { continue };
+    for directory in ["common/message", "common/metadata", "message"] {
+        let Ok(entries) = fs::read_dir(target.join(directory)) else { continue };
         for entry in entries {
             let path = entry.map_err(|error| error.to_string())?.path();
             if path.extension().is_some_and(|extension| extension == "json") {
@@ -174,10 +168,10 @@ fn error_table(root: &Path) -> Result<String, String> {
         return Err(String::from_utf8_lossy(&output.stderr).into_owned());
     }
     let table = String::from_utf8(output.stdout).map_err(|error| error.to_string())?;
-    Ok(format!("{HEAD}# code|name|whether a client may retry\n{table}"))
+    Ok(format!("{HEADER}# code|name|whether a client may retry\n{table}"))
 }
 
-/// `ListOffsetsRequest` and `ListOffsetsResponse` stand in `list_offsets`.
+/// Maps `ListOffsetsRequest` and `ListOffsetsResponse` to `list_offsets`.
 fn api_file(name: &str) -> String {
     let stem = name.strip_suffix("Request").or_else(|| name.strip_suffix("Response"));
     let mut out = String::new();
@@ -250,8 +244,7 @@ fn fields(out: &mut String, of: &Value, indent: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// The default, unless it is what the type has anyway. A JSON null means that, too: only the text
-/// "null" makes null the default.
+/// The default, unless it is the type's zero value or a JSON null. The string "null" means null.
 fn default_of(field: &Value) -> Result<Option<String>, String> {
     let text = match &field["default"] {
         Value::Null => return Ok(None),
@@ -268,7 +261,7 @@ fn default_of(field: &Value) -> Result<Option<String>, String> {
     Ok(Some(text).filter(|text| !["", "0", "false"].contains(&text.to_lowercase().as_str())))
 }
 
-/// A few schemas write the names of fields with a small first letter.
+/// Some schemas start field names in lower case.
 fn upper_first(name: &str) -> String {
     let mut letters = name.chars();
     let first = letters.next().map(|letter| letter.to_ascii_uppercase());
@@ -284,14 +277,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_of_the_documents_is_current() {
+    fn protocol_support_page_is_current() {
         let (path, expected) = support_document(&crate::workspace_root()).expect("well formed");
         let found = fs::read_to_string(path).expect("the page exists");
         assert!(found == expected, "run `cargo xtask schemas`");
     }
 
     #[test]
-    fn defaults_are_normal_and_json_null_is_none() {
+    fn defaults_are_normalised_and_json_null_is_none() {
         let default = |json: &str| {
             let value = serde_json::from_str(json).expect("JSON");
             default_of(&value).expect("a default")

@@ -1,4 +1,4 @@
-//! `cargo xtask sim …`: builds the simulator as fast as it needs to be, and runs it.
+//! `cargo xtask sim`: builds the simulator with its optimised profile and runs it.
 
 /// Runs the simulator with these arguments. Returns its exit code.
 ///

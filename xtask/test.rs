@@ -10,7 +10,7 @@ use std::time::Instant;
 use self::cargo_tools::{DENY, NEXTEST};
 use crate::{prerequisites, tidy, workspace_root};
 
-/// What `cargo xtask test` takes.
+/// The options of `cargo xtask test`.
 #[derive(Debug, clap::Args)]
 pub struct Options {
     /// Run only this step; may be given several times.
@@ -223,15 +223,15 @@ fn loom(root: &Path) -> Result<(), String> {
 /// Recreates `target/python` if the requirements have changed.
 fn python(root: &Path) -> Result<(), String> {
     let list = root.join("tests/python/requirements.txt");
-    let folder = root.join("target/python");
-    let done = folder.join("requirements.txt");
+    let directory = root.join("target/python");
+    let done = directory.join("requirements.txt");
     let wanted = fs::read(&list).map_err(|error| format!("reading {}: {error}", list.display()))?;
     if fs::read(&done).is_ok_and(|have| have == wanted) {
         return Ok(());
     }
     let mut venv = Command::new("python3");
-    succeed(venv.args(["-m", "venv", "--clear"]).arg(&folder), "python3 -m venv target/python")?;
-    let mut pip = Command::new(folder.join("bin/python"));
+    succeed(venv.args(["-m", "venv", "--clear"]).arg(&directory), "python3 -m venv target/python")?;
+    let mut pip = Command::new(directory.join("bin/python"));
     pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r"]).arg(&list);
     succeed(&mut pip, "pip install -r tests/python/requirements.txt")?;
     fs::write(&done, wanted).map_err(|error| format!("writing {}: {error}", done.display()))

@@ -1,7 +1,6 @@
-//! `cargo xtask tidy`: what keeps the tree small and readable, checked rather than hoped for.
+//! `cargo xtask tidy`: structural checks of the source tree.
 //!
-//! Each rule is a module and gives findings. `testdata/tidy/` has a made-up tree and the findings
-//! expected of it for every rule.
+//! Each rule is a module. `testdata/tidy/` has example trees and their expected findings.
 
 mod crates;
 mod edges;
@@ -17,35 +16,32 @@ use std::path::Path;
 use crate::tree::Tree;
 use crates::Crates;
 
-/// One thing that is wrong: where, and what to do.
+/// A rule violation and its location.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Finding {
     path: String,
     line: usize,
-    sentence: String,
+    message: String,
 }
 
 impl Finding {
     /// `line` counts from 1; 0 is the file as a whole.
-    fn new(path: &str, line: usize, sentence: String) -> Finding {
-        Finding { path: path.to_owned(), line, sentence }
+    fn new(path: &str, line: usize, message: String) -> Finding {
+        Finding { path: path.to_owned(), line, message }
     }
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Finding { path, line, sentence } = self;
+        let Finding { path, line, message } = self;
         match line {
-            0 => write!(formatter, "{path}: {sentence}"),
-            line => write!(formatter, "{path}:{line}: {sentence}"),
+            0 => write!(formatter, "{path}: {message}"),
+            line => write!(formatter, "{path}:{line}: {message}"),
         }
     }
 }
 
-/// Checks the tree under `root` and prints what is wrong.
-///
-/// # Errors
-/// How many findings there are, or why a file cannot be read.
+/// Checks the tree under `root` and prints the findings. Fails if there are any.
 pub fn run(root: &Path) -> Result<(), String> {
     let tree = Tree::read(root).map_err(|error| format!("reading files: {error}"))?;
     let findings = check(&tree);
@@ -75,7 +71,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
 }
 
 /// Whether an attribute list has `#[cfg(test)]` (also as part of a longer condition).
-fn is_for_tests(attributes: &[syn::Attribute]) -> bool {
+fn is_cfg_test(attributes: &[syn::Attribute]) -> bool {
     attributes.iter().any(|attribute| {
         attribute.path().is_ident("cfg")
             && attribute.parse_args::<proc_macro2::TokenStream>().is_ok_and(|condition| {
@@ -104,9 +100,9 @@ mod tests {
 
     #[test]
     fn cases_give_their_findings() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/tidy");
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/tidy");
         let mut cases: Vec<_> =
-            fs::read_dir(folder).expect("the folder of cases").map(|e| e.unwrap().path()).collect();
+            fs::read_dir(directory).unwrap().map(|e| e.unwrap().path()).collect();
         cases.sort();
         assert!(cases.len() >= 10, "only {} cases were found", cases.len());
         for case in cases {

@@ -1,11 +1,11 @@
-//! The text files of the project, in memory, so that a check can be tested on a made-up tree.
+//! An in-memory copy of the source tree, so that checks can be tested on example trees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::Path;
 
-/// What was built, fetched or recorded, not written. (In a second work tree `.git` is a file.)
+/// Build output, downloads and Git data. In a linked worktree, `.git` is a file.
 const NAMES_SKIPPED: &[&str] = &["target", ".git", "node_modules", "__pycache__"];
 
 /// Every text file of a tree, by its path from the root with `/` between names.
@@ -17,17 +17,14 @@ pub struct Tree {
 }
 
 impl Tree {
-    /// Reads all files under `root` that are UTF-8.
-    ///
-    /// # Errors
-    /// What the file system says of a folder or file that cannot be read.
+    /// Reads all UTF-8 files under `root`.
     pub fn read(root: &Path) -> io::Result<Tree> {
         let mut tree = Tree::default();
-        tree.read_folder(root, "")?;
+        tree.read_directory(root, "")?;
         Ok(tree)
     }
 
-    /// Adds one file, or takes the place of the one that is there.
+    /// Adds or replaces a file.
     pub fn insert(&mut self, path: &str, text: &str) {
         self.files.insert(path.to_owned(), text.to_owned());
     }
@@ -48,8 +45,8 @@ impl Tree {
         self.files.iter().map(|(path, text)| (path.as_str(), text.as_str()))
     }
 
-    fn read_folder(&mut self, folder: &Path, prefix: &str) -> io::Result<()> {
-        for entry in fs::read_dir(folder)? {
+    fn read_directory(&mut self, directory: &Path, prefix: &str) -> io::Result<()> {
+        for entry in fs::read_dir(directory)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
             if NAMES_SKIPPED.contains(&name.as_str()) {
@@ -58,7 +55,7 @@ impl Tree {
             let path = format!("{prefix}{name}");
             let kind = entry.file_type()?;
             if kind.is_dir() {
-                self.read_folder(&entry.path(), &format!("{path}/"))?;
+                self.read_directory(&entry.path(), &format!("{path}/"))?;
             } else if kind.is_file() {
                 if let Ok(text) = String::from_utf8(fs::read(entry.path())?) {
                     self.files.insert(path, text);

@@ -1,53 +1,53 @@
 use crate::model::{Field, Type, Versions};
 
-/// When something happens, seen from code that runs for the versions of a structure.
+/// A condition on the message version, simplified for the versions that a structure supports.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum When {
+pub(crate) enum Condition {
     Always,
     Never,
     If(String),
 }
 
-impl When {
-    pub(crate) fn of(versions: Versions, within: Versions) -> When {
+impl Condition {
+    pub(crate) fn of(versions: Versions, within: Versions) -> Condition {
         let both = versions.and(within);
         if both.is_empty() {
-            return When::Never;
+            return Condition::Never;
         }
-        When::If(match (both.first > within.first, both.last < within.last) {
-            (false, false) => return When::Always,
+        Condition::If(match (both.first > within.first, both.last < within.last) {
+            (false, false) => return Condition::Always,
             (true, false) => format!("version >= {}", both.first),
             (false, true) => format!("version <= {}", both.last),
             (true, true) => format!("({}..={}).contains(&version)", both.first, both.last),
         })
     }
 
-    /// As an expression, with the name of a variable in place of a longer condition.
+    /// The condition as an expression: a literal, or `variable`, which holds its value.
     pub(crate) fn named(&self, variable: &str) -> String {
         match self {
-            When::Always => "true".to_owned(),
-            When::Never => "false".to_owned(),
-            When::If(_) => variable.to_owned(),
+            Condition::Always => "true".to_owned(),
+            Condition::Never => "false".to_owned(),
+            Condition::If(_) => variable.to_owned(),
         }
     }
 
-    /// `yes` when it happens, else `no`.
+    /// Code that runs `yes` if the condition holds, and `no` otherwise.
     pub(crate) fn choose(&self, yes: &str, no: &str) -> String {
         match self {
-            When::Always => yes.to_owned(),
-            When::Never => no.to_owned(),
-            When::If(condition) if no.is_empty() => format!("if {condition} {{ {yes} }}"),
-            When::If(condition) => format!("if {condition} {{ {yes} }} else {{ {no} }}"),
+            Condition::Always => yes.to_owned(),
+            Condition::Never => no.to_owned(),
+            Condition::If(condition) if no.is_empty() => format!("if {condition} {{ {yes} }}"),
+            Condition::If(condition) => format!("if {condition} {{ {yes} }} else {{ {no} }}"),
         }
     }
 }
 
-/// Codes of errors have a type of their own in the messages of `protocol`.
+/// Whether the field is generated as an `ErrorCode` instead of an `i16`.
 pub(crate) fn is_error_code(field: &Field) -> bool {
     field.of == Type::Int16 && field.name.ends_with("ErrorCode")
 }
 
-/// The Rust type of what a field holds, null aside.
+/// The field's Rust type, without `Option`.
 pub(crate) fn rust_type(field: &Field) -> String {
     if is_error_code(field) { "ErrorCode".to_owned() } else { type_name(&field.of) }
 }
@@ -104,7 +104,7 @@ pub(crate) fn default_value(field: &Field) -> String {
     if field.is_option() { format!("Some({value})") } else { value }
 }
 
-/// A condition that holds when the place `value` of the field's type is not the default.
+/// An expression that is true if `value` differs from the field's default.
 pub(crate) fn differs_from_default(field: &Field, value: &str) -> String {
     let empty_by_default =
         matches!(field.of, Type::String | Type::Bytes | Type::Array(_) | Type::Records);

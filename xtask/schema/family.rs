@@ -2,7 +2,7 @@ use std::fmt::Write;
 
 use crate::model::{Kind, Schema, SchemaFile};
 
-/// The Rust of the enum of a file's family, or nothing if its schemas are none.
+/// Generates the enum of a file's record types. Empty if the file declares no family.
 pub fn generate_family(file: &SchemaFile) -> String {
     let Some(family) = &file.family else { return String::new() };
     let is_metadata = file.schemas.iter().all(|schema| schema.kind == Kind::Metadata);
@@ -10,7 +10,7 @@ pub fn generate_family(file: &SchemaFile) -> String {
 }
 
 fn metadata(family: &str, schemas: &[Schema]) -> String {
-    let (mut variants, mut kinds, mut reads, mut puts, mut from) = Default::default();
+    let (mut variants, mut kinds, mut reads, mut writes, mut from) = Default::default();
     for schema in schemas {
         let (name, key) = (schema.name(), schema.key.unwrap_or_default());
         let variant = name.strip_suffix("Record").unwrap_or(name);
@@ -21,7 +21,7 @@ fn metadata(family: &str, schemas: &[Schema]) -> String {
             format!("{key} => {family}::{variant}({name}::decode(reader, version)?),"),
         );
         append(
-            &mut puts,
+            &mut writes,
             format!("{family}::{variant}(record) => record.encode(writer, version),"),
         );
         append(
@@ -51,7 +51,7 @@ fn metadata(family: &str, schemas: &[Schema]) -> String {
             }}
             /// Writes the body in `version`, without a frame around it.
             pub fn encode_body(&self, writer: &mut Writer, version: i16) {{
-                match self {{ {puts} }}
+                match self {{ {writes} }}
             }}
         }}
         {from}"

@@ -1,13 +1,12 @@
-//! The compact text of Kafka's message schemas, and the Rust that is made of it.
+//! Parses Kafka's message schemas in a compact text format, and generates their Rust codecs.
 //!
 //! `cargo xtask schemas` writes the text from the JSON in Apache Kafka's jars; the build scripts of
 //! `protocol` and `records` turn it into structures against `base::wire`. [`parse`] reads the text,
 //! [`generate_messages`] and its siblings write the Rust.
 //!
-//! Depends on nothing, since it is built before everything else. Deliberately absent: JSON, jars,
-//! and any meaning of a message beyond its bytes.
+//! It has no dependencies, because most of the build waits for it.
 //!
-//! A schema in the text:
+//! An example:
 //!
 //! ```text
 //! request FetchRequest key=1 versions=4-18 flexible=12+ listeners=broker,controller

@@ -9,16 +9,16 @@ pub struct SchemaFile {
     pub schemas: Vec<Schema>,
 }
 
-/// What a message is for.
+/// The `type` of a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// What a client asks.
+    /// An API request.
     Request,
-    /// What a server answers.
+    /// An API response.
     Response,
-    /// What stands before a request or response.
+    /// A request or response header.
     Header,
-    /// Bytes within other messages or files.
+    /// A structure embedded in other messages or in files.
     Data,
     /// A record of a metadata log, in a frame with its key and version.
     Metadata,
@@ -28,42 +28,42 @@ pub enum Kind {
     CoordinatorValue,
 }
 
-/// Consecutive versions; none if `first` is above `last`.
+/// An inclusive version range; empty if `first` exceeds `last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
-    /// The lowest one.
+    /// The lowest version.
     pub first: i16,
-    /// The highest one; `i16::MAX` if later ones are included.
+    /// The highest version; `i16::MAX` for an open range.
     pub last: i16,
 }
 
 /// One message.
 #[derive(Clone, Debug)]
 pub struct Schema {
-    /// What it is for.
+    /// The message type.
     pub kind: Kind,
     /// Its API key, or the type of the record.
     pub key: Option<i16>,
-    /// Which versions exist.
+    /// The valid versions.
     pub versions: Versions,
-    /// Which of them have tagged fields and compact lengths.
+    /// The versions with tagged fields and compact lengths (KIP-482).
     pub flexible: Versions,
-    /// The newest version is not settled yet.
+    /// Whether the latest version is unstable.
     pub unstable: bool,
-    /// Which kinds of listeners take it.
+    /// The listener types that accept the request.
     pub listeners: Vec<String>,
-    /// Its own name and fields.
+    /// The top-level structure.
     pub structure: Structure,
     /// Structures that several of its fields share.
     pub shared: Vec<Structure>,
 }
 
-/// A name with fields.
+/// A message or a nested structure.
 #[derive(Clone, Debug)]
 pub struct Structure {
     /// The name in the schema.
     pub name: String,
-    /// The versions that have it.
+    /// The versions that include the structure.
     pub versions: Versions,
     /// Its fields in order.
     pub fields: Vec<Field>,
@@ -74,9 +74,9 @@ pub struct Structure {
 pub struct Field {
     /// The name in the schema.
     pub name: String,
-    /// What it holds.
+    /// The field's type.
     pub of: Type,
-    /// The versions that have it.
+    /// The versions that include the field.
     pub versions: Versions,
     /// The versions in which it may be null.
     pub nullable: Versions,
@@ -84,15 +84,15 @@ pub struct Field {
     pub tag: Option<u32>,
     /// Its default where that is not zero, empty or false. `null` for null.
     pub default: Option<String>,
-    /// A value that the version cannot carry may be lost.
+    /// Whether versions without the field may drop a non-default value.
     pub ignorable: bool,
     /// Written without compact lengths even in flexible versions.
     pub inflexible: bool,
-    /// The structure that it declares for itself.
+    /// The fields of a structure that is declared inline.
     pub fields: Vec<Field>,
 }
 
-/// What a field holds.
+/// A field type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)] // The names are those of the schema.
 pub enum Type {
@@ -116,17 +116,17 @@ impl Versions {
     /// No version.
     pub const NONE: Versions = Versions { first: 0, last: -1 };
 
-    /// Whether there is none.
+    /// Whether the range is empty.
     pub fn is_empty(self) -> bool {
         self.first > self.last
     }
 
-    /// Whether `version` is one of them.
+    /// Whether the range includes `version`.
     pub fn contains(self, version: i16) -> bool {
         self.first <= version && version <= self.last
     }
 
-    /// The versions that are in both.
+    /// The intersection of two ranges.
     #[must_use]
     pub fn and(self, other: Versions) -> Versions {
         let (first, last) = (self.first.max(other.first), self.last.min(other.last));
@@ -173,7 +173,7 @@ impl Field {
         !self.nullable.is_empty()
     }
 
-    /// The name of the structure that it holds, one or many of.
+    /// The name of the field's structure type, or that of its array elements.
     pub fn structure(&self) -> Option<&str> {
         match &self.of {
             Type::Structure(name) => Some(name),
@@ -192,7 +192,7 @@ impl Schema {
         &self.structure.name
     }
 
-    /// Every structure of the message, its own first.
+    /// Every structure of the message, the top-level one first.
     pub fn structures(&self) -> Vec<Structure> {
         let mut all = vec![Structure { versions: self.versions, ..self.structure.clone() }];
         all.extend(self.shared.iter().cloned());

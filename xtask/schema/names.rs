@@ -1,4 +1,4 @@
-/// `ThrottleTimeMs` as `throttle_time_ms`; a word of Rust gets its raw form.
+/// Converts `ThrottleTimeMs` to `throttle_time_ms`. Rust keywords become raw identifiers.
 pub(crate) fn snake(name: &str) -> String {
     let mut out = String::new();
     for letter in name.chars() {

@@ -2,7 +2,7 @@ use std::path::Path;
 
 use crate::model::{Field, Kind, Schema, SchemaFile, Structure, Type, Versions};
 
-/// Every `.txt` of a folder, in order of the names, each parsed.
+/// Parses every `.txt` file of a directory, sorted by name.
 pub fn read_directory(directory: &Path) -> Result<Vec<SchemaFile>, String> {
     let describe = |error| format!("{}: {error}", directory.display());
     let mut paths = Vec::new();
@@ -177,7 +177,7 @@ fn number<T: std::str::FromStr>(word: &str) -> Result<T, String> {
     word.parse().map_err(|_| format!("'{word}' is not a number that fits"))
 }
 
-/// A structure within itself would be a decoder without bound: no schema has one.
+/// Rejects recursive structures, whose decoders could overflow the stack.
 fn check_recursion(schema: &Schema) -> Result<(), String> {
     fn visit(schema: &Schema, fields: &[Field], path: &mut Vec<String>) -> Result<(), String> {
         for field in fields {
@@ -206,9 +206,9 @@ mod tests {
     const HEAD: &str = "request XRequest key=1 versions=0-3 flexible=2+ listeners=broker\n";
 
     #[test]
-    fn every_word_is_understood() {
+    fn every_attribute_is_parsed() {
         let text = format!(
-            "# made by hand\nfamily F\n{HEAD}  struct Shared 1+\n    Id: uuid 1+\n  \
+            "# a comment\nfamily F\n{HEAD}  struct Shared 1+\n    Id: uuid 1+\n  \
              Names: []string 0+ null=1+ default=null ignorable\n  \
              One: Shared 2+ tag=7\n  Own: []Inner 0-1\n    Port: uint16 1 inflexible\n"
         );
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_is_named_with_its_line() {
+    fn syntax_errors_name_their_line() {
         let table = [
             ("nonsense X versions=0\n", "line 1: a schema begins with its kind"),
             ("data X versions=0 colour=red\n", "line 1: 'colour=red' is not known"),
@@ -245,9 +245,9 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_structure_within_itself_is_refused() {
+    fn a_recursive_shared_structure_is_rejected() {
         let text = format!("{HEAD}  struct A 0+\n    Inner: []A 0+\n  First: A 0+\n");
-        let error = parse(&text).expect_err("it has no bound");
+        let error = parse(&text).expect_err("recursive structure");
         assert!(error.contains("the structure A contains itself"), "{error}");
     }
 }

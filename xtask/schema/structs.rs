@@ -1,15 +1,16 @@
 use std::fmt::Write;
 
-use crate::code::{When, default_value, differs_from_default, is_error_code, method, rust_type};
+use crate::code::{
+    Condition, default_value, differs_from_default, is_error_code, method, rust_type,
+};
 use crate::model::{Field, Schema, Structure, Type, Versions};
 use crate::names::snake;
 
-/// The Rust of messages: a module for each, with its structures in it.
+/// Generates one module per message, with its structures and codecs.
 ///
-/// The text expects to be included where `use` of `super::*` in a child module finds `ErrorCode`
-/// and everything of `base::wire`, `base::Uuid` and `bytes::Bytes`. `macro_name` is a macro that is
-/// defined to call another with the paths of all messages, which are reached below `path` (`$crate`
-/// or a module of it).
+/// The including module must import `ErrorCode`, `base::wire::*`, `base::Uuid` and `bytes::Bytes`.
+/// The generated macro `macro_name` passes every message type to a callback macro, prefixed with
+/// `path` (`$crate` or one of its modules).
 pub fn generate_messages<'a>(
     schemas: impl IntoIterator<Item = &'a Schema>,
     macro_name: &str,
@@ -58,7 +59,7 @@ impl Generator<'_> {
         self.default(out);
         let _ = writeln!(out, "impl Structure for {} {{", self.structure.name);
         self.read(out);
-        self.put(out);
+        self.write_fields(out);
         out.push_str("}\n");
     }
 
@@ -67,21 +68,21 @@ impl Generator<'_> {
         self.structure.versions.and(self.schema.versions)
     }
 
-    fn flexible(&self) -> When {
-        When::of(self.schema.flexible, self.range())
+    fn flexible(&self) -> Condition {
+        Condition::of(self.schema.flexible, self.range())
     }
 
     fn flexible_of(&self, field: &Field) -> String {
         if field.inflexible { "false".to_owned() } else { self.flexible().named("flexible") }
     }
 
-    fn present(&self, field: &Field) -> When {
-        When::of(field.versions, self.range())
+    fn present(&self, field: &Field) -> Condition {
+        Condition::of(field.versions, self.range())
     }
 
     /// Whether null may be written, in the versions that have the field.
-    fn nullable(&self, field: &Field) -> When {
-        When::of(field.nullable, field.versions.and(self.range()))
+    fn nullable(&self, field: &Field) -> Condition {
+        Condition::of(field.nullable, field.versions.and(self.range()))
     }
 
     fn tagged(&self) -> Vec<&Field> {
@@ -126,7 +127,7 @@ impl Generator<'_> {
     }
 
     fn head(&self, out: &mut String) {
-        if let When::If(condition) = self.flexible() {
+        if let Condition::If(condition) = self.flexible() {
             let _ = writeln!(out, "let flexible = {condition};");
         }
     }
@@ -148,7 +149,7 @@ impl Generator<'_> {
         let mut arms = String::new();
         for field in self.tagged() {
             let tag = field.tag.unwrap_or_default();
-            let refuse =
+            let reject =
                 format!("decoder.fail(DecodeError::TagNotInVersion {{ tag: {tag}, version }});");
             // A repeated tag replaces the earlier value.
             let statements = format!(
@@ -157,7 +158,7 @@ impl Generator<'_> {
                 default_value(field),
                 self.read_field(field, "true")
             );
-            let body = self.present(field).choose(&statements, &refuse);
+            let body = self.present(field).choose(&statements, &reject);
             let _ = writeln!(arms, "{tag} => {{ {body} }}");
         }
         if arms.is_empty() {
@@ -223,26 +224,27 @@ impl Generator<'_> {
         }
     }
 
-    fn put(&self, out: &mut String) {
+    fn write_fields(&self, out: &mut String) {
         out.push_str(
             "#[inline(never)]
             fn write_fields(&self, writer: &mut Writer, version: i16) {\n",
         );
         self.head(out);
         for field in self.structure.fields.iter().filter(|field| field.tag.is_none()) {
-            let value = self.put_field(field, &self.flexible_of(field), "writer");
-            let _ = writeln!(out, "{}", self.present(field).choose(&value, &self.refuse(field)));
+            let value = self.write_field(field, &self.flexible_of(field), "writer");
+            let _ =
+                writeln!(out, "{}", self.present(field).choose(&value, &self.reject_if_set(field)));
         }
-        let put_tags = self.put_tags();
+        let write_tags = self.write_tags();
         let mut no_tags = "writer.no_tags(&self.unknown_tags, version);".to_owned();
         for field in self.tagged() {
-            no_tags.push_str(&self.refuse(field));
+            no_tags.push_str(&self.reject_if_set(field));
         }
-        let _ = writeln!(out, "{}\n}}", self.flexible().choose(&put_tags, &no_tags));
+        let _ = writeln!(out, "{}\n}}", self.flexible().choose(&write_tags, &no_tags));
     }
 
-    /// What is done with a value that the version cannot carry.
-    fn refuse(&self, field: &Field) -> String {
+    /// Code that rejects a non-default value in a version without the field.
+    fn reject_if_set(&self, field: &Field) -> String {
         if field.ignorable {
             return String::new();
         }
@@ -251,7 +253,7 @@ impl Generator<'_> {
         format!("if {differs} {{ writer.fail_absent(\"{name}\", version); }}")
     }
 
-    fn put_tags(&self) -> String {
+    fn write_tags(&self) -> String {
         let tagged = self.tagged();
         if tagged.is_empty() {
             return "writer.only_unknown_tags(&self.unknown_tags);".to_owned();
@@ -263,7 +265,8 @@ impl Generator<'_> {
             let tag = field.tag.unwrap_or_default();
             let differs = differs_from_default(field, &place(field));
             let count = format!("if {differs} {{ known += 1; }}");
-            let _ = writeln!(out, "{}", self.present(field).choose(&count, &self.refuse(field)));
+            let _ =
+                writeln!(out, "{}", self.present(field).choose(&count, &self.reject_if_set(field)));
             let write = format!(
                 "if {differs} {{
                     let mut size = Writer::counting();
@@ -272,8 +275,8 @@ impl Generator<'_> {
                     writer.tag({tag}, size.len());
                     {}
                 }}",
-                self.put_field(field, "true", "sizing"),
-                self.put_field(field, "true", "writer"),
+                self.write_field(field, "true", "sizing"),
+                self.write_field(field, "true", "writer"),
             );
             let _ = writeln!(
                 body,
@@ -292,10 +295,10 @@ impl Generator<'_> {
     }
 
     /// Statements that write a field to `writer`.
-    fn put_field(&self, field: &Field, flexible: &str, writer: &str) -> String {
+    fn write_field(&self, field: &Field, flexible: &str, writer: &str) -> String {
         let name = &field.name;
         let value =
-            |place: &str, borrowed: &str| put_value(field, flexible, writer, place, borrowed);
+            |place: &str, borrowed: &str| write_value(field, flexible, writer, place, borrowed);
         if !field.is_option() {
             let place = place(field);
             return value(&place, &format!("&{place}"));
@@ -306,7 +309,7 @@ impl Generator<'_> {
             (Type::Structure(_), None) => format!("{writer}.i8(-1);"),
             _ => format!("{writer}.null({flexible});"),
         };
-        let refuse = format!("{writer}.fail(EncodeError::Null {{ field: \"{name}\" }});");
+        let reject = format!("{writer}.fail(EncodeError::Null {{ field: \"{name}\" }});");
         let mut some = value("value", "value");
         if matches!(field.of, Type::Structure(_)) {
             let marked = format!("{writer}.i8(1);");
@@ -315,7 +318,7 @@ impl Generator<'_> {
         format!(
             "match &{} {{ Some(value) => {{ {some} }} None => {{ {} }} }}",
             place(field),
-            self.nullable(field).choose(&null, &refuse)
+            self.nullable(field).choose(&null, &reject)
         )
     }
 }
@@ -324,7 +327,7 @@ fn place(field: &Field) -> String {
     format!("self.{}", snake(&field.name))
 }
 
-fn put_value(field: &Field, flexible: &str, writer: &str, place: &str, borrowed: &str) -> String {
+fn write_value(field: &Field, flexible: &str, writer: &str, place: &str, borrowed: &str) -> String {
     let name = &field.name;
     match &field.of {
         Type::String => format!("{writer}.string({borrowed}, {flexible}, \"{name}\");"),

@@ -3,7 +3,7 @@ use std::fmt::Write;
 use crate::model::{Kind, Schema, SchemaFile};
 use crate::names::camel;
 
-/// The Rust of the enum `ApiKey` and its table, and which message belongs to which key.
+/// Generates `ApiKey`, its table and the `Request` implementations.
 pub fn generate_api_keys(files: &[SchemaFile]) -> String {
     let (mut variants, mut rows, mut links) = (String::new(), String::new(), String::new());
     for (key, schema) in requests(files) {
@@ -46,7 +46,7 @@ pub fn generate_api_keys(files: &[SchemaFile]) -> String {
     )
 }
 
-/// The Rust of the constants of `ErrorCode` and their table, from `code|NAME|retriable`.
+/// Generates the `ErrorCode` constants and their table from lines of `code|NAME|retriable`.
 pub fn generate_errors(text: &str) -> Result<String, String> {
     let (mut constants, mut rows) = (String::new(), String::new());
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
@@ -72,7 +72,7 @@ pub fn generate_errors(text: &str) -> Result<String, String> {
     ))
 }
 
-/// The Rust of a function that sets the throttle time of responses that do not start with it.
+/// Generates a function that sets the throttle time of responses that do not start with it.
 fn generate_reencode_throttled(files: &[SchemaFile]) -> String {
     let mut arms = String::new();
     for schema in files.iter().flat_map(|file| &file.schemas) {
@@ -123,7 +123,7 @@ pub fn support_table(files: &[SchemaFile]) -> String {
     all.sort_by_key(|schema| (order(schema.kind), schema.key, schema.name()));
     for schema in all {
         let key = schema.key.map(|key| key.to_string()).unwrap_or_default();
-        let unstable = if schema.unstable { ", the last one unsettled" } else { "" };
+        let unstable = if schema.unstable { ", latest version unstable" } else { "" };
         let (name, versions, flexible) = (schema.name(), schema.versions, schema.flexible);
         let _ = writeln!(out, "| {name} | {key} | {versions}{unstable} | {flexible} |");
     }

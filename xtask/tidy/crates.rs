@@ -1,5 +1,4 @@
-//! The packages of the workspace, and what each of them must have: a `//!` at its start, and
-//! dependencies only through the workspace, each with its reason.
+//! Every crate has a `//!` comment, and only workspace dependencies with a documented reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +9,7 @@ use crate::tree::Tree;
 
 const REASONS: &str = "docs/decisions/0001-dependencies.md";
 
-/// One package: its name, folder, manifest and the files that its targets start from.
+/// A package's manifest, dependencies and crate root files.
 pub(super) struct Package {
     pub(super) manifest_path: String,
     pub(super) dependencies: BTreeSet<String>,
@@ -29,12 +28,12 @@ impl Crates {
     pub(super) fn read(tree: &Tree, findings: &mut Vec<Finding>) -> Crates {
         let mut crates = Crates { packages: BTreeMap::new(), workspace: Table::new() };
         for (path, text) in tree.iter() {
-            let folder = match path.strip_suffix("Cargo.toml") {
-                Some(folder) if !folder.starts_with("xtask/testdata") => folder,
+            let directory = match path.strip_suffix("Cargo.toml") {
+                Some(directory) if !directory.starts_with("xtask/testdata") => directory,
                 _ => continue,
             };
             match text.parse::<Table>() {
-                Ok(manifest) => crates.add(tree, folder, path, manifest),
+                Ok(manifest) => crates.add(tree, directory, path, manifest),
                 Err(error) => findings.push(Finding::new(path, 0, error.message().to_owned())),
             }
         }
@@ -44,14 +43,14 @@ impl Crates {
     pub(super) fn check(&self, tree: &Tree, findings: &mut Vec<Finding>) {
         for package in self.packages.values() {
             for root in &package.roots {
-                check_opening(tree, root, findings);
+                check_crate_comment(tree, root, findings);
             }
             check_comes_from_workspace(package, findings);
         }
         self.check_reasons(tree, findings);
     }
 
-    fn add(&mut self, tree: &Tree, folder: &str, path: &str, manifest: Table) {
+    fn add(&mut self, tree: &Tree, directory: &str, path: &str, manifest: Table) {
         if let Some(Value::Table(workspace)) = manifest.get("workspace") {
             self.workspace.clone_from(workspace);
         }
@@ -63,7 +62,7 @@ impl Crates {
             manifest_path: path.to_owned(),
             dependencies,
             dev_dependencies: names_in(&manifest, "dev-dependencies"),
-            roots: roots(tree, folder, &manifest),
+            roots: roots(tree, directory, &manifest),
             manifest,
         };
         self.packages.insert(name, package);
@@ -74,14 +73,14 @@ impl Crates {
         let reasons = tree.text(REASONS).unwrap_or_default();
         for (name, source) in dependencies {
             if source.get("path").is_none() && !reasons.contains(&format!("`{name}`")) {
-                let sentence = format!("the dependency `{name}` has no reason in {REASONS}");
-                findings.push(Finding::new("Cargo.toml", 0, sentence));
+                let message = format!("the dependency `{name}` has no reason in {REASONS}");
+                findings.push(Finding::new("Cargo.toml", 0, message));
             }
         }
     }
 }
 
-/// Tables of dependencies of one kind, those for one platform included.
+/// The dependency tables of one kind, including target-specific ones.
 fn dependency_tables<'a>(manifest: &'a Table, kind: &str) -> Vec<&'a Table> {
     let mut tables: Vec<&Table> = Vec::new();
     tables.extend(manifest.get(kind).and_then(Value::as_table));
@@ -95,8 +94,8 @@ fn names_in(manifest: &Table, kind: &str) -> BTreeSet<String> {
     dependency_tables(manifest, kind).into_iter().flat_map(|table| table.keys().cloned()).collect()
 }
 
-/// The first file of every target: library, programs, tests, benches.
-fn roots(tree: &Tree, folder: &str, manifest: &Table) -> Vec<String> {
+/// The crate root of every target.
+fn roots(tree: &Tree, directory: &str, manifest: &Table) -> Vec<String> {
     let mut paths: Vec<&str> = Vec::new();
     if let Some(Value::Table(library)) = manifest.get("lib") {
         paths.push(library.get("path").and_then(Value::as_str).unwrap_or("src/lib.rs"));
@@ -109,14 +108,14 @@ fn roots(tree: &Tree, folder: &str, manifest: &Table) -> Vec<String> {
     if paths.is_empty() {
         paths.extend(["src/lib.rs", "src/main.rs"]);
     }
-    let paths = paths.into_iter().map(|path| format!("{folder}{path}"));
+    let paths = paths.into_iter().map(|path| format!("{directory}{path}"));
     paths.filter(|path| tree.text(path).is_some()).collect()
 }
 
-fn check_opening(tree: &Tree, root: &str, findings: &mut Vec<Finding>) {
+fn check_crate_comment(tree: &Tree, root: &str, findings: &mut Vec<Finding>) {
     if !tree.text(root).is_some_and(|text| text.trim_start().starts_with("//!")) {
-        let sentence = "a crate opens with `//!`: its job, what it depends on, what is absent";
-        findings.push(Finding::new(root, 1, sentence.to_owned()));
+        let message = "a crate opens with `//!`: its job, what it depends on, what is absent";
+        findings.push(Finding::new(root, 1, message.to_owned()));
     }
 }
 
@@ -124,9 +123,9 @@ fn check_comes_from_workspace(package: &Package, findings: &mut Vec<Finding>) {
     for kind in ["dependencies", "build-dependencies", "dev-dependencies"] {
         for (name, source) in dependency_tables(&package.manifest, kind).into_iter().flatten() {
             if source.get("workspace").and_then(Value::as_bool) != Some(true) {
-                let sentence =
+                let message =
                     format!("`{name}` must come from [workspace.dependencies] of the root");
-                findings.push(Finding::new(&package.manifest_path, 0, sentence));
+                findings.push(Finding::new(&package.manifest_path, 0, message));
             }
         }
     }

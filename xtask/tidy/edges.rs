@@ -1,4 +1,4 @@
-//! Which crate may use which other: `xtask/edges.txt` against every manifest.
+//! Checks the dependencies between workspace crates against `xtask/edges.txt`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,34 +14,33 @@ struct Allowed {
     in_tests: BTreeSet<String>,
 }
 
-/// Finds uses of one crate of the workspace by another that `xtask/edges.txt` doesn't allow.
 pub(super) fn check(tree: &Tree, crates: &Crates, findings: &mut Vec<Finding>) {
     let allowed = parse(tree.text(EDGES).unwrap_or_default(), findings);
     for (name, package) in &crates.packages {
         let Some(allowed) = allowed.get(name) else {
-            let sentence = format!("the crate `{name}` has no line in {EDGES}");
-            findings.push(Finding::new(&package.manifest_path, 0, sentence));
+            let message = format!("the crate `{name}` has no line in {EDGES}");
+            findings.push(Finding::new(&package.manifest_path, 0, message));
             continue;
         };
-        let mut refuse = |used: &String, how: &str| {
-            let sentence = format!("`{name}` may not use `{used}`{how}: see {EDGES}");
-            findings.push(Finding::new(&package.manifest_path, 0, sentence));
+        let mut report = |used: &String, how: &str| {
+            let message = format!("`{name}` may not use `{used}`{how}: see {EDGES}");
+            findings.push(Finding::new(&package.manifest_path, 0, message));
         };
-        let is_ours = |used: &&String| crates.packages.contains_key(*used);
-        for used in package.dependencies.iter().filter(is_ours) {
+        let is_member = |used: &&String| crates.packages.contains_key(*used);
+        for used in package.dependencies.iter().filter(is_member) {
             if !allowed.always.contains(used) {
-                refuse(used, "");
+                report(used, "");
             }
         }
-        for used in package.dev_dependencies.iter().filter(is_ours) {
+        for used in package.dev_dependencies.iter().filter(is_member) {
             if !allowed.always.contains(used) && !allowed.in_tests.contains(used) {
-                refuse(used, " in its tests");
+                report(used, " in its tests");
             }
         }
     }
 }
 
-/// A line is `crate: what it may use | what its tests may use besides`.
+/// A line is `crate: dependencies | additional dev-dependencies`.
 fn parse(text: &str, findings: &mut Vec<Finding>) -> BTreeMap<String, Allowed> {
     let mut all = BTreeMap::new();
     for (index, line) in text.lines().enumerate() {
@@ -50,8 +49,8 @@ fn parse(text: &str, findings: &mut Vec<Finding>) -> BTreeMap<String, Allowed> {
             continue;
         }
         let Some((name, uses)) = line.split_once(':') else {
-            let sentence = "a line is `crate: uses | uses of its tests`".to_owned();
-            findings.push(Finding::new(EDGES, index + 1, sentence));
+            let message = "a line is `crate: uses | uses of its tests`".to_owned();
+            findings.push(Finding::new(EDGES, index + 1, message));
             continue;
         };
         let (always, in_tests) = uses.split_once('|').unwrap_or((uses, ""));

@@ -1,18 +1,17 @@
-//! Cycles between the modules of a crate.
+//! Finds import cycles between the modules of a crate.
 //!
-//! Two modules that import each other are one module in two files: neither can be read alone. A
-//! use is followed through re-exports to the module that defines the item, then lifted to the pair
-//! of siblings that it connects; a parent and its own child may know each other.
+//! Each path is resolved through re-exports to its defining module, and counts as an edge between
+//! the sibling modules that contain its two ends. A parent and its child may import each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use syn::visit::{self, Visit};
 
 use super::crates::Crates;
-use super::{Finding, is_for_tests};
+use super::{Finding, is_cfg_test};
 use crate::tree::Tree;
 
-/// Re-exports are followed so far; a longer chain is a loop.
+/// A longer chain of re-exports is treated as a loop.
 const ALIAS_DEPTH_MAX: usize = 16;
 
 type ModulePath = Vec<String>;
@@ -20,9 +19,9 @@ type ModulePath = Vec<String>;
 #[derive(Default)]
 struct Module {
     file: String,
-    /// Names that `use` brings in, with the path they stand for.
+    /// Imported names and their paths.
     aliases: BTreeMap<String, ModulePath>,
-    /// Modules whose every name is brought in.
+    /// The targets of glob imports.
     globs: Vec<ModulePath>,
     /// Paths into this crate that the module names anywhere.
     references: Vec<ModulePath>,
@@ -34,15 +33,16 @@ type Modules = BTreeMap<ModulePath, Module>;
 pub(super) fn check(tree: &Tree, crates: &Crates, findings: &mut Vec<Finding>) {
     for root in crates.packages.values().flat_map(|package| &package.roots) {
         let mut modules = Modules::new();
-        let folder = root.rsplit_once('/').map_or(String::new(), |(folder, _)| folder.to_owned());
-        read_module(tree, &mut modules, Vec::new(), root, &folder);
+        let directory =
+            root.rsplit_once('/').map_or(String::new(), |(directory, _)| directory.to_owned());
+        read_module(tree, &mut modules, Vec::new(), root, &directory);
         report_cycles(root, &edges(&modules), findings);
     }
 }
 
-fn read_module(tree: &Tree, modules: &mut Modules, path: ModulePath, file: &str, folder: &str) {
+fn read_module(tree: &Tree, modules: &mut Modules, path: ModulePath, file: &str, directory: &str) {
     let Some(Ok(parsed)) = tree.text(file).map(syn::parse_file) else { return };
-    read_items(tree, modules, path, file, folder, &parsed.items);
+    read_items(tree, modules, path, file, directory, &parsed.items);
 }
 
 fn read_items(
@@ -50,20 +50,21 @@ fn read_items(
     modules: &mut Modules,
     path: ModulePath,
     file: &str,
-    folder: &str,
+    directory: &str,
     items: &[syn::Item],
 ) {
     let mut children = BTreeSet::new();
     for item in items {
         let syn::Item::Mod(child) = item else { continue };
-        if is_for_tests(&child.attrs) {
+        if is_cfg_test(&child.attrs) {
             continue;
         }
         let name = child.ident.to_string();
         children.insert(name.clone());
         let mut child_path = path.clone();
         child_path.push(name.clone());
-        let inside = if folder.is_empty() { name.clone() } else { format!("{folder}/{name}") };
+        let inside =
+            if directory.is_empty() { name.clone() } else { format!("{directory}/{name}") };
         match &child.content {
             Some((_, items)) => read_items(tree, modules, child_path, file, &inside, items),
             None => {
@@ -93,7 +94,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// The path from the crate's root, or nothing if it leads out of the crate.
+    /// The path from the crate root, or `None` for an external path.
     fn absolute(&self, segments: &[String]) -> Option<ModulePath> {
         let (first, rest) = segments.split_first()?;
         let mut path = match first.as_str() {
@@ -155,7 +156,7 @@ impl Reader<'_> {
 
 impl<'ast> Visit<'ast> for Reader<'_> {
     fn visit_item_use(&mut self, item: &'ast syn::ItemUse) {
-        if !is_for_tests(&item.attrs) {
+        if !is_cfg_test(&item.attrs) {
             self.read_use(&mut Vec::new(), &item.tree);
         }
     }
@@ -163,7 +164,7 @@ impl<'ast> Visit<'ast> for Reader<'_> {
     fn visit_item_mod(&mut self, _: &'ast syn::ItemMod) {}
 
     fn visit_item_fn(&mut self, item: &'ast syn::ItemFn) {
-        if !is_for_tests(&item.attrs) {
+        if !is_cfg_test(&item.attrs) {
             visit::visit_item_fn(self, item);
         }
     }
@@ -203,7 +204,7 @@ fn resolve(modules: &Modules, path: &[String], depth: usize) -> ModulePath {
     module_path
 }
 
-/// For each parent: which of its children use which others, and the file that shows it.
+/// Per parent module: the imports between its children, each with a file that contains it.
 type SiblingEdges = BTreeMap<ModulePath, BTreeMap<String, BTreeMap<String, String>>>;
 
 fn edges(modules: &Modules) -> SiblingEdges {
@@ -234,8 +235,8 @@ fn report_cycles(root: &str, edges: &SiblingEdges, findings: &mut Vec<Finding>) 
                 let returns = |other: &&String| reachable(siblings, other).contains(name);
                 let cycle: Vec<String> = reached.iter().filter(returns).cloned().collect();
                 reported.extend(cycle.iter().cloned());
-                let sentence = format!("modules import each other: {}", cycle.join(", "));
-                findings.push(Finding::new(root, 0, sentence));
+                let message = format!("modules import each other: {}", cycle.join(", "));
+                findings.push(Finding::new(root, 0, message));
             }
         }
     }

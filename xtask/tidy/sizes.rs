@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 
-use super::{Finding, is_for_tests};
+use super::{Finding, is_cfg_test};
 use crate::tree::Tree;
 
 const FUNCTION_LINES_MAX: usize = 70;
@@ -14,11 +14,10 @@ const LINE_COLUMNS_MAX: usize = 100;
 
 const RATCHET: &str = "xtask/ratchet.txt";
 
-/// What a person writes and reads as text: its lines are measured.
-const ENDINGS_MEASURED: &[&str] = &[".rs", ".java", ".py", ".sh", ".ci/run"];
+/// The path suffixes of the files to check.
+const SOURCE_SUFFIXES: &[&str] = &[".rs", ".java", ".py", ".sh", ".ci/run"];
 
-/// What was measured, named as in the ratchet file: `function PATH NAME`, `file PATH`,
-/// `line PATH` (there the number of lines that are too long).
+/// Sizes by ratchet key: `function PATH NAME`, `file PATH`, or `line PATH` (a count of long lines).
 type Measures = BTreeMap<String, Measure>;
 
 struct Measure {
@@ -28,12 +27,12 @@ struct Measure {
     limit: usize,
 }
 
-/// Finds what is larger than allowed, and exceptions that are larger than what they excuse.
+/// Finds sizes over their limits, and exceptions that can be lowered.
 pub(super) fn check(tree: &Tree, findings: &mut Vec<Finding>) {
     let mut measures = Measures::new();
     let is_measured = |path: &str| {
         !path.starts_with("xtask/testdata/")
-            && ENDINGS_MEASURED.iter().any(|end| path.ends_with(end))
+            && SOURCE_SUFFIXES.iter().any(|end| path.ends_with(end))
     };
     for (path, text) in tree.iter().filter(|(path, _)| is_measured(path)) {
         measure_columns(path, text, &mut measures);
@@ -71,7 +70,7 @@ fn measure_rust(path: &str, text: &str, file: &syn::File, measures: &mut Measure
     let mut lines_of_tests = 0;
     for item in &file.items {
         if let syn::Item::Mod(module) = item
-            && is_for_tests(&module.attrs)
+            && is_cfg_test(&module.attrs)
         {
             lines_of_tests += lines_of(item);
         }
@@ -143,8 +142,8 @@ impl<'ast> Visit<'ast> for Functions<'_> {
 fn compare(tree: &Tree, measures: &Measures, findings: &mut Vec<Finding>) {
     let exceptions = read_ratchet(tree, findings);
     for (key, measure) in measures {
-        let excused = exceptions.get(key).map(|(value, _)| *value);
-        if measure.value <= excused.unwrap_or(measure.limit).max(measure.limit) {
+        let allowed = exceptions.get(key).map(|(value, _)| *value);
+        if measure.value <= allowed.unwrap_or(measure.limit).max(measure.limit) {
             continue;
         }
         let what = match key.split(' ').next() {
@@ -152,21 +151,21 @@ fn compare(tree: &Tree, measures: &Measures, findings: &mut Vec<Finding>) {
             Some("file") => format!("a file of {} lines without its tests", measure.value),
             _ => format!("a function of {} lines", measure.value),
         };
-        let limit = match excused {
-            Some(excused) => format!("its exception is {excused} and only shrinks"),
+        let limit = match allowed {
+            Some(allowed) => format!("its exception is {allowed} and only shrinks"),
             None => format!("the limit is {}", measure.limit),
         };
         findings.push(Finding::new(&measure.path, measure.line, format!("{what}; {limit}")));
     }
-    for (key, (excused, line)) in &exceptions {
-        let sentence = match measures.get(key) {
-            Some(measure) if measure.value > measure.limit && measure.value < *excused => {
+    for (key, (allowed, line)) in &exceptions {
+        let message = match measures.get(key) {
+            Some(measure) if measure.value > measure.limit && measure.value < *allowed => {
                 format!("`{key}` fell to {}: lower its exception", measure.value)
             }
             Some(measure) if measure.value > measure.limit => continue,
             _ => format!("`{key}` needs no exception any more: remove the line"),
         };
-        findings.push(Finding::new(RATCHET, *line, sentence));
+        findings.push(Finding::new(RATCHET, *line, message));
     }
 }
 
@@ -184,9 +183,9 @@ fn read_ratchet(tree: &Tree, findings: &mut Vec<Finding>) -> BTreeMap<String, (u
                 exceptions.insert(key.trim().to_owned(), (value, index + 1));
             }
             None => {
-                let sentence = "an exception is `function PATH NAME LINES`, `file PATH LINES` \
+                let message = "an exception is `function PATH NAME LINES`, `file PATH LINES` \
                                 or `line PATH COUNT`";
-                findings.push(Finding::new(RATCHET, index + 1, sentence.to_owned()));
+                findings.push(Finding::new(RATCHET, index + 1, message.to_owned()));
             }
         }
     }

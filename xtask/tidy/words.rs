@@ -1,5 +1,4 @@
-//! Words that don't belong into the tree: unfinished work, paths of one machine, addresses of
-//! servers that a reader may not have, and `unsafe` outside its two crates.
+//! Finds banned words, URLs of unlisted hosts, and `unsafe` outside its two crates.
 
 use std::collections::BTreeSet;
 
@@ -11,9 +10,9 @@ use crate::tree::Tree;
 const WORDS: &str = "xtask/words.txt";
 
 /// The two crates that may hold `unsafe`.
-const FOLDERS_UNSAFE: &[&str] = &["shards/uring/", "shards/mesh/"];
+const UNSAFE_DIRECTORIES: &[&str] = &["shards/uring/", "shards/mesh/"];
 
-/// These name the words in order to refuse them, or were written by others.
+/// Files that list the banned words, and third-party or generated files.
 const FILES_SKIPPED: &[&str] = &[
     "xtask/words.txt",
     "xtask/testdata/",
@@ -24,22 +23,21 @@ const FILES_SKIPPED: &[&str] = &[
 
 #[derive(Default)]
 struct Rules<'a> {
-    refused: Vec<&'a str>,
+    banned: Vec<&'a str>,
     hosts: BTreeSet<&'a str>,
 }
 
-/// Finds refused words, addresses of unknown hosts and misplaced `unsafe`.
 pub(super) fn check(tree: &Tree, findings: &mut Vec<Finding>) {
     let rules = parse(tree.text(WORDS).unwrap_or_default(), findings);
     let is_read = |path: &str| !FILES_SKIPPED.iter().any(|skipped| path.starts_with(skipped));
     for (path, text) in tree.iter().filter(|(path, _)| is_read(path)) {
         // One search of the whole file is much cheaper than one per line.
-        if text.contains("://") || rules.refused.iter().any(|word| text.contains(word)) {
+        if text.contains("://") || rules.banned.iter().any(|word| text.contains(word)) {
             for (index, line) in text.lines().enumerate() {
                 check_line(&rules, path, index + 1, line, findings);
             }
         }
-        let may_be_unsafe = FOLDERS_UNSAFE.iter().any(|folder| path.starts_with(folder));
+        let may_be_unsafe = UNSAFE_DIRECTORIES.iter().any(|directory| path.starts_with(directory));
         if path.ends_with(".rs") && !may_be_unsafe && text.contains("unsafe") {
             check_unsafe(path, text, findings);
         }
@@ -55,13 +53,13 @@ fn parse<'a>(text: &'a str, findings: &mut Vec<Finding>) -> Rules<'a> {
             continue;
         }
         match line.split_once(' ') {
-            Some(("refuse", word)) => rules.refused.push(word.trim()),
+            Some(("refuse", word)) => rules.banned.push(word.trim()),
             Some(("host", name)) => {
                 rules.hosts.insert(name.trim());
             }
             _ => {
-                let sentence = "a line is `refuse WORD` or `host NAME`".to_owned();
-                findings.push(Finding::new(WORDS, index + 1, sentence));
+                let message = "a line is `refuse WORD` or `host NAME`".to_owned();
+                findings.push(Finding::new(WORDS, index + 1, message));
             }
         }
     }
@@ -69,24 +67,24 @@ fn parse<'a>(text: &'a str, findings: &mut Vec<Finding>) -> Rules<'a> {
 }
 
 fn check_line(rules: &Rules<'_>, path: &str, number: usize, line: &str, out: &mut Vec<Finding>) {
-    for word in &rules.refused {
+    for word in &rules.banned {
         if contains_word(line, word) {
             out.push(Finding::new(path, number, format!("`{word}` does not belong here")));
         }
     }
     for address in line.split("://").skip(1) {
-        let is_of_host = |byte: &char| byte.is_ascii_alphanumeric() || ".-".contains(*byte);
-        let host: String = address.chars().take_while(is_of_host).collect();
+        let is_host_char = |byte: &char| byte.is_ascii_alphanumeric() || ".-".contains(*byte);
+        let host: String = address.chars().take_while(is_host_char).collect();
         let is_local = host.is_empty() || host == "localhost" || host.starts_with("127.");
         let is_name = host.contains('.') && host.chars().any(|c| c.is_ascii_alphabetic());
         if !is_local && is_name && !rules.hosts.contains(host.as_str()) {
-            let sentence = format!("the host {host} is not one that {WORDS} lists");
-            out.push(Finding::new(path, number, sentence));
+            let message = format!("the host {host} is not one that {WORDS} lists");
+            out.push(Finding::new(path, number, message));
         }
     }
 }
 
-/// Whether `word` stands in `line` and is not a part of a longer word.
+/// Whether `line` contains `word` at word boundaries.
 fn contains_word(line: &str, word: &str) -> bool {
     let is_letter = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(word).any(|(at, _)| {
@@ -105,8 +103,8 @@ fn check_unsafe(path: &str, text: &str, findings: &mut Vec<Finding>) {
             match token {
                 TokenTree::Group(group) => waiting.push(group.stream()),
                 TokenTree::Ident(word) if word == "unsafe" => {
-                    let sentence = "`unsafe` lives in shards/uring and shards/mesh only".to_owned();
-                    findings.push(Finding::new(path, word.span().start().line, sentence));
+                    let message = "`unsafe` lives in shards/uring and shards/mesh only".to_owned();
+                    findings.push(Finding::new(path, word.span().start().line, message));
                 }
                 _ => {}
             }
